@@ -23,6 +23,8 @@ FLEETS = [
     "rlnode-sim fleet zipf checks=1000 N=8 N=64 seconds=2",
     "rlnode-sim fleet new N=8 N=64 seconds=2",
     "rlnode-sim fleet checks=1000 N=9 rtt=10 rtt=150",
+    "rlnode-sim fleet zipf N=9 rtt=150 seconds=2",
+    "rlnode-sim fleet zipf N=9 rtt=150 seconds=2 --algorithm sliding-window",
 ]
 
 

@@ -9,9 +9,9 @@ use wire::peer::RefusalReason;
 /// Why a peer was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The peer sent nothing for half a second.
+    /// The peer sent nothing for the failure timeout.
     Silent,
-    /// The peer left a batch unacknowledged for half a second.
+    /// The peer left a batch unacknowledged for the failure timeout.
     Unacknowledged,
     /// The connection closed.
     Closed,
@@ -19,7 +19,7 @@ pub enum Cause {
     Replaced,
     /// The peer was linked for too long without becoming reachable.
     Uncounted,
-    /// This node stalled for half a second.
+    /// This node stalled for the failure timeout.
     Stalled,
     /// The batch log was full, and this peer was the slowest to acknowledge.
     Slow,

@@ -27,6 +27,8 @@ pub struct SimReport {
     pub central: u64,
     /// Requests denied.
     pub rejected: u64,
+    /// Those of them with the reason `share`.
+    pub rejected_for_share: u64,
     /// The percentage of checks that were deferred.
     pub deferred_percent: f64,
     /// The median wait of deferred checks, in ms.
@@ -99,6 +101,7 @@ impl SimReport {
                 self.admitted[node] += arrival.cost;
             } else {
                 self.rejected += 1;
+                self.rejected_for_share += u64::from(record.outcomes[index].share);
             }
         }
         let admitted: u64 = self.admitted.iter().sum();

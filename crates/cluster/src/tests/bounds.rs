@@ -14,10 +14,11 @@ fn deferred_checks_above_the_bound_are_refused() {
     let node = net.node("a");
     let mut deferred = 0;
     let mut refused = 0;
-    while refused == 0 {
-        let request = limiter::Request::check(b"", b"alice");
+    for key in 0..=DEFERRED_CHECKS_MAX {
+        let key = key.to_string();
+        let request = limiter::Request::check(b"", key.as_bytes()).with_cost(60);
         match node.limiter.check(now_ns, &request, true).unwrap() {
-            limiter::Answer::Decided(_) => {}
+            limiter::Answer::Decided(it) => panic!("the cost exceeds the share: {it:?}"),
             limiter::Answer::Held(ticket) => match node.cluster.defer(ticket.bucket(), ticket) {
                 Ok(()) => deferred += 1,
                 Err(ticket) => {
@@ -27,7 +28,7 @@ fn deferred_checks_above_the_bound_are_refused() {
             },
         }
     }
-    assert_eq!(deferred, DEFERRED_CHECKS_MAX);
+    assert_eq!((deferred, refused), (DEFERRED_CHECKS_MAX, 1));
     assert_eq!(net.counts("a").holds_refused, 1);
     net.run(50 * MS);
     assert!(net.status("a").held < DEFERRED_CHECKS_MAX);

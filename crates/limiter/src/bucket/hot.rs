@@ -31,7 +31,7 @@ pub(crate) struct HotState {
     /// Local usage in deltas that some reachable peer has not acknowledged.
     pub(crate) in_flight: i64,
     /// The units that this bucket has admitted or denied since the last delta.
-    pub(crate) attempted: u64,
+    attempted: u64,
     pub(crate) demand_in_flight: u32,
     /// Local demand that every reachable peer has acknowledged.
     pub(crate) own_demand: u32,
@@ -44,29 +44,33 @@ pub(crate) struct HotState {
     pub(crate) open_deltas: u16,
     /// The steps for which the last denial, here or at a peer, is still recent.
     denial_steps: u8,
-    pub(super) queues: FlushQueues,
+    pub(super) flags: HotFlags,
     rare: Option<Box<RareState>>,
 }
 
-/// The flushes that will visit a bucket. Two `bool`s would make every hot state a word longer.
+/// Three `bool`s would make every hot state a word longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FlushQueues(u8);
+pub(super) struct HotFlags(u8);
 
-impl FlushQueues {
+impl HotFlags {
     const NONE: Self = Self(0);
-    pub(super) const ROUND: Self = Self(1);
-    pub(super) const EARLY: Self = Self(2);
+    /// The next sync round visits the bucket.
+    pub(super) const IN_ROUND: Self = Self(1);
+    /// The next early flush visits the bucket.
+    pub(super) const IN_EARLY: Self = Self(2);
+    /// Some of the attempted units were not admitted.
+    const HAS_UNMET_DEMAND: Self = Self(4);
 
-    fn contains(self, queue: Self) -> bool {
-        self.0 & queue.0 != 0
+    fn contains(self, flag: Self) -> bool {
+        self.0 & flag.0 != 0
     }
 
-    /// Sets whether the bucket is in `queue`, and returns whether it was.
+    /// Sets or clears `flag`, and returns whether it was set.
     #[inline]
-    pub(super) fn replace(&mut self, queue: Self, is_queued: bool) -> bool {
-        let was_queued = self.contains(queue);
-        self.0 = if is_queued { self.0 | queue.0 } else { self.0 & !queue.0 };
-        was_queued
+    pub(super) fn replace(&mut self, flag: Self, is_set: bool) -> bool {
+        let was_set = self.contains(flag);
+        self.0 = if is_set { self.0 | flag.0 } else { self.0 & !flag.0 };
+        was_set
     }
 }
 
@@ -96,7 +100,7 @@ impl HotState {
             faded_at: step_at(now_ns),
             open_deltas: 0,
             denial_steps: 0,
-            queues: FlushQueues::NONE,
+            flags: HotFlags::NONE,
             rare: None,
         }
     }
@@ -121,6 +125,30 @@ impl HotState {
         self.demand_in_flight = fading.apply(self.demand_in_flight);
         self.own_demand = fading.apply(self.own_demand);
         self.peer_demand = fading.apply(self.peer_demand);
+    }
+
+    /// Records demand for `units`. It `is_unmet` unless they are spent too.
+    #[inline]
+    pub(crate) fn attempt(&mut self, units: u64, is_unmet: bool) {
+        self.attempted = self.attempted.saturating_add(units);
+        if is_unmet {
+            self.flags.replace(HotFlags::HAS_UNMET_DEMAND, true);
+        }
+    }
+
+    /// The units that the next delta may claim. Peers take a claim above the usage for a denial, so
+    /// units that were returned do not count.
+    #[inline]
+    pub(super) fn claimable(&self) -> u64 {
+        match self.flags.contains(HotFlags::HAS_UNMET_DEMAND) {
+            true => self.attempted,
+            false => self.attempted.min(self.unpublished.max(0).unsigned_abs()),
+        }
+    }
+
+    pub(super) fn clear_attempts(&mut self) {
+        self.attempted = 0;
+        self.flags.replace(HotFlags::HAS_UNMET_DEMAND, false);
     }
 
     /// Records that this node or a peer has denied a check at a low level.
@@ -189,7 +217,7 @@ impl HotState {
         self.open(spent);
         self.demand_in_flight = self.demand_in_flight.saturating_add(demand);
         self.recent_claims = 0;
-        self.attempted = 0;
+        self.clear_attempts();
         spent
     }
 
@@ -245,7 +273,7 @@ impl HotState {
 
     /// Whether the bucket has requested an early flush that has not happened yet.
     pub(super) fn wants_early_flush(&self) -> bool {
-        self.queues.contains(FlushQueues::EARLY)
+        self.flags.contains(HotFlags::IN_EARLY)
             || self.rare.as_ref().is_some_and(|rare| rare.is_flush_postponed)
     }
 
@@ -333,7 +361,7 @@ impl HotState {
             && self.attempted == 0
             && self.demand_in_flight == 0
             && self.open_deltas == 0
-            && self.queues == FlushQueues::NONE
+            && self.flags == HotFlags::NONE
             && self.own_demand.saturating_add(self.peer_demand) < IDLE
     }
 

@@ -39,13 +39,15 @@ pub(super) struct ShareReservation {
     pub(super) cost: u64,
     /// At least 1.
     checks: u64,
+    /// The units of the deferred checks that wait for it to end.
+    queued: u64,
     progress: Progress,
     until_ns: u64,
     /// When the reservation ends if a peer objects. `None` means that a deferred check waits for
     /// it.
     yields_ns: Option<u64>,
     /// A peer has objected, or a check of another cost waits for the reservation to end.
-    pub(super) is_contested: bool,
+    is_contested: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +85,16 @@ impl ShareReservation {
         self.cost * self.checks
     }
 
+    /// The units of the deferred checks that wait for it, or behind it.
+    pub(super) fn waiting_units(&self) -> u64 {
+        self.queued.saturating_add(if self.is_kept() { 0 } else { self.units() })
+    }
+
+    /// Whether it can still grow, because no batch carries it yet.
+    pub(super) fn is_joinable(&self) -> bool {
+        self.progress == Progress::Unpublished
+    }
+
     /// Whether every peer has acknowledged it.
     pub(super) fn is_granted(&self) -> bool {
         self.progress == Progress::Acknowledged
@@ -102,6 +114,10 @@ impl ShareReservation {
 impl ShareReservations {
     pub(super) fn own(&self) -> Option<ShareReservation> {
         self.own
+    }
+
+    pub(super) fn is_contested(&self) -> bool {
+        self.own.is_some_and(|own| own.is_contested)
     }
 
     /// Units that all nodes have reserved.
@@ -141,7 +157,7 @@ impl ShareReservations {
     /// if one of this cost is already published, because it can then no longer grow.
     pub(super) fn reserve(&mut self, cost: u64, now_ns: u64) -> bool {
         match self.own.as_mut().filter(|own| own.cost == cost) {
-            Some(own) if own.progress == Progress::Unpublished => own.checks += 1,
+            Some(own) if own.is_joinable() => own.checks += 1,
             Some(_) => return false,
             None => {
                 let (progress, until_ns) =
@@ -149,6 +165,7 @@ impl ShareReservations {
                 self.own = Some(ShareReservation {
                     cost,
                     checks: 1,
+                    queued: 0,
                     progress,
                     until_ns,
                     yields_ns: None,
@@ -171,6 +188,21 @@ impl ShareReservations {
     pub(super) fn contest(&mut self) {
         if let Some(own) = &mut self.own {
             own.is_contested = true;
+        }
+    }
+
+    /// Records that a deferred check of `units` waits behind the local reservation.
+    pub(super) fn enqueue(&mut self, units: u64) {
+        if let Some(own) = &mut self.own {
+            own.queued = own.queued.saturating_add(units);
+        }
+    }
+
+    /// Undoes [`Self::enqueue`] before the check is retried. If it waited elsewhere, the queue looks
+    /// too short until the reservation ends, which denies nothing.
+    pub(super) fn dequeue(&mut self, units: u64) {
+        if let Some(own) = &mut self.own {
+            own.queued = own.queued.saturating_sub(units);
         }
     }
 

@@ -155,7 +155,9 @@ impl<'p> RuleLane<'p> {
                 match (bucket.peers.group.view.isolated, rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
                     (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
-                    _ => bucket.test(share, cost).filter(|denial| !is_excused(denial)),
+                    _ => bucket
+                        .test(share, cost, self.matched.is_reserved)
+                        .filter(|denial| !is_excused(denial)),
                 }
             }
             Counting::Overflow { weight } => {
@@ -254,7 +256,7 @@ impl<'p> RuleLane<'p> {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(units),
             Counting::Replicated(share) => {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
-                bucket.test(share, units).filter(|(reason, _)| *reason == Reason::Limit)
+                bucket.test(share, units, false).filter(|(reason, _)| *reason == Reason::Limit)
             }
             Counting::Overflow { weight } => {
                 self.overflow(request).test(units.saturating_mul(*weight))
@@ -355,6 +357,9 @@ impl<'p> RuleLane<'p> {
 
     /// Computes this node's share, and books the replication state. Returns `false` without room.
     fn open_replicated(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+        if intent.is_retry && !self.matched.is_reserved {
+            shard.replicated(&mut self.bucket).resume(self.matched.cost);
+        }
         self.find_share(shard);
         let (Counting::Replicated(share), cost) = (&self.counting, self.matched.cost) else {
             return true;

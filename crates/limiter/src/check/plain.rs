@@ -65,7 +65,7 @@ fn check_replicated(
     cost: u64,
 ) -> Option<(Option<BucketDenial>, BucketReading)> {
     let mut share = bucket.share();
-    let denial = bucket.test(&share, cost);
+    let denial = bucket.test(&share, cost, false);
     // Such a check may need a reservation or a deferral.
     if matches!(denial, Some((Reason::Share, _))) || bucket.peers.group.view.isolated {
         return None;

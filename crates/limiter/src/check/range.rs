@@ -23,7 +23,7 @@ impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
         // A member that cannot wait for more grants what its share covers.
         let is_stuck = |probe: &mut RuleLane<'p>, locked: &mut LockedRequest<'_, 'p>| {
             probe.test(locked);
-            (probe.is_short() && !(may_defer && probe.is_worth_waiting())).then_some(0)
+            (probe.denial.is_some() && !(may_defer && probe.is_worth_waiting())).then_some(0)
         };
         if self.least(is_stuck) > 0 {
             return most;

@@ -209,8 +209,8 @@ fn sum_up<'u>(
 fn republish_demand(bucket: &mut ReplicatedBucket<'_>) {
     let Some(hot) = &mut bucket.usage.hot else { return };
     let units = bucket.parameters.scale.units(std::mem::take(&mut hot.own_demand));
-    hot.attempted = hot.attempted.saturating_add(units);
     if units > 0 {
+        hot.attempt(units, true);
         bucket.mark_dirty();
     }
 }

@@ -56,6 +56,16 @@ fn distant_members_deny_no_honest_key_whose_callers_wait() {
     }
 }
 
+/// The checks of keys above their limit waited too, and left no place for those of honest keys.
+#[test]
+fn busy_keys_at_a_distance_leave_room_for_honest_ones() {
+    let limit = limits()[1].by(SimAlgorithm::SlidingWindow);
+    let (round_trip_ns, wait) = (150 * MS, CallerWait::Needed);
+    let run = FleetRun { round_trip_ns, wait, ..on_a_lan(3, limit, FleetKeys::Zipf, 10_000) };
+    let figures = assert_holds(&run, 0.5);
+    assert!(figures.share_percent <= 1.0, "overload must read `limit`: {figures:#?}");
+}
+
 #[test]
 fn a_wait_below_the_round_trip_denies_honest_bursts_at_once() {
     let run = on_a_lan(3, limits()[2], FleetKeys::New, 100);

@@ -3,7 +3,7 @@
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::bucket::footprint::{Footprint, Headroom};
 use crate::bucket::group::GroupView;
-use crate::bucket::hot::{FlushQueues, HotState};
+use crate::bucket::hot::{HotFlags, HotState};
 use crate::bucket::parameters::Parameters;
 use crate::bucket::peers::ShardPeers;
 use crate::bucket::record::BucketUsage;
@@ -118,8 +118,8 @@ impl ReplicatedBucket<'_> {
 
     #[inline(always)]
     fn share_of(&self, group: &GroupView, level: i128, deduction: Deduction) -> Share {
-        let (hot, interval_ns) = (self.usage.hot.as_ref(), self.peers.sync.sync_interval_ns);
-        Share::new(self.parameters, self.id.hash, (level, deduction), hot, group, interval_ns)
+        let (hot, sync) = (self.usage.hot.as_ref(), &self.peers.sync);
+        Share::new(self.parameters, self.id.hash, (level, deduction), hot, group, sync)
     }
 
     fn deduction(&self) -> Deduction {
@@ -363,8 +363,7 @@ impl ReplicatedBucket<'_> {
     /// Makes the next sync round visit this hot bucket.
     #[inline]
     pub(crate) fn mark_dirty(&mut self) {
-        if self.usage.hot.as_mut().is_some_and(|hot| !hot.queues.replace(FlushQueues::ROUND, true))
-        {
+        if self.usage.hot.as_mut().is_some_and(|hot| !hot.flags.replace(HotFlags::IN_ROUND, true)) {
             self.peers.push_dirty(self.id);
         }
     }
@@ -375,7 +374,7 @@ impl ReplicatedBucket<'_> {
         let Some(hot) = &mut self.usage.hot else { return };
         if hot.open_deltas > 0 && !hot.needs_publishing() {
             hot.postpone_flush();
-        } else if !hot.queues.replace(FlushQueues::EARLY, true) {
+        } else if !hot.flags.replace(HotFlags::IN_EARLY, true) {
             self.peers.sync.queue_early(self.id);
         }
     }

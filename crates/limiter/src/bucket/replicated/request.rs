@@ -12,9 +12,9 @@ use crate::model::{Op, Reason, Wait, When};
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
     /// the whole group lacks them or the bucket is overloaded. It is `Share` if the node can get
-    /// them from its peers.
+    /// them from its peers, or if the check `is_reserved` and waits for them already.
     #[inline(always)]
-    pub(crate) fn test(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
+    pub(crate) fn test(&self, share: &Share, cost: u64, is_reserved: bool) -> Option<BucketDenial> {
         let (parameters, ticks) = (self.parameters, self.parameters.ticks(cost));
         if cost > parameters.capacity() {
             return Some((Reason::Limit, Wait::NEVER));
@@ -28,10 +28,13 @@ impl ReplicatedBucket<'_> {
             return None;
         }
         let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
-        Some(match (cost == 1 && share.is_overloaded(parameters), parameters.level()) {
-            (true, Some(_)) => (Reason::Limit, self.until_own_unit(share)),
-            (true, None) => (Reason::Limit, acknowledged),
-            (false, _) => (Reason::Share, acknowledged.max(share.until_unit_each(parameters))),
+        let is_waiting = is_reserved && share.has_reservation();
+        Some(if is_waiting || !share.is_overloaded(parameters, cost) {
+            (Reason::Share, acknowledged.max(share.until_unit_each(parameters)))
+        } else if cost == 1 && share.is_drained(parameters) && parameters.level().is_some() {
+            (Reason::Limit, self.until_own_unit(share))
+        } else {
+            (Reason::Limit, acknowledged)
         })
     }
 
@@ -40,7 +43,7 @@ impl ReplicatedBucket<'_> {
     #[inline(always)]
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, is_denied: bool) {
         if let Some(hot) = &mut self.usage.hot {
-            hot.attempted = hot.attempted.saturating_add(cost);
+            hot.attempt(cost, is_denied);
             if is_denied && !share.has_recovered(self.parameters) {
                 hot.record_denial();
             }
@@ -69,10 +72,6 @@ impl ReplicatedBucket<'_> {
             (Op::Refund, Some(counter)) => -self.refund_count(counter, cost),
             (Op::Reset, Some(counter)) => -self.refund_count(counter, u64::MAX),
         };
-        if let Some(hot) = self.usage.hot.as_mut().filter(|_| units < 0) {
-            // Demand beyond the usage would look like a denial.
-            hot.attempted = hot.attempted.saturating_sub(units.unsigned_abs());
-        }
         if units != 0 {
             self.schedule(share, false);
             share.spend(parameters.signed_ticks(units));
@@ -100,7 +99,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Like [`Self::read`], after the `denial` of `cost` units, if any. An overloaded bucket has
-    /// nothing left for the client that it denies.
+    /// less than that cost left for the client that it denies.
     #[inline(always)]
     pub(crate) fn read_after(
         &self,
@@ -109,7 +108,8 @@ impl ReplicatedBucket<'_> {
         denial: Option<BucketDenial>,
     ) -> BucketReading {
         let (reading, is_limit) = (self.read(share), matches!(denial, Some((Reason::Limit, _))));
-        if is_limit && cost == 1 { BucketReading { remaining: 0, ..reading } } else { reading }
+        let most = if is_limit { cost.saturating_sub(1) } else { u64::MAX };
+        BucketReading { remaining: reading.remaining.min(most), ..reading }
     }
 
     /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the

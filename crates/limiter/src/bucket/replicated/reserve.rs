@@ -23,6 +23,24 @@ impl ReplicatedBucket<'_> {
     /// theirs. In both cases it returns the time until the units should be available. Otherwise it
     /// releases any reservation of the check, and returns `None`.
     pub(crate) fn reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
+        let wait = self.try_reserve(share, check);
+        if check.is_deferred
+            && !*check.is_reserved
+            && let Some(reservations) = self.reservations()
+        {
+            reservations.enqueue(check.cost);
+        }
+        wait
+    }
+
+    /// Takes a deferred check of `cost` without a reservation out of the queue, for its retry.
+    pub(crate) fn resume(&mut self, cost: u64) {
+        if let Some(reservations) = self.reservations() {
+            reservations.dequeue(cost);
+        }
+    }
+
+    fn try_reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
         let has_free = share.has_free(self.parameters.ticks(check.cost));
         let may_reserve =
             check.may_pass && share.may_reserve(self.parameters, check.cost, check.is_deferred);
@@ -44,9 +62,11 @@ impl ReplicatedBucket<'_> {
 
     /// Ends the reservation of one check of `cost`.
     pub(crate) fn release(&mut self, cost: u64) {
-        if self.reservations().is_some_and(|it| it.release(cost)) {
+        let Some(reservations) = self.reservations() else { return };
+        let is_contested = reservations.is_contested();
+        if reservations.release(cost) {
             self.peers.sync.count(SyncEvent::Released);
-            self.flush_early();
+            self.announce_end(is_contested);
         }
     }
 
@@ -54,14 +74,19 @@ impl ReplicatedBucket<'_> {
     pub(super) fn use_reservation(&mut self, share: &Share, cost: u64) {
         if share.fits_reservation(self.parameters, cost) {
             let reservations = self.reservations().expect("the share has a reservation");
-            let is_contested = reservations.own().is_some_and(|own| own.is_contested);
+            let is_contested = reservations.is_contested();
             reservations.spend(cost);
-            self.flush_early();
-            if is_contested {
-                self.peers.sync.await_early();
-            }
+            self.announce_end(is_contested);
         } else {
             self.release(cost);
+        }
+    }
+
+    /// Flushes the end of a reservation. If it was contested, a deferred check may wait for that.
+    fn announce_end(&mut self, is_contested: bool) {
+        self.flush_early();
+        if is_contested {
+            self.peers.sync.await_early();
         }
     }
 

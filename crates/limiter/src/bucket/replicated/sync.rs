@@ -3,7 +3,7 @@
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::Counter;
-use crate::bucket::hot::FlushQueues;
+use crate::bucket::hot::HotFlags;
 use crate::bucket::parameters::SLACK;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::divide;
@@ -54,7 +54,7 @@ impl ReplicatedBucket<'_> {
         let total = hot.unpublished;
         let older = hot.publish_older(expired);
         if hot.unpublished == 0 && demand == 0 && !hot.needs_publishing() && older.is_empty() {
-            hot.attempted = 0;
+            hot.clear_attempts();
             return self.cool();
         }
         let when = hot.unpublished_times().last().map_or(current, |(when, _)| *when);
@@ -87,15 +87,14 @@ impl ReplicatedBucket<'_> {
     #[inline]
     fn claim(&self) -> u32 {
         let (scale, Some(hot)) = (self.parameters.scale, &self.usage.hot) else { return 0 };
-        let is_plenty = || {
-            hot.attempted <= SLACK
-                || self.share_in_group().is_plenty(self.parameters, hot.attempted)
-        };
+        let units = hot.claimable();
+        let is_plenty =
+            || units <= SLACK || self.share_in_group().is_plenty(self.parameters, units);
         if !hot.has_recent_denial() && is_plenty() {
             return 0;
         }
         let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
-        scale.demand(hot.attempted).min(scale.fair(self.peers.group.reach).saturating_sub(claimed))
+        scale.demand(units).min(scale.fair(self.peers.group.reach).saturating_sub(claimed))
     }
 
     /// Takes the bucket off the queue of `flush`, and returns whether it may publish now. It
@@ -104,9 +103,9 @@ impl ReplicatedBucket<'_> {
     fn dequeue(&mut self, flush: Flush) -> bool {
         let Some(hot) = &mut self.usage.hot else { return false };
         if matches!(flush, Flush::Round { .. }) {
-            hot.queues.replace(FlushQueues::ROUND, false);
+            hot.flags.replace(HotFlags::IN_ROUND, false);
         }
-        let was_early = hot.queues.replace(FlushQueues::EARLY, false);
+        let was_early = hot.flags.replace(HotFlags::IN_EARLY, false);
         // Another flush may have served the request for an early one.
         let is_wanted = flush != Flush::Early || was_early;
         let is_urgent = flush == Flush::Forced || hot.needs_publishing();

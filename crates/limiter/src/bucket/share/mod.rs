@@ -8,6 +8,7 @@ use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
 use super::reservation::{ShareReservation, ShareReservations};
+use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
 use crate::model::{Accuracy, View};
@@ -44,6 +45,8 @@ pub(crate) struct Share {
     reach: usize,
     size: usize,
     sync_interval_ns: u64,
+    /// The shortest round trip to the slowest peer.
+    round_trip_ns: u64,
 }
 
 impl Share {
@@ -54,7 +57,7 @@ impl Share {
         (level, deduction): (i128, Deduction),
         hot: Option<&HotState>,
         group: &GroupView,
-        sync_interval_ns: u64,
+        sync: &SyncState,
     ) -> Self {
         let capacity = group.quota(parameters, parameters.full(), hash);
         // A refund that missing members lack belongs to this group only in part.
@@ -80,7 +83,8 @@ impl Share {
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
             reach: group.reach,
             size: group.size,
-            sync_interval_ns,
+            sync_interval_ns: sync.sync_interval_ns,
+            round_trip_ns: sync.round_trip().least_ns,
         };
         if group.reach > 1 {
             share.allowance = share.divide(parameters, &group.view, hash);
@@ -194,6 +198,14 @@ impl Share {
                     && own.cost < units
                     && self.has_free(cost - parameters.ticks(own.units()))
             }
+        }
+    }
+
+    /// Whether a check of `units` gets a reservation without waiting for another one to end.
+    fn may_reserve_now(&self, parameters: &Parameters, units: u64) -> bool {
+        match self.reservation.filter(|own| own.cost == units) {
+            Some(own) => own.is_joinable() && self.has_free(parameters.ticks(units)),
+            None => self.may_reserve(parameters, units, true),
         }
     }
 

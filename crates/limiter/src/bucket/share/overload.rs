@@ -3,24 +3,36 @@
 use super::Share;
 use crate::bucket::parameters::Parameters;
 
-/// A level is low below the refill of this many sync intervals. Under steady overload, the shares
-/// keep it at a little more than one.
+/// A level is low below the refill of this many sync intervals and round trips. Under steady
+/// overload, the shares keep it at a little more than one of each.
 const LOW_INTERVALS: u64 = 2;
 
 impl Share {
-    /// Whether the key asks for more than its limit: a check was denied, and the level is still
-    /// low. Coordination would gain nothing then, because the shares hand out all of the refill.
-    pub(crate) fn is_overloaded(&self, parameters: &Parameters) -> bool {
-        self.is_drained(parameters)
-            && self.reservation.is_none()
-            // A window or log cannot save its last units until the ranks reach them.
-            && (parameters.level().is_some() || !self.is_scarce(parameters))
+    /// Whether a check of `units`, which the share does not cover, shows that the key asks for more
+    /// than its limit. It must not wait then, or one key would take all places for deferred checks.
+    pub(crate) fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
+        if self.is_drained(parameters) {
+            // The shares hand out all single units of a level. A window or log cannot save its last
+            // ones until the ranks reach them.
+            let needs_reservation =
+                units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
+            return !(needs_reservation && self.may_reserve_now(parameters, units));
+        }
+        // An exact limiter would have charged the checks that wait, and refilled since.
+        let waiting = self.reservation.map_or(0, |own| own.waiting_units());
+        let refill = parameters.flow(self.round_trip_ns);
+        waiting > 0 && !self.group_has(parameters.ticks(waiting.saturating_add(units)) - refill)
     }
 
     /// Whether a check was denied recently, and few units have returned since.
-    pub(super) fn is_drained(&self, parameters: &Parameters) -> bool {
-        self.has_recent_denial
-            && (parameters.ticks(1)..self.low_mark(parameters)).contains(&self.divided())
+    pub(crate) fn is_drained(&self, parameters: &Parameters) -> bool {
+        self.has_recent_denial && {
+            let (unit, mark, free) =
+                (parameters.ticks(1), self.low_mark(parameters), self.divided());
+            // If all units are reserved, their client may be gone, and a check must be able to object.
+            let left = if free >= unit { free } else { free + self.reserved };
+            mark > unit && left < mark
+        }
     }
 
     /// Whether the level is so high that a denial is no sign of overload.
@@ -34,7 +46,7 @@ impl Share {
         if self.reach == 1 || !parameters.refills_steadily() {
             return 0;
         }
-        let refill = parameters.flow(LOW_INTERVALS * self.sync_interval_ns);
+        let refill = parameters.flow(LOW_INTERVALS * (self.sync_interval_ns + self.round_trip_ns));
         (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2)
     }
 

@@ -229,8 +229,14 @@ proptest! {
             sync_within(&group, now, &sides);
             if verdict.reason == limiter::Reason::Limit && verdict.retry_after != limiter::Wait::NEVER {
                 let wait = verdict.retry_after.to_ns();
-                let early = check(&group.nodes[at], now + wait - 1, "alice");
-                prop_assert!(!early.allowed, "passed a nanosecond early");
+                // A denial can overload a limit that refills more than a unit in two intervals. The
+                // wait then lasts until every node has a unit, which takes at most that much longer.
+                let may_overload = count * 2 * super::INTERVAL > 60 * SECOND;
+                let extra = if may_overload { 2 * super::INTERVAL } else { 0 };
+                if wait > extra {
+                    let early = check(&group.nodes[at], now + wait - extra - 1, "alice");
+                    prop_assert!(!early.allowed, "passed a nanosecond early");
+                }
                 now += wait;
                 let late = check(&group.nodes[at], now, "alice");
                 prop_assert!(late.reason != limiter::Reason::Limit, "{:?}", late);

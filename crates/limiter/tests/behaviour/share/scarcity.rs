@@ -1,6 +1,6 @@
 //! Nodes coordinate only where units are scarce.
 
-use limiter::{Delta, Limit, Op, Quota, Reason, Request, TogetherAnswer};
+use limiter::{Answer, Delta, Limit, Op, Quota, Reason, Request, Ticket, TogetherAnswer};
 
 use super::{Group, decided, deferred, sender};
 use crate::support::{HOUR, MS, SECOND, START, bucket};
@@ -79,11 +79,67 @@ fn overload_is_reported_as_limit_and_defers_nothing() {
     assert!(group.nodes.iter().all(|node| node.share_counts().share_denied == 0));
 }
 
+/// The tickets and the reasons of `calls` checks of `cost` at `at`, which may wait.
+fn ask(
+    group: &Group,
+    at: usize,
+    now_ns: u64,
+    cost: u64,
+    calls: usize,
+) -> (Vec<Ticket>, Vec<Reason>) {
+    let (mut tickets, mut reasons) = (Vec::new(), Vec::new());
+    for _ in 0..calls {
+        match group.nodes[at].check(now_ns, &alice().with_cost(cost), true).unwrap() {
+            Answer::Held(ticket) => tickets.push(ticket),
+            Answer::Decided(decision) => reasons.push(decision.verdict.reason),
+        }
+    }
+    (tickets, reasons)
+}
+
+#[test]
+fn no_more_checks_wait_than_the_bucket_can_admit() {
+    let log = Quota::SlidingLog { limit: 100, period_ns: HOUR };
+    for (quota, cost) in [(bucket(100, 100, HOUR), 1), (bucket(100, 100, HOUR), 5), (log, 2)] {
+        let group = Group::sharing(3, quota);
+        let (mut tickets, mut reasons) = ask(&group, 0, START, cost, 50 / cost as usize);
+        // The first reservation is on its way, so that the flood must wait behind it.
+        assert!(!group.due(0, START).is_empty());
+        let (more_tickets, more_reasons) = ask(&group, 0, START, cost, 1_000);
+        tickets.extend(more_tickets);
+        reasons.extend(more_reasons);
+        let admitted = reasons.iter().filter(|it| **it == Reason::Ok).count();
+        assert_eq!((admitted + tickets.len()) as u64 * cost, 100);
+        assert!(reasons[admitted..].iter().all(|it| *it == Reason::Limit));
+
+        // A retry keeps its place, and is not counted twice.
+        for ticket in tickets {
+            drop(deferred(group.nodes[0].retry(START, ticket, false)));
+        }
+    }
+}
+
+#[test]
+fn under_overload_a_large_check_waits_only_for_its_own_reservation() {
+    let group = Group::sharing(3, bucket(100, 100, SECOND));
+    group.nodes[0].decide(START, &alice().with_op(Op::Debit).with_cost(100)).unwrap();
+    group.sync_round(START);
+    assert_eq!(group.passes(0, START, "alice", 1), 0);
+    group.sync_round(START);
+    let now_ns = START + 300 * MS;
+    let (first, _) = ask(&group, 1, now_ns, 10, 1);
+    assert_eq!(first.len(), 1);
+    assert!(!group.due(1, now_ns).is_empty());
+    let verdict =
+        decided(group.nodes[1].check(now_ns, &alice().with_cost(10), true).unwrap()).verdict;
+    assert_eq!((verdict.reason, verdict.remaining), (Reason::Limit, Some(9)));
+}
+
 /// Whether `at` admits `calls` checks of one unit, which may wait.
 fn admits_all(group: &Group, at: usize, now_ns: u64, calls: usize) -> bool {
     (0..calls).all(|_| {
         let mut answer = group.nodes[at].check(now_ns, &alice(), true).unwrap();
-        if let limiter::Answer::Held(ticket) = answer {
+        if let Answer::Held(ticket) = answer {
             group.sync_round(now_ns);
             answer = group.nodes[at].retry(now_ns, ticket, false);
         }
@@ -112,6 +168,18 @@ fn a_refund_does_not_look_like_a_denial() {
     group.nodes[0].decide(START, &alice().with_op(Op::Refund).with_cost(2)).unwrap();
     group.sync_round(START);
     assert!(admits_all(&group, 1, START, 30));
+}
+
+#[test]
+fn a_refund_of_published_units_does_not_look_like_a_denial() {
+    let group = Group::sharing(3, bucket(100, 100, SECOND));
+    for (op, cost) in [(Op::Debit, 80), (Op::Refund, 10)] {
+        group.sync_round(START);
+        group.nodes[0].decide(START, &alice().with_op(op).with_cost(cost)).unwrap();
+    }
+    assert_eq!(group.passes(0, START, "alice", 6), 6);
+    group.sync_round(START);
+    assert!(admits_all(&group, 1, START, 24));
 }
 
 #[test]
