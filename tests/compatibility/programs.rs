@@ -12,6 +12,7 @@ mod limiter_algorithms;
 mod limiter_in_process;
 mod limiter_reservations;
 mod member_in_process;
+mod member_paused;
 mod member_reservations;
 mod tower_layer;
 

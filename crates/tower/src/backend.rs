@@ -18,14 +18,15 @@ const SWEEP_BUCKETS: usize = 8 * 1024;
 const HEADER_BYTES_MAX: usize = 2 * 1024;
 /// The longest wait of a member's deferred check, as on a node.
 #[cfg(feature = "member")]
-const MAX_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+pub(crate) const MAX_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// What decides the checks of a layer.
 #[derive(Debug)]
 pub(crate) enum LimitBackend {
     InProcess(Arc<Limiter>, SweepTimer),
+    /// The duration bounds the wait of a deferred check.
     #[cfg(feature = "member")]
-    Member(member::Member, SweepTimer),
+    Member(member::Member, std::time::Duration, SweepTimer),
     Node(Client),
 }
 
@@ -59,9 +60,8 @@ impl LimitBackend {
                 Ok(describe(limiter, now_ns, request, &decision))
             }
             #[cfg(feature = "member")]
-            Self::Member(member, timer) => {
-                let decision =
-                    member.acquire(request, member.wait_needed().min(MAX_WAIT_MAX)).await?;
+            Self::Member(member, max_wait, timer) => {
+                let decision = member.acquire(request, member.wait_needed().min(*max_wait)).await?;
                 let now_ns = (member.clock().now_ns)();
                 if timer.is_due(now_ns) {
                     sweep(member.limiter(), now_ns);

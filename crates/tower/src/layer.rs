@@ -66,10 +66,21 @@ impl RateLimitLayer {
     }
 
     /// Decides as a member of a cluster, whose limiter the layer also sweeps. Requests get 503
-    /// until the member is [ready](member::Member::ready).
+    /// until the member is [ready](member::Member::ready). A deferred check gets the
+    /// [wait that the cluster needs](member::Member::wait_needed), up to one second.
     #[cfg(feature = "member")]
     pub fn from_member(member: member::Member) -> Self {
-        Self::from_backend(LimitBackend::Member(member, SweepTimer::default()))
+        Self::from_member_with_max_wait(member, crate::backend::MAX_WAIT_MAX)
+    }
+
+    /// Like [`Self::from_member`], but no check waits longer than `max_wait` for the peers. Below
+    /// one round trip, bursts and large costs are denied although units are left.
+    #[cfg(feature = "member")]
+    pub fn from_member_with_max_wait(
+        member: member::Member,
+        max_wait: std::time::Duration,
+    ) -> Self {
+        Self::from_backend(LimitBackend::Member(member, max_wait, SweepTimer::default()))
     }
 
     /// Asks the node in `RLNODE_ADDR`, or else the one on this host. Requests pass while it is
