@@ -35,8 +35,8 @@ pub fn setting_warnings(member: &MemberStatus, plan: &Plan) -> Vec<String> {
     by_timeout.into_iter().chain(by_forgetting).collect()
 }
 
-/// Returns a warning if `denied` recent checks lacked a share, and the peers are too distant for
-/// callers with the fixed wait.
+/// Returns a warning if `denied` recent checks lacked a share and could not wait for it, because the
+/// peers are too distant for callers with the fixed wait.
 pub fn latency_warning(round_trip: RoundTrip, denied: u64) -> Option<String> {
     (denied > 0 && exceeds_fixed_wait(round_trip)).then(|| {
         format!(

@@ -1,5 +1,7 @@
 //! Describes for `rlnode explain` what a limit costs its callers at a cluster's size and distance.
 
+use std::time::Duration;
+
 use limiter::{Accuracy, Quota, Rate};
 
 use super::warnings::Capacity;
@@ -28,6 +30,12 @@ pub(super) fn describe_cost(
     if accuracy == Accuracy::Fast {
         let words = "checks are denied for `share` until the peers acknowledge";
         lines.push(("beyond that", format!("{words}, {}", describe_round_trip(profile))));
+        return lines;
+    }
+    if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
+        let longest = display::wait(Some(profile.wait_needed()));
+        let words = format!("checks are denied for `share`: none may wait longer than {longest}");
+        lines.push(("beyond that", words));
         return lines;
     }
     if units < members && !is_short {
@@ -111,6 +119,12 @@ mod tests {
         let profile = ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us: us };
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
         describe_cost(&profile, accuracy, quota, false).into_iter().map(line).collect()
+    }
+
+    #[test]
+    fn no_check_waits_for_a_round_trip_above_the_longest_wait() {
+        let text = render(3, Some(2_000_000), Accuracy::Balanced, &bucket(100, 1));
+        assert!(text.ends_with("denied for `share`: none may wait longer than 1 s\n"), "{text}");
     }
 
     #[test]

@@ -208,7 +208,10 @@ impl<'c> ExplainedRule<'c> {
         let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
         let mut lines = Vec::new();
         if let Deployment::Cluster(cluster, profile) = &self.deployment {
-            lines = describe_cost(profile, limit.accuracy, quota, is_short);
+            // No check waits for a shadow limit.
+            if !limit.shadow {
+                lines = describe_cost(profile, limit.accuracy, quota, is_short);
+            }
             warned.extend(warnings::for_rule(name, quota, limit.accuracy, profile));
             warned.extend(warnings::for_rule_across_regions(
                 name,
@@ -617,6 +620,11 @@ Every limit that matches";
         assert!(one.contains("  isolated      continues with the partition quota"), "{one}");
         let login = explain(&config, Some("login")).expect("an explanation");
         assert!(login.contains("  isolated      allows everything, and counts it\n"), "{login}");
+
+        let file = file.replace("rate = \"100/h\"", "rate = \"100/h\"\nshadow = true");
+        let config = parse(file.as_bytes(), Path::new("c.toml"), &node).expect("a valid file");
+        let shadow = explain(&config, Some("per-key/pro")).expect("an explanation");
+        assert!(one.contains("a check waits") && !shadow.contains("a check waits"), "{shadow}");
     }
 
     #[test]

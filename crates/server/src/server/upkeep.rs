@@ -11,6 +11,7 @@ use crate::audit::session;
 use crate::certificate::expiry_warning;
 use crate::distance::{latency_warning, setting_warnings};
 use crate::labels::ListenerAddress;
+use crate::labels::ListenerKind;
 use crate::log::Throttle;
 use crate::node::Node;
 use crate::reload::watch::{POLL_INTERVAL, Watcher};
@@ -123,7 +124,9 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
         }
         // A standalone node has no peers to watch.
         let Some(status) = node.engine().member_status().await else { return };
-        let (now_ns, denied) = (node.clock().now_ns(), status.cluster.shares.share_denied);
+        let now_ns = node.clock().now_ns();
+        let denied =
+            ListenerKind::ALL.map(|it| node.counters().short_waits(it)).iter().sum::<u64>();
         of_settings.update(now_ns, &setting_warnings(&status, &node.limiter().plan()));
         let recent = denied.saturating_sub(std::mem::replace(&mut denied_before, denied));
         of_callers.update(now_ns, latency_warning(status.round_trip, recent).as_slice());
