@@ -27,6 +27,8 @@ const NEW_KEYS_PER_S: u64 = 150_000;
 const GOAL_KEYS: u64 = 1_000_000;
 /// The time for work that follows a load: two sync rounds, and the allocator's release of memory.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Within this time, the sweep visits every table and shrinks it.
+const SWEEP_ROUND: Duration = Duration::from_secs(10);
 const NS_PER_US: f64 = 1000.0;
 const DELTAS_RECEIVED: &str = "rlnode_cluster_deltas_total{direction=\"received\"}";
 
@@ -199,13 +201,17 @@ fn run_load(
     })
 }
 
-/// Waits up to `timeout` until `member` has no hot bucket, and returns how many are left.
+/// Waits up to `timeout` until `member` has no hot bucket and has released their memory. Returns how
+/// many hot buckets are left.
 fn settle(member: &LocalNode, timeout: Duration) -> Result<u64, BenchError> {
     let deadline_ns = clock::now_ns() + to_ns(timeout);
     loop {
         let hot_buckets = member.cluster()?.motions;
-        member.watch_for(PAUSE)?;
-        if hot_buckets == 0 || clock::now_ns() >= deadline_ns {
+        let left = Duration::from_nanos(deadline_ns.saturating_sub(clock::now_ns()));
+        member.watch_for(
+            PAUSE + if hot_buckets == 0 { SWEEP_ROUND.min(left) } else { Duration::ZERO },
+        )?;
+        if hot_buckets == 0 || left.is_zero() {
             return Ok(hot_buckets);
         }
     }

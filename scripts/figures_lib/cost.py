@@ -147,7 +147,7 @@ SECTIONS = [
         "Member",
         """A standalone node and a member take turns under the same load: a million
         keys in UDP frames of 64. CPU time and resident memory are those of the whole
-        process. Memory has settled once no bucket is hot.""",
+        process. Memory has settled once no bucket is hot and the sweep has run.""",
         [MEMBER],
         lambda reader: [reader.block(MEMBER, member)],
     ),
