@@ -62,15 +62,15 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 514,
+            permille: 527,
             class: "disturbed",
             seed: 16,
-            units: 54,
+            units: 68,
             units_class: "disturbed",
             units_seed: 17,
         },
         fast_undisturbed: Find {
-            permille: 144,
+            permille: 80,
             class: "undisturbed",
             seed: 18,
             units: 9,
@@ -78,7 +78,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 738,
+            permille: 749,
             class: "disturbed",
             seed: 18,
             units: 50,
@@ -89,7 +89,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 3,
         undisturbed: Find {
-            permille: 94,
+            permille: 113,
             class: "undisturbed",
             seed: 16,
             units: 10,
@@ -97,7 +97,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 515,
+            permille: 525,
             class: "disturbed",
             seed: 16,
             units: 49,
@@ -105,7 +105,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         fast_undisturbed: Find {
-            permille: 98,
+            permille: 118,
             class: "undisturbed",
             seed: 18,
             units: 8,
@@ -113,7 +113,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 7,
         },
         fast_disturbed: Find {
-            permille: 719,
+            permille: 721,
             class: "disturbed",
             seed: 18,
             units: 34,
@@ -124,7 +124,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 5,
         undisturbed: Find {
-            permille: 97,
+            permille: 102,
             class: "undisturbed",
             seed: 16,
             units: 6,
@@ -132,10 +132,10 @@ pub const WORST: [Worst; 7] = [
             units_seed: 5,
         },
         disturbed: Find {
-            permille: 503,
+            permille: 517,
             class: "disturbed",
             seed: 16,
-            units: 23,
+            units: 29,
             units_class: "disturbed",
             units_seed: 17,
         },
@@ -148,7 +148,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 23,
         },
         fast_disturbed: Find {
-            permille: 710,
+            permille: 723,
             class: "disturbed",
             seed: 18,
             units: 24,
@@ -159,12 +159,12 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 7,
         undisturbed: Find {
-            permille: 72,
+            permille: 81,
             class: "undisturbed",
             seed: 16,
-            units: 5,
+            units: 10,
             units_class: "undisturbed",
-            units_seed: 13,
+            units_seed: 17,
         },
         disturbed: Find {
             permille: 850,
@@ -175,9 +175,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 13,
         },
         fast_undisturbed: Find {
-            permille: 67,
+            permille: 75,
             class: "undisturbed",
-            seed: 10,
+            seed: 18,
             units: 40,
             units_class: "undisturbed",
             units_seed: 27,
@@ -194,10 +194,10 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 53,
+            permille: 74,
             class: "undisturbed",
-            seed: 16,
-            units: 6,
+            seed: 4,
+            units: 9,
             units_class: "undisturbed",
             units_seed: 17,
         },
@@ -205,7 +205,7 @@ pub const WORST: [Worst; 7] = [
             permille: 512,
             class: "disturbed",
             seed: 16,
-            units: 62,
+            units: 63,
             units_class: "disturbed",
             units_seed: 17,
         },
@@ -218,7 +218,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 730,
+            permille: 731,
             class: "disturbed",
             seed: 18,
             units: 64,
@@ -229,9 +229,9 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 32,
         undisturbed: Find {
-            permille: 23,
+            permille: 60,
             class: "undisturbed",
-            seed: 0,
+            seed: 16,
             units: 0,
             units_class: "undisturbed",
             units_seed: 1,
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "c6e173c", runs: 59_663 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "9344fc2", runs: 64_161 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.

@@ -212,6 +212,10 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
     all_if_none(&mut session.scales, &BurstScale::ALL);
     let seeds = *numbers.first().ok_or("missing number of seeds")?;
     session.seeds = (numbers.get(1).copied().unwrap_or(0), seeds);
+    if is_data {
+        // A stored figure from older rules would keep a worse attack out.
+        finds = finds.measured()?;
+    }
     let violations = session.run(&mut finds, |line| {
         // Progress lines become comments in the data.
         emit(&if is_data { format!("# {}", line.replace('\n', "\n# ")) } else { line.to_owned() });
