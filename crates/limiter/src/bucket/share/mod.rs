@@ -45,8 +45,8 @@ pub(crate) struct Share {
     reach: usize,
     size: usize,
     sync_interval_ns: u64,
-    /// The shortest round trip to the slowest peer.
-    round_trip_ns: u64,
+    /// The shortest round trip to the slowest peer. The longest failure timeout fits in 32 bits.
+    round_trip_ns: u32,
 }
 
 impl Share {
@@ -84,7 +84,7 @@ impl Share {
             reach: group.reach,
             size: group.size,
             sync_interval_ns: sync.sync_interval_ns,
-            round_trip_ns: sync.round_trip().least_ns,
+            round_trip_ns: u32::try_from(sync.round_trip().least_ns).unwrap_or(u32::MAX),
         };
         if group.reach > 1 {
             share.allowance = share.divide(parameters, &group.view, hash);

@@ -20,7 +20,7 @@ impl Share {
         }
         // An exact limiter would have charged the checks that wait, and refilled since.
         let waiting = self.reservation.map_or(0, |own| own.waiting_units());
-        let refill = parameters.flow(self.round_trip_ns);
+        let refill = parameters.flow(self.round_trip_ns.into());
         waiting > 0 && !self.group_has(parameters.ticks(waiting.saturating_add(units)) - refill)
     }
 
@@ -46,7 +46,8 @@ impl Share {
         if self.reach == 1 || !parameters.refills_steadily() {
             return 0;
         }
-        let refill = parameters.flow(LOW_INTERVALS * (self.sync_interval_ns + self.round_trip_ns));
+        let refill = parameters
+            .flow(LOW_INTERVALS * (self.sync_interval_ns + u64::from(self.round_trip_ns)));
         (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2)
     }
 

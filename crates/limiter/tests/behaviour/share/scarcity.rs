@@ -80,13 +80,7 @@ fn overload_is_reported_as_limit_and_defers_nothing() {
 }
 
 /// The tickets and the reasons of `calls` checks of `cost` at `at`, which may wait.
-fn ask(
-    group: &Group,
-    at: usize,
-    now_ns: u64,
-    cost: u64,
-    calls: usize,
-) -> (Vec<Ticket>, Vec<Reason>) {
+fn ask(group: &Group, at: usize, now_ns: u64, cost: u64, calls: u64) -> (Vec<Ticket>, Vec<Reason>) {
     let (mut tickets, mut reasons) = (Vec::new(), Vec::new());
     for _ in 0..calls {
         match group.nodes[at].check(now_ns, &alice().with_cost(cost), true).unwrap() {
@@ -102,7 +96,7 @@ fn no_more_checks_wait_than_the_bucket_can_admit() {
     let log = Quota::SlidingLog { limit: 100, period_ns: HOUR };
     for (quota, cost) in [(bucket(100, 100, HOUR), 1), (bucket(100, 100, HOUR), 5), (log, 2)] {
         let group = Group::sharing(3, quota);
-        let (mut tickets, mut reasons) = ask(&group, 0, START, cost, 50 / cost as usize);
+        let (mut tickets, mut reasons) = ask(&group, 0, START, cost, 50 / cost);
         // The first reservation is on its way, so that the flood must wait behind it.
         assert!(!group.due(0, START).is_empty());
         let (more_tickets, more_reasons) = ask(&group, 0, START, cost, 1_000);
