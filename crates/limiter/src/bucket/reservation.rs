@@ -41,6 +41,8 @@ pub(super) struct ShareReservation {
     checks: u64,
     /// The units of the deferred checks that wait for it to end.
     queued: u64,
+    /// Another limit may still deny one of the checks that wait for it, or behind it.
+    is_in_doubt: bool,
     progress: Progress,
     until_ns: u64,
     /// When the reservation ends if a peer objects. `None` means that a deferred check waits for
@@ -85,8 +87,12 @@ impl ShareReservation {
         self.cost * self.checks
     }
 
-    /// The units of the deferred checks that wait for it, or behind it.
+    /// The units that the deferred checks will surely take if they can: those that wait for it, and
+    /// those behind it.
     pub(super) fn waiting_units(&self) -> u64 {
+        if self.is_in_doubt {
+            return 0;
+        }
         self.queued.saturating_add(if self.is_kept() { 0 } else { self.units() })
     }
 
@@ -166,6 +172,7 @@ impl ShareReservations {
                     cost,
                     checks: 1,
                     queued: 0,
+                    is_in_doubt: false,
                     progress,
                     until_ns,
                     yields_ns: None,
@@ -195,6 +202,13 @@ impl ShareReservations {
     pub(super) fn enqueue(&mut self, units: u64) {
         if let Some(own) = &mut self.own {
             own.queued = own.queued.saturating_add(units);
+        }
+    }
+
+    /// Records that a check with other limits waits for the local reservation, or behind it.
+    pub(super) fn doubt(&mut self) {
+        if let Some(own) = &mut self.own {
+            own.is_in_doubt = true;
         }
     }
 

@@ -186,11 +186,13 @@ impl<'p> RuleLane<'p> {
         request: &mut LockedRequest<'_, 'p>,
         may_pass: bool,
         is_deferred: bool,
+        has_other_limits: bool,
     ) {
         let Counting::Replicated(share) = &self.counting else { return };
         if self.matched.is_reserved || (may_pass && self.refuses()) {
             let RuleMatch { cost, is_reserved, .. } = &mut self.matched;
-            let mut check = RefusedCheck { cost: *cost, may_pass, is_deferred, is_reserved };
+            let mut check =
+                RefusedCheck { cost: *cost, may_pass, is_deferred, has_other_limits, is_reserved };
             if let Some(wait) =
                 request.shards[self.shard].replicated(&mut self.bucket).reserve(share, &mut check)
             {

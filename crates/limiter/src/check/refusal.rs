@@ -16,7 +16,8 @@ pub(super) fn handle_refusal<'p>(
     let intent = *request.intent;
     let may_pass = lanes.iter().filter(|lane| lane.refuses()).all(RuleLane::is_short);
     let is_deferred = intent.may_defer && is_worth_waiting(lanes);
-    lanes.iter_mut().for_each(|lane| lane.reserve(request, may_pass, is_deferred));
+    let is_several = lanes.iter().filter(|lane| !lane.matched.rule.shadow).count() > 1;
+    lanes.iter_mut().for_each(|lane| lane.reserve(request, may_pass, is_deferred, is_several));
     if !is_deferred {
         let short = || lanes.iter().filter(|lane| lane.refuses() && lane.is_short());
         short().for_each(|lane| lane.matched.rule.counters().add(RuleEvent::ShareDenied, 1));

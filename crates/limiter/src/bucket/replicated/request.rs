@@ -2,7 +2,7 @@
 //! passes it to each operation.
 
 use super::level::ReplicatedBucket;
-use crate::algorithm::{Algorithm, Counter, Now};
+use crate::algorithm::{Algorithm, Count, Counter, Now};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
 use crate::bucket::share::Share;
 use crate::bucket::sync_state::SyncEvent;
@@ -22,20 +22,19 @@ impl ReplicatedBucket<'_> {
         if !share.group_has(ticks) {
             // This denial may overload the bucket. The first unit can then go to another node.
             let own_unit = if cost == 1 { self.until_own_unit(share) } else { Wait::ZERO };
-            return Some((Reason::Limit, self.until_covered(share, cost).max(own_unit)));
+            return Some((Reason::Limit, self.until_covered(share, cost, 0).max(own_unit)));
         }
         if share.node_may_spend(ticks) || share.fits_reservation(parameters, cost) {
             return None;
         }
         let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
         let is_waiting = is_reserved && share.has_reservation();
-        Some(if is_waiting || !share.is_overloaded(parameters, cost) {
-            (Reason::Share, acknowledged.max(share.until_unit_each(parameters)))
-        } else if cost == 1 && share.is_drained(parameters) && parameters.level().is_some() {
-            (Reason::Limit, self.until_own_unit(share))
-        } else {
-            (Reason::Limit, acknowledged)
-        })
+        if is_waiting || !share.is_overloaded(parameters, cost) {
+            return Some((Reason::Share, acknowledged.max(share.until_unit_each(parameters))));
+        }
+        let is_unit = cost == 1 && share.is_drained(parameters) && parameters.level().is_some();
+        let wait = if is_unit { self.until_own_unit(share) } else { acknowledged };
+        Some((Reason::Limit, wait.max(self.until_after_waiting(share, cost))))
     }
 
     /// Records the demand of a check that this bucket admits or denies, so that the share can
@@ -108,8 +107,11 @@ impl ReplicatedBucket<'_> {
         denial: Option<BucketDenial>,
     ) -> BucketReading {
         let (reading, is_limit) = (self.read(share), matches!(denial, Some((Reason::Limit, _))));
-        let most = if is_limit { cost.saturating_sub(1) } else { u64::MAX };
-        BucketReading { remaining: reading.remaining.min(most), ..reading }
+        if !is_limit {
+            return reading;
+        }
+        let left = reading.remaining.saturating_sub(share.waiting_units());
+        BucketReading { remaining: left.min(cost.saturating_sub(1)), ..reading }
     }
 
     /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the
@@ -231,15 +233,51 @@ impl ReplicatedBucket<'_> {
         until(self.usage.spent.count()).max(until(self.unreplicated_count()))
     }
 
-    /// The time until the group has `cost` units, if no node spends. It is [`Wait::NEVER`] if that
-    /// needs the missing members.
-    fn until_covered(&self, share: &Share, cost: u64) -> Wait {
+    /// The time until the group has `cost` units again, after the deferred checks have passed.
+    #[inline(never)]
+    fn until_after_waiting(&self, share: &Share, cost: u64) -> Wait {
+        let (waiting, sync) = (share.waiting_units(), &self.peers.sync);
+        if waiting == 0 {
+            return Wait::ZERO;
+        }
+        // Those behind the reservation need a round trip of their own.
+        let passed_ns = 2 * sync.until_acknowledged_early(self.now.ns).to_ns();
+        let covered =
+            self.until_covered(share, cost, waiting.min(share.remaining(self.parameters)));
+        Wait::from_ns(covered.to_ns().saturating_add(passed_ns))
+    }
+
+    /// The time until the group has `cost` units, if this node spends `taken` now and no node spends
+    /// more. It is [`Wait::NEVER`] if that needs the missing members.
+    fn until_covered(&self, share: &Share, cost: u64, taken: u64) -> Wait {
+        let (parameters, group, now) = (self.parameters, &self.peers.group, self.now);
+        let Some(counter) = parameters.counter() else {
+            let mut share = share.clone();
+            share.spend(parameters.ticks(taken));
+            return share.until_covered(parameters, cost, &group.view, self.id.hash);
+        };
+        let (mut common, mut apart) = (self.usage.spent.count(), self.unreplicated_count());
+        let mut charged;
+        if taken > 0 {
+            let count = if group.is_whole() { &mut common } else { &mut apart };
+            charged = count.cloned().unwrap_or_else(|| counter.fresh(now));
+            counter.add(&mut charged, self.when(), saturated(taken.into()), now);
+            *count = Some(&charged);
+        }
+        self.until_counted(counter, cost, common, apart)
+    }
+
+    /// Like [`Self::until_covered`], for a window or log with the common usage `count` and the
+    /// unreplicated usage `apart`.
+    fn until_counted(
+        &self,
+        counter: &Counter,
+        cost: u64,
+        count: Option<&Count>,
+        apart: Option<&Count>,
+    ) -> Wait {
         let (parameters, group, hash, now) =
             (self.parameters, &self.peers.group, self.id.hash, self.now);
-        let Some(counter) = parameters.counter() else {
-            return share.until_covered(parameters, cost, &group.view, hash);
-        };
-        let count = self.usage.spent.count();
         if group.is_whole() {
             return counter
                 .most_missing(cost)
@@ -252,14 +290,14 @@ impl ReplicatedBucket<'_> {
         let fits = |after_ns: u64| {
             let at = Now { ns: now.ns + after_ns, unix_ns: now.unix_ns + after_ns };
             let level = full - i128::from(counter.missing(count, at));
-            let unreplicated = i128::from(counter.missing(self.unreplicated_count(), at));
+            let unreplicated = i128::from(counter.missing(apart, at));
             let relief =
                 self.usage.unreplicated.as_ref().map_or(0, |it| it.relief_when(unreplicated));
             group.quota(parameters, level, hash) - (unreplicated - relief) >= cost
         };
         // Both counts only age, so a binary search finds the first time that fits.
-        let (mut no, mut yes) =
-            (0, self.until_empty(counter).to_ns().min(u64::MAX - now.ns.max(now.unix_ns) - 1));
+        let empty = counter.until(count, now, 0).max(counter.until(apart, now, 0));
+        let (mut no, mut yes) = (0, empty.to_ns().min(u64::MAX - now.ns.max(now.unix_ns) - 1));
         while yes - no > 1 {
             let middle = no.midpoint(yes);
             if fits(middle) { yes = middle } else { no = middle }

@@ -14,6 +14,8 @@ pub(crate) struct RefusedCheck<'a> {
     pub(crate) may_pass: bool,
     /// The check waits for the acknowledgement. Otherwise its client gets a denial.
     pub(crate) is_deferred: bool,
+    /// Other limits apply too, and may deny the check when it is retried.
+    pub(crate) has_other_limits: bool,
     /// Whether the check has a reservation in this bucket.
     pub(crate) is_reserved: &'a mut bool,
 }
@@ -24,11 +26,12 @@ impl ReplicatedBucket<'_> {
     /// releases any reservation of the check, and returns `None`.
     pub(crate) fn reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
         let wait = self.try_reserve(share, check);
-        if check.is_deferred
-            && !*check.is_reserved
-            && let Some(reservations) = self.reservations()
-        {
-            reservations.enqueue(check.cost);
+        if let Some(reservations) = self.reservations().filter(|_| check.is_deferred) {
+            if check.has_other_limits {
+                reservations.doubt();
+            } else if !*check.is_reserved {
+                reservations.enqueue(check.cost);
+            }
         }
         wait
     }

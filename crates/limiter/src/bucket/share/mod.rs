@@ -21,7 +21,7 @@ const CUSHION_PART: u64 = 4;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
 /// stored. Amounts are in ticks.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Share {
     /// The common level, which is negative in debt.
     level: i128,
@@ -162,6 +162,11 @@ impl Share {
 
     pub(super) fn has_reservation(&self) -> bool {
         self.reservation.is_some()
+    }
+
+    /// The units that this node's deferred checks will take.
+    pub(super) fn waiting_units(&self) -> u64 {
+        self.reservation.map_or(0, |own| own.waiting_units())
     }
 
     /// Whether a check of `units` spends this node's reservation. A smaller check does so only if

@@ -19,7 +19,7 @@ impl Share {
             return !(needs_reservation && self.may_reserve_now(parameters, units));
         }
         // An exact limiter would have charged the checks that wait, and refilled since.
-        let waiting = self.reservation.map_or(0, |own| own.waiting_units());
+        let waiting = self.waiting_units();
         let refill = parameters.flow(self.round_trip_ns.into());
         waiting > 0 && !self.group_has(parameters.ticks(waiting.saturating_add(units)) - refill)
     }

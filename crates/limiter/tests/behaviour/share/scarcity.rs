@@ -114,6 +114,52 @@ fn no_more_checks_wait_than_the_bucket_can_admit() {
 }
 
 #[test]
+fn a_check_behind_waiting_ones_learns_when_its_units_return() {
+    let quotas = [
+        bucket(100, 100, HOUR),
+        Quota::SlidingLog { limit: 100, period_ns: HOUR },
+        Quota::SlidingWindow { limit: 100, period_ns: HOUR },
+        Quota::FixedWindow { limit: 100, window: limiter::Window::Period(HOUR) },
+    ];
+    for quota in quotas {
+        let (group, large) = (Group::sharing(3, quota), alice().with_cost(60));
+        let node = &group.nodes[0];
+        let ticket = deferred(node.check(START, &large, true).unwrap());
+        let early = decided(node.check(START, &large, true).unwrap()).verdict;
+        group.sync_round(START);
+        assert!(decided(node.retry(START, ticket, false)).verdict.allowed);
+        let exact = decided(node.check(START, &large, true).unwrap()).verdict;
+        assert_eq!((early.reason, early.remaining), (Reason::Limit, exact.remaining));
+        let longer_ns = early.retry_after.to_ns().checked_sub(exact.retry_after.to_ns());
+        assert!(longer_ns.is_some_and(|ns| ns < 50 * MS), "{early:?} {exact:?}");
+    }
+}
+
+#[test]
+fn waiting_checks_that_another_limit_denies_take_no_units_from_a_later_one() {
+    let of_all = Limit { key: "*".into(), ..Limit::new("all", bucket(100, 100, HOUR)) };
+    let group = Group::of_all(3, &[Limit::new("each", bucket(60, 60, HOUR)), of_all]);
+    // While the check of bob waits, a debit leaves too little of his own limit for it.
+    assert_eq!(group.passes(0, START, "bob", 1), 1);
+    let (node, bob) = (&group.nodes[0], Request::check(b"", b"bob").with_cost(40));
+    let mut tickets = vec![deferred(node.check(START, &bob, true).unwrap())];
+    node.decide(START, &Request::check(b"", b"bob").with_op(Op::Debit).with_cost(20)).unwrap();
+    tickets.push(deferred(node.check(START, &alice().with_cost(50), true).unwrap()));
+
+    let mut allowed = Vec::new();
+    for ticket in tickets {
+        group.sync_round(START);
+        let mut answer = node.retry(START, ticket, false);
+        if let Answer::Held(ticket) = answer {
+            group.sync_round(START);
+            answer = node.retry(START, ticket, true);
+        }
+        allowed.push(decided(answer).verdict.allowed);
+    }
+    assert_eq!(allowed, [false, true]);
+}
+
+#[test]
 fn under_overload_a_large_check_waits_only_for_its_own_reservation() {
     let group = Group::sharing(3, bucket(100, 100, SECOND));
     group.nodes[0].decide(START, &alice().with_op(Op::Debit).with_cost(100)).unwrap();
