@@ -93,6 +93,15 @@ impl Scripted {
         self.limiter.sync_state().round_trip().fits(wait_ns)
     }
 
+    /// Spends the share of the idle `key`, so that its next checks are deferred.
+    pub(crate) fn spend_share(&self, now_ns: u64, key: &[u8]) {
+        let decide =
+            |request| self.limiter.decide(now_ns, &request).expect("a valid check").verdict;
+        let check = || limiter::Request::check(b"", key);
+        let burst = decide(check().with_cost(0)).limit.expect("the limit counts");
+        assert!(decide(check().with_cost(burst / 2)).allowed);
+    }
+
     /// Makes the peer acknowledge all usage in flight.
     pub(crate) fn acknowledge(&self) {
         let mut deltas = Vec::new();

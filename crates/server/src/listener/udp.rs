@@ -230,29 +230,28 @@ mod tests {
         assert_eq!(id_of_next(&client).await, 1);
     }
 
-    /// One check that is deferred behind [`six_checks`].
-    fn seventh(id: u64) -> Vec<u8> {
+    fn one_check(id: u64) -> Vec<u8> {
         deferrable_frame(id, "bob", 1)
     }
 
     #[tokio::test]
     async fn a_socket_has_a_bounded_number_of_frames_that_wait() {
-        let (node, peer) = Scripted::node(10);
+        let (node, peer) = Scripted::node(1_000);
+        peer.spend_share(node.clock().now_ns(), b"bob");
         let (client, node, _stop, _task) = serve_node(node).await;
-        client.send(&six_checks(1)).await.expect("buffer space");
-        for id in 0..DEFERRED_FRAMES_MAX as u64 - 1 {
-            client.send(&seventh(1_000 + id)).await.expect("buffer space");
+        for id in 0..DEFERRED_FRAMES_MAX as u64 {
+            client.send(&one_check(1_000 + id)).await.expect("buffer space");
             tokio::task::yield_now().await;
         }
         // Deferred frames have no reply yet. Frames above the bound are denied at once.
         for id in 2..12 {
-            client.send(&seventh(id)).await.expect("buffer space");
+            client.send(&one_check(id)).await.expect("buffer space");
             assert_eq!(id_of_next(&client).await, id);
         }
         let counters = node.counters();
         assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 10);
         assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 10);
-        let all = 6 + DEFERRED_FRAMES_MAX as u64 - 1 + 10;
+        let all = DEFERRED_FRAMES_MAX as u64 + 10;
         let decided = || {
             let [allowed, denied] = [CheckOutcome::Allowed, CheckOutcome::Denied]
                 .map(|it| counters.checks(ListenerKind::Udp, it));
@@ -263,10 +262,12 @@ mod tests {
             tokio::task::yield_now().await;
         }
         assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 10);
-        assert_eq!(node.limiter().counts().rules[0].units, 10);
-        // The socket is below the bound again, so the sixth check is deferred and then allowed.
-        client.send(&deferrable_frame(7, "carol", 6)).await.expect("buffer space");
-        while counters.checks(ListenerKind::Udp, CheckOutcome::Allowed) < 16 {
+        let allowed = || counters.checks(ListenerKind::Udp, CheckOutcome::Allowed);
+        assert_eq!(allowed(), DEFERRED_FRAMES_MAX as u64);
+        // The socket is below the bound again, so the next check is deferred and then allowed.
+        peer.spend_share(node.clock().now_ns(), b"carol");
+        client.send(&deferrable_frame(7, "carol", 1)).await.expect("buffer space");
+        while allowed() == DEFERRED_FRAMES_MAX as u64 {
             peer.acknowledge();
             tokio::task::yield_now().await;
         }

@@ -187,9 +187,10 @@ async fn a_pipeline_is_answered_and_counted_like_single_commands() {
 
 #[tokio::test]
 async fn a_batch_stops_at_the_bound_of_pending_replies() {
-    let (node, warnings) = (Scripted::node(10).0, Throttle::default());
+    let ((node, peer), warnings) = (Scripted::node(1_000), Throttle::default());
+    peer.spend_share(node.clock().now_ns(), b"bob");
     let mut connection = RedisConnection::new(tokio::io::empty(), &node, true, &warnings);
-    connection.input = CHECK.repeat(5 + PENDING_REPLIES_MAX + 3).into_bytes();
+    connection.input = CHECK.repeat(PENDING_REPLIES_MAX + 3).into_bytes();
     assert!(!connection.execute());
     assert_eq!(connection.pending.len(), PENDING_REPLIES_MAX);
     assert_eq!(connection.input, CHECK.repeat(3).as_bytes());
