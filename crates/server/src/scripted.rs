@@ -97,7 +97,7 @@ impl Scripted {
     pub(crate) fn spend_share(&self, now_ns: u64, key: &[u8]) {
         let decide =
             |request| self.limiter.decide(now_ns, &request).expect("a valid check").verdict;
-        let check = || limiter::Request::check(b"", key);
+        let check = || Request::check(b"", key);
         let burst = decide(check().with_cost(0)).limit.expect("the limit counts");
         assert!(decide(check().with_cost(burst / 2)).allowed);
     }
