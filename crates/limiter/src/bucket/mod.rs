@@ -39,7 +39,7 @@ pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
 pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket};
 pub(crate) use saved::UsageParts;
-pub(crate) use share::Share;
+pub(crate) use share::{CheckTurn, Share};
 pub(crate) use spent::Spent;
 pub(crate) use sync_state::SyncEvent;
 pub use sync_state::SyncState;

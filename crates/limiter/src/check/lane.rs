@@ -5,8 +5,8 @@ use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch};
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, RefusedCheck,
-    Share, SyncEvent,
+    Allowance, BucketDenial, BucketReading, CheckTurn, Committed, LocalBucket, Parameters,
+    RefusedCheck, Share, SyncEvent,
 };
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
@@ -152,12 +152,15 @@ impl<'p> RuleLane<'p> {
                     };
                     *reason == Reason::Share && (only_tests_slots || would_obtain())
                 };
+                let turn = match request.intent.is_retry && request.intent.may_defer {
+                    _ if self.matched.is_reserved => CheckTurn::Reserved,
+                    true => CheckTurn::Queued,
+                    false => CheckTurn::New,
+                };
                 match (bucket.peers.group.view.isolated, rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
                     (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
-                    _ => bucket
-                        .test(share, cost, self.matched.is_reserved)
-                        .filter(|denial| !is_excused(denial)),
+                    _ => bucket.test(share, cost, turn).filter(|denial| !is_excused(denial)),
                 }
             }
             Counting::Overflow { weight } => {
@@ -258,7 +261,9 @@ impl<'p> RuleLane<'p> {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(units),
             Counting::Replicated(share) => {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
-                bucket.test(share, units, false).filter(|(reason, _)| *reason == Reason::Limit)
+                bucket
+                    .test(share, units, CheckTurn::New)
+                    .filter(|(reason, _)| *reason == Reason::Limit)
             }
             Counting::Overflow { weight } => {
                 self.overflow(request).test(units.saturating_mul(*weight))

@@ -5,7 +5,9 @@
 
 use super::intent::RuleMatch;
 use super::verdicts::{Verdicts, verdict};
-use crate::bucket::{BucketDenial, BucketReading, LocalLevel, Parameters, ReplicatedBucket};
+use crate::bucket::{
+    BucketDenial, BucketReading, CheckTurn, LocalLevel, Parameters, ReplicatedBucket,
+};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, Op, Reason, Request, Verdict};
 use crate::plan::ActivePlan;
@@ -65,7 +67,7 @@ fn check_replicated(
     cost: u64,
 ) -> Option<(Option<BucketDenial>, BucketReading)> {
     let mut share = bucket.share();
-    let denial = bucket.test(&share, cost, false);
+    let denial = bucket.test(&share, cost, CheckTurn::New);
     // Such a check may need a reservation or a deferral.
     if matches!(denial, Some((Reason::Share, _))) || bucket.peers.group.view.isolated {
         return None;

@@ -4,7 +4,7 @@
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Algorithm, Count, Counter, Now};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
-use crate::bucket::share::Share;
+use crate::bucket::share::{CheckTurn, Share};
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
 use crate::model::{Op, Reason, Wait, When};
@@ -12,9 +12,9 @@ use crate::model::{Op, Reason, Wait, When};
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
     /// the whole group lacks them or the bucket is overloaded. It is `Share` if the node can get
-    /// them from its peers, or if the check `is_reserved` and waits for them already.
+    /// them from its peers, or if the check keeps its place among those that wait for them.
     #[inline(always)]
-    pub(crate) fn test(&self, share: &Share, cost: u64, is_reserved: bool) -> Option<BucketDenial> {
+    pub(crate) fn test(&self, share: &Share, cost: u64, turn: CheckTurn) -> Option<BucketDenial> {
         let (parameters, ticks) = (self.parameters, self.parameters.ticks(cost));
         if cost > parameters.capacity() {
             return Some((Reason::Limit, Wait::NEVER));
@@ -28,8 +28,7 @@ impl ReplicatedBucket<'_> {
             return None;
         }
         let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
-        let is_waiting = is_reserved && share.has_reservation();
-        if is_waiting || !share.is_overloaded(parameters, cost) {
+        if share.keeps_place(turn, ticks) || !share.is_overloaded(parameters, cost) {
             return Some((Reason::Share, acknowledged.max(share.until_unit_each(parameters))));
         }
         let is_unit = cost == 1 && share.is_drained(parameters) && parameters.level().is_some();

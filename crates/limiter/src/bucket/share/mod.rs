@@ -3,6 +3,7 @@
 mod overload;
 mod waits;
 
+pub(crate) use self::overload::CheckTurn;
 use super::demand::{DemandFraction, IDLE};
 use super::group::GroupView;
 use super::hot::HotState;

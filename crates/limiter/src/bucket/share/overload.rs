@@ -7,7 +7,28 @@ use crate::bucket::parameters::Parameters;
 /// overload, the shares keep it at a little more than one of each.
 const LOW_INTERVALS: u64 = 2;
 
+/// How far a check has come in waiting for its units.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckTurn {
+    /// It does not wait.
+    New,
+    /// It is deferred without a reservation, and has time left.
+    Queued,
+    /// It has made a reservation.
+    Reserved,
+}
+
 impl Share {
+    /// Whether a check of `cost` ticks goes on waiting, even if a later one has overloaded the
+    /// bucket. It does so until other nodes take its units.
+    pub(crate) fn keeps_place(&self, turn: CheckTurn, cost: i128) -> bool {
+        match turn {
+            CheckTurn::New => false,
+            CheckTurn::Queued => self.has_free(cost),
+            CheckTurn::Reserved => self.has_reservation(),
+        }
+    }
+
     /// Whether a check of `units`, which the share does not cover, shows that the key asks for more
     /// than its limit. It must not wait then, or one key would take all places for deferred checks.
     pub(crate) fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {

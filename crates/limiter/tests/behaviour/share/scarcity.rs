@@ -1,6 +1,8 @@
 //! Nodes coordinate only where units are scarce.
 
-use limiter::{Answer, Delta, Limit, Op, Quota, Reason, Request, Ticket, TogetherAnswer};
+use limiter::{
+    Answer, Delta, Limit, Op, Quota, Reason, Request, RoundTrip, Ticket, TogetherAnswer,
+};
 
 use super::{Group, decided, deferred, sender};
 use crate::support::{HOUR, MS, SECOND, START, bucket};
@@ -157,6 +159,34 @@ fn waiting_checks_that_another_limit_denies_take_no_units_from_a_later_one() {
         allowed.push(decided(answer).verdict.allowed);
     }
     assert_eq!(allowed, [false, true]);
+}
+
+#[test]
+fn one_check_too_many_takes_nothing_from_those_that_wait() {
+    let quotas = [
+        bucket(100, 100, SECOND),
+        Quota::SlidingLog { limit: 100, period_ns: SECOND },
+        Quota::SlidingWindow { limit: 100, period_ns: SECOND },
+    ];
+    for (quota, count) in quotas.iter().flat_map(|quota| [(quota, 1), (quota, 2)]) {
+        let limits = ["a", "b"].map(|name| Limit::new(name, quota.clone()));
+        let group = Group::of_all(3, &limits[..count]);
+        let node = &group.nodes[0];
+        let far = RoundTrip { least_ns: 150 * MS, ..RoundTrip::default() };
+        node.sync_state().set_round_trip(far);
+        let check = |cost| node.check(START, &alice().with_cost(cost), true).unwrap();
+        let mut answers = [51, 20, 15, 10, 20].map(check);
+        for _ in 0..4 {
+            group.sync_round(START);
+            answers = answers.map(|answer| match answer {
+                Answer::Held(ticket) => node.retry(START, ticket, false),
+                decided @ Answer::Decided(_) => decided,
+            });
+        }
+        let reasons = answers.map(|answer| decided(answer).verdict.reason);
+        let expected = [Reason::Ok, Reason::Ok, Reason::Ok, Reason::Ok, Reason::Limit];
+        assert_eq!(reasons, expected, "{count} of {quota:?}");
+    }
 }
 
 #[test]
