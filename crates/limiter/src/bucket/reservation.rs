@@ -39,8 +39,10 @@ pub(super) struct ShareReservation {
     pub(super) cost: u64,
     /// At least 1.
     checks: u64,
-    /// The units of the deferred checks that wait for it to end.
+    /// The units of the deferred checks that wait for it to end, as far as the level covers them.
     queued: u64,
+    /// The units of further deferred checks. They pass only after a refill, or if earlier ones fail.
+    surplus: u64,
     /// Another limit may still deny one of the checks that wait for it, or behind it.
     is_in_doubt: bool,
     progress: Progress,
@@ -50,6 +52,17 @@ pub(super) struct ShareReservation {
     yields_ns: Option<u64>,
     /// A peer has objected, or a check of another cost waits for the reservation to end.
     is_contested: bool,
+}
+
+/// The units of the checks that are deferred in one bucket on this node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WaitingUnits {
+    /// Those that the level covered when their checks came.
+    pub(super) covered: u64,
+    /// The others.
+    pub(super) surplus: u64,
+    /// Whether another limit may still deny some of the checks.
+    pub(super) is_in_doubt: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,13 +100,10 @@ impl ShareReservation {
         self.cost * self.checks
     }
 
-    /// The units that the deferred checks will surely take if they can: those that wait for it, and
-    /// those behind it.
-    pub(super) fn waiting_units(&self) -> u64 {
-        if self.is_in_doubt {
-            return 0;
-        }
-        self.queued.saturating_add(if self.is_kept() { 0 } else { self.units() })
+    /// The deferred checks: those that wait for it, and those behind it.
+    pub(super) fn waiting(&self) -> WaitingUnits {
+        let covered = self.queued.saturating_add(if self.is_kept() { 0 } else { self.units() });
+        WaitingUnits { covered, surplus: self.surplus, is_in_doubt: self.is_in_doubt }
     }
 
     /// Whether it can still grow, because no batch carries it yet.
@@ -172,6 +182,7 @@ impl ShareReservations {
                     cost,
                     checks: 1,
                     queued: 0,
+                    surplus: 0,
                     is_in_doubt: false,
                     progress,
                     until_ns,
@@ -199,9 +210,10 @@ impl ShareReservations {
     }
 
     /// Records that a deferred check of `units` waits behind the local reservation.
-    pub(super) fn enqueue(&mut self, units: u64) {
+    pub(super) fn enqueue(&mut self, units: u64, is_covered: bool) {
         if let Some(own) = &mut self.own {
-            own.queued = own.queued.saturating_add(units);
+            let waiting = if is_covered { &mut own.queued } else { &mut own.surplus };
+            *waiting = waiting.saturating_add(units);
         }
     }
 
@@ -216,7 +228,8 @@ impl ShareReservations {
     /// too short until the reservation ends, which denies nothing.
     pub(super) fn dequeue(&mut self, units: u64) {
         if let Some(own) = &mut self.own {
-            own.queued = own.queued.saturating_sub(units);
+            let waiting = if units <= own.queued { &mut own.queued } else { &mut own.surplus };
+            *waiting = waiting.saturating_sub(units);
         }
     }
 

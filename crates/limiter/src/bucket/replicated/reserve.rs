@@ -26,11 +26,13 @@ impl ReplicatedBucket<'_> {
     /// releases any reservation of the check, and returns `None`.
     pub(crate) fn reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
         let wait = self.try_reserve(share, check);
+        let is_covered = share.covers_queued(self.parameters, check.cost);
         if let Some(reservations) = self.reservations().filter(|_| check.is_deferred) {
             if check.has_other_limits {
                 reservations.doubt();
-            } else if !*check.is_reserved {
-                reservations.enqueue(check.cost);
+            }
+            if !*check.is_reserved {
+                reservations.enqueue(check.cost, is_covered);
             }
         }
         wait

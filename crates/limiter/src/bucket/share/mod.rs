@@ -8,7 +8,7 @@ use super::demand::{DemandFraction, IDLE};
 use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
-use super::reservation::{ShareReservation, ShareReservations};
+use super::reservation::{ShareReservation, ShareReservations, WaitingUnits};
 use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
@@ -141,6 +141,11 @@ impl Share {
         }
     }
 
+    /// Whether the group has all members.
+    pub(super) fn is_whole(&self) -> bool {
+        self.reach == self.size
+    }
+
     /// Whether the group has `cost` ticks, whichever node may spend them.
     pub(crate) fn group_has(&self, cost: i128) -> bool {
         self.available >= cost
@@ -165,9 +170,19 @@ impl Share {
         self.reservation.is_some()
     }
 
-    /// The units that this node's deferred checks will take.
+    fn waiting(&self) -> WaitingUnits {
+        self.reservation.as_ref().map(ShareReservation::waiting).unwrap_or_default()
+    }
+
+    /// The units that this node's deferred checks will surely take if they can.
     pub(super) fn waiting_units(&self) -> u64 {
-        self.reservation.map_or(0, |own| own.waiting_units())
+        let waiting = self.waiting();
+        if waiting.is_in_doubt { 0 } else { waiting.covered }
+    }
+
+    /// Whether the group has `units` more than those that it has for the deferred checks.
+    pub(super) fn covers_queued(&self, parameters: &Parameters, units: u64) -> bool {
+        self.group_has(parameters.ticks(self.waiting().covered.saturating_add(units)))
     }
 
     /// Whether a check of `units` spends this node's reservation. A smaller check does so only if

@@ -2,6 +2,7 @@
 
 use super::Share;
 use crate::bucket::parameters::Parameters;
+use crate::bucket::reservation::WaitingUnits;
 
 /// A level is low below the refill of this many sync intervals and round trips. Under steady
 /// overload, the shares keep it at a little more than one of each.
@@ -32,6 +33,11 @@ impl Share {
     /// Whether a check of `units`, which the share does not cover, shows that the key asks for more
     /// than its limit. It must not wait then, or one key would take all places for deferred checks.
     pub(crate) fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
+        let WaitingUnits { covered, surplus, is_in_doubt } = self.waiting();
+        let has_room = self.covers_queued(parameters, units);
+        if covered > 0 && has_room && self.has_free(parameters.ticks(units)) {
+            return false;
+        }
         if self.is_drained(parameters) {
             // The shares hand out all single units of a level. A window or log cannot save its last
             // ones until the ranks reach them.
@@ -39,10 +45,12 @@ impl Share {
                 units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
             return !(needs_reservation && self.may_reserve_now(parameters, units));
         }
-        // An exact limiter would have charged the checks that wait, and refilled since.
-        let waiting = self.waiting_units();
-        let refill = parameters.flow(self.round_trip_ns.into());
-        waiting > 0 && !self.group_has(parameters.ticks(waiting.saturating_add(units)) - refill)
+        // An exact limiter would have charged the checks that wait, and refilled since. If other
+        // limits deny some of them, they take less.
+        let spare = parameters.flow(self.round_trip_ns.into())
+            + if is_in_doubt { self.capacity } else { 0 };
+        let waiting = covered.saturating_add(surplus);
+        !has_room && !self.group_has(parameters.ticks(waiting.saturating_add(units)) - spare)
     }
 
     /// Whether a check was denied recently, and few units have returned since.

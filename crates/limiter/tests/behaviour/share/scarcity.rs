@@ -161,48 +161,75 @@ fn waiting_checks_that_another_limit_denies_take_no_units_from_a_later_one() {
     assert_eq!(allowed, [false, true]);
 }
 
+/// Returns which `costs` pass at one node, if they come at once and wait as long as they need.
+fn passing(limits: &[Limit], round_trip_ns: u64, costs: &[u64]) -> Vec<bool> {
+    let group = Group::of_all(3, limits);
+    let node = &group.nodes[0];
+    node.sync_state().set_round_trip(RoundTrip { least_ns: round_trip_ns, ..RoundTrip::default() });
+    let check = |cost: &u64| node.check(START, &alice().with_cost(*cost), true).unwrap();
+    let mut answers: Vec<_> = costs.iter().map(check).collect();
+    for _ in 0..=costs.len() {
+        group.sync_round(START);
+        let retry = |answer| match answer {
+            Answer::Held(ticket) => node.retry(START, ticket, false),
+            decided @ Answer::Decided(_) => decided,
+        };
+        answers = answers.into_iter().map(retry).collect();
+    }
+    answers.into_iter().map(|answer| decided(answer).verdict.allowed).collect()
+}
+
+/// The denial of one check overloaded the bucket, which then refused checks that fitted.
 #[test]
-fn one_check_too_many_takes_nothing_from_those_that_wait() {
+fn a_check_that_does_not_fit_takes_nothing_from_those_before_or_after_it() {
     let quotas = [
         bucket(100, 100, SECOND),
         Quota::SlidingLog { limit: 100, period_ns: SECOND },
         Quota::SlidingWindow { limit: 100, period_ns: SECOND },
+        Quota::FixedWindow { limit: 100, window: limiter::Window::Period(SECOND) },
     ];
-    for (quota, count) in quotas.iter().flat_map(|quota| [(quota, 1), (quota, 2)]) {
+    let singles: Vec<_> = [60, 60].into_iter().chain([1; 35]).collect();
+    let batches: [&[u64]; 6] = [
+        &[51, 20, 15, 10, 20],
+        &[51, 60, 20, 15, 10],
+        &[51, 100, 45],
+        &[60, 60, 30],
+        &[51, 20, 15, 100, 10],
+        &singles,
+    ];
+    for (quota, costs) in quotas.iter().flat_map(|quota| batches.map(|costs| (quota, costs))) {
         let limits = ["a", "b"].map(|name| Limit::new(name, quota.clone()));
-        let group = Group::of_all(3, &limits[..count]);
-        let node = &group.nodes[0];
-        let far = RoundTrip { least_ns: 150 * MS, ..RoundTrip::default() };
-        node.sync_state().set_round_trip(far);
-        let check = |cost| node.check(START, &alice().with_cost(cost), true).unwrap();
-        let mut answers = [51, 20, 15, 10, 20].map(check);
-        for _ in 0..4 {
-            group.sync_round(START);
-            answers = answers.map(|answer| match answer {
-                Answer::Held(ticket) => node.retry(START, ticket, false),
-                decided @ Answer::Decided(_) => decided,
-            });
+        let mut left = 100_u64;
+        let fits = |cost: &u64| left.checked_sub(*cost).inspect(|rest| left = *rest).is_some();
+        let exact: Vec<_> = costs.iter().map(fits).collect();
+        for (count, round_trip_ns) in [(1, 0), (1, 150 * MS), (2, 0), (2, 150 * MS)] {
+            let passed = passing(&limits[..count], round_trip_ns, costs);
+            assert_eq!(passed, exact, "{count} of {quota:?}, {costs:?}, {round_trip_ns} ns");
         }
-        let reasons = answers.map(|answer| decided(answer).verdict.reason);
-        let expected = [Reason::Ok, Reason::Ok, Reason::Ok, Reason::Ok, Reason::Limit];
-        assert_eq!(reasons, expected, "{count} of {quota:?}");
     }
 }
 
 #[test]
-fn under_overload_a_large_check_waits_only_for_its_own_reservation() {
+fn a_flood_with_several_limits_defers_a_bounded_number_of_checks() {
+    let limits = ["a", "b"].map(|name| Limit::new(name, bucket(100, 100, HOUR)));
+    let (tickets, _) = ask(&Group::of_all(3, &limits), 0, START, 5, 1_000);
+    assert!((14..=40).contains(&tickets.len()), "{}", tickets.len());
+}
+
+#[test]
+fn under_overload_only_the_large_checks_wait_that_the_level_covers() {
     let group = Group::sharing(3, bucket(100, 100, SECOND));
     group.nodes[0].decide(START, &alice().with_op(Op::Debit).with_cost(100)).unwrap();
     group.sync_round(START);
     assert_eq!(group.passes(0, START, "alice", 1), 0);
     group.sync_round(START);
     let now_ns = START + 300 * MS;
-    let (first, _) = ask(&group, 1, now_ns, 10, 1);
-    assert_eq!(first.len(), 1);
+    let (waiting, _) = ask(&group, 1, now_ns, 10, 100);
+    assert_eq!(waiting.len(), 3, "30 units have refilled");
     assert!(!group.due(1, now_ns).is_empty());
     let verdict =
         decided(group.nodes[1].check(now_ns, &alice().with_cost(10), true).unwrap()).verdict;
-    assert_eq!((verdict.reason, verdict.remaining), (Reason::Limit, Some(9)));
+    assert_eq!((verdict.reason, verdict.remaining), (Reason::Limit, Some(0)));
 }
 
 /// Whether `at` admits `calls` checks of one unit, which may wait.
