@@ -21,6 +21,7 @@ use crate::report::{GoalResult, ReportTable, decimals, median, write_goals};
 use crate::server::{LoadListener, LocalNode, NodePair};
 
 const LOAD: Shape = Shape { connections: 1, window: 8, checks: 64, checks_per_s: None };
+const TAIL_KEPT: &str = "rlnode_cluster_tail_kept";
 /// The member gets its keys at this rate. At full speed on two CPUs, it often loses its peers.
 const NEW_KEYS_PER_S: u64 = 150_000;
 /// The goals apply only to this many keys.
@@ -113,6 +114,10 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         pins.client.pin_this_thread()?;
     }
     let nodes @ [alone, member] = pair.nodes();
+    // A new cluster keeps its whole tail for some seconds. Older releases lack the metric.
+    while member.metrics()?.value(TAIL_KEPT).is_ok_and(|is_kept| is_kept == 1) {
+        member.watch_for(PAUSE)?;
+    }
     let filled = [fill(alone, keys, None)?, fill(member, keys, Some(NEW_KEYS_PER_S))?];
     let mut runs = Vec::new();
     for run in 0..options.runs {

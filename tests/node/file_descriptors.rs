@@ -92,7 +92,7 @@ fn a_listener_serves_despite_thousands_of_idle_connections() {
         (0..IDLE).map(|_| UnixStream::connect(node.stream_path()).expect("it listens")).collect();
     assert!(node.client(Listener::Stream).decide(&check("GET /", "alice")).allowed);
     let open = || node.metrics().sum("rlnode_connections", &[("door", "stream")]);
-    assert!(open() >= IDLE as u64, "{} connections are open", open());
+    wait_until("all connections are open", Duration::from_secs(10), || open() >= IDLE as u64);
     assert_eq!(node.metrics().sum("rlnode_errors_total", &[("door", "stream")]), 0);
     drop(connections);
     wait_until("the connections are gone", Duration::from_secs(10), || open() == 0);

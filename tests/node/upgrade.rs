@@ -16,6 +16,7 @@ use std::time::Duration;
 use limiter::Op;
 use wire::{RequestWriter, ServerFrame};
 
+use crate::storage::STORAGE;
 use crate::support::client::read_frame;
 use crate::support::fleet::await_connected;
 use crate::support::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, COUNTER_BURST, SHARE};
@@ -118,8 +119,10 @@ fn an_upgrade_by_stopping_leaves_a_gap() {
 #[test]
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
-    for replacement in [Replacement::StopAndStart, Replacement::Handover] {
-        let (fleet, mut nodes) = start_former(KEY_LIMITS);
+    let replacements = [Replacement::StopAndStart, Replacement::Handover];
+    for (replacement, storage) in replacements.into_iter().flat_map(|it| [(it, ""), (it, STORAGE)])
+    {
+        let (fleet, mut nodes) = start_former(&format!("{storage}{KEY_LIMITS}"));
         let load = KeyLoad::on(&nodes);
         replace(&fleet, &mut nodes, &UPGRADE_AND_RETURN, replacement);
         let tallies = load.stop();

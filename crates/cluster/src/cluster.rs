@@ -69,9 +69,7 @@ impl<W> Cluster<W> {
 
     /// Handles exactly one frame, with its header, from any stream of `link`.
     pub fn received(&mut self, now_ns: u64, link: LinkId, frame: &[u8]) {
-        if self.node.advance(now_ns) {
-            self.node.handle_frame(link, frame);
-        }
+        self.step(now_ns, |node| node.handle_frame(link, frame));
     }
 
     /// Records that a ping or any other data arrived on `link` at `now_ns`.
@@ -85,6 +83,17 @@ impl<W> Cluster<W> {
         if self.node.advance(now_ns) {
             self.node.handle_closed(link);
         }
+    }
+
+    /// Returns the counters of [`Self::status`], which is much slower.
+    pub fn counts(&self) -> &crate::Counts {
+        self.node.counts()
+    }
+
+    /// Sets whether some host in `peers` has yet to answer. A newcomer waits for it. If it then forms
+    /// a cluster, its decisions are stale until that host answers, or for `forget_after`.
+    pub fn set_silent_seeds(&mut self, has_any: bool) {
+        self.node.set_silent_seeds(has_any);
     }
 
     /// Records that this node's trusted authority did not sign its own certificate. Unless a peer
@@ -137,7 +146,7 @@ impl<W> Cluster<W> {
 
     /// Runs the due work and returns the deadline for the next call.
     pub fn poll(&mut self, now_ns: u64) -> u64 {
-        if self.node.advance(now_ns) { self.node.poll() } else { u64::MAX }
+        self.step(now_ns, ClusterNode::poll).unwrap_or(u64::MAX)
     }
 
     /// Keeps `waiter` until every reachable peer has acknowledged the bucket, then emits
@@ -154,9 +163,7 @@ impl<W> Cluster<W> {
     /// [`Output::Left`]. The caller must have decided its deferred checks and must send no new
     /// ones.
     pub fn leave(&mut self, now_ns: u64) {
-        if self.node.advance(now_ns) {
-            self.node.leave();
-        }
+        self.step(now_ns, ClusterNode::leave);
     }
 
     /// Removes the missing member `name` for an operator and notifies the peers. An unknown name
@@ -178,6 +185,8 @@ impl<W> Cluster<W> {
         now_ns: u64,
         operation: &Operation<'_>,
     ) -> Result<Operated, OperationError> {
+        let limiter = Arc::clone(self.node.limiter());
+        let _history = limiter.lock_history();
         self.node.advance(now_ns);
         self.node.operate(operation)
     }
@@ -215,6 +224,14 @@ impl<W> Cluster<W> {
     /// Returns whether the node is ready for checks.
     pub fn readiness(&self) -> Readiness {
         self.node.readiness()
+    }
+
+    /// Runs a step that may change published usage, unless the node has left. The storage sees all
+    /// of the step or nothing.
+    fn step<R>(&mut self, now_ns: u64, act: impl FnOnce(&mut ClusterNode) -> R) -> Option<R> {
+        let limiter = Arc::clone(self.node.limiter());
+        let _history = limiter.lock_history();
+        self.node.advance(now_ns).then(|| act(&mut self.node))
     }
 }
 

@@ -31,7 +31,16 @@ pub struct NodeSettings {
     /// clamped to the range from [`crate::DEFAULT_FAILURE_TIMEOUT_NS`] to
     /// [`crate::FAILURE_TIMEOUT_NS_MAX`].
     pub failure_timeout_ns: u64,
+    /// How long an isolated group must stay unchanged before it forgets the missing members, in
+    /// nanoseconds. In a partition, each group then admits the whole limit. `None` means never.
+    pub forget_isolated_after_ns: Option<u64>,
+    /// How long a node keeps its whole tail after its start or its isolation, in nanoseconds. It can
+    /// merge exactly with any cluster that it meets in that time. See [`DEFAULT_KEEP_FOR_NS`].
+    pub keep_for_ns: u64,
 }
+
+/// The value of [`NodeSettings::keep_for_ns`] on a real node.
+pub const DEFAULT_KEEP_FOR_NS: u64 = 3_600 * SECOND;
 
 /// Omits the secret.
 impl fmt::Debug for NodeSettings {
@@ -45,6 +54,7 @@ impl fmt::Debug for NodeSettings {
             .field("ready_early", &self.ready_early)
             .field("forget_after_ns", &self.forget_after_ns)
             .field("failure_timeout_ns", &self.failure_timeout_ns)
+            .field("forget_isolated_after_ns", &self.forget_isolated_after_ns)
             .finish_non_exhaustive()
     }
 }

@@ -21,8 +21,10 @@ pub(crate) struct FailureDetector<'n> {
     pub(crate) resyncs: &'n Resyncs,
     /// Since when this node has the cluster's usage, if it has.
     pub(crate) synced_ns: Option<u64>,
-    /// When a transfer of stored usage last advanced. Resyncs wait for those.
-    pub(crate) stored_ns: u64,
+    /// When any merge last advanced. Resyncs wait for those.
+    pub(crate) merged_ns: u64,
+    /// The peers with which a merge is under way.
+    pub(crate) merging: Members,
 }
 
 impl FailureDetector<'_> {
@@ -47,7 +49,13 @@ impl FailureDetector<'_> {
         let failure_ns = self.timeouts.failure_ns();
         let silent = (link.heard_ns + failure_ns, Cause::Silent);
         let (_, oldest_ns) = self.sender.unacknowledged(peer);
-        let ack_ns = oldest_ns.map(|sent_ns| sent_ns.max(link.since_ns) + failure_ns);
+        let since_ns = match self.members.reachable().contains(peer) {
+            true => Some(link.reachable_ns),
+            // Batches and acknowledgements wait behind the chunks, and no share depends on them yet.
+            false => (!self.merging.contains(peer)).then_some(link.since_ns.max(self.merged_ns)),
+        };
+        let ack_ns =
+            oldest_ns.zip(since_ns).map(|(sent_ns, since_ns)| sent_ns.max(since_ns) + failure_ns);
         let others = [
             ack_ns.map(|at_ns| (at_ns, Cause::Unacknowledged)),
             self.resync_deadline_ns(peer, link).map(|at_ns| (at_ns, Cause::Uncounted)),
@@ -63,15 +71,14 @@ impl FailureDetector<'_> {
         let resync_ns = PROBATION_NS + self.timeouts.resync_ns();
         let peer_synced_ns = self.resyncs.synced_ns(peer);
         let Some(synced_ns) = self.synced_ns else {
-            // A joining node reaches no peer, but it needs the resync of every synced one.
-            let is_awaited = peer_synced_ns.is_some() && self.resyncs.batches_start(peer).is_none();
-            return is_awaited.then_some(link.since_ns.max(self.stored_ns) + resync_ns);
+            // A joining node reaches no peer, and must not wait forever for a snapshot.
+            return peer_synced_ns.map(|since_ns| since_ns.max(self.merged_ns) + resync_ns);
         };
         let deadline_ns = match peer_synced_ns {
-            Some(since_ns) => since_ns.max(link.probation_until_ns) + resync_ns,
-            None => link.since_ns.max(self.stored_ns) + JOIN_TIMEOUT_NS,
+            Some(since_ns) => since_ns.max(link.probation_until_ns).max(self.merged_ns) + resync_ns,
+            None => link.since_ns.max(self.merged_ns) + JOIN_TIMEOUT_NS,
         };
-        Some(deadline_ns.max(synced_ns.max(self.stored_ns) + resync_ns))
+        Some(deadline_ns.max(synced_ns.max(self.merged_ns) + resync_ns))
     }
 }
 

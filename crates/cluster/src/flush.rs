@@ -43,16 +43,13 @@ impl FlushSchedule {
         Self { pace, round_from: None, last_step_len: 0 }
     }
 
-    /// Returns whether a sync interval has ended. If so, a synced node begins a round. Any other
-    /// node keeps its usage until it is synced.
-    pub(crate) fn advance(&mut self, cx: &NodeContext, is_synced: bool) -> bool {
+    /// Returns whether a sync interval has ended. If so, a round begins.
+    pub(crate) fn advance(&mut self, cx: &NodeContext) -> bool {
         let is_due = self.pace.take_round(cx.now_ns);
         if is_due {
             cx.limiter.sync_state().set_exchange(self.pace.next_round_ns);
-            if is_synced {
-                // An unfinished round continues as the new one.
-                self.round_from.get_or_insert(StorePart::START);
-            }
+            // An unfinished round continues as the new one.
+            self.round_from.get_or_insert(StorePart::START);
         }
         is_due
     }
@@ -92,11 +89,11 @@ impl FlushSchedule {
         self.step_round(cx, members, replication, (StorePart::START, usize::MAX));
     }
 
-    pub(crate) fn due_ns(&self, is_synced: bool) -> u64 {
-        match (is_synced, self.round_from, self.pace.early_ns) {
-            (true, Some(_), _) => 0,
-            (true, None, Some(early_ns)) => early_ns.min(self.pace.next_round_ns),
-            _ => self.pace.next_round_ns,
+    pub(crate) fn due_ns(&self) -> u64 {
+        match (self.round_from, self.pace.early_ns) {
+            (Some(_), _) => 0,
+            (None, Some(early_ns)) => early_ns.min(self.pace.next_round_ns),
+            (None, None) => self.pace.next_round_ns,
         }
     }
 
@@ -121,10 +118,9 @@ impl FlushSchedule {
         step: (StorePart, usize),
     ) {
         flush_ledger(cx, members, replication);
-        let (unlinked, is_stable) = (members.unlinked(), replication.is_stable(cx, members));
+        let is_stable = replication.is_stable(cx, members);
         let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
-        self.round_from =
-            cx.limiter.replica().collect_due(cx.now_ns, unlinked, is_stable, step, &mut deltas);
+        self.round_from = cx.limiter.replica().collect_due(cx.now_ns, is_stable, step, &mut deltas);
         self.last_step_len = deltas.len();
         replication.publish(cx, members, deltas);
     }
@@ -144,9 +140,9 @@ fn budget_gap_ns(members: usize) -> u64 {
 /// acknowledgements. Returns whether there was anything.
 fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
     let has_sent = flush_ledger(cx, members, replication);
-    let mut deltas = collect_urgent(cx, members, &replication.acks.take_urgent());
+    let mut deltas = collect_urgent(cx, &replication.acks.take_urgent());
     cx.counts.forced += u64::from(!deltas.is_empty());
-    cx.limiter.replica().collect_early(cx.now_ns, members.unlinked(), &mut deltas);
+    cx.limiter.replica().collect_early(cx.now_ns, &mut deltas);
     replication.publish(cx, members, deltas) || has_sent
 }
 
@@ -159,7 +155,7 @@ fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Re
         return false;
     }
     let new = ledger.take_new(LedgerReader::Peers);
-    let deltas = collect_urgent(cx, members, &ledger.take_buckets());
+    let deltas = collect_urgent(cx, &ledger.take_buckets());
     if !replication.publish(cx, members, deltas) {
         reservations::send_changed(cx, members);
     }
@@ -168,13 +164,9 @@ fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Re
 }
 
 /// Collects the usage of `buckets` outside the schedule, even if they have batches in flight.
-pub(crate) fn collect_urgent(
-    cx: &NodeContext,
-    members: &Membership,
-    buckets: &[Bucket],
-) -> Vec<Delta> {
+pub(crate) fn collect_urgent(cx: &NodeContext, buckets: &[Bucket]) -> Vec<Delta> {
     let mut deltas = Vec::new();
-    cx.limiter.replica().collect_forced(cx.now_ns, members.unlinked(), buckets, &mut deltas);
+    cx.limiter.replica().collect_forced(cx.now_ns, buckets, &mut deltas);
     deltas
 }
 

@@ -19,6 +19,8 @@ const DIGEST_DOMAIN: &[u8] = b"rlnode peer 1";
 pub(crate) const FORMED_ALONE: u64 = 1;
 /// The capability bit for [`Greeting::reads_reservations`].
 pub(crate) const READS_RESERVATIONS: u64 = 1 << 1;
+/// The capability bit for [`Greeting::merges`].
+pub(crate) const MERGES: u64 = 1 << 2;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -32,10 +34,10 @@ pub(crate) struct Greeting {
     pub(crate) has_formed_alone: bool,
     /// Whether the peer can decode the reserved units of a delta.
     pub(crate) reads_reservations: bool,
+    /// Whether the peer reports its version vector and merges. Releases before 0.3.0 do not.
+    pub(crate) merges: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
-    /// Whether the peer expects members that it has never seen. It keeps a backlog for them.
-    pub(crate) expects_more: bool,
     /// The peer's limits, by slot.
     pub(crate) limits: Vec<LimitNumbers>,
     /// The peer's wall clock minus this node's in milliseconds, if both are known.
@@ -58,7 +60,7 @@ impl Greeting {
             is_synced: hello.synced,
             has_formed_alone: hello.capabilities & FORMED_ALONE != 0,
             reads_reservations: hello.capabilities & READS_RESERVATIONS != 0,
-            expects_more: hello.size as usize > hello.members.len(),
+            merges: hello.capabilities & MERGES != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),
@@ -139,7 +141,7 @@ pub fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"._-".contains(&byte)
 }
 
-fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_name_byte)
 }
 
@@ -164,6 +166,8 @@ mod tests {
             ready_early: false,
             forget_after_ns: 1,
             failure_timeout_ns: 1,
+            forget_isolated_after_ns: None,
+            keep_for_ns: 1,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The handshake: hello, answer, done. The dialler is linked at the answer, its peer at done.
 //!
-//! Each side reports how much it has received from the other, so that a backlog is sent exactly
-//! once. Those statements must still be true when the link begins. Otherwise the node closes the
+//! Each side reports how much it has received from the other, so that a backlog for an old
+//! peer is sent exactly once. Those statements must still be true when the link begins. Otherwise the node closes the
 //! connection, and the dialler tries again.
 //!
 //! If two nodes dial each other, both keep the connection that the smaller name dialled.
@@ -15,11 +15,11 @@ use wire::peer::{
 
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
-use crate::greeting::{self, FORMED_ALONE, Greeting, READS_RESERVATIONS};
+use crate::greeting::{self, FORMED_ALONE, Greeting, MERGES, READS_RESERVATIONS};
+use crate::legacy::StoredUsage;
 use crate::limits::LimitTables;
 use crate::membership::Membership;
 use crate::output::LinkRefusal;
-use crate::stored::StoredUsage;
 use crate::{Channel, Identity, LinkId};
 
 /// The timeout of a handshake, which restarts at the hello. It allows for busy machines, and
@@ -271,7 +271,9 @@ impl OwnState<'_> {
         Hello {
             protocol_min: PEER_VERSION_MIN,
             protocol_max: PEER_VERSION_MAX,
-            capabilities: READS_RESERVATIONS | if self.has_formed_alone { FORMED_ALONE } else { 0 },
+            capabilities: READS_RESERVATIONS
+                | MERGES
+                | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),
             region: cx.config.region.clone(),
             node: cx.config.node.clone(),

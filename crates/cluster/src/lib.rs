@@ -16,15 +16,17 @@
 //! | `cluster`, `deferred` | the public API, and deferred checks |
 //! | `node` | routing, and the order of the steps that span components |
 //! | `lifecycle` | readiness, freshness and leaving |
-//! | `join` | forming a cluster, and loading and serving snapshots |
 //! | `detect` | failure detection |
+//! | `retention` | how long the tail keeps batches |
+//! | `join`, `formation` | joining a cluster, or forming one |
 //! | `resync` | the progress of a peer from linked to reachable |
-//! | `compare` | drift correction after faults |
+//! | `legacy` | peers and stored usage of the releases before 0.3.0 |
+//! | `merge` | the repair of any usage that this node lacks |
 //! | `flush` | the schedule of sync rounds and early flushes |
-//! | `replication` | batches, acknowledgements, backlogs and credits |
+//! | `replication` | batches and acknowledgements |
+//! | `vectors` | the reports of version vectors |
 //! | `preamble` | frames that belong to a later frame |
 //! | `handshake` | new and duplicate connections |
-//! | `stored` | the merge of the usage that restarted nodes have stored |
 //! | `reservations` | the exchange of reservations, and who keeps them |
 //! | `limits`, `commands`, `clock` | the peers' limits; bans and key overrides; wall clock skew |
 //! | `membership` | members, their links, and how much of their usage has arrived |
@@ -35,19 +37,21 @@
 mod clock;
 mod cluster;
 mod commands;
-mod compare;
 mod config;
 mod context;
 mod deferred;
 mod detect;
 mod flush;
+mod formation;
 pub mod found;
 mod greeting;
 mod handshake;
 mod join;
+mod legacy;
 mod lifecycle;
 mod limits;
 mod membership;
+mod merge;
 mod node;
 mod notes;
 mod output;
@@ -55,22 +59,23 @@ mod preamble;
 mod replication;
 mod reservations;
 mod resync;
+mod retention;
 mod status;
-mod stored;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod vectors;
 
 pub use clock::SKEW_MAX_MS;
 pub use cluster::Cluster;
-pub use config::{Identity, LinkId, NodeSettings};
+pub use config::{DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings};
 pub use deferred::DEFERRED_CHECKS_MAX;
 pub use flush::ack_delay_max_ns;
+pub use formation::Mismatch;
 pub use greeting::is_name_byte;
-pub use join::Mismatch;
+pub use legacy::Restored;
 pub use membership::ForgetError;
 pub use notes::{Cause, Note};
 pub use output::{Channel, Output};
 pub use status::{Counts, PeerState, PeerStatus, Readiness, Refusals, Status};
-pub use stored::Restored;
 pub use timeouts::{DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX};

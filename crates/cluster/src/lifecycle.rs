@@ -6,7 +6,8 @@ use wire::peer::write_leave;
 use crate::Readiness;
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
-use crate::membership::Membership;
+use crate::join::Joining;
+use crate::membership::{Membership, forget};
 use crate::output::{Effect, encode};
 use crate::replication::BatchSender;
 use crate::resync::Resyncs;
@@ -17,7 +18,6 @@ const LEAVE_POLL_NS: u64 = 10 * MS;
 
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
-    /// A node stays ready, even if it must load another snapshot.
     is_ready: bool,
     leaving_since_ns: Option<u64>,
     has_left: bool,
@@ -95,9 +95,10 @@ impl Lifecycle {
         cx: &NodeContext,
         members: &Membership,
         sender: &BatchSender,
-        is_synced: bool,
+        joining: &Joining,
     ) {
-        let (mut silent_ns, mut all_read_reservations) = (0, true);
+        let seed_ns = joining.seed_silent_ns(cx);
+        let (mut silent_ns, mut all_read_reservations) = (seed_ns.unwrap_or(0), true);
         let mut slowest = RoundTrip::default();
         for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer))
         {
@@ -109,12 +110,17 @@ impl Lifecycle {
         }
         cx.limiter.sync_state().set_keeps_units(all_read_reservations);
         cx.limiter.sync_state().set_round_trip(slowest);
-        let freshness = if !is_synced {
+        // Members that are never forgotten may still return, so a client should try again.
+        let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
+        let whole_ns = forget::last_ns(cx, members).map_or(later_ns, |ns| ns.max(cx.now_ns));
+        cx.limiter.sync_state().set_whole_at(whole_ns);
+        let freshness = if !joining.is_synced() {
             (Freshness::Starting, 0)
         } else if !members.is_whole() {
             (Freshness::Split, silent_ns / MS)
-        } else if silent_ns
-            > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
+        } else if seed_ns.is_some()
+            || silent_ns
+                > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
         {
             (Freshness::Stale, silent_ns / MS)
         } else {
@@ -131,19 +137,16 @@ impl Lifecycle {
         cx.limiter.replica().release_reserved(cx.now_ns);
     }
 
-    /// Completes the departure once all usage is flushed, or after the timeout.
-    pub(crate) fn finish_leaving(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        is_flushed: bool,
-    ) {
+    /// Returns whether a leaving node may go: once all usage is flushed, or after the timeout.
+    pub(crate) fn may_leave(&self, cx: &NodeContext, is_flushed: bool) -> bool {
         let since_ns = self.leaving_since_ns.expect("the node is leaving");
-        if is_flushed || cx.elapsed_ns(since_ns) >= LEAVE_TIMEOUT_NS {
-            members.broadcast(cx, &encode(write_leave));
-            self.has_left = true;
-            cx.outbox.push(Effect::Left);
-        }
+        is_flushed || cx.elapsed_ns(since_ns) >= LEAVE_TIMEOUT_NS
+    }
+
+    pub(crate) fn finish_leaving(&mut self, cx: &mut NodeContext, members: &Membership) {
+        members.broadcast(cx, &encode(write_leave));
+        self.has_left = true;
+        cx.outbox.push(Effect::Left);
     }
 
     pub(crate) fn due_ns(&self, cx: &NodeContext, members: &Membership) -> Option<u64> {

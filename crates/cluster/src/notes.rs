@@ -25,8 +25,6 @@ pub enum Cause {
     Slow,
     /// The peer sent a malformed or unexpected frame.
     Malformed,
-    /// This node began to rejoin the cluster.
-    Rejoined,
 }
 
 impl Cause {
@@ -41,7 +39,6 @@ impl Cause {
             Self::Stalled => "this node stalled",
             Self::Slow => "too slow, the batch log is full",
             Self::Malformed => "sent a malformed frame",
-            Self::Rejoined => "this node is rejoining",
         }
     }
 }
@@ -106,7 +103,14 @@ pub enum Note {
         /// The number of buckets loaded.
         buckets: u64,
     },
-    /// This node was missing for so long that it needs a new snapshot. It keeps its backlog.
+    /// Both this node and a peer had dropped batches that the other lacks.
+    Forked {
+        /// The peer's name.
+        peer: String,
+    },
+    /// The tail has reached its memory, and the node has dropped it.
+    TailFull,
+    /// A peer has dropped batches that this node lacks, so this node loads a snapshot.
     Rejoins {
         /// The peer that reported this.
         peer: String,
@@ -164,8 +168,17 @@ impl fmt::Display for Note {
                 write!(f, "loaded a snapshot of {buckets} buckets from `{from}`")
             }
             Self::Rejoins { peer } => {
-                write!(f, "`{peer}` had given up on this node: loading a new snapshot")
+                write!(f, "`{peer}` has usage that this node has missed: loading a snapshot")
             }
+            Self::Forked { peer } => write!(
+                f,
+                "this node and `{peer}` have no complete record of their time apart: each bucket \
+                 keeps the larger usage, so repeat the resets of that time"
+            ),
+            Self::TailFull => f.write_str(
+                "the log of recent usage is full, and was dropped: nodes that are missing may not \
+                 merge exactly; raise `max` in [memory] to keep more",
+            ),
             Self::Clock { peer, skew_ms, is_off: true } => write!(
                 f,
                 "the wall clock of `{peer}` is {} ms {} this node's: window boundaries differ by \

@@ -1,23 +1,15 @@
-//! Buffers *preambles*: frames that belong to the next batch, resync frame or snapshot chunk on the
-//! same stream.
-//!
-//! Credits and the entries of windows and logs travel this way, so that older peers can skip them.
+//! Buffers *preambles*: frames that belong to the next chunk or resync frame on the same stream.
 
-use limiter::{Bucket, Members, Standing, Sum};
-use wire::peer::{
-    CREDITS_MAX, CreditsFrame, CreditsOf, Position, RESYNC_SUMS_MAX, SNAPSHOT_STANDINGS_MAX,
-    TimedStandings, TimedSums,
-};
+use limiter::{Members, Standing, Sum};
+use wire::peer::{RESYNC_SUMS_MAX, TimedStandings, TimedSums};
 
-use crate::limits::SlotMap;
 use crate::membership::PerLink;
 use crate::output::LinkRefusal;
 
-/// The maximum number of timed entries per chunk. A chunk may exceed its usual size, because the
-/// buckets of one hash stay together.
-const CHUNK_ENTRIES_MAX: usize = 4 * SNAPSHOT_STANDINGS_MAX;
+/// The most states in a chunk, and separately the most rows. A chunk has at least one whole part,
+/// and this is a part of a store with 30 GB of sliding logs.
+pub(crate) const CHUNK_ENTRIES_MAX: usize = 4 << 20;
 
-/// The buffered preambles of every link.
 #[derive(Debug, Default)]
 pub(crate) struct Preambles(PerLink<LinkPreambles>);
 
@@ -25,27 +17,9 @@ pub(crate) struct Preambles(PerLink<LinkPreambles>);
 struct LinkPreambles {
     sums: TimedBuffer<Sum, RESYNC_SUMS_MAX>,
     entries: TimedBuffer<Standing, CHUNK_ENTRIES_MAX>,
-    ordered_credits: Vec<CreditNotice>,
-    bulk_credits: Vec<CreditNotice>,
 }
 
-/// Lists the buckets of a frame that an operator reset or granted units to.
-#[derive(Debug)]
-pub(crate) struct CreditNotice {
-    of: CreditsOf,
-    /// The usage of each member that the operator's node had received at the time.
-    pub(crate) positions: Vec<Position>,
-    /// The local buckets in ascending order, each with its remaining credit.
-    pub(crate) credits: Vec<(Bucket, u64)>,
-}
-
-impl CreditNotice {
-    pub(crate) fn contains(&self, bucket: Bucket) -> bool {
-        self.credits.binary_search_by_key(&bucket, |(bucket, _)| *bucket).is_ok()
-    }
-}
-
-/// A preamble is too large, or belongs to another frame.
+/// A preamble exceeds its bound, or another frame than its own follows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BadPreamble;
 
@@ -57,13 +31,8 @@ impl From<BadPreamble> for LinkRefusal {
 
 impl Preambles {
     pub(crate) fn add_link(&mut self, peer: u8) {
-        let empty = LinkPreambles {
-            sums: TimedBuffer::new(),
-            entries: TimedBuffer::new(),
-            ordered_credits: Vec::new(),
-            bulk_credits: Vec::new(),
-        };
-        self.0.insert(peer, empty);
+        self.0
+            .insert(peer, LinkPreambles { sums: TimedBuffer::new(), entries: TimedBuffer::new() });
     }
 
     pub(crate) fn remove_links(&mut self, peers: Members) {
@@ -79,7 +48,7 @@ impl Preambles {
         self.0[peer].sums.add(frame.seq, frame.sums(now_ns), frame.len())
     }
 
-    /// Takes the timed sums of the resync frame `seq`.
+    /// Takes the sums of the resync frame `seq`.
     pub(crate) fn take_sums(&mut self, peer: u8, seq: u64) -> Result<Vec<Sum>, BadPreamble> {
         self.0[peer].sums.take(seq)
     }
@@ -93,48 +62,13 @@ impl Preambles {
         self.0[peer].entries.add(frame.first, frame.standings(now_ns), frame.len())
     }
 
-    /// Takes the timed entries of the chunk whose range starts at `first`.
+    /// Takes the states of the chunk that starts at `first`.
     pub(crate) fn take_entries(
         &mut self,
         peer: u8,
         first: u64,
     ) -> Result<Vec<Standing>, BadPreamble> {
         self.0[peer].entries.take(first)
-    }
-
-    pub(crate) fn add_credits(
-        &mut self,
-        peer: u8,
-        slots: &SlotMap,
-        frame: CreditsFrame<'_>,
-    ) -> Result<(), BadPreamble> {
-        let to_local = |(bucket, units)| Some((slots.bucket(bucket)?, units));
-        let mut credits: Vec<_> = frame.credits().filter_map(to_local).collect();
-        credits.sort_unstable();
-        let notices = self.notices(peer, frame.of);
-        // An empty notice counts too, so that the number of notices is bounded.
-        let buffered: usize = notices.iter().map(|notice| notice.credits.len() + 1).sum();
-        if buffered + credits.len() >= 2 * CREDITS_MAX {
-            return Err(BadPreamble);
-        }
-        notices.push(CreditNotice { of: frame.of, positions: frame.positions, credits });
-        Ok(())
-    }
-
-    pub(crate) fn take_credits(
-        &mut self,
-        peer: u8,
-        of: CreditsOf,
-    ) -> Result<Vec<CreditNotice>, BadPreamble> {
-        let notices = std::mem::take(self.notices(peer, of));
-        if notices.iter().all(|notice| notice.of == of) { Ok(notices) } else { Err(BadPreamble) }
-    }
-
-    fn notices(&mut self, peer: u8, of: CreditsOf) -> &mut Vec<CreditNotice> {
-        match of {
-            CreditsOf::Spends(_) => &mut self.0[peer].ordered_credits,
-            CreditsOf::Chunk(_) => &mut self.0[peer].bulk_credits,
-        }
     }
 }
 

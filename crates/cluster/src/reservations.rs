@@ -17,7 +17,7 @@ use crate::output::{LinkRefusal, encode};
 
 /// A transfer pauses while the peer has this many parts to merge, so that batches stay prompt.
 const OPEN_PARTS_MAX: usize = 4;
-/// This many parts of ended reservations go at once. They precede the backlog with their refunds.
+/// This many parts of ended reservations go at once. They precede the merge with their refunds.
 const FIRST_PARTS_MAX: usize = 16;
 /// A takeover proceeds in steps, because 100,000 reservations at once would look like a failure.
 const ADOPTIONS_MAX: usize = 1_024;
@@ -70,6 +70,7 @@ impl LedgerExchange {
         }
         self.transfers.insert(peer, transfer);
         self.restore_at_ns = cx.now_ns;
+        self.restoration.search_all();
     }
 
     pub(crate) fn remove_links(&mut self, peers: Members) {
@@ -113,6 +114,14 @@ impl LedgerExchange {
         self.has_orphans = true;
         let peers = peer_ids(members);
         cx.limiter.ledger().announce_orphans(cx.now_ns, |it| peers.contains(&it));
+    }
+
+    /// Tells the keeper whether this node is isolated. It gives up some records while it is.
+    pub(crate) fn renew_lease(&mut self, cx: &NodeContext, members: &Membership) {
+        let sync = cx.limiter.sync_state();
+        self.has_orphans |= !sync.is_connected(cx.now_ns);
+        let until_ns = cx.now_ns.saturating_add(cx.timeouts.failure_ns());
+        sync.set_connected_until(if members.is_isolated() { 0 } else { until_ns });
     }
 
     /// Returns when a takeover or a pass over the slots continues. Any poll may begin one.

@@ -1,10 +1,10 @@
 //! Takes a peer from linked to reachable.
 //!
-//! Each side sends its backlog for the other, and acknowledges the other's. Peers that return
-//! together then become reachable in one step.
+//! Each side sends a resync frame once it is synced, and acknowledges the other's once it has that
+//! peer's usage. Peers that return together then become reachable in one step.
 
 use limiter::Members;
-use wire::peer::{ResyncFrame, write_resync_ack};
+use wire::peer::{ResyncFrame, write_resync, write_resync_ack};
 
 use crate::context::NodeContext;
 use crate::membership::{Membership, PerLink};
@@ -13,8 +13,6 @@ use crate::replication::Replication;
 #[derive(Debug, Default)]
 pub(crate) struct Resyncs {
     peers: PerLink<ResyncProgress>,
-    /// The members whose usage this node last learned from a third node's snapshot.
-    known_indirectly: Members,
     /// Since when resynced peers have waited to become reachable, if any wait.
     gathering_since_ns: Option<u64>,
 }
@@ -23,12 +21,12 @@ pub(crate) struct Resyncs {
 struct ResyncProgress {
     /// When this node learned that the peer is synced.
     synced_ns: Option<u64>,
-    /// The number after the peer's last batch at its resync, once its whole backlog has arrived.
-    batches_start: Option<u64>,
+    /// Whether this node has acknowledged the peer's last resync frame.
+    is_received: bool,
     /// The number of this node's last resync frame, once it is sent.
     sent_seq: Option<u64>,
     is_acknowledged: bool,
-    /// The acknowledgement to send when the peer's probation ends.
+    /// The acknowledgement to send once this node has the peer's usage, and its probation has ended.
     withheld_ack: Option<u64>,
 }
 
@@ -43,24 +41,9 @@ impl Resyncs {
         self.peers.select(|progress| progress.synced_ns.is_some())
     }
 
-    /// Returns where the batches of `peer` begin on this link, once its backlog has arrived.
-    pub(crate) fn batches_start(&self, peer: u8) -> Option<u64> {
-        self.peers[peer].batches_start
-    }
-
-    /// Returns the peers whose whole backlog has arrived.
-    pub(crate) fn received(&self) -> Members {
-        self.peers.select(|progress| progress.batches_start.is_some())
-    }
-
-    /// Returns the peers that have not been sent their backlog.
+    /// Returns the peers that have not been sent a resync.
     pub(crate) fn unsent(&self) -> Members {
         self.peers.select(|progress| progress.sent_seq.is_none())
-    }
-
-    /// Returns the peers that have acknowledged this node's backlog.
-    pub(crate) fn acknowledged(&self) -> Members {
-        self.peers.select(|progress| progress.is_acknowledged)
     }
 
     pub(crate) fn add_link(&mut self, members: &Membership, peer: u8) {
@@ -73,16 +56,7 @@ impl Resyncs {
         self.peers.remove(peers);
     }
 
-    pub(crate) fn handle_removed(&mut self, removed: Members) {
-        self.known_indirectly = self.known_indirectly.minus(removed);
-    }
-
-    /// Records that a snapshot has replaced this node's levels.
-    pub(crate) fn handle_snapshot(&mut self, members: &Membership) {
-        self.known_indirectly = members.select(|peer| peer.cursor.next > 0).minus(self.received());
-    }
-
-    /// Sends `peer` its backlog, which is often empty.
+    /// Tells `peer` that this node is synced.
     pub(crate) fn begin(
         &mut self,
         cx: &mut NodeContext,
@@ -90,75 +64,58 @@ impl Resyncs {
         replication: &mut Replication,
         peer: u8,
     ) {
-        self.peers[peer].sent_seq = Some(replication.send_backlog(cx, members, peer));
+        let (seq, upto) = replication.number_resync();
+        cx.outbox.send(members.link(peer).id, |out| _ = write_resync(out, (seq, upto), true, &[]));
+        cx.counts.heals_sent += 1;
+        self.peers[peer].sent_seq = Some(seq);
     }
 
-    /// Returns whether applying `frame` on a synced node would lose usage or count it twice.
-    pub(crate) fn needs_snapshot(
-        &self,
-        cx: &NodeContext,
-        members: &Membership,
-        peer: u8,
-        frame: &ResyncFrame<'_>,
-        timed_len: usize,
-    ) -> bool {
-        // A peer keeps no backlog for a node that is not its member, so batches may be missing.
-        let greeting = &members.link(peer).greeting;
-        let kept_backlog = greeting.expects_more || greeting.members.contains(&cx.config.node);
-        let has_gap = !kept_backlog
-            && self.batches_start(peer).is_none()
-            && frame.upto > members.peer(peer).cursor.next;
-        // A third node's snapshot may have included an unknown part of these sums.
-        let may_overlap =
-            self.known_indirectly.contains(peer) && frame.sums().len() + timed_len > 0;
-        has_gap || may_overlap
-    }
-
-    /// Records and acknowledges a resync frame.
+    /// Records a resync frame. Returns whether it shows that the peer has become synced.
     pub(crate) fn handle_frame(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
         frame: &ResyncFrame<'_>,
-    ) {
-        self.known_indirectly = self.known_indirectly.without(peer);
+    ) -> bool {
         cx.counts.heals_received += 1;
-        let (progress, link) = (&mut self.peers[peer], members.link(peer));
-        if frame.last {
-            cx.limiter.replica().free_stranded(cx.now_ns, peer);
-            progress.batches_start = Some(frame.upto);
-            progress.synced_ns.get_or_insert(cx.now_ns);
+        if !frame.last {
+            cx.outbox.send(members.link(peer).id, |out| write_resync_ack(out, frame.seq));
+            return false;
         }
-        if frame.last && cx.now_ns < link.probation_until_ns {
-            // If only the peer saw the other as reachable, their partition quotas would overlap.
-            progress.withheld_ack = Some(frame.seq);
-        } else {
-            cx.outbox.send(link.id, |out| write_resync_ack(out, frame.seq));
-        }
+        let progress = &mut self.peers[peer];
+        let is_new = progress.synced_ns.is_none();
+        progress.synced_ns.get_or_insert(cx.now_ns);
+        progress.withheld_ack = Some(frame.seq);
+        is_new
     }
 
-    /// Returns whether this acknowledgement completes the delivery of the peer's backlog.
+    /// Returns whether this acknowledgement is the one for this node's last resync frame.
     pub(crate) fn handle_ack(&mut self, peer: u8, seq: u64) -> bool {
         let progress = &mut self.peers[peer];
         progress.sent_seq == Some(seq) && !std::mem::replace(&mut progress.is_acknowledged, true)
     }
 
-    /// Ends probations, and returns the peers that become reachable now. `None` means that this
-    /// node is not synced, or that resynced peers still wait for others.
+    /// Returns the peers that become reachable now, unless this node is `behind` them. `None` means
+    /// that this node is not synced, or that resynced peers still wait for others.
     pub(crate) fn poll_reachable(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        is_synced: bool,
+        (is_synced, behind): (bool, Members),
     ) -> Option<Members> {
         let mut resynced = Members::EMPTY;
+        // If only one side saw the other as reachable, their partition quotas would overlap.
         for (peer, link) in members.links().filter(|(_, it)| cx.now_ns >= it.probation_until_ns) {
             let progress = &mut self.peers[peer];
-            if let Some(seq) = progress.withheld_ack.take() {
+            if let Some(seq) =
+                progress.withheld_ack.take_if(|_| is_synced && !behind.contains(peer))
+            {
                 cx.outbox.send(link.id, |out| write_resync_ack(out, seq));
+                cx.limiter.replica().free_stranded(cx.now_ns, peer);
+                progress.is_received = true;
             }
-            if progress.batches_start.is_some() && progress.is_acknowledged {
+            if progress.is_received && progress.is_acknowledged {
                 resynced = resynced.with(peer);
             }
         }

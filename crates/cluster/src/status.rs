@@ -153,8 +153,10 @@ pub struct Status {
     pub log_bytes: u64,
     /// Handshakes in progress.
     pub handshakes: usize,
-    /// The number of buckets with credit that waits for late usage.
-    pub credits: usize,
+    /// The memory of the tail: the batches that another node may lack.
+    pub tail_bytes: u64,
+    /// Whether the node keeps its whole tail, because it may yet meet another cluster.
+    pub holds_tail: bool,
     /// The cluster counters since startup.
     pub counts: Counts,
     /// The share counters since startup.
@@ -215,11 +217,11 @@ pub struct Counts {
     pub duplicates: u64,
     /// Resync frames sent.
     pub heals_sent: u64,
-    /// Backlog entries sent in resync frames.
+    /// Rows and backlog entries sent.
     pub sums_sent: u64,
     /// Resync frames received.
     pub heals_received: u64,
-    /// Backlog entries received in resync frames.
+    /// Rows and backlog entries received.
     pub sums_received: u64,
     /// Bans and key overrides sent.
     pub acts_sent: u64,
@@ -245,9 +247,9 @@ pub struct Counts {
     pub log_overflows: u64,
     /// Checks that could not be deferred because too many were waiting.
     pub holds_refused: u64,
-    /// Times that this node discarded its levels to load a new snapshot.
+    /// Snapshots that this node needed after its first.
     pub joins: u64,
-    /// Those of `joins` caused by too many batches arriving during a snapshot.
+    /// Links to an old peer that ended because too many batches arrived during its snapshot.
     pub join_overflows: u64,
     /// Buckets loaded from snapshots.
     pub buckets_taken: u64,
@@ -261,6 +263,12 @@ pub struct Counts {
     pub snapshots_deferred: u64,
     /// Buckets sent in snapshots.
     pub buckets_given: u64,
-    /// Buckets whose credit was dropped because the credit table was full.
+    /// Returns of units that went ahead of the usage that they cancel, because too many came at once.
     pub credits_dropped: u64,
+    /// Merges that brought this node up to date with a peer.
+    pub merges: u64,
+    /// Those of them that kept the larger usage, because both sides had dropped batches.
+    pub forks: u64,
+    /// Times that the tail was dropped because its memory was full.
+    pub tail_overflows: u64,
 }

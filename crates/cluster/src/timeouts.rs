@@ -11,8 +11,7 @@ use crate::config::{MS, SECOND};
 /// The default failure timeout, which is also the shortest. Pings arrive every 100 ms. A busy
 /// machine responds sooner, and a partition goes unnoticed for a fraction of a second's usage.
 pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
-/// The longest failure timeout. A node remembers a grant for only a little longer, and must still
-/// know it when it loses a peer.
+/// The longest failure timeout. A share reservation of a peer lasts only a little longer.
 pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
 /// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.
@@ -49,12 +48,6 @@ impl PeerTimeouts {
         2 * self.0
     }
 
-    /// A bucket is quiet after this long without usage. By then, a sender has either reached all of
-    /// its peers or lost one.
-    pub(crate) fn quiet_ns(self) -> u64 {
-        2 * self.0
-    }
-
     /// How long a received batch stays in the log. This exceeds the time to detect a failure.
     pub(crate) fn retention_ns(self) -> u64 {
         3 * self.0
@@ -83,10 +76,9 @@ impl PeerTimeouts {
         self.0 * 6 / 5
     }
 
-    /// After this long a joining node accepts a snapshot that lacks some batches. Drift correction
-    /// repairs the levels later.
-    pub(crate) fn insist_ns(self) -> u64 {
-        2 * self.0
+    /// How long a node waits for a third node's reports before it merges a fork.
+    pub(crate) fn fork_ns(self) -> u64 {
+        4 * self.0
     }
 
     /// The time for a chunk of a snapshot to arrive from a peer at this round trip.

@@ -18,10 +18,10 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `limiter` | the public handle |
-//! | `keeper` | the settlement and expiry of reservations |
-//! | `check`, `replica`, `operator`, `saver` | requests, replication, operator commands, saving and loading |
+//! | `keeper`, `saver` | the settlement and expiry of reservations; saving and loading |
+//! | `check`, `replica`, `operator` | requests, replication, operator commands |
 //! | `state` | the data that those modules share, and reloads |
-//! | `store`, `ledger` | shards, locks, tables, the memory cap; the table of reservations |
+//! | `store`, `ledger`, `history` | shards, tables and the memory cap; reservations; the batches that buckets contain |
 //! | `plan` | compiled limits, matching, key hashing |
 //! | `bucket`, `counters` | one bucket and its operations; statistics |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
@@ -31,6 +31,7 @@ mod algorithm;
 mod bucket;
 mod check;
 mod counters;
+mod history;
 mod keeper;
 mod ledger;
 mod limiter;
@@ -48,6 +49,7 @@ pub use check::service_limits::ServiceLimit;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, RuleCounts};
+pub use history::HistoryGuard;
 pub use jiff::civil::Weekday;
 pub use keeper::{LedgerHandle, SlotRestoration};
 pub use limiter::{Limiter, Usage};

@@ -1,7 +1,12 @@
 //! Saves the usage of the buckets, and loads it in a later process or on another node.
 
-use crate::bucket::Spent;
-use crate::model::{BucketId, LoadCounts, LoadMode, SaveScope, SavedBucket, SavedUsage, StorePart};
+use crate::bucket::{Parameters, PublishedUsage, Spent};
+use crate::history::{History, SharedHistory};
+use crate::model::{
+    BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
+    StorePart, TailRow,
+};
+use crate::replica::push_row;
 use crate::state::PinnedPlan;
 use crate::store::{LockedShard, OpenBucket, SavedPart};
 
@@ -14,21 +19,29 @@ const LOAD_MAX: usize = 256;
 /// `out` from the part `from` on, until it has at least `max` buckets. They return where to resume,
 /// or `None` at the end of the store.
 #[derive(Debug)]
-pub struct Saver<'l>(pub(crate) PinnedPlan<'l>);
+pub struct Saver<'l> {
+    plan: PinnedPlan<'l>,
+    history: &'l SharedHistory,
+}
 
-impl Saver<'_> {
+impl<'l> Saver<'l> {
+    pub(crate) fn new(plan: PinnedPlan<'l>, history: &'l SharedHistory) -> Self {
+        Self { plan, history }
+    }
+
     /// Starts tracking changes for [`Self::save_changes`]. With `is_new`, every bucket counts as
     /// changed.
     pub fn track(&self, now_ns: u64, scope: SaveScope, is_new: bool) {
-        self.0.lock_each(now_ns).for_each(|mut shard| shard.track(scope, is_new));
+        self.plan.lock_each(now_ns).for_each(|mut shard| shard.track(scope, is_new));
     }
 
     /// Stops tracking the changes of `scope`.
     pub fn untrack(&self, now_ns: u64, scope: SaveScope) {
-        self.0.lock_each(now_ns).for_each(|mut shard| shard.untrack(scope));
+        self.plan.lock_each(now_ns).for_each(|mut shard| shard.untrack(scope));
     }
 
     /// Saves the buckets that have changed since their last such save, other than by refilling.
+    /// For [`SaveScope::Lasting`], a member leaves out the usage that it has not published.
     pub fn save_changes(
         &self,
         now_ns: u64,
@@ -36,7 +49,7 @@ impl Saver<'_> {
         (from, max): (StorePart, usize),
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
-        self.0.scan(now_ns, (from, max), out, |shard, out| shard.save_changes(scope, out))
+        self.plan.scan(now_ns, (from, max), out, |shard, out| shard.save_changes(scope, out))
     }
 
     /// Saves every lasting bucket that is not full.
@@ -46,20 +59,19 @@ impl Saver<'_> {
         (from, max): (StorePart, usize),
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
-        self.0.scan(now_ns, (from, max), out, |shard, out| {
-            shard.save_all(SaveScope::Lasting, SavedPart::Total, out);
+        self.plan.scan(now_ns, (from, max), out, |shard, out| {
+            shard.save_all(SaveScope::Lasting, SavedPart::Published, out);
         })
     }
 
-    /// Saves every bucket that is not full, without the usage that replication will still deliver
-    /// to missing members.
+    /// Saves every bucket that is not full, without the usage that missing members may lack.
     pub fn save_common(
         &self,
         now_ns: u64,
         (from, max): (StorePart, usize),
         out: &mut Vec<SavedBucket>,
     ) -> Option<StorePart> {
-        self.0.scan(now_ns, (from, max), out, |shard, out| {
+        self.plan.scan(now_ns, (from, max), out, |shard, out| {
             shard.save_all(SaveScope::All, SavedPart::Common, out);
         })
     }
@@ -74,7 +86,7 @@ impl Saver<'_> {
         buckets: &[SavedBucket],
         mode: LoadMode,
     ) -> LoadCounts {
-        let (plan, mut counts) = (&self.0, LoadCounts::default());
+        let (plan, mut counts) = (&self.plan, LoadCounts::default());
         let is_same_shard = |a: &SavedBucket, b: &SavedBucket| {
             plan.store.shard_of(a.hash) == plan.store.shard_of(b.hash)
         };
@@ -105,6 +117,77 @@ impl Saver<'_> {
     }
 }
 
+/// # A member's history
+///
+/// Saved buckets and saved history belong together only if the last changes of both were saved
+/// under one [`crate::Limiter::lock_history`].
+impl Saver<'_> {
+    /// Saves the rows of the tail from the part `from` on, until `out` has at least `max` pieces.
+    /// For [`SaveScope::Lasting`], it saves only what has changed since the last such call.
+    pub fn save_tail(
+        &self,
+        scope: SaveScope,
+        (from, max): (u16, usize),
+        out: &mut Vec<SavedHistory>,
+    ) -> Option<u16> {
+        let is_incremental = scope == SaveScope::Lasting;
+        self.history.with(|history| {
+            for part in from..PARTS {
+                if out.len() >= max {
+                    return Some(part);
+                } else if is_incremental && !history.has_unsaved(part) {
+                    continue;
+                }
+                let has_own = self.plan.has_own_quotas(part);
+                let rule_of = |id: BucketId| {
+                    let is_in = |it: Option<&Parameters>| it.is_none_or(|it| it.is_in(scope));
+                    let is_saved = match has_own {
+                        true => is_in(self.plan.lock(0, id.hash).parameters_of(id)),
+                        false => is_in(self.plan.parameters(id.slot)),
+                    };
+                    self.plan.rule(id.slot).filter(|_| is_saved).map(|rule| rule.id)
+                };
+                history.save_part((part, is_incremental), rule_of, out);
+            }
+            None
+        })
+    }
+
+    /// Saves the versions of the origins, like [`Self::save_tail`].
+    pub fn save_origins(&self, scope: SaveScope, out: &mut Vec<SavedHistory>) {
+        self.history.with(|history| history.origins.save(scope == SaveScope::Lasting, out));
+    }
+
+    /// Makes the whole history count as changed.
+    pub fn resave_history(&self) {
+        self.history.with(History::mark_unsaved);
+    }
+
+    /// Loads `pieces`. The buckets must be loaded first. Loading all origins before any row saves
+    /// the memory of the rows that were dropped since.
+    pub fn load_history(&self, now_ns: u64, pieces: &[SavedHistory]) {
+        self.history.with(|history| {
+            for piece in pieces {
+                match piece {
+                    SavedHistory::Origin(origin, runs) => history.origins.load(*origin, runs),
+                    SavedHistory::Clear(part) => history.clear_part(*part),
+                    SavedHistory::Row(rule, row) => {
+                        let place =
+                            self.plan.rule_by_id(*rule).zip(history.origins.index(row.origin));
+                        if let Some((rule, index)) = place {
+                            let row = TailRow {
+                                bucket: BucketId { slot: rule.slot, ..row.bucket },
+                                ..*row
+                            };
+                            push_row(&self.plan, history, now_ns, (index, &row));
+                        }
+                    }
+                }
+            }
+        });
+    }
+}
+
 /// Returns `false` if the shard has no room for the usage.
 fn load(
     shard: &mut LockedShard<'_>,
@@ -116,11 +199,16 @@ fn load(
     shard.advance(bucket);
     let Some((parameters, usage)) = bucket.split() else { return true };
     let mut spent = Spent::load(saved, parameters, shard.group().map(|it| it.size), shard.now);
-    if mode == LoadMode::Larger {
+    let is_published = mode == LoadMode::Published && shard.replicates();
+    if mode != LoadMode::Replace && !is_published {
         spent = usage.spent.larger(spent, parameters, shard.now);
     }
     let growth = spent.footprint().beyond(usage.spent.footprint());
     let has_room = shard.book(bucket, growth);
+    if has_room && is_published {
+        let usage = PublishedUsage { total: spent, apart: Vec::new() };
+        return shard.replicated(bucket).write_published(usage);
+    }
     if has_room {
         bucket.record.usage.spent = spent;
     }

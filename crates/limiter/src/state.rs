@@ -1,6 +1,6 @@
 //! The state of a limiter, which checks, replication and operator commands all work on.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -9,8 +9,9 @@ use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 
 use crate::bucket::SyncState;
 use crate::counters::EventCounters;
+use crate::history::SharedHistory;
 use crate::ledger::Ledger;
-use crate::model::{Freshness, Request, StorePart, View, WhenFull, Witness};
+use crate::model::{BucketId, Freshness, Request, StorePart, View, WhenFull, Witness, part_of};
 use crate::plan::{
     ActivePlan, Bans, BucketHasher, Listing, Names, OpaqueAddress, Plan, ReplaceError, Replaced,
 };
@@ -65,6 +66,8 @@ pub(crate) struct LimiterState {
     pub(crate) hasher: BucketHasher,
     pub(crate) store: Store,
     pub(crate) ledger: Ledger,
+    /// It stays empty on a standalone node.
+    pub(crate) history: SharedHistory,
     pub(crate) when_full: WhenFull,
     pub(crate) counters: EventCounters,
     /// `None` on a standalone node.
@@ -91,6 +94,7 @@ impl LimiterState {
             hasher: BucketHasher::new(&config.secret),
             store,
             ledger: Ledger::new(&config.secret, member),
+            history: SharedHistory::new(config.memory_bytes),
             when_full: config.when_full,
             counters: EventCounters::default(),
             sync,
@@ -232,6 +236,18 @@ impl PinnedPlan<'_> {
             act(&mut self.lock_at(now_ns, index), out);
         }
         None
+    }
+
+    /// Returns the buckets of `parts` that have a record.
+    pub(crate) fn buckets_in(&self, now_ns: u64, parts: &Range<u16>) -> Vec<BucketId> {
+        let ids =
+            self.store.shards_of(parts).flat_map(|index| self.lock_at(now_ns, index).buckets());
+        ids.filter(|id| parts.contains(&part_of(id.hash))).collect()
+    }
+
+    /// Returns whether any bucket of `part` may have its own quota.
+    pub(crate) fn has_own_quotas(&self, part: u16) -> bool {
+        self.store.shards_of(&(part..part + 1)).any(|index| self.lock_at(0, index).has_own_quotas())
     }
 
     /// Locks all shards at once, which stops all checks.

@@ -102,6 +102,9 @@ pub struct StartOptions {
     /// It is clamped to the range from [`DEFAULT_FAILURE_TIMEOUT`] to [`FAILURE_TIMEOUT_MAX`]. Give
     /// all members the same value, because the shorter of two values ends their link.
     pub failure_timeout: Duration,
+    /// How long an isolated group waits before it forgets the missing members, and uses the whole
+    /// limit. In a longer partition, both sides then do. `None` means that it waits for an operator.
+    pub forget_isolated_after: Option<Duration>,
     /// An observer that is notified of all local usage.
     pub witness: Option<Arc<dyn Witness>>,
     /// A socket on which the member starts paused, as in [`crate::Member::start_paused`].
@@ -110,7 +113,12 @@ pub struct StartOptions {
 
 impl Default for StartOptions {
     fn default() -> Self {
-        Self { failure_timeout: DEFAULT_FAILURE_TIMEOUT, witness: None, paused_on: None }
+        Self {
+            failure_timeout: DEFAULT_FAILURE_TIMEOUT,
+            forget_isolated_after: None,
+            witness: None,
+            paused_on: None,
+        }
     }
 }
 

@@ -87,6 +87,8 @@ impl MemberStatus {
 pub struct MemberTimes {
     /// How long a peer may be missing before it is forgotten, in nanoseconds.
     pub forget_after_ns: u64,
+    /// The same for an isolated group, if it forgets at all.
+    pub forget_isolated_after_ns: Option<u64>,
     /// The time between two sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
     /// How long a peer may be silent before it is lost, in nanoseconds.

@@ -105,7 +105,7 @@ impl Scripted {
     /// Makes the peer acknowledge all usage in flight.
     pub(crate) fn acknowledge(&self) {
         let mut deltas = Vec::new();
-        self.limiter.replica().collect_early(NOW_NS, Members::EMPTY, &mut deltas);
+        self.limiter.replica().collect_early(NOW_NS, &mut deltas);
         self.limiter.replica().acknowledged(NOW_NS, &deltas);
         self.woken.notify_waiters();
     }
@@ -196,7 +196,8 @@ pub(crate) fn sample() -> MemberStatus {
         log_batches: 0,
         log_bytes: 0,
         handshakes: 0,
-        credits: 0,
+        tail_bytes: 0,
+        holds_tail: false,
         counts: cluster::Counts { splits: 1, holds_refused: 3, ..cluster::Counts::default() },
         shares: ShareCounts::default(),
     };
@@ -209,6 +210,7 @@ pub(crate) fn sample() -> MemberStatus {
         refusals,
         times: MemberTimes {
             forget_after_ns: 60_000_000_000,
+            forget_isolated_after_ns: None,
             sync_interval_ns: 200_000_000,
             failure_timeout_ns: 500_000_000,
         },

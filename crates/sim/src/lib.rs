@@ -12,6 +12,7 @@ pub mod compare;
 pub mod exact;
 pub mod fleet;
 pub mod gateway;
+pub mod lives;
 pub mod network;
 pub mod outage;
 pub mod report;

@@ -11,7 +11,7 @@ use sim::fleet::FleetTable;
 use sim::gateway::GatewayLoad;
 use sim::search::{self, Class, SearchOptions};
 use sim::workload::Arrival;
-use sim::{RunRecord, Scenario, SimAlgorithm, Simulation, gateway, simulate, table};
+use sim::{RunRecord, Scenario, SimAlgorithm, Simulation, gateway, lives, simulate, table};
 
 /// Time between two lines of levels in a replay, in ns.
 const PROBE_EVERY_NS: u64 = 1_000_000;
@@ -34,6 +34,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
       bucket. --skew sets the largest offset between wall clocks.
   rlnode-sim gateways SEEDS [FIRST]
       Check in random scenarios that reservations lose no unit and no slot, and free none twice.
+  rlnode-sim lives SEEDS [FIRST]
+      Check in random scenarios that usage counts once across restarts, handovers and partitions.
   rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [OPTION...]
       Search for the schedules with the worst overshoot, by hill climbing. Options:
         balanced, fast              only this accuracy
@@ -49,6 +51,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
       Replay a run of the search or a committed find, and print the events of its nodes.
   rlnode-sim replay gateways SEED
       Replay a run with gateways, and print its operations and the usage on each node.
+  rlnode-sim replay lives SEED
+      Replay a run of `lives`, and print its faults, its answers and the events of its nodes.
   rlnode-sim replay 'N=...' [--algorithm NAME]
       Replay an attack from its text.
 
@@ -100,14 +104,8 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
             let first = numbers.get(1).copied().unwrap_or(0);
             search::search(options, &sizes, &classes, (first, seeds), emit)
         }
-        "gateways" => {
-            let numbers = rest.iter().map(|word| seed(word)).collect::<Result<Vec<_>, _>>()?;
-            match numbers[..] {
-                [seeds] => gateway::search(0..seeds, emit),
-                [seeds, first] => gateway::search(first..first.saturating_add(seeds), emit),
-                _ => Err("`gateways` needs a number of seeds, and may have the first seed".into()),
-            }
-        }
+        "gateways" => gateway::search(seeds(command, &rest)?, emit),
+        "lives" => lives::search(seeds(command, &rest)?, emit),
         "attack" => attack(&rest, sizes, emit),
         "found" => {
             let finds = AttackFinds::committed()?;
@@ -122,6 +120,15 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
                 && class == "gateways" =>
         {
             replay_gateways(gateway::scenario(seed(number)?), emit)
+        }
+        "replay"
+            if let [class, number] = &rest[..]
+                && class == "lives" =>
+        {
+            let run = lives::run(seed(number)?, true)?;
+            run.story.iter().for_each(|line| emit(line));
+            run.violations.iter().for_each(|what| emit(&format!("BROKEN: {what}")));
+            Ok(run.violations.len() as u64)
         }
         "replay" => {
             let [size, word, number] = rest.as_slice() else {
@@ -171,6 +178,15 @@ fn size(word: &str) -> Option<usize> {
 
 fn seed(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("`{word}` is not a seed"))
+}
+
+/// Parses the `SEEDS [FIRST]` of `command`.
+fn seeds(command: &str, words: &[String]) -> Result<std::ops::Range<u64>, String> {
+    match words.iter().map(|word| seed(word)).collect::<Result<Vec<_>, _>>()?[..] {
+        [seeds] => Ok(0..seeds),
+        [seeds, first] => Ok(first..first.saturating_add(seeds)),
+        _ => Err(format!("`{command}` needs a number of seeds, and may have the first seed")),
+    }
 }
 
 fn class(word: &str) -> Result<Class, String> {

@@ -171,6 +171,11 @@ pub struct SimNetwork {
 }
 
 impl SimNetwork {
+    /// Adds a partition that has not begun before now.
+    pub fn add_partition(&mut self, partition: Partition) {
+        self.links.partitions.push(partition);
+    }
+
     /// A network of `links` without connections.
     pub fn new(links: LinkMatrix, rng: Rng) -> Self {
         let nodes = links.delay_ns.len();

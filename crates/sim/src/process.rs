@@ -69,16 +69,21 @@ pub(crate) struct SimProcess {
 }
 
 impl SimProcess {
-    /// Starts `node` at its own time `local_ns`.
+    /// Starts `node` at its own time `local_ns`. The successor of a ready process has `inherited`
+    /// its number of members, and accepts checks at once.
     pub(crate) fn start(
         scenario: &Scenario,
-        node: usize,
-        version: usize,
+        (node, version): (usize, usize),
+        inherited: Option<usize>,
         incarnation: u64,
         local_ns: u64,
     ) -> Result<Self, String> {
         let plan = scenario.plan(version).map_err(|error| format!("{error:?}"))?;
-        let config = config(scenario, node);
+        let config = NodeSettings {
+            expect: inherited.unwrap_or(scenario.nodes),
+            ready_early: inherited.is_some(),
+            ..config(scenario, node)
+        };
         let share = ShareConfig {
             sync_interval_ns: scenario.sync_interval_ns,
             view: Cluster::<usize>::initial_view(&config),
@@ -91,7 +96,7 @@ impl SimProcess {
             incarnation,
             ends: BTreeMap::new(),
             dialing: vec![None; scenario.nodes],
-            accepting: false,
+            accepting: inherited.is_some(),
             poll_at_ns: u64::MAX,
             busy_polls: 0,
             polled_ns: 0,
@@ -138,6 +143,8 @@ fn config(scenario: &Scenario, node: usize) -> NodeSettings {
         ready_early: false,
         forget_after_ns: scenario.forget_after_ns,
         failure_timeout_ns: cluster::DEFAULT_FAILURE_TIMEOUT_NS,
+        forget_isolated_after_ns: scenario.forget_isolated_after_ns,
+        keep_for_ns: scenario.keep_for_ns,
     }
 }
 

@@ -187,6 +187,10 @@ pub struct Scenario {
     pub sync_interval_ns: u64,
     /// The time after which nodes forget a silent member, in ns.
     pub forget_after_ns: u64,
+    /// The same for an isolated group, if it forgets at all.
+    pub forget_isolated_after_ns: Option<u64>,
+    /// How long a node keeps its whole tail after its start or isolation, in ns.
+    pub keep_for_ns: u64,
     /// The links between nodes.
     pub links: LinkMatrix,
     /// The monotonic clock of each node.
@@ -230,6 +234,9 @@ impl Scenario {
             keys: vec![0],
             sync_interval_ns: 200 * MS,
             forget_after_ns: 60 * SECOND,
+            forget_isolated_after_ns: None,
+            // This ends within the warm-up, so that a run meets a cluster that has long been running.
+            keep_for_ns: 2 * SECOND,
             links: LinkMatrix::even(nodes, MS),
             clocks: (0..nodes).map(|node| clock_of(node, 0)).collect(),
             walls: vec![Wall::default(); nodes],

@@ -393,17 +393,34 @@ impl Simulation {
         if self.nodes[node].process.is_some() {
             return Ok(());
         }
+        let process = self.prepare((node, version), None)?;
+        self.launch(node, process);
+        Ok(())
+    }
+
+    /// Builds the next process of a node, with one version of the limits. See [`SimProcess::start`].
+    pub(crate) fn prepare(
+        &mut self,
+        (node, version): (usize, usize),
+        inherited: Option<usize>,
+    ) -> Result<SimProcess, String> {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let incarnation = self.rng.next_u64() | 1;
-        let process = SimProcess::start(&self.scenario, node, version, incarnation, local_ns)?;
+        let process =
+            SimProcess::start(&self.scenario, (node, version), inherited, incarnation, local_ns)?;
+        process.limiter.set_wall(local_ns, self.scenario.wall_ns(node, self.now_ns));
+        Ok(process)
+    }
+
+    /// Connects `process` to the network and the timers.
+    pub(crate) fn launch(&mut self, node: usize, process: SimProcess) {
+        let id = ProcessId { node, incarnation: process.incarnation };
         self.nodes[node].process = Some(process);
-        let id = ProcessId { node, incarnation };
         self.queue.push(self.now_ns + self.rng.below(PING_EVERY_NS), SimEvent::Ping(id));
         self.queue.push(self.now_ns + self.rng.below(20 * MS), SimEvent::Dial(id));
         self.queue.push(self.now_ns + self.rng.below(SWEEP_EVERY_NS), SimEvent::Sweep(id));
         self.read_wall(id);
         self.settle(node);
-        Ok(())
     }
 
     fn probe(&mut self) {

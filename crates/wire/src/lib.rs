@@ -10,10 +10,12 @@
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see
 //!   `docs/http.md`.
 //! - [`peer`]: the protocol between the nodes of a cluster; see `docs/peer-protocol.md`.
-//! - [`saved`]: saved buckets, for the journal and for peers; see `docs/storage-format.md`.
+//! - [`saved`] and [`history`]: saved buckets, and the batches that they contain; see
+//!   `docs/storage-format.md`.
 
 mod cursor;
 pub mod frame;
+pub mod history;
 pub mod path;
 pub mod peer;
 pub mod problem;

@@ -19,6 +19,9 @@ cluster:
   # Required: the smallest number of hosts that run the DaemonSet. Nodes that start without a
   # running cluster divide each limit by it until they have met.
   expect: null
+  # If half of the hosts or more are gone for this long, the others take over their part of each
+  # limit. With "" they wait for an operator, and a long partition can admit no second limit.
+  forgetIsolatedAfter: 5m
   # The secret with ca.pem, fleet.pem and fleet.key. The default is the release's full name + "-tls".
   tlsSecret: ""
   # The DNS domain of the Kubernetes cluster.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use limiter::Members;
 
-use super::Membership;
+use super::{Membership, Peer};
 use crate::context::NodeContext;
 
 /// Why a member could not be forgotten. Nothing has changed.
@@ -45,18 +45,29 @@ pub(crate) fn by_name(members: &Membership, name: &str) -> Result<Members, Forge
 
 /// Returns the members that have been missing for too long.
 pub(crate) fn overdue(cx: &NodeContext, members: &Membership) -> Members {
-    if due_ns(cx, members).is_none_or(|due_ns| cx.now_ns < due_ns) {
-        return Members::EMPTY;
-    }
-    members.select(|peer| {
-        peer.link.is_none() && cx.elapsed_ns(peer.missing_since_ns) >= cx.config.forget_after_ns
-    })
+    members.select(|peer| forgotten_ns(cx, members, peer).is_some_and(|ns| ns <= cx.now_ns))
 }
 
-/// Returns when the next member is overdue. An isolated group forgets no member, because the other
-/// group may forget this one.
+/// Returns when the next member is overdue.
 pub(crate) fn due_ns(cx: &NodeContext, members: &Membership) -> Option<u64> {
-    let missing = members.peers().filter(|(_, peer)| peer.link.is_none());
-    let since_ns = missing.map(|(_, peer)| peer.missing_since_ns).min()?;
-    (!members.is_isolated()).then(|| since_ns.saturating_add(cx.config.forget_after_ns))
+    members.peers().filter_map(|(_, peer)| forgotten_ns(cx, members, peer)).min()
+}
+
+/// Returns when the last of the missing members will be forgotten, if all of them will.
+pub(crate) fn last_ns(cx: &NodeContext, members: &Membership) -> Option<u64> {
+    let mut missing = members.peers().filter(|(_, peer)| peer.link.is_none());
+    missing.try_fold(0, |last_ns, (_, peer)| Some(forgotten_ns(cx, members, peer)?.max(last_ns)))
+}
+
+/// Returns when `peer` will be forgotten. An isolated group does that only if it is told to, because
+/// the other group may forget this one.
+fn forgotten_ns(cx: &NodeContext, members: &Membership, peer: &Peer) -> Option<u64> {
+    if peer.link.is_some() {
+        return None;
+    }
+    if !members.is_isolated() {
+        return Some(peer.missing_since_ns.saturating_add(cx.config.forget_after_ns));
+    }
+    let since_ns = members.changed_ns().max(peer.missing_since_ns);
+    Some(since_ns.saturating_add(cx.config.forget_isolated_after_ns?))
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use limiter::{MEMBERS_MAX, Members, View, ViewMember, member_id};
-use wire::peer::{Cursor, Position, SnapshotHead};
+use wire::peer::{Cursor, Position};
 
 pub use self::forget::ForgetError;
 pub(crate) use self::peer::{PROBATION_NS, Peer, PeerLink};
@@ -37,8 +37,7 @@ pub(crate) struct Membership {
     /// Grows with each change to the set of members.
     version: u64,
     removals: u64,
-    /// The cursors of removed members, oldest first. If the same incarnation returns, its cursor
-    /// keeps it from sending usage twice.
+    /// The cursors of removed members, oldest first. An old peer that returns needs its cursor.
     former: VecDeque<(String, Cursor)>,
 }
 
@@ -186,7 +185,7 @@ impl Membership {
         self.select(|peer| peer.link.is_some())
     }
 
-    /// Returns the peers that receive no batches, so that their backlog grows.
+    /// Returns the peers that receive no batches.
     pub(crate) fn unlinked(&self) -> Members {
         self.select(|peer| peer.link.is_none())
     }
@@ -206,9 +205,14 @@ impl Membership {
         self.link(index).greeting.node.clone()
     }
 
-    /// Returns whether `incarnation` is the latest known incarnation of the peer at `index`.
-    pub(crate) fn is_current(&self, index: u8, incarnation: u64) -> bool {
-        self.get(index).is_some_and(|peer| peer.cursor.incarnation == incarnation)
+    /// Returns whether the linked peer at `index` has been reachable before, without a restart since.
+    pub(crate) fn was_reachable(&self, index: u8) -> bool {
+        self.peer(index).reachable_incarnation == Some(self.link(index).greeting.incarnation)
+    }
+
+    /// Returns whether any member is of a release that cannot merge.
+    pub(crate) fn has_old_peers(&self) -> bool {
+        self.peers().any(|(_, peer)| peer.is_old)
     }
 
     /// Returns how much has arrived from the node `name`, whether or not it is a member.
@@ -247,17 +251,13 @@ impl Membership {
         is_new
     }
 
-    pub(crate) fn set_cursor(&mut self, index: u8, cursor: Cursor) {
-        self.peer_mut(index).cursor = cursor;
-    }
-
     /// Returns whether [`Membership::admit`] would succeed.
     pub(crate) fn can_admit(&self, name: &str) -> bool {
         self.index_of(name).or_else(|| self.first_unseen()).or_else(|| self.free_index()).is_some()
     }
 
     /// Makes `name` a member, and returns its index and whether the name is new. A new name
-    /// replaces an unseen member, if any, and inherits its backlog.
+    /// replaces an unseen member, if any.
     pub(crate) fn admit(&mut self, name: &str, now_ns: u64) -> Result<(u8, bool), MembershipFull> {
         if let Some(index) = self.index_of(name) {
             return Ok((index, false));
@@ -302,6 +302,7 @@ impl Membership {
         for index in peers.iter() {
             let peer = self.peer_mut(index);
             peer.reachable_incarnation = Some(peer.cursor.incarnation);
+            peer.link.as_mut().expect("the peer is linked").reachable_ns = cx.now_ns;
         }
         self.reachable = self.reachable.union(peers);
         self.changed_ns = cx.now_ns;
@@ -359,24 +360,23 @@ impl Membership {
         self.changed_ns = cx.now_ns;
     }
 
-    /// Adopts the members of a snapshot, but keeps all linked peers. Returns the removed members,
-    /// or `None` if nothing has changed.
-    pub(crate) fn adopt(&mut self, now_ns: u64, head: &SnapshotHead) -> Option<Members> {
+    /// Adopts the `size` and the `names` of a peer's cluster, but keeps all linked peers. Returns the
+    /// removed members, or `None` if nothing has changed.
+    pub(crate) fn adopt(&mut self, now_ns: u64, size: usize, names: &[String]) -> Option<Members> {
         let version = self.version;
         let unlisted = self.select(|peer| {
-            peer.link.is_none()
-                && peer.name.as_ref().is_some_and(|name| !head.members.contains(name))
+            peer.link.is_none() && peer.name.as_ref().is_some_and(|name| !names.contains(name))
         });
         for index in unlisted.iter() {
             self.remove(index);
         }
-        for name in &head.members {
+        for name in names {
             if !self.is_me(name) {
                 // A member that does not fit is left out, and refused in the handshake.
                 let _ = self.admit(name, now_ns);
             }
         }
-        let removed = unlisted.union(self.resize(head.size as usize, now_ns));
+        let removed = unlisted.union(self.resize(size, now_ns));
         if self.version == version {
             return None;
         }
@@ -390,7 +390,6 @@ impl Membership {
         let peer = self.peers.take(index).expect("the peer is a member");
         if let Some(name) = &peer.name {
             if self.former.len() >= MEMBERS_MAX {
-                // If that member returns, some of its usage counts twice, which is the safe error.
                 self.former.pop_front();
             }
             self.former.push_back((name.clone(), peer.cursor));
@@ -460,7 +459,7 @@ mod tests {
     fn a_cursor_outlives_its_member() {
         let mut members = Membership::new("me", 1, 0);
         let (index, _) = members.admit("a", 0).unwrap();
-        members.set_cursor(index, Cursor { incarnation: 7, next: 30 });
+        members.peer_mut(index).cursor = Cursor { incarnation: 7, next: 30 };
         assert_eq!(members.cursor_for("a"), Cursor { incarnation: 7, next: 30 });
         members.remove(index);
         assert_eq!(members.cursor_for("a"), Cursor { incarnation: 7, next: 30 });

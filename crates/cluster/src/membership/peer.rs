@@ -24,6 +24,8 @@ pub(crate) struct Peer {
     /// When the peer was last linked, or first expected.
     pub(crate) missing_since_ns: u64,
     pub(crate) link: Option<PeerLink>,
+    /// Whether the peer's last link was to a release that cannot merge.
+    pub(super) is_old: bool,
     /// The times of the latest flaps, oldest first.
     flaps_ns: Vec<u64>,
 }
@@ -34,6 +36,8 @@ pub(crate) struct PeerLink {
     pub(crate) id: LinkId,
     pub(crate) greeting: Greeting,
     pub(crate) since_ns: u64,
+    /// When the peer became reachable, or 0.
+    pub(crate) reachable_ns: u64,
     /// When data last arrived.
     pub(crate) heard_ns: u64,
     /// The peer does not become reachable before this time. It is 0 unless the peer is flapping.
@@ -48,6 +52,7 @@ impl Peer {
             reachable_incarnation: None,
             missing_since_ns: now_ns,
             link: None,
+            is_old: false,
             flaps_ns: Vec::new(),
         }
     }
@@ -56,8 +61,15 @@ impl Peer {
         let is_recent = |at_ns: &&u64| now_ns.saturating_sub(**at_ns) <= FLAP_WINDOW_NS;
         let is_flapping = self.flaps_ns.iter().filter(is_recent).count() >= FLAPS_MAX;
         let probation_until_ns = if is_flapping { now_ns.saturating_add(PROBATION_NS) } else { 0 };
-        self.link =
-            Some(PeerLink { id, greeting, since_ns: now_ns, heard_ns: now_ns, probation_until_ns });
+        self.is_old = !greeting.merges;
+        self.link = Some(PeerLink {
+            id,
+            greeting,
+            since_ns: now_ns,
+            reachable_ns: 0,
+            heard_ns: now_ns,
+            probation_until_ns,
+        });
     }
 
     /// A link that is lost within `flap_ns` is a flap.

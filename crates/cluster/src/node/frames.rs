@@ -1,9 +1,8 @@
 //! Routes connection events and incoming frames to the components.
 
-use limiter::{LoadMode, Members};
+use limiter::Members;
 use wire::peer::{
-    BatchFrame, CreditsOf, PeerDecoded, PeerFrame, RefusedFrame, ResyncFrame, SnapshotChunk,
-    decode_peer, write_refused,
+    BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, ResyncFrame, decode_peer, write_refused,
 };
 
 use super::ClusterNode;
@@ -11,7 +10,7 @@ use crate::context::NodeContext;
 use crate::handshake::{Handshakes, OwnState};
 use crate::membership::forget;
 use crate::output::LinkRefusal;
-use crate::{Cause, Identity, LinkId, Note, commands};
+use crate::{Cause, Identity, LinkId, Note, commands, legacy};
 
 impl ClusterNode {
     pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, identity: Identity) {
@@ -63,18 +62,29 @@ impl ClusterNode {
             PeerFrame::Resync(frame) => self.handle_resync(peer, frame)?,
             PeerFrame::ResyncAck { seq } => {
                 if self.resyncs.handle_ack(peer, seq) {
-                    replication.clear_backlog(cx, peer);
                     self.promote_resynced();
                 }
             }
             PeerFrame::SnapshotRequest(request) => {
-                let (is_synced, required) = (self.joining.is_synced(), request.positions);
-                self.snapshots.handle_request(cx, members, replication, is_synced, peer, required);
+                // An old peer trusts the cursors, which may be ahead of the buckets during a merge.
+                let behind = self.merges.behind().union(self.old_peers.behind());
+                let has_all = self.joining.is_synced()
+                    && self.resyncs.synced().minus(behind) == self.resyncs.synced();
+                self.snapshots.handle_request(
+                    cx,
+                    members,
+                    replication,
+                    has_all,
+                    peer,
+                    request.positions,
+                );
             }
-            PeerFrame::SnapshotChunk(chunk) => self.handle_chunk(peer, chunk)?,
+            PeerFrame::SnapshotChunk(chunk) => self.handle_old_chunk(peer, chunk)?,
+            PeerFrame::Merge(frame) => self.handle_merge(peer, frame)?,
             PeerFrame::TimedSums(frame) => preambles.add_sums(cx.now_ns, peer, frame)?,
             PeerFrame::TimedStandings(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
-            PeerFrame::Credits(frame) => preambles.add_credits(peer, limits.slots(peer), frame)?,
+            // An old peer's reset counts like any return of units.
+            PeerFrame::Credits(_) => {}
             PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
             PeerFrame::Terms(frame) => {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
@@ -108,80 +118,47 @@ impl ClusterNode {
     /// Applies usage from a peer.
     fn handle_batch(&mut self, peer: u8, frame: BatchFrame<'_>) -> Result<(), LinkRefusal> {
         let Self { cx, members, replication, .. } = self;
-        let notices = self.preambles.take_credits(peer, CreditsOf::Spends(frame.seq))?;
-        let slots = self.limits.slots(peer);
-        let batch = replication.accept_batch(cx, members, slots, peer, frame, notices);
-        let Some(mut batch) = batch else { return Ok(()) };
-        if !self.joining.is_synced() {
-            if !self.joining.buffer(batch) {
-                cx.counts.join_overflows += 1;
-                self.restart_join();
-            }
-            return Ok(());
-        }
-        self.joining.drop_covered(members, &mut batch);
-        let levels = self.comparison.extract_levels(cx.now_ns, &mut batch);
+        let greeting = &members.link(peer).greeting;
+        let (merges, origin) = (greeting.merges, greeting.incarnation);
+        let place = match merges {
+            true => replication.vectors.place_batch((peer, origin), frame.seq)?,
+            false => legacy::place_of(origin, frame.seq),
+        };
+        let batch = match replication.accept_batch(
+            cx,
+            members,
+            self.limits.slots(peer),
+            (peer, place),
+            frame,
+        ) {
+            Some(batch) if !merges => self.old_peers.admit(cx, batch)?,
+            batch => batch,
+        };
+        let Some(batch) = batch else { return Ok(()) };
         // Every deferred check makes a reservation, or objects to one.
         let is_awaited = batch.deltas.iter().any(|delta| delta.reserved.is_some());
         let urgent = replication.apply_batch(cx, members, batch);
         replication.acks.withhold(peer, &urgent, is_awaited);
         self.lose_slow_peers();
-        let Self { cx, members, replication, .. } = self;
-        self.comparison.handle_levels(cx, members, replication, levels);
         Ok(())
     }
 
     fn handle_resync(&mut self, peer: u8, frame: ResyncFrame<'_>) -> Result<(), LinkRefusal> {
         let Self { cx, members, .. } = self;
         let timed = self.preambles.take_sums(peer, frame.seq)?;
-        let notices = self.preambles.take_credits(peer, CreditsOf::Spends(frame.seq))?;
-        let is_synced = self.joining.is_synced();
-        if is_synced && self.resyncs.needs_snapshot(cx, members, peer, &frame, timed.len()) {
-            self.rejoin(self.members.name(peer));
-            return Ok(());
-        }
-        // A joining node skips the backlog, because its snapshot includes that usage.
-        if members.advance_cursor(peer, frame.seq) && is_synced {
+        if members.advance_cursor(peer, frame.seq) && !members.link(peer).greeting.merges {
             let sums = self.limits.to_local_sums(cx, peer, frame.sums().chain(timed));
-            self.replication.apply_backlog(cx, members, peer, &sums, &notices);
+            self.old_peers.handle_resync(
+                cx,
+                (peer, members.link(peer).greeting.incarnation),
+                &frame,
+                &sums,
+            );
         }
-        self.resyncs.handle_frame(cx, members, peer, &frame);
+        if self.resyncs.handle_frame(cx, members, peer, &frame) {
+            self.merges.recheck(peer);
+        }
         self.promote_resynced();
-        Ok(())
-    }
-
-    fn handle_chunk(&mut self, peer: u8, chunk: SnapshotChunk<'_>) -> Result<(), LinkRefusal> {
-        let Self { cx, members, .. } = self;
-        let head = &chunk.head;
-        let timed = self.preambles.take_entries(peer, head.first)?;
-        let notices = self.preambles.take_credits(peer, CreditsOf::Chunk(head.first))?;
-        let has_formed_alone = self.joining.has_formed_alone();
-        let Some(download) = self.joining.download() else { return Ok(()) };
-        if !download.expects(cx, members, &self.resyncs, peer, head) {
-            cx.counts.chunks_ignored += 1;
-            return Ok(());
-        }
-        let mode = self.stored.snapshot_mode(members);
-        let mut entries = self.limits.to_local_entries(cx, peer, chunk.standings().chain(timed));
-        download.count(&entries);
-        // Only a cluster that this node has formed alone can have usage that is news to the server.
-        if mode.map_or(!has_formed_alone, |mode| mode == LoadMode::Replace) {
-            let (range, slots) = (head.first..=head.last, self.limits.slots(peer).shared());
-            let is_shared = |slot| slots.contains(&slot);
-            entries.extend(cx.limiter.replica().omitted(cx.now_ns, &entries, &range, is_shared));
-        }
-        let (entries, next_seq) = (&entries[..], self.replication.sender().next_seq());
-        let chunk = (entries, mode.unwrap_or(LoadMode::Replace));
-        download.load(cx, members, head, chunk, notices, next_seq);
-        // The chunk's cursors may name missing members, which this node must know first.
-        self.adopt_members(head);
-        if self.joining.finish_chunk(&mut self.cx, &mut self.members, &mut self.replication, head) {
-            if mode == Some(LoadMode::Replace) {
-                self.stored.withdraw();
-            }
-            self.resyncs.handle_snapshot(&self.members);
-            self.begin_resyncs();
-        }
         Ok(())
     }
 
@@ -194,13 +171,11 @@ impl ClusterNode {
                 if is_old_link_dead {
                     self.lose_old_link(&greeting.node);
                 }
-                self.rejoin_if_behind(&greeting);
                 self.handshake(|it, cx, own| it.answer(cx, own, link, greeting));
             }
             PeerFrame::Answer(answer) => {
                 let greeting =
                     self.handshake(|it, cx, own| it.check_answer(cx, own, link, answer.hello))?;
-                self.rejoin_if_behind(&greeting);
                 let new = self.handshake(|it, cx, own| it.finish_outgoing(cx, own, link, greeting));
                 if let Some(new) = new? {
                     self.add_link(new, answer.cursor);

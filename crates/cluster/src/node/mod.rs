@@ -2,9 +2,11 @@
 //! protocol state of its own.
 //!
 //! This file has the timers, the operator's calls and the status. `frames.rs` routes incoming
-//! frames, and `transitions.rs` passes membership changes to every component that they affect.
+//! frames, `merging.rs` runs joins and merges, and `transitions.rs` passes membership changes to
+//! every component that they affect.
 
 mod frames;
+mod merging;
 mod transitions;
 
 use std::sync::Arc;
@@ -14,22 +16,24 @@ use wire::peer::write_forget;
 
 use crate::clock::SkewMonitor;
 use crate::commands::CommandFeed;
-use crate::compare::LevelComparison;
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::detect::{FailureDetector, silent_peers};
 use crate::flush::{FlushSchedule, collect_urgent};
+use crate::formation::{Formation, StartingGroup};
 use crate::handshake::Handshakes;
-use crate::join::{Formation, Joining, SnapshotServer, StartingGroup};
+use crate::join::Joining;
+use crate::legacy::{OldPeers, Restored, SnapshotServer, StoredUsage};
 use crate::lifecycle::Lifecycle;
 use crate::limits::LimitTables;
 use crate::membership::{Membership, Peer, forget};
+use crate::merge::{MergeUploads, Merges};
 use crate::output::{Effect, Outbox};
 use crate::preamble::Preambles;
 use crate::replication::Replication;
 use crate::reservations::LedgerExchange;
 use crate::resync::Resyncs;
-use crate::stored::{Restored, StoredUsage};
+use crate::retention::TailRetention;
 use crate::timeouts::PeerTimeouts;
 use crate::{Cause, Counts, ForgetError, NodeSettings, PeerState, PeerStatus, Readiness, Status};
 
@@ -46,7 +50,10 @@ pub(crate) struct ClusterNode {
     preambles: Preambles,
     replication: Replication,
     flushes: FlushSchedule,
-    comparison: LevelComparison,
+    retention: TailRetention,
+    merges: Merges,
+    uploads: MergeUploads,
+    old_peers: OldPeers,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
     formation: Formation,
@@ -75,7 +82,10 @@ impl ClusterNode {
             preambles: Preambles::default(),
             replication: Replication::new(timeouts),
             flushes: FlushSchedule::new(&cx),
-            comparison: LevelComparison::default(),
+            retention: TailRetention::new(&cx),
+            merges: Merges::default(),
+            uploads: MergeUploads::default(),
+            old_peers: OldPeers::default(),
             ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),
             formation: Formation::default(),
@@ -88,8 +98,16 @@ impl ClusterNode {
 
     /// Begins the startup again with usage from an earlier process. No peer is connected yet.
     pub(crate) fn restore(&mut self, restored: Restored) {
-        self.stored = StoredUsage::new(self.cx.now_ns, restored);
-        self.joining = Joining::new(self.cx.now_ns);
+        self.stored = StoredUsage::new(&self.cx, restored);
+        self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
+    }
+
+    pub(crate) fn limiter(&self) -> &Arc<Limiter> {
+        &self.cx.limiter
+    }
+
+    pub(crate) fn set_silent_seeds(&mut self, has_any: bool) {
+        self.joining.set_silent_seeds(has_any);
     }
 
     pub(crate) fn has_unshared_usage(&self) -> bool {
@@ -117,19 +135,14 @@ impl ClusterNode {
         self.poll_membership();
         self.poll_replication();
         let Self { cx, members, replication, .. } = self;
+        self.uploads.poll(cx, members, &replication.vectors);
         self.snapshots.poll(cx, members, replication);
         self.clocks.poll(cx, members, |peer| replication.sender().rtt_ns(peer));
-        replication.expire_credits(cx.now_ns, members);
         if self.lifecycle.is_leaving() {
             self.poll_leaving();
         }
         let Self { cx, members, replication, .. } = self;
-        self.lifecycle.update_freshness(
-            cx,
-            members,
-            replication.sender(),
-            self.joining.is_synced(),
-        );
+        self.lifecycle.update_freshness(cx, members, replication.sender(), &self.joining);
         replication.send_acks(cx, members);
         if self.lifecycle.has_left() { u64::MAX } else { self.due_ns() }
     }
@@ -139,13 +152,7 @@ impl ClusterNode {
         if let Some((peers, cause)) = self.detector().failed(self.cx.now_ns) {
             self.lose(peers, cause);
         }
-        let Self { cx, members, resyncs, formation, replication, .. } = self;
-        self.stored.poll(cx, members);
-        if self.stored.busy().is_empty()
-            && self.joining.poll(cx, members, resyncs, formation, replication)
-        {
-            self.begin_resyncs();
-        }
+        self.poll_merges();
         if self.joining.is_synced() {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }
@@ -154,50 +161,51 @@ impl ClusterNode {
 
     fn poll_replication(&mut self) {
         self.commands.send_changes(&mut self.cx, &self.members);
-        if self.flushes.advance(&self.cx, self.joining.is_synced()) {
+        if self.flushes.advance(&self.cx) {
             self.replication.expire_received(self.cx.now_ns);
         }
+        self.lose_slow_peers();
+        let Self { cx, members, replication, .. } = self;
+        let is_stable = replication.is_stable(cx, members) && !self.lifecycle.is_leaving();
+        self.ledgers.renew_lease(cx, members);
         if self.joining.is_synced() {
-            self.lose_slow_peers();
-            let Self { cx, members, replication, .. } = self;
-            let is_stable = replication.is_stable(cx, members) && !self.lifecycle.is_leaving();
             self.ledgers.poll(cx, members, is_stable);
-            self.flushes.poll(cx, members, replication);
-            if !self.lifecycle.is_leaving() && self.comparison.poll(cx, members, replication) {
-                self.restart_join();
-            }
         }
+        self.flushes.poll(cx, members, replication);
     }
 
     fn poll_leaving(&mut self) {
         let Self { cx, members, replication, .. } = self;
-        let is_synced = self.joining.is_synced();
-        if is_synced && replication.sender().log().is_empty() {
+        if replication.sender().log().is_empty() {
             // A bucket holds back new usage while it has a batch in flight.
             self.flushes.flush_all(cx, members, replication);
         }
-        let is_flushed = !is_synced || replication.sender().log().is_empty();
-        self.lifecycle.finish_leaving(cx, members, is_flushed);
+        if self.lifecycle.may_leave(cx, replication.sender().log().is_empty()) {
+            // The journal and a successor get only published usage with a history.
+            let mut deltas = Vec::new();
+            cx.limiter.replica().collect_all(cx.now_ns, &mut deltas);
+            replication.publish(cx, members, deltas);
+            replication.close_segment(cx);
+            replication.vectors.report_vector(cx, members);
+            self.lifecycle.finish_leaving(cx, members);
+        }
     }
 
     fn due_ns(&self) -> u64 {
         let Self { cx, members, .. } = self;
-        let is_synced = self.joining.is_synced();
-        let join_ns = self.joining.due_ns(cx, members, &self.resyncs, &self.formation);
         let deadlines = [
             self.handshakes.due_ns(),
             self.detector().due_ns(),
-            self.stored.due_ns(cx.now_ns),
-            join_ns.filter(|_| self.stored.busy().is_empty()),
-            forget::due_ns(cx, members).filter(|_| is_synced),
+            self.merges_due_ns(),
+            forget::due_ns(cx, members).filter(|_| self.joining.is_synced()),
             self.resyncs.due_ns(cx, members),
+            self.uploads.due_ns(members),
             self.snapshots.due_ns(),
             self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
-            self.replication.credits().due_ns(),
             self.lifecycle.due_ns(cx, members),
         ];
-        let due_ns = deadlines.into_iter().flatten().fold(self.flushes.due_ns(is_synced), u64::min);
+        let due_ns = deadlines.into_iter().flatten().fold(self.flushes.due_ns(), u64::min);
         // A deadline always lies ahead, so that a virtual clock advances.
         due_ns.max(cx.now_ns + 1)
     }
@@ -209,7 +217,8 @@ impl ClusterNode {
             sender: self.replication.sender(),
             resyncs: &self.resyncs,
             synced_ns: self.joining.synced_ns(),
-            stored_ns: self.stored.progress_ns(),
+            merged_ns: self.merged_ns(),
+            merging: self.merges.busy().union(self.uploads.busy()),
         }
     }
 
@@ -232,9 +241,8 @@ impl ClusterNode {
         let mut granted = Vec::new();
         let operated = self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted)?;
         if !granted.is_empty() {
-            self.replication.record_grant(&self.cx, &self.members, &granted);
-            let deltas = collect_urgent(&self.cx, &self.members, &granted);
             self.lose_slow_peers();
+            let deltas = collect_urgent(&self.cx, &granted);
             self.replication.publish(&mut self.cx, &self.members, deltas);
         }
         Ok(operated)
@@ -253,9 +261,7 @@ impl ClusterNode {
     pub(crate) fn leave(&mut self) {
         if !self.lifecycle.is_leaving() {
             self.lifecycle.begin_leaving(&self.cx);
-            if self.joining.is_synced() {
-                self.flushes.flush_all(&mut self.cx, &self.members, &mut self.replication);
-            }
+            self.flushes.flush_all(&mut self.cx, &self.members, &mut self.replication);
             self.poll_leaving();
         }
     }
@@ -291,7 +297,7 @@ impl ClusterNode {
             members.peers().map(|(index, peer)| self.peer_status(now_ns, index, peer)).collect();
         peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
         let (freshness, stale_ms) = self.lifecycle.freshness();
-        let (sent, credits) = (replication.sender().log(), replication.credits());
+        let sent = replication.sender().log();
         let bytes_sent = cx.outbox.bytes_sent();
         Status {
             node: cx.config.node.clone(),
@@ -309,17 +315,17 @@ impl ClusterNode {
             log_batches: sent.len() as u64,
             log_bytes: (sent.bytes() + replication.received().bytes()) as u64,
             handshakes: self.handshakes.len(),
-            credits: credits.waiting_len(),
-            counts: Counts { bytes_sent, credits_dropped: credits.dropped(), ..cx.counts },
+            tail_bytes: cx.limiter.replica().tail_bytes() as u64,
+            holds_tail: now_ns < self.retention.hold_until_ns(),
+            counts: Counts { bytes_sent, ..cx.counts },
             shares: cx.limiter.share_counts(),
         }
     }
 
     fn peer_status(&self, now_ns: u64, index: u8, peer: &Peer) -> PeerStatus {
         let age_ms = |at_ns: u64| now_ns.saturating_sub(at_ns) / MS;
-        let has_backlog = self.replication.has_backlog(index);
-        let unlinked =
-            PeerStatus::unlinked(peer.name.clone(), peer.cursor.incarnation, has_backlog);
+        let is_behind = self.replication.is_missed_by(index);
+        let unlinked = PeerStatus::unlinked(peer.name.clone(), peer.cursor.incarnation, is_behind);
         let Some(link) = &peer.link else {
             return PeerStatus { missing_ms: Some(age_ms(peer.missing_since_ns)), ..unlinked };
         };

@@ -10,12 +10,11 @@
 //! `remove_members` ends the membership of a peer in any state.
 
 use limiter::Members;
-use wire::peer::{Cursor, Done, SnapshotHead, write_done};
+use wire::peer::{Cursor, Done, write_done};
 
 use super::ClusterNode;
-use crate::greeting::Greeting;
 use crate::handshake::NewLink;
-use crate::{Cause, LinkId, Note};
+use crate::{Cause, LinkId};
 
 impl ClusterNode {
     /// Links a peer that has received this node's usage up to `received`.
@@ -28,13 +27,11 @@ impl ClusterNode {
 
         members.add_link(cx, peer, new.id, new.greeting);
         replication.add_link(members, peer, new.round_trip_ns);
-        replication.trim_backlog(cx, members, peer, received, is_synced);
         self.limits.add_link(cx, members, peer);
         self.commands.add_link(peer);
         self.clocks.add_link(members, peer);
         self.preambles.add_link(peer);
         self.resyncs.add_link(members, peer);
-        self.joining.add_link(members, peer);
         if is_new_member {
             cx.limiter.replica().grow(cx.now_ns, &members.view());
         }
@@ -45,14 +42,23 @@ impl ClusterNode {
         }
         self.commands.send_changes(cx, members);
         self.ledgers.add_link(cx, members, peer);
-        self.stored.add_link(cx, members, peer);
+        self.stored.version(cx, members);
+        self.retention.update(cx, members, replication);
+        if members.link(peer).greeting.merges {
+            replication.vectors.add_link(cx, members, peer, self.retention.hold_until_ns());
+            self.merges.add_link(peer);
+        } else {
+            self.stored.add_link(cx, members, peer);
+            self.old_peers.add_link(cx, members, replication, (peer, received), is_synced);
+        }
         if is_synced && !self.stored.sending().contains(peer) {
             self.resyncs.begin(cx, members, replication, peer);
         }
     }
 
-    /// Sends the linked peers their backlogs, once this node is synced and they have its stored usage.
+    /// Tells the linked peers that this node is synced. An old peer must have its stored usage first.
     pub(super) fn begin_resyncs(&mut self) {
+        self.replication.vectors.report_vector(&mut self.cx, &self.members);
         for peer in self.resyncs.unsent().minus(self.stored.sending()).iter() {
             self.resyncs.begin(&mut self.cx, &self.members, &mut self.replication, peer);
         }
@@ -62,8 +68,9 @@ impl ClusterNode {
     /// Makes the resynced peers reachable, and this node ready, as soon as possible.
     pub(super) fn promote_resynced(&mut self) {
         let Self { cx, members, resyncs, .. } = self;
-        let is_synced = self.joining.is_synced();
-        let Some(peers) = resyncs.poll_reachable(cx, members, is_synced) else { return };
+        let progress =
+            (self.joining.is_synced(), self.merges.behind().union(self.old_peers.behind()));
+        let Some(peers) = resyncs.poll_reachable(cx, members, progress) else { return };
         if !peers.is_empty() {
             members.promote(cx, peers);
             self.replication.handle_reachable(cx, members);
@@ -83,7 +90,7 @@ impl ClusterNode {
         if !peers.is_empty() {
             let Self { cx, members, .. } = self;
             let lost = members.unlink(cx, peers, cause);
-            self.replication.handle_lost(cx, members, lost, self.resyncs.acknowledged());
+            self.replication.handle_lost(cx, members, lost);
             self.drop_link_state(peers);
         }
     }
@@ -113,15 +120,17 @@ impl ClusterNode {
     /// Removes `peers` from the cluster. `left` means that they announced their own departure.
     pub(super) fn remove_members(&mut self, peers: Members, left: bool) {
         if !peers.is_empty() {
+            // An isolated node holds, even if it is whole without these members.
+            self.retention.update(&self.cx, &self.members, &mut self.replication);
             self.members.forget(&mut self.cx, peers, left);
             self.drop_member_state(peers);
             self.promote_resynced();
         }
     }
 
-    /// Adopts the membership of the peer that serves the snapshot.
-    pub(super) fn adopt_members(&mut self, head: &SnapshotHead) {
-        match self.members.adopt(self.cx.now_ns, head) {
+    /// Adopts the membership of a peer's cluster.
+    pub(super) fn adopt_members(&mut self, size: usize, names: &[String]) {
+        match self.members.adopt(self.cx.now_ns, size, names) {
             None => {}
             Some(Members::EMPTY) => {
                 self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view());
@@ -130,30 +139,11 @@ impl ClusterNode {
         }
     }
 
-    pub(super) fn rejoin_if_behind(&mut self, greeting: &Greeting) {
-        if self.joining.must_rejoin(&self.cx, &self.members, greeting) {
-            self.rejoin(greeting.node.clone());
-        }
-    }
-
-    /// Loads a new snapshot, because `peer` has usage that no resync can deliver.
-    pub(super) fn rejoin(&mut self, peer: String) {
-        self.cx.outbox.note(Note::Rejoins { peer });
-        self.restart_join();
-    }
-
-    /// Ends all links too, because only a handshake can show the peers that this node is joining.
-    pub(super) fn restart_join(&mut self) {
-        self.joining.restart(&mut self.cx, &self.members);
-        self.lose(self.members.linked(), Cause::Rejoined);
-        self.replication.prepare_for_snapshot();
-    }
-
     fn drop_member_state(&mut self, removed: Members) {
         self.ledgers.handle_removed(&self.cx, &self.members);
         self.replication.handle_removed(&mut self.cx, &self.members, removed);
-        self.resyncs.handle_removed(removed);
         self.drop_link_state(removed);
+        self.retention.update(&self.cx, &self.members, &mut self.replication);
     }
 
     fn drop_link_state(&mut self, peers: Members) {
@@ -164,7 +154,9 @@ impl ClusterNode {
         self.stored.remove_links(peers);
         self.preambles.remove_links(peers);
         self.resyncs.remove_links(peers);
-        self.joining.remove_links(self.cx.now_ns, peers);
+        self.merges.remove_links(peers);
+        self.uploads.remove_links(peers);
+        self.old_peers.remove_links(peers);
         self.snapshots.remove_links(peers);
     }
 }

@@ -1,6 +1,6 @@
 //! The log of the usage that recently arrived from peers. A peer that is lost may lack it.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 
 use limiter::{Bucket, Delta, When};
 
@@ -9,14 +9,6 @@ use crate::timeouts::PeerTimeouts;
 /// Above this many entries the oldest batches are dropped. They take 17 MB for token buckets, and
 /// about 64 MB for sliding logs.
 const ENTRIES_MAX: usize = 1_400_000;
-
-/// Identifies a batch of any member, including this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchId {
-    pub(crate) index: u8,
-    pub(crate) incarnation: u64,
-    pub(crate) seq: u64,
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedLog {
@@ -31,16 +23,10 @@ impl ReceivedLog {
         Self { timeouts, ..Self::default() }
     }
 
-    pub(super) fn push(
-        &mut self,
-        at_ns: u64,
-        id: BatchId,
-        deltas: &[Delta],
-        is_unreplicated: bool,
-    ) {
+    pub(super) fn push(&mut self, at_ns: u64, peer: u8, deltas: &[Delta], is_unreplicated: bool) {
         let usage = PackedUsage::new(deltas);
         if !usage.entries.is_empty() {
-            let batch = LoggedBatch { id, at_ns, is_unreplicated, usage };
+            let batch = LoggedBatch { peer, at_ns, is_unreplicated, usage };
             self.entries += batch.weight();
             self.bytes += batch.bytes();
             self.batches.push_back(batch);
@@ -59,31 +45,11 @@ impl ReceivedLog {
         }
     }
 
-    /// Returns those of `buckets` for which no usage has arrived since `since_ns`.
-    pub(crate) fn unused_since(
-        &self,
-        since_ns: u64,
-        buckets: impl Iterator<Item = Bucket>,
-    ) -> HashSet<Bucket> {
-        let mut unused: HashSet<_> = buckets.collect();
-        // The log may be a thousand times larger than the set. A filter on 16 bits of the bucket's
-        // hash saves most lookups.
-        let mut filter = vec![false; 1 << 16];
-        let cell = |bucket: &Bucket| (bucket.hash & 0xffff) as usize;
-        unused.iter().for_each(|bucket| filter[cell(bucket)] = true);
-        for batch in self.batches.iter().rev().take_while(|batch| batch.at_ns >= since_ns) {
-            let used = batch.usage.entries.iter().map(PackedEntry::bucket);
-            for bucket in used.filter(|bucket| filter[cell(bucket)]) {
-                unused.remove(&bucket);
-            }
-        }
-        unused
-    }
-
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
+    #[cfg(test)]
     pub(super) fn iter(&self) -> impl Iterator<Item = &LoggedBatch> {
         self.batches.iter()
     }
@@ -95,7 +61,8 @@ impl ReceivedLog {
 
 #[derive(Debug)]
 pub(super) struct LoggedBatch {
-    pub(super) id: BatchId,
+    /// The member that sent it.
+    pub(super) peer: u8,
     pub(super) at_ns: u64,
     /// Whether the limiter counts the usage as unreplicated, outside the common level.
     pub(super) is_unreplicated: bool,
@@ -184,8 +151,6 @@ impl PackedUsage {
 mod tests {
     use super::*;
 
-    const ID: BatchId = BatchId { index: 1, incarnation: 7, seq: 0 };
-
     fn delta(hash: u64, spent: i64, when: When) -> Delta {
         let bucket = Bucket { slot: 3, hash };
         Delta { bucket, spent, demand: 0, shift: 0, reserved: None, level: None, when }
@@ -205,18 +170,8 @@ mod tests {
     #[test]
     fn a_full_log_drops_its_oldest_batches_and_takes_12_bytes_per_entry() {
         let (mut log, deltas) = (ReceivedLog::default(), vec![delta(1, 1, When::Untimed); 9_998]);
-        (0..150).for_each(|seq| log.push(0, BatchId { seq, ..ID }, &deltas, false));
-        assert_eq!((log.entries, log.batches[0].id.seq), (ENTRIES_MAX, 10));
+        (0..150).for_each(|peer| log.push(0, peer, &deltas, false));
+        assert_eq!((log.entries, log.batches[0].peer), (ENTRIES_MAX, 10));
         assert_eq!(log.bytes() / ENTRIES_MAX, 12);
-    }
-
-    #[test]
-    fn only_recent_usage_of_the_same_bucket_counts_as_use() {
-        let [old, recent, lookalike] = [1, 2, 2 + (1 << 16)].map(|it| delta(it, 1, When::Untimed));
-        let mut log = ReceivedLog::default();
-        log.push(9, ID, &[old], false);
-        log.push(10, ID, &[recent], false);
-        let unused = log.unused_since(10, [old, recent, lookalike].iter().map(|it| it.bucket));
-        assert_eq!(unused, [old.bucket, lookalike.bucket].into());
     }
 }

@@ -1,27 +1,41 @@
-//! Numbers and sends this node's batches and backlogs, and tracks their acknowledgement.
+//! Numbers and sends this node's batches, and tracks their acknowledgement.
 
 use std::sync::Arc;
 
-use limiter::{Delta, Members, RoundTrip, When};
-use wire::peer::{BATCH_DELTAS_MAX, BatchWriter, RESYNC_SUMS_MAX, write_resync, write_timed_sums};
+use limiter::{BatchPlace, Delta, Members, RoundTrip, segment_end};
+use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
-use super::credit::Credits;
-use super::prepaid::Prepaid;
 use super::sent::SentLog;
 use crate::Channel;
 use crate::context::NodeContext;
+use crate::legacy::prepaid::Prepaid;
 use crate::limits::send_parameters;
 use crate::membership::{Membership, PerLink};
 use crate::output::encode;
 
-#[derive(Debug, Default)]
+/// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
+/// reach this one.
+pub(crate) const FIRST_POSITION: u64 = 1 << 40;
+
+#[derive(Debug)]
 pub(crate) struct BatchSender {
     /// The number of the next batch or resync frame.
     next_seq: u64,
-    /// The number after that of the last batch.
+    /// The number after that of the last batch, or 0.
     batches_end: u64,
     log: SentLog,
     peers: PerLink<PeerAcks>,
+}
+
+impl Default for BatchSender {
+    fn default() -> Self {
+        Self {
+            next_seq: FIRST_POSITION,
+            batches_end: 0,
+            log: SentLog::default(),
+            peers: PerLink::default(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -94,90 +108,70 @@ impl BatchSender {
         self.peers.remove(peers);
     }
 
-    /// Sends nonempty `deltas` to every linked peer, and logs them until all have acknowledged.
-    pub(super) fn send_usage(
+    /// Returns the number of the first batch that one of `peers` has not acknowledged, if any.
+    pub(crate) fn acknowledged_by(&self, peers: Members) -> u64 {
+        let open = self.acked_by(peers).map(|(_, acked)| acked).filter(|it| *it < self.batches_end);
+        open.fold(u64::MAX, u64::min)
+    }
+
+    /// Divides `deltas` into batches, records those in the history, and returns their numbers.
+    pub(super) fn record(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        deltas: &[Delta],
+    ) -> Vec<u64> {
+        // The backlog of an old peer may begin at any batch, so none may share its rows with another.
+        let is_apart = members.has_old_peers();
+        let record = |batch| {
+            let seq = if is_apart { segment_end(self.next_seq) } else { self.next_seq };
+            (self.next_seq, self.batches_end) = (seq + 1, seq + 1);
+            let place = BatchPlace { origin: cx.incarnation, previous: 0, positions: seq..seq + 1 };
+            cx.limiter.replica().record(cx.now_ns, &place, batch);
+            seq
+        };
+        deltas.chunks(BATCH_DELTAS_MAX).map(record).collect()
+    }
+
+    /// Sends the recorded batches to every linked peer, and logs them until all have acknowledged.
+    pub(super) fn send(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        credits: &mut Credits,
+        seqs: &[u64],
         deltas: Vec<Delta>,
     ) {
-        let first_seq = self.next_seq;
-        for batch in deltas.chunks(BATCH_DELTAS_MAX) {
-            let notices = credits.batch_notices(self.next_seq, batch);
-            self.send_batch(cx, members, &notices, batch);
+        for (seq, batch) in seqs.iter().zip(deltas.chunks(BATCH_DELTAS_MAX)) {
+            self.send_batch(cx, members, *seq, batch);
         }
-        // This follows the last batch, because one bucket's deltas may span two batches.
-        credits.mark_announced(deltas.iter().map(|delta| delta.bucket));
         cx.counts.deltas_sent += deltas.len() as u64;
         let is_unreplicated = !members.is_whole();
-        if deltas.len() <= BATCH_DELTAS_MAX {
+        if let [seq] = seqs {
             // The usual case needs no copy.
-            self.log.push(first_seq, deltas, cx.now_ns, is_unreplicated);
+            self.log.push(*seq, deltas, cx.now_ns, is_unreplicated);
         } else {
-            for (seq, batch) in (first_seq..).zip(deltas.chunks(BATCH_DELTAS_MAX)) {
-                self.log.push(seq, batch.to_vec(), cx.now_ns, is_unreplicated);
+            for (seq, batch) in seqs.iter().zip(deltas.chunks(BATCH_DELTAS_MAX)) {
+                self.log.push(*seq, batch.to_vec(), cx.now_ns, is_unreplicated);
             }
         }
         self.settle(cx, members);
     }
 
-    /// Sends deltas that carry only levels. The log gets empty batches, as no usage is in flight.
-    pub(super) fn send_levels(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        levels: &[Delta],
-    ) {
-        for batch in levels.chunks(BATCH_DELTAS_MAX) {
-            self.log.push(self.next_seq, Vec::new(), cx.now_ns, false);
-            self.send_batch(cx, members, &[], batch);
-        }
+    /// Moves on to the next segment.
+    pub(super) fn skip_segment(&mut self, cx: &NodeContext) {
+        let positions = self.next_seq..segment_end(self.next_seq + 1);
+        self.next_seq = positions.end;
+        cx.limiter.replica().record(
+            cx.now_ns,
+            &BatchPlace { origin: cx.incarnation, previous: 0, positions },
+            &[],
+        );
     }
 
-    /// Sends `peer` its backlog, and returns the number of the last resync frame.
-    pub(super) fn send_backlog(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        credits: &Credits,
-        peer: u8,
-    ) -> u64 {
-        let (now_ns, link) = (cx.now_ns, members.link(peer).id);
-        let mut sums = Vec::new();
-        cx.limiter.replica().collect_backlog(
-            now_ns,
-            peer,
-            self.next_seq,
-            RESYNC_SUMS_MAX,
-            &mut sums,
-        );
-        cx.counts.sums_sent += sums.len() as u64;
-        // The limiter has assigned the sums to frames in the same way: untimed first, never mixed.
-        let (untimed, timed) = sums.split_at(sums.partition_point(|sum| sum.when == When::Untimed));
-        let none = &[][..];
-        let untimed = untimed.chunks(RESYNC_SUMS_MAX).map(|sums| (sums, none));
-        let timed = timed.chunks(RESYNC_SUMS_MAX).map(|sums| (none, sums));
-        // An empty backlog takes one frame too.
-        let empty = sums.is_empty().then_some((none, none));
-        let mut frames = untimed.chain(timed).chain(empty).peekable();
-        while let Some((untimed, timed)) = frames.next() {
-            let seq = self.next_seq;
-            self.next_seq += 1;
-            send_parameters(cx, [link], Channel::Ordered, untimed.iter().map(|sum| sum.bucket));
-            for notice in credits.resync_notices(seq, untimed.iter().chain(timed)) {
-                cx.outbox.send_frame(link, Channel::Ordered, notice);
-            }
-            cx.outbox.send_list(link, Channel::Ordered, timed, |out, sums| {
-                write_timed_sums(out, seq, now_ns, sums)
-            });
-            cx.outbox.send(link, |out| {
-                write_resync(out, (seq, self.batches_end), frames.peek().is_none(), untimed);
-            });
-            cx.counts.heals_sent += 1;
-        }
-        self.peers[peer].acked = self.next_seq;
-        self.next_seq - 1
+    /// Returns the number for a resync frame, and the number after the last batch.
+    pub(super) fn number_resync(&mut self) -> (u64, u64) {
+        self.next_seq += 1;
+        (self.next_seq - 1, self.batches_end)
     }
 
     pub(super) fn handle_ack(
@@ -217,18 +211,17 @@ impl BatchSender {
         self.log.drop_below(by_linked);
     }
 
-    /// Sends the next batch with its preambles to every linked peer.
+    /// Sends a batch with its parameters to every linked peer.
     fn send_batch(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        notices: &[Arc<[u8]>],
+        seq: u64,
         deltas: &[Delta],
     ) {
-        let (seq, now_ns) = (self.next_seq, cx.now_ns);
+        let now_ns = cx.now_ns;
         let links = members.links().map(|(_, link)| link.id);
         send_parameters(cx, links, Channel::Ordered, deltas.iter().map(|delta| delta.bucket));
-        notices.iter().for_each(|notice| members.broadcast(cx, notice));
         let mut shared = None;
         for (peer, acks) in self.peers.iter_mut() {
             let frame = match &mut acks.prepaid {
@@ -240,8 +233,6 @@ impl BatchSender {
             };
             cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, frame);
         }
-        self.next_seq += 1;
-        self.batches_end = self.next_seq;
         cx.counts.batches_sent += 1;
     }
 }

@@ -90,10 +90,6 @@ impl SentLog {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &SentBatch> {
-        self.batches.iter()
-    }
-
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut SentBatch> {
         self.batches.iter_mut()
     }

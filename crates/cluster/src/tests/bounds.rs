@@ -85,7 +85,7 @@ fn many_deltas_go_in_several_batches() {
 }
 
 #[test]
-fn a_large_backlog_takes_several_resync_frames() {
+fn a_merge_of_many_keys_sends_each_row_once() {
     let mut net = Network::formed(&["a", "b"]);
     net.partition("a", "b");
     net.run(SECOND);
@@ -93,10 +93,10 @@ fn a_large_backlog_takes_several_resync_frames() {
         assert_eq!(net.spend_key("a", &key.to_le_bytes(), 1), 1);
     }
     net.run(300 * MS);
-    let before = net.counts("a").heals_sent;
+    let before = net.counts("a").sums_sent;
     net.reconnect();
     net.run(SECOND);
-    assert!(net.counts("a").heals_sent - before >= 2);
+    assert_eq!(net.counts("a").sums_sent - before, 150_000);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
     for key in (0..150_000u32).step_by(101) {
         assert_eq!(net.remaining_key("b", &key.to_le_bytes()), 99);

@@ -1,6 +1,6 @@
-//! Drift correction makes differing levels converge.
+//! Levels that differ without any missing batch converge after a change of the membership.
 
-use limiter::{Counted, Request, Sum, When};
+use limiter::{BatchPlace, Counted, Request, Sum, When};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
@@ -27,7 +27,13 @@ fn lower_level(net: &mut Network, name: &str, units: i64) {
         panic!("not counted in a bucket");
     };
     let ticks = units * i64::try_from(state.per_unit).unwrap();
-    limiter.replica().receive_backlog(now_ns, &[Sum { bucket, ticks, when: When::Untimed }]);
+    // A place without positions leaves no trace in the history.
+    let place = BatchPlace { origin: 0, previous: 0, positions: 0..0 };
+    limiter.replica().receive_backlog(
+        now_ns,
+        &place,
+        &[Sum { bucket, ticks, when: When::Untimed }],
+    );
 }
 
 fn levels(net: &Network) -> [u64; 3] {
@@ -42,21 +48,9 @@ fn after_a_change_all_have_the_lowest_level_within_seconds() {
         net.run(2 * SECOND);
         lower_level(&mut net, wrong, units);
         net.sever("a", "b");
+        net.sever("a", "c");
         net.run(5 * SECOND);
         assert_eq!(levels(&net), [right; 3], "{units} too many at `{wrong}`");
-    }
-}
-
-#[test]
-fn a_difference_that_a_delta_reveals_is_corrected_within_seconds() {
-    for wrong in NAMES {
-        let mut net = formed();
-        net.spend_all("a", 100);
-        net.run(5 * SECOND);
-        lower_level(&mut net, wrong, 300);
-        net.spend("a", 1);
-        net.run(5 * SECOND);
-        assert_eq!(levels(&net), [599; 3], "300 too many at `{wrong}`");
     }
 }
 

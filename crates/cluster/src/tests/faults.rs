@@ -43,8 +43,6 @@ struct FaultRun {
     has_operators: bool,
     /// Units that operators gave back, by key.
     granted: BTreeMap<u8, u64>,
-    /// How many units a level may be too low at the end.
-    short_max: u64,
 }
 
 impl FaultRun {
@@ -62,17 +60,7 @@ impl FaultRun {
         };
         let (spent, granted) = (BTreeMap::new(), BTreeMap::new());
         let rng = Rng::new(seed);
-        Self {
-            net,
-            rng,
-            quota,
-            spent,
-            period_ms,
-            seed,
-            has_operators: false,
-            granted,
-            short_max: 0,
-        }
+        Self { net, rng, quota, spent, period_ms, seed, has_operators: false, granted }
     }
 
     fn random_key(&mut self) -> u8 {
@@ -226,13 +214,12 @@ impl FaultRun {
         }
         for key in 0..KEYS {
             let left = NAMES.map(|name| match self.has_operators {
-                // A backlog shrinks as its bucket refills, and so does a grant in it.
+                // A reset also returns the fraction of a unit that has refilled.
                 true => self.net.level_key(name, &[key]),
                 false => self.net.remaining_key(name, &[key]),
             });
             let expected = BURST - self.spent(key) + self.granted.get(&key).unwrap_or(&0);
-            let is_right = |left: &u64| (expected - self.short_max..=expected).contains(left);
-            assert!(left.iter().all(is_right), "seed {seed}: key {key}: {left:?}, {expected}");
+            assert_eq!(left, [expected; 4], "seed {seed}: key {key}");
         }
     }
 
@@ -301,12 +288,10 @@ fn usage_counts_once_while_members_are_forgotten() {
     });
 }
 
-/// A forgotten node rejoins and keeps its backlog. A grant shrinks in the backlog, so it may arrive
-/// too small by a fraction of a unit, but never too large.
 #[test]
-fn grants_never_grow_while_members_are_forgotten() {
+fn grants_count_once_while_members_are_forgotten() {
     run_all(400..403, 2 * SECOND, |run| {
-        (run.has_operators, run.short_max) = (true, 1);
+        run.has_operators = true;
         for _ in 0..6 {
             run.absence();
         }

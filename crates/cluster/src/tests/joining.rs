@@ -19,12 +19,12 @@ fn nodes_that_start_together_begin_at_once() {
 }
 
 #[test]
-fn a_partial_group_forms_a_cluster_after_a_second() {
+fn a_partial_group_forms_a_cluster_after_three_seconds() {
     let mut net = Network::new();
     for name in ["a", "b"] {
         net.start(name, config(name, 3), vec![hourly("l")]);
     }
-    net.run(900 * MS);
+    net.run(2_900 * MS);
     assert_eq!(net.status("a").readiness, Readiness::Starting);
     net.run(800 * MS);
     for name in ["a", "b"] {
@@ -123,7 +123,7 @@ fn a_joiner_enlarges_the_cluster_and_becomes_reachable() {
     net.run(2 * SECOND);
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
     assert_eq!(net.state("a", "c"), PeerState::Counted);
-    assert_eq!(["a", "b"].map(|name| net.remaining(name)), [100; 2]);
+    assert_eq!(["a", "b", "c"].map(|name| net.remaining(name)), [90; 3]);
 }
 
 #[test]

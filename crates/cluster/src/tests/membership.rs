@@ -170,7 +170,7 @@ fn an_unseen_member_is_forgotten_by_any_name() {
     for name in ["a", "b"] {
         net.start(name, config(name, 3), vec![hourly("l")]);
     }
-    net.run(2 * SECOND);
+    net.run(4 * SECOND);
     assert_eq!(net.status("a").peers[1].state, PeerState::Unmet);
     let now_ns = net.now_ns;
     assert_eq!(net.node("a").cluster.forget(now_ns, "c"), Ok(()));

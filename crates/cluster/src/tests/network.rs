@@ -44,6 +44,8 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
         ready_early: false,
         forget_after_ns: 60 * SECOND,
         failure_timeout_ns: crate::DEFAULT_FAILURE_TIMEOUT_NS,
+        forget_isolated_after_ns: None,
+        keep_for_ns: 2 * SECOND,
     }
 }
 
@@ -152,19 +154,17 @@ pub(super) struct LongLinks {
     regions: BTreeMap<&'static str, String>,
     /// The percentage of packets that are lost.
     pub(super) loss_percent: u64,
-    /// The time that a chunk of a snapshot needs on top of the delay.
-    pub(super) bulk_ns: u64,
     rng: Rng,
 }
 
 impl LongLinks {
     /// Returns the transit time of one frame. A lost packet is sent again after somewhat more than
     /// a round trip, and that time doubles with each further loss, as in RFC 9002.
-    fn delay_ns(&mut self, [a, b]: [&str; 2], channel: Channel) -> u64 {
+    fn delay_ns(&mut self, [a, b]: [&str; 2]) -> u64 {
         if self.regions[a] == self.regions[b] {
             return DELAY_NS;
         }
-        let mut delay_ns = FAR_NS / 2 + if channel == Channel::Bulk { self.bulk_ns } else { 0 };
+        let mut delay_ns = FAR_NS / 2;
         let mut retry_ns = FAR_NS * 5 / 4;
         while self.rng.below(100) < self.loss_percent {
             delay_ns += retry_ns;
@@ -193,6 +193,8 @@ pub(super) struct Network {
     pub(super) authorities: BTreeMap<&'static str, &'static str>,
     /// Frames that never arrive: the receiver and the frame's type.
     pub(super) lost: Vec<(&'static str, u8)>,
+    /// A connection whose frames wait.
+    pub(super) stalled: Option<LinkId>,
     /// Frames that arrived: the receiver and the frame's type.
     pub(super) arrived: Vec<(&'static str, u8)>,
 }
@@ -200,12 +202,7 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new() -> Self {
         Self {
-            far: LongLinks {
-                regions: BTreeMap::new(),
-                loss_percent: 0,
-                bulk_ns: 0,
-                rng: Rng::new(1),
-            },
+            far: LongLinks { regions: BTreeMap::new(), loss_percent: 0, rng: Rng::new(1) },
             now_ns: START_NS,
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -218,6 +215,7 @@ impl Network {
             identities: BTreeMap::new(),
             authorities: BTreeMap::new(),
             lost: Vec::new(),
+            stalled: None,
             arrived: Vec::new(),
         }
     }
@@ -532,7 +530,7 @@ impl Network {
         for connection in self.connections.values_mut() {
             for end in [0, 1] {
                 if connection.ends[1 - end] == name && !connection.closed[1 - end] {
-                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends, Channel::Ordered);
+                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends);
                     connection.queues[end][0].push_back((at_ns, Item::Ping));
                 }
             }
@@ -546,7 +544,10 @@ impl Network {
             let Some(connection) = self.connections.get_mut(&id) else { return };
             let (to, from) = (connection.ends[end], connection.ends[1 - end]);
             let is_asleep = self.nodes.get(to).is_some_and(|node| node.paused);
-            if is_asleep || self.partitions.contains(&(from, to)) {
+            if is_asleep
+                || self.stalled == Some(LinkId(id))
+                || self.partitions.contains(&(from, to))
+            {
                 return;
             }
             let queue = &mut connection.queues[end][channel];
@@ -579,7 +580,7 @@ impl Network {
                 Output::Send { link, channel, frame } => {
                     let Some(connection) = self.connections.get_mut(&link.0) else { continue };
                     let end = usize::from(connection.ends[0] == name);
-                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends, channel);
+                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends);
                     let channel = usize::from(channel == Channel::Bulk);
                     connection.queues[end][channel].push_back((at_ns, Item::Frame(frame)));
                 }
@@ -593,7 +594,7 @@ impl Network {
                         node.cluster.found_stranger(self.now_ns, address, Some(to), mismatch);
                     }
                     connection.closed[1 - end] = true;
-                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends, Channel::Ordered);
+                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends);
                     connection.queues[end][0].push_back((at_ns, Item::Close));
                 }
                 Output::Wake(ticket) => match node.limiter.retry(self.now_ns, ticket, false) {

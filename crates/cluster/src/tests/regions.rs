@@ -7,7 +7,6 @@ use crate::{DEFAULT_FAILURE_TIMEOUT_NS, NodeSettings, Note, Readiness};
 /// A name begins with its region.
 const SIX: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
 const BURST: u64 = 100_000;
-const SNAPSHOT_REQUEST: u8 = 0x88;
 const LONG_TIMEOUT_NS: u64 = 1_500 * MS;
 
 fn start(net: &mut Network, name: &'static str, expect: usize, failure_timeout_ns: u64) {
@@ -124,26 +123,17 @@ fn a_joining_node_takes_its_snapshot_from_its_own_region() {
 #[test]
 fn another_region_serves_the_snapshot_if_the_own_does_not() {
     let mut net = formed(&["a1", "b1", "b2"], |_| DEFAULT_FAILURE_TIMEOUT_NS);
-    net.lost.push(("b1", SNAPSHOT_REQUEST));
+    net.partition("b1", "b2");
     restart(&mut net, "b2");
     net.run(2 * SECOND);
     assert_eq!(snapshot_servers(&mut net, "b2"), ["a1"]);
 }
 
-/// A fixed wait of 200 ms for a chunk made the node change its server forever.
 #[test]
-fn a_distant_snapshot_arrives_with_the_default_timeout() {
-    let snapshots_served = |bulk_ns| {
-        let mut net = formed(&["a1", "b1", "c1"], |_| DEFAULT_FAILURE_TIMEOUT_NS);
-        let served = |net: &Network| ["a1", "b1"].map(|name| net.counts(name).snapshots_served);
-        let before: u64 = served(&net).iter().sum();
-        net.far.bulk_ns = bulk_ns;
-        restart(&mut net, "c1");
-        net.run(10 * SECOND);
-        assert_eq!((net.status("c1").readiness, net.members("c1")), (Readiness::Ready, (3, 3)));
-        served(&net).iter().sum::<u64>() - before
-    };
-    // A new connection needs four round trips for a full chunk. A congested one needs longer.
-    assert_eq!(snapshots_served(600 * MS), 1);
-    assert!(snapshots_served(2 * SECOND) > 1);
+fn a_node_without_a_neighbour_loads_one_distant_snapshot() {
+    let mut net = formed(&["a1", "b1", "c1"], |_| DEFAULT_FAILURE_TIMEOUT_NS);
+    restart(&mut net, "c1");
+    net.run(10 * SECOND);
+    assert_eq!((net.status("c1").readiness, net.members("c1")), (Readiness::Ready, (3, 3)));
+    assert_eq!(snapshot_servers(&mut net, "c1").len(), 1);
 }

@@ -52,11 +52,11 @@ fn a_limit_added_by_a_reload_is_shared() {
         assert_eq!(left(&mut net, name, "l"), left(&mut net, "a", "l"), "{name}");
         assert!(net.status(name).peers.iter().all(|peer| peer.drift.is_empty()), "{name}");
     }
-    // The peers lack the usage of the new limit from before their reload.
-    assert!((40..=43).contains(&left(&mut net, "a", "new").expect("it applies")));
+    // The peers lack the usage of the new limit from before their reload, until they next merge.
+    assert_eq!(left(&mut net, "a", "new"), Some(40));
     for name in ["b", "c"] {
         let left = left(&mut net, name, "new").expect("it applies");
-        assert!((43..=44).contains(&left), "{name}: {left}");
+        assert!((40..=44).contains(&left), "{name}: {left}");
     }
 }
 

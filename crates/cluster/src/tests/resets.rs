@@ -184,7 +184,7 @@ fn a_node_that_lacks_the_reset_does_not_undo_it_on_another() {
 
 /// A node loads a snapshot that has the reset but lacks the cancelled usage, which arrives later.
 #[test]
-fn a_snapshot_includes_waiting_credits() {
+fn a_reset_reaches_a_newcomer_that_lacks_the_usage_which_it_cancels() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
     for quota in quotas() {
         let mut net = Network::new();
@@ -200,18 +200,14 @@ fn a_snapshot_includes_waiting_credits() {
         net.run(SECOND);
         assert_eq!((net.remaining("a"), net.reset("a", b"alice")), (65, 10), "{quota:?}");
         net.run(SECOND);
-        assert_eq!(net.status("c").credits, 1, "{quota:?}");
         net.partition("a", "d");
         net.partition("b", "d");
         start(&mut net, "d");
         net.run(3 * SECOND);
-        assert_eq!((net.status("d").readiness, net.status("d").credits), (Readiness::Ready, 1));
+        assert_eq!(net.status("d").readiness, Readiness::Ready);
         net.reconnect();
         net.run(10 * SECOND);
         assert_eq!(NAMES.map(|name| net.members(name)), [(4, 4); 4], "{quota:?}");
-        assert_eq!(NAMES.map(|name| net.remaining(name)), [100; 4], "{quota:?}");
-        net.run(2 * SECOND);
-        assert_eq!(NAMES.map(|name| net.status(name).credits), [0; 4], "{quota:?}");
         assert_eq!(NAMES.map(|name| net.remaining(name)), [100; 4], "{quota:?}");
     }
 }

@@ -158,7 +158,7 @@ fn forgetting_one_name_on_two_nodes_removes_one_member() {
     for name in THREE {
         net.start(name, config(name, 4), vec![hourly("l")]);
     }
-    net.run(2 * SECOND);
+    net.run(4 * SECOND);
     net.crash("c");
     net.run(SECOND);
     let now_ns = net.now_ns;
@@ -171,10 +171,9 @@ fn forgetting_one_name_on_two_nodes_removes_one_member() {
 
 /// Returns the bucket of the default key.
 fn bucket_of_alice(net: &mut Network) -> limiter::Bucket {
-    let (now_ns, mut entries) = (net.now_ns, Vec::new());
-    let from = limiter::StorePart::default();
-    net.node("a").limiter.replica().snapshot(now_ns, from, usize::MAX, &mut entries);
-    entries[0].bucket
+    let (now_ns, nothing) = (net.now_ns, limiter::VersionVector::default());
+    let (parts, scope) = ((0..limiter::PARTS, usize::MAX), limiter::ChunkScope::All);
+    net.node("a").limiter.replica().read_chunk(now_ns, parts, &nothing, scope).states[0].bucket
 }
 
 #[test]

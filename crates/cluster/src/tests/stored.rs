@@ -1,11 +1,12 @@
-//! Nodes that restart with stored usage continue with the largest, and count nothing twice.
+//! Nodes that restart with stored usage count nothing twice, with or without a history.
 
-use limiter::{Limit, LoadMode, Quota, Rate, SavedBucket, StorePart, Window};
+use limiter::{Limit, Quota, SavedBucket};
 use wire::peer::RefusalReason;
 
+use super::disk::{Disk, quotas};
 use super::network::{Network, config};
+use crate::Readiness;
 use crate::config::{MS, SECOND};
-use crate::{Readiness, Restored};
 
 const THREE: [&str; 3] = ["a", "b", "c"];
 const ORDERS: [[&str; 3]; 6] = [
@@ -16,25 +17,6 @@ const ORDERS: [[&str; 3]; 6] = [
     ["c", "a", "b"],
     ["c", "b", "a"],
 ];
-const YEAR_NS: u64 = 365 * 86_400 * SECOND;
-
-/// 300 units a year, by each algorithm.
-fn quotas() -> [Quota; 4] {
-    [
-        Quota::TokenBucket { rate: Rate { count: 300, period_ns: YEAR_NS }, burst: 300 },
-        Quota::FixedWindow { limit: 300, window: Window::Period(YEAR_NS) },
-        Quota::SlidingWindow { limit: 300, period_ns: YEAR_NS },
-        Quota::SlidingLog { limit: 300, period_ns: YEAR_NS },
-    ]
-}
-
-/// What a node had stored when it crashed.
-struct Disk {
-    buckets: Vec<SavedBucket>,
-    saved_ns: u64,
-    is_unshared: bool,
-    folder: u64,
-}
 
 fn formed(quota: &Quota) -> Network {
     let mut net = Network::new();
@@ -46,30 +28,19 @@ fn formed(quota: &Quota) -> Network {
     net
 }
 
-fn save(net: &mut Network, name: &str) -> Disk {
-    let (saved_ns, mut buckets) = (net.now_ns, Vec::new());
-    let node = net.node(name);
-    node.limiter.saver().save_lasting(saved_ns, (StorePart::START, usize::MAX), &mut buckets);
-    let (is_unshared, folder) = (node.cluster.has_unshared_usage(), name.as_bytes()[0].into());
-    Disk { buckets, saved_ns, is_unshared, folder }
-}
-
 fn start(net: &mut Network, name: &'static str, quota: &Quota, disk: &Disk) {
-    net.start(name, config(name, 3), vec![Limit::new("l", quota.clone())]);
-    let (now_ns, age_ns) = (net.now_ns, net.now_ns - disk.saved_ns);
-    let node = net.node(name);
-    node.limiter.saver().load(now_ns, age_ns, &disk.buckets, LoadMode::Replace);
-    let Disk { folder, is_unshared, .. } = *disk;
-    node.cluster.restore(now_ns, Restored { folder, age_ns: Some(age_ns), is_unshared });
+    disk.start(net, (name, config(name, 3)), quota);
 }
 
 /// Crashes a cluster in which `a`, `b` and `c` have stored 30, 60 and 90 used units.
-fn crashed(quota: &Quota) -> (Network, impl Fn(&mut Network, &'static str)) {
+fn crashed(quota: &Quota, has_history: bool) -> (Network, impl Fn(&mut Network, &'static str)) {
     let mut net = formed(quota);
     let disks = THREE.map(|name| {
         net.spend_all(name, 30);
         net.run(500 * MS);
-        (name, save(&mut net, name))
+        let mut disk = Disk::save(&mut net, name);
+        disk.history.retain(|_| has_history);
+        (name, disk)
     });
     THREE.into_iter().for_each(|name| net.crash(name));
     net.run(SECOND);
@@ -82,10 +53,12 @@ fn crashed(quota: &Quota) -> (Network, impl Fn(&mut Network, &'static str)) {
 
 #[test]
 fn a_cluster_that_restarts_in_any_order_continues_with_the_largest_usage() {
-    for quota in quotas() {
+    for (quota, has_history) in
+        quotas().into_iter().flat_map(|it| [(it.clone(), true), (it, false)])
+    {
         for order in ORDERS {
             for pauses_ms in [[0, 0], [0, 2_000], [4_000, 0], [4_000, 4_000]] {
-                let (mut net, restart) = crashed(&quota);
+                let (mut net, restart) = crashed(&quota, has_history);
                 for (name, pause_ms) in order.into_iter().zip([pauses_ms[0], pauses_ms[1], 3_000]) {
                     restart(&mut net, name);
                     net.run(pause_ms * MS);
@@ -100,10 +73,10 @@ fn a_cluster_that_restarts_in_any_order_continues_with_the_largest_usage() {
 #[test]
 fn usage_since_the_restart_comes_on_top_of_what_a_late_node_brings() {
     for quota in quotas() {
-        let (mut net, restart) = crashed(&quota);
+        let (mut net, restart) = crashed(&quota, true);
         restart(&mut net, "a");
         restart(&mut net, "b");
-        net.run(3 * SECOND);
+        net.run(4 * SECOND);
         assert_eq!(["a", "b"].map(|name| net.level_key(name, b"alice")), [240; 2], "{quota:?}");
         net.spend_all("a", 10);
         net.run(SECOND);
@@ -117,7 +90,7 @@ fn usage_since_the_restart_comes_on_top_of_what_a_late_node_brings() {
 fn nodes_that_restart_in_a_partition_merge_their_usage_when_it_ends() {
     for quota in quotas() {
         for [alone, one, other] in ORDERS {
-            let (mut net, restart) = crashed(&quota);
+            let (mut net, restart) = crashed(&quota, true);
             net.partition(alone, one);
             net.partition(alone, other);
             THREE.into_iter().for_each(|name| restart(&mut net, name));
@@ -134,11 +107,14 @@ fn nodes_that_restart_in_a_partition_merge_their_usage_when_it_ends() {
 
 #[test]
 fn a_cluster_that_kept_running_keeps_its_resets() {
-    for quota in quotas() {
+    for (quota, has_history) in
+        quotas().into_iter().flat_map(|it| [(it.clone(), true), (it, false)])
+    {
         let mut net = formed(&quota);
         net.spend_all("a", 40);
         net.run(500 * MS);
-        let (disk, now_ns) = (save(&mut net, "c"), net.now_ns);
+        let (mut disk, now_ns) = (Disk::save(&mut net, "c"), net.now_ns);
+        disk.history.retain(|_| has_history);
         net.node("c").cluster.leave(now_ns);
         net.run(200 * MS);
         net.crash("c");
@@ -162,7 +138,8 @@ fn a_node_that_crashed_in_isolation_brings_the_usage_that_only_it_had() {
         net.run(SECOND);
         net.spend_all("c", 20);
         net.spend_all("a", 10);
-        let disk = save(&mut net, "c");
+        net.run(300 * MS);
+        let disk = Disk::save(&mut net, "c");
         net.crash("c");
         net.reconnect();
         start(&mut net, "c", &quota, &disk);
@@ -175,9 +152,10 @@ fn a_node_that_crashed_in_isolation_brings_the_usage_that_only_it_had() {
 fn a_large_store_arrives_whole_before_any_node_is_ready() {
     let quota = &quotas()[0];
     let mut net = formed(quota);
+    let empty = ["a", "b"].map(|name| Disk::save(&mut net, name));
     net.spend_all("c", 1);
-    let mut disk = save(&mut net, "c");
-    let empty = ["a", "b"].map(|name| Disk { buckets: Vec::new(), ..save(&mut net, name) });
+    net.run(3 * SECOND);
+    let mut disk = Disk::save(&mut net, "c");
     let alice = disk.buckets[0].clone();
     let hashes = (1..60_000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     disk.buckets.extend(hashes.map(|hash| SavedBucket { hash, ..alice.clone() }));
@@ -199,7 +177,7 @@ fn a_large_store_arrives_whole_before_any_node_is_ready() {
 fn the_second_node_with_a_copy_of_a_folder_is_refused() {
     let quota = &quotas()[0];
     let mut net = formed(quota);
-    let disks = THREE.map(|name| save(&mut net, name));
+    let disks = THREE.map(|name| Disk::save(&mut net, name));
     THREE.into_iter().for_each(|name| net.crash(name));
     start(&mut net, "a", quota, &disks[0]);
     start(&mut net, "b", quota, &disks[1]);
@@ -215,7 +193,7 @@ fn the_second_node_with_a_copy_of_a_folder_is_refused() {
 fn of_two_copies_that_start_together_exactly_one_becomes_ready() {
     let quota = &quotas()[0];
     let mut net = formed(quota);
-    let disk = save(&mut net, "a");
+    let disk = Disk::save(&mut net, "a");
     THREE.into_iter().for_each(|name| net.crash(name));
     ["a", "b"].into_iter().for_each(|name| start(&mut net, name, quota, &disk));
     net.run(10 * SECOND);

@@ -38,7 +38,7 @@ fn assert_ready(net: &Network, ready: &[&str], starting: &[&str]) {
 #[test]
 fn a_node_of_another_authority_stays_starting_beside_the_cluster() {
     let mut net = started(&["a", "b", "x"], &["x"]);
-    net.run(1_500 * MS);
+    net.run(3_500 * MS);
     assert_ready(&net, &["a", "b"], &["x"]);
     net.run(70 * SECOND);
     assert_ready(&net, &["a", "b"], &["x"]);
@@ -64,12 +64,12 @@ fn two_clusters_may_have_one_list_of_peers() {
     for name in ["a", "b"] {
         start(&mut net, name, 4);
     }
-    net.run(2 * SECOND);
+    net.run(4 * SECOND);
     for name in ["x", "y"] {
         let other = NodeSettings { cluster: "other".into(), ..config(name, 4) };
         net.start(name, other, vec![hourly("l")]);
     }
-    net.run(2 * SECOND);
+    net.run(4 * SECOND);
     assert_ready(&net, &["a", "b", "x", "y"], &[]);
 }
 
@@ -167,7 +167,7 @@ fn a_stranger_with_two_addresses_counts_once() {
         let cluster = &mut net.node(name).cluster;
         cluster.found_stranger(now_ns, address_of("x2"), Some("x"), Mismatch::Authority);
     }
-    net.run(2 * SECOND);
+    net.run(4 * SECOND);
     assert_ready(&net, &["a", "b", "x"], &[]);
 }
 

@@ -336,37 +336,6 @@ fn nodes_with_different_window_parameters_share_usage() {
     assert_eq!([net.remaining("a"), net.remaining("b")], [250, 200]);
 }
 
-/// The types of the frames with timed sums and timed snapshot entries.
-const TIMED_SUMS: u8 = 0x02;
-const TIMED_STANDINGS: u8 = 0x03;
-
-#[test]
-fn an_older_peer_that_skips_timed_frames_still_resyncs_and_joins() {
-    let mut net = Network::new();
-    // An older version skips these frames.
-    net.lost.extend([("b", TIMED_SUMS), ("c", TIMED_STANDINGS)]);
-    let rate = Rate { count: 100, period_ns: 3_600 * SECOND };
-    let bucket = Limit::new("bucket", Quota::TokenBucket { rate, burst: 100 });
-    let limits = vec![bucket, Limit::new("log", log(100, 3_600 * SECOND))];
-    for name in ["a", "b"] {
-        net.start(name, config(name, 2), limits.clone());
-    }
-    net.run(1_500 * MS);
-    net.partition("a", "b");
-    net.run(SECOND);
-    assert_eq!(net.spend("a", 5), 5);
-    net.run(SECOND);
-    net.reconnect();
-    net.run(SECOND);
-    assert_eq!([net.members("a"), net.members("b")], [(2, 2); 2]);
-    net.start("c", config("c", 2), limits);
-    net.run(2 * SECOND);
-    assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
-    let (sent, heard) = (net.counts("a").sums_sent, net.counts("b").sums_received);
-    assert_eq!((sent, heard), (2, 1), "only the untimed sum arrives");
-    assert_eq!(net.counts("c").buckets_taken, 1);
-}
-
 #[test]
 fn a_preamble_without_its_frame_ends_the_link() {
     let sum = limiter::Sum {

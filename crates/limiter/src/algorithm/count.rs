@@ -12,8 +12,6 @@ use crate::model::{Rate, Wait, When};
 
 /// A log merges unpublished usage into this many time slices per period.
 const DELTA_SLICES: u64 = 1_024;
-/// A log merges its backlog into this many time slices per period.
-const BACKLOG_SLICES: u64 = 16;
 /// The shortest time slice. The wire format encodes ages in whole milliseconds.
 const SLICE_NS_MIN: u64 = 1_000_000;
 
@@ -121,6 +119,27 @@ impl Counter {
             Self::Window(window) => Count::Window(window.count_at(None, now)),
             Self::Log(_) => Count::Log(Log::default()),
         }
+    }
+
+    /// An empty count whose windows end when those of `like` do.
+    pub(crate) fn emptied(&self, like: Option<&Count>, now: Now) -> Count {
+        match (self, like) {
+            (Self::Window(window), Some(Count::Window(like))) => {
+                let like = window.count_at(Some(*like), now);
+                Count::Window(WindowCount { previous: 0, current: 0, next: 0, ..like })
+            }
+            _ => self.fresh(now),
+        }
+    }
+
+    /// Whether `when` is the window before the previous one, which a slower clock still counts.
+    pub(crate) fn has_just_expired(&self, count: &Count, when: When, now: Now) -> bool {
+        let (Self::Window(window), Count::Window(count), When::Window { start_ms, length_ms }) =
+            (self, count, when)
+        else {
+            return false;
+        };
+        window.has_just_expired(&window.count_at(Some(*count), now), start_ms, length_ms)
     }
 
     /// The usage that counts at `now`, in ticks. `None` means an empty count.
@@ -331,19 +350,9 @@ impl Counter {
 
     /// Whether local usage at `a` and `b` may share a delta.
     pub(crate) fn shares_delta(&self, a: When, b: When) -> bool {
-        self.is_same_slice(a, b, DELTA_SLICES)
-    }
-
-    /// Whether usage at `a` and `b` may share a backlog entry. A release finds its slot by its time,
-    /// so slots merge no further than in a delta.
-    pub(crate) fn shares_backlog_entry(&self, a: When, b: When) -> bool {
-        self.is_same_slice(a, b, if self.has_slots() { DELTA_SLICES } else { BACKLOG_SLICES })
-    }
-
-    fn is_same_slice(&self, a: When, b: When, parts: u64) -> bool {
         match (self, a, b) {
             (Self::Log(log), When::At { ns: a }, When::At { ns: b }) => {
-                let slice_ns = (log.period_ns() / parts).max(SLICE_NS_MIN);
+                let slice_ns = (log.period_ns() / DELTA_SLICES).max(SLICE_NS_MIN);
                 a / slice_ns == b / slice_ns
             }
             _ => a == b,

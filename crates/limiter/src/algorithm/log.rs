@@ -194,6 +194,12 @@ impl Log {
         self.times.capacity() * TIME_BYTES
     }
 
+    /// The times of the newest `units`, oldest first.
+    pub(crate) fn newest(&self, units: u64) -> impl Iterator<Item = u64> {
+        let older = self.len().saturating_sub(usize::try_from(units).unwrap_or(usize::MAX));
+        self.times.range(older..).copied()
+    }
+
     /// Combines two logs that may record the same units at slightly different times. It pairs the
     /// units from the newest on, and keeps the later time of each pair.
     pub(super) fn larger(&self, other: Self) -> Self {

@@ -173,8 +173,7 @@ impl HotState {
         let times = &mut self.rare.get_or_insert_default().times;
         // Usage belongs at the end, but a refund may be older.
         let place = times.iter().rposition(|(other, _)| *other <= when).map_or(0, |at| at + 1);
-        // Equal times must merge, because a backlog has each time of a batch only once. A refund
-        // must not precede its usage, which a merge may have dated later.
+        // A refund must not precede its usage, which may be dated later once it shares a delta.
         let merges = |(other, had): &(When, i64)| {
             let is_its_usage = units < 0 && *other > when;
             *other == when
@@ -306,20 +305,15 @@ impl HotState {
     /// this value.
     #[inline]
     pub(super) fn unseen(&self) -> i64 {
-        let unacknowledged = self.unpublished.saturating_add(self.in_flight);
+        let unacknowledged = self.unacknowledged();
         let Some(rare) = &self.rare else { return unacknowledged };
         let reserved = self.reservations().map_or(0, ShareReservations::spent);
         unacknowledged.saturating_add(rare.returned).saturating_sub_unsigned(reserved)
     }
 
-    /// The unacknowledged usage of the time `when`. `None` means that usage in flight may belong to
-    /// another time.
-    pub(super) fn unacknowledged_at(&self, when: When) -> Option<i64> {
-        if when == When::Untimed {
-            return Some(self.unpublished.saturating_add(self.in_flight));
-        }
-        let times = self.unpublished_times().iter().filter(|(of, _)| *of == when);
-        (self.open_deltas == 0).then(|| times.map(|(_, units)| *units).fold(0, i64::saturating_add))
+    /// The local usage that some reachable peer has not acknowledged.
+    pub(super) fn unacknowledged(&self) -> i64 {
+        self.unpublished.saturating_add(self.in_flight)
     }
 
     pub(crate) fn unpublished_times(&self) -> &[(When, i64)] {

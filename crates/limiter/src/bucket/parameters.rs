@@ -152,6 +152,11 @@ impl Parameters {
         u64::try_from(ns).unwrap_or(u64::MAX)
     }
 
+    /// How long usage can count. A window has weight in the next one, and a level may be in debt.
+    pub(crate) fn lifetime_ns(&self) -> u64 {
+        self.refill_ns(self.capacity).saturating_mul(2)
+    }
+
     /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`
     /// is the time at which it has refilled them all.
     pub(super) fn unrefilled(&self, units: u64, when: When, now_ns: u64) -> u64 {

@@ -7,10 +7,6 @@ use super::group::GroupView;
 use super::sync_state::SyncState;
 use crate::model::BucketId;
 
-/// The most differing buckets that a shard remembers. Any others show their difference again with
-/// their next delta.
-const DIFFERING_MAX: usize = 64;
-
 /// The replication state of one shard. The shard's lock guards it.
 #[derive(Debug)]
 pub(crate) struct ShardPeers {
@@ -21,15 +17,21 @@ pub(crate) struct ShardPeers {
     pub(crate) rows_max: u16,
     /// The buckets that the next sync round visits.
     dirty: Vec<BucketId>,
-    /// Buckets for which a peer's delta showed another level.
-    pub(crate) differing: Vec<BucketId>,
+    /// Whether even a sole member publishes its usage, for nodes that may return.
+    pub(crate) publishes_alone: bool,
     /// When the shard last dropped the hot state of idle buckets.
     pub(crate) cooled_ns: u64,
 }
 
 impl ShardPeers {
     pub(crate) fn new(group: Arc<GroupView>, sync: Arc<SyncState>, rows_max: u16) -> Self {
-        Self { group, sync, rows_max, dirty: Vec::new(), differing: Vec::new(), cooled_ns: 0 }
+        Self { group, sync, rows_max, dirty: Vec::new(), publishes_alone: false, cooled_ns: 0 }
+    }
+
+    /// Whether local usage goes into batches. Otherwise the node counts like a standalone one.
+    #[inline]
+    pub(crate) fn replicates(&self) -> bool {
+        self.group.size > 1 || self.publishes_alone
     }
 
     #[inline]
@@ -53,15 +55,7 @@ impl ShardPeers {
         }
     }
 
-    pub(super) fn push_differing(&mut self, id: BucketId) {
-        if self.differing.len() < DIFFERING_MAX && !self.differing.contains(&id) {
-            self.differing.push(id);
-            self.sync.has_differing.store(true, Ordering::Relaxed);
-        }
-    }
-
     pub(crate) fn retain(&mut self, keep: impl Fn(&BucketId) -> bool) {
-        self.differing.retain(&keep);
         let mut dirty = Vec::new();
         self.take_dirty(&mut dirty);
         dirty.into_iter().filter(keep).for_each(|id| self.push_dirty(id));

@@ -1,7 +1,9 @@
 //! Saves the usage of a bucket, and loads it under the parameters that the bucket has by then.
 
+use super::hot::HotState;
 use super::parameters::Parameters;
 use super::spent::Spent;
+use super::ticks::saturated;
 use super::unreplicated::Unreplicated;
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::model::SavedUsage;
@@ -12,6 +14,8 @@ pub(crate) struct UsageParts<'a> {
     pub(crate) full_at: Option<u64>,
     pub(crate) count: Option<&'a Count>,
     pub(crate) unreplicated: Option<&'a Unreplicated>,
+    /// Its unpublished usage comes off the sum.
+    pub(crate) unpublished: Option<&'a HotState>,
 }
 
 impl UsageParts<'_> {
@@ -23,7 +27,10 @@ impl UsageParts<'_> {
                 let tick = level.tick(now.ns);
                 let common = self.full_at.map_or(0, |full_at| TokenBucket::missing(full_at, tick));
                 let (per_ns, per_unit) = (level.per_ns(), level.per_unit());
-                match common.saturating_add_signed(self.unreplicated.map_or(0, |it| it.ticks)) {
+                let unpublished =
+                    parameters.signed_ticks(self.unpublished.map_or(0, |it| it.unpublished));
+                let others = i128::from(self.unreplicated.map_or(0, |it| it.ticks)) - unpublished;
+                match common.saturating_add_signed(saturated(others)) {
                     0 => SavedUsage::Nothing,
                     missing => SavedUsage::Level { missing, per_ns, per_unit },
                 }
@@ -33,12 +40,22 @@ impl UsageParts<'_> {
     }
 
     fn save_count(self, counter: &Counter, now: Now) -> SavedUsage {
-        let Some(unreplicated) = self.unreplicated.and_then(Unreplicated::count) else {
+        let unreplicated = self.unreplicated.and_then(Unreplicated::count);
+        let mut unpublished =
+            self.unpublished.map_or(&[][..], HotState::unpublished_times).to_vec();
+        if unreplicated.is_none() && unpublished.is_empty() {
             return self.count.map_or(SavedUsage::Nothing, |count| counter.save(count, now));
-        };
+        }
         let mut sum = self.count.cloned().unwrap_or_else(|| counter.fresh(now));
-        for (when, units) in counter.parts(unreplicated, now) {
-            counter.add(&mut sum, when, i64::try_from(units).unwrap_or(i64::MAX), now);
+        for (when, units) in unreplicated.iter().flat_map(|it| counter.parts(it, now)) {
+            counter.add(&mut sum, when, saturated(units.into()), now);
+        }
+        // Undo refunds first, because a count that they emptied has no usage to take off.
+        unpublished.sort_by_key(|(_, units)| *units >= 0);
+        for (when, units) in
+            unpublished.into_iter().filter(|it| counter.counts(self.count, it.0, now))
+        {
+            counter.add(&mut sum, when, units.saturating_neg(), now);
         }
         counter.save(&sum, now)
     }

@@ -21,8 +21,6 @@ pub struct SyncState {
     is_ledger_early: AtomicBool,
     /// The number of shards with dirty buckets. An idle sync round visits no shard.
     pub(crate) dirty_shards: AtomicUsize,
-    /// Some shard has buckets whose level differs from that of a peer.
-    pub(crate) has_differing: AtomicBool,
     /// A deferred check waits for the early flush to publish its reservation.
     is_awaited: AtomicBool,
     /// A reservation may outlast its check.
@@ -38,6 +36,10 @@ pub struct SyncState {
     smoothed_ns: AtomicU64,
     /// The end of the sync thread's lease.
     alive_until_ns: AtomicU64,
+    /// Until when this node is surely not isolated.
+    connected_until_ns: AtomicU64,
+    /// When a partition is expected to end, because the missing members return or are forgotten.
+    whole_at_ns: AtomicU64,
     /// Freshness in the upper half, age in milliseconds in the lower.
     freshness: AtomicU64,
     events: [AtomicU64; EVENTS],
@@ -70,7 +72,6 @@ impl SyncState {
             is_flush_wanted: AtomicBool::new(false),
             is_ledger_early: AtomicBool::new(false),
             dirty_shards: AtomicUsize::new(0),
-            has_differing: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
             keeps_units: AtomicBool::new(true),
             exchange_ns: AtomicU64::new(0),
@@ -79,6 +80,8 @@ impl SyncState {
             least_ns: AtomicU64::new(0),
             smoothed_ns: AtomicU64::new(0),
             alive_until_ns: AtomicU64::new(u64::MAX),
+            connected_until_ns: AtomicU64::new(u64::MAX),
+            whole_at_ns: AtomicU64::new(u64::MAX),
             freshness: AtomicU64::new((Freshness::Starting as u64) << 32),
             events: Default::default(),
             debt_permille: AtomicU64::new(0),
@@ -210,6 +213,29 @@ impl SyncState {
     /// decides as if no peer were reachable.
     pub fn set_alive_until(&self, ns: u64) {
         self.alive_until_ns.store(ns, Ordering::Release);
+    }
+
+    /// Returns whether the others cannot have given this node's reservations to another keeper.
+    pub fn is_connected(&self, now_ns: u64) -> bool {
+        now_ns < self.connected_until_ns.load(Ordering::Relaxed)
+    }
+
+    /// Sets until when [`Self::is_connected`] holds. The default is forever.
+    pub fn set_connected_until(&self, ns: u64) {
+        self.connected_until_ns.store(ns, Ordering::Relaxed);
+    }
+
+    /// The time until the group is expected to have the whole limit again.
+    pub(crate) fn until_whole(&self, now_ns: u64) -> Wait {
+        match self.whole_at_ns.load(Ordering::Relaxed) {
+            u64::MAX => Wait::NEVER,
+            at_ns => Wait::from_ns(at_ns.saturating_sub(now_ns).max(self.sync_interval_ns)),
+        }
+    }
+
+    /// Sets when that is. The default is never.
+    pub fn set_whole_at(&self, at_ns: u64) {
+        self.whole_at_ns.store(at_ns, Ordering::Relaxed);
     }
 
     /// The `freshness` and `stale_ms` that decisions report.

@@ -100,7 +100,7 @@ fn give_back(
         in_overflow(stages, shard, rule, hold.terms.as_deref().copied(), |bucket| {
             bucket.give_back(units.saturating_mul(weight), hold.when) / weight
         })
-    } else if shard.members() > 1 {
+    } else if shard.replicates() {
         shard.with_room(id, 0, |bucket| bucket.give_back(units, hold.when))
     } else {
         shard.with(id, |shard, open| {

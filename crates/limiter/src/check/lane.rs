@@ -395,7 +395,7 @@ impl<'p> RuleLane<'p> {
     #[inline(always)]
     pub(super) fn find_share(&mut self, shard: &mut LockedShard<'p>) {
         if let Some(bucket) = shard.advance(&mut self.bucket)
-            && bucket.peers.group.size > 1
+            && bucket.peers.replicates()
         {
             self.counting = Counting::Replicated(bucket.share());
         }

@@ -32,7 +32,7 @@ pub(super) fn decide_one<'l>(
     let Ok(mut shard) = state.store.lock(state.store.shard_of(id.hash), now_ns, plan) else {
         return cold_none();
     };
-    let (denial, reading) = if shard.members() == 1 {
+    let (denial, reading) = if !shard.replicates() {
         shard
             .with_plain_level(
                 id,

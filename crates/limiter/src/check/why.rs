@@ -162,7 +162,7 @@ pub(super) fn find_counting<'p>(
     let (state, parameters) = state.zip(lane.bucket.parameters()).expect("the bucket counts");
     let has_room = (state.has_entry
         || shard.could_book(lane.bucket.record.usage.spent.growth(parameters, 1)))
-        && (shard.members() == 1 || shard.replicated(&mut lane.bucket).can_replicate());
+        && (!shard.replicates() || shard.replicated(&mut lane.bucket).can_replicate());
     if has_room || lane.terms(request.intent).is_some() {
         return Counted::Bucket(id, state);
     }

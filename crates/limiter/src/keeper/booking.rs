@@ -34,9 +34,12 @@ impl<'a> Bookkeeper<'a> {
         if record.closing.is_some() {
             self.close(ledger, record);
         } else if record.is_open() && record.expiry.at_ns <= self.now_ns {
-            self.expire(ledger, record);
+            ledger.counts.expired += 1;
+            entry.is_kept = self.expire(ledger, record);
         } else if record.is_open() && record.expiry.version > record.booking.renewed {
             self.renew(ledger, record);
+        } else if !record.is_open() && self.has_units_to_return(record) {
+            entry.is_kept = self.expire(ledger, record);
         } else {
             return false;
         }
@@ -60,15 +63,26 @@ impl<'a> Bookkeeper<'a> {
         record.closing = Some(Closing::Release);
     }
 
-    fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+    /// Frees the slots, and returns the units that `on_expiry` asks for. Returns whether this node
+    /// remains the keeper.
+    ///
+    /// An isolated node returns no units, because another keeper may have applied a commit. It
+    /// gives the record up, and takes it over again once it has the records of all members.
+    fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) -> bool {
+        let is_connected = self.state.sync.as_ref().is_none_or(|it| it.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
-            if rule.has_slots() || rule.on_expiry() == OnExpiry::Return {
+            if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
                 self.set_charge(ledger, (rule, hold), 0);
                 hold.is_charged = false;
             }
         }
         record.booking.stage = BookingStage::Expired;
-        ledger.counts.expired += 1;
+        !self.has_units_to_return(record)
+    }
+
+    fn has_units_to_return(self, record: &mut ReservationRecord) -> bool {
+        let mut holds = self.with_rules(&mut record.booking.holds);
+        holds.any(|(rule, hold)| hold.is_charged && rule.on_expiry() == OnExpiry::Return)
     }
 
     /// Moves each slot to now, where its lease begins again.

@@ -125,8 +125,8 @@ impl LedgerHandle<'_> {
         self.merge(now_ns, records, |_| false);
     }
 
-    /// Makes a member count a slot for each open reservation, until the end of its lease. This frees
-    /// no slot. Each call does a bounded step, and returns the nanoseconds until the next is due.
+    /// Makes a member count a slot for each open reservation, until the end of its lease, and no
+    /// other. Each call does a bounded step, and returns the nanoseconds until the next is due.
     ///
     /// The member must have the records and the usage of all others.
     pub fn restore_slots(self, now_ns: u64, progress: &mut SlotRestoration) -> u64 {

@@ -2,11 +2,13 @@
 //!
 //! A log knows a slot only by its time, and a peer dates each message by its arrival. A delayed
 //! release may thus free a neighbouring slot. The slot that remains then ends too early, and the log
-//! lacks one for as long as its key stays busy.
+//! lacks one for as long as its key stays busy. After a fault, a log may also have a slot that no
+//! reservation holds.
 
 use std::collections::BTreeMap;
 
-use crate::model::{BucketId, LedgerPart, Quota, ReservationId, ReservationRecord, When};
+use crate::model::{BucketId, LedgerPart, PARTS, Quota, ReservationId, ReservationRecord, When};
+use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
 
 /// A slot is restored this often per lease, so a wrong time is corrected before the slot ends.
@@ -19,6 +21,10 @@ const IDLE_PAUSE_NS: u64 = 1_000_000_000;
 const STEP_RECORDS: usize = 512;
 /// The pause between two steps bounds the work at a few percent of a CPU.
 const STEP_PAUSE_NS: u64 = 20_000_000;
+/// A step searches about this many buckets for slots, which takes as long.
+const STEP_BUCKETS: usize = 65_536;
+/// A slot stays for this long without a record, because the record follows it.
+const YOUNG_NS: u64 = 2_000_000_000;
 
 /// The progress of a pass of [`super::LedgerHandle::restore_slots`]. It first finds the holders of
 /// each bucket's slots, and then visits the buckets.
@@ -27,12 +33,22 @@ pub struct SlotRestoration {
     /// Where the search for holders resumes.
     from: Option<LedgerPart>,
     holders: BTreeMap<BucketId, Vec<ReservationId>>,
+    /// The part where the search for buckets without a holder resumes.
+    search_from: Option<u16>,
+    /// The times of the slots that had no holder in the last pass. Their release may have been on
+    /// its way, so only this pass frees them.
+    unheld: BTreeMap<BucketId, Vec<u64>>,
 }
 
 impl SlotRestoration {
     /// Returns whether a pass has begun and not ended.
     pub fn is_running(&self) -> bool {
-        self.from.is_some() || !self.holders.is_empty()
+        self.from.is_some() || !self.holders.is_empty() || self.search_from.is_some_and(|it| it > 0)
+    }
+
+    /// Makes the next pass visit the buckets without any reservation too.
+    pub fn search_all(&mut self) {
+        self.search_from = Some(0);
     }
 
     /// Continues the pass, or begins one. Returns the time until the next step.
@@ -46,18 +62,27 @@ impl SlotRestoration {
             *self = Self::default();
             return IDLE_PAUSE_NS;
         };
-        if let Some(part) = self.from.or((!self.is_running()).then_some(LedgerPart::OPEN)) {
+        if !self.is_running() {
+            self.from = Some(LedgerPart::OPEN);
+            self.holders.extend(self.unheld.keys().map(|bucket| (*bucket, Vec::new())));
+        }
+        if let Some(part) = self.from {
             self.from = state.ledger.lock().scan(part, STEP_RECORDS, |entry| {
                 for (bucket, _) in slots_of(&plan, &entry.record) {
                     self.holders.entry(bucket).or_default().push(entry.record.id);
                 }
             });
         }
+        if self.from.is_none() {
+            self.search(&plan, now_ns);
+        }
         let mut read = 0;
-        while self.from.is_none() && read < STEP_RECORDS {
+        while self.from.is_none() && self.search_from.is_none() && read < STEP_RECORDS {
             let Some((bucket, ids)) = self.holders.pop_first() else { break };
-            read += ids.len();
-            cover(state, &plan, now_ns, bucket, ids);
+            read += ids.len().max(1);
+            let suspects = self.unheld.remove(&bucket).unwrap_or_default();
+            let unheld = restore(state, &plan, now_ns, (bucket, ids), &suspects);
+            self.unheld.extend((!unheld.is_empty()).then_some((bucket, unheld)));
         }
         if self.is_running() {
             STEP_PAUSE_NS
@@ -65,26 +90,56 @@ impl SlotRestoration {
             (lease_ns / PASSES_PER_LEASE).max(PAUSE_NS_MIN)
         }
     }
+
+    /// Adds the next buckets of concurrency limits to those that the pass visits.
+    fn search(&mut self, plan: &PinnedPlan<'_>, now_ns: u64) {
+        let mut searched = 0;
+        while let Some(from) = self.search_from.filter(|_| searched < STEP_BUCKETS) {
+            let end = plan.store.parts_end(from);
+            let ids = plan.buckets_in(now_ns, &(from..end));
+            searched += ids.len();
+            for id in ids.into_iter().filter(|id| plan.rule(id.slot).is_some_and(Rule::has_slots)) {
+                self.holders.entry(id).or_default();
+            }
+            self.search_from = (end < PARTS).then_some(end);
+        }
+    }
 }
 
-/// Makes `bucket` count the slots that the reservations `ids` still have.
-fn cover(
+/// Makes `bucket` count the slots that the reservations `ids` still have. It frees those of the
+/// `suspects` that none of them holds, and returns the times of the other such slots.
+fn restore(
     state: &LimiterState,
     plan: &PinnedPlan<'_>,
     now_ns: u64,
-    bucket: BucketId,
-    mut ids: Vec<ReservationId>,
-) {
+    (bucket, mut ids): (BucketId, Vec<ReservationId>),
+    suspects: &[u64],
+) -> Vec<u64> {
     // A scan may meet a record twice if its expiry changes meanwhile.
     ids.sort_unstable();
     ids.dedup();
     // Under this lock no slot is freed, and a record precedes its release.
     let ledger = state.ledger.lock();
-    let slots = ids.iter().filter_map(|id| ledger.find(*id));
-    let slots = slots.flat_map(|entry| slots_of(plan, &entry.record));
-    let mut times: Vec<_> = slots.filter(|(of, _)| *of == bucket).map(|(_, at)| at).collect();
-    times.sort_unstable();
-    plan.lock(now_ns, bucket.hash).with_replicated(bucket, |it| it.cover_slots(&times));
+    let times_of = |is_wanted: fn(&ReservationRecord) -> bool| {
+        let records = ids.iter().filter_map(|id| Some(&ledger.find(*id)?.record));
+        let slots = records.filter(|it| is_wanted(it)).flat_map(|record| slots_of(plan, record));
+        let mut times: Vec<_> = slots.filter(|(of, _)| *of == bucket).map(|(_, at)| at).collect();
+        times.sort_unstable();
+        times
+    };
+    // A copy with a settlement may come from a third node, ahead of the keeper's usage.
+    let booked = times_of(|it| it.closing.is_none() && it.expiry.version == it.booking.renewed);
+    let (held, has_all_records) = (times_of(|_| true), ledger.counts.dropped == 0);
+    let unheld = plan.lock(now_ns, bucket.hash).with_replicated(bucket, |it| {
+        it.cover_slots(&booked);
+        let mut unheld = it.unheld_slots(&held);
+        unheld.retain(|ns| has_all_records && now_ns.saturating_sub(*ns) >= YOUNG_NS);
+        for ns in unheld.extract_if(.., |ns| suspects.contains(ns)) {
+            it.lower(-1, When::At { ns });
+        }
+        unheld
+    });
+    unheld.unwrap_or_default()
 }
 
 /// The bucket and the time of each slot that `record` has.
@@ -92,9 +147,7 @@ fn slots_of(
     plan: &PinnedPlan<'_>,
     record: &ReservationRecord,
 ) -> impl Iterator<Item = (BucketId, When)> {
-    // A copy with a settlement may come from a third node, ahead of the keeper's usage.
-    let is_booked = record.closing.is_none() && record.expiry.version == record.booking.renewed;
-    let is_taken = move |when| record.is_open() && is_booked && when != When::Untimed;
+    let is_taken = move |when| record.is_open() && when != When::Untimed;
     let holds = record
         .booking
         .holds

@@ -12,6 +12,7 @@ use crate::check::{
     Answer, Ticket, TogetherAnswer, TogetherTicket, batch, deferred, stages, together,
 };
 use crate::counters::{Counts, LimiterEvent};
+use crate::history::HistoryGuard;
 use crate::keeper;
 use crate::model::{
     BucketId, BucketState, Decision, Freshness, Operated, Operation, OperationError, Quota,
@@ -274,7 +275,7 @@ impl Limiter {
 
     /// Returns the handle that saves the usage of the buckets and loads it again.
     pub fn saver(&self) -> Saver<'_> {
-        Saver(self.state.pin())
+        Saver::new(self.state.pin(), &self.state.history)
     }
 
     /// Returns the active plan, which may be replaced at any time.
@@ -401,7 +402,14 @@ impl Limiter {
     /// # Panics
     /// Panics unless the limiter comes from [`Limiter::new_member`].
     pub fn replica(&self) -> Replica<'_> {
-        Replica::new(self.state.pin(), self.sync_state())
+        Replica::new(self.state.pin(), self.sync_state(), &self.state.history)
+    }
+
+    /// Keeps other threads from publishing, receiving or merging usage, until the result is dropped.
+    /// The sync thread holds this during each step. Any other holder thus finds that the published
+    /// usage of the buckets matches the history. Checks continue. Calls may nest.
+    pub fn lock_history(&self) -> HistoryGuard<'_> {
+        self.state.history.lock()
     }
 
     /// Returns the values that checks and the sync thread exchange.

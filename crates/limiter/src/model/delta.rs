@@ -1,6 +1,5 @@
 //! The bucket data that nodes replicate and report.
 
-use super::members::Members;
 use super::view::View;
 
 /// The number of a rule in its limiter. A rule keeps its slot when other rules come and go.
@@ -65,9 +64,11 @@ pub struct Sender {
     pub index: u8,
     /// Whether the reachable set has been stable for long enough to compare levels.
     pub is_calm: bool,
+    /// Whether the usage in the deltas counts. If not, a merge has brought it or will bring it.
+    pub adds_usage: bool,
 }
 
-/// A backlog entry: the usage of one bucket that a peer has not received.
+/// An entry of the backlog that releases before 0.3.0 exchange: usage that a peer has not received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sum {
     /// The bucket.
@@ -78,7 +79,7 @@ pub struct Sum {
     pub when: When,
 }
 
-/// A snapshot entry: the state of one bucket, for a joining node.
+/// The state of one bucket, for a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The bucket.
@@ -113,33 +114,15 @@ pub struct Numbers {
 pub struct Loss<'a> {
     /// The members after the loss.
     pub view: &'a View,
-    /// Local usage in batches that the lost peers have not acknowledged.
-    pub tail: &'a [Tail],
+    /// No usage in the lists is older than this many nanoseconds.
+    pub age_ns_max: u64,
     /// The units per bucket that are in the common level but that the lost peers may lack. These
     /// are local batches that one of them has not acknowledged, and batches received since they
-    /// fell silent. Unpublished usage must not be included.
+    /// may have stopped listening. Unpublished usage must not be included.
     pub fold: &'a [(BucketId, When, i64)],
-    /// Like `fold`, for usage that the lost peers probably have. It counts as unreplicated until
-    /// that is certain, but does not reduce their backlog.
-    pub doubtful: &'a [(BucketId, When, i64)],
     /// Like `fold`, but including usage outside the common level. It is used only if members were
     /// already missing.
     pub unknown: &'a [(BucketId, i64)],
-}
-
-/// Local usage in a batch that some lost peer has not acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tail {
-    /// The bucket.
-    pub bucket: BucketId,
-    /// The peers whose backlog includes this usage until they return and report what they received.
-    pub peers: Members,
-    /// The batch number, by which a returning peer reports whether it received the usage.
-    pub seq: u64,
-    /// The usage, in units.
-    pub units: i64,
-    /// The time of the usage.
-    pub when: When,
 }
 
 /// A cursor for scanning the store incrementally.

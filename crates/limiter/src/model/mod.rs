@@ -3,6 +3,7 @@
 mod calendar;
 mod decision;
 mod delta;
+mod history;
 pub(crate) mod ip;
 mod ledger;
 mod limit;
@@ -19,6 +20,7 @@ mod witness;
 pub use calendar::*;
 pub use decision::*;
 pub use delta::*;
+pub use history::*;
 pub use ip::forwarded_addresses;
 pub use ledger::*;
 pub use limit::*;

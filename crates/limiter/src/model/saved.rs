@@ -60,6 +60,9 @@ pub enum LoadMode {
     Replace,
     /// Both may contain the same units, so the larger one stays.
     Larger,
+    /// The loaded usage replaces all but this node's unpublished usage. A node that publishes
+    /// nothing cannot tell those apart, and keeps the larger one.
+    Published,
 }
 
 /// What became of the buckets of a load.

@@ -59,7 +59,7 @@ pub(super) fn grant(
 
 /// Returns the granted units, or `NoLimit` if the bucket counts nothing.
 fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64, OperationError> {
-    if shard.members() > 1 {
+    if shard.replicates() {
         let granted = shard.with_room(id, 0, |bucket| bucket.grant(units));
         return granted.ok_or(OperationError::NoLimit)?.ok_or(OperationError::NoRoom);
     }

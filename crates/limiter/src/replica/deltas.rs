@@ -4,19 +4,17 @@ use std::sync::atomic::Ordering;
 
 use super::handle::Replica;
 use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
-use crate::model::{BucketId, Delta, Members, Sender, StorePart};
+use crate::model::{BucketId, Delta, Sender, StorePart};
 use crate::store::LockedShard;
 
 impl Replica<'_> {
     /// Collects the deltas of a sync round, starting at `from`, until `out` has at least `max`
     /// entries. Returns where to resume, or `None` when the round is complete.
     ///
-    /// The usage also enters the backlog of the `unlinked` members, which receive no batches.
     /// `is_calm` means that the reachable set has been stable for long enough to compare levels.
     pub fn collect_due(
         &self,
         now_ns: u64,
-        unlinked: Members,
         is_calm: bool,
         (from, max): (StorePart, usize),
         out: &mut Vec<Delta>,
@@ -28,47 +26,40 @@ impl Replica<'_> {
             next = self.plan.scan(now_ns, (from, max - out.len()), &mut dirty, |shard, dirty| {
                 shard.peers().take_dirty(dirty);
             });
-            self.collect(now_ns, &dirty, Flush::Round { is_calm }, unlinked, out);
+            self.collect(now_ns, &dirty, Flush::Round { is_calm }, out);
         }
         if next.is_none() {
-            self.collect_early(now_ns, unlinked, out);
+            self.collect_early(now_ns, out);
         }
         next
     }
 
     /// Collects the deltas of the buckets that requested an early flush.
-    pub fn collect_early(&self, now_ns: u64, unlinked: Members, out: &mut Vec<Delta>) {
-        self.collect(now_ns, &self.sync.take_early(), Flush::Early, unlinked, out);
+    pub fn collect_early(&self, now_ns: u64, out: &mut Vec<Delta>) {
+        self.collect(now_ns, &self.sync.take_early(), Flush::Early, out);
     }
 
     /// Collects the deltas of `buckets`, which must be published before an acknowledgement.
-    pub fn collect_forced(
-        &self,
-        now_ns: u64,
-        unlinked: Members,
-        buckets: &[BucketId],
-        out: &mut Vec<Delta>,
-    ) {
-        self.collect(now_ns, buckets, Flush::Forced, unlinked, out);
+    pub fn collect_forced(&self, now_ns: u64, buckets: &[BucketId], out: &mut Vec<Delta>) {
+        self.collect(now_ns, buckets, Flush::Forced, out);
     }
 
-    fn collect(
-        &self,
-        now_ns: u64,
-        buckets: &[BucketId],
-        flush: Flush,
-        unlinked: Members,
-        out: &mut Vec<Delta>,
-    ) {
+    /// Collects all usage that no delta has yet, even of buckets with open deltas.
+    pub fn collect_all(&self, now_ns: u64, out: &mut Vec<Delta>) {
+        let shards = self.plan.lock_each(now_ns);
+        let hot: Vec<_> = shards.flat_map(|mut shard| shard.hot_buckets(|_| true)).collect();
+        self.collect(now_ns, &hot, Flush::Forced, out);
+    }
+
+    fn collect(&self, now_ns: u64, buckets: &[BucketId], flush: Flush, out: &mut Vec<Delta>) {
         out.reserve(buckets.len());
         self.visit(
             now_ns,
             buckets,
             |id| *id,
             |shard, id| {
-                let mut publish =
-                    |bucket: &mut ReplicatedBucket<'_>| bucket.publish(flush, unlinked, out);
-                if !unlinked.is_empty() || self.in_place(shard, *id, &mut publish).is_none() {
+                let mut publish = |bucket: &mut ReplicatedBucket<'_>| bucket.publish(flush, out);
+                if self.in_place(shard, *id, &mut publish).is_none() {
                     shard.with_replicated(*id, publish);
                 }
             },

@@ -1,6 +1,7 @@
 //! The handle for replication, and its way to visit many buckets.
 
 use crate::bucket::SyncState;
+use crate::history::SharedHistory;
 use crate::model::BucketId;
 use crate::state::PinnedPlan;
 use crate::store::LockedShard;
@@ -15,11 +16,16 @@ const VISIT_MAX: usize = 32;
 pub struct Replica<'l> {
     pub(super) plan: PinnedPlan<'l>,
     pub(super) sync: &'l SyncState,
+    pub(super) history: &'l SharedHistory,
 }
 
 impl<'l> Replica<'l> {
-    pub(crate) fn new(plan: PinnedPlan<'l>, sync: &'l SyncState) -> Self {
-        Self { plan, sync }
+    pub(crate) fn new(
+        plan: PinnedPlan<'l>,
+        sync: &'l SyncState,
+        history: &'l SharedHistory,
+    ) -> Self {
+        Self { plan, sync, history }
     }
 
     /// Calls `act` for each of `items` in order, with the shard of its bucket. A sync round lists

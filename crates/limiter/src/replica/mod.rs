@@ -1,16 +1,16 @@
 //! The limiter as the sync thread of a member sees it. Only the `cluster` crate needs these calls.
 //!
-//! [`deltas`] is the normal cycle: collect, receive, acknowledge. The other modules handle faults,
-//! joins and changes of parameters.
+//! [`deltas`] is the normal cycle: collect, receive, acknowledge. [`history`] records those batches,
+//! and [`merge`] brings two nodes to the same usage after any fault or start.
 
-mod compare;
-mod credit;
+mod backlog;
 mod deltas;
 mod handle;
+mod history;
+mod merge;
 mod parameters;
 mod partition;
-mod resync;
-mod snapshot;
 mod stranded;
 
 pub use handle::Replica;
+pub(crate) use history::push_row;

@@ -9,42 +9,27 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::handle::Replica;
-use crate::algorithm::Counter;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
-use crate::model::{BucketId, Loss, Members, View, When};
+use crate::model::{BucketId, Loss, View, When};
 use crate::store::{LockedShard, LockedShards};
 
 impl Replica<'_> {
     /// Handles the loss of peers, atomically for all buckets.
     ///
     /// Existing unreplicated usage first drains at the old group's rate. Usage that the lost peers
-    /// may lack then moves from the common level to their backlog, and the partition quota shrinks.
+    /// may lack then moves out of the common level, and the partition quota shrinks.
     pub fn lose(&self, now_ns: u64, loss: &Loss<'_>) {
         let mut shards = self.lock_and_drain(now_ns);
         let shard_of = |id: BucketId| self.plan.store.shard_of(id.hash);
         let old = Arc::clone(&shards[0].peers().group);
-        let mut certain = loss.fold.to_vec();
+        let mut lacking = loss.fold.to_vec();
         if old.is_whole() {
-            shards.iter_mut().for_each(|shard| collect_unpublished(shard, &mut certain));
+            shards.iter_mut().for_each(|shard| collect_unpublished(shard, &mut lacking));
         } else {
             relieve(&mut shards, loss, old.reach);
         }
-        let mut lacking = HashMap::<BucketId, Members>::new();
-        for tail in loss.tail {
-            let peers = lacking.entry(tail.bucket).or_default();
-            *peers = peers.union(tail.peers);
-            shards[shard_of(tail.bucket)].with_replicated(tail.bucket, |it| {
-                it.add_backlog((tail.peers, tail.seq), tail.when, tail.units);
-            });
-        }
-        // The doubtful usage is older, so a later refund may cancel a part of it.
-        let (all, certain) = (sum_up(loss.doubtful.iter().chain(&certain)), sum_up(&certain));
-        for ((id, when), units) in all {
-            let peers = lacking.get(&id).copied().unwrap_or_default();
-            let certain = certain.get(&(id, when)).copied().unwrap_or(0);
-            shards[shard_of(id)].with_replicated(id, |bucket| {
-                set_apart(bucket, when, (units, certain), peers, loss.view);
-            });
+        for ((id, when), units) in sum_up(&lacking) {
+            shards[shard_of(id)].with_replicated(id, |bucket| set_apart(bucket, when, units, loss));
         }
         set_view(&mut shards, loss.view);
     }
@@ -55,7 +40,7 @@ impl Replica<'_> {
         let mut shards = self.lock_and_drain(now_ns);
         set_view(&mut shards, view);
         for shard in &mut shards {
-            shard.for_each_unreplicated(|_, _, it| it.set_relief(0));
+            shard.for_each_unreplicated(|it| it.set_relief(0));
             shard.fade();
             for id in shard.hot_buckets(|hot| hot.own_demand > 0) {
                 shard.with_replicated(id, republish_demand);
@@ -69,13 +54,18 @@ impl Replica<'_> {
         set_view(&mut self.lock_and_drain(now_ns), view);
     }
 
-    /// Removes the members `gone` and discards their backlog.
-    pub fn forget(&self, now_ns: u64, view: &View, gone: Members) {
+    /// Switches to a view without some members.
+    pub fn forget(&self, now_ns: u64, view: &View) {
         let mut shards = self.lock_and_drain(now_ns);
         set_view(&mut shards, view);
-        for shard in &mut shards {
-            shard.for_each_unreplicated(|_, _, it| it.forget(gone));
-            merge_if_whole(shard);
+        shards.iter_mut().for_each(merge_if_whole);
+    }
+
+    /// Sets whether a sole member publishes its usage. If not, it is as fast as a standalone node,
+    /// but its history does not describe its buckets.
+    pub fn publish_alone(&self, now_ns: u64, publishes: bool) {
+        for mut shard in self.plan.lock_all(now_ns) {
+            shard.peers().publishes_alone = publishes;
         }
     }
 
@@ -144,51 +134,29 @@ fn relieve(shards: &mut [LockedShard<'_>], loss: &Loss<'_>, old_reach: usize) {
     }
 }
 
-/// Moves `units` from the common level to the unreplicated usage. The lost `peers` may lack all of
-/// them, and are `certain` to lack some.
-fn set_apart(
-    bucket: &mut ReplicatedBucket<'_>,
-    when: When,
-    (units, certain): (i128, i128),
-    peers: Members,
-    view: &View,
-) {
-    let parameters = bucket.parameters;
-    if let Some(counter) = parameters.counter() {
-        let units = saturated(units).unsigned_abs();
-        if !counter.has_slots() {
-            return move_count(bucket, counter, when, units);
-        }
+/// Moves `units` from the common level to the unreplicated usage.
+fn set_apart(bucket: &mut ReplicatedBucket<'_>, when: When, units: i128, loss: &Loss<'_>) {
+    let (parameters, view) = (bucket.parameters, loss.view);
+    let (ticks, missing) = (units * parameters.ticks(1), i128::from(bucket.missing()));
+    match parameters.counter() {
         // The slot may be free again. The nearest is then another call's, and must keep its time.
-        for _ in 0..units {
-            let nearest = counter.nearest_slot_ns(bucket.usage.spent.count(), when, bucket.now);
-            let Some(ns) = nearest else { break };
-            move_count(bucket, counter, When::At { ns }, 1);
+        Some(counter) if counter.has_slots() => {
+            for _ in 0..units {
+                let nearest = counter.nearest_slot_ns(bucket.usage.spent.count(), when, bucket.now);
+                let Some(ns) = nearest else { break };
+                bucket.move_apart(When::At { ns }, parameters.ticks(1));
+            }
         }
-        return;
-    }
-    // The level may have refilled some of the usage. Only n/N of that refill was this group's.
-    let missing = i128::from(bucket.missing());
-    let unpaid =
-        |ticks: i128| ticks - view.reach() as i128 * (ticks - missing).max(0) / view.size() as i128;
-    let (ticks, certain) = (units * parameters.ticks(1), certain * parameters.ticks(1));
-    if ticks == 0 || !bucket.add_unreplicated(unpaid(ticks), When::Untimed) {
-        return;
-    }
-    bucket.lower(-ticks.min(missing), When::Untimed);
-    // The backlog shrinks only by the certain part. Otherwise peers would learn of too little usage.
-    if let Some(unreplicated) = &mut bucket.usage.unreplicated
-        && unpaid(certain) < certain
-    {
-        unreplicated.shrink_backlog(peers, unpaid(certain), certain);
-    }
-}
-
-/// Moves up to `units` of the time `when` from a common window or log to the unreplicated usage.
-fn move_count(bucket: &mut ReplicatedBucket<'_>, counter: &Counter, when: When, units: u64) {
-    let moved = bucket.parameters.ticks(bucket.take(counter, when, units));
-    if !bucket.add_unreplicated(moved, when) {
-        bucket.lower(moved, when);
+        Some(_) => bucket.move_apart(when, ticks),
+        None => {
+            bucket.move_apart(When::Untimed, ticks);
+            // The level may have refilled some of the usage. Only n/N of that refill was this group's.
+            let refilled = (ticks - missing).clamp(0, parameters.flow(loss.age_ns_max));
+            let unpaid = refilled - view.reach() as i128 * refilled / view.size() as i128;
+            if unpaid > 0 {
+                bucket.add_unreplicated(unpaid, When::Untimed);
+            }
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
-use crate::algorithm::{Counter, Now, TokenBucket};
+use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{
     Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, LocalLevel,
     Parameters, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
@@ -81,14 +81,43 @@ impl<'s> LockedShard<'s> {
         id: BucketId,
         act: impl FnOnce(&mut Self, &mut OpenBucket<'s>) -> R,
     ) -> R {
+        let mut bucket = self.open_by_id(id);
+        let result = act(self, &mut bucket);
+        self.close(&mut bucket);
+        result
+    }
+
+    #[inline(always)]
+    fn open_by_id(&mut self, id: BucketId) -> OpenBucket<'s> {
         let mut bucket = OpenBucket::new(id, self.plan.parameters(id.slot));
         if let Some(slot) = self.shard.open(&mut bucket).filter(|slot| *slot != id.slot) {
             // The caller's rule was removed and added again. The bucket belongs to the new one.
             (bucket.id.slot, bucket.of_rule) = (slot, None);
         }
-        let result = act(self, &mut bucket);
-        self.close(&mut bucket);
+        bucket
+    }
+
+    /// Like [`Self::with_replicated`], for an `act` that changes nothing. The bucket is not saved
+    /// again.
+    pub(crate) fn read_replicated<R>(
+        &mut self,
+        id: BucketId,
+        act: impl FnOnce(&ReplicatedBucket<'_>) -> R,
+    ) -> Option<R> {
+        let mut bucket = self.open_by_id(id);
+        let result = self.advance(&mut bucket).as_ref().map(act);
+        self.shard.close(&mut bucket);
         result
+    }
+
+    /// The parameters of the bucket `id`, which may be its own.
+    pub(crate) fn parameters_of(&self, id: BucketId) -> Option<&Parameters> {
+        let own = self.shard.table.find(id.hash).and_then(|(_, record)| record.own?.parameters());
+        own.or_else(|| self.plan.parameters(id.slot))
+    }
+
+    pub(crate) fn has_own_quotas(&self) -> bool {
+        self.shard.own.is_some()
     }
 
     /// Runs `act` on the bucket `id` of a member, unless it has no parameters.
@@ -137,7 +166,7 @@ impl<'s> LockedShard<'s> {
                 (tick.wrapping_add(bucket.missing), result)
             },
         )?;
-        self.shard.mark_level(id, parameters);
+        self.shard.mark_level(id, parameters, self.now.ns);
         Some(result)
     }
 
@@ -174,7 +203,7 @@ impl<'s> LockedShard<'s> {
                 result
             },
         )?;
-        self.shard.mark_level(id, parameters);
+        self.shard.mark_level(id, parameters, self.now.ns);
         Some(result)
     }
 
@@ -331,6 +360,12 @@ impl<'s> LockedShard<'s> {
         self.group().map_or(1, |group| group.size)
     }
 
+    /// Whether local usage goes into batches. See [`ShardPeers::replicates`].
+    #[inline]
+    pub(crate) fn replicates(&self) -> bool {
+        self.shard.peers.as_deref().is_some_and(ShardPeers::replicates)
+    }
+
     pub(crate) fn peers(&mut self) -> &mut ShardPeers {
         self.shard.peers.as_mut().expect("only a member replicates")
     }
@@ -352,18 +387,10 @@ impl<'s> LockedShard<'s> {
         ids
     }
 
-    /// Calls `act` for the unreplicated usage of each bucket, with its counter if it is a window or
-    /// log.
-    pub(crate) fn for_each_unreplicated(
-        &mut self,
-        mut act: impl FnMut(BucketId, Option<&Counter>, &mut Unreplicated),
-    ) {
-        self.shard.update_unreplicated(|id, record, _| {
-            if let Some((parameters, usage)) = record.split(self.plan.parameters(id.slot))
-                && let Some(unreplicated) = &mut usage.unreplicated
-            {
-                act(id, parameters.counter(), unreplicated);
-            }
+    /// Calls `act` for the unreplicated usage of each bucket.
+    pub(crate) fn for_each_unreplicated(&mut self, act: impl Fn(&mut Unreplicated)) {
+        self.shard.update_unreplicated(|_, record, _| {
+            record.usage.unreplicated.iter_mut().for_each(|it| act(it))
         });
     }
 

@@ -20,6 +20,7 @@ mod shard;
 mod sweep;
 mod table;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
@@ -29,7 +30,7 @@ use smallvec::SmallVec;
 
 use crate::algorithm::Now;
 use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
-use crate::model::{ShareCounts, View};
+use crate::model::{PARTS, ShareCounts, View};
 use crate::plan::{ActivePlan, Plan};
 use layout::{StoreBounds, rows_of};
 pub(crate) use locked::LockedShard;
@@ -233,11 +234,17 @@ impl Store {
         self.shards.len()
     }
 
-    /// The first and last hash, rotated by 32 bits, of the shards `first..end`.
-    pub(crate) fn range(&self, first: usize, end: usize) -> (u64, u64) {
-        let start =
-            |index: usize| u64::try_from(((index as u128) << 64).div_ceil(self.shards() as u128));
-        (start(first).unwrap_or(u64::MAX), start(end).map_or(u64::MAX, |next| next.wrapping_sub(1)))
+    /// The shards that have buckets of the nonempty `parts`.
+    pub(crate) fn shards_of(&self, parts: &Range<u16>) -> Range<usize> {
+        let (first, end) = (usize::from(parts.start), usize::from(parts.end));
+        first * self.shards() / usize::from(PARTS)..(end * self.shards()).div_ceil(PARTS.into())
+    }
+
+    /// The part after the last one that begins in the same shard as `part`.
+    pub(crate) fn parts_end(&self, part: u16) -> u16 {
+        let shard = self.shards_of(&(part..part + 1)).start;
+        let end = ((shard + 1) * usize::from(PARTS)).div_ceil(self.shards());
+        u16::try_from(end).expect("the last shard ends with the last part")
     }
 
     /// The capacity of each shard under `plan`.

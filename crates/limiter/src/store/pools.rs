@@ -47,7 +47,7 @@ pub(super) struct RecordPeek<'a> {
     pub(super) own: Option<&'a Allowance>,
     pub(super) full_at: Option<u64>,
     pub(super) count: Option<&'a Count>,
-    pub(super) is_hot: bool,
+    pub(super) hot: Option<&'a HotState>,
     pub(super) unreplicated: Option<&'a Unreplicated>,
 }
 
@@ -93,11 +93,10 @@ impl RecordPools {
     pub(super) fn peek(&self, shape: RecordShape, row: RowIndex) -> RecordPeek<'_> {
         let empty = RecordPeek::default();
         match shape {
-            RecordShape::HotLevel => RecordPeek {
-                full_at: Some(self.hot_levels.row(row).full_at),
-                is_hot: true,
-                ..empty
-            },
+            RecordShape::HotLevel => {
+                let HotLevel { full_at, hot, .. } = self.hot_levels.row(row);
+                RecordPeek { full_at: Some(*full_at), hot: hot.as_ref(), ..empty }
+            }
             RecordShape::OwnLevel => {
                 let (full_at, own) = self.own_levels.row(row);
                 RecordPeek { full_at: Some(*full_at), own: Some(own), ..empty }
@@ -109,7 +108,7 @@ impl RecordPools {
                     own: own.as_deref(),
                     full_at: usage.spent.full_at(),
                     count: usage.spent.count(),
-                    is_hot: usage.hot.is_some(),
+                    hot: usage.hot.as_ref(),
                     unreplicated: usage.unreplicated.as_deref(),
                 }
             }

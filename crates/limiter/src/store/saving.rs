@@ -9,7 +9,10 @@ use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SavedPart {
+    /// Everything. The next process of a restart decides requests with it.
     Total,
+    /// The usage that batches have carried, which the history describes.
+    Published,
     /// The usage without what missing members lack.
     Common,
 }
@@ -32,15 +35,16 @@ impl LockedShard<'_> {
     pub(crate) fn save_changes(&mut self, scope: SaveScope, out: &mut Vec<SavedBucket>) {
         let changed = self.shard.changes.as_mut().and_then(|it| it.of(scope).as_mut());
         let Some(ChangedBuckets { is_whole, listed }) = changed.map(std::mem::take) else { return };
+        let part = if scope == SaveScope::All { SavedPart::Total } else { SavedPart::Published };
         if is_whole {
-            self.save_all(scope, SavedPart::Total, out);
+            self.save_all(scope, part, out);
         } else if !listed.is_empty() {
             self.drain();
         }
         for id in listed {
             let (id, record) =
                 self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
-            out.extend(self.save(id, record, SavedPart::Total));
+            out.extend(self.save(id, record, part));
         }
     }
 
@@ -67,9 +71,10 @@ impl LockedShard<'_> {
     #[inline]
     fn save(&self, id: BucketId, record: RecordPeek<'_>, part: SavedPart) -> Option<SavedBucket> {
         let rule = self.plan.rule(id.slot)?;
-        let RecordPeek { own, full_at, count, unreplicated, .. } = record;
-        let unreplicated = unreplicated.filter(|_| part == SavedPart::Total);
-        let parts = UsageParts { full_at, count, unreplicated };
+        let RecordPeek { own, full_at, count, hot, unreplicated } = record;
+        let unreplicated = unreplicated.filter(|_| part != SavedPart::Common);
+        let unpublished = hot.filter(|_| part == SavedPart::Published);
+        let parts = UsageParts { full_at, count, unreplicated, unpublished };
         let parameters = own.and_then(Allowance::parameters).or(rule.parameters());
         let usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, self.now));
         let terms = own.and_then(Allowance::terms);

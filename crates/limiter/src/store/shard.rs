@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::changes::ShardChanges;
 use super::own::OwnQuotas;
 use super::table::BucketTable;
-use crate::algorithm::Now;
+use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{
     Allowance, BucketRecord, BucketUsage, CELL_BYTES, Footprint, GroupView, Parameters, ShardPeers,
     Space, Unreplicated,
@@ -113,11 +113,16 @@ impl Shard {
         }
     }
 
-    /// Notes that a check has used the level `id` in place.
+    /// Notes that the level `id` was changed in place.
     #[inline(always)]
-    pub(super) fn mark_level(&mut self, id: BucketId, parameters: &Parameters) {
+    pub(super) fn mark_level(&mut self, id: BucketId, parameters: &Parameters, now_ns: u64) {
         if let Some(changes) = &mut self.changes {
-            changes.mark(id, |scope| parameters.is_in(scope), || false);
+            let is_emptied = || {
+                let full_at = self.table.find(id.hash).and_then(|(_, record)| record.full_at);
+                let level = full_at.zip(parameters.level());
+                level.is_some_and(|(at, level)| TokenBucket::missing(at, level.tick(now_ns)) == 0)
+            };
+            changes.mark(id, |scope| parameters.is_in(scope), is_emptied);
         }
     }
 
@@ -133,8 +138,7 @@ impl Shard {
         self.close(&mut bucket);
     }
 
-    /// Changes the unreplicated usage of every bucket that has some. A resync does this once per
-    /// frame, so it works in place.
+    /// Changes the unreplicated usage of every bucket that has some, in place.
     pub(super) fn update_unreplicated(
         &mut self,
         mut change: impl FnMut(BucketId, &mut BucketRecord, &GroupView),

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use limiter::{
-    Answer, BATCH_MAX, BucketId, Counts, Decision, Delta, Limit, Limiter, Lists, Members, Missing,
-    Op, Operation, Plan, Quota, Rate, Request, RequestError, Selector, Sender, ShareConfig,
+    Answer, BATCH_MAX, BucketId, Counts, Decision, Delta, Limit, Limiter, Lists, Missing, Op,
+    Operation, Plan, Quota, Rate, Request, RequestError, Selector, Sender, ShareConfig,
     ShareCounts, SpendKind, StoreConfig, StorePart, Subject, Terms, Ticket, Unmatched, View,
     ViewMember, WhenFull, Window,
 };
@@ -268,7 +268,7 @@ fn settle<'l>(
         }
         if setup.members > 1 {
             // A peer with the same traffic competes for the shares.
-            let sender = Sender { index: 1, is_calm: false };
+            let sender = Sender { index: 1, is_calm: false, adds_usage: true };
             limiter.replica().receive(now_ns, &deltas, sender, &mut Vec::new());
         }
         effects.push(RoundEffect::Published { is_flush_wanted, deltas });
@@ -282,7 +282,7 @@ fn settle<'l>(
 /// Publishes all deltas, and acknowledges them for the peers.
 fn sync(limiter: &Limiter, now_ns: u64) -> Vec<Delta> {
     let (replica, mut deltas) = (limiter.replica(), Vec::new());
-    replica.collect_due(now_ns, Members::EMPTY, true, (StorePart::START, usize::MAX), &mut deltas);
+    replica.collect_due(now_ns, true, (StorePart::START, usize::MAX), &mut deltas);
     replica.acknowledged(now_ns, &deltas);
     deltas
 }

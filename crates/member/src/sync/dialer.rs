@@ -225,6 +225,18 @@ impl Dialer {
         })
     }
 
+    /// Returns whether a linked peer, a refusing node or this node is at `address`.
+    pub(super) fn has_answered(
+        &self,
+        address: SocketAddr,
+        is_linked: impl Fn(&str) -> bool,
+    ) -> bool {
+        self.targets.get(&address).is_none_or(|target| {
+            matches!(target.state, AddressState::Itself | AddressState::Refused(_))
+                || target.node.as_deref().is_some_and(is_linked)
+        })
+    }
+
     /// Returns whether `address` is a dial target without a linked peer.
     pub(super) fn seeks(&self, address: SocketAddr, is_linked: impl Fn(&str) -> bool) -> bool {
         let target = self.targets.get(&address);

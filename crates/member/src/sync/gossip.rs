@@ -7,9 +7,12 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
+use std::time::Duration;
 
 use bytes::Bytes;
-use foca::{AccumulatingRuntime, Foca, Identity, NoCustomBroadcast, PostcardCodec, State, Timer};
+use foca::{
+    AccumulatingRuntime, Foca, Identity, Member, NoCustomBroadcast, PostcardCodec, State, Timer,
+};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use serde::{Deserialize, Serialize};
@@ -22,9 +25,14 @@ const MESSAGE_LEN_MAX: NonZeroUsize = NonZeroUsize::new(1_100).expect("the const
 /// The cluster size that gossip is tuned for. It only affects how often updates are repeated.
 const CLUSTER_SIZE: NonZeroU32 = NonZeroU32::new(16).expect("the constant is nonzero");
 
-/// The maximum number of tracked nodes, alive or not. At this limit messages are ignored until foca
-/// expires nodes that are down.
+/// The maximum number of tracked nodes, alive or not. At this limit, those that are down make room.
+/// If there are none, messages are ignored until some go down.
 const NODES_MAX: usize = 256;
+
+/// How long a node that is down stays known, so that old rumours cannot revive it.
+const DOWN_FOR: Duration = Duration::from_secs(600);
+
+type Swim = Foca<GossipIdentity, PostcardCodec, SmallRng, NoCustomBroadcast>;
 
 /// Postcard encodes this by position, so the field order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +69,7 @@ struct GossipTimer {
 }
 
 pub(super) struct Gossip {
-    foca: Foca<GossipIdentity, PostcardCodec, SmallRng, NoCustomBroadcast>,
+    foca: Swim,
     runtime: AccumulatingRuntime<GossipIdentity>,
     timers: BinaryHeap<Reverse<GossipTimer>>,
     refused: u64,
@@ -81,12 +89,8 @@ impl Gossip {
         started_ms: u64,
         incarnation: u64,
     ) -> Self {
-        let mut config = foca::Config::new_lan(CLUSTER_SIZE);
-        config.max_packet_size = MESSAGE_LEN_MAX;
-        let node = GossipIdentity { name, address, started_ms, incarnation };
-        let rng = SmallRng::seed_from_u64(incarnation);
         Self {
-            foca: Foca::new(node, config, rng, PostcardCodec),
+            foca: start_swim(GossipIdentity { name, address, started_ms, incarnation }),
             runtime: AccumulatingRuntime::new(),
             timers: BinaryHeap::new(),
             refused: 0,
@@ -102,11 +106,38 @@ impl Gossip {
     }
 
     pub(super) fn handle_message(&mut self, now_ns: u64, bytes: &[u8]) {
+        self.make_room(now_ns);
         let has_capacity = self.foca.iter_membership_state().len() < NODES_MAX;
         if !has_capacity || self.foca.handle_data(bytes, &mut self.runtime).is_err() {
             self.refused += 1;
         }
         self.schedule(now_ns);
+    }
+
+    /// Declares `name` down, which has left or was forgotten. A node that is alive objects.
+    pub(super) fn forget(&mut self, now_ns: u64, name: &str) {
+        let gone = self
+            .foca
+            .iter_members()
+            .find(|it| it.id().name == name)
+            .map(|it| Member::down(it.id().clone()));
+        // Only a message that does not fit can fail.
+        let _ = self.foca.apply_many(gone.into_iter(), false, &mut self.runtime);
+        self.schedule(now_ns);
+    }
+
+    /// Starts again with only the active nodes, if the table is full. Foca cannot remove a node.
+    fn make_room(&mut self, now_ns: u64) {
+        if self.foca.iter_membership_state().len() >= NODES_MAX
+            && self.foca.num_members() < NODES_MAX
+        {
+            let active: Vec<_> =
+                self.foca.iter_members().map(|it| Member::alive(it.id().clone())).collect();
+            self.foca = start_swim(self.foca.identity().clone());
+            self.timers.clear();
+            let _ = self.foca.apply_many(active.into_iter(), false, &mut self.runtime);
+            self.schedule(now_ns);
+        }
     }
 
     pub(super) fn handle_timers(&mut self, now_ns: u64) {
@@ -166,6 +197,13 @@ impl Gossip {
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }
+}
+
+fn start_swim(node: GossipIdentity) -> Swim {
+    let mut config = foca::Config::new_lan(CLUSTER_SIZE);
+    (config.max_packet_size, config.remove_down_after) = (MESSAGE_LEN_MAX, Some(DOWN_FOR));
+    let rng = SmallRng::seed_from_u64(node.incarnation);
+    Foca::new(node, config, rng, PostcardCodec)
 }
 
 #[cfg(test)]
@@ -248,6 +286,38 @@ mod tests {
         }
         assert_eq!(gossip.refused(), 2_000);
         assert_eq!(gossip.nodes(), []);
+    }
+
+    #[test]
+    fn newcomers_meet_through_a_seed_that_has_seen_any_number_of_hosts() {
+        let mut seed = gossip("seed", 1, 5);
+        for number in 0..4 * NODES_MAX {
+            let name = format!("host-{number}");
+            let mut nodes = [("seed", seed), (&name, gossip(&name, 2, 5))];
+            nodes[1].1.greet(S, "seed", address(1));
+            deliver(S, &mut nodes);
+            [(_, seed), _] = nodes;
+            seed.forget(S, &name);
+        }
+        let mut nodes = [("seed", seed), ("a", gossip("a", 3, 5)), ("b", gossip("b", 4, 5))];
+        for newcomer in [1, 2] {
+            nodes[newcomer].1.greet(S, "seed", address(1));
+            deliver(S, &mut nodes);
+        }
+        run(S, 3, &mut nodes);
+        assert!(nodes[1].1.nodes().contains(&("b".to_owned(), address(4))));
+        assert_eq!(nodes[0].1.refused(), 0);
+    }
+
+    #[test]
+    fn a_forgotten_node_that_is_alive_is_found_again() {
+        let mut nodes = [("a", gossip("a", 1, 5)), ("b", gossip("b", 2, 5))];
+        nodes[0].1.greet(S, "b", address(2));
+        deliver(S, &mut nodes);
+        nodes[0].1.forget(S, "b");
+        assert_eq!(nodes[0].1.nodes(), []);
+        run(S, 5, &mut nodes);
+        assert_eq!(nodes[0].1.nodes(), [("b".to_owned(), address(2))]);
     }
 
     #[test]

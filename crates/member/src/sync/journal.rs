@@ -26,7 +26,10 @@ impl Journal {
                 debug!("{note}");
             }
             Note::Refused { .. } => self.refused(now_ns, note.to_string()),
-            Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } => warn!("{note}"),
+            Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } | Note::Forked { .. } => {
+                warn!("{note}")
+            }
+            Note::TailFull => self.refused(now_ns, note.to_string()),
             Note::Clock { peer, is_off, .. } => {
                 // Leave the skew out of the key: a flapping peer reports a new value each time.
                 let state = if *is_off { "off" } else { "near" };

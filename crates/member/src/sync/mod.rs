@@ -54,6 +54,7 @@ type StateMachine = Cluster<oneshot::Sender<()>>;
 struct SyncThreadArgs {
     settings: Settings,
     failure_timeout: Duration,
+    forget_isolated_after: Option<Duration>,
     plan: Plan,
     store: StoreConfig,
     witness: Option<Arc<dyn Witness>>,
@@ -74,7 +75,7 @@ pub(crate) fn start(
     inbox: SyncInbox,
     resumed: blocking::Receiver<Restored>,
 ) -> Result<(Arc<MemberShared>, JoinHandle<()>), StartError> {
-    let StartOptions { failure_timeout, witness, paused_on } = options;
+    let StartOptions { failure_timeout, forget_isolated_after, witness, paused_on } = options;
     let failure_timeout = failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
     let credentials = Credentials::load(&settings.tls)?;
     if !credentials.identity().permits(&settings.node) {
@@ -93,6 +94,7 @@ pub(crate) fn start(
     let start = SyncThreadArgs {
         settings,
         failure_timeout,
+        forget_isolated_after,
         plan,
         store,
         witness,
@@ -167,6 +169,7 @@ async fn begin(
     let SyncThreadArgs {
         settings,
         failure_timeout,
+        forget_isolated_after,
         plan,
         store,
         witness,
@@ -184,7 +187,13 @@ async fn begin(
         now: clock.now_ns,
     };
     let endpoint = Endpoint::on_socket(socket, &config, failure_timeout, events_sender)?;
-    let config = cluster_config(&settings, failure_timeout, &store, &resolved, &endpoint);
+    let config = cluster_config(
+        &settings,
+        (failure_timeout, forget_isolated_after),
+        &store,
+        &resolved,
+        &endpoint,
+    );
     let share = ShareConfig {
         sync_interval_ns: config.sync_interval_ns,
         view: StateMachine::initial_view(&config),
@@ -220,7 +229,7 @@ async fn begin(
 
 fn cluster_config(
     settings: &Settings,
-    failure_timeout: Duration,
+    (failure_timeout, forget_isolated_after): (Duration, Option<Duration>),
     store: &StoreConfig,
     resolved: &PeerLookup,
     endpoint: &Endpoint,
@@ -238,6 +247,8 @@ fn cluster_config(
         ready_early: settings.ready_early,
         forget_after_ns: ns(settings.forget_after),
         failure_timeout_ns: ns(failure_timeout),
+        forget_isolated_after_ns: forget_isolated_after.map(ns),
+        keep_for_ns: cluster::DEFAULT_KEEP_FOR_NS,
     }
 }
 

@@ -49,6 +49,14 @@ impl AddressCache {
         self.0.retain(|name, _| names.contains(name));
     }
 
+    /// Estimates the hosts that have not answered. A dual-stack host answers in one family.
+    pub(super) fn silent_hosts(&self, has_answered: impl Fn(SocketAddr) -> bool) -> usize {
+        let all = self.addresses();
+        let answered = all.iter().filter(|address| has_answered(**address)).count();
+        let by_name: usize = self.0.values().map(hosts).sum();
+        by_name.min(all.len()).saturating_sub(answered)
+    }
+
     pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {
         self.0.values().flatten().copied().collect()
     }
@@ -154,6 +162,19 @@ mod tests {
         assert_eq!(found.addresses(), set(&["192.0.2.2:1", "192.0.2.3:1"]));
         found.keep(&["a:1".to_owned(), "c:1".to_owned()]);
         assert_eq!(found.addresses(), set(&["192.0.2.2:1"]));
+    }
+
+    #[test]
+    fn a_host_is_silent_until_one_of_its_addresses_answers() {
+        let dual = ("a:1".to_owned(), set(&["192.0.2.1:1", "[2001:db8::1]:1"]));
+        let found =
+            AddressCache([dual, ("b:1".to_owned(), set(&["192.0.2.2:1", "192.0.2.3:1"]))].into());
+        let silent =
+            |answered: &[&str]| found.silent_hosts(|address| set(answered).contains(&address));
+        assert_eq!(
+            [silent(&[]), silent(&["192.0.2.1:1"]), silent(&["192.0.2.1:1", "192.0.2.2:1"])],
+            [3, 2, 1]
+        );
     }
 
     #[test]

@@ -86,6 +86,8 @@ pub(super) struct SyncLoop {
     /// The callers that wait for this node to leave.
     pub(super) leavers: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
+    /// Whether some host of `peers` has yet to answer. Once all have, this stays `false`.
+    pub(super) has_silent_seeds: bool,
 }
 
 enum SyncWakeup {
@@ -145,6 +147,7 @@ impl SyncLoop {
             status_at_ns: now_ns,
             leavers: Vec::new(),
             has_left: false,
+            has_silent_seeds: true,
         }
     }
 
@@ -159,6 +162,7 @@ impl SyncLoop {
     /// Runs until this node has left or every handle is dropped. Returns the callers to notify once
     /// the port is free.
     pub(super) async fn run(mut self) -> Vec<oneshot::Sender<()>> {
+        self.find_silent_seeds();
         while !self.has_left {
             let next_ns = self.step();
             if self.has_left {
@@ -367,6 +371,7 @@ impl SyncLoop {
             }
             Note::Forgotten { peer: Some(peer), .. } => {
                 self.linked.remove(peer);
+                self.gossip.iter_mut().for_each(|gossip| gossip.forget(now_ns, peer));
             }
             _ => {}
         }

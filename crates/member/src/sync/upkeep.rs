@@ -9,7 +9,7 @@ use cluster::Readiness;
 
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
-use super::resolve::{PeerLookup, resolve};
+use super::resolve::{PeerLookup, is_own, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
 
@@ -39,6 +39,9 @@ impl SyncLoop {
         self.upkeep_at_ns = now_ns + UPKEEP_EVERY_NS;
         self.dial(now_ns);
         self.update_strangers(now_ns);
+        if self.has_silent_seeds {
+            self.find_silent_seeds();
+        }
         if now_ns >= self.status_at_ns {
             self.refresh_status(now_ns);
         }
@@ -65,6 +68,18 @@ impl SyncLoop {
                 self.dialer.dial_not_queued(address, now_ns);
             }
         }
+    }
+
+    /// Tells the state machine whether some host of `peers` has yet to answer.
+    pub(super) fn find_silent_seeds(&mut self) {
+        let (linked, local) = (&self.linked, self.endpoint.local());
+        let has_answered = |address| {
+            self.dialer.has_answered(address, |node| linked.contains(node))
+                || self.settings.advertise == Some(address)
+                || is_own(address, local)
+        };
+        self.has_silent_seeds = self.found.silent_hosts(has_answered) > 0;
+        self.machine.set_silent_seeds(self.has_silent_seeds);
     }
 
     /// Samples the wall clock, which aligns windows and lets peers measure the skew.

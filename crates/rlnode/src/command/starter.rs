@@ -98,6 +98,8 @@ name = "rlnode"
 listen = "{any_address}:{port}"
 peers = {peers:?}
 tls = {{ ca = "certs/ca.pem", cert = "certs/fleet.pem", key = "certs/fleet.key" }}
+# If half of the hosts or more are gone for this long, the others take over their part of each limit.
+forget_isolated_after = "5m"
 "#
     )
 }

@@ -11,8 +11,8 @@ use super::error::{LineIndex, SourceSpan, is_invisible};
 use super::warnings::WARNINGS_MAX;
 
 /// Settings whose parsers ignore spaces.
-const QUANTITIES: [&str; 6] =
-    ["rate", "limit", "sync_interval", "forget_after", "max", "max_bytes"];
+const QUANTITIES: [&str; 7] =
+    ["rate", "limit", "sync_interval", "forget_after", "forget_isolated_after", "max", "max_bytes"];
 /// The placeholders of a key template that have a meaning of their own.
 const PLACEHOLDERS: [&str; 3] = ["{key}", "{endpoint}", "{ip}"];
 const CURLY_QUOTES: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];

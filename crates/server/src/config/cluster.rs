@@ -44,6 +44,7 @@ pub(super) const CLUSTER: TableSchema = TableSchema {
         ("share", r#"share = "1 of 3""#),
         ("region", r#"region = "eu-1""#),
         ("forget_after", r#"forget_after = "60s""#),
+        ("forget_isolated_after", r#"forget_isolated_after = "5m""#),
         ("failure_timeout", r#"failure_timeout = "500ms""#),
     ],
     refused: &[],
@@ -102,6 +103,8 @@ pub struct ClusterConfig {
     pub share: Option<RegionShare>,
     /// How long a peer may be silent before it is lost.
     pub failure_timeout: Duration,
+    /// How long an isolated group waits before it forgets the missing members, if it ever does.
+    pub forget_isolated_after: Option<Duration>,
     /// Whether the file puts the members of this cluster in more than one region.
     pub spans_regions: bool,
 }
@@ -121,6 +124,7 @@ impl ClusterConfig {
     pub(crate) fn times(&self) -> MemberTimes {
         MemberTimes {
             forget_after_ns: to_ns(self.member.forget_after),
+            forget_isolated_after_ns: self.forget_isolated_after.map(to_ns),
             sync_interval_ns: self.sync_interval_ns(),
             failure_timeout_ns: to_ns(self.failure_timeout),
         }
@@ -129,7 +133,8 @@ impl ClusterConfig {
     /// The settings that take effect only at a restart, by their names in the file.
     pub(crate) fn restart_settings(&self) -> Vec<(&'static str, &dyn Debug)> {
         // The pattern is exhaustive, so that a new field must be listed here or as reloadable.
-        let Self { member, failure_timeout, share: _, spans_regions: _ } = self;
+        let Self { member, failure_timeout, forget_isolated_after, share: _, spans_regions: _ } =
+            self;
         vec![
             ("cluster.name", &member.cluster),
             ("cluster.region", &member.region),
@@ -139,6 +144,7 @@ impl ClusterConfig {
             ("cluster.expect", &member.expect),
             ("cluster.ready", &member.ready_early),
             ("cluster.forget_after", &member.forget_after),
+            ("cluster.forget_isolated_after", forget_isolated_after),
             ("cluster.failure_timeout", failure_timeout),
         ]
     }
@@ -181,6 +187,8 @@ pub(super) fn read_cluster(
     let tls = read_tls(&mut section, node, folder, problems);
     let secret = section.take_parsed("secret", |text| parse_path(text, node, folder), problems);
     let forget_after = read_duration(&mut section, "forget_after", FORGET_AFTER_RANGE, problems);
+    let forget_isolated_after =
+        read_duration(&mut section, "forget_isolated_after", FORGET_AFTER_RANGE, problems);
     let failure_timeout =
         read_duration(&mut section, "failure_timeout", FAILURE_TIMEOUT_RANGE, problems);
     report_missing(&section, problems);
@@ -219,7 +227,7 @@ pub(super) fn read_cluster(
             forget_after: forget_after.unwrap_or(DEFAULT_FORGET_AFTER),
         };
         let failure_timeout = failure_timeout.unwrap_or(DEFAULT_FAILURE_TIMEOUT);
-        Some(ClusterConfig { member, share, failure_timeout, spans_regions })
+        Some(ClusterConfig { member, share, failure_timeout, forget_isolated_after, spans_regions })
     }
 }
 
@@ -603,6 +611,8 @@ mod tests {
             (with("sync_interval = 200"), "write it like `sync_interval = \"200ms\"`"),
             (with("forget_after = \"999ms\""), "write `1s` to `7d`"),
             (with("forget_after = \"8d\""), "write `1s` to `7d`"),
+            (with("forget_isolated_after = \"0.5s\""), "0.5s"),
+            (with("forget_isolated_after = \"8d\""), "write `1s` to `7d`"),
             (with("failure_timeout = \"499ms\""), "write `500ms` to `3s`"),
             (with("failure_timeout = \"4s\""), "write `500ms` to `3s`"),
             (with("expect = 0"), "write 1 to 64"),

@@ -333,10 +333,14 @@ fn describe_cluster(cluster: &ClusterConfig) -> String {
         Some(members) => format!("begins with {members} members"),
         None => "begins with as many members as that name resolves to".into(),
     };
+    let isolated = cluster.forget_isolated_after.map_or_else(
+        || "unless it is isolated itself".to_owned(),
+        |time| format!("or for {} if it is isolated itself", show_time(time.as_nanos(), 1)),
+    );
     format!(
         "A member of the cluster {} that peers reach at `{}` and that looks for peers at {}.\nIt \
          {begins}, sends them its usage every {}, and forgets one that is missing for \
-         {}\nunless it is isolated itself.\n\n",
+         {}\n{isolated}.\n\n",
         quoted(&cluster.member.cluster),
         cluster.member.listen,
         peers.join(", "),

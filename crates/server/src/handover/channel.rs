@@ -8,7 +8,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use limiter::{Act, ReservationRecord, SavedBucket};
+use limiter::{Act, ReservationRecord, SavedBucket, SavedHistory};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -16,6 +16,7 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
+use wire::history::{read_history, write_history};
 use wire::peer::{write_acts, write_reservations};
 use wire::saved::{read_saved, write_saved};
 
@@ -35,6 +36,7 @@ const CONTROL: u8 = 0;
 const BUCKETS: u8 = 1;
 const COMMANDS: u8 = 2;
 const RESERVATIONS: u8 = 3;
+const HISTORY: u8 = 4;
 
 /// A step of the handover, in JSON. Later versions may add fields.
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,7 +57,14 @@ pub(super) enum HandoverStep {
     /// A client's connection is attached.
     Connection { listener: ListenerKind, state: ConnectionState },
     /// The old process has released the peer socket and the storage folder.
-    End { is_unshared: bool },
+    End {
+        is_unshared: bool,
+        /// Whether a member's history follows. Release 0.2.0 stops reading here.
+        #[serde(default)]
+        has_history: bool,
+    },
+    /// Follows the last piece of the history.
+    HistoryEnd,
     /// The new process cannot start.
     Failed { error: String },
 }
@@ -88,6 +97,7 @@ pub(super) enum HandoverMessage {
     Buckets(Vec<SavedBucket>, u64),
     Commands(Vec<Act>),
     Reservations(Vec<ReservationRecord>),
+    History(Vec<SavedHistory>),
 }
 
 #[derive(Debug)]
@@ -129,6 +139,13 @@ impl HandoverChannel {
         let now_ns = boot_ns + clock::HEAD_START_NS;
         let write = |out: &mut Vec<u8>, records: &[_]| write_reservations(out, now_ns, records);
         self.send_list(RESERVATIONS, boot_ns, records, write).await
+    }
+
+    pub(super) async fn send_history(&mut self, pieces: &[SavedHistory]) -> io::Result<()> {
+        let boot_ns = clock::boot_ns();
+        let now_ns = boot_ns + clock::HEAD_START_NS;
+        self.send_list(HISTORY, boot_ns, pieces, |out, pieces| write_history(out, now_ns, pieces))
+            .await
     }
 
     async fn send_list<T>(
@@ -208,16 +225,15 @@ fn decode(kind: u8, payload: &[u8], socket: Option<OwnedFd>) -> Option<HandoverM
     }
     let (boot_ns, list) = payload.split_first_chunk()?;
     let boot_ns = u64::from_le_bytes(*boot_ns);
+    let written_ns = boot_ns.saturating_add(clock::HEAD_START_NS);
     match kind {
         BUCKETS => Some(HandoverMessage::Buckets(read_saved(list)?, boot_ns)),
         COMMANDS => {
             let age_ns = clock::boot_ns().saturating_sub(boot_ns);
             read_commands(list, age_ns).map(HandoverMessage::Commands)
         }
-        RESERVATIONS => {
-            let written_ns = boot_ns.saturating_add(clock::HEAD_START_NS);
-            read_reservations(list, written_ns).map(HandoverMessage::Reservations)
-        }
+        RESERVATIONS => read_reservations(list, written_ns).map(HandoverMessage::Reservations),
+        HISTORY => read_history(list, written_ns).map(HandoverMessage::History),
         _ => None,
     }
 }

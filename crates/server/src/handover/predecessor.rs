@@ -96,20 +96,37 @@ impl Predecessor {
     /// Adopts the clients' connections, until the previous process is done or gone. `restored` has
     /// the id of the storage folder, and the result adds what the member must know about the usage.
     pub(crate) async fn outlive(mut self, node: &Node, restored: Restored) -> Restored {
-        // Both processes may have used a bucket since the switch.
-        let is_unshared = match self.receive(node, LoadMode::Larger).await {
-            Ok(HandoverStep::End { is_unshared }) => is_unshared,
-            ended => {
-                tracing::warn!(error = ?ended.err(), "the previous process did not finish the restart");
-                true
-            }
-        };
+        let is_unshared = self.receive_rest(node).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the previous process did not finish the restart");
+            true
+        });
         node.adopt_reservations();
         if self.dropped > 0 {
             let buckets = self.dropped;
             tracing::warn!(buckets, "usage did not fit, and is lost; raise `max` in [memory]");
         }
         Restored { age_ns: self.has_same_secret(node).then_some(0), is_unshared, ..restored }
+    }
+
+    /// Loads the last usage and the history. Returns whether the cluster may lack some of it.
+    async fn receive_rest(&mut self, node: &Node) -> io::Result<bool> {
+        // Both processes may have used a bucket since the switch.
+        let step = self.receive(node, LoadMode::Published).await?;
+        let HandoverStep::End { is_unshared, has_history } = step else { return Err(unexpected()) };
+        if has_history && self.has_same_secret(node) {
+            // A part of a history would be worse than none.
+            let mut lists = Vec::new();
+            loop {
+                match self.channel.receive().await? {
+                    HandoverMessage::History(pieces) => lists.push(pieces),
+                    HandoverMessage::Step(HandoverStep::HistoryEnd, _) => break,
+                    _ => return Err(unexpected()),
+                }
+            }
+            let saver = node.limiter().saver();
+            lists.into_iter().for_each(|pieces| saver.load_history(clock::node_ns(), &pieces));
+        }
+        Ok(is_unshared)
     }
 
     /// Applies usage and adopts connections, until any other step arrives.
@@ -139,6 +156,7 @@ impl Predecessor {
                     }
                 }
                 HandoverMessage::Step(step, _) => return Ok(step),
+                HandoverMessage::History(_) => return Err(unexpected()),
             }
         }
     }

@@ -153,9 +153,26 @@ impl<'n> Successor<'n> {
         Ok(count)
     }
 
-    /// Tells the new process that the peer socket and the storage folder are free.
-    pub(crate) async fn end(&mut self, is_unshared: bool) -> io::Result<()> {
-        self.channel.send(&HandoverStep::End { is_unshared }, None).await
+    /// Tells the new process that the peer socket and the storage folder are free. With
+    /// `has_history`, it then sends the history of a member that has stopped replicating.
+    pub(crate) async fn end(&mut self, is_unshared: bool, has_history: bool) -> io::Result<()> {
+        self.channel.send(&HandoverStep::End { is_unshared, has_history }, None).await?;
+        if has_history {
+            // An older release has closed the channel, and a newer one logs what it lacks.
+            let _ = self.send_history().await;
+        }
+        Ok(())
+    }
+
+    async fn send_history(&mut self) -> io::Result<()> {
+        let (mut from, mut pieces) = (Some(0), Vec::new());
+        self.limiter.saver().save_origins(SaveScope::All, &mut pieces);
+        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
+            from = self.limiter.saver().save_tail(SaveScope::All, part, &mut pieces);
+            self.channel.send_history(&pieces).await?;
+            pieces.clear();
+        }
+        self.channel.send(&HandoverStep::HistoryEnd, None).await
     }
 
     async fn expect(&mut self, wanted: HandoverStep, patience: Duration) -> io::Result<()> {

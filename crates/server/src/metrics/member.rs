@@ -84,8 +84,23 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
         ),
         (
             "rlnode_cluster_joins",
-            "Times the node discarded its state and rejoined the cluster",
+            "Snapshots that the node needed after its first",
             status.counts.joins,
+        ),
+        (
+            "rlnode_cluster_merges",
+            "Merges that brought the node up to date with a peer",
+            status.counts.merges,
+        ),
+        (
+            "rlnode_cluster_forks",
+            "Merges that could only keep the larger usage",
+            status.counts.forks,
+        ),
+        (
+            "rlnode_cluster_tail_overflows",
+            "Times the log of recent usage was full, and was dropped",
+            status.counts.tail_overflows,
         ),
     ];
     for (name, help, count) in counters {
@@ -185,7 +200,7 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
     counter(
         encoder,
         "rlnode_cluster_credits_dropped",
-        "Credits of resets and grants dropped because the table was full",
+        "Returns of units that went ahead of the usage that they cancel",
         counts.credits_dropped,
     )
 }
@@ -200,10 +215,16 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
             "Buckets with usage not replicated to missing members",
             shares.charges,
         ),
+        ("rlnode_cluster_credits", "Always 0, because merges have replaced credits", 0),
         (
-            "rlnode_cluster_credits",
-            "Keys with a credit from a reset or grant, which cancels late usage",
-            status.cluster.credits as u64,
+            "rlnode_cluster_tail_kept",
+            "1 while the node keeps its whole log of usage",
+            status.cluster.holds_tail.into(),
+        ),
+        (
+            "rlnode_cluster_tail_bytes",
+            "Memory of the log of usage that another node may lack",
+            status.cluster.tail_bytes,
         ),
         (
             "rlnode_cluster_rows_max",

@@ -205,8 +205,10 @@ fn stop_for(signal: &str) -> Option<Result<(), ServerError>> {
 /// Leaves the cluster, and closes the journal and the audit. This comes after the last check, so
 /// that they all get its usage. The journal also needs the usage that peers send until the node has
 /// left, because they may be stopping too.
-async fn release(node: &Node) {
-    if timeout(LEAVE_TIMEOUT, node.engine().leave()).await.is_err() {
+/// Returns whether replication has stopped in time.
+async fn release(node: &Node) -> bool {
+    let has_left = timeout(LEAVE_TIMEOUT, node.engine().leave()).await.is_ok();
+    if !has_left {
         tracing::warn!(
             "leaving the cluster timed out; the peers will detect that this node is gone"
         );
@@ -226,6 +228,7 @@ async fn release(node: &Node) {
         }
     };
     tokio::join!(record, store);
+    has_left
 }
 
 /// Where the configuration of a node came from.

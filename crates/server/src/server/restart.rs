@@ -93,10 +93,10 @@ impl RunningServer {
         };
         outcome = outcome.and(sent.await);
         let is_unshared = self.node.engine().has_unshared_usage();
-        release(&self.node).await;
+        let has_history = release(&self.node).await && self.identity.secret.is_none();
         // Peers that restart at the same time have sent their last usage only to this process.
         outcome = outcome.and(successor.send_changes().await.map(drop));
-        outcome.and(successor.end(is_unshared).await)
+        outcome.and(successor.end(is_unshared, has_history).await)
     }
 
     /// Starts the listeners again, and gives them the connections of the paused ones.

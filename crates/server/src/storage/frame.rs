@@ -1,22 +1,30 @@
-//! The frames of the journal, format 1. `docs/storage-format.md` specifies it.
+//! The frames of the journal, formats 1 and 2. `docs/storage-format.md` specifies it.
 //!
 //! Each frame stands alone: it has its own checksum, time and secret. Damage to one frame therefore
 //! costs no other.
 
 use std::fmt;
 
+use crate::clock::HEAD_START_NS;
+
 const MAGIC: [u8; 4] = *b"RLNJ";
-const VERSION: u16 = 1;
 pub(super) const HEAD_BYTES: usize = 80;
 /// The checksum covers everything after the magic and itself.
 const CHECKED_FROM: usize = 8;
 /// No payload is larger, which bounds the work that a damaged length can cause.
 const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
-const BUCKETS: u8 = 1;
-const COMMANDS: u8 = 2;
-const RESERVATIONS: u8 = 3;
+/// Each content with the format that introduced it, and its kind.
+const KINDS: [(FrameContent, u16, u8); 6] = [
+    (FrameContent::Buckets, 1, 1),
+    (FrameContent::Commands, 1, 2),
+    (FrameContent::Reservations, 1, 3),
+    (FrameContent::Rows, 2, 4),
+    (FrameContent::Origins, 2, 5),
+    (FrameContent::Commit, 2, 6),
+];
 const UNSHARED: u8 = 1;
+const NEEDS_COMMIT: u8 = 2;
 
 /// Everything in a frame but its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +32,8 @@ pub(super) struct FrameHead {
     pub(super) content: FrameContent,
     /// See [`member::Member::has_unshared_usage`].
     pub(super) is_unshared: bool,
+    /// Whether the frame counts only if a [`FrameContent::Commit`] covers it.
+    pub(super) needs_commit: bool,
     /// The journal's own time. It runs on across restarts, and orders the frames.
     pub(super) journal_ns: u64,
     pub(super) clocks: HostClocks,
@@ -38,6 +48,12 @@ pub(super) enum FrameContent {
     Commands,
     /// Records of reservations, as a peer frame.
     Reservations,
+    /// The rows of a member's tail, as a list of [`wire::history`].
+    Rows,
+    /// The versions of its origins, as such a list.
+    Origins,
+    /// Covers the frames from the journal time in its payload up to itself.
+    Commit,
 }
 
 /// The host's clocks at one moment.
@@ -67,6 +83,11 @@ impl fmt::Debug for UsageIdentity {
 }
 
 impl HostClocks {
+    /// The time on the limiter's clock.
+    pub(super) fn node_ns(self) -> u64 {
+        self.boot_ns + HEAD_START_NS
+    }
+
     /// The time that has passed since `earlier`. Within one boot the wall clock does not matter.
     /// After a reboot it is all there is, and a clock that went back counts as no time.
     pub(super) fn since(self, earlier: Self) -> u64 {
@@ -83,13 +104,13 @@ impl FrameHead {
         let start = out.len();
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&[0; 4]);
-        out.extend_from_slice(&VERSION.to_le_bytes());
-        out.push(match self.content {
-            FrameContent::Buckets => BUCKETS,
-            FrameContent::Commands => COMMANDS,
-            FrameContent::Reservations => RESERVATIONS,
-        });
-        out.push(if self.is_unshared { UNSHARED } else { 0 });
+        let (_, version, kind) =
+            KINDS.into_iter().find(|it| it.0 == self.content).expect("every content has a kind");
+        out.extend_from_slice(&version.to_le_bytes());
+        out.push(kind);
+        out.push(
+            u8::from(self.is_unshared) * UNSHARED + u8::from(self.needs_commit) * NEEDS_COMMIT,
+        );
         out.extend_from_slice(&[0; 4]);
         let times = [self.journal_ns, clocks.boot_id, clocks.boot_ns, clocks.unix_ns];
         for number in times.into_iter().chain([identity.folder, identity.fingerprint]) {
@@ -109,24 +130,21 @@ impl FrameHead {
     }
 
     /// Reads the frame at the start of `bytes`, and returns it with its payload. Returns `None` if
-    /// there is no whole frame of this version.
+    /// there is no whole frame of a known kind.
     pub(super) fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let head = bytes.first_chunk::<HEAD_BYTES>().filter(|head| head.starts_with(&MAGIC))?;
         let length = u32::from_le_bytes(field(head, 12)) as usize;
         let frame = bytes.get(..HEAD_BYTES + length).filter(|_| length <= PAYLOAD_BYTES_MAX)?;
         let is_whole = crc32fast::hash(&frame[CHECKED_FROM..]).to_le_bytes() == field(head, 4);
-        let content = match (is_whole, u16::from_le_bytes(field(head, 8)), head[10]) {
-            (true, VERSION, BUCKETS) => FrameContent::Buckets,
-            (true, VERSION, COMMANDS) => FrameContent::Commands,
-            (true, VERSION, RESERVATIONS) => FrameContent::Reservations,
-            _ => return None,
-        };
+        let named = (u16::from_le_bytes(field(head, 8)), head[10]);
+        let (content, ..) = KINDS.into_iter().find(|it| is_whole && (it.1, it.2) == named)?;
         let [journal_ns, boot_id, boot_ns, unix_ns, folder, fingerprint] =
             std::array::from_fn(|index| u64::from_le_bytes(field(head, 16 + 8 * index)));
         let secret = Some(field(head, 64)).filter(|secret| *secret != [0; 16]);
         let head = Self {
             content,
             is_unshared: head[11] & UNSHARED != 0,
+            needs_commit: head[11] & NEEDS_COMMIT != 0,
             journal_ns,
             clocks: HostClocks { boot_id, boot_ns, unix_ns },
             identity: UsageIdentity { folder, fingerprint, secret },

@@ -2,17 +2,18 @@
 //!
 //! Once the slices have covered the whole store, a *round* is complete and all earlier files are
 //! obsolete. The journal thus rewrites itself without a snapshot file or a burst of writes.
+//!
+//! A member's buckets and its history must fit each other exactly. So its step ends with a *commit*,
+//! and a start ignores the usage that follows the last one.
 
 use std::io;
 use std::path::PathBuf;
 
-use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, SavedBucket, StorePart};
-use wire::peer::{write_acts, write_reservations};
-use wire::saved::write_saved;
+use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, StorePart};
 
 use super::folder::JournalFolder;
-use super::frame::{FrameContent, FrameHead, HostClocks, UsageIdentity, frames};
-use crate::clock::HEAD_START_NS;
+use super::frame::{FrameContent, FrameHead, UsageIdentity, frames};
+use super::pending::{JournalBuffer, JournalInput};
 
 /// The buckets that are read in one go. They share a reading of the clocks.
 const PART_BUCKETS: usize = 2_048;
@@ -27,29 +28,17 @@ const FILES_AT_START_MAX: usize = 8;
 /// An idle journal notes the clocks this often. After a reboot, only a step of the wall clock
 /// within that time can distort how long the node was down.
 const IDLE_NS_MAX: u64 = 60_000_000_000;
-
-/// What a step reads.
-#[derive(Clone, Copy)]
-pub(super) struct JournalInput<'a> {
-    pub(super) limiter: &'a Limiter,
-    pub(super) is_unshared: bool,
-    pub(super) read_clocks: &'a dyn Fn() -> HostClocks,
-}
+/// A member copies its changes at most this often before it stops replication for the rest.
+const PASSES_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct JournalWriter {
     path: PathBuf,
-    identity: UsageIdentity,
     /// `None` until the folder can be opened.
     folder: Option<JournalFolder>,
     /// The files in a folder that is yet to open have usage that the limiter lacks.
     has_unread_files: bool,
-    /// The newest frame, which may be of an earlier process.
-    last: Option<FrameHead>,
-    /// Frames that are not on the disk yet.
-    pending: Vec<u8>,
-    /// The size of all frames that this process has made.
-    made_bytes: u64,
+    pending: JournalBuffer,
     /// The cursor of the bans and key overrides.
     commands: u64,
     /// Reservations that are written once the usage of their buckets is.
@@ -76,12 +65,9 @@ impl JournalWriter {
     pub(super) fn new(path: PathBuf, identity: UsageIdentity, has_unread_files: bool) -> Self {
         Self {
             path,
-            identity,
             folder: None,
             has_unread_files,
-            last: None,
-            pending: Vec::new(),
-            made_bytes: 0,
+            pending: JournalBuffer::new(identity),
             commands: 0,
             new_reservations: Vec::new(),
             plan_number: 0,
@@ -95,7 +81,7 @@ impl JournalWriter {
     /// Continues in a folder whose frames, up to `last`, are in `limiter`. With `has_leftovers`,
     /// the files also have buckets that the limiter did not take.
     pub(super) fn continuing(
-        self,
+        mut self,
         (folder, last): (JournalFolder, Option<FrameHead>),
         limiter: &Limiter,
         has_leftovers: bool,
@@ -104,13 +90,14 @@ impl JournalWriter {
             || folder.files.len() > FILES_AT_START_MAX
             || folder.files.iter().any(|file| file.must_keep);
         let commands = limiter.act_changes();
-        Self { folder: Some(folder), last, commands, needs_round, is_partial: false, ..self }
+        self.pending.last = last;
+        Self { folder: Some(folder), commands, needs_round, is_partial: false, ..self }
     }
 
     /// The size of the files, and of all that this process has written.
     pub(super) fn bytes(&self) -> (u64, u64) {
         let files = self.folder.as_ref().map_or(0, JournalFolder::bytes);
-        (files, self.made_bytes - self.pending.len() as u64)
+        (files, self.pending.made_bytes - self.pending.bytes.len() as u64)
     }
 
     /// Saves what has changed, and the next slice.
@@ -118,88 +105,164 @@ impl JournalWriter {
     /// # Errors
     /// Nothing is lost: the next step writes what this one could not.
     pub(super) fn step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
-        let before = self.made_bytes;
-        self.save_changes(input)?;
-        let slice_bytes = SLICE_BYTES_MIN.max(2 * (self.made_bytes - before));
+        let before = self.pending.made_bytes;
+        self.begin_step(input)?;
+        let slice_bytes = SLICE_BYTES_MIN.max(2 * (self.pending.made_bytes - before));
         let clocks = (input.read_clocks)();
         let is_stale = |last: FrameHead| {
             last.is_unshared != input.is_unshared
                 || last.clocks.boot_id != clocks.boot_id
                 || clocks.since(last.clocks) >= IDLE_NS_MAX
         };
-        if self.last.is_none_or(is_stale) {
-            self.add_mark(input);
+        if self.pending.last.is_none_or(is_stale) {
+            self.pending.add_mark(input);
         }
-        self.append()?;
-        self.advance_round(input, slice_bytes)
+        self.advance_round(input, slice_bytes)?;
+        self.end_step(input)
     }
 
     /// Saves everything that the files lack.
     pub(super) fn finish(&mut self, input: JournalInput<'_>) -> io::Result<()> {
-        self.save_changes(input)?;
-        self.append()?;
-        if self.is_partial { self.advance_round(input, u64::MAX) } else { Ok(()) }
+        self.begin_step(input)?;
+        if self.is_partial {
+            self.advance_round(input, u64::MAX)?;
+        }
+        self.end_step(input)
     }
 
-    fn save_changes(&mut self, input: JournalInput<'_>) -> io::Result<()> {
+    fn begin_step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
         self.open_folder()?;
         // While the disk fails, the changes wait in the limiter, which bounds their memory.
         self.append()?;
+        // A history must not claim usage that the files may lack.
+        self.pending.is_versioned = self.is_member() && !self.is_partial;
         self.add_commands(input);
         self.new_reservations.extend(input.limiter.ledger().take_new(LedgerReader::Storage));
-        let (mut from, mut buckets) = (Some(StorePart::START), Vec::new());
-        while let Some(part) = from {
-            let (clocks, saver) = ((input.read_clocks)(), input.limiter.saver());
-            let (now_ns, scope) = (clocks.boot_ns + HEAD_START_NS, SaveScope::Lasting);
-            from = saver.save_changes(now_ns, scope, (part, PART_BUCKETS), &mut buckets);
-            drop(saver);
-            self.add_buckets(input, clocks, &mut buckets);
-            self.append_if_full()?;
+        self.add_changes(input, APPEND_BYTES).map(drop)
+    }
+
+    /// Commits a member's usage, and removes the files that a complete round has replaced.
+    fn end_step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
+        let complete = self.round.filter(|round| round.from.is_none());
+        if self.is_member()
+            && !self.is_partial
+            && (complete.is_some() || self.pending.has_uncommitted())
+        {
+            self.commit(input)?;
         }
         let new = std::mem::take(&mut self.new_reservations);
-        if !new.is_empty() {
-            self.add_reservations(input, (input.read_clocks)(), &new);
+        self.pending.add_reservations(input, (input.read_clocks)(), &new);
+        self.append()?;
+        if let Some(JournalRound { first_file, bytes, .. }) = complete {
+            // The newest file is the likeliest to be damaged, so the round must not depend on it.
+            self.folder().rotate();
+            self.pending.add_mark(input);
+            self.append()?;
+            self.folder().retire_before(first_file)?;
+            (self.round, self.live_bytes) = (None, bytes);
         }
         Ok(())
+    }
+
+    fn commit(&mut self, input: JournalInput<'_>) -> io::Result<()> {
+        self.pending.is_versioned = true;
+        for _ in 0..PASSES_MAX {
+            if self.add_rows(input, APPEND_BYTES)? + self.add_changes(input, APPEND_BYTES)?
+                <= PART_BUCKETS
+            {
+                break;
+            }
+        }
+        // Replication waits from here on, so nothing may touch the disk.
+        let (_history, mut origins) = (input.limiter.lock_history(), Vec::new());
+        self.add_changes(input, usize::MAX)?;
+        self.add_rows(input, usize::MAX)?;
+        input.limiter.saver().save_origins(SaveScope::Lasting, &mut origins);
+        self.pending.add_history(input, FrameContent::Origins, &mut origins);
+        self.pending.add_commit(input);
+        Ok(())
+    }
+
+    /// Adds the buckets that have changed, and returns their number. It appends whenever
+    /// `bytes_max` are pending.
+    fn add_changes(&mut self, input: JournalInput<'_>, bytes_max: usize) -> io::Result<usize> {
+        let (mut from, mut buckets, mut count) = (Some(StorePart::START), Vec::new(), 0);
+        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
+            let clocks = (input.read_clocks)();
+            from = input.limiter.saver().save_changes(
+                clocks.node_ns(),
+                SaveScope::Lasting,
+                part,
+                &mut buckets,
+            );
+            count += buckets.len();
+            self.pending.add_buckets(input, clocks, &mut buckets);
+            self.append_from(bytes_max)?;
+        }
+        Ok(count)
+    }
+
+    /// Like [`Self::add_changes`], for the rows of a member's tail.
+    fn add_rows(&mut self, input: JournalInput<'_>, bytes_max: usize) -> io::Result<usize> {
+        let (mut from, mut rows, mut count) = (Some(0), Vec::new(), 0);
+        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
+            from = input.limiter.saver().save_tail(SaveScope::Lasting, part, &mut rows);
+            count += rows.len();
+            let before = self.pending.made_bytes;
+            self.pending.add_history(input, FrameContent::Rows, &mut rows);
+            if let Some(round) = &mut self.round {
+                round.bytes += self.pending.made_bytes - before;
+            }
+            self.append_from(bytes_max)?;
+        }
+        Ok(count)
     }
 
     fn advance_round(&mut self, input: JournalInput<'_>, slice_bytes: u64) -> io::Result<()> {
         // A reload may have removed a limit, whose buckets must not return with it.
         let plan_number = input.limiter.plan_number();
         self.needs_round |= std::mem::replace(&mut self.plan_number, plan_number) != plan_number;
-        let is_large = self.folder().bytes() >= ROUND_AFTER_BYTES.max(2 * self.live_bytes);
-        if self.round.is_none() && (self.needs_round || is_large) {
-            let (first_file, from) = (self.folder().rotate(), Some(StorePart::START));
-            let before = self.made_bytes;
-            (self.needs_round, self.commands) = (false, 0);
-            self.add_commands(input);
-            let records = input.limiter.ledger().records(LedgerReader::Storage);
-            self.add_reservations(input, (input.read_clocks)(), &records);
-            self.round = Some(JournalRound { first_file, from, bytes: self.made_bytes - before });
-        }
-        let (end, mut buckets) = (self.made_bytes.saturating_add(slice_bytes), Vec::new());
-        while let Some(round @ JournalRound { from: Some(part), .. }) = self.round
-            && self.made_bytes < end
+        let bytes = self.folder().bytes() + self.pending.bytes.len() as u64;
+        if self.round.is_none()
+            && (self.needs_round || bytes >= ROUND_AFTER_BYTES.max(2 * self.live_bytes))
         {
-            let (clocks, before) = ((input.read_clocks)(), self.made_bytes);
-            let now_ns = clocks.boot_ns + HEAD_START_NS;
-            let from =
-                input.limiter.saver().save_lasting(now_ns, (part, PART_BUCKETS), &mut buckets);
-            self.add_buckets(input, clocks, &mut buckets);
-            let bytes = round.bytes + self.made_bytes - before;
-            self.round = Some(JournalRound { from, bytes, ..round });
-            self.append_if_full()?;
+            self.begin_round(input)?;
         }
-        self.append()?;
-        if let Some(JournalRound { first_file, from: None, bytes }) = self.round {
-            // The newest file is the likeliest to be damaged, so the round must not depend on it.
-            self.folder().rotate();
-            self.add_mark(input);
-            self.append()?;
-            self.folder().retire_before(first_file)?;
-            (self.round, self.live_bytes, self.is_partial) = (None, bytes, false);
+        let (end, mut buckets) = (self.pending.made_bytes.saturating_add(slice_bytes), Vec::new());
+        while let Some(round @ JournalRound { from: Some(part), .. }) = self.round
+            && self.pending.made_bytes < end
+        {
+            let (clocks, before) = ((input.read_clocks)(), self.pending.made_bytes);
+            let from = input.limiter.saver().save_lasting(
+                clocks.node_ns(),
+                (part, PART_BUCKETS),
+                &mut buckets,
+            );
+            self.pending.add_buckets(input, clocks, &mut buckets);
+            let bytes = round.bytes + self.pending.made_bytes - before;
+            self.round = Some(JournalRound { from, bytes, ..round });
+            self.is_partial &= from.is_some();
+            self.append_from(APPEND_BYTES)?;
         }
         Ok(())
+    }
+
+    fn begin_round(&mut self, input: JournalInput<'_>) -> io::Result<()> {
+        self.append()?;
+        let (first_file, before) = (self.folder().rotate(), self.pending.made_bytes);
+        (self.needs_round, self.commands) = (false, 0);
+        self.add_commands(input);
+        let records = input.limiter.ledger().records(LedgerReader::Storage);
+        self.pending.add_reservations(input, (input.read_clocks)(), &records);
+        input.limiter.saver().resave_history();
+        let bytes = self.pending.made_bytes - before;
+        self.round = Some(JournalRound { first_file, from: Some(StorePart::START), bytes });
+        Ok(())
+    }
+
+    /// A member's secret is in its key file.
+    fn is_member(&self) -> bool {
+        self.pending.identity.secret.is_none()
     }
 
     fn open_folder(&mut self) -> io::Result<()> {
@@ -216,13 +279,14 @@ impl JournalWriter {
             frames(&bytes).map(|(_, _, head)| head).max_by_key(|head| head.journal_ns)
         });
         // All members share a secret, so only the folder's id shows that the limiter has this usage.
-        let is_own = newest.is_some_and(|it| it.identity == self.identity);
+        let is_own = newest.is_some_and(|it| it.identity == self.pending.identity);
         let must_keep = std::mem::take(&mut self.has_unread_files) || !is_own;
         if must_keep && !folder.files.is_empty() {
             tracing::warn!("the files in `{}` were not loaded, and are kept", self.path.display());
         }
         folder.files.iter_mut().for_each(|file| file.must_keep = must_keep);
-        self.last = newest.into_iter().chain(self.last).max_by_key(|head| head.journal_ns);
+        self.pending.last =
+            newest.into_iter().chain(self.pending.last).max_by_key(|head| head.journal_ns);
         self.folder = Some(folder);
         Ok(())
     }
@@ -236,83 +300,22 @@ impl JournalWriter {
             return;
         }
         let clocks = (input.read_clocks)();
-        let now_ns = clocks.boot_ns + HEAD_START_NS;
-        let (commands, cursor) = input.limiter.acts_since(now_ns, self.commands, usize::MAX);
+        let (commands, cursor) =
+            input.limiter.acts_since(clocks.node_ns(), self.commands, usize::MAX);
         // A command that came and expired within one step cannot replace its predecessor in the files.
         self.needs_round |= self.commands > 0 && cursor - self.commands > commands.len() as u64;
-        let mut rest = &commands[..];
-        while !rest.is_empty() {
-            let head = self.next_head(input, clocks, FrameContent::Commands);
-            rest = &rest[self.add_frame(head, |out| write_acts(out, rest))..];
-        }
+        self.pending.add_commands(input, clocks, &commands);
         self.commands = cursor;
     }
 
-    fn add_reservations(
-        &mut self,
-        input: JournalInput<'_>,
-        clocks: HostClocks,
-        mut rest: &[ReservationRecord],
-    ) {
-        let now_ns = clocks.boot_ns + HEAD_START_NS;
-        while !rest.is_empty() {
-            let head = self.next_head(input, clocks, FrameContent::Reservations);
-            rest = &rest[self.add_frame(head, |out| write_reservations(out, now_ns, rest))..];
-        }
-    }
-
-    /// Empties `buckets`, which were saved at `clocks`, into frames. The reservations whose refunds
-    /// they may have come first.
-    fn add_buckets(
-        &mut self,
-        input: JournalInput<'_>,
-        clocks: HostClocks,
-        buckets: &mut Vec<SavedBucket>,
-    ) {
-        let changed = input.limiter.ledger().take_changed(LedgerReader::Storage);
-        self.add_reservations(input, clocks, &changed);
-        let mut rest = &buckets[..];
-        while !rest.is_empty() {
-            let head = self.next_head(input, clocks, FrameContent::Buckets);
-            rest = &rest[self.add_frame(head, |out| write_saved(out, rest))..];
-        }
-        buckets.clear();
-    }
-
-    /// Adds a frame without buckets.
-    fn add_mark(&mut self, input: JournalInput<'_>) {
-        let head = self.next_head(input, (input.read_clocks)(), FrameContent::Buckets);
-        self.add_frame(head, |_| 0);
-    }
-
-    fn next_head(
-        &self,
-        input: JournalInput<'_>,
-        clocks: HostClocks,
-        content: FrameContent,
-    ) -> FrameHead {
-        let after =
-            |last: FrameHead| last.journal_ns.saturating_add(clocks.since(last.clocks).max(1));
-        let (journal_ns, is_unshared) = (self.last.map_or(0, after), input.is_unshared);
-        FrameHead { content, is_unshared, journal_ns, clocks, identity: self.identity }
-    }
-
-    fn add_frame(&mut self, head: FrameHead, write: impl FnOnce(&mut Vec<u8>) -> usize) -> usize {
-        let before = self.pending.len();
-        let written = head.append(&mut self.pending, write);
-        self.made_bytes += (self.pending.len() - before) as u64;
-        self.last = Some(head);
-        written
-    }
-
-    fn append_if_full(&mut self) -> io::Result<()> {
-        if self.pending.len() >= APPEND_BYTES { self.append() } else { Ok(()) }
+    fn append_from(&mut self, bytes: usize) -> io::Result<()> {
+        if self.pending.bytes.len() >= bytes { self.append() } else { Ok(()) }
     }
 
     fn append(&mut self) -> io::Result<()> {
-        if let Some(folder) = self.folder.as_mut().filter(|_| !self.pending.is_empty()) {
-            folder.append(&self.pending)?;
-            self.pending = Vec::new();
+        if let Some(folder) = self.folder.as_mut().filter(|_| !self.pending.bytes.is_empty()) {
+            folder.append(&self.pending.bytes)?;
+            self.pending.bytes = Vec::new();
         }
         Ok(())
     }

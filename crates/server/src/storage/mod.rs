@@ -7,6 +7,7 @@
 //! |---|---|
 //! | this file | the start, the writer's thread and its status |
 //! | `journal` | what to write, and when to remove old files |
+//! | `pending` | the frames that wait for the disk |
 //! | `recovery` | what a start loads |
 //! | `folder` | the files |
 //! | `frame` | the format, and the time between two processes |
@@ -14,6 +15,9 @@
 mod folder;
 mod frame;
 mod journal;
+#[cfg(test)]
+mod member_tests;
+mod pending;
 mod recovery;
 #[cfg(test)]
 mod tests;
@@ -33,7 +37,8 @@ use tokio::sync::oneshot;
 use self::folder::JournalFolder;
 use self::frame::HostClocks;
 pub(crate) use self::frame::UsageIdentity;
-use self::journal::{JournalInput, JournalWriter};
+use self::journal::JournalWriter;
+use self::pending::JournalInput;
 use self::recovery::JournalIndex;
 pub(crate) use self::recovery::{read_commands, read_reservations};
 use crate::node::Node;
@@ -101,7 +106,7 @@ impl StorageStart {
         match self.index {
             Some(Ok(mut index)) => {
                 let clocks = read_clocks(boot_id());
-                let loaded = index.load(limiter, clocks.boot_ns + clock::HEAD_START_NS, clocks);
+                let loaded = index.load(limiter, clocks.node_ns(), clocks);
                 let (buckets, of_other_limits) = (limiter.usage().entries, loaded.counts.unknown);
                 tracing::info!(dir = %self.path.display(), buckets, of_other_limits, "loaded usage");
                 if let Some((head, age_ns)) = loaded.newest {

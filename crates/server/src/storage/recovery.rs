@@ -5,11 +5,12 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use limiter::{Act, Limiter, LoadCounts, LoadMode, ReservationRecord, SaveScope};
+use wire::history::read_history;
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 use wire::saved::read_saved;
 
 use super::folder::{JournalFolder, KEPT_SUFFIX};
-use super::frame::{FrameContent, FrameHead, HostClocks, frames};
+use super::frame::{FrameContent, FrameHead, HEAD_BYTES, HostClocks, frames};
 
 /// The whole frames of a folder, in the order in which they were written.
 #[derive(Debug)]
@@ -77,6 +78,7 @@ impl JournalIndex {
         for place in foreign {
             self.faults.insert(place.file, "was written with another secret".to_owned());
         }
+        let own = self.committed(own);
         let age_ns = |place: &FramePlace| journal_ns - place.head.journal_ns;
         let with = |content| own.iter().filter(move |place| place.head.content == content);
 
@@ -99,6 +101,16 @@ impl JournalIndex {
                 self.faults.entry(place.file).or_insert_with(|| fault.to_owned());
             }
         }
+        // No history describes buckets that were saved without one.
+        let is_bare = |it: &&FramePlace| !it.head.needs_commit && it.length > HEAD_BYTES;
+        let bare_ns = with(FrameContent::Buckets).rfind(is_bare).map(|it| it.head.journal_ns);
+        let history = with(FrameContent::Origins).chain(with(FrameContent::Rows));
+        for place in history.filter(|it| Some(it.head.journal_ns) > bare_ns) {
+            let written_ns = now_ns.saturating_sub(age_ns(place));
+            if let Some(pieces) = self.decode(place, |bytes| read_history(bytes, written_ns)) {
+                limiter.saver().load_history(now_ns, &pieces);
+            }
+        }
         for place in with(FrameContent::Reservations) {
             let written_ns = now_ns.saturating_sub(age_ns(place));
             if let Some(records) = self.decode(place, |bytes| read_reservations(bytes, written_ns))
@@ -108,6 +120,24 @@ impl JournalIndex {
         }
         let newest = own.last().map(|place| (place.head, age_ns(place)));
         self.finish(Recovered { newest, counts, damaged_files: 0 })
+    }
+
+    /// Removes the frames that lack their commit, because a crash cut their step short.
+    fn committed(&mut self, mut places: Vec<FramePlace>) -> Vec<FramePlace> {
+        let mut from_ns = u64::MAX;
+        places.reverse();
+        places.retain(|place| {
+            if place.head.content == FrameContent::Commit {
+                let first_ns =
+                    self.decode(place, |bytes| bytes.try_into().ok().map(u64::from_le_bytes));
+                from_ns = from_ns.min(first_ns.unwrap_or(u64::MAX));
+            }
+            !place.head.needs_commit
+                || place.length == HEAD_BYTES
+                || place.head.journal_ns >= from_ns
+        });
+        places.reverse();
+        places
     }
 
     /// Reads a frame again, and decodes its payload.

@@ -13,7 +13,8 @@ use tempfile::TempDir;
 
 use super::folder::JournalFolder;
 use super::frame::{FrameHead, HostClocks, UsageIdentity, frames};
-use super::journal::{JournalInput, JournalWriter};
+use super::journal::JournalWriter;
+use super::pending::JournalInput;
 use super::recovery::{JournalIndex, Recovered};
 use crate::clock::HEAD_START_NS;
 
@@ -256,7 +257,7 @@ fn files_that_cannot_be_loaded_completely_are_kept_unchanged() {
     let no_room = StoreConfig { entries_max: Some(1), ..StoreConfig::new(1 << 20, SECRET) };
     let newer_format = |bytes: &mut Vec<u8>| {
         let (at, length, _) = frames(bytes).last().unwrap();
-        bytes[at + 8] = 2;
+        bytes[at + 8] = 3;
         let checksum = crc32fast::hash(&bytes[at + 8..at + length]);
         bytes[at + 4..at + 8].copy_from_slice(&checksum.to_le_bytes());
     };

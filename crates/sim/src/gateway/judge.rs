@@ -320,7 +320,7 @@ impl Simulation {
     }
 
     /// The units that `node` counts in `bucket`. Rounding hides the slow refill of a token bucket.
-    pub(super) fn used(&self, node: usize, bucket: BucketId, capacity: u64) -> i128 {
+    pub(crate) fn used(&self, node: usize, bucket: BucketId, capacity: u64) -> i128 {
         let (process, local_ns) = self.running(node);
         let state =
             process.limiter.bucket_state(local_ns, bucket).expect("the plan has the bucket");

@@ -19,17 +19,10 @@ fn no_unit_and_no_slot_is_lost_or_freed_twice() {
     assert_hold(0..132);
 }
 
-/// The seeds that show the known shortfalls of docs/simulation.md.
-const SHORTFALLS: [u64; 1] = [697];
-
 #[test]
 #[ignore = "takes a minute; run `scripts/long gateways`"]
-fn a_thousand_seeds_show_only_the_known_shortfalls() {
-    let mut first = 0;
-    for end in SHORTFALLS.into_iter().chain([1_000]) {
-        assert_hold(first..end);
-        first = end + 1;
-    }
+fn a_thousand_seeds_hold() {
+    assert_hold(0..1_000);
 }
 
 /// A renewal that overtook its record kept the reservation open for a minute, without a slot.
@@ -54,4 +47,10 @@ fn a_partition_keeps_the_time_of_each_slot() {
 #[test]
 fn a_busy_key_keeps_the_slots_of_its_long_calls() {
     assert_each_holds(&[56, 173, 230]);
+}
+
+/// A slot counted twice, and a batch on an old link did.
+#[test]
+fn nothing_counts_twice_around_a_new_link() {
+    assert_each_holds(&[697, 2_150]);
 }

@@ -8,6 +8,7 @@ mod found;
 mod gateways;
 mod last_units;
 mod levels;
+mod lives;
 mod loads;
 mod operations;
 mod outages;

@@ -9,6 +9,7 @@ use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
 use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
+use super::merge::MergeFrame;
 use super::reservations::{self, ReservationsFrame};
 use super::resync::ResyncFrame;
 use super::signal;
@@ -50,10 +51,11 @@ pub(super) enum FrameType {
     SnapshotChunk = 0x89,
     Leave = 0x8a,
     Forget = 0x8b,
+    Merge = 0x8c,
 }
 
 impl FrameType {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Ping,
         Self::TimedSums,
         Self::TimedStandings,
@@ -76,6 +78,7 @@ impl FrameType {
         Self::SnapshotChunk,
         Self::Leave,
         Self::Forget,
+        Self::Merge,
     ];
 
     fn from_u8(number: u8) -> Option<Self> {
@@ -85,7 +88,7 @@ impl FrameType {
     /// Returns the maximum size of a frame, including its header.
     fn bytes_max(self) -> usize {
         match self {
-            Self::Hello | Self::Answer | Self::SnapshotChunk => PEER_FRAME_BYTES_MAX,
+            Self::Hello | Self::Answer | Self::SnapshotChunk | Self::Merge => PEER_FRAME_BYTES_MAX,
             // Older versions skip some of these types, but only up to this size.
             Self::Batch
             | Self::Resync
@@ -169,6 +172,8 @@ pub enum PeerFrame<'b> {
     Stored(StoredFrame),
     /// Records of reservations that the receiver may lack.
     Reservations(ReservationsFrame),
+    /// A step of a merge. Only a peer that announces the capability may get one.
+    Merge(MergeFrame<'b>),
 }
 
 /// The result of decoding a frame.
@@ -287,6 +292,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Credits => PeerFrame::Credits(CreditsFrame::read(payload)?),
         FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
+        FrameType::Merge => PeerFrame::Merge(MergeFrame::read(payload)?),
         FrameType::Clock => PeerFrame::Clock { unix_ms: signal::read_number(payload)? },
     })
 }

@@ -41,6 +41,10 @@ fn every_prefix_with_a_fixed_length_is_malformed() {
                 assert_eq!(batch.deltas(NOW_NS).len(), deltas);
             } else if (vector, cut) == (vectors::RESERVATIONS, 9) {
                 assert!(matches!(frame(&prefix), PeerFrame::Reservations(_)), "an empty list");
+            } else if [(vectors::MERGE_REPORT, 11), (vectors::MERGE_ROWS, 9)]
+                .contains(&(vector, cut))
+            {
+                assert!(matches!(frame(&prefix), PeerFrame::Merge(_)), "an empty list");
             } else {
                 assert_eq!(
                     fault(&prefix),
@@ -82,7 +86,7 @@ fn each_invalid_header_field_has_its_own_error() {
         assert!(by_header == Err(error) || by_header.is_ok_and(|length| length != bytes.len()));
         error
     };
-    assert_eq!(with(0, 0x8c), PeerFrameError::Type(0x8c));
+    assert_eq!(with(0, 0x8d), PeerFrameError::Type(0x8d));
     assert_eq!(with(0, 0xff), PeerFrameError::Type(0xff));
     assert_eq!(with(1, 1), PeerFrameError::Flags(1));
     assert_eq!(with(2, 1), PeerFrameError::Reserved(1));
@@ -99,7 +103,7 @@ fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
     for frame_type in 0..=u8::MAX {
         let bytes = framed(frame_type, b"whatever it says");
         match frame_type {
-            0x01..=0x0a | 0x80..=0x8b => {
+            0x01..=0x0a | 0x80..=0x8c => {
                 assert!(!matches!(decode_peer(&bytes), Ok(PeerDecoded::Skipped(_))));
             }
             0x80.. => assert_eq!(fault(&bytes), PeerFrameError::Type(frame_type)),

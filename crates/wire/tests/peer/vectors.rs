@@ -36,10 +36,16 @@ pub(crate) const LIMITS: &str = include_str!("vectors/limits.hex");
 pub(crate) const PARAMETERS: &str = include_str!("vectors/terms.hex");
 pub(crate) const COMMANDS: &str = include_str!("vectors/acts.hex");
 pub(crate) const RESERVATIONS: &str = include_str!("vectors/reservations.hex");
+pub(crate) const MERGE_REPORT: &str = include_str!("vectors/merge_report.hex");
+pub(crate) const MERGE_ROWS: &str = include_str!("vectors/merge_rows.hex");
+const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 22] = [
+pub(crate) const WRITTEN: [&str; 25] = [
+    MERGE_REPORT,
+    MERGE_ROWS,
+    MERGE_CHUNK,
     RESERVATIONS,
     HELLO,
     ANSWER,
@@ -358,6 +364,9 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
         LIMITS,
         PARAMETERS,
         CREDITS,
+        MERGE_REPORT,
+        MERGE_ROWS,
+        MERGE_CHUNK,
     ] {
         let rows = vector.lines().skip(1).collect::<Vec<_>>().join("\n");
         assert!(document.contains(&rows), "docs/peer-protocol.md lacks:\n{rows}");
@@ -445,4 +454,39 @@ fn credits_are_written_and_read() {
     let PeerFrame::Credits(read) = frame(&vector) else { panic!("no credits") };
     assert_eq!((read.of, &read.positions[..]), (of, &positions[..]));
     assert_eq!(read.credits().collect::<Vec<_>>(), credits);
+}
+
+#[test]
+fn the_steps_of_a_merge_are_written_and_read() {
+    use limiter::{ChunkScope, OriginVersion, TailRow};
+    use wire::peer::{MergeStep, write_merge};
+    let at_ns = NOW_NS - 20_000_000;
+    let changes = vec![(5, OriginVersion { seen: 300, dropped: 0, active_ns: at_ns })];
+    let (bucket, when) = (Bucket { slot: 3, hash: 17 }, When::Untimed);
+    let chunk = MergeStep::Chunk {
+        parts: 0..1_024,
+        changes: Vec::new(),
+        scope: ChunkScope::All,
+        is_requested: true,
+    };
+    for (vector, step) in [
+        (MERGE_REPORT, MergeStep::Report { changes, hold_until_ns: NOW_NS + 1_000_000_000 }),
+        (
+            MERGE_ROWS,
+            MergeStep::Rows(vec![TailRow {
+                origin: 5,
+                position: 7,
+                bucket,
+                units: 2,
+                when,
+                at_ns,
+            }]),
+        ),
+        (MERGE_CHUNK, chunk),
+    ] {
+        let vector = bytes(vector);
+        assert_eq!(written(|out| write_merge(out, NOW_NS, &step)), vector);
+        let PeerFrame::Merge(read) = frame(&vector) else { panic!("no merge") };
+        assert_eq!(read.step(NOW_NS), step);
+    }
 }

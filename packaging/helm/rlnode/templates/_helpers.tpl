@@ -42,6 +42,9 @@ name = "{{ include "rlnode.fullname" . }}"
 listen = "{{ $any }}:7401"
 peers = ["{{ include "rlnode.fullname" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.cluster.domain }}.:7401"]
 expect = {{ required "set cluster.expect to the smallest number of hosts that run the DaemonSet" .Values.cluster.expect }}
+{{- with .Values.cluster.forgetIsolatedAfter }}
+forget_isolated_after = {{ quote . }}
+{{- end }}
 
 [cluster.tls]
 ca = "/etc/rlnode-tls/ca.pem"

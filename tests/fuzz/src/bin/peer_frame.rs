@@ -96,6 +96,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Stored(StoredFrame::Part(buckets)) => {
             assert_eq!(write_stored_part(&mut out, buckets), buckets.len());
         }
+        PeerFrame::Merge(frame) => wire::peer::write_merge(&mut out, NOW_NS, &frame.step(NOW_NS)),
         PeerFrame::Stored(StoredFrame::End) => write_stored_end(&mut out),
         PeerFrame::Stored(StoredFrame::Taken) => write_stored_taken(&mut out),
         PeerFrame::Reservations(frame) => {
@@ -148,6 +149,7 @@ fn describe(frame: &PeerFrame<'_>) -> String {
             assert_eq!(credits.len(), it.len());
             format!("credits {:?} {:?} {credits:?}", it.of, it.positions)
         }
+        PeerFrame::Merge(frame) => format!("{:?}", frame.step(NOW_NS)),
         other => format!("{other:?}"),
     }
 }

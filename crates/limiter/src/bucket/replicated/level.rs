@@ -12,7 +12,7 @@ use crate::bucket::spent::Spent;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
 use crate::bucket::unreplicated::{Deduction, Unreplicated};
-use crate::model::{BucketId, BucketState, Members, When};
+use crate::model::{BucketId, BucketState, When};
 
 /// A member's bucket at one moment, under the lock of its shard.
 pub(crate) struct ReplicatedBucket<'a> {
@@ -225,6 +225,23 @@ impl ReplicatedBucket<'_> {
         }
     }
 
+    /// Returns the times of the slots in the common log that are left once each of the `held` times
+    /// has taken the nearest one.
+    pub(crate) fn unheld_slots(&self, held: &[When]) -> Vec<u64> {
+        let Some(Count::Log(log)) = self.usage.spent.count() else { return Vec::new() };
+        let mut times: Vec<_> = log.newest(self.missing()).collect();
+        if times.len() <= held.len() {
+            return Vec::new();
+        }
+        for when in held {
+            let When::At { ns } = *when else { continue };
+            let later = times.partition_point(|at_ns| *at_ns <= ns);
+            let near = later.saturating_sub(1)..times.len().min(later + 1);
+            times.remove(near.min_by_key(|at| times[*at].abs_diff(ns)).expect("a slot is left"));
+        }
+        times
+    }
+
     /// Lowers the common level by `ticks`, or raises it if they are negative. It stays between full
     /// and the maximum debt.
     #[inline(always)]
@@ -288,17 +305,7 @@ impl ReplicatedBucket<'_> {
         true
     }
 
-    /// Records that `peers` may lack `units` of the batch `seq`.
-    pub(crate) fn add_backlog(&mut self, (peers, seq): (Members, u64), when: When, units: i64) {
-        let (counter, ticks) =
-            (self.parameters.counter(), saturated(self.parameters.signed_ticks(units)));
-        match self.unreplicated_with_room(0) {
-            Some(unreplicated) => unreplicated.add_backlog(counter, (peers, seq), when, ticks),
-            None => self.peers.sync.count(SyncEvent::RowsFull),
-        }
-    }
-
-    /// Prepares for `ticks` from a resync or snapshot. If they exceed the maximum debt, the peer had
+    /// Prepares for `ticks` from a merge. If they exceed the maximum debt, the peer had
     /// larger parameters in the meantime, so the maximum rises until they have refilled.
     pub(crate) fn allow_debt(&mut self, ticks: i128) {
         let total = self.parameters.full() - self.level() + ticks;
@@ -355,7 +362,7 @@ impl ReplicatedBucket<'_> {
         )
     }
 
-    fn has_room(&self, growth: Footprint) -> bool {
+    pub(super) fn has_room(&self, growth: Footprint) -> bool {
         growth == Footprint::NONE
             || (self.headroom.others() + self.usage.footprint() + growth).fits(*self.headroom.space)
     }

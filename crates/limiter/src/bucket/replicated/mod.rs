@@ -14,8 +14,10 @@
 //! - [`request`] serves a request: `test`, `record_demand`, `commit`, `read`.
 //! - [`reserve`] sets units aside for a check that the share cannot cover.
 //! - [`sync`] serves the sync thread: `publish`, `acknowledge`, `receive`.
+//! - [`published`] reads and replaces the usage for a merge.
 
 mod level;
+mod published;
 mod request;
 mod reserve;
 mod sync;

@@ -5,6 +5,7 @@ use super::level::ReplicatedBucket;
 use crate::algorithm::{Algorithm, Count, Counter, Now};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
 use crate::bucket::share::{CheckTurn, Share};
+use crate::bucket::spent::Spent;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
 use crate::model::{Op, Reason, Wait, When};
@@ -22,7 +23,8 @@ impl ReplicatedBucket<'_> {
         if !share.group_has(ticks) {
             // This denial may overload the bucket. The first unit can then go to another node.
             let own_unit = if cost == 1 { self.until_own_unit(share) } else { Wait::ZERO };
-            return Some((Reason::Limit, self.until_covered(share, cost, 0).max(own_unit)));
+            let wait = self.until_covered(share, cost, 0).max(own_unit);
+            return Some((Reason::Limit, self.or_after_partition(share, cost, wait)));
         }
         if share.node_may_spend(ticks) || share.fits_reservation(parameters, cost) {
             return None;
@@ -33,7 +35,8 @@ impl ReplicatedBucket<'_> {
         }
         let is_unit = cost == 1 && share.is_drained(parameters) && parameters.level().is_some();
         let wait = if is_unit { self.until_own_unit(share) } else { acknowledged };
-        Some((Reason::Limit, wait.max(self.until_after_waiting(share, cost))))
+        let wait = wait.max(self.until_after_waiting(share, cost));
+        Some((Reason::Limit, self.or_after_partition(share, cost, wait)))
     }
 
     /// Records the demand of a check that this bucket admits or denies, so that the share can
@@ -230,6 +233,33 @@ impl ReplicatedBucket<'_> {
     fn until_empty(&self, counter: &Counter) -> Wait {
         let until = |count| counter.until(count, self.now, 0);
         until(self.usage.spent.count()).max(until(self.unreplicated_count()))
+    }
+
+    /// Shortens the `wait` for `cost` units, if the whole limit will have them sooner once the
+    /// partition has ended. That is an estimate: the missing members may have spent them.
+    #[inline]
+    fn or_after_partition(&self, share: &Share, cost: u64, wait: Wait) -> Wait {
+        if share.is_whole() { wait } else { self.estimate_in_partition(cost, wait) }
+    }
+
+    #[cold]
+    fn estimate_in_partition(&self, cost: u64, wait: Wait) -> Wait {
+        let (parameters, until_whole) = (self.parameters, self.peers.sync.until_whole(self.now.ns));
+        if wait <= until_whole {
+            return wait;
+        }
+        let in_whole = match &parameters.algorithm {
+            Algorithm::Level(level) => {
+                level.wait(saturated(parameters.ticks(cost) - self.level()).max(0).unsigned_abs())
+            }
+            Algorithm::Count(counter) => {
+                let apart = self.unreplicated_count().cloned().map_or(Spent::Nothing, Spent::Count);
+                let total = self.math().plus(self.usage.spent.clone(), &self.math().parts(&apart));
+                let most = counter.most_missing(cost).expect("the cost fits the capacity");
+                counter.until(total.count(), self.now, most)
+            }
+        };
+        wait.min(in_whole.max(until_whole))
     }
 
     /// The time until the group has `cost` units again, after the deferred checks have passed.

@@ -2,13 +2,11 @@
 //! deltas of peers.
 
 use super::level::ReplicatedBucket;
-use crate::algorithm::Counter;
-use crate::bucket::hot::HotFlags;
+use crate::bucket::hot::{HotFlags, HotState};
 use crate::bucket::parameters::SLACK;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::divide;
-use crate::bucket::unreplicated::UNSENT;
-use crate::model::{Delta, Members, Sender, When};
+use crate::model::{Delta, Sender, When};
 
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
@@ -31,17 +29,15 @@ pub(crate) enum Flush {
 }
 
 impl ReplicatedBucket<'_> {
-    /// Appends the new local usage, demand and reservation to `out`, if there is any. The usage also
-    /// enters the backlog of the `unlinked` members, which receive no deltas.
+    /// Appends the new local usage, demand and reservation to `out`, if there is any.
     #[inline]
-    pub(crate) fn publish(&mut self, flush: Flush, unlinked: Members, out: &mut Vec<Delta>) {
+    pub(crate) fn publish(&mut self, flush: Flush, out: &mut Vec<Delta>) {
         if !self.dequeue(flush) {
             return;
         }
         let (scale, current) = (self.parameters.scale, self.when());
-        // Peers place a log's units slightly later, so the levels of logs are not comparable.
-        let is_log = matches!(self.parameters.counter(), Some(Counter::Log(_)));
-        let has_level = flush == Flush::Round { is_calm: true } && !is_log;
+        let has_level =
+            flush == Flush::Round { is_calm: true } && self.parameters.level().is_some();
         let level = has_level.then(|| i64::try_from(self.level()).ok()).flatten();
         let expired = self
             .unpublished_times()
@@ -65,7 +61,6 @@ impl ReplicatedBucket<'_> {
             hot.take_postponed_flush();
         }
 
-        let (first, level) = (out.len(), level.filter(|_| when == current));
         let last =
             Delta { bucket: self.id, spent, demand: 0, shift: scale.shift, reserved, level, when };
         for (when, spent) in older {
@@ -75,11 +70,6 @@ impl ReplicatedBucket<'_> {
             out.push(Delta { spent, demand: own, reserved: None, level: None, when, ..last });
         }
         out.push(Delta { demand, ..last });
-        if !unlinked.is_empty() {
-            for delta in out[first..].iter().filter(|delta| delta.spent != 0) {
-                self.add_backlog((unlinked, UNSENT), delta.when, delta.spent);
-            }
-        }
     }
 
     /// The demand that the next delta reports. A key that is far from its limit claims nothing, so
@@ -142,13 +132,14 @@ impl ReplicatedBucket<'_> {
     /// Otherwise both nodes could use the same share.
     pub(crate) fn receive(&mut self, delta: &Delta, sender: Sender) -> bool {
         let (parameters, reach) = (self.parameters, self.peers.group.reach);
-        self.charge_remote(parameters.signed_ticks(delta.spent), delta.when);
-        self.peers.sync.note_level(self.id.slot, self.common_level(), parameters);
-        if sender.is_calm
-            && let Some(level) = delta.level
-            && (parameters.counter().is_none() || delta.when == self.when())
-        {
-            self.correct_drift(sender.index, level.into());
+        if sender.adds_usage {
+            self.charge_remote(parameters.signed_ticks(delta.spent), delta.when);
+            self.peers.sync.note_level(self.id.slot, self.common_level(), parameters);
+            if let Some(level) =
+                delta.level.filter(|_| sender.is_calm && parameters.level().is_some())
+            {
+                self.correct_drift(sender.index, level.into());
+            }
         }
 
         let claim =
@@ -184,19 +175,13 @@ impl ReplicatedBucket<'_> {
             && (shrinks_share || delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
     }
 
-    /// Lowers the level slightly towards `theirs`, if that has been lower for long. The peer may
-    /// know usage that was lost here, or its clock may be slower. Raising a level would discard
-    /// usage that only this node knows.
+    /// Lowers a level slightly towards `theirs`, if that has been lower for long. The peer's clock
+    /// may be slower. Raising a level would discard usage that only this node knows.
     fn correct_drift(&mut self, peer: u8, theirs: i128) {
-        let unacknowledged =
-            self.usage.hot.as_ref().map_or(Some(0), |hot| hot.unacknowledged_at(self.when()));
-        let Some(unacknowledged) = unacknowledged else { return };
+        let unacknowledged = self.usage.hot.as_ref().map_or(0, HotState::unacknowledged);
         let difference = self.level() + self.parameters.signed_ticks(unacknowledged) - theirs;
         let full = self.parameters.full();
         let band = self.parameters.ticks(2) + divide(full, DRIFT_BAND_DIVISOR);
-        if difference.abs() > band {
-            self.peers.push_differing(self.id);
-        }
         // Only a hot bucket can remember how long the difference lasts.
         let (is_lower, now_ns) = (difference > band, self.now.ns);
         let hot = if is_lower { self.heat() } else { self.usage.hot.as_mut() };

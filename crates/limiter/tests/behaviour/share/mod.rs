@@ -54,7 +54,7 @@ impl Group {
     /// Collects the deltas of node `at` for a sync round.
     fn due(&self, at: usize, now_ns: u64) -> Vec<Delta> {
         let mut deltas = Vec::new();
-        self.nodes[at].replica().collect_due(now_ns, Members::EMPTY, false, ALL, &mut deltas);
+        self.nodes[at].replica().collect_due(now_ns, false, ALL, &mut deltas);
         deltas
     }
 
@@ -65,7 +65,7 @@ impl Group {
             let mut publish = Vec::new();
             self.nodes[to].replica().receive(now_ns, deltas, sender(from), &mut publish);
             let mut forced = Vec::new();
-            self.nodes[to].replica().collect_forced(now_ns, Members::EMPTY, &publish, &mut forced);
+            self.nodes[to].replica().collect_forced(now_ns, &publish, &mut forced);
             if !forced.is_empty() {
                 self.deliver(to, now_ns, &forced);
             }
@@ -101,15 +101,14 @@ impl Group {
         for me in 0..n {
             let group = *groups.iter().find(|group| group.contains(me)).unwrap();
             let view = view(n, me, group);
-            let loss =
-                limiter::Loss { view: &view, tail: &[], fold: &[], doubtful: &[], unknown: &[] };
+            let loss = limiter::Loss { view: &view, age_ns_max: u64::MAX, fold: &[], unknown: &[] };
             self.nodes[usize::from(me)].replica().lose(now_ns, &loss);
         }
     }
 }
 
 fn sender(index: usize) -> Sender {
-    Sender { index: u8::try_from(index).unwrap(), is_calm: false }
+    Sender { index: u8::try_from(index).unwrap(), is_calm: false, adds_usage: true }
 }
 
 fn view(n: u8, me: u8, reachable: Members) -> View {

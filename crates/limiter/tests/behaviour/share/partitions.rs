@@ -1,6 +1,6 @@
 //! Partitions and resyncs.
 
-use limiter::{Loss, Members, Op, Quota, Request, Sum, When};
+use limiter::{BatchPlace, ChunkScope, Members, Op, PARTS, Quota, Request, Sum, When};
 use proptest::prelude::*;
 
 use super::{Group, sender, view};
@@ -14,39 +14,38 @@ fn partition(group: &Group, now_ns: u64, first: Members) {
     group.regroup(now_ns, &[first, everyone.minus(first)]);
 }
 
-/// Runs a sync round within each group. The usage enters the backlog for the other groups.
+/// Runs a sync round within each group.
 fn sync_within(group: &Group, now_ns: u64, groups: &[Members]) {
-    let n = u8::try_from(group.nodes.len()).unwrap();
-    let everyone: Members = (0..n).collect();
-    for from in everyone.iter() {
-        let mine = *groups.iter().find(|members| members.contains(from)).unwrap();
-        let mut deltas = Vec::new();
-        let from = usize::from(from);
-        group.nodes[from].replica().collect_due(
-            now_ns,
-            everyone.minus(mine),
-            false,
-            super::ALL,
-            &mut deltas,
-        );
-        for to in mine.iter().map(usize::from).filter(|to| *to != from) {
-            group.nodes[to].replica().receive(now_ns, &deltas, sender(0), &mut Vec::new());
+    for from in 0..u8::try_from(group.nodes.len()).unwrap() {
+        let (mine, origin) = (groups.iter().find(|it| it.contains(from)).unwrap(), u64::from(from));
+        let (deltas, own) =
+            (group.due(from.into(), now_ns), group.nodes[usize::from(from)].replica());
+        let previous = own.version(origin).seen;
+        let place = BatchPlace { origin, previous, positions: previous..previous + 1 };
+        for to in mine.iter() {
+            let replica = group.nodes[usize::from(to)].replica();
+            replica.record(now_ns, &place, &deltas);
+            if to != from {
+                replica.receive(now_ns, &deltas, sender(0), &mut Vec::new());
+            }
         }
-        group.nodes[from].replica().acknowledged(now_ns, &deltas);
+        own.acknowledged(now_ns, &deltas);
     }
 }
 
-/// Exchanges all backlogs, then makes all members reachable.
+/// Merges the state of `from` into `to`.
+fn merge(group: &Group, now_ns: u64, from: u8, to: u8) {
+    let [from, to] = [from, to].map(|at| group.nodes[usize::from(at)].replica());
+    let chunk = from.read_chunk(now_ns, (0..PARTS, usize::MAX), &to.vector(), ChunkScope::Lacking);
+    to.merge(now_ns, chunk, |_| true, Some);
+}
+
+/// Merges all states, then makes all members reachable.
 fn resync(group: &Group, now_ns: u64) {
     let n = u8::try_from(group.nodes.len()).unwrap();
     let everyone: Members = (0..n).collect();
     for from in everyone.iter() {
-        for to in everyone.without(from).iter() {
-            let mut sums: Vec<Sum> = Vec::new();
-            group.nodes[usize::from(from)].replica().collect_backlog(now_ns, to, 7, 100, &mut sums);
-            group.nodes[usize::from(to)].replica().receive_backlog(now_ns, &sums);
-            group.nodes[usize::from(from)].replica().discard_backlog(to);
-        }
+        everyone.without(from).iter().for_each(|to| merge(group, now_ns, from, to));
     }
     for me in everyone.iter() {
         group.nodes[usize::from(me)].replica().regain(now_ns, &view(n, me, everyone));
@@ -100,55 +99,56 @@ fn a_full_level_drains_unreplicated_usage_at_the_groups_rate() {
     assert_eq!(group.passes(0, START + 1_000 * SECOND, "alice", 200), 50);
 }
 
-#[test]
-fn usage_stays_in_the_backlog_until_the_peer_confirms_it() {
-    let group = Group::sharing(2, bucket(100, 100, HOUR));
-    assert!(group.passes(0, START, "alice", 10) == 10);
-    let deltas = group.due(0, START);
-    let delta = deltas[0];
-    let lost = view(2, 0, Members::only(0));
-    let tail = limiter::Tail {
-        bucket: delta.bucket,
-        peers: Members::only(1),
-        seq: 3,
-        units: delta.spent,
-        when: When::Untimed,
-    };
-    let fold = vec![(delta.bucket, When::Untimed, delta.spent)];
-    group.nodes[0].replica().lose(
-        START,
-        &Loss { view: &lost, tail: &[tail], fold: &fold, doubtful: &[], unknown: &[] },
-    );
-    let backlog = |next: u64| {
-        group.nodes[0].replica().trim_backlog(START, 1, next);
-        let mut sums = Vec::new();
-        group.nodes[0].replica().collect_backlog(START, 1, 9, 100, &mut sums);
-        sums.iter().map(|sum| sum.ticks).sum::<i64>() / 36_000_000_000
-    };
-    assert_eq!(backlog(3), 10, "the peer has only earlier batches");
-    assert_eq!(backlog(9), 10, "tagged with the sum that carries it");
-    assert_eq!(backlog(10), 0, "it has the sum");
+proptest! {
+    /// Three nodes debit and refund their own units apart, and merge with each other at random.
+    #[test]
+    fn merging_twice_or_in_another_order_changes_nothing(
+        algorithm in 0..4_usize,
+        steps in proptest::collection::vec((0..3_u8, 0..3_u8, -9..9_i64), 1..60),
+    ) {
+        let window = limiter::Window::Period(HOUR);
+        let quotas = [
+            bucket(1_000, 1_000, HOUR),
+            Quota::FixedWindow { limit: 1_000, window },
+            Quota::SlidingWindow { limit: 1_000, period_ns: HOUR },
+            Quota::SlidingLog { limit: 1_000, period_ns: HOUR },
+        ];
+        let (group, mut used) = (Group::sharing(3, quotas[algorithm].clone()), [0_i64; 3]);
+        let apart = [0, 1, 2].map(Members::only);
+        group.regroup(START, &apart);
+        for (at, other, units) in steps {
+            let units = units.max(-used[usize::from(at)]);
+            let op = if units < 0 { Op::Refund } else { Op::Debit };
+            let request = Request::check(b"", b"alice").with_op(op).with_cost(units.unsigned_abs());
+            group.nodes[usize::from(at)].decide(START, &request).unwrap();
+            used[usize::from(at)] += units;
+            // The usage is still unpublished during this merge.
+            merge(&group, START, other, at);
+            sync_within(&group, START, &apart);
+        }
+        for _ in 0..2 {
+            resync(&group, START);
+            let left = 1_000 - used.iter().sum::<i64>().unsigned_abs();
+            prop_assert_eq!(group.left(START, "alice"), [left; 3]);
+        }
+    }
 }
 
 #[test]
-fn doubtful_usage_does_not_shrink_the_backlog() {
-    let group = Group::sharing(2, bucket(100, 100, HOUR));
-    assert!(group.passes(0, START, "alice", 10) == 10);
-    let delta = group.due(0, START)[0];
-    let lost = view(2, 0, Members::only(0));
-    let units = delta.spent;
-    let bucket = delta.bucket;
-    let tail =
-        [limiter::Tail { bucket, peers: Members::only(1), seq: 3, units, when: When::Untimed }];
-    // The peer may have further usage. That must not shrink its backlog.
-    let (fold, doubtful) = ([(bucket, When::Untimed, units)], [(bucket, When::Untimed, 50)]);
-    group.nodes[0].replica().lose(
-        START,
-        &Loss { view: &lost, tail: &tail, fold: &fold, doubtful: &doubtful, unknown: &[] },
-    );
-    let mut sums = Vec::new();
-    group.nodes[0].replica().collect_backlog(START, 1, 9, 100, &mut sums);
-    assert_eq!(sums.iter().map(|sum| sum.ticks).sum::<i64>(), units * 36 * 1_000_000_000);
+fn a_split_names_the_wait_for_the_whole_limit_if_that_is_shorter() {
+    for quota in [bucket(100, 100, HOUR), Quota::SlidingLog { limit: 100, period_ns: HOUR }] {
+        let group = Group::sharing(2, quota);
+        let (node, alice) = (&group.nodes[0], Request::check(b"", b"alice"));
+        node.decide(START, &alice.clone().with_op(Op::Debit).with_cost(30)).unwrap();
+        group.sync_round(START);
+        let wait =
+            |cost| node.decide(START, &alice.clone().with_cost(cost)).unwrap().verdict.retry_after;
+        let in_whole = wait(80);
+        partition(&group, START, Members::only(0));
+        node.sync_state().set_whole_at(START + 20 * SECOND);
+        assert_eq!([40, 60].map(|cost| wait(cost).to_ns()), [20 * SECOND; 2]);
+        assert_eq!([wait(80), wait(101)], [in_whole, limiter::Wait::NEVER]);
+    }
 }
 
 #[test]
@@ -274,7 +274,8 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     for hash in 1..400_u64 {
         let bucket = bucket(hash.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let sum = Sum { bucket, ticks: i64::MAX, when: When::At { ns: START } };
-        node.replica().receive_backlog(START, &[sum]);
+        let place = BatchPlace { origin: 1, previous: 0, positions: hash..hash + 1 };
+        node.replica().receive_backlog(START, &place, &[sum]);
         is_within();
     }
     assert!(node.share_counts().dropped > 0);

@@ -1,6 +1,6 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
-use limiter::{Accuracy, Limit, Members, Op, Quota, Reason, Request, Sender};
+use limiter::{Accuracy, Limit, Op, Quota, Reason, Request, Sender};
 
 use super::Group;
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};
@@ -149,7 +149,7 @@ fn idle_buckets_lose_their_hot_state() {
     let later = START + 30 * SECOND;
     let mut nothing = Vec::new();
     for node in &group.nodes {
-        node.replica().collect_due(later, Members::EMPTY, false, super::ALL, &mut nothing);
+        node.replica().collect_due(later, false, super::ALL, &mut nothing);
         for _ in 0..3 {
             node.sweep(later, node.sweep_round());
         }
@@ -171,13 +171,13 @@ fn drift_correction_lowers_a_level_slowly_and_never_raises_it() {
         let unit = Request::check(b"", b"alice").with_op(Op::Debit);
         group.nodes[0].decide(now_ns, &unit).unwrap();
         let mut deltas = Vec::new();
-        group.nodes[0].replica().collect_due(now_ns, Members::EMPTY, true, super::ALL, &mut deltas);
+        group.nodes[0].replica().collect_due(now_ns, true, super::ALL, &mut deltas);
         let level = deltas[0].level.unwrap();
         deltas[0].level = Some(level + apart * 36 * i64::try_from(SECOND).unwrap());
         group.nodes[1].replica().receive(
             now_ns,
             &deltas,
-            Sender { index: 0, is_calm: true },
+            Sender { index: 0, is_calm: true, adds_usage: true },
             &mut Vec::new(),
         );
         group.nodes[0].replica().acknowledged(now_ns, &deltas);
@@ -195,35 +195,16 @@ fn drift_correction_lowers_a_level_slowly_and_never_raises_it() {
     assert_eq!(group.nodes[1].share_counts().echoes, 2);
 }
 
-/// In-flight usage of an ended window must not cause a drift correction in the next.
 #[test]
-fn usage_of_the_previous_window_causes_no_drift_correction() {
-    let window = limiter::Window::Period(SECOND);
-    let group = Group::sharing(2, Quota::FixedWindow { limit: 1_000, window });
-    let late = START + SECOND - MS;
-    assert_eq!(group.passes(0, late, "alice", 400), 400);
-    // The usage is published, but not acknowledged before the window ends.
-    let in_flight = group.due(0, late);
-    group.nodes[1].replica().receive(
-        late,
-        &in_flight,
-        Sender { index: 0, is_calm: true },
-        &mut Vec::new(),
+fn a_window_has_no_drift_to_correct() {
+    let group = Group::sharing(
+        2,
+        Quota::FixedWindow { limit: 1_000, window: limiter::Window::Period(SECOND) },
     );
-    let next = START + SECOND;
-    assert_eq!(group.passes(1, next, "alice", 10), 10);
-    assert_eq!(group.passes(0, next, "alice", 10), 10);
+    assert_eq!(group.passes(0, START, "alice", 10), 10);
     let mut deltas = Vec::new();
-    group.nodes[1].replica().collect_due(next, Members::EMPTY, true, super::ALL, &mut deltas);
-    assert!(deltas[0].level.is_some());
-    group.nodes[0].replica().receive(
-        next,
-        &deltas,
-        Sender { index: 0, is_calm: true },
-        &mut Vec::new(),
-    );
-    assert_eq!(group.left(next, "alice")[0], 980);
-    assert_eq!(group.nodes[0].share_counts().echoes, 0);
+    group.nodes[0].replica().collect_due(START, true, super::ALL, &mut deltas);
+    assert_eq!((deltas[0].spent, deltas[0].level), (10, None));
 }
 
 /// An acknowledgement can arrive after its limit was removed and added again under another slot.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ceiling::wait_needed;
 use crate::distance::setting_warnings;
-use crate::engine::MemberStatus;
+use crate::engine::{MemberStatus, MemberTimes};
 
 /// A node's cluster as the node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,10 +146,7 @@ impl ClusterStatusJson {
             isolated: status.isolated,
             certificate_ends_s: member.certificate_ends_s,
             unresolved: member.unresolved.iter().cloned().collect(),
-            advice: member
-                .kept_out
-                .clone()
-                .or_else(|| advice(status, times.forget_after_ns / 1_000_000)),
+            advice: member.kept_out.clone().or_else(|| advice(status, *times)),
             round_trip_us: member.cluster_profile().round_trip_us,
             wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
                 .expect("a wait is a second at most"),
@@ -207,7 +204,7 @@ fn non_zero(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'
 }
 
 /// Explains whether this group recovers automatically, and what the operator can do.
-fn advice(status: &cluster::Status, forget_after_ms: u64) -> Option<String> {
+fn advice(status: &cluster::Status, times: MemberTimes) -> Option<String> {
     let is_missing = |state| matches!(state, PeerState::Missing | PeerState::Unmet);
     let missing: Vec<_> = status.peers.iter().filter(|peer| is_missing(peer.state)).collect();
     let first = missing.first()?;
@@ -218,6 +215,15 @@ fn advice(status: &cluster::Status, forget_after_ms: u64) -> Option<String> {
     let names = missing.iter().map(|peer| named(peer)).collect::<Vec<_>>().join(", ");
     let forget = first.name.as_deref().unwrap_or("NAME");
     let (reached, members) = (status.reached, status.members);
+    let missing_ms = missing.iter().filter_map(|peer| peer.missing_ms);
+    if let Some(after_ns) = times.forget_isolated_after_ns.filter(|_| status.isolated) {
+        let left_s =
+            (after_ns / 1_000_000).saturating_sub(missing_ms.min().unwrap_or(0)).div_ceil(1_000);
+        return Some(format!(
+            "isolated: this node stays at {reached}/{members} of every limit without {names}; \
+             missing members are forgotten in about {left_s} s, or now by `rlnode node forget {forget}`"
+        ));
+    }
     if status.isolated {
         return Some(format!(
             "isolated: this node stays at {reached}/{members} of every limit until it reaches \
@@ -225,8 +231,9 @@ fn advice(status: &cluster::Status, forget_after_ms: u64) -> Option<String> {
              `rlnode node forget {forget}`"
         ));
     }
-    let missing_ms = missing.iter().filter_map(|peer| peer.missing_ms).max().unwrap_or(0);
-    let left_s = forget_after_ms.saturating_sub(missing_ms).div_ceil(1_000);
+    let left_s = (times.forget_after_ns / 1_000_000)
+        .saturating_sub(missing_ms.max().unwrap_or(0))
+        .div_ceil(1_000);
     Some(format!(
         "{reached}/{members} of every limit without {names}; missing members are forgotten in \
          {left_s} s, or now by `rlnode node forget {forget}`"

@@ -9,11 +9,11 @@ use limiter::{Bucket, Delta, When};
 
 /// The reserved units that one peer counts as usage, with the time of that usage.
 #[derive(Debug, Default)]
-pub(super) struct Prepaid(HashMap<Bucket, (u64, When)>);
+pub(crate) struct Prepaid(HashMap<Bucket, (u64, When)>);
 
 impl Prepaid {
     /// Returns the form of `delta` that the peer understands.
-    pub(super) fn translate(&mut self, delta: Delta) -> Delta {
+    pub(crate) fn translate(&mut self, delta: Delta) -> Delta {
         let Some(units) = delta.reserved else { return delta };
         let (paid, paid_when) = self.0.remove(&delta.bucket).unwrap_or((0, delta.when));
         let spent = delta.spent.saturating_add_unsigned(units).saturating_sub_unsigned(paid);

@@ -17,11 +17,10 @@ use wire::peer::RefusalReason;
 
 use crate::config::SECOND;
 
-/// How long a node with some starting peers waits for the rest.
-const PARTIAL_WAIT_NS: u64 = SECOND;
-/// How long a node without peers waits. A refusal restarts the wait, because a refused node must
-/// not use a partition quota beside the cluster.
-const ALONE_WAIT_NS: u64 = 3 * SECOND;
+/// How long a node waits for the peers that it lacks. That allows for a seed that stalls, and for
+/// three dials. A refusal restarts the wait of a node without peers, because it must not use a
+/// partition quota beside the cluster.
+const JOIN_WAIT_NS: u64 = 3 * SECOND;
 /// How long tied or silent strangers block a node. A machine can restart within this time.
 const STRANGER_WAIT_NS: u64 = 30 * SECOND;
 /// The maximum number of remembered strangers, which equals that of dialled addresses.
@@ -84,12 +83,12 @@ struct Stranger {
 /// A node that is not synced, together with its linked peers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StartingGroup {
-    pub(super) size: usize,
-    pub(super) expected: usize,
+    pub(crate) size: usize,
+    pub(crate) expected: usize,
     /// When the node began to join, or last had a synced peer.
-    pub(super) since_ns: u64,
-    /// Whether the node was synced before.
-    pub(super) is_rejoin: bool,
+    pub(crate) since_ns: u64,
+    /// Whether a host in `peers` has not answered. Other newcomers do not stand in for it.
+    pub(crate) has_silent_seeds: bool,
 }
 
 impl Formation {
@@ -164,13 +163,13 @@ impl Formation {
     }
 
     /// Returns when `group` forms a cluster, unless it finds a synced peer first.
-    pub(super) fn due_ns(&self, group: StartingGroup) -> u64 {
-        let due_ns = if group.size >= group.expected && !group.is_rejoin {
+    pub(crate) fn due_ns(&self, group: StartingGroup) -> u64 {
+        let due_ns = if group.size >= group.expected && !group.has_silent_seeds {
             group.since_ns
         } else if group.size == 1 {
-            group.since_ns.max(self.rejected_ns).max(self.stranger_gone_ns) + ALONE_WAIT_NS
+            group.since_ns.max(self.rejected_ns).max(self.stranger_gone_ns) + JOIN_WAIT_NS
         } else {
-            group.since_ns + PARTIAL_WAIT_NS
+            group.since_ns + JOIN_WAIT_NS
         };
         due_ns.max(self.blocked_until_ns(group))
     }
@@ -199,12 +198,12 @@ impl Formation {
     }
 
     fn is_overdue(&self, now_ns: u64, group: StartingGroup) -> bool {
-        (group.since_ns + ALONE_WAIT_NS..self.blocked_until_ns(group)).contains(&now_ns)
+        (group.since_ns + JOIN_WAIT_NS..self.blocked_until_ns(group)).contains(&now_ns)
     }
 
     /// Returns until when strangers or this node's own files block `group`, or 0 if they do not.
     fn blocked_until_ns(&self, group: StartingGroup) -> u64 {
-        if group.is_rejoin || group.size * 2 > group.expected {
+        if group.size * 2 > group.expected {
             return 0;
         }
         // A link proves that the files are usable.

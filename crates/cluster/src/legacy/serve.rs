@@ -1,18 +1,18 @@
-//! Serves snapshots to joining peers, one chunk at a time.
+//! Serves snapshots to old peers, one chunk at a time.
 
 use std::ops::RangeInclusive;
 
-use limiter::{Members, Standing, StorePart, When};
+use limiter::{Bucket, ChunkScope, Members, PARTS, Standing, When};
 use wire::peer::{
     Cursor, Position, SNAPSHOT_STANDINGS_MAX, SnapshotHead, write_snapshot_chunk,
     write_timed_standings,
 };
 
-use super::coverage::snapshot_key;
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::limits::send_parameters;
 use crate::membership::Membership;
+use crate::merge::count_buckets;
 use crate::replication::Replication;
 use crate::{Channel, LinkId};
 
@@ -32,7 +32,7 @@ pub(crate) struct SnapshotServer {
 struct SnapshotUpload {
     peer: u8,
     /// Where the next chunk starts. `None` means that all chunks are sent.
-    from: Option<StorePart>,
+    from: Option<u16>,
     due_ns: u64,
     /// The usage that the peer required the snapshot to include.
     required: Vec<Position>,
@@ -45,7 +45,7 @@ impl SnapshotServer {
         cx: &mut NodeContext,
         members: &Membership,
         replication: &Replication,
-        is_synced: bool,
+        has_all_usage: bool,
         peer: u8,
         required: Vec<Position>,
     ) {
@@ -69,9 +69,10 @@ impl SnapshotServer {
                 at.incarnation == position.incarnation && at.next >= position.next
             })
         };
-        if is_synced && required.iter().all(has_reached) && self.active().count() < UPLOADS_MAX {
+        if has_all_usage && required.iter().all(has_reached) && self.active().count() < UPLOADS_MAX
+        {
             cx.counts.snapshots_served += 1;
-            let from = Some(StorePart::START);
+            let from = Some(0);
             self.uploads.push(SnapshotUpload { peer, from, due_ns: cx.now_ns, required });
         } else {
             cx.counts.snapshots_deferred += 1;
@@ -91,13 +92,20 @@ impl SnapshotServer {
     ) {
         for upload in &mut self.uploads {
             let Some(from) = upload.from.filter(|_| cx.now_ns >= upload.due_ns) else { continue };
-            let mut entries = Vec::new();
-            upload.from =
-                cx.limiter.replica().snapshot(cx.now_ns, from, CHUNK_ENTRIES, &mut entries);
+            let replica = cx.limiter.replica();
+            let chunk = replica.read_chunk(
+                cx.now_ns,
+                (from..PARTS, CHUNK_ENTRIES),
+                &replica.vector(),
+                ChunkScope::All,
+            );
+            drop(replica);
+            let mut entries = chunk.states;
+            upload.from = Some(chunk.parts.end).filter(|end| *end < PARTS);
             upload.due_ns = cx.now_ns + CHUNK_EVERY_NS;
             cx.counts.buckets_given += count_buckets(&entries);
             let link = members.link(upload.peer).id;
-            let range = cx.limiter.replica().snapshot_range(from, upload.from);
+            let range = (first_key(from), upload.from.map_or(u64::MAX, |end| first_key(end) - 1));
             for_each_chunk(range, &mut entries, |range, entries| {
                 send_chunk(cx, members, replication, link, range, entries);
             });
@@ -157,9 +165,6 @@ fn send_chunk(
     };
     let (untimed, timed) = split_timed(entries);
     send_parameters(cx, [link], Channel::Bulk, untimed.iter().map(|entry| entry.bucket));
-    for notice in replication.credits().chunk_notices(members, &range, snapshot_key) {
-        cx.outbox.send_frame(link, Channel::Bulk, notice);
-    }
     cx.outbox.send_list(link, Channel::Bulk, &timed, |out, entries| {
         write_timed_standings(out, head.first, cx.now_ns, entries)
     });
@@ -180,15 +185,17 @@ fn split_timed(entries: &[Standing]) -> (Vec<Standing>, Vec<Standing>) {
     (untimed, timed)
 }
 
-/// Counts the buckets in `entries`, where those of one bucket are adjacent.
-pub(super) fn count_buckets(entries: &[Standing]) -> u64 {
-    entries.chunk_by(|a, b| a.bucket == b.bucket).count() as u64
+/// Returns a bucket's place in a snapshot.
+fn snapshot_key(bucket: Bucket) -> u64 {
+    bucket.hash.rotate_left(32)
+}
+
+fn first_key(part: u16) -> u64 {
+    u64::from(part) * (u64::MAX / u64::from(PARTS) + 1)
 }
 
 #[cfg(test)]
 mod tests {
-    use limiter::Bucket;
-
     use super::*;
 
     #[test]

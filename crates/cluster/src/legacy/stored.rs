@@ -1,13 +1,13 @@
-//! Merges the usage that restarted nodes have stored.
+//! Handles usage without a history: that of an old journal, an old predecessor or an old peer.
 //!
-//! Each node stored its view of all usage, so the merge keeps the larger value of each bucket. A
-//! node sends its buckets at the start of a link. Its resync waits for that, so the usage since
-//! the restart stays apart and comes on top. A starting node also waits before it forms or joins.
+//! Such usage becomes the one dropped batch of a new origin. It thus forks with all other usage, and
+//! the larger value of each bucket stays. Old peers exchange their stored buckets in the same way,
+//! at the start of a link.
 //!
 //! A cluster that has run since before the node stopped knows better: it has that usage, and the
-//! resets that followed. The node then sends nothing, and the snapshot replaces its buckets.
+//! resets that followed. Its snapshot then replaces the node's buckets.
 
-use limiter::{LoadMode, MEMBERS_MAX, Members, StorePart};
+use limiter::{BatchPlace, LoadMode, MEMBERS_MAX, Members, MergeBase, StorePart, segment_end};
 use wire::peer::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
 
 use crate::config::MS;
@@ -40,6 +40,8 @@ pub(crate) struct StoredUsage {
     offer: Option<StoredOffer>,
     /// Whether a peer's stored usage has arrived that other members may lack.
     has_received: bool,
+    /// Whether the limiter has usage that its history does not know of yet.
+    is_unversioned: bool,
     transfers: PerLink<StoredTransfer>,
 }
 
@@ -64,13 +66,15 @@ struct StoredTransfer {
 }
 
 impl StoredUsage {
-    pub(crate) fn new(now_ns: u64, restored: Restored) -> Self {
+    pub(crate) fn new(cx: &NodeContext, restored: Restored) -> Self {
         let offer = restored.age_ns.map(|age_ns| StoredOffer {
-            saved_ns: now_ns.saturating_sub(age_ns),
+            saved_ns: cx.now_ns.saturating_sub(age_ns),
             is_unshared: restored.is_unshared,
             delivered: Box::new([0; MEMBERS_MAX]),
         });
-        Self { folder: restored.folder, offer, ..Self::default() }
+        let has_history = !cx.limiter.replica().vector().0.is_empty();
+        let is_unversioned = offer.is_some() && !has_history && cx.limiter.usage().entries > 0;
+        Self { folder: restored.folder, offer, is_unversioned, ..Self::default() }
     }
 
     pub(crate) fn folder(&self) -> u64 {
@@ -81,13 +85,31 @@ impl StoredUsage {
         self.offer.is_some()
     }
 
-    /// Returns how a snapshot combines with the stored usage that this node has, if it has any.
-    pub(crate) fn snapshot_mode(&self, members: &Membership) -> Option<LoadMode> {
-        if self.is_outdated(members) {
-            return Some(LoadMode::Replace);
+    /// Enters usage without a history into it, unless a snapshot is about to replace that usage. Call
+    /// this before the first report, and before forming a cluster.
+    pub(crate) fn version(&mut self, cx: &NodeContext, members: &Membership) {
+        if self.is_unversioned && !self.is_outdated(members) {
+            self.is_unversioned = false;
+            add_dropped_batch(cx);
+        }
+    }
+
+    /// Returns the base for a starting node's snapshot, unless the vectors decide.
+    pub(crate) fn snapshot_base(&self, members: &Membership, server: u8) -> Option<MergeBase> {
+        if members.link(server).greeting.merges {
+            return self.is_unversioned.then_some(MergeBase::Theirs);
         }
         // The server may still be waiting for a transfer that has reached this node.
-        (self.has_offer() || self.has_received).then_some(LoadMode::Larger)
+        let has_news = self.has_received || (self.has_offer() && !self.is_outdated(members));
+        Some(if has_news { MergeBase::Fork } else { MergeBase::Theirs })
+    }
+
+    /// Records that the node has joined. A cluster that is older than its usage needs no offer.
+    pub(crate) fn handle_snapshot(&mut self, members: &Membership) {
+        self.is_unversioned = false;
+        if self.is_outdated(members) {
+            self.withdraw();
+        }
     }
 
     /// Returns whether a linked peer's cluster is older than the stored usage, or cannot take it.
@@ -159,11 +181,15 @@ impl StoredUsage {
         peer: u8,
         frame: StoredFrame,
     ) -> Result<(), LinkRefusal> {
+        if members.link(peer).greeting.merges {
+            return Err(LinkRefusal::malformed("stored usage from a peer that merges"));
+        }
         let (transfer, link) = (&mut self.transfers[peer], members.link(peer));
         match frame {
             StoredFrame::Part(buckets) if transfer.is_receiving => {
                 let counts = cx.limiter.saver().load(cx.now_ns, 0, &buckets, LoadMode::Larger);
                 self.has_received = true;
+                add_dropped_batch(cx);
                 cx.counts.unknown_limits += counts.unknown;
                 cx.counts.stored_dropped += counts.dropped;
                 cx.outbox.send(link.id, write_stored_taken);
@@ -181,6 +207,15 @@ impl StoredUsage {
         transfer.progress_ns = cx.now_ns;
         Ok(())
     }
+}
+
+/// Records that the buckets have gained usage that no row describes.
+fn add_dropped_batch(cx: &NodeContext) {
+    let (replica, origin) = (cx.limiter.replica(), !cx.incarnation);
+    let previous = replica.version(origin).seen;
+    let positions = previous..segment_end(previous + 1);
+    replica.record(cx.now_ns, &BatchPlace { origin, previous, positions }, &[]);
+    replica.drop_tail(|other, version| if other == origin { version.seen } else { 0 });
 }
 
 impl StoredTransfer {

@@ -1,0 +1,178 @@
+//! Runs joins and merges: which peers this node merges from, and what follows from their frames.
+
+use limiter::{ChunkScope, MergeBase, MergeChunk};
+use wire::peer::{MergeFrame, MergeStep, SnapshotChunk};
+
+use super::ClusterNode;
+use crate::greeting::is_name;
+use crate::output::LinkRefusal;
+use crate::vectors::send_step;
+
+impl ClusterNode {
+    pub(crate) fn counts(&self) -> &crate::Counts {
+        &self.cx.counts
+    }
+
+    pub(super) fn poll_merges(&mut self) {
+        let Self { cx, members, replication, merges, .. } = self;
+        self.stored.poll(cx, members);
+        let is_synced = self.joining.is_synced();
+        self.retention.end_first_hold(cx, members, &self.joining);
+        if self.retention.poll(cx, members, replication)
+            && is_synced
+            && !self.lifecycle.is_leaving()
+        {
+            let is_stable = replication.is_stable(cx, members);
+            merges.review(cx, members, &mut replication.vectors, is_stable);
+        }
+        if is_synced {
+            // A starting peer first merges this node's usage, and then has the sum to offer.
+            merges.poll(cx, members, &mut replication.vectors, self.resyncs.synced());
+        } else if self.stored.busy().is_empty() {
+            self.poll_join();
+        }
+        self.old_peers.poll(
+            &mut self.cx,
+            &self.members,
+            &mut self.replication,
+            self.joining.is_synced(),
+        );
+    }
+
+    /// Asks a synced peer for a snapshot, or forms a cluster when that is due.
+    fn poll_join(&mut self) {
+        let Self { cx, members, replication, merges, .. } = self;
+        let synced = self.resyncs.synced();
+        let server = self.joining.choose_server(cx, members, synced);
+        if let Some(server) =
+            server.filter(|_| merges.busy().is_empty() && self.old_peers.snapshot.is_none())
+        {
+            self.stored.version(cx, members);
+            let base = self.stored.snapshot_base(members, server);
+            match members.link(server).greeting.merges {
+                true => merges.join(cx, members, &mut replication.vectors, (server, base)),
+                false => self.old_peers.request(server, base.unwrap_or(MergeBase::Fork)),
+            }
+        }
+        if !synced.is_empty() || self.formation_ns().is_none_or(|due_ns| self.cx.now_ns < due_ns) {
+            return;
+        }
+        let Self { cx, members, replication, merges, .. } = self;
+        self.stored.version(cx, members);
+        merges.poll(cx, members, &mut replication.vectors, members.linked());
+        if merges.behind().is_empty() {
+            self.joining.form(cx, members);
+            self.begin_resyncs();
+        }
+    }
+
+    /// Returns when a starting node forms a cluster, unless it finds a synced peer first.
+    fn formation_ns(&self) -> Option<u64> {
+        self.startup().map(|(formation, group)| formation.due_ns(group))
+    }
+
+    pub(super) fn merges_due_ns(&self) -> Option<u64> {
+        let deadlines = [
+            self.stored.due_ns(self.cx.now_ns),
+            self.joining.due_ns(&self.cx),
+            // After that time the node waits for merges, whose frames cause a poll.
+            self.formation_ns().filter(|due_ns| *due_ns > self.cx.now_ns),
+            self.old_peers.snapshot.as_ref().and_then(|snapshot| snapshot.due_ns()),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns when any transfer of usage last advanced, or 0.
+    pub(super) fn merged_ns(&self) -> u64 {
+        let old_ns = self.old_peers.snapshot.as_ref().map_or(0, |snapshot| snapshot.progress_ns);
+        [self.merges.progress_ns(), self.uploads.progress_ns(), self.stored.progress_ns()]
+            .into_iter()
+            .fold(old_ns, u64::max)
+    }
+
+    pub(super) fn handle_merge(
+        &mut self,
+        peer: u8,
+        frame: MergeFrame<'_>,
+    ) -> Result<(), LinkRefusal> {
+        let Self { cx, members, limits, replication, .. } = self;
+        let (download, vectors) =
+            (self.merges.download(cx.now_ns, peer)?, &mut replication.vectors);
+        match frame.step(cx.now_ns) {
+            MergeStep::Report { changes, hold_until_ns } => {
+                vectors.handle_report(cx, members, peer, (changes, hold_until_ns))?;
+            }
+            MergeStep::Request(scope) => self.uploads.handle_request(cx, peer, scope),
+            MergeStep::Taken => self.uploads.handle_taken(cx.now_ns, peer),
+            MergeStep::Rows(rows) => download.add_rows(cx, limits.slots(peer), &rows)?,
+            MergeStep::Chunk { parts, changes, scope, is_requested } => {
+                let states = self.preambles.take_entries(peer, parts.start.into())?;
+                let states = limits.to_local_entries(cx, peer, states.into_iter());
+                let mut vector = vectors.of(peer).vector.clone();
+                vector.0.extend(changes);
+                let chunk = MergeChunk { parts, vector, scope, states, rows: Vec::new() };
+                download.merge(cx, limits.slots(peer), chunk, is_requested);
+                if is_requested {
+                    send_step(cx, members.link(peer).id, &MergeStep::Taken);
+                }
+            }
+            MergeStep::End { size, members: names } => {
+                if !names.iter().all(|name| is_name(name)) {
+                    return Err(LinkRefusal::malformed("a member has an invalid name"));
+                }
+                let Some(finished) = self.merges.finish(cx, members, peer) else { return Ok(()) };
+                self.merges.compare_next(cx, members, vectors);
+                if finished.scope != ChunkScope::Lasting {
+                    self.finish_merge(
+                        peer,
+                        finished.scope == ChunkScope::All,
+                        (size.into(), &names),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn handle_old_chunk(
+        &mut self,
+        peer: u8,
+        chunk: SnapshotChunk<'_>,
+    ) -> Result<(), LinkRefusal> {
+        let Self { cx, members, limits, .. } = self;
+        let head = &chunk.head;
+        let timed = self.preambles.take_entries(peer, head.first)?;
+        let Some(snapshot) = self.old_peers.snapshot.as_mut().filter(|it| it.expects(peer, head))
+        else {
+            cx.counts.chunks_ignored += 1;
+            return Ok(());
+        };
+        let entries = limits.to_local_entries(cx, peer, chunk.standings().chain(timed));
+        if snapshot.load(cx, members, limits.slots(peer), (head, entries)) {
+            self.old_peers.snapshot = None;
+            self.finish_merge(peer, true, (head.size as usize, &head.members));
+        }
+        Ok(())
+    }
+
+    /// Handles the end of a merge with `peer`, whose cluster has `size` members with these `names`.
+    fn finish_merge(&mut self, peer: u8, is_snapshot: bool, (size, names): (usize, &[String])) {
+        if is_snapshot {
+            self.old_peers.handle_snapshot();
+        }
+        let joins =
+            !self.joining.is_synced() && is_snapshot && self.resyncs.synced().contains(peer);
+        // A cluster that has forgotten this node has probably gained and lost others since.
+        let greeting = &self.members.link(peer).greeting;
+        let was_forgotten =
+            self.members.was_reachable(peer) && !greeting.members.contains(&self.cx.config.node);
+        if joins || (was_forgotten && self.members.is_isolated()) {
+            self.adopt_members(size, names);
+        }
+        if joins {
+            self.stored.handle_snapshot(&self.members);
+            self.joining.finish(&self.cx, &self.members, peer);
+            self.begin_resyncs();
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! What a node stores, and how its next process loads that.
+
+use limiter::{
+    Limit, LoadMode, Quota, Rate, SaveScope, SavedBucket, SavedHistory, StorePart, Window,
+};
+
+use super::network::Network;
+use crate::config::SECOND;
+use crate::{NodeSettings, Restored};
+
+const YEAR_NS: u64 = 365 * 86_400 * SECOND;
+
+/// 300 units a year, by each algorithm.
+pub(super) fn quotas() -> [Quota; 4] {
+    [
+        Quota::TokenBucket { rate: Rate { count: 300, period_ns: YEAR_NS }, burst: 300 },
+        Quota::FixedWindow { limit: 300, window: Window::Period(YEAR_NS) },
+        Quota::SlidingWindow { limit: 300, period_ns: YEAR_NS },
+        Quota::SlidingLog { limit: 300, period_ns: YEAR_NS },
+    ]
+}
+
+pub(super) struct Disk {
+    pub(super) buckets: Vec<SavedBucket>,
+    /// A journal of format 1 has none.
+    pub(super) history: Vec<SavedHistory>,
+    saved_ns: u64,
+    is_unshared: bool,
+    folder: u64,
+}
+
+impl Disk {
+    pub(super) fn save(net: &mut Network, name: &str) -> Self {
+        let (saved_ns, mut buckets, mut history) = (net.now_ns, Vec::new(), Vec::new());
+        let node = net.node(name);
+        let saver = node.limiter.saver();
+        saver.save_lasting(saved_ns, (StorePart::START, usize::MAX), &mut buckets);
+        saver.save_origins(SaveScope::All, &mut history);
+        saver.save_tail(SaveScope::All, (0, usize::MAX), &mut history);
+        let (is_unshared, folder) = (node.cluster.has_unshared_usage(), name.as_bytes()[0].into());
+        Self { buckets, history, saved_ns, is_unshared, folder }
+    }
+
+    /// Starts a node with this usage, and one limit of `quota`.
+    pub(super) fn start(
+        &self,
+        net: &mut Network,
+        (name, config): (&'static str, NodeSettings),
+        quota: &Quota,
+    ) {
+        net.start(name, config, vec![Limit::new("l", quota.clone())]);
+        let (now_ns, age_ns) = (net.now_ns, net.now_ns - self.saved_ns);
+        let node = net.node(name);
+        node.limiter.saver().load(now_ns, age_ns, &self.buckets, LoadMode::Replace);
+        node.limiter.saver().load_history(now_ns, &self.history);
+        let Self { folder, is_unshared, .. } = *self;
+        node.cluster.restore(now_ns, Restored { folder, age_ns: Some(age_ns), is_unshared });
+    }
+}

@@ -1,0 +1,277 @@
+//! Usage counts once, whatever restarts, returns or joins.
+
+use limiter::{Freshness, Limit, Quota};
+
+use super::disk::{Disk, quotas};
+use super::network::{Network, config};
+use crate::config::{MS, SECOND};
+use crate::{NodeSettings, Note, Readiness};
+
+const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// A cluster that has run for so long that its nodes no longer hold their tails.
+struct Fleet {
+    net: Network,
+    names: &'static [&'static str],
+    quota: Quota,
+    settings: NodeSettings,
+}
+
+impl Fleet {
+    /// Members are forgotten after two seconds.
+    fn each(size: usize) -> impl Iterator<Item = Self> {
+        Self::with(size, NodeSettings { forget_after_ns: 2 * SECOND, ..config("", size) })
+    }
+
+    fn with(size: usize, settings: NodeSettings) -> impl Iterator<Item = Self> {
+        quotas().into_iter().map(move |quota| {
+            let mut fleet = Self {
+                net: Network::new(),
+                names: &FIVE[..size],
+                quota,
+                settings: settings.clone(),
+            };
+            fleet.net.walls.extend(FIVE.map(|name| (name, 0)));
+            fleet.names.iter().for_each(|name| fleet.start_empty(name));
+            fleet.net.run(4 * SECOND);
+            fleet
+        })
+    }
+
+    fn settings(&self, name: &str) -> NodeSettings {
+        NodeSettings { node: name.into(), ..self.settings.clone() }
+    }
+
+    fn start_empty(&mut self, name: &'static str) {
+        self.net.start(name, self.settings(name), vec![Limit::new("l", self.quota.clone())]);
+    }
+
+    fn start(&mut self, name: &'static str, disk: &Disk) {
+        let settings = self.settings(name);
+        disk.start(&mut self.net, (name, settings), &self.quota);
+    }
+
+    fn stop(&mut self, name: &'static str) -> Disk {
+        let now_ns = self.net.now_ns;
+        self.net.node(name).cluster.leave(now_ns);
+        self.net.run(100 * MS);
+        let disk = Disk::save(&mut self.net, name);
+        self.net.crash(name);
+        disk
+    }
+
+    fn spend(&mut self, name: &str, units: usize) {
+        self.net.spend_all(name, units);
+        self.net.run(SECOND);
+    }
+
+    fn cut_off(&mut self, name: &'static str) {
+        self.names.iter().for_each(|other| self.net.partition(name, other));
+        self.net.run(SECOND);
+    }
+
+    fn forks(&self) -> u64 {
+        self.names.iter().map(|name| self.net.counts(name).forks).sum()
+    }
+
+    /// Ends all partitions, and asserts that all nodes count `units`.
+    #[track_caller]
+    fn assert_used(&mut self, units: u64) {
+        self.net.reconnect();
+        self.net.run(6 * SECOND);
+        for name in self.names {
+            let found = (self.net.members(name).0, 300 - self.net.level_key(name, b"alice"));
+            assert_eq!(found, (self.names.len(), units), "{name}, {:?}", self.quota);
+        }
+    }
+}
+
+#[test]
+fn restarts_while_most_hosts_are_down_count_nothing_twice() {
+    for mut fleet in Fleet::each(5) {
+        ["c", "d", "e"].into_iter().for_each(|name| fleet.net.crash(name));
+        fleet.net.run(SECOND);
+        fleet.spend("a", 40);
+        for name in ["a", "b", "a"] {
+            let disk = fleet.stop(name);
+            fleet.start(name, &disk);
+            fleet.net.run(2 * SECOND);
+        }
+        ["c", "d", "e"].into_iter().for_each(|name| fleet.start_empty(name));
+        fleet.assert_used(40);
+    }
+}
+
+#[test]
+fn a_node_that_was_frozen_erases_no_stored_usage() {
+    for mut fleet in Fleet::each(3) {
+        fleet.spend("a", 10);
+        fleet.net.node("c").paused = true;
+        fleet.net.run(4 * SECOND);
+        fleet.spend("b", 80);
+        let disks = ["a", "b"].map(|name| (name, fleet.stop(name)));
+        fleet.net.node("c").paused = false;
+        fleet.net.run(2 * SECOND);
+        disks.iter().for_each(|(name, disk)| fleet.start(name, disk));
+        fleet.assert_used(90);
+    }
+}
+
+#[test]
+fn a_forgotten_node_keeps_its_own_usage_and_undoes_no_reset() {
+    for mut fleet in Fleet::each(3) {
+        fleet.spend("a", 50);
+        fleet.cut_off("c");
+        fleet.spend("c", 7);
+        fleet.net.run(20 * SECOND);
+        assert_eq!((fleet.net.members("a"), fleet.net.reset("a", b"alice")), ((2, 2), 50));
+        fleet.net.run(20 * SECOND);
+        fleet.assert_used(7);
+        assert_eq!(fleet.forks(), 0);
+    }
+}
+
+#[test]
+fn the_same_folder_may_be_merged_any_number_of_times() {
+    for mut fleet in Fleet::each(3) {
+        fleet.cut_off("c");
+        fleet.spend("c", 20);
+        let disk = fleet.stop("c");
+        for round in 1..=3 {
+            fleet.spend("a", 5);
+            fleet.start("c", &disk);
+            fleet.assert_used(20 + 5 * round);
+            fleet.stop("c");
+        }
+    }
+}
+
+/// The newcomer used to load a second snapshot, on top of usage that it had already.
+#[test]
+fn a_stall_at_any_moment_of_a_join_counts_nothing_twice() {
+    for (after_ms, stalled) in (0..12).flat_map(|ms| ["a", "c"].map(|name| (ms, name))) {
+        let mut fleet = Fleet::each(3).next().unwrap();
+        fleet.spend("a", 30);
+        fleet.stop("c");
+        fleet.start_empty("c");
+        fleet.net.dial("c", "a");
+        fleet.net.dial("c", "b");
+        let mut spent = 30;
+        for pause_ms in [after_ms, 700, 3, 700, 50] {
+            fleet.net.run(pause_ms * MS);
+            let node = fleet.net.node(stalled);
+            node.paused = !node.paused && pause_ms != 50;
+            spent += fleet.net.spend("b", 3) as u64;
+        }
+        fleet.assert_used(spent);
+    }
+}
+
+/// The dialler used to repeat such a batch, because the peer's answer did not include it.
+#[test]
+fn a_batch_that_arrives_on_the_old_link_during_a_handshake_counts_once() {
+    for (stall_ms, steps) in [300, 550].into_iter().flat_map(|ms| (0..16).map(move |it| (ms, it))) {
+        let mut fleet = Fleet::each(2).next().unwrap();
+        (fleet.net.stalled, fleet.net.dials) = (Some(fleet.net.link_of("a", "b")), false);
+        fleet.net.spend_all("a", 40);
+        fleet.net.run(stall_ms * MS);
+        fleet.net.dial("a", "b");
+        fleet.net.run(steps * MS / 4);
+        (fleet.net.stalled, fleet.net.dials) = (None, true);
+        fleet.assert_used(40);
+    }
+}
+
+#[test]
+fn a_tail_that_overflows_on_both_sides_keeps_the_larger_usage() {
+    for mut fleet in Fleet::each(2) {
+        fleet.spend("a", 10);
+        fleet.cut_off("b");
+        for (name, units) in [("a", 20), ("b", 5)] {
+            fleet.net.node(name).limiter.replica().bound_tail(0);
+            fleet.spend(name, units);
+            assert!(fleet.net.node(name).notes.contains(&Note::TailFull));
+            assert_eq!(fleet.net.status(name).tail_bytes, 0);
+        }
+        fleet.assert_used(30);
+        assert!(fleet.forks() > 0 && fleet.net.counts("a").tail_overflows > 0);
+    }
+}
+
+#[test]
+fn a_tail_that_overflows_on_one_side_loses_nothing() {
+    for mut fleet in Fleet::each(2) {
+        fleet.spend("a", 10);
+        fleet.net.run(2 * SECOND);
+        fleet.cut_off("b");
+        fleet.net.node("a").limiter.replica().bound_tail(0);
+        fleet.spend("a", 20);
+        fleet.spend("b", 5);
+        fleet.assert_used(35);
+    }
+}
+
+#[test]
+fn a_healthy_cluster_keeps_no_tail_of_settled_usage() {
+    let mut fleet = Fleet::each(3).next().unwrap();
+    (0..5_000_u32).for_each(|key| _ = fleet.net.spend_key("a", &key.to_le_bytes(), 1));
+    fleet.net.run(400 * MS);
+    assert!(fleet.net.status("b").tail_bytes >= 5_000 * 48);
+    fleet.net.run(3 * SECOND);
+    assert_eq!(["a", "b", "c"].map(|name| fleet.net.status(name).tail_bytes), [0; 3]);
+}
+
+#[test]
+fn a_new_cluster_holds_its_tail_for_long_only_if_a_seed_is_silent() {
+    for is_silent in [false, true] {
+        let settings = NodeSettings { keep_for_ns: crate::DEFAULT_KEEP_FOR_NS, ..config("", 2) };
+        let mut fleet = Fleet::with(2, settings).next().unwrap();
+        ["a", "b"]
+            .into_iter()
+            .for_each(|name| fleet.net.node(name).cluster.set_silent_seeds(is_silent));
+        fleet.spend("a", 5);
+        assert!(fleet.net.status("b").tail_bytes > 0);
+        fleet.net.run(10 * SECOND);
+        let status = fleet.net.status("b");
+        assert_eq!((status.holds_tail, status.tail_bytes > 0), (is_silent, is_silent));
+    }
+}
+
+#[test]
+fn a_newcomer_with_a_silent_seed_is_never_synced_with_a_fresh_budget() {
+    let settings = NodeSettings { expect: 1, ..config("", 1) };
+    for mut fleet in Fleet::with(1, settings) {
+        fleet.spend("a", 300);
+        fleet.net.node("a").paused = true;
+        fleet.names = &FIVE[..3];
+        for name in ["b", "c"] {
+            fleet.start_empty(name);
+            fleet.net.node(name).cluster.set_silent_seeds(true);
+        }
+        fleet.net.run(2_500 * MS);
+        assert_eq!(fleet.net.status("b").readiness, Readiness::Starting);
+        fleet.net.run(5 * SECOND);
+        assert_eq!(
+            (fleet.net.status("b").freshness, fleet.net.members("b")),
+            (Freshness::Stale, (2, 2))
+        );
+        fleet.net.node("a").paused = false;
+        fleet.assert_used(300);
+        fleet.net.run(60 * SECOND);
+        assert_eq!(fleet.net.status("b").freshness, Freshness::Synced);
+    }
+}
+
+#[test]
+fn survivors_get_the_whole_limit_back_only_with_the_setting() {
+    for (forget_isolated_after_ns, left) in [(None, 120), (Some(10 * SECOND), 300)] {
+        let settings =
+            NodeSettings { forget_isolated_after_ns, forget_after_ns: SECOND, ..config("", 5) };
+        let mut fleet = Fleet::with(5, settings).next().unwrap();
+        ["c", "d", "e"].into_iter().for_each(|name| fleet.net.crash(name));
+        fleet.net.run(9 * SECOND);
+        assert_eq!(fleet.net.remaining("a"), 120);
+        fleet.net.run(3 * SECOND);
+        assert_eq!(["a", "b"].map(|name| fleet.net.remaining(name)), [left; 2]);
+    }
+}

@@ -1,0 +1,190 @@
+//! Merges two states of one bucket.
+//!
+//! Each side has *late* rows, which the other has not seen. One side is the *base*: the result is
+//! its usage plus the late rows of the other. That is exact for windows and logs. A level cannot
+//! tell how much of a late row has refilled, so it takes the base that needs the smaller correction.
+
+use super::parameters::Parameters;
+use super::spent::Spent;
+use super::ticks::saturated;
+use crate::algorithm::{Algorithm, Counter, Now};
+use crate::model::{LOG_MAX, MergeBase, Standing, When};
+
+/// A peer's usage is older by its transit. Up to this much of its refill is no difference.
+const TRANSIT_NS: u64 = 200_000_000;
+/// A peer dates the units of a log later. Those in this last fraction of the period are no difference.
+const EXPIRING_PART: u64 = 8;
+
+/// Ticks, each with the time of its usage. They are negative for units that were returned.
+pub(crate) type TimedTicks = Vec<(When, i128)>;
+
+/// One node's state of a bucket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MergeSide<'a> {
+    /// Its published usage.
+    pub(crate) entries: &'a [Standing],
+    /// The units in its tail that the other node has not seen.
+    pub(crate) late: &'a [(When, i64)],
+}
+
+/// The published usage of a bucket.
+#[derive(Clone, Debug)]
+pub(crate) struct PublishedUsage {
+    pub(crate) total: Spent,
+    /// The part of it that missing members may lack.
+    pub(crate) apart: TimedTicks,
+}
+
+/// The arithmetic of one bucket at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UsageMath<'a> {
+    pub(crate) parameters: &'a Parameters,
+    pub(crate) now: Now,
+    /// The bucket's own usage. A window that has begun here ends when this says.
+    pub(crate) own: &'a Spent,
+}
+
+/// A side with its usage added up.
+struct SummedSide<'a> {
+    entries: &'a [Standing],
+    total: Spent,
+    late: TimedTicks,
+}
+
+impl UsageMath<'_> {
+    /// Returns the merged usage, or `None` if that is this node's own.
+    pub(crate) fn merge(
+        self,
+        [own, theirs]: [MergeSide<'_>; 2],
+        base: MergeBase,
+    ) -> Option<PublishedUsage> {
+        let [own, theirs] = [own, theirs].map(|side| self.sum(side));
+        let correction =
+            |side: &SummedSide<'_>| side.late.iter().map(|it| it.1.abs()).sum::<i128>();
+        let is_own = match base {
+            MergeBase::Either => correction(&theirs) <= correction(&own),
+            MergeBase::Own | MergeBase::Fork => true,
+            MergeBase::Theirs => false,
+        };
+        let (first, second) = if is_own { (&own, &theirs) } else { (&theirs, &own) };
+        let mut total = self.plus(first.total.clone(), &second.late);
+        let mut has_changed = !is_own || !theirs.late.is_empty();
+
+        // A side has no way to return the units that it has not seen.
+        let unseen = [&own, &theirs].map(|side| self.parts(&self.unseen(side))).concat();
+        let mut floors = vec![self.plus(Spent::Nothing, &unseen)];
+        match base {
+            MergeBase::Fork => floors.push(self.plus(second.total.clone(), &first.late)),
+            // One side may have lost usage, such as to a full table. Only returns may lower the other.
+            MergeBase::Either => {
+                let returns: TimedTicks =
+                    first.late.iter().copied().filter(|it| it.1 < 0).collect();
+                floors.push(self.plus(second.total.clone(), &returns));
+            }
+            MergeBase::Own | MergeBase::Theirs => {}
+        }
+        for floor in floors {
+            if self.exceeds(&floor, &total) {
+                (total, has_changed) = (total.larger(floor, self.parameters, self.now), true);
+            }
+        }
+        let unreplicated = first.entries.iter().map(|it| (it.when, it.charge.max(0).into()));
+        let apart = unreplicated.chain(second.late.iter().copied()).filter(|it| it.1 != 0);
+        has_changed.then(|| PublishedUsage { total, apart: apart.collect() })
+    }
+
+    fn sum<'e>(self, MergeSide { entries, late }: MergeSide<'e>) -> SummedSide<'e> {
+        let usage =
+            entries.iter().map(|it| (it.when, i128::from(it.missing) + i128::from(it.charge)));
+        let total = self.plus(Spent::Nothing, &usage.collect::<Vec<_>>());
+        let mut late: TimedTicks = late
+            .iter()
+            .map(|(when, units)| (*when, self.parameters.signed_ticks(*units)))
+            .collect();
+        late.sort_unstable_by_key(|(when, _)| *when);
+        late.dedup_by(|next, sum| {
+            let is_same = next.0 == sum.0 || self.parameters.level().is_some();
+            sum.1 = sum.1.saturating_add(if is_same { next.1 } else { 0 });
+            is_same
+        });
+        if let (Some(_), [(_, ticks)]) = (self.parameters.level(), &mut late[..]) {
+            // The rest of the late usage has refilled at its holder.
+            *ticks = (*ticks).clamp(i64::MIN.into(), self.missing(&total).into());
+        }
+        late.retain(|(_, ticks)| *ticks != 0);
+        late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
+        SummedSide { entries, total, late }
+    }
+
+    /// The usage of `side` that the other side has not seen.
+    fn unseen(self, side: &SummedSide<'_>) -> Spent {
+        let late = self.plus(Spent::Nothing, &side.late);
+        if self.missing(&late) > self.missing(&side.total) { side.total.clone() } else { late }
+    }
+
+    /// Adds `usage` to `total`. Returns come last, so that they find what they cancel.
+    pub(crate) fn plus(self, mut total: Spent, usage: &[(When, i128)]) -> Spent {
+        let counter = match &self.parameters.algorithm {
+            Algorithm::Count(counter) => counter,
+            Algorithm::Level(level) => {
+                let ticks = usage.iter().map(|(_, ticks)| ticks).sum::<i128>();
+                match saturated(i128::from(self.missing(&total)) + ticks).max(0) {
+                    0 => total = Spent::Nothing,
+                    missing => total.set_missing(level, self.now.ns, missing.unsigned_abs()),
+                }
+                return total;
+            }
+        };
+        let (spent, returned) =
+            (usage.iter().filter(|it| it.1 > 0), usage.iter().filter(|it| it.1 < 0));
+        for &(when, ticks) in spent.chain(returned) {
+            if total.count().is_none() {
+                total = Spent::Count(counter.emptied(self.own.count(), self.now));
+            }
+            // A peer may claim any number, and a log needs memory for each unit.
+            let most =
+                if let Counter::Log(_) = counter { 4 * LOG_MAX } else { i64::MAX.unsigned_abs() };
+            let units = self.parameters.within(ticks, most, saturated(self.missing(&total).into()));
+            let count = total.count_or_fresh(counter, self.now);
+            if !counter.has_just_expired(count, when, self.now) {
+                counter.add(count, when, units, self.now);
+            }
+        }
+        total
+    }
+
+    /// Returns `total` by time.
+    pub(crate) fn parts(self, total: &Spent) -> TimedTicks {
+        match self.parameters.counter().zip(total.count()) {
+            Some((counter, count)) => {
+                let parts = counter.parts(count, self.now).into_iter();
+                parts.map(|(when, units)| (when, self.parameters.ticks(units))).collect()
+            }
+            None => vec![(When::Untimed, self.missing(total).into())],
+        }
+    }
+
+    /// Whether `floor` has usage that `total` lacks, beyond what the time in transit explains.
+    fn exceeds(self, floor: &Spent, total: &Spent) -> bool {
+        let parameters = self.parameters;
+        match parameters.counter() {
+            None => {
+                let tolerance = parameters.ticks(1) / 2 + parameters.flow(TRANSIT_NS);
+                i128::from(self.missing(floor)) > i128::from(self.missing(total)) + tolerance
+            }
+            Some(Counter::Log(log)) => {
+                let ns = self.now.ns.saturating_add(log.period_ns() / EXPIRING_PART);
+                floor.missing(parameters, Now { ns, ..self.now }) > self.missing(total)
+            }
+            Some(Counter::Window(_)) => {
+                let own = self.parts(total);
+                let units_in = |when| own.iter().find(|it| it.0 == when).map_or(0, |it| it.1);
+                self.parts(floor).into_iter().any(|(when, ticks)| ticks > units_in(when))
+            }
+        }
+    }
+
+    fn missing(self, total: &Spent) -> u64 {
+        total.missing(self.parameters, self.now)
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads and replaces the usage that batches have carried. Unpublished usage stays on top of it.
+
+use super::level::ReplicatedBucket;
+use crate::algorithm::{Count, Counter};
+use crate::bucket::merge::{PublishedUsage, TimedTicks, UsageMath};
+use crate::bucket::spent::Spent;
+use crate::bucket::sync_state::SyncEvent;
+use crate::bucket::ticks::saturated;
+use crate::model::{Standing, When};
+
+impl ReplicatedBucket<'_> {
+    pub(crate) fn math(&self) -> UsageMath<'_> {
+        UsageMath { parameters: self.parameters, now: self.now, own: &self.usage.spent }
+    }
+
+    /// Appends the published usage and the demand. A full bucket without demand has no entry.
+    pub(crate) fn read_published(&self, out: &mut Vec<Standing>) {
+        let (parameters, first) = (self.parameters, out.len());
+        let (bucket, shift, when) = (self.id, parameters.scale.shift, self.when());
+        let empty = Standing { bucket, missing: 0, charge: 0, others: 0, shift, when };
+        if let Some(counter) = parameters.counter() {
+            let [common, unreplicated] = self.published_counts(counter).map(|count| {
+                let parts = count.into_iter().flat_map(|count| counter.parts(&count, self.now));
+                parts.map(|(when, units)| (when, saturated(parameters.ticks(units))))
+            });
+            out.extend(common.map(|(when, missing)| Standing { missing, when, ..empty }));
+            out.extend(unreplicated.map(|(when, charge)| Standing { charge, when, ..empty }));
+        } else {
+            let charge =
+                saturated(i128::from(self.unreplicated_ticks()) - self.unpublished_ticks());
+            let entry = Standing { missing: saturated(self.missing().into()), charge, ..empty };
+            out.extend(Some(entry).filter(|entry| *entry != empty));
+        }
+        let demand = self.usage.hot.as_ref().map_or(0, |it| {
+            it.own_demand.saturating_add(it.demand_in_flight).saturating_add(it.peer_demand)
+        });
+        match out.get_mut(first) {
+            Some(entry) => entry.others = demand,
+            None if demand > 0 => out.push(Standing { others: demand, ..empty }),
+            None => {}
+        }
+    }
+
+    /// The common and the unreplicated count, without the unpublished usage. That usage may be in
+    /// either, so it comes off the unreplicated count first. Their sum is then right.
+    fn published_counts(&self, counter: &Counter) -> [Option<Count>; 2] {
+        let (mut common, mut unreplicated) =
+            (self.usage.spent.count().cloned(), self.unreplicated_count().cloned());
+        let (mut times, now) = (self.unpublished_times().to_vec(), self.now);
+        // Undo refunds first, because a count that they emptied has no usage to take off.
+        times.sort_by_key(|(_, units)| *units >= 0);
+        for (when, units) in times.into_iter().filter(|(when, _)| self.still_counts(*when)) {
+            let left =
+                -units - unreplicated.as_mut().map_or(0, |it| counter.add(it, when, -units, now));
+            if left != 0 {
+                counter.add(common.get_or_insert_with(|| counter.fresh(now)), when, left, now);
+            }
+        }
+        [common, unreplicated]
+    }
+
+    /// Replaces the published usage. Returns `false`, and changes nothing, if the shard has no room.
+    pub(crate) fn write_published(
+        &mut self,
+        PublishedUsage { total, mut apart }: PublishedUsage,
+    ) -> bool {
+        let (parameters, now) = (self.parameters, self.now);
+        let unpublished = self.unpublished_by_time();
+        let total = self.math().plus(total, &unpublished);
+        if !self.has_room(total.footprint().beyond(self.usage.spent.footprint())) {
+            self.peers.sync.count(SyncEvent::Dropped);
+            return false;
+        }
+        self.allow_debt(
+            i128::from(total.missing(parameters, now)) - parameters.full() + self.level(),
+        );
+        apart.extend(unpublished);
+        let apart = match self.peers.group.is_whole() {
+            true => Spent::Nothing,
+            false => self.math().plus(Spent::Nothing, &apart),
+        };
+        let (apart, relief) =
+            (self.math().parts(&apart), self.usage.unreplicated.take().map(|it| it.relief()));
+        self.usage.spent = total;
+        for (when, ticks) in apart {
+            self.move_apart(when, ticks);
+        }
+        if let Some((unreplicated, relief)) = self.usage.unreplicated.as_mut().zip(relief) {
+            unreplicated.set_relief(relief);
+        }
+        true
+    }
+
+    /// Moves up to `ticks` of the time `when` from the common level to the unreplicated usage.
+    pub(crate) fn move_apart(&mut self, when: When, ticks: i128) {
+        let moved = match self.parameters.counter() {
+            Some(counter) => {
+                let units = saturated(self.parameters.units(ticks)).unsigned_abs();
+                self.parameters.ticks(self.take(counter, when, units))
+            }
+            None => {
+                let moved = ticks.min(self.missing().into());
+                self.lower(-moved, when);
+                moved
+            }
+        };
+        if moved > 0 && !self.add_unreplicated(moved, when) {
+            self.lower(moved, when);
+        }
+    }
+
+    /// Adopts the demand that a peer knows of, unless this node knows any.
+    pub(crate) fn adopt_demand(&mut self, entry: &Standing) {
+        let demand = self.parameters.scale.convert(entry.others, entry.shift);
+        if demand > 0
+            && let Some(hot) = self.heat().filter(|hot| hot.peer_demand == 0)
+        {
+            hot.peer_demand = demand;
+        }
+    }
+
+    fn unpublished_by_time(&self) -> TimedTicks {
+        if self.parameters.level().is_some() {
+            return vec![(When::Untimed, self.unpublished_ticks())];
+        }
+        let times = self.unpublished_times().iter().filter(|(when, _)| self.still_counts(*when));
+        times.map(|(when, units)| (*when, self.parameters.signed_ticks(*units))).collect()
+    }
+}

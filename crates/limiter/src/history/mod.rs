@@ -1,0 +1,190 @@
+//! A member's history: which batches its buckets contain, and the *tail* of those batches that
+//! another member may lack. It knows no buckets: `replica` applies and merges them.
+//!
+//! One lock guards it, which checks never take. It precedes the lock of any shard.
+
+mod origins;
+mod tail;
+
+use std::cell::RefCell;
+use std::ops::Range;
+
+use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
+
+use self::origins::OriginTable;
+pub(crate) use self::tail::sum_rows;
+use self::tail::{PackedRow, TailPart};
+use crate::model::{
+    BucketId, OriginVersion, PARTS, SavedHistory, TailRow, VersionVector, part_of, segment_end,
+};
+
+/// The tail may take this fraction of the memory of the tables, on top of them.
+const MEMORY_PART: u64 = 4;
+/// It may take at least this much, which holds a second of 100,000 deltas twice over.
+const BYTES_MIN: u64 = 16 << 20;
+
+/// The history behind its lock. The sync thread holds the lock for a whole step, and takes it again
+/// for each call.
+#[derive(Debug)]
+pub(crate) struct SharedHistory(ReentrantMutex<RefCell<History>>);
+
+/// Keeps other threads from publishing, receiving or merging usage. See
+/// [`crate::Limiter::lock_history`].
+#[derive(Debug)]
+#[must_use]
+pub struct HistoryGuard<'l>(ReentrantMutexGuard<'l, RefCell<History>>);
+
+impl SharedHistory {
+    pub(crate) fn new(memory_bytes: u64) -> Self {
+        let bytes_max = (memory_bytes / MEMORY_PART).max(BYTES_MIN);
+        Self(ReentrantMutex::new(RefCell::new(History {
+            origins: OriginTable::default(),
+            parts: (0..PARTS).map(|_| TailPart::default()).collect(),
+            bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
+            sweep_at: 0,
+        })))
+    }
+
+    pub(crate) fn lock(&self) -> HistoryGuard<'_> {
+        HistoryGuard(self.0.lock())
+    }
+
+    /// Runs `act` under the lock. It must not call this again.
+    pub(crate) fn with<R>(&self, act: impl FnOnce(&mut History) -> R) -> R {
+        act(&mut self.lock().0.borrow_mut())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct History {
+    pub(crate) origins: OriginTable,
+    parts: Box<[TailPart]>,
+    bytes_max: usize,
+    /// The part that the next sweep visits first.
+    sweep_at: u16,
+}
+
+impl History {
+    /// Appends `row`, unless its segment is dropped. Returns whether its part is due for
+    /// [`Self::compact`].
+    #[inline]
+    pub(crate) fn push(&mut self, index: u16, row: &TailRow) -> bool {
+        let part = part_of(row.bucket.hash);
+        row.position >= self.origins.dropped(index, part)
+            && self.parts[usize::from(part)].push(PackedRow::new(index, row))
+    }
+
+    /// Returns the rows of `part`.
+    pub(crate) fn rows(&self, part: u16) -> impl Iterator<Item = TailRow> {
+        self.unpack(part, self.parts[usize::from(part)].rows())
+    }
+
+    /// Returns the rows of `bucket`.
+    pub(crate) fn rows_of(&self, bucket: BucketId) -> impl Iterator<Item = TailRow> {
+        let part = part_of(bucket.hash);
+        let rows =
+            self.parts[usize::from(part)].rows().iter().filter(move |it| it.bucket() == bucket);
+        rows.flat_map(move |row| self.unpack(part, std::slice::from_ref(row)))
+    }
+
+    fn unpack(&self, part: u16, rows: &[PackedRow]) -> impl Iterator<Item = TailRow> {
+        let kept =
+            rows.iter().filter(move |it| it.position >= self.origins.dropped(it.origin, part));
+        kept.map(|row| row.unpack(self.origins.id(row.origin)))
+    }
+
+    /// Removes the rows of `part` that `counts` rejects, given their bucket and time.
+    pub(crate) fn expire(&mut self, part: u16, mut counts: impl FnMut(BucketId, u64) -> bool) {
+        self.parts[usize::from(part)].retain(|row| counts(row.bucket(), row.at_ns));
+    }
+
+    /// Adds up the rows of `part` that belong to one segment and bucket.
+    pub(crate) fn compact(&mut self, part: u16) {
+        self.parts[usize::from(part)].compact();
+    }
+
+    /// Returns the next `count` parts in turn that have rows.
+    pub(crate) fn next_sweep(&mut self, count: u16) -> Vec<u16> {
+        let parts = (self.sweep_at..self.sweep_at + count).map(|part| part % PARTS);
+        self.sweep_at = (self.sweep_at + count) % PARTS;
+        parts.filter(|part| !self.parts[usize::from(*part)].rows().is_empty()).collect()
+    }
+
+    /// Drops the batches of each origin before the position that `before` returns for it.
+    pub(crate) fn drop_before(&mut self, before: impl Fn(u64, OriginVersion) -> u64) {
+        if self.origins.raise_dropped(before) {
+            self.purge();
+        }
+    }
+
+    /// Drops all rows if they exceed their memory, and returns whether it did.
+    pub(crate) fn enforce_bound(&mut self) -> bool {
+        let is_full = self.bytes() > self.bytes_max;
+        if is_full {
+            self.drop_before(|_, version| segment_end(version.seen));
+        }
+        is_full
+    }
+
+    pub(crate) fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
+    /// Removes the origins that were last active before `since_ns`.
+    pub(crate) fn forget_origins(&mut self, since_ns: u64) {
+        if self.origins.drop_inactive(since_ns) {
+            self.purge();
+            self.origins.remove_inactive(since_ns);
+        }
+    }
+
+    /// Records that the `parts` now also contain all that a state with `theirs` contains. Origins
+    /// that were last active before `since_ns` do not count.
+    pub(crate) fn join(&mut self, parts: &Range<u16>, theirs: &VersionVector, since_ns: u64) {
+        for (origin, version) in theirs.0.iter().filter(|(_, it)| it.active_ns >= since_ns) {
+            self.origins.join(parts, *origin, *version);
+        }
+    }
+
+    fn purge(&mut self) {
+        let origins = &self.origins;
+        for (part, tail) in (0..).zip(&mut self.parts).filter(|(_, it)| !it.rows().is_empty()) {
+            tail.retain(|row| row.position >= origins.dropped(row.origin, part));
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.parts.iter().map(TailPart::bytes).sum()
+    }
+
+    /// Appends the rows of `part`, or with `is_incremental` only its changes since the last such
+    /// call. `rule_of` returns the identity of a bucket's limit, if the bucket is to be saved.
+    pub(crate) fn save_part(
+        &mut self,
+        (part, is_incremental): (u16, bool),
+        mut rule_of: impl FnMut(BucketId) -> Option<u64>,
+        out: &mut Vec<SavedHistory>,
+    ) {
+        let tail = &mut self.parts[usize::from(part)];
+        let first = if is_incremental { tail.take_unsaved() } else { Some(0) };
+        let rows = &self.parts[usize::from(part)].rows()[first.unwrap_or(0)..];
+        out.extend(first.is_none().then_some(SavedHistory::Clear(part)));
+        let saved = |row: TailRow| Some(SavedHistory::Row(rule_of(row.bucket)?, row));
+        out.extend(self.unpack(part, rows).filter_map(saved));
+    }
+
+    /// Returns whether `part` has changed since [`Self::save_part`] last saved its changes.
+    pub(crate) fn has_unsaved(&self, part: u16) -> bool {
+        self.parts[usize::from(part)].has_unsaved()
+    }
+
+    /// Makes the whole history count as changed.
+    pub(crate) fn mark_unsaved(&mut self) {
+        self.parts.iter_mut().for_each(TailPart::mark_unsaved);
+        self.origins.mark_unsaved();
+    }
+
+    pub(crate) fn clear_part(&mut self, part: u16) {
+        self.parts[usize::from(part)].retain(|_| false);
+    }
+}

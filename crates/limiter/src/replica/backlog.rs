@@ -1,0 +1,69 @@
+//! Exchanges usage with a peer of a release before 0.3.0, which cannot merge. Such a peer sends and
+//! expects a *backlog*: the sender's own usage while the two were not linked.
+
+use std::ops::Range;
+
+use super::handle::Replica;
+use crate::bucket::{ReplicatedBucket, saturated};
+use crate::history::sum_rows;
+use crate::model::{BatchPlace, Delta, PARTS, Sum, TailRow};
+
+impl Replica<'_> {
+    /// Returns the usage of `origin` at `positions`, which must begin with a segment.
+    pub fn collect_backlog(&self, now_ns: u64, origin: u64, positions: &Range<u64>) -> Vec<Sum> {
+        let mut rows: Vec<_> = self.history.with(|history| {
+            let rows = (0..PARTS).flat_map(|part| history.rows(part));
+            let wanted =
+                rows.filter(|row| row.origin == origin && positions.contains(&row.position));
+            wanted.map(|row| TailRow { position: 0, ..row }).collect()
+        });
+        sum_rows(&mut rows);
+        let sum = |row: TailRow| {
+            let ticks = |bucket: &ReplicatedBucket<'_>| {
+                let (parameters, ticks) =
+                    (bucket.parameters, bucket.parameters.signed_ticks(row.units));
+                match parameters.level() {
+                    Some(_) => ticks.min((parameters.full() - bucket.level()).max(0)),
+                    None => ticks * i128::from(bucket.still_counts(row.when)),
+                }
+            };
+            let ticks =
+                self.plan.lock(now_ns, row.bucket.hash).read_replicated(row.bucket, ticks)?;
+            (ticks != 0).then(|| Sum {
+                bucket: row.bucket,
+                ticks: saturated(ticks),
+                when: row.when,
+            })
+        };
+        rows.into_iter().filter_map(sum).collect()
+    }
+
+    /// Applies a part of a peer's backlog like a batch at `place`.
+    pub fn receive_backlog(&self, now_ns: u64, place: &BatchPlace, sums: &[Sum]) {
+        let mut deltas = Vec::with_capacity(sums.len());
+        self.visit(
+            now_ns,
+            sums,
+            |sum| sum.bucket,
+            |shard, &Sum { bucket, ticks, when }| {
+                let spent = shard.with_room(bucket, ticks, |bucket| {
+                    bucket.allow_debt(ticks.into());
+                    bucket.charge_remote(ticks.into(), when);
+                    let unit = bucket.parameters.ticks(1);
+                    saturated((i128::from(ticks) + unit / 2).div_euclid(unit))
+                });
+                let delta = |spent| Delta {
+                    bucket,
+                    spent,
+                    demand: 0,
+                    shift: 0,
+                    reserved: None,
+                    level: None,
+                    when,
+                };
+                deltas.extend(spent.map(delta));
+            },
+        );
+        self.record(now_ns, place, &deltas);
+    }
+}

@@ -1,0 +1,123 @@
+//! Records batches in the history, and keeps its tail small.
+
+use super::handle::Replica;
+use crate::history::History;
+use crate::model::{
+    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, TailRow,
+    VersionVector, part_of,
+};
+use crate::plan::Rule;
+use crate::state::PinnedPlan;
+
+/// An origin counts for at least a day, because a key may have a longer limit than any rule.
+const HORIZON_NS_MIN: u64 = 86_400_000_000_000;
+/// Each call of [`Replica::tidy_history`] looks for expired rows in this many parts.
+const SWEEP_PARTS: u16 = PARTS / 64;
+
+impl Replica<'_> {
+    /// Returns what all parts contain.
+    pub fn vector(&self) -> VersionVector {
+        self.history.with(|history| history.origins.vector())
+    }
+
+    /// Returns what all parts contain of `origin`.
+    pub fn version(&self, origin: u64) -> OriginVersion {
+        self.history.with(|history| history.origins.version(origin))
+    }
+
+    /// Records a batch in the parts where it is the next one of its origin, and returns them. The
+    /// buckets of those parts must get its `deltas`, and no others may.
+    pub fn record(&self, now_ns: u64, place: &BatchPlace, deltas: &[Delta]) -> PartSet {
+        self.history.with(|history| {
+            // Without room for the origin, its usage still counts. Only a merge may repeat it.
+            let Some(index) = history.origins.index(place.origin) else { return PartSet::ALL };
+            let parts = history.origins.advance(now_ns, index, place);
+            let (origin, position) = (place.origin, place.positions.start);
+            for delta in deltas.iter().filter(|it| it.spent != 0 && parts.has(it.bucket)) {
+                let Delta { bucket, spent: units, when, .. } = *delta;
+                let row = TailRow { origin, position, bucket, units, when, at_ns: now_ns };
+                push_row(&self.plan, history, now_ns, (index, &row));
+            }
+            parts
+        })
+    }
+
+    /// Drops the segments of each origin that end before the position that `before` returns.
+    pub fn drop_tail(&self, before: impl Fn(u64, OriginVersion) -> u64) {
+        self.history.with(|history| history.drop_before(before));
+    }
+
+    /// Makes the history claim nothing of `origin`, which must have no rows.
+    pub fn disown(&self, origin: u64) {
+        self.history.with(|history| history.origins.clear(origin));
+    }
+
+    /// Removes some expired rows and origins. If the tail exceeds its memory, this drops all of it
+    /// and returns `true`. Call this about twice a second.
+    pub fn tidy_history(&self, now_ns: u64) -> bool {
+        // An origin stays for a while after it has ceased to count, so that no peer misses it.
+        let since_ns = self.active_since_ns(now_ns, 2);
+        self.history.with(|history| {
+            for part in history.next_sweep(SWEEP_PARTS) {
+                expire(&self.plan, history, now_ns, part);
+            }
+            history.forget_origins(since_ns);
+            history.enforce_bound()
+        })
+    }
+
+    /// Returns the time before which an origin's usage has expired. If there are very many origins,
+    /// only the most recent ones count.
+    pub fn horizon_ns(&self, now_ns: u64) -> u64 {
+        self.active_since_ns(now_ns, 1)
+    }
+
+    fn active_since_ns(&self, now_ns: u64, horizons: u8) -> u64 {
+        let lifetimes =
+            self.plan.rules().iter().filter_map(Rule::parameters).map(|it| it.lifetime_ns());
+        let horizon_ns = lifetimes.fold(HORIZON_NS_MIN, u64::max).saturating_mul(horizons.into());
+        let count = ORIGINS_MAX / 4 * usize::from(horizons);
+        let by_count_ns = self.history.with(|history| history.origins.active_since_ns(count));
+        now_ns.saturating_sub(horizon_ns).max(by_count_ns)
+    }
+
+    /// Returns the memory of the tail.
+    pub fn tail_bytes(&self) -> usize {
+        self.history.with(|history| history.bytes())
+    }
+
+    /// Replaces the bound of that memory.
+    pub fn bound_tail(&self, bytes_max: usize) {
+        self.history.with(|history| history.set_bytes_max(bytes_max));
+    }
+}
+
+/// Appends a row of the origin at `index`, and compacts its part if that is due.
+#[inline]
+pub(crate) fn push_row(
+    plan: &PinnedPlan<'_>,
+    history: &mut History,
+    now_ns: u64,
+    (index, row): (u16, &TailRow),
+) {
+    if history.push(index, row) {
+        let part = part_of(row.bucket.hash);
+        expire(plan, history, now_ns, part);
+        history.compact(part);
+    }
+}
+
+/// Removes the rows of `part` whose usage no longer counts on any node.
+#[inline(never)]
+fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) {
+    let has_own = plan.has_own_quotas(part);
+    let lifetime_ns = |id: BucketId| match has_own {
+        true => plan.lock(0, id.hash).parameters_of(id).map(|it| it.lifetime_ns()),
+        false => plan.parameters(id.slot).map(|it| it.lifetime_ns()),
+    };
+    // A bucket of the per-request limit loses its parameters when it is full.
+    let fallback_ns = |id: BucketId| plan.rule(id.slot).map_or(0, |_| HORIZON_NS_MIN / 24);
+    history.expire(part, |id, at_ns| {
+        now_ns.saturating_sub(at_ns) < lifetime_ns(id).unwrap_or_else(|| fallback_ns(id))
+    });
+}

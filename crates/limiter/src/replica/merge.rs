@@ -1,0 +1,279 @@
+//! Sends the state of some parts to a peer, and merges the peer's. `bucket/merge.rs` has the rule
+//! for one bucket.
+
+use std::ops::Range;
+
+use super::handle::Replica;
+use super::history::push_row;
+use crate::bucket::{MergeSide, Parameters, ReplicatedBucket};
+use crate::history::sum_rows;
+use crate::model::{
+    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, Slot, Standing, TailRow, VersionVector,
+    When, part_of, segment_start,
+};
+
+/// A difference between two nodes that refills within this time is not worth repairing.
+const SOON_NS: u64 = 5_000_000_000;
+/// A chunk ends after it has searched this many times more buckets than it may list.
+const SEARCH_FACTOR: usize = 16;
+
+impl Replica<'_> {
+    /// Reads the first of `parts`, until the chunk has about `max` entries. `theirs` is what the
+    /// receiver is known to have. If the tail cannot bring that up to date, the scope becomes
+    /// [`ChunkScope::All`].
+    pub fn read_chunk(
+        &self,
+        now_ns: u64,
+        (parts, max): (Range<u16>, usize),
+        theirs: &VersionVector,
+        scope: ChunkScope,
+    ) -> MergeChunk {
+        let (vector, end) = self.history.with(|history| history.origins.run(&parts));
+        let is_enough = theirs.can_catch_up(&vector, self.horizon_ns(now_ns));
+        let scope = if is_enough { scope } else { ChunkScope::All };
+        let parts = parts.start..parts.start;
+        let mut chunk = MergeChunk { parts, vector, scope, states: Vec::new(), rows: Vec::new() };
+        let mut searched = 0;
+        while chunk.parts.end < end
+            && chunk.states.len() + chunk.rows.len() < max
+            && searched / SEARCH_FACTOR < max
+        {
+            let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end).min(end);
+            chunk.parts.end = step.end;
+            searched += self.read_parts(now_ns, &step, theirs, &mut chunk);
+        }
+        chunk
+    }
+
+    /// Appends the buckets and rows of `parts` to `chunk`, and returns how many it has searched.
+    fn read_parts(
+        &self,
+        now_ns: u64,
+        parts: &Range<u16>,
+        theirs: &VersionVector,
+        chunk: &mut MergeChunk,
+    ) -> usize {
+        let rows = self.open_rows(parts, &chunk.vector, theirs);
+        let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
+        let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
+        let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
+        if chunk.scope != ChunkScope::Lacking {
+            ids.extend(self.plan.buckets_in(now_ns, parts));
+        }
+        sort_buckets(&mut ids);
+        self.visit(
+            now_ns,
+            &ids,
+            |id| *id,
+            |shard, id| {
+                let rows = of_bucket(&rows, *id, |row| row.bucket);
+                let is_listed =
+                    chunk.scope == ChunkScope::All || rows.iter().any(|row| is_unseen(&row));
+                let listed = shard.read_replicated(*id, |bucket| {
+                    if is_listed || has_lasting_usage(bucket) {
+                        bucket.read_published(&mut chunk.states);
+                        chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
+                    }
+                });
+                // A full bucket of the per-request limit has no parameters, but its reset must travel.
+                chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
+            },
+        );
+        ids.len() + rows.len()
+    }
+
+    /// Returns the summed rows of `parts` from the segments that `own` or `theirs` has yet to finish.
+    fn open_rows(
+        &self,
+        parts: &Range<u16>,
+        own: &VersionVector,
+        theirs: &VersionVector,
+    ) -> Vec<TailRow> {
+        let is_open = |row: &TailRow| {
+            row.position >= segment_start(own.of(row.origin).seen.min(theirs.of(row.origin).seen))
+        };
+        let mut rows = self.history.with(|history| {
+            parts.clone().flat_map(|part| history.rows(part)).filter(is_open).collect()
+        });
+        sum_rows(&mut rows);
+        rows
+    }
+
+    /// Merges a peer's `chunk`, whose buckets and ticks are translated to this node's. `is_shared`
+    /// tells which limits the peer has.
+    ///
+    /// `choose` gets the base that the vectors suggest. It returns the base to use, or `None` to
+    /// leave those parts alone.
+    pub fn merge(
+        &self,
+        now_ns: u64,
+        mut chunk: MergeChunk,
+        is_shared: impl Fn(Slot) -> bool,
+        mut choose: impl FnMut(MergeBase) -> Option<MergeBase>,
+    ) {
+        chunk.states.sort_by_key(|entry| entry.bucket.hash);
+        sum_rows(&mut chunk.rows);
+        let (mut parts, since_ns) = (chunk.parts.clone(), self.horizon_ns(now_ns));
+        while !parts.is_empty() {
+            let (own, end) = self.history.with(|history| history.origins.run(&parts));
+            let base = choose(MergeBase::of(&own, &chunk.vector, since_ns));
+            if let Some(base) =
+                base.filter(|it| !it.needs_snapshot() || chunk.scope == ChunkScope::All)
+            {
+                let run = PartMerge { parts: parts.start..end, own: &own, chunk: &chunk, base };
+                let new_rows = self.merge_buckets(now_ns, &run, &is_shared);
+                self.history.with(|history| {
+                    history.join(&run.parts, &chunk.vector, since_ns);
+                    for row in new_rows
+                        .iter()
+                        .filter(|it| chunk.vector.of(it.origin).active_ns >= since_ns)
+                    {
+                        if let Some(index) = history.origins.index(row.origin) {
+                            push_row(&self.plan, history, now_ns, (index, row));
+                        }
+                    }
+                });
+            }
+            parts.start = end;
+        }
+    }
+
+    /// Merges the buckets of some parts, and returns the rows that this node has gained.
+    fn merge_buckets(
+        &self,
+        now_ns: u64,
+        run: &PartMerge<'_>,
+        is_shared: impl Fn(Slot) -> bool,
+    ) -> Vec<TailRow> {
+        let PartMerge { parts, own, chunk, base } = run;
+        let own_rows = self.open_rows(parts, own, &chunk.vector);
+        let listed =
+            chunk.states.iter().map(|it| it.bucket).chain(chunk.rows.iter().map(|it| it.bucket));
+        let mut ids: Vec<_> = listed.filter(|id| parts.contains(&part_of(id.hash))).collect();
+        if *base == MergeBase::Theirs {
+            // The buckets that the peer leaves out are full there.
+            ids.extend(
+                self.plan.buckets_in(now_ns, parts).into_iter().filter(|id| is_shared(id.slot)),
+            );
+        }
+        sort_buckets(&mut ids);
+        let (mut new_rows, mut own_entries) = (Vec::new(), Vec::new());
+        self.visit(
+            now_ns,
+            &ids,
+            |id| *id,
+            |shard, id| {
+                let entries = of_bucket(&chunk.states, *id, |it| it.bucket);
+                let their_rows = of_bucket(&chunk.rows, *id, |it| it.bucket);
+                let mut own_rows = of_bucket(&own_rows, *id, |it| it.bucket).to_vec();
+                let (first, mut merged) = (new_rows.len(), None);
+                let is_counted = shard.read_replicated(*id, |bucket| {
+                    own_rows.retain(|row| counts(bucket, row));
+                    new_rows.extend(late_rows(their_rows, (&own_rows, own)));
+                    let units = |row: TailRow| (row.when, row.units);
+                    let own_late: Vec<_> =
+                        late_rows(&own_rows, (their_rows, &chunk.vector)).map(units).collect();
+                    let their_late: Vec<_> = new_rows[first..].iter().copied().map(units).collect();
+                    own_entries.clear();
+                    bucket.read_published(&mut own_entries);
+                    let own = MergeSide { entries: &own_entries, late: &own_late };
+                    merged =
+                        bucket.math().merge([own, MergeSide { entries, late: &their_late }], *base);
+                });
+                if is_counted.is_none() {
+                    new_rows.extend(late_rows(their_rows, (&own_rows, own)));
+                }
+                let demand =
+                    entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
+                if merged.is_some() || demand.is_some() {
+                    let units =
+                        entries.iter().map(|it: &Standing| it.missing.saturating_add(it.charge));
+                    shard.with_room(*id, units.fold(1, i64::saturating_add), |bucket| {
+                        merged.map(|merged| bucket.write_published(merged));
+                        demand.inspect(|entry| bucket.adopt_demand(entry));
+                    });
+                }
+            },
+        );
+        new_rows
+    }
+
+    /// Returns whether a peer that has seen `theirs` may lack usage that the return in `delta`
+    /// cancels. Its bucket would stop at full, and the usage would count when it arrives.
+    pub fn may_overtake(
+        &self,
+        now_ns: u64,
+        (origin, delta): (u64, &Delta),
+        theirs: &VersionVector,
+    ) -> bool {
+        let id = delta.bucket;
+        let is_unseen =
+            |row: &TailRow| row.origin != origin && row.position >= theirs.of(row.origin).seen;
+        let unseen = self.history.with(|history| {
+            let rows = history.rows_of(id).filter(is_unseen);
+            rows.map(|row| row.units).fold(0, i64::saturating_add)
+        });
+        let exceeds = |bucket: &ReplicatedBucket<'_>| {
+            let parameters = bucket.parameters;
+            let used = parameters.full() - bucket.level() - bucket.unpublished_ticks();
+            let refill = parameters.level().map_or(0, |_| parameters.flow(SOON_NS / 10));
+            parameters.signed_ticks(unseen) > used + refill
+        };
+        unseen > 0 && self.plan.lock(now_ns, id.hash).read_replicated(id, exceeds) == Some(true)
+    }
+}
+
+/// Some parts of a chunk, for which this node has one vector.
+struct PartMerge<'a> {
+    parts: Range<u16>,
+    own: &'a VersionVector,
+    chunk: &'a MergeChunk,
+    base: MergeBase,
+}
+
+/// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`. If that
+/// state has seen the start of a row's segment, its own copy of the row comes off.
+fn late_rows<'r>(
+    rows: &'r [TailRow],
+    (copies, vector): (&'r [TailRow], &'r VersionVector),
+) -> impl Iterator<Item = TailRow> + 'r {
+    let is_late = |row: &&TailRow| {
+        let version = vector.of(row.origin);
+        row.position >= version.seen.max(version.dropped)
+    };
+    rows.iter().filter(is_late).map(|row| {
+        let key = |it: &TailRow| (it.origin, segment_start(it.position), it.when);
+        let is_log = matches!(row.when, When::At { .. });
+        let copy = if is_log { None } else { copies.iter().find(|it| key(it) == key(row)) };
+        TailRow { units: row.units.saturating_sub(copy.map_or(0, |it| it.units)), ..*row }
+    })
+}
+
+/// Whether the usage in `row` can still count on some node.
+fn counts(bucket: &ReplicatedBucket<'_>, row: &TailRow) -> bool {
+    bucket.now.ns.saturating_sub(row.at_ns) < bucket.parameters.lifetime_ns()
+        && bucket.still_counts(row.when)
+}
+
+/// Whether a difference from this bucket would last. Slots follow the ledger instead.
+fn has_lasting_usage(bucket: &ReplicatedBucket<'_>) -> bool {
+    let parameters: &Parameters = bucket.parameters;
+    match parameters.counter() {
+        Some(counter) => {
+            !counter.has_slots() && parameters.refill_ns(parameters.capacity()) > SOON_NS
+        }
+        None => parameters.full() - bucket.level() > parameters.flow(SOON_NS),
+    }
+}
+
+/// Sorts buckets by shard, and removes duplicates.
+fn sort_buckets(ids: &mut Vec<BucketId>) {
+    ids.sort_unstable_by_key(|id| id.hash.rotate_left(32));
+    ids.dedup_by_key(|id| id.hash);
+}
+
+/// Returns the `items` of the bucket `id`. They must be sorted by hash.
+fn of_bucket<T>(items: &[T], id: BucketId, bucket: impl Fn(&T) -> BucketId) -> &[T] {
+    let from = &items[items.partition_point(|it| bucket(it).hash < id.hash)..];
+    &from[..from.partition_point(|it| bucket(it).hash == id.hash)]
+}
