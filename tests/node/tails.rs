@@ -50,7 +50,7 @@ fn the_tail_grows_with_keys_and_origins_up_to_its_bound() {
     assert_eq!((left(&nodes[2], "7"), metric("tail_overflows_total")), (89, 0));
     relay.isolate(2);
     await_isolated(&nodes, 2);
-    debit(&nodes[0], 8 * KEYS);
+    debit(&nodes[0], 12 * KEYS);
     relay.rejoin(2);
     await_connected(&nodes);
     wait_until("the tail to overflow", PATIENCE, || metric("tail_overflows_total") > 0);

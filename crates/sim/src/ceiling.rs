@@ -73,9 +73,14 @@ mod tests {
     use crate::simulation::Simulation;
 
     /// Makes three nodes overshoot slightly.
-    const ATTACK: &str = "N=3 seed=749379 mode=balanced burst=1000 window=3600000 wait=5 \
-                          delay=1000 jitter=500 loss=0 ask=273116:7:0:56:10:10000:10000 \
-                          ask=273129:7:0:1001:2:1284:-2000 ask=274833:7:0:1000:1:0:-2000";
+    const ATTACK: &str = "N=3 seed=415314 mode=balanced burst=1000 window=1000 wait=20 delay=1000 \
+                          jitter=0 loss=0 ask=0:2:0:8:360:109215:10000 \
+                          ask=21541:7:0:959:1:88369:-2000 ask=22946:7:0:9:582:46705:-2000 \
+                          ask=34101:7:0:469:1:90142:-2000 ask=41971:7:0:469:1:88369:0";
+
+    /// No node withholds an acknowledgement for its single check.
+    const ONE_CHECK: &str = "N=3 seed=1 mode=balanced burst=1000 window=1000 wait=5 delay=1000 \
+                             jitter=500 loss=0 ask=0:1:0:1:1:0:0";
 
     #[test]
     fn only_an_overshoot_above_the_ceiling_is_a_violation() {
@@ -108,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_time_of_the_slowest_acknowledgement_is_measured() {
-        let attack = Attack::parse(ATTACK).unwrap();
+        let attack = Attack::parse(ONE_CHECK).unwrap();
         let slow = |delay_us| {
             let record = Simulation::run(Attack { delay_us, ..attack.clone() }.scenario()).unwrap();
             record.acknowledged_ns

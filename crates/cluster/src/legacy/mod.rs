@@ -45,6 +45,8 @@ struct OldLink {
     position: u64,
     /// Its position at its resync, once that has arrived.
     resync_position: Option<u64>,
+    /// Whether this node has applied any usage from its resync.
+    has_backlog: bool,
     /// Present while this node may lack usage that the peer's backlog does not have.
     waiting: Option<WaitingBatches>,
 }
@@ -87,7 +89,8 @@ impl OldPeers {
             is_synced && members.was_reachable(peer) && greeting.members.contains(&cx.config.node);
         let waiting = (greeting.is_synced && !has_backlog).then(WaitingBatches::default);
         let position = position_of(members.peer(peer).cursor.next);
-        self.links.insert(peer, OldLink { position, resync_position: None, waiting });
+        self.links
+            .insert(peer, OldLink { position, resync_position: None, has_backlog: false, waiting });
         // A starting peer will load a snapshot, which has the usage of every synced node.
         if greeting.is_synced || !is_synced {
             let from = if received.incarnation == cx.incarnation { received.next } else { 0 };
@@ -144,7 +147,20 @@ impl OldPeers {
         }
         link.position = place.positions.end;
         if link.waiting.is_none() {
-            cx.limiter.replica().receive_backlog(cx.now_ns, &place, sums);
+            let replica = cx.limiter.replica();
+            replica.receive_backlog(cx.now_ns, sums);
+            link.has_backlog |= !sums.is_empty();
+            if let Some(end) = link.resync_position {
+                // The backlog stands for the peer's batches so far, as if their rows were dropped.
+                replica.record(
+                    cx.now_ns,
+                    &BatchPlace { origin, previous: 0, positions: 0..end },
+                    &[],
+                );
+                replica.drop_tail(
+                    |other, _| if other == origin && link.has_backlog { end } else { 0 },
+                );
+            }
         }
     }
 

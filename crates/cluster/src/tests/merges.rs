@@ -275,3 +275,46 @@ fn survivors_get_the_whole_limit_back_only_with_the_setting() {
         assert_eq!(["a", "b"].map(|name| fleet.net.remaining(name)), [left; 2]);
     }
 }
+
+#[test]
+fn a_reset_of_units_that_have_refilled_since_cancels_no_newer_usage() {
+    let rate = limiter::Rate { count: 6, period_ns: SECOND };
+    let mut fleet = Fleet::each(3).next().unwrap();
+    fleet.quota = Quota::TokenBucket { rate, burst: 300 };
+    for name in ["a", "b", "c"] {
+        fleet.stop(name);
+    }
+    ["a", "b", "c"].into_iter().for_each(|name| fleet.start_empty(name));
+    fleet.net.run(4 * SECOND);
+    fleet.spend("a", 240);
+    fleet.cut_off("c");
+    fleet.net.reset("c", b"alice");
+    for _ in 0..45 {
+        fleet.net.spend_key("a", b"other", 1);
+        fleet.net.run(SECOND);
+    }
+    assert_eq!(fleet.net.spend("c", 90), 90);
+    fleet.net.reconnect();
+    fleet.net.run(4 * SECOND);
+    let used = ["a", "b", "c"].map(|name| 300 - fleet.net.level_key(name, b"alice"));
+    assert!(used.iter().all(|used| (66..=72).contains(used)), "{used:?}");
+}
+
+#[test]
+fn a_limit_that_a_reload_has_removed_gets_no_usage_back_from_a_merge() {
+    for mut fleet in Fleet::each(2) {
+        fleet.cut_off("b");
+        fleet.spend("a", 60);
+        fleet.spend("b", 30);
+        for (limit, name) in [("other", "a"), ("l", "a"), ("other", "b"), ("l", "b")] {
+            let limits = vec![Limit::new(limit, fleet.quota.clone())];
+            let (plan, now_ns) = (
+                limiter::Plan::compile(limits, limiter::Unmatched::Allow).unwrap(),
+                fleet.net.now_ns,
+            );
+            fleet.net.node(name).limiter.replace(now_ns, plan).unwrap();
+            fleet.net.run(MS);
+        }
+        fleet.assert_used(0);
+    }
+}

@@ -8,7 +8,7 @@ use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
 use crate::algorithm::{Algorithm, Counter, Now};
-use crate::model::{LOG_MAX, MergeBase, Standing, When};
+use crate::model::{LOG_MAX, MergeBase, Standing, TailRow, When};
 
 /// A peer's usage is older by its transit. Up to this much of its refill is no difference.
 const TRANSIT_NS: u64 = 200_000_000;
@@ -23,8 +23,8 @@ pub(crate) type TimedTicks = Vec<(When, i128)>;
 pub(crate) struct MergeSide<'a> {
     /// Its published usage.
     pub(crate) entries: &'a [Standing],
-    /// The units in its tail that the other node has not seen.
-    pub(crate) late: &'a [(When, i64)],
+    /// The rows in its tail that the other node has not seen.
+    pub(crate) late: &'a [TailRow],
 }
 
 /// The published usage of a bucket.
@@ -97,10 +97,9 @@ impl UsageMath<'_> {
         let usage =
             entries.iter().map(|it| (it.when, i128::from(it.missing) + i128::from(it.charge)));
         let total = self.plus(Spent::Nothing, &usage.collect::<Vec<_>>());
-        let mut late: TimedTicks = late
-            .iter()
-            .map(|(when, units)| (*when, self.parameters.signed_ticks(*units)))
-            .collect();
+        let refilled = self.refilled_returns(late);
+        let mut late: TimedTicks =
+            late.iter().map(|row| (row.when, self.parameters.signed_ticks(row.units))).collect();
         late.sort_unstable_by_key(|(when, _)| *when);
         late.dedup_by(|next, sum| {
             let is_same = next.0 == sum.0 || self.parameters.level().is_some();
@@ -109,11 +108,22 @@ impl UsageMath<'_> {
         });
         if let (Some(_), [(_, ticks)]) = (self.parameters.level(), &mut late[..]) {
             // The rest of the late usage has refilled at its holder.
-            *ticks = (*ticks).clamp(i64::MIN.into(), self.missing(&total).into());
+            *ticks = (*ticks + refilled).clamp(i64::MIN.into(), self.missing(&total).into());
         }
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
         SummedSide { entries, total, late }
+    }
+
+    /// The whole units, in ticks, that `late` rows have returned to a level, and that the other side
+    /// has refilled since. They must not cancel newer usage too.
+    fn refilled_returns(self, late: &[TailRow]) -> i128 {
+        let parameters = self.parameters;
+        let refilled = |row: &TailRow| {
+            let refill = parameters.units(parameters.flow(self.now.ns.saturating_sub(row.at_ns)));
+            parameters.signed_ticks(saturated(refill.min(-i128::from(row.units))))
+        };
+        late.iter().filter(|row| row.units < 0).map(refilled).max().unwrap_or(0)
     }
 
     /// The usage of `side` that the other side has not seen.

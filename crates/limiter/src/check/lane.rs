@@ -183,6 +183,15 @@ impl<'p> RuleLane<'p> {
         }
     }
 
+    /// Whether a deferred check must wait here until the reservation of another check has ended.
+    pub(super) fn must_queue(&mut self, request: &mut LockedRequest<'_, 'p>) -> bool {
+        let (Counting::Replicated(share), true) = (&self.counting, self.refuses()) else {
+            return false;
+        };
+        let parameters = request.shards[self.shard].replicated(&mut self.bucket).parameters;
+        share.must_queue(parameters, self.matched.cost)
+    }
+
     /// Makes, keeps or releases the reservation of a refused check. See [`RefusedCheck`].
     pub(super) fn reserve(
         &mut self,

@@ -17,7 +17,14 @@ pub(super) fn handle_refusal<'p>(
     let may_pass = lanes.iter().filter(|lane| lane.refuses()).all(RuleLane::is_short);
     let is_deferred = intent.may_defer && is_worth_waiting(lanes);
     let is_several = lanes.iter().filter(|lane| !lane.matched.rule.shadow).count() > 1;
-    lanes.iter_mut().for_each(|lane| lane.reserve(request, may_pass, is_deferred, is_several));
+    // A check that queues in one limit reserves in no other, or two could wait for each other.
+    let mut queues =
+        |lane: &mut RuleLane<'p>| is_deferred && is_several && lane.must_queue(request);
+    let queues_in = lanes.iter_mut().position(&mut queues);
+    for (index, lane) in lanes.iter_mut().enumerate() {
+        let may_pass = may_pass && queues_in.is_none_or(|it| it == index);
+        lane.reserve(request, may_pass, is_deferred, is_several);
+    }
     if !is_deferred {
         let short = || lanes.iter().filter(|lane| lane.refuses() && lane.is_short());
         short().for_each(|lane| lane.matched.rule.counters().add(RuleEvent::ShareDenied, 1));
@@ -29,7 +36,8 @@ pub(super) fn handle_refusal<'p>(
     if !intent.is_retry {
         sync.count(SyncEvent::Deferred);
     }
-    let waits_for = lanes.iter().find(|lane| lane.refuses()).expect("a rule refuses").bucket.id;
+    let waits_in = queues_in.or_else(|| lanes.iter().position(RuleLane::refuses));
+    let waits_for = lanes[waits_in.expect("a rule refuses")].bucket.id;
     let matches = lanes.iter().map(|lane| {
         let RuleMatch { rule, hash, cost, is_reserved } = lane.matched;
         TicketMatch { slot: rule.slot, rule_id: rule.id, hash, cost, is_reserved }

@@ -135,8 +135,15 @@ impl PackedRow {
         BucketId { slot: self.slot, hash: self.hash }
     }
 
-    fn key(&self) -> (u64, u16, u64, u64, u32) {
-        (self.hash, self.origin, segment_start(self.position), self.start_ms, self.length)
+    fn key(&self) -> (u64, u16, u64, u64, u32, bool) {
+        (
+            self.hash,
+            self.origin,
+            segment_start(self.position),
+            self.start_ms,
+            self.length,
+            self.units < 0,
+        )
     }
 }
 
@@ -150,10 +157,10 @@ fn pack_length(length_ms: u64) -> u32 {
     }
 }
 
-/// Sorts `rows` by bucket, and adds up those of one origin, segment and window. The rows of a log
+/// Sorts `rows` by bucket, and adds up those with the same [`TailRow::sum_key`]. The rows of a log
 /// stay apart, because nodes date them differently.
 pub(crate) fn sum_rows(rows: &mut Vec<TailRow>) {
-    let key = |row: &TailRow| (row.bucket.hash, row.origin, segment_start(row.position), row.when);
+    let key = |row: &TailRow| (row.bucket.hash, row.sum_key());
     rows.sort_by_key(key);
     rows.dedup_by(|row, sum| {
         let is_same = !matches!(row.when, When::At { .. }) && key(row) == key(sum);

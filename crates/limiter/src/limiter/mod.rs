@@ -80,7 +80,12 @@ impl Limiter {
     /// # Errors
     /// See [`ReplaceError`]. The previous plan stays active.
     pub fn replace(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
+        let before: Vec<_> =
+            self.state.plan().rules().iter().map(|rule| (rule.slot, rule.id)).collect();
         let replaced = self.state.reload(now_ns, plan)?;
+        if self.state.sync.is_some() {
+            self.replica().drop_removed_rows(&before);
+        }
         self.commands.reapply(&self.state, now_ns);
         keeper::handle_reload(&self.state);
         Ok(replaced)

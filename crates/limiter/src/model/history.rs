@@ -112,6 +112,14 @@ pub struct TailRow {
     pub at_ns: u64,
 }
 
+impl TailRow {
+    /// The rows of a bucket add up if they have the same origin, segment, window and sign. Returns
+    /// stay apart from usage, because a refill makes them worth less.
+    pub(crate) fn sum_key(&self) -> (u64, u64, When, bool) {
+        (self.origin, segment_start(self.position), self.when, self.units < 0)
+    }
+}
+
 /// The place of a batch among those of its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchPlace {

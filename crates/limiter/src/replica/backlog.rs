@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::handle::Replica;
 use crate::bucket::{ReplicatedBucket, saturated};
 use crate::history::sum_rows;
-use crate::model::{BatchPlace, Delta, PARTS, Sum, TailRow};
+use crate::model::{PARTS, Sum, TailRow};
 
 impl Replica<'_> {
     /// Returns the usage of `origin` at `positions`, which must begin with a segment.
@@ -38,32 +38,19 @@ impl Replica<'_> {
         rows.into_iter().filter_map(sum).collect()
     }
 
-    /// Applies a part of a peer's backlog like a batch at `place`.
-    pub fn receive_backlog(&self, now_ns: u64, place: &BatchPlace, sums: &[Sum]) {
-        let mut deltas = Vec::with_capacity(sums.len());
+    /// Applies a part of a peer's backlog. It gets no rows, because other nodes have the same usage
+    /// in those of its batches.
+    pub fn receive_backlog(&self, now_ns: u64, sums: &[Sum]) {
         self.visit(
             now_ns,
             sums,
             |sum| sum.bucket,
             |shard, &Sum { bucket, ticks, when }| {
-                let spent = shard.with_room(bucket, ticks, |bucket| {
+                shard.with_room(bucket, ticks, |bucket| {
                     bucket.allow_debt(ticks.into());
                     bucket.charge_remote(ticks.into(), when);
-                    let unit = bucket.parameters.ticks(1);
-                    saturated((i128::from(ticks) + unit / 2).div_euclid(unit))
                 });
-                let delta = |spent| Delta {
-                    bucket,
-                    spent,
-                    demand: 0,
-                    shift: 0,
-                    reserved: None,
-                    level: None,
-                    when,
-                };
-                deltas.extend(spent.map(delta));
             },
         );
-        self.record(now_ns, place, &deltas);
     }
 }

@@ -1,9 +1,11 @@
 //! Records batches in the history, and keeps its tail small.
 
+use std::collections::BTreeSet;
+
 use super::handle::Replica;
 use crate::history::History;
 use crate::model::{
-    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, TailRow,
+    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, Slot, TailRow,
     VersionVector, part_of,
 };
 use crate::plan::Rule;
@@ -45,6 +47,18 @@ impl Replica<'_> {
     /// Drops the segments of each origin that end before the position that `before` returns.
     pub fn drop_tail(&self, before: impl Fn(u64, OriginVersion) -> u64) {
         self.history.with(|history| history.drop_before(before));
+    }
+
+    /// Removes the rows of the rules that a reload has removed. `before` has the slot and the
+    /// identity of each earlier rule.
+    pub(crate) fn drop_removed_rows(&self, before: &[(Slot, u64)]) {
+        let is_removed =
+            |(slot, id): &&(Slot, u64)| self.plan.rule(*slot).is_none_or(|it| it.id != *id);
+        let removed: BTreeSet<_> =
+            before.iter().filter(is_removed).map(|(slot, _)| *slot).collect();
+        for part in (0..PARTS).filter(|_| !removed.is_empty()) {
+            self.history.with(|history| history.expire(part, |id, _| !removed.contains(&id.slot)));
+        }
     }
 
     /// Makes the history claim nothing of `origin`, which must have no rows.

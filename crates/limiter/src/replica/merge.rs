@@ -170,15 +170,14 @@ impl Replica<'_> {
                 let is_counted = shard.read_replicated(*id, |bucket| {
                     own_rows.retain(|row| counts(bucket, row));
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
-                    let units = |row: TailRow| (row.when, row.units);
                     let own_late: Vec<_> =
-                        late_rows(&own_rows, (their_rows, &chunk.vector)).map(units).collect();
-                    let their_late: Vec<_> = new_rows[first..].iter().copied().map(units).collect();
+                        late_rows(&own_rows, (their_rows, &chunk.vector)).collect();
                     own_entries.clear();
                     bucket.read_published(&mut own_entries);
                     let own = MergeSide { entries: &own_entries, late: &own_late };
-                    merged =
-                        bucket.math().merge([own, MergeSide { entries, late: &their_late }], *base);
+                    merged = bucket
+                        .math()
+                        .merge([own, MergeSide { entries, late: &new_rows[first..] }], *base);
                 });
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
@@ -241,11 +240,12 @@ fn late_rows<'r>(
         let version = vector.of(row.origin);
         row.position >= version.seen.max(version.dropped)
     };
-    rows.iter().filter(is_late).map(|row| {
-        let key = |it: &TailRow| (it.origin, segment_start(it.position), it.when);
+    rows.iter().filter(is_late).filter_map(|row| {
         let is_log = matches!(row.when, When::At { .. });
-        let copy = if is_log { None } else { copies.iter().find(|it| key(it) == key(row)) };
-        TailRow { units: row.units.saturating_sub(copy.map_or(0, |it| it.units)), ..*row }
+        let copy =
+            if is_log { None } else { copies.iter().find(|it| it.sum_key() == row.sum_key()) };
+        let units = row.units.saturating_sub(copy.map_or(0, |it| it.units));
+        (units != 0).then_some(TailRow { units, ..*row })
     })
 }
 

@@ -80,11 +80,10 @@ fn a_node_corrects_its_slots_from_the_records() {
     for (ticks, wrong) in [(-1, 0), (1, 2)] {
         violations(|simulation| {
             let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
-            let untraced = limiter::BatchPlace { origin: 0, previous: 0, positions: 0..0 };
             let sums = [Sum { bucket, ticks, when: When::At { ns } }];
-            process.limiter.replica().receive_backlog(ns, &untraced, &sums);
+            process.limiter.replica().receive_backlog(ns, &sums);
             assert_eq!(simulation.used(1, bucket, 40), wrong);
-            simulation.run_to(simulation.now_ns + 2 * SECOND);
+            simulation.run_to(simulation.now_ns + SECOND);
             assert_eq!(simulation.used(1, bucket, 40), 1);
         });
     }

@@ -222,6 +222,11 @@ impl Share {
         }
     }
 
+    /// Whether this node's reservation for another cost keeps a deferred check from making its own.
+    pub(crate) fn must_queue(&self, parameters: &Parameters, units: u64) -> bool {
+        self.has_reservation() && !self.may_reserve(parameters, units, true)
+    }
+
     /// Whether a check of `units` gets a reservation without waiting for another one to end.
     fn may_reserve_now(&self, parameters: &Parameters, units: u64) -> bool {
         match self.reservation.filter(|own| own.cost == units) {

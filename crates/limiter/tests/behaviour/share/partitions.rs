@@ -274,8 +274,7 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     for hash in 1..400_u64 {
         let bucket = bucket(hash.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let sum = Sum { bucket, ticks: i64::MAX, when: When::At { ns: START } };
-        let place = BatchPlace { origin: 1, previous: 0, positions: hash..hash + 1 };
-        node.replica().receive_backlog(START, &place, &[sum]);
+        node.replica().receive_backlog(START, &[sum]);
         is_within();
     }
     assert!(node.share_counts().dropped > 0);

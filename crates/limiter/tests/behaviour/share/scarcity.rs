@@ -166,9 +166,14 @@ fn passing(limits: &[Limit], round_trip_ns: u64, costs: &[u64]) -> Vec<bool> {
     let group = Group::of_all(3, limits);
     let node = &group.nodes[0];
     node.sync_state().set_round_trip(RoundTrip { least_ns: round_trip_ns, ..RoundTrip::default() });
+    passing_in(&group, 0, costs)
+}
+
+fn passing_in(group: &Group, at: usize, costs: &[u64]) -> Vec<bool> {
+    let node = &group.nodes[at];
     let check = |cost: &u64| node.check(START, &alice().with_cost(*cost), true).unwrap();
     let mut answers: Vec<_> = costs.iter().map(check).collect();
-    for _ in 0..=costs.len() {
+    for _ in 0..=2 * costs.len() {
         group.sync_round(START);
         let retry = |answer| match answer {
             Answer::Held(ticket) => node.retry(START, ticket, false),
@@ -206,6 +211,21 @@ fn a_check_that_does_not_fit_takes_nothing_from_those_before_or_after_it() {
             let passed = passing(&limits[..count], round_trip_ns, costs);
             assert_eq!(passed, exact, "{count} of {quota:?}, {costs:?}, {round_trip_ns} ns");
         }
+    }
+}
+
+/// Each of two checks held the reservation of one limit, and waited for that of the other.
+#[test]
+fn checks_of_different_costs_under_two_limits_never_wait_for_each_other() {
+    let limits = [("a", 10_000), ("b", 12_000)]
+        .map(|(name, burst)| Limit::new(name, bucket(burst, burst, HOUR)));
+    for step in 0..300_u64 {
+        let group = Group::of_all(3, &limits);
+        group.nodes[0].decide(START, &alice().with_op(Op::Debit).with_cost(3_800)).unwrap();
+        group.sync_round(START);
+        let costs = [(742, 900), (346, 600), (2_512, 2_600), (597, 2_000)]
+            .map(|(cost, end)| (cost + step * cost * 7) % end + 1);
+        assert_eq!(passing_in(&group, 1, &costs), [true; 4], "{costs:?}");
     }
 }
 
