@@ -183,13 +183,13 @@ impl<'p> RuleLane<'p> {
         }
     }
 
-    /// Whether a deferred check must wait here until the reservation of another check has ended.
+    /// Whether a deferred check must wait here until a reservation ends, on this node or on a peer.
     pub(super) fn must_queue(&mut self, request: &mut LockedRequest<'_, 'p>) -> bool {
         let (Counting::Replicated(share), true) = (&self.counting, self.refuses()) else {
             return false;
         };
         let parameters = request.shards[self.shard].replicated(&mut self.bucket).parameters;
-        share.must_queue(parameters, self.matched.cost)
+        !share.may_reserve(parameters, self.matched.cost, true)
     }
 
     /// Makes, keeps or releases the reservation of a refused check. See [`RefusedCheck`].

@@ -200,7 +200,7 @@ impl Share {
     ///
     /// Every deferred check reserves. Any other does so only if an acknowledgement of its demand
     /// may not earn the units for its client's retry.
-    pub(super) fn may_reserve(
+    pub(crate) fn may_reserve(
         &self,
         parameters: &Parameters,
         units: u64,
@@ -220,11 +220,6 @@ impl Share {
                     && self.has_free(cost - parameters.ticks(own.units()))
             }
         }
-    }
-
-    /// Whether this node's reservation for another cost keeps a deferred check from making its own.
-    pub(crate) fn must_queue(&self, parameters: &Parameters, units: u64) -> bool {
-        self.has_reservation() && !self.may_reserve(parameters, units, true)
     }
 
     /// Whether a check of `units` gets a reservation without waiting for another one to end.
