@@ -48,6 +48,8 @@ fn usage_counts_once_on_three_and_five_nodes() {
 
 /// A key of one algorithm.
 type CountedKey = (&'static str, String);
+/// The least and the most units that each key has used.
+type RightUsage = BTreeMap<CountedKey, (u64, u64)>;
 
 /// A unit that a node has admitted, or may have admitted without an answer.
 struct Admission {
@@ -78,8 +80,7 @@ fn live(size: usize, seed: u64, goes_on: impl Fn(usize, Duration) -> bool) {
         (fleet.start().into_iter().map(Some).collect(), Rng::new(seed), Stopwatch::start());
     let mut it =
         LivingFleet { fleet, relay, nodes, rng, clock, kills: Vec::new(), faults: BTreeMap::new() };
-    // The least and the most units that each key has used, and whether each key is banned.
-    let (mut right, mut bans) = (BTreeMap::<CountedKey, (u64, u64)>::new(), BTreeMap::new());
+    let (mut right, mut bans) = (RightUsage::new(), BTreeMap::new());
     let (mut admitted, mut in_doubt, mut round) = (0, 0, 0);
     while goes_on(round, clock.elapsed()) {
         it.replace_a_folder();
@@ -155,11 +156,11 @@ impl LivingFleet {
         &self,
         node: usize,
         round: usize,
-        (right, bans): (&mut BTreeMap<CountedKey, (u64, u64)>, &mut BTreeMap<String, bool>),
+        (right, bans): (&mut RightUsage, &mut BTreeMap<String, bool>),
     ) {
         let mut connection = self.nodes[node].as_ref().expect("all nodes run").connection();
         let mut command = |name: &str, body| {
-            assert!(post(&mut connection, &format!("/v1/keys/{name}"), &body).is_some())
+            assert!(post(&mut connection, &format!("/v1/keys/{name}"), &body).is_some());
         };
         let is_due = |key: &str| round > 0 && key.starts_with(&format!("{}-1", round - 1));
         for ((endpoint, key), used) in right.iter_mut().filter(|((_, key), _)| is_due(key)) {
@@ -278,12 +279,7 @@ fn post(connection: &mut HttpConnection, path: &str, body: &Value) -> Option<Val
 
 /// Waits until all nodes agree on a right usage of every key, and on the bans. That usage is the
 /// right one from then on.
-fn judge(
-    nodes: &[Node],
-    right: &mut BTreeMap<CountedKey, (u64, u64)>,
-    bans: &BTreeMap<String, bool>,
-    when: &str,
-) {
+fn judge(nodes: &[Node], right: &mut RightUsage, bans: &BTreeMap<String, bool>, when: &str) {
     let (clock, mut connections) =
         (Stopwatch::start(), nodes.iter().map(Node::connection).collect::<Vec<_>>());
     let mut peek = |endpoint: &str, key: &str| {

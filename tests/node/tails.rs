@@ -30,7 +30,7 @@ fn the_tail_grows_with_keys_and_origins_up_to_its_bound() {
     let nodes = fleet.start();
     let metric = |name: &str| nodes[0].metrics().sum(&format!("rlnode_cluster_{name}"), &[]);
     let report = |when: &str| {
-        process::report(&format!("{when}: {} bytes of tail for {KEYS} keys", metric("tail_bytes")))
+        process::report(&format!("{when}: {} bytes of tail for {KEYS} keys", metric("tail_bytes")));
     };
     debit(&nodes[0], KEYS);
     report("after a cold start, one origin");
@@ -65,7 +65,7 @@ fn thirty_two_nodes_that_start_at_once_load_few_snapshots_and_stay_whole() {
     let nodes: Vec<_> = names.iter().map(|name| fleet.spawn(name)).collect();
     let nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
     nodes.iter().for_each(|node| {
-        _ = node.client(Listener::Stream).decide(&check("GET /", "k").with_op(Op::Debit))
+        _ = node.client(Listener::Stream).decide(&check("GET /", "k").with_op(Op::Debit));
     });
     await_connected(&nodes);
     let splits = || nodes.iter().map(|node| node.cluster()["splits"].as_u64()).collect::<Vec<_>>();

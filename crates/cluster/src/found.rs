@@ -65,7 +65,7 @@ pub const WORST: [Worst; 7] = [
             permille: 527,
             class: "disturbed",
             seed: 16,
-            units: 68,
+            units: 73,
             units_class: "disturbed",
             units_seed: 17,
         },
@@ -78,7 +78,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 749,
+            permille: 754,
             class: "disturbed",
             seed: 18,
             units: 50,
@@ -97,7 +97,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 525,
+            permille: 531,
             class: "disturbed",
             seed: 16,
             units: 49,
@@ -129,10 +129,10 @@ pub const WORST: [Worst; 7] = [
             seed: 16,
             units: 6,
             units_class: "undisturbed",
-            units_seed: 5,
+            units_seed: 17,
         },
         disturbed: Find {
-            permille: 517,
+            permille: 500,
             class: "disturbed",
             seed: 16,
             units: 29,
@@ -148,7 +148,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 23,
         },
         fast_disturbed: Find {
-            permille: 723,
+            permille: 728,
             class: "disturbed",
             seed: 18,
             units: 24,
@@ -159,7 +159,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 7,
         undisturbed: Find {
-            permille: 81,
+            permille: 97,
             class: "undisturbed",
             seed: 16,
             units: 10,
@@ -167,7 +167,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 850,
+            permille: 500,
             class: "disturbed",
             seed: 16,
             units: 4,
@@ -194,18 +194,18 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 74,
+            permille: 63,
             class: "undisturbed",
-            seed: 4,
+            seed: 16,
             units: 9,
             units_class: "undisturbed",
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 512,
+            permille: 513,
             class: "disturbed",
             seed: 16,
-            units: 63,
+            units: 66,
             units_class: "disturbed",
             units_seed: 17,
         },
@@ -218,7 +218,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 731,
+            permille: 736,
             class: "disturbed",
             seed: 18,
             units: 64,
@@ -229,7 +229,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 32,
         undisturbed: Find {
-            permille: 60,
+            permille: 59,
             class: "undisturbed",
             seed: 16,
             units: 0,
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "9344fc2", runs: 64_161 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "78e6f73", runs: 73_283 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.

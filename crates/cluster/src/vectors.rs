@@ -83,7 +83,7 @@ impl VectorExchange {
             std::mem::replace(&mut self.reported_hold_ns, hold_until_ns) == hold_until_ns;
         if !(changes.is_empty() && is_same_hold) {
             let frame = encode(|out| {
-                write_merge(out, cx.now_ns, &MergeStep::Report { changes, hold_until_ns })
+                write_merge(out, cx.now_ns, &MergeStep::Report { changes, hold_until_ns });
             });
             for peer in self.merging().iter() {
                 cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, Arc::clone(&frame));

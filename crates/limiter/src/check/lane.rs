@@ -47,6 +47,7 @@ pub(super) struct RuleLane<'p> {
 /// What counts the request for one rule.
 // An explicit tag is cheaper to test than a niche.
 #[repr(u8)]
+#[expect(clippy::large_enum_variant, reason = "a box would allocate for every check of a member")]
 pub(super) enum Counting {
     /// The key's bucket, which this node counts alone.
     Local,

@@ -390,7 +390,7 @@ impl<'s> LockedShard<'s> {
     /// Calls `act` for the unreplicated usage of each bucket.
     pub(crate) fn for_each_unreplicated(&mut self, act: impl Fn(&mut Unreplicated)) {
         self.shard.update_unreplicated(|_, record, _| {
-            record.usage.unreplicated.iter_mut().for_each(|it| act(it))
+            record.usage.unreplicated.iter_mut().for_each(|it| act(it));
         });
     }
 

@@ -27,7 +27,7 @@ impl Journal {
             }
             Note::Refused { .. } => self.refused(now_ns, note.to_string()),
             Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } | Note::Forked { .. } => {
-                warn!("{note}")
+                warn!("{note}");
             }
             Note::TailFull => self.refused(now_ns, note.to_string()),
             Note::Clock { peer, is_off, .. } => {
