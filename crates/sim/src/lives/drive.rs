@@ -248,7 +248,8 @@ impl LifeDriver {
     fn tend(&mut self, node: usize) -> Result<(), String> {
         let (now_ns, is_awake) = (self.simulation.now_ns, self.is_awake(node));
         let local_ns = self.simulation.scenario.clocks[node].local(now_ns);
-        let others = self.hosts.len() - 1;
+        let (others, resumed_ns) =
+            (self.hosts.len() - 1, self.simulation.nodes[node].paused_until_ns);
         if let Some(process) =
             self.simulation.nodes[node].process.as_mut().filter(|it| it.ends.len() >= others)
         {
@@ -271,8 +272,10 @@ impl LifeDriver {
                 } else {
                     host.folder.0.step(&process.limiter, local_ns, SaveScope::Lasting);
                 }
-                // A journal leaves out what no batch has carried yet. A silent peer delays batches.
-                host.folder.1 = host.folder.1.max(now_ns.saturating_sub(UNPUBLISHED_NS));
+                // A journal leaves out what no batch has carried yet. Silent peers and pauses delay batches.
+                if now_ns >= resumed_ns + UNPUBLISHED_NS {
+                    host.folder.1 = host.folder.1.max(now_ns - UNPUBLISHED_NS);
+                }
                 host.save_at_ns = now_ns + SECOND;
             }
             (HostPhase::Stopping(limiter, successor), None) => {
