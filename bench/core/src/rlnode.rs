@@ -3,8 +3,8 @@
 use std::hint::black_box;
 
 use limiter::{
-    Decision, Limit, Limiter, Members, Plan, Quota, Rate, Request, RequestError, ShareConfig,
-    StoreConfig, StorePart, Terms, Unmatched, View, ViewMember, WhenFull, member_id,
+    Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, ShareConfig, StoreConfig,
+    StorePart, Terms, Unmatched, View, ViewMember, WhenFull, member_id,
 };
 
 use crate::CoreResult;
@@ -103,8 +103,7 @@ impl RlnodeLimiter {
         let mut next = self.variant.is_member().then_some(StorePart::START);
         while let Some(from) = next {
             let part = (from, DELTAS_PER_BATCH);
-            next =
-                self.limiter.replica().collect_due(now_ns, Members::EMPTY, true, part, &mut deltas);
+            next = self.limiter.replica().collect_due(now_ns, true, part, &mut deltas);
             self.limiter.replica().acknowledged(now_ns, &deltas);
             published += deltas.len();
             deltas.clear();
