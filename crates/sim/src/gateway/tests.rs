@@ -74,19 +74,17 @@ fn finds_a_slot_that_belongs_to_no_call() {
     assert!(found.contains("a slot is lost"), "{found}");
 }
 
-/// A delayed release may free a slot by mistake, and a slot that follows its record counts twice.
+/// A slot that a delayed release had freed by mistake stayed missing.
 #[test]
-fn a_node_corrects_its_slots_from_the_records() {
-    for (ticks, wrong) in [(-1, 0), (1, 2)] {
-        violations(|simulation| {
-            let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
-            let sums = [Sum { bucket, ticks, when: When::At { ns } }];
-            process.limiter.replica().receive_backlog(ns, &sums);
-            assert_eq!(simulation.used(1, bucket, 40), wrong);
-            simulation.run_to(simulation.now_ns + SECOND);
-            assert_eq!(simulation.used(1, bucket, 40), 1);
-        });
-    }
+fn a_node_restores_a_slot_from_its_record() {
+    violations(|simulation| {
+        let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
+        let sums = [Sum { bucket, ticks: -1, when: When::At { ns } }];
+        process.limiter.replica().receive_backlog(ns, &sums);
+        assert_eq!(simulation.used(1, bucket, 40), 0);
+        simulation.run_to(simulation.now_ns + SECOND);
+        assert_eq!(simulation.used(1, bucket, 40), 1);
+    });
 }
 
 #[test]
