@@ -13,6 +13,7 @@ use crate::membership::Membership;
 #[derive(Debug)]
 pub(crate) struct Joining {
     is_synced: bool,
+    started_ns: u64,
     /// When the node became synced. Before, it is when the node began, or last had a synced peer.
     since_ns: u64,
     /// Since when a synced peer has been linked, if any is.
@@ -31,6 +32,7 @@ impl Joining {
     pub(crate) fn new(now_ns: u64) -> Self {
         Self {
             is_synced: false,
+            started_ns: now_ns,
             since_ns: now_ns,
             gather_since_ns: None,
             has_silent_seeds: false,
@@ -57,8 +59,9 @@ impl Joining {
     /// caring when its own cluster would have forgotten a member.
     pub(crate) fn seed_silent_ns(&self, cx: &NodeContext) -> Option<u64> {
         let is_young = !self.is_synced || cx.elapsed_ns(self.formed_ns) < cx.config.forget_after_ns;
-        (self.has_silent_seeds && !self.is_restored && is_young)
-            .then(|| cx.elapsed_ns(self.formed_ns))
+        // A cluster that is older than this node has settled that question.
+        let is_founder = !self.is_restored && self.started_ns <= self.formed_ns;
+        (self.has_silent_seeds && is_founder && is_young).then(|| cx.elapsed_ns(self.formed_ns))
     }
 
     pub(crate) fn is_synced(&self) -> bool {
