@@ -137,7 +137,7 @@ fn read_step(payload: &[u8], now_ns: u64) -> Option<MergeStep> {
         |cursor: &mut ByteReader<'_>| Some((cursor.u64()?, read_version(cursor, now_ns)?));
     let step = match cursor.u8()? {
         REPORT => {
-            let hold_until_ns = now_ns.saturating_add(varint::read(cursor)?.saturating_mul(MS));
+            let hold_until_ns = now_ns + varint::read(cursor)?.min((u64::MAX - now_ns) / MS) * MS;
             MergeStep::Report { changes: read_rest(cursor, ORIGINS_MAX, version)?, hold_until_ns }
         }
         REQUEST => MergeStep::Request(scope(cursor)?),
@@ -232,6 +232,15 @@ mod tests {
         fn every_step_survives_a_round_trip(step in step()) {
             prop_assert_eq!(decoded(&step), Some(step));
         }
+    }
+
+    #[test]
+    fn a_hold_beyond_the_clock_ends_at_its_last_millisecond() {
+        let mut payload = vec![REPORT];
+        varint::append(&mut payload, u64::MAX);
+        let step = read_step(&payload, NOW_NS).unwrap();
+        assert_eq!(step, MergeStep::Report { changes: vec![], hold_until_ns: u64::MAX / MS * MS });
+        assert_eq!(decoded(&step), Some(step));
     }
 
     #[test]
