@@ -338,7 +338,7 @@ impl HotState {
 
     /// The units that this node has reserved.
     pub(crate) fn reserved(&self) -> u64 {
-        self.reservations().and_then(ShareReservations::own).map_or(0, |own| own.units())
+        self.reservations().map_or(0, ShareReservations::own_units)
     }
 
     /// Whether the next delta must announce a reservation or an objection.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::group::GroupView;
+use super::reservation::PlaceId;
 use super::sync_state::SyncState;
 use crate::model::BucketId;
 
@@ -21,11 +22,13 @@ pub(crate) struct ShardPeers {
     pub(crate) publishes_alone: bool,
     /// When the shard last dropped the hot state of idle buckets.
     pub(crate) cooled_ns: u64,
+    pub(super) next_place: PlaceId,
 }
 
 impl ShardPeers {
     pub(crate) fn new(group: Arc<GroupView>, sync: Arc<SyncState>, rows_max: u16) -> Self {
-        Self { group, sync, rows_max, dirty: Vec::new(), publishes_alone: false, cooled_ns: 0 }
+        let (dirty, next_place) = (Vec::new(), PlaceId::FIRST);
+        Self { group, sync, rows_max, dirty, publishes_alone: false, cooled_ns: 0, next_place }
     }
 
     /// Whether local usage goes into batches. Otherwise the node counts like a standalone one.

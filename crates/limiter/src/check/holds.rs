@@ -62,7 +62,7 @@ pub(crate) fn change(
     let units = give_back(stages, &mut shards[0], (rule, hold), returned);
     let at_ns = shards[0].now.ns;
 
-    let matched = RuleMatch { rule, hash: Some(hold.hash), cost: debited, is_reserved: false };
+    let matched = RuleMatch { rule, hash: Some(hold.hash), cost: debited, place: None };
     let (mut lanes, mut place) = ([RuleLane::new(matched)], (When::Untimed, 0));
     if debited > 0 {
         lanes[0].terms = hold.terms.as_deref().copied();

@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use crate::bucket::PlaceId;
 use crate::model::{Op, Request, Terms};
 use crate::plan::Rule;
 
@@ -51,8 +52,8 @@ pub(super) struct RuleMatch<'p> {
     pub(super) hash: Option<u64>,
     /// The request's cost in the rule's unit.
     pub(super) cost: u64,
-    /// The check has reserved its cost in the bucket.
-    pub(super) is_reserved: bool,
+    /// The check's place in the bucket's queue, if it was deferred.
+    pub(super) place: Option<PlaceId>,
 }
 
 /// The rules that apply to a request, in configuration order.

@@ -5,8 +5,8 @@ use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch};
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, CheckTurn, Committed, LocalBucket, Parameters,
-    RefusedCheck, Share, SyncEvent,
+    Allowance, BucketDenial, BucketReading, CheckTurn, Committed, LocalBucket, Parameters, Share,
+    SyncEvent,
 };
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
@@ -153,11 +153,7 @@ impl<'p> RuleLane<'p> {
                     };
                     *reason == Reason::Share && (only_tests_slots || would_obtain())
                 };
-                let turn = match request.intent.is_retry && request.intent.may_defer {
-                    _ if self.matched.is_reserved => CheckTurn::Reserved,
-                    true => CheckTurn::Queued,
-                    false => CheckTurn::New,
-                };
+                let turn = bucket.turn(self.matched.place);
                 match (bucket.peers.group.view.isolated, rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
                     (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
@@ -184,36 +180,6 @@ impl<'p> RuleLane<'p> {
         }
     }
 
-    /// Whether a deferred check must wait here until a reservation ends, on this node or on a peer.
-    pub(super) fn must_queue(&mut self, request: &mut LockedRequest<'_, 'p>) -> bool {
-        let (Counting::Replicated(share), true) = (&self.counting, self.refuses()) else {
-            return false;
-        };
-        let parameters = request.shards[self.shard].replicated(&mut self.bucket).parameters;
-        !share.may_reserve(parameters, self.matched.cost, true)
-    }
-
-    /// Makes, keeps or releases the reservation of a refused check. See [`RefusedCheck`].
-    pub(super) fn reserve(
-        &mut self,
-        request: &mut LockedRequest<'_, 'p>,
-        may_pass: bool,
-        is_deferred: bool,
-        has_other_limits: bool,
-    ) {
-        let Counting::Replicated(share) = &self.counting else { return };
-        if self.matched.is_reserved || (may_pass && self.refuses()) {
-            let RuleMatch { cost, is_reserved, .. } = &mut self.matched;
-            let mut check =
-                RefusedCheck { cost: *cost, may_pass, is_deferred, has_other_limits, is_reserved };
-            if let Some(wait) =
-                request.shards[self.shard].replicated(&mut self.bucket).reserve(share, &mut check)
-            {
-                self.denial = self.denial.and(Some((Reason::Share, wait)));
-            }
-        }
-    }
-
     /// Applies the request to the bucket.
     #[inline(always)]
     pub(super) fn commit(&mut self, request: &mut LockedRequest<'_, 'p>) {
@@ -224,7 +190,8 @@ impl<'p> RuleLane<'p> {
         let Committed { units, is_clipped } = match &mut self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).commit(op, cost),
             Counting::Replicated(share) => {
-                request.shards[self.shard].replicated(&mut self.bucket).commit(share, op, cost)
+                let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                bucket.commit(share, op, cost, self.matched.place)
             }
             &mut Counting::Overflow { weight } => {
                 let committed = self.overflow(request).commit(op, cost.saturating_mul(weight));
@@ -374,9 +341,6 @@ impl<'p> RuleLane<'p> {
 
     /// Computes this node's share, and books the replication state. Returns `false` without room.
     fn open_replicated(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
-        if intent.is_retry && !self.matched.is_reserved {
-            shard.replicated(&mut self.bucket).resume(self.matched.cost);
-        }
         self.find_share(shard);
         let (Counting::Replicated(share), cost) = (&self.counting, self.matched.cost) else {
             return true;

@@ -75,7 +75,7 @@ fn check_replicated(
     bucket.heat()?;
     bucket.record_demand(&share, cost, denial.is_some());
     if denial.is_none() {
-        bucket.commit(&mut share, Op::Check, cost);
+        bucket.commit(&mut share, Op::Check, cost, None);
     }
     Some((denial, bucket.read_after(&share, cost, denial)))
 }

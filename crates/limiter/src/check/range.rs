@@ -65,12 +65,11 @@ impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
         }
     }
 
-    /// Ends the share reservations for the costs that `will_change`.
+    /// Frees the places of a deferred reservation for the costs that `will_change`.
     fn release_shares(&mut self, will_change: impl Fn(u64) -> bool) {
         for lane in self.lanes.iter_mut().filter(|it| counts(it, self.unit)) {
-            let cost = lane.matched.cost;
-            if will_change(cost) && std::mem::take(&mut lane.matched.is_reserved) {
-                self.shards[lane.shard].with_replicated(lane.bucket.id, |it| it.release(cost));
+            if let Some(place) = lane.matched.place.take_if(|_| will_change(lane.matched.cost)) {
+                self.shards[lane.shard].with_replicated(lane.bucket.id, |it| it.leave(place));
             }
         }
     }

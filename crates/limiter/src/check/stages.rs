@@ -110,8 +110,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         request: &Request<'_>,
         faults: &mut KeyFaults,
     ) -> Option<RuleMatch<'p>> {
-        let matched =
-            |hash| RuleMatch { rule, hash, cost: rule.cost_of(request), is_reserved: false };
+        let matched = |hash| RuleMatch { rule, hash, cost: rule.cost_of(request), place: None };
         if matches!(rule.allowance, Allowance::Deny | Allowance::Unlimited) {
             return Some(matched(None));
         }

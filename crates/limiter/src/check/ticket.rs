@@ -1,6 +1,7 @@
 //! What the caller keeps of a deferred check.
 
 use super::intent::Intent;
+use crate::bucket::PlaceId;
 use crate::model::{BucketId, Decision, Slot};
 
 /// The result of a check that may be deferred.
@@ -40,5 +41,5 @@ pub(super) struct TicketMatch {
     pub(super) rule_id: u64,
     pub(super) hash: Option<u64>,
     pub(super) cost: u64,
-    pub(super) is_reserved: bool,
+    pub(super) place: Option<PlaceId>,
 }

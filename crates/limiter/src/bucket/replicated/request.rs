@@ -4,7 +4,8 @@
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Algorithm, Count, Counter, Now};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
-use crate::bucket::share::{CheckTurn, Share};
+use crate::bucket::reservation::{CheckTurn, PlaceId};
+use crate::bucket::share::Share;
 use crate::bucket::spent::Spent;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
@@ -13,7 +14,7 @@ use crate::model::{Op, Reason, Wait, When};
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
     /// the whole group lacks them or the bucket is overloaded. It is `Share` if the node can get
-    /// them from its peers, or if the check keeps its place among those that wait for them.
+    /// them from its peers, or if the check has a place among those that wait for them.
     #[inline(always)]
     pub(crate) fn test(&self, share: &Share, cost: u64, turn: CheckTurn) -> Option<BucketDenial> {
         let (parameters, ticks) = (self.parameters, self.parameters.ticks(cost));
@@ -26,17 +27,29 @@ impl ReplicatedBucket<'_> {
             let wait = self.until_covered(share, cost, 0).max(own_unit);
             return Some((Reason::Limit, self.or_after_partition(share, cost, wait)));
         }
-        if share.node_may_spend(ticks) || share.fits_reservation(parameters, cost) {
+        if share.node_may_spend(ticks)
+            || share.fits_own(parameters, cost, turn)
+            || share.fits_kept(parameters, cost)
+        {
             return None;
         }
-        let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
-        if share.keeps_place(turn, ticks) || !share.is_overloaded(parameters, cost) {
-            return Some((Reason::Share, acknowledged.max(share.until_unit_each(parameters))));
+        if !share.may_wait(parameters, cost, turn) {
+            return Some(self.overload_denial(share, cost));
         }
-        let is_unit = cost == 1 && share.is_drained(parameters) && parameters.level().is_some();
-        let wait = if is_unit { self.until_own_unit(share) } else { acknowledged };
+        let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
+        Some((Reason::Share, acknowledged.max(share.until_unit_each(parameters))))
+    }
+
+    /// The denial of `cost` units that the group has, but that other checks will take.
+    #[inline(always)]
+    pub(crate) fn overload_denial(&self, share: &Share, cost: u64) -> BucketDenial {
+        let parameters = self.parameters;
+        let wait = match cost == 1 && share.is_drained(parameters) && parameters.level().is_some() {
+            true => self.until_own_unit(share),
+            false => self.peers.sync.until_acknowledged(self.now.ns),
+        };
         let wait = wait.max(self.until_after_waiting(share, cost));
-        Some((Reason::Limit, self.or_after_partition(share, cost, wait)))
+        (Reason::Limit, self.or_after_partition(share, cost, wait))
     }
 
     /// Records the demand of a check that this bucket admits or denies, so that the share can
@@ -52,12 +65,19 @@ impl ReplicatedBucket<'_> {
         self.schedule(share, is_denied && share.group_has(self.parameters.ticks(cost)));
     }
 
-    /// Applies `op` to the level, and queues the change for the peers.
+    /// Applies `op` to the level, and queues the change for the peers. A deferred check gives up its
+    /// `place`.
     #[inline(always)]
-    pub(crate) fn commit(&mut self, share: &mut Share, op: Op, cost: u64) -> Committed {
+    pub(crate) fn commit(
+        &mut self,
+        share: &mut Share,
+        op: Op,
+        cost: u64,
+        place: Option<PlaceId>,
+    ) -> Committed {
         let (parameters, wanted) = (self.parameters, saturated(cost.into()));
-        if op == Op::Check && share.has_reservation() {
-            self.use_reservation(share, cost);
+        if op == Op::Check && (place.is_some() || share.has_kept_units()) {
+            self.use_reservation(share, cost, place);
         }
         let units = match (op, parameters.counter()) {
             (Op::Peek, _) => 0,
@@ -269,7 +289,7 @@ impl ReplicatedBucket<'_> {
         if waiting == 0 {
             return Wait::ZERO;
         }
-        // Those behind the reservation need a round trip of their own.
+        // Those that reserved later need a round trip of their own.
         let passed_ns = 2 * sync.until_acknowledged_early(self.now.ns).to_ns();
         let covered =
             self.until_covered(share, cost, waiting.min(share.remaining(self.parameters)));

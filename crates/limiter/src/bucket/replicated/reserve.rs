@@ -2,95 +2,137 @@
 
 use super::level::ReplicatedBucket;
 use crate::bucket::hot::HotState;
-use crate::bucket::reservation::{LATE_NS, ShareReservations};
+use crate::bucket::reservation::{CheckTurn, LATE_NS, PlaceId, ShareReservations};
 use crate::bucket::share::Share;
 use crate::bucket::sync_state::SyncEvent;
 use crate::model::{Delta, Wait};
 
 /// A check that did not pass, as one of its buckets sees it.
-pub(crate) struct RefusedCheck<'a> {
+#[derive(Clone, Copy)]
+pub(crate) struct RefusedCheck {
     pub(crate) cost: u64,
-    /// Only shares refuse the check. No limit is exhausted.
-    pub(crate) may_pass: bool,
-    /// The check waits for the acknowledgement. Otherwise its client gets a denial.
-    pub(crate) is_deferred: bool,
-    /// Other limits apply too, and may deny the check when it is retried.
-    pub(crate) has_other_limits: bool,
-    /// Whether the check has a reservation in this bucket.
-    pub(crate) is_reserved: &'a mut bool,
+    /// Its place in this bucket's queue, if it was deferred before.
+    pub(crate) place: Option<PlaceId>,
+    /// This bucket refuses it. Otherwise only others do.
+    pub(crate) is_refused_here: bool,
+    /// Its other limits let it hold a reservation in this bucket.
+    pub(crate) may_reserve: bool,
 }
 
 impl ReplicatedBucket<'_> {
-    /// Reserves the cost of `check` if the share may never cover it, or asks peers to release
-    /// theirs. In both cases it returns the time until the units should be available. Otherwise it
-    /// releases any reservation of the check, and returns `None`.
-    pub(crate) fn reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
-        let wait = self.try_reserve(share, check);
-        let is_covered = share.covers_queued(self.parameters, check.cost);
-        if let Some(reservations) = self.reservations().filter(|_| check.is_deferred) {
-            if check.has_other_limits {
-                reservations.doubt();
+    pub(crate) fn turn(&self, place: Option<PlaceId>) -> CheckTurn {
+        let turn = |place| Some(self.usage.hot.as_ref()?.reservations()?.turn(place));
+        place.and_then(turn).unwrap_or(CheckTurn::New)
+    }
+
+    /// Whether a refused check of `cost` can reserve only after another reservation has ended.
+    pub(crate) fn is_blocked(&self, share: &Share, cost: u64, place: Option<PlaceId>) -> bool {
+        self.turn(place) < CheckTurn::Reserved && !share.may_reserve(self.parameters, cost)
+    }
+
+    /// Gives a deferred check a place, and reserves its cost unless the share will surely cover it.
+    /// If the units are taken, it asks for their release.
+    pub(crate) fn defer(
+        &mut self,
+        share: &Share,
+        check: RefusedCheck,
+        has_other_limits: bool,
+    ) -> Option<PlaceId> {
+        let (RefusedCheck { cost, is_refused_here, .. }, turn) = (check, self.turn(check.place));
+        let is_blocked = self.is_blocked(share, cost, check.place);
+        let reservations = self.usage.hot.as_mut()?.reservations_or_default();
+        let place = check.place.filter(|_| turn != CheckTurn::New).unwrap_or_else(|| {
+            let place = self.peers.next_place.take();
+            reservations.enqueue(place, cost, has_other_limits, self.now.ns);
+            place
+        });
+        if is_blocked {
+            if is_refused_here {
+                reservations.contest();
+                self.ask_peers_to_release(true);
             }
-            if !*check.is_reserved {
-                reservations.enqueue(check.cost, is_covered);
+        } else if !check.may_reserve {
+            self.release(place);
+        } else if turn < CheckTurn::Reserved
+            && (is_refused_here || !share.is_ample(self.parameters, cost))
+        {
+            reservations.reserve(place);
+            if !share.has_free(self.parameters.ticks(cost)) {
+                reservations.release_kept(u64::MAX);
             }
+            self.peers.sync.count(SyncEvent::Reserved);
         }
+        self.flush_reserved();
+        Some(place)
+    }
+
+    /// Keeps the cost of a denied check for its retry, if the share may never cover it, or asks
+    /// peers to release theirs. In both cases it returns the time until the units should be
+    /// available. The check loses its place.
+    pub(crate) fn deny(&mut self, share: &Share, check: RefusedCheck) -> Option<Wait> {
+        let RefusedCheck { cost, place, is_refused_here, may_reserve } = check;
+        let reserved = place.filter(|_| self.turn(place) >= CheckTurn::Reserved);
+        let has_free = share.has_free(self.parameters.ticks(cost));
+        let is_needed =
+            reserved.is_some() || (is_refused_here && share.may_keep(self.parameters, cost));
+        let wait = if may_reserve && is_needed && self.keeps_units_for(cost, reserved.is_some()) {
+            Some(self.keep(share, cost, reserved))
+        } else {
+            let is_blocked = may_reserve && is_refused_here && reserved.is_none() && !has_free;
+            is_blocked.then(|| self.ask_peers_to_release(false))
+        };
+        place.inspect(|place| self.leave(*place));
         wait
     }
 
-    /// Takes a deferred check of `cost` without a reservation out of the queue, for its retry.
-    pub(crate) fn resume(&mut self, cost: u64) {
+    /// Ends the reservation of a deferred check, and frees its `place`.
+    pub(crate) fn leave(&mut self, place: PlaceId) {
+        self.release(place);
         if let Some(reservations) = self.reservations() {
-            reservations.dequeue(cost);
+            reservations.dequeue(place);
         }
     }
 
-    fn try_reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
-        let has_free = share.has_free(self.parameters.ticks(check.cost));
-        let may_reserve =
-            check.may_pass && share.may_reserve(self.parameters, check.cost, check.is_deferred);
-        if may_reserve && (check.is_deferred || self.keeps_units_for(check)) {
-            *check.is_reserved |= self.reserve_one(check.cost, has_free && !*check.is_reserved);
-            Some(self.await_grant(check.is_deferred))
-        } else if std::mem::take(check.is_reserved) {
-            self.release(check.cost);
-            None
-        } else {
-            if check.is_deferred
-                && let Some(reservations) = self.reservations()
-            {
-                reservations.contest();
-            }
-            (!has_free).then(|| self.ask_peers_to_release(check.is_deferred))
-        }
-    }
-
-    /// Ends the reservation of one check of `cost`.
-    pub(crate) fn release(&mut self, cost: u64) {
-        let Some(reservations) = self.reservations() else { return };
-        let is_contested = reservations.is_contested();
-        if reservations.release(cost) {
+    fn release(&mut self, place: PlaceId) {
+        if self.reservations().is_some_and(|it| it.release(place)) {
             self.peers.sync.count(SyncEvent::Released);
-            self.announce_end(is_contested);
+            self.announce_end();
         }
     }
 
-    /// An admitted check of `cost` spends the reservation, or no longer needs it.
-    pub(super) fn use_reservation(&mut self, share: &Share, cost: u64) {
-        if share.fits_reservation(self.parameters, cost) {
-            let reservations = self.reservations().expect("the share has a reservation");
-            let is_contested = reservations.is_contested();
-            reservations.spend(cost);
-            self.announce_end(is_contested);
-        } else {
-            self.release(cost);
+    /// An admitted check of `cost` spends a reservation, or no longer needs it.
+    pub(super) fn use_reservation(&mut self, share: &Share, cost: u64, place: Option<PlaceId>) {
+        let fits_own = share.fits_own(self.parameters, cost, self.turn(place));
+        let fits_kept = share.fits_kept(self.parameters, cost);
+        let Some(reservations) = self.reservations() else { return };
+        if let Some(place) = place.filter(|_| fits_own) {
+            reservations.release(place);
+        } else if fits_kept || share.keeps_cost(cost) {
+            reservations.release_kept(1);
+        }
+        if fits_own || fits_kept {
+            reservations.record_spent(cost);
+            self.announce_end();
+        } else if share.keeps_cost(cost) {
+            self.peers.sync.count(SyncEvent::Released);
+            self.announce_end();
+        }
+        place.inspect(|place| self.leave(*place));
+    }
+
+    /// Flushes the reservations of deferred checks, once it is their turn.
+    #[inline]
+    pub(super) fn flush_reserved(&mut self) {
+        if self.reservations().is_some_and(|it| it.is_flush_due()) {
+            self.flush_early();
+            self.peers.sync.await_early();
         }
     }
 
     /// Flushes the end of a reservation. If it was contested, a deferred check may wait for that.
-    fn announce_end(&mut self, is_contested: bool) {
+    fn announce_end(&mut self) {
         self.flush_early();
-        if is_contested {
+        if self.reservations().is_some_and(|it| it.is_contested()) {
             self.peers.sync.await_early();
         }
     }
@@ -103,7 +145,7 @@ impl ReplicatedBucket<'_> {
         let reservations = hot.reservations_or_default();
         let reserved = delta.reserved.map(|units| units.min(self.parameters.spent_max()));
         reservations.receive(peer, &Delta { reserved, ..*delta }, self.now.ns);
-        if reservations.own().is_some() {
+        if reservations.own_units() > 0 {
             let left = self.share_in_group().remaining(self.parameters);
             let first = self.peers.group.view.before(self.id.hash);
             let shrink = |it: &mut ShareReservations| {
@@ -113,46 +155,34 @@ impl ReplicatedBucket<'_> {
                 self.peers.sync.count(SyncEvent::Released);
             }
         }
-        self.needs_publishing()
+        self.usage.hot.as_ref().is_some_and(HotState::needs_publishing)
     }
 
     pub(crate) fn reservations(&mut self) -> Option<&mut ShareReservations> {
         self.usage.hot.as_mut()?.reservations_mut()
     }
 
-    fn needs_publishing(&self) -> bool {
-        self.usage.hot.as_ref().is_some_and(HotState::needs_publishing)
-    }
-
     /// Whether to keep units for the client of a denied check. A client that moves between nodes
     /// finds a single unit at the node that ranks first, unless it has left a reservation behind.
-    fn keeps_units_for(&mut self, check: &RefusedCheck<'_>) -> bool {
+    fn keeps_units_for(&mut self, cost: u64, is_reserved: bool) -> bool {
         let will_return = self.reservations().is_none_or(ShareReservations::expects_return);
-        self.peers.sync.keeps_units() && (will_return || check.cost > 1 || *check.is_reserved)
+        self.peers.sync.keeps_units() && (will_return || cost > 1 || is_reserved)
     }
 
-    /// Reserves `cost` for one check, and returns whether it did. Only a check that `may_join` adds
-    /// to an existing reservation of that cost.
-    fn reserve_one(&mut self, cost: u64, may_join: bool) -> bool {
-        let Some(hot) = &mut self.usage.hot else { return false };
-        let reservations = hot.reservations_or_default();
-        let is_first = reservations.own().is_none_or(|own| own.cost != cost);
-        let is_reserved = (is_first || may_join) && reservations.reserve(cost, self.now.ns);
-        if is_reserved {
-            self.peers.sync.count(SyncEvent::Reserved);
-            self.flush_early();
-        }
-        is_reserved
-    }
-
-    /// Returns the time until every peer knows the reservation, and protects it until then.
-    fn await_grant(&mut self, is_deferred: bool) -> Wait {
+    /// Keeps `cost` units, which may be `reserved` already. Returns the time until every peer knows
+    /// of them, and protects them until then.
+    fn keep(&mut self, share: &Share, cost: u64, reserved: Option<PlaceId>) -> Wait {
         let wait = self.peers.sync.until_acknowledged_early(self.now.ns);
-        let yields_ns = self.now.ns.saturating_add(wait.to_ns() + LATE_NS);
-        if is_deferred && self.needs_publishing() {
-            self.peers.sync.await_early();
-        } else if !is_deferred && let Some(reservations) = self.reservations() {
-            reservations.keep(yields_ns);
+        let Some(hot) = &mut self.usage.hot else { return wait };
+        let reservations = hot.reservations_or_default();
+        if let Some(place) = reserved {
+            reservations.keep_from(place);
+        } else if share.may_reserve(self.parameters, cost) && reservations.keep(cost, self.now.ns) {
+            self.peers.sync.count(SyncEvent::Reserved);
+        }
+        reservations.protect_kept(self.now.ns.saturating_add(wait.to_ns() + LATE_NS));
+        if reservations.needs_publishing() {
+            self.flush_early();
         }
         wait
     }

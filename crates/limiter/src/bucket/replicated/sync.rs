@@ -119,6 +119,7 @@ impl ReplicatedBucket<'_> {
         if hot.open_deltas == 0 && hot.take_postponed_flush() {
             self.flush_early();
         }
+        self.flush_reserved();
         self.cool();
     }
 

@@ -1,14 +1,14 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
 mod overload;
+mod reserved;
 mod waits;
 
-pub(crate) use self::overload::CheckTurn;
 use super::demand::{DemandFraction, IDLE};
 use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
-use super::reservation::{ShareReservation, ShareReservations, WaitingUnits};
+use super::reservation::{OwnReservations, ShareReservations};
 use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
@@ -38,8 +38,7 @@ pub(crate) struct Share {
     unseen: i128,
     /// The most that may be unseen.
     allowance: i128,
-    /// This node's reservation.
-    reservation: Option<ShareReservation>,
+    own: OwnReservations,
     /// The acknowledged demand of this node, and that of its peers.
     demand: (u32, u32),
     has_recent_denial: bool,
@@ -79,7 +78,7 @@ impl Share {
             capacity,
             unseen,
             allowance: available + unseen,
-            reservation: reservations.and_then(ShareReservations::own),
+            own: reservations.map(ShareReservations::own).unwrap_or_default(),
             demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
             reach: group.reach,
@@ -166,82 +165,15 @@ impl Share {
         whole_units(parameters, (self.available - self.reserved).min(self.allowance - self.unseen))
     }
 
-    pub(super) fn has_reservation(&self) -> bool {
-        self.reservation.is_some()
-    }
-
-    fn waiting(&self) -> WaitingUnits {
-        self.reservation.as_ref().map(ShareReservation::waiting).unwrap_or_default()
-    }
-
-    /// The units that this node's deferred checks will surely take if they can.
-    pub(super) fn waiting_units(&self) -> u64 {
-        let waiting = self.waiting();
-        if waiting.is_in_doubt { 0 } else { waiting.covered }
-    }
-
-    /// Whether the group has `units` more than those that it has for the deferred checks.
-    pub(super) fn covers_queued(&self, parameters: &Parameters, units: u64) -> bool {
-        self.group_has(parameters.ticks(self.waiting().covered.saturating_add(units)))
-    }
-
-    /// Whether a check of `units` spends this node's reservation. A smaller check does so only if
-    /// it must, and if no deferred check waits for those units.
-    pub(super) fn fits_reservation(&self, parameters: &Parameters, units: u64) -> bool {
-        let Some(own) = self.reservation.filter(ShareReservation::is_granted) else { return false };
-        let cost = parameters.ticks(units);
-        let is_spare =
-            own.is_kept() && (1..own.cost).contains(&units) && !self.node_may_spend(cost);
-        (units == own.cost || is_spare) && self.has_free(cost - parameters.ticks(own.units()))
-    }
-
-    /// Whether a check of `units` can get a reservation, or wait for the existing one. A larger
-    /// cost replaces a reservation that no deferred check waits for.
-    ///
-    /// Every deferred check reserves. Any other does so only if an acknowledgement of its demand
-    /// may not earn the units for its client's retry.
-    pub(crate) fn may_reserve(
-        &self,
-        parameters: &Parameters,
-        units: u64,
-        is_deferred: bool,
-    ) -> bool {
-        let cost = parameters.ticks(units);
-        match self.reservation {
-            None => {
-                let is_needed =
-                    units > 1 || (units == 1 && (is_deferred || self.is_scarce(parameters)));
-                self.reach > 1 && is_needed && self.has_free(cost)
-            }
-            Some(own) if own.cost == units => true,
-            Some(own) => {
-                own.is_kept()
-                    && own.cost < units
-                    && self.has_free(cost - parameters.ticks(own.units()))
-            }
-        }
-    }
-
-    /// Whether a check of `units` gets a reservation without waiting for another one to end.
-    fn may_reserve_now(&self, parameters: &Parameters, units: u64) -> bool {
-        match self.reservation.filter(|own| own.cost == units) {
-            Some(own) => own.is_joinable() && self.has_free(parameters.ticks(units)),
-            None => self.may_reserve(parameters, units, true),
-        }
-    }
-
-    /// Whether a check of `units` that exceeds the share would pass after making a reservation, or
-    /// after objecting to those of peers. An objection must reach every member.
-    pub(crate) fn is_obtainable(&self, parameters: &Parameters, units: u64) -> bool {
-        let may_object = self.reach == self.size && !self.has_free(parameters.ticks(units));
-        parameters.may_wait() && (may_object || self.may_reserve(parameters, units, true))
-    }
-
     /// Whether `units` of new usage are so few that every node may have them in flight, whatever
     /// its peers claim. Claiming them would earn nothing that this node needs.
     pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
-        let guaranteed = || DemandFraction::guaranteed(self.reach).of(self.divided().max(0));
-        self.has_only_ranks(parameters) || parameters.ticks(units) <= guaranteed()
+        self.has_only_ranks(parameters) || parameters.ticks(units) <= self.guaranteed()
+    }
+
+    /// The least share of any node, in a bucket that is not small.
+    fn guaranteed(&self) -> i128 {
+        DemandFraction::guaranteed(self.reach).of(self.divided().max(0))
     }
 
     /// Whether the usage in flight would still pass, after the peers' news. Single units beyond

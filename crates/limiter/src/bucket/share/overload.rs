@@ -2,40 +2,32 @@
 
 use super::Share;
 use crate::bucket::parameters::Parameters;
-use crate::bucket::reservation::WaitingUnits;
+use crate::bucket::reservation::CheckTurn;
 
 /// A level is low below the refill of this many sync intervals and round trips. Under steady
 /// overload, the shares keep it at a little more than one of each.
 const LOW_INTERVALS: u64 = 2;
 
-/// How far a check has come in waiting for its units.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckTurn {
-    /// It does not wait.
-    New,
-    /// It is deferred without a reservation, and has time left.
-    Queued,
-    /// It has made a reservation.
-    Reserved,
-}
-
 impl Share {
-    /// Whether a check of `cost` ticks goes on waiting, even if a later one has overloaded the
-    /// bucket. It does so until other nodes take its units.
-    pub(crate) fn keeps_place(&self, turn: CheckTurn, cost: i128) -> bool {
+    /// Whether a check of `units`, which the share does not cover, may wait for them. In an
+    /// overloaded bucket, it loses its place once other checks have reserved its units.
+    #[inline(always)]
+    pub(crate) fn may_wait(&self, parameters: &Parameters, units: u64, turn: CheckTurn) -> bool {
         match turn {
-            CheckTurn::New => false,
-            CheckTurn::Queued => self.has_free(cost),
-            CheckTurn::Reserved => self.has_reservation(),
+            CheckTurn::New => !self.is_overloaded(parameters, units),
+            CheckTurn::Queued => {
+                self.may_reserve(parameters, units) || !self.is_drained(parameters)
+            }
+            CheckTurn::Reserved | CheckTurn::Granted => true,
         }
     }
 
     /// Whether a check of `units`, which the share does not cover, shows that the key asks for more
     /// than its limit. It must not wait then, or one key would take all places for deferred checks.
-    pub(crate) fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
-        let WaitingUnits { covered, surplus, is_in_doubt } = self.waiting();
-        let has_room = self.covers_queued(parameters, units);
-        if covered > 0 && has_room && self.has_free(parameters.ticks(units)) {
+    fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
+        let has_free = self.has_free(parameters.ticks(units));
+        if self.own.waiting > 0 && has_free && self.group_has(self.with_waiting(parameters, units))
+        {
             return false;
         }
         if self.is_drained(parameters) {
@@ -43,14 +35,21 @@ impl Share {
             // ones until the ranks reach them.
             let needs_reservation =
                 units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
-            return !(needs_reservation && self.may_reserve_now(parameters, units));
+            let is_first = self
+                .own
+                .kept
+                .is_none_or(|kept| kept.cost < units || (kept.cost == units && kept.is_joinable()));
+            return !(needs_reservation && is_first && self.may_reserve(parameters, units));
         }
-        // An exact limiter would have charged the checks that wait, and refilled since. If other
-        // limits deny some of them, they take less.
+        !has_free && !self.has_place(parameters, units)
+    }
+
+    /// Whether an exact limiter may have `units` left. It would have charged the checks that wait
+    /// here, and refilled since. If other limits deny some of them, they take less.
+    pub(crate) fn has_place(&self, parameters: &Parameters, units: u64) -> bool {
         let spare = parameters.flow(self.round_trip_ns.into())
-            + if is_in_doubt { self.capacity } else { 0 };
-        let waiting = covered.saturating_add(surplus);
-        !has_room && !self.group_has(parameters.ticks(waiting.saturating_add(units)) - spare)
+            + if self.own.is_in_doubt { self.capacity } else { 0 };
+        self.group_has(self.with_waiting(parameters, units) - spare)
     }
 
     /// Whether a check was denied recently, and few units have returned since.

@@ -186,11 +186,14 @@ fn an_overtaken_reservation_reports_the_wait_for_the_refill() {
 
 #[test]
 fn a_check_that_waits_reserves_when_the_one_before_has_gone() {
-    let group = Group::sharing(3, bucket(100, 100, HOUR));
+    let group = Group::sharing(3, bucket(100, 100, SECOND));
     let large = alice().with_cost(40);
     let first = deferred(group.nodes[0].check(START, &large, true).unwrap());
-    // The second finds a reservation of another cost there, and only waits.
-    let second = deferred(group.nodes[0].check(START, &alice().with_cost(45), true).unwrap());
+    // The second fits only if the first has gone, or after the refill of a round trip.
+    let round_trip = limiter::RoundTrip { least_ns: 100 * MS, ..Default::default() };
+    group.nodes[0].sync_state().set_round_trip(round_trip);
+    let second = deferred(group.nodes[0].check(START, &alice().with_cost(65), true).unwrap());
+    assert_eq!(group.nodes[0].share_counts().reserved, 1);
     group.nodes[0].abandon(START, first);
     let second = deferred(group.nodes[0].retry(START, second, false));
     assert_eq!(group.nodes[0].share_counts().reserved, 2);

@@ -229,6 +229,75 @@ fn checks_of_different_costs_under_two_limits_never_wait_for_each_other() {
     }
 }
 
+/// Each cost took a round trip of its own, until the wait of the last checks ended.
+#[test]
+fn checks_of_any_costs_wait_for_at_most_two_round_trips() {
+    let limits = [("a", 10_000), ("b", 12_000), ("c", 60_000)]
+        .map(|(name, burst)| Limit::new(name, bucket(burst, burst, HOUR)));
+    for count in 1..=limits.len() {
+        let group = Group::of_all(3, &limits[..count]);
+        let node = &group.nodes[0];
+        let check = |cost| deferred(node.check(START, &alice().with_cost(cost), true).unwrap());
+        assert!(node.decide(START, &alice().with_cost(3_300)).unwrap().verdict.allowed);
+        let mut tickets = vec![check(500)];
+        let first = early(&group, 0);
+        tickets.extend((190..210).map(check));
+        let others = early(&group, 0);
+        let is_new = |delta: &Delta| first.iter().all(|it| it.bucket != delta.bucket);
+        assert!(others.iter().all(is_new), "the later checks share the next delta");
+        group.deliver(0, START, &[first, others].concat());
+        assert!(node.sync_state().is_early_awaited());
+        group.deliver(0, START, &early(&group, 0));
+        assert!(tickets.into_iter().all(|it| node.give_up(START, it).verdict.allowed), "{count}");
+    }
+}
+
+fn early(group: &Group, at: usize) -> Vec<Delta> {
+    let mut deltas = Vec::new();
+    group.nodes[at].replica().collect_early(START, &mut deltas);
+    deltas
+}
+
+/// Each node won one of the limits, released it to wait for the other, and tried again.
+#[test]
+fn one_of_two_checks_passes_that_compete_for_two_limits() {
+    let limits = ["a", "b"].map(|name| Limit::new(name, bucket(100, 100, HOUR)));
+    for key in 0..40_u8 {
+        let (group, key) = (Group::of_all(2, &limits), [key]);
+        let request = Request::check(b"", &key).with_cost(60);
+        let mut answers =
+            [0, 1].map(|at| (at, group.nodes[at].check(START, &request, true).unwrap()));
+        for _ in 0..4 {
+            // Both batches are on their way before either arrives.
+            for (at, deltas) in [0, 1].map(|at| (at, group.due(at, START))) {
+                group.deliver(at, START, &deltas);
+            }
+            answers = answers.map(|(at, answer)| match answer {
+                Answer::Held(ticket) => (at, group.nodes[at].retry(START, ticket, false)),
+                decided @ Answer::Decided(_) => (at, decided),
+            });
+        }
+        let reasons = answers.map(|(_, answer)| decided(answer).verdict.reason);
+        assert!(reasons.contains(&Reason::Ok) && reasons.contains(&Reason::Limit), "{reasons:?}");
+    }
+}
+
+#[test]
+fn a_flood_that_waits_in_a_shared_limit_is_bounded_by_its_own() {
+    let of_all = Limit { key: "*".into(), ..Limit::new("all", bucket(1_000, 1_000, HOUR)) };
+    let each = Limit {
+        selector: limiter::Selector { endpoint: Some("/each".into()), ..Default::default() },
+        ..Limit::new("each", bucket(30, 30, HOUR))
+    };
+    let group = Group::of_all(3, &[each, of_all]);
+    assert!(!group.nodes[1].decide(START, &alice().with_cost(1_000)).unwrap().verdict.allowed);
+    group.sync_round(START);
+    let (node, flood) = (&group.nodes[0], Request::check(b"/each", b"bob"));
+    let answers: Vec<_> = (0..3_000).map(|_| node.check(START, &flood, true).unwrap()).collect();
+    assert_eq!(answers.iter().filter(|it| matches!(it, Answer::Held(_))).count(), 60);
+    drop(deferred(node.check(START, &alice().with_cost(900), true).unwrap()));
+}
+
 #[test]
 fn a_flood_with_several_limits_defers_a_bounded_number_of_checks() {
     let limits = ["a", "b"].map(|name| Limit::new(name, bucket(100, 100, HOUR)));
@@ -355,20 +424,20 @@ fn a_reload_removes_a_limit_from_checks_that_wait_together() {
         selector: limiter::Selector { endpoint: Some(name.into()), ..Default::default() },
         ..Limit::new(name, bucket(burst, 1, HOUR))
     };
-    let group = Group::of_all(3, &[limit("gone", 100), limit("kept", 200)]);
+    let group = Group::of_all(3, &[limit("gone", 100), limit("kept", 2_000)]);
     let node = &group.nodes[0];
     let requests = [&b"gone"[..], b"kept"].map(|it| Request::check(it, b"alice").with_cost(60));
     let TogetherAnswer::Deferred(ticket) = node.check_together(START, &requests, true).unwrap()
     else {
         panic!("the first cost exceeds the share")
     };
-    let plan = limiter::Plan::compile(vec![limit("kept", 200)], limiter::Unmatched::Allow);
+    let plan = limiter::Plan::compile(vec![limit("kept", 2_000)], limiter::Unmatched::Allow);
     node.replace(START, plan.unwrap()).unwrap();
     let TogetherAnswer::Decided(decisions) = node.retry_together(START, ticket, false) else {
         panic!("the share covers the second cost")
     };
     let left: Vec<_> = decisions.iter().map(|it| it.verdict.remaining).collect();
-    assert_eq!(left, [None, Some(140)]);
+    assert_eq!(left, [None, Some(1_940)]);
 }
 
 /// A reset without a cost left its bucket cold, and a cold bucket publishes nothing.
