@@ -24,10 +24,10 @@
 //! | `merge` | the repair of any usage that this node lacks |
 //! | `flush` | the schedule of sync rounds and early flushes |
 //! | `replication` | batches and acknowledgements |
-//! | `vectors` | the reports of version vectors |
 //! | `preamble` | frames that belong to a later frame |
 //! | `handshake` | new and duplicate connections |
 //! | `reservations` | the exchange of reservations, and who keeps them |
+//! | `vectors` | the reports of version vectors |
 //! | `limits`, `commands`, `clock` | the peers' limits; bans and key overrides; wall clock skew |
 //! | `membership` | members, their links, and how much of their usage has arrived |
 //! | `greeting` | the validation of a hello |

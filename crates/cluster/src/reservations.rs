@@ -14,6 +14,7 @@ use crate::config::MS;
 use crate::context::NodeContext;
 use crate::membership::{Membership, PerLink};
 use crate::output::{LinkRefusal, encode};
+use crate::vectors::VectorExchange;
 
 /// A transfer pauses while the peer has this many parts to merge, so that batches stay prompt.
 const OPEN_PARTS_MAX: usize = 4;
@@ -134,7 +135,13 @@ impl LedgerExchange {
     /// Acts while this node has the ledgers and the usage of all members. It restores the slots from
     /// the records. Once the membership `is_stable`, it also takes over: exactly one node then
     /// continues where the last keeper stopped.
-    pub(crate) fn poll(&mut self, cx: &NodeContext, members: &Membership, is_stable: bool) {
+    pub(crate) fn poll(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        vectors: &VectorExchange,
+        is_stable: bool,
+    ) {
         let is_settled = cx.elapsed_ns(members.changed_ns()) >= RESTORE_AFTER_NS;
         let restores = is_settled && cx.now_ns >= self.restore_at_ns;
         let has_work = self.has_orphans || !self.inheritance.is_empty();
@@ -146,7 +153,8 @@ impl LedgerExchange {
         }
         let ledger = cx.limiter.ledger();
         if restores {
-            let pause_ns = ledger.restore_slots(cx.now_ns, &mut self.restoration);
+            let delivered = vectors.delivered(members);
+            let pause_ns = ledger.restore_slots(cx.now_ns, &mut self.restoration, &delivered);
             self.restore_at_ns = cx.now_ns.saturating_add(pause_ns);
         }
         if adopts {

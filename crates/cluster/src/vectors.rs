@@ -39,6 +39,12 @@ impl VectorExchange {
         &self.peers[peer]
     }
 
+    /// Returns the origin and the [position](PeerVector::position) of each peer.
+    pub(crate) fn delivered(&self, members: &Membership) -> Vec<(u64, u64)> {
+        let origin = |peer| members.link(peer).greeting.incarnation;
+        self.peers.iter().filter_map(|(peer, it)| Some((origin(peer), it.position?))).collect()
+    }
+
     /// Returns what all of `peers` have seen, or this node's own vector if there are none.
     pub(crate) fn least(&self, peers: Members) -> VersionVector {
         let mut least = self.reported.clone();

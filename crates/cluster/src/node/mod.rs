@@ -169,7 +169,7 @@ impl ClusterNode {
         let is_stable = replication.is_stable(cx, members) && !self.lifecycle.is_leaving();
         self.ledgers.renew_lease(cx, members);
         if self.joining.is_synced() {
-            self.ledgers.poll(cx, members, is_stable);
+            self.ledgers.poll(cx, members, &replication.vectors, is_stable);
         }
         self.flushes.poll(cx, members, replication);
     }

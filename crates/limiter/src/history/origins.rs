@@ -73,6 +73,11 @@ impl OriginTable {
         VersionVector(self.states().map(|it| (it.id, it.least())).collect())
     }
 
+    /// Returns the position before which `part` has all batches of `origin`.
+    pub(crate) fn seen(&self, origin: u64, part: u16) -> u64 {
+        self.by_id.get(&origin).map_or(0, |it| self.places[usize::from(*it)].mark(part).seen)
+    }
+
     /// Returns the vector of the first of `parts`, and where the parts with that vector end.
     pub(crate) fn run(&self, parts: &Range<u16>) -> (VersionVector, u16) {
         let uneven = self.states().filter(|it| it.marks.len() > 1);

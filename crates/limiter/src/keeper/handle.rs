@@ -128,9 +128,15 @@ impl LedgerHandle<'_> {
     /// Makes a member count a slot for each open reservation, until the end of its lease, and no
     /// other. Each call does a bounded step, and returns the nanoseconds until the next is due.
     ///
-    /// The member must have the records and the usage of all others.
-    pub fn restore_slots(self, now_ns: u64, progress: &mut SlotRestoration) -> u64 {
-        progress.step(self.0, now_ns)
+    /// The member must have the records and the usage of all others. `delivered` has the origin of
+    /// each peer, and the position up to which that peer's own link has brought its batches.
+    pub fn restore_slots(
+        self,
+        now_ns: u64,
+        progress: &mut SlotRestoration,
+        delivered: &[(u64, u64)],
+    ) -> u64 {
+        progress.step(self.0, now_ns, delivered)
     }
 
     /// Stops all settling and expiring on a standalone node. Only one of the two processes of a

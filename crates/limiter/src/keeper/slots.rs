@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::{BucketId, LedgerPart, PARTS, Quota, ReservationId, ReservationRecord, When};
+use crate::model::{
+    BucketId, LedgerPart, PARTS, Quota, ReservationId, ReservationRecord, When, part_of,
+};
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
 
@@ -52,7 +54,12 @@ impl SlotRestoration {
     }
 
     /// Continues the pass, or begins one. Returns the time until the next step.
-    pub(super) fn step(&mut self, state: &LimiterState, now_ns: u64) -> u64 {
+    pub(super) fn step(
+        &mut self,
+        state: &LimiterState,
+        now_ns: u64,
+        delivered: &[(u64, u64)],
+    ) -> u64 {
         let plan = state.pin();
         let leases = plan.rules().iter().filter_map(|rule| match rule.quota() {
             Quota::Concurrency { lease_ns, .. } => Some(*lease_ns),
@@ -81,7 +88,10 @@ impl SlotRestoration {
             let Some((bucket, ids)) = self.holders.pop_first() else { break };
             read += ids.len().max(1);
             let suspects = self.unheld.remove(&bucket).unwrap_or_default();
-            let unheld = restore(state, &plan, now_ns, (bucket, ids), &suspects);
+            let unheld = match is_ahead(state, bucket, delivered) {
+                true => suspects,
+                false => restore(state, &plan, now_ns, (bucket, ids), &suspects),
+            };
             self.unheld.extend((!unheld.is_empty()).then_some((bucket, unheld)));
         }
         if self.is_running() {
@@ -106,6 +116,15 @@ impl SlotRestoration {
     }
 }
 
+/// Whether `bucket` may have a release without its record. A record precedes its release on the
+/// keeper's link, but a merge with a third node brings only the release.
+fn is_ahead(state: &LimiterState, bucket: BucketId, delivered: &[(u64, u64)]) -> bool {
+    let part = part_of(bucket.hash);
+    state.history.with(|history| {
+        delivered.iter().any(|(origin, position)| history.origins.seen(*origin, part) > *position)
+    })
+}
+
 /// Makes `bucket` count the slots that the reservations `ids` still have. It frees those of the
 /// `suspects` that none of them holds, and returns the times of the other such slots.
 fn restore(
@@ -118,7 +137,7 @@ fn restore(
     // A scan may meet a record twice if its expiry changes meanwhile.
     ids.sort_unstable();
     ids.dedup();
-    // Under this lock no slot is freed, and a record precedes its release.
+    // Under this lock no slot is freed.
     let ledger = state.ledger.lock();
     let times_of = |is_wanted: fn(&ReservationRecord) -> bool| {
         let records = ids.iter().filter_map(|id| Some(&ledger.find(*id)?.record));
