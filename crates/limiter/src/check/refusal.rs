@@ -20,7 +20,9 @@ pub(super) fn handle_refusal<'p>(
     if request.intent.may_defer && is_worth_waiting(lanes) {
         let blocked = lanes.iter_mut().filter_map(|lane| lane.blocked_in(request));
         let blocked_in = blocked.min_by_key(|bucket| bucket.hash);
-        if blocked_in.is_some() {
+        // A check that has won a reservation stays, so one of two rivals passes.
+        if blocked_in.is_some_and(|it| !lanes.iter_mut().any(|lane| lane.holds_before(request, it)))
+        {
             lanes.iter_mut().for_each(|lane| lane.test_place(request));
         }
         if is_worth_waiting(lanes) {
@@ -66,6 +68,10 @@ fn defer<'p>(
 fn deny<'p>(sync: &SyncState, request: &mut LockedRequest<'_, 'p>, lanes: &mut [RuleLane<'p>]) {
     let may_pass = lanes.iter().filter(|lane| lane.refuses()).all(RuleLane::is_short);
     for lane in &mut *lanes {
+        // A share is no cause of the denial if no share could have admitted the check.
+        if !may_pass && lane.refuses() && lane.is_short() {
+            lane.denial = None;
+        }
         let check = lane.refused(may_pass);
         if (check.place.is_some() || (may_pass && check.is_refused_here))
             && let Some((mut bucket, share)) = lane.replicated(request)
@@ -115,14 +121,28 @@ impl<'p> RuleLane<'p> {
         (refuses && bucket.is_blocked(share, cost, place)).then_some(bucket.id)
     }
 
-    /// Denies a check that would join a full queue. A blocked check reserves too little for the
-    /// free units to bound its queues.
+    /// Whether the check has a reservation here, and keeps it while it is blocked in `other`.
+    fn holds_before(&mut self, request: &mut LockedRequest<'_, 'p>, other: BucketId) -> bool {
+        let place = self.matched.place;
+        self.queue(request).is_some_and(|(bucket, _)| {
+            bucket.id.hash < other.hash && bucket.turn(place) >= CheckTurn::Reserved
+        })
+    }
+
+    /// Denies a blocked check if this bucket's queue is full, or if other checks have reserved its
+    /// units under overload.
     fn test_place(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let RuleMatch { cost, place, .. } = self.matched;
-        if let Some((bucket, share)) = self.queue(request)
-            && bucket.turn(place) == CheckTurn::New
-            && !share.has_place(bucket.parameters, cost)
-        {
+        let (RuleMatch { cost, place, .. }, refuses) = (self.matched, self.refuses());
+        let Some((bucket, share)) = self.queue(request) else { return };
+        let is_out = match bucket.turn(place) {
+            CheckTurn::New => !share.has_place(bucket.parameters, cost),
+            _ => {
+                refuses
+                    && bucket.is_blocked(share, cost, place)
+                    && share.is_drained(bucket.parameters)
+            }
+        };
+        if is_out {
             self.denial = Some(bucket.overload_denial(share, cost));
         }
     }

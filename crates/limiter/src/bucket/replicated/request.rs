@@ -33,7 +33,7 @@ impl ReplicatedBucket<'_> {
         {
             return None;
         }
-        if !share.may_wait(parameters, cost, turn) {
+        if turn == CheckTurn::New && share.is_overloaded(parameters, cost) {
             return Some(self.overload_denial(share, cost));
         }
         let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);

@@ -2,29 +2,15 @@
 
 use super::Share;
 use crate::bucket::parameters::Parameters;
-use crate::bucket::reservation::CheckTurn;
 
 /// A level is low below the refill of this many sync intervals and round trips. Under steady
 /// overload, the shares keep it at a little more than one of each.
 const LOW_INTERVALS: u64 = 2;
 
 impl Share {
-    /// Whether a check of `units`, which the share does not cover, may wait for them. In an
-    /// overloaded bucket, it loses its place once other checks have reserved its units.
-    #[inline(always)]
-    pub(crate) fn may_wait(&self, parameters: &Parameters, units: u64, turn: CheckTurn) -> bool {
-        match turn {
-            CheckTurn::New => !self.is_overloaded(parameters, units),
-            CheckTurn::Queued => {
-                self.may_reserve(parameters, units) || !self.is_drained(parameters)
-            }
-            CheckTurn::Reserved | CheckTurn::Granted => true,
-        }
-    }
-
     /// Whether a check of `units`, which the share does not cover, shows that the key asks for more
     /// than its limit. It must not wait then, or one key would take all places for deferred checks.
-    fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
+    pub(crate) fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
         let has_free = self.has_free(parameters.ticks(units));
         if self.own.waiting > 0 && has_free && self.group_has(self.with_waiting(parameters, units))
         {

@@ -298,6 +298,19 @@ fn a_flood_that_waits_in_a_shared_limit_is_bounded_by_its_own() {
     drop(deferred(node.check(START, &alice().with_cost(900), true).unwrap()));
 }
 
+/// The wait for the share was the longer one, so plain overload read `share`.
+#[test]
+fn a_check_that_one_limit_denies_does_not_read_share_in_another() {
+    let limits =
+        [Limit::new("a", bucket(110, 110, HOUR)), Limit::new("b", bucket(100, 1_000, SECOND))];
+    let group = Group::of_all(3, &limits);
+    let node = &group.nodes[0];
+    node.decide(START, &alice().with_op(Op::Debit).with_cost(50)).unwrap();
+    let verdict = node.decide(START, &alice().with_cost(51)).unwrap().verdict;
+    assert_eq!((verdict.limit_name, verdict.reason), ("b", Reason::Limit));
+    assert_eq!(node.share_counts().share_denied, 0);
+}
+
 #[test]
 fn a_flood_with_several_limits_defers_a_bounded_number_of_checks() {
     let limits = ["a", "b"].map(|name| Limit::new(name, bucket(100, 100, HOUR)));
