@@ -13,14 +13,25 @@ const MAY_IMPORT: [(&str, &[&str]); 17] = [
     ("rlnode-wire", &["rlnode-limiter"]),
     ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-cluster", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
+    ("rlnode-persist", &["rlnode-limiter", "rlnode-wire"]),
     ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
     ("rlnode-tower", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-member"]),
     // The server never imports the simulator, the relay or the laboratory.
     (
         "rlnode-server",
-        &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-cluster", "rlnode-member"],
+        &[
+            "rlnode-limiter",
+            "rlnode-wire",
+            "rlnode-client",
+            "rlnode-cluster",
+            "rlnode-persist",
+            "rlnode-member",
+        ],
     ),
-    ("rlnode-sim", &["rlnode-rng", "rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
+    (
+        "rlnode-sim",
+        &["rlnode-rng", "rlnode-limiter", "rlnode-wire", "rlnode-cluster", "rlnode-persist"],
+    ),
     ("rlnode-relay", &["rlnode-rng"]),
     (
         "rlnode-lab",

@@ -6,14 +6,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use limiter::Wait;
+pub use persist::HEAD_START_NS;
 use rustix::time::ClockId;
 
 /// How often [`BootClock::refresh`] must run, so that a step of the wall clock shows within a second.
 pub const REFRESH: Duration = Duration::from_secs(1);
-
-/// The node's clock is this far ahead of the time since boot: ten years. Usage from before the
-/// boot, such as the entries of a stored log, then has a time too.
-pub const HEAD_START_NS: u64 = 10 * 365 * 86_400 * NS_PER_S;
 
 const NS_PER_S: u64 = 1_000_000_000;
 const NS_PER_MS: u64 = 1_000_000;

@@ -1,8 +1,7 @@
-//! The files of the journal: their names, the lock, durable appends, and their removal.
+//! The files of the journal: their names, their sizes, and the order of their removal.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::fmt::Debug;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "counts-";
@@ -12,20 +11,43 @@ pub(super) const KEPT_SUFFIX: &str = ".kept";
 const FILE_BYTES: u64 = 16 << 20;
 /// A start reads this much of a file. The node writes no file of nearly that size.
 const READ_BYTES_MAX: u64 = 4 * FILE_BYTES;
-/// The files contain a secret and banned keys, so only the node's user may read them.
-const FILE_MODE: u32 = 0o600;
-const FOLDER_MODE: u32 = 0o700;
 
-/// A storage folder that this process has locked.
+/// One folder on a disk. A change that succeeds survives a crash of the host.
+#[expect(clippy::missing_errors_doc, reason = "every call passes on the errors of the disk")]
+pub trait JournalDisk: Debug + Send {
+    /// The folder's name in messages.
+    fn path(&self) -> &Path;
+
+    /// Creates the folder if necessary, and locks it until this is dropped or called again. Returns
+    /// the name and the size of each file. [`ErrorKind::WouldBlock`] means that another process has
+    /// the lock.
+    fn lock(&mut self) -> io::Result<Vec<(String, u64)>>;
+
+    /// Whether another program has removed the folder, or any of the files `names`.
+    fn has_lost(&self, names: &[String]) -> bool;
+
+    /// Appends up to `bytes_max` of a file to `out`, from `offset` on.
+    fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()>;
+
+    /// Creates an empty file.
+    fn create(&mut self, name: &str) -> io::Result<()>;
+
+    /// Writes to the file that was created last. After an error, any part may be on the disk.
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Gives a file its `new_name`, or removes it if there is none.
+    fn retire(&mut self, name: &str, new_name: Option<&str>) -> io::Result<()>;
+}
+
+/// A storage folder.
 #[derive(Debug)]
-pub(super) struct JournalFolder {
-    path: PathBuf,
-    /// The folder itself. Closing it releases the lock.
-    directory: File,
+pub struct JournalFolder {
+    disk: Box<dyn JournalDisk>,
+    is_open: bool,
     /// Oldest first.
     pub(super) files: Vec<JournalFile>,
-    /// The last of `files`, while it takes frames.
-    open: Option<File>,
+    /// Whether the last of `files` takes frames.
+    is_appending: bool,
     next_number: u64,
 }
 
@@ -38,58 +60,65 @@ pub(super) struct JournalFile {
 }
 
 impl JournalFolder {
-    /// Creates the folder if necessary, locks it and lists its files.
-    ///
-    /// # Errors
-    /// [`ErrorKind::WouldBlock`] means that another process has the lock.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
-        DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)?;
-        let directory = File::open(path)?;
-        directory.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
-                io::Error::new(ErrorKind::WouldBlock, "another process uses it")
-            }
-            TryLockError::Error(error) => error,
-        })?;
-        let (mut files, mut next_number) = (Vec::new(), 1);
-        for entry in fs::read_dir(path)? {
-            let entry = entry?;
-            let Some((number, is_kept)) = entry.file_name().to_str().and_then(parse_name) else {
-                continue;
-            };
-            next_number = number.saturating_add(1).max(next_number);
+    /// The folder on `disk`, which is not open yet.
+    pub fn new(disk: impl JournalDisk + 'static) -> Self {
+        let (disk, files) = (Box::new(disk), Vec::new());
+        Self { disk, is_open: false, files, is_appending: false, next_number: 1 }
+    }
+
+    /// Locks the folder, and lists its files.
+    pub(super) fn open(&mut self) -> io::Result<()> {
+        self.close();
+        for (name, bytes) in self.disk.lock()? {
+            let Some((number, is_kept)) = parse_name(&name) else { continue };
+            self.next_number = number.saturating_add(1).max(self.next_number);
             if !is_kept {
-                files.push(JournalFile {
-                    number,
-                    bytes: entry.metadata()?.len(),
-                    must_keep: false,
-                });
+                self.files.push(JournalFile { number, bytes, must_keep: false });
             }
         }
-        files.sort_unstable_by_key(|file| file.number);
-        Ok(Self { path: path.to_owned(), directory, files, open: None, next_number })
+        self.files.sort_unstable_by_key(|file| file.number);
+        self.is_open = true;
+        Ok(())
+    }
+
+    /// Forgets the files, until the folder is opened again.
+    pub(super) fn close(&mut self) {
+        self.files.clear();
+        (self.is_open, self.is_appending, self.next_number) = (false, false, 1);
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.disk.path()
     }
 
     pub(super) fn path_of(&self, number: u64) -> PathBuf {
-        self.path.join(format!("{PREFIX}{number:016x}"))
+        self.path().join(name_of(number))
     }
 
     /// Reads a file, up to [`READ_BYTES_MAX`].
     pub(super) fn read(&self, number: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
         bytes.clear();
-        File::open(self.path_of(number))?.take(READ_BYTES_MAX).read_to_end(bytes).map(drop)
+        self.disk.read(&name_of(number), 0, READ_BYTES_MAX, bytes)
+    }
+
+    /// Reads up to `length` bytes of a file, from `offset` on.
+    pub(super) fn read_at(&self, number: u64, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(length);
+        self.disk.read(&name_of(number), offset, length as u64, &mut bytes).map(|()| bytes)
     }
 
     pub(super) fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Whether another program has removed any file, or the whole folder.
+    /// Whether another program has removed any file of the open folder, or the whole folder.
     pub(super) fn has_vanished(&self) -> bool {
-        let is_gone = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
-        let mut paths =
-            self.files.iter().map(|it| self.path_of(it.number)).chain([self.path.clone()]);
-        paths.any(|path| path.symlink_metadata().is_err_and(|error| is_gone(error.kind())))
+        let names: Vec<_> = self.files.iter().map(|file| name_of(file.number)).collect();
+        self.is_open && self.disk.has_lost(&names)
     }
 
     /// Appends `frames` and waits until they are on the disk.
@@ -98,27 +127,22 @@ impl JournalFolder {
     /// After an error, the caller must append all of `frames` again. A second sync alone could
     /// report success for pages that the kernel has discarded.
     pub(super) fn append(&mut self, frames: &[u8]) -> io::Result<()> {
-        if self.open.is_none() {
-            self.create()?;
+        if !self.is_appending {
+            let number = self.next_number;
+            self.disk.create(&name_of(number))?;
+            (self.is_appending, self.next_number) = (true, number.saturating_add(1));
+            self.files.push(JournalFile { number, bytes: 0, must_keep: false });
         }
-        let (file, last) = self.open.as_ref().zip(self.files.last_mut()).expect("a file is open");
-        let written = file.write_all_at(frames, last.bytes).and_then(|()| file.sync_data());
-        if written.is_err() {
-            // If this fails too, the next attempt overwrites the partial frame.
-            let _ = file.set_len(last.bytes);
-            return written;
-        }
-        if last.bytes == 0 {
-            self.directory.sync_all()?;
-        }
+        let last = self.files.last_mut().expect("a file takes frames");
+        self.disk.write(last.bytes, frames)?;
         last.bytes += frames.len() as u64;
-        self.open.take_if(|_| last.bytes >= FILE_BYTES);
+        self.is_appending = last.bytes < FILE_BYTES;
         Ok(())
     }
 
     /// Makes the next frames begin a new file, and returns its number.
     pub(super) fn rotate(&mut self) -> u64 {
-        self.open = None;
+        self.is_appending = false;
         self.next_number
     }
 
@@ -126,29 +150,19 @@ impl JournalFolder {
     /// cannot leave a record without the later one that replaced it.
     pub(super) fn retire_before(&mut self, number: u64) -> io::Result<()> {
         while let Some(file) = self.files.first().filter(|file| file.number < number) {
-            let path = self.path_of(file.number);
-            let retired = if file.must_keep {
-                fs::rename(&path, crate::socket_file::with_suffix(&path, KEPT_SUFFIX))
-            } else {
-                fs::remove_file(&path)
-            };
-            match retired {
+            let name = name_of(file.number);
+            let new_name = file.must_keep.then(|| format!("{name}{KEPT_SUFFIX}"));
+            match self.disk.retire(&name, new_name.as_deref()) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => self.directory.sync_all()?,
-            }
-            self.files.remove(0);
+                _ => self.files.remove(0),
+            };
         }
         Ok(())
     }
+}
 
-    fn create(&mut self) -> io::Result<()> {
-        let (number, mut options) = (self.next_number, OpenOptions::new());
-        options.write(true).create_new(true).mode(FILE_MODE);
-        self.open = Some(options.open(self.path_of(number))?);
-        self.next_number = number.saturating_add(1);
-        self.files.push(JournalFile { number, bytes: 0, must_keep: false });
-        Ok(())
-    }
+fn name_of(number: u64) -> String {
+    format!("{PREFIX}{number:016x}")
 }
 
 /// Returns the number of a journal file, and whether it was set aside.

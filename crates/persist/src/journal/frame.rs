@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::clock::HEAD_START_NS;
+use crate::clocks::HostClocks;
 
 const MAGIC: [u8; 4] = *b"RLNJ";
 pub(super) const HEAD_BYTES: usize = 80;
@@ -28,9 +28,9 @@ const NEEDS_COMMIT: u8 = 2;
 
 /// Everything in a frame but its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FrameHead {
+pub struct FrameHead {
     pub(super) content: FrameContent,
-    /// See [`member::Member::has_unshared_usage`].
+    /// Whether the cluster may lack some of the node's usage.
     pub(super) is_unshared: bool,
     /// Whether the frame counts only if a [`FrameContent::Commit`] covers it.
     pub(super) needs_commit: bool,
@@ -56,44 +56,20 @@ pub(super) enum FrameContent {
     Commit,
 }
 
-/// The host's clocks at one moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct HostClocks {
-    /// The id of the machine's boot, or 0 if it is unknown.
-    pub(crate) boot_id: u64,
-    pub(crate) boot_ns: u64,
-    pub(crate) unix_ns: u64,
-}
-
 /// What stays the same for as long as a node's usage continues.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UsageIdentity {
+pub struct UsageIdentity {
     /// The random id of the storage folder, or 0 if the node has none.
-    pub(crate) folder: u64,
+    pub folder: u64,
     /// See [`limiter::Limiter::fingerprint`].
-    pub(crate) fingerprint: u64,
+    pub fingerprint: u64,
     /// The secret of a standalone node. A member's stays in its key file.
-    pub(crate) secret: Option<[u8; 16]>,
+    pub secret: Option<[u8; 16]>,
 }
 
 impl fmt::Debug for UsageIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("UsageIdentity").field("folder", &self.folder).finish_non_exhaustive()
-    }
-}
-
-impl HostClocks {
-    /// The time on the limiter's clock.
-    pub(super) fn node_ns(self) -> u64 {
-        self.boot_ns + HEAD_START_NS
-    }
-
-    /// The time that has passed since `earlier`. Within one boot the wall clock does not matter.
-    /// After a reboot it is all there is, and a clock that went back counts as no time.
-    pub(super) fn since(self, earlier: Self) -> u64 {
-        let is_same_boot = self.boot_id != 0 && self.boot_id == earlier.boot_id;
-        let within_boot = self.boot_ns.checked_sub(earlier.boot_ns).filter(|_| is_same_boot);
-        within_boot.unwrap_or(self.unix_ns.saturating_sub(earlier.unix_ns))
     }
 }
 
@@ -131,7 +107,7 @@ impl FrameHead {
 
     /// Reads the frame at the start of `bytes`, and returns it with its payload. Returns `None` if
     /// there is no whole frame of a known kind.
-    pub(super) fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
+    pub fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let head = bytes.first_chunk::<HEAD_BYTES>().filter(|head| head.starts_with(&MAGIC))?;
         let length = u32::from_le_bytes(field(head, 12)) as usize;
         let frame = bytes.get(..HEAD_BYTES + length).filter(|_| length <= PAYLOAD_BYTES_MAX)?;
@@ -154,7 +130,7 @@ impl FrameHead {
 }
 
 /// Finds every whole frame in a file, with its offset and its length. It skips damaged bytes.
-pub(super) fn frames(file: &[u8]) -> impl Iterator<Item = (usize, usize, FrameHead)> {
+pub fn frames(file: &[u8]) -> impl Iterator<Item = (usize, usize, FrameHead)> {
     let mut from = 0;
     std::iter::from_fn(move || {
         let (at, (head, payload)) =

@@ -5,14 +5,19 @@ use wire::history::write_history;
 use wire::peer::{write_acts, write_reservations};
 use wire::saved::write_saved;
 
-use super::frame::{FrameContent, FrameHead, HostClocks, UsageIdentity};
+use super::frame::{FrameContent, FrameHead, UsageIdentity};
+use crate::clocks::HostClocks;
 
 /// What a step reads.
 #[derive(Clone, Copy)]
-pub(super) struct JournalInput<'a> {
-    pub(super) limiter: &'a Limiter,
-    pub(super) is_unshared: bool,
-    pub(super) read_clocks: &'a dyn Fn() -> HostClocks,
+#[expect(missing_debug_implementations, reason = "a closure has no text")]
+pub struct JournalInput<'a> {
+    /// The limiter whose usage is saved.
+    pub limiter: &'a Limiter,
+    /// Whether the cluster may lack some of that usage.
+    pub is_unshared: bool,
+    /// Reads the clocks. A step may take long.
+    pub read_clocks: &'a dyn Fn() -> HostClocks,
 }
 
 #[derive(Debug)]
@@ -23,8 +28,6 @@ pub(super) struct JournalBuffer {
     pub(super) bytes: Vec<u8>,
     /// The size of all frames that this process has made.
     pub(super) made_bytes: u64,
-    /// Whether new buckets count only once a commit follows them.
-    pub(super) is_versioned: bool,
     /// The journal time of this process's first frame.
     first_ns: Option<u64>,
     has_uncommitted: bool,
@@ -37,10 +40,15 @@ impl JournalBuffer {
             last: None,
             bytes: Vec::new(),
             made_bytes: 0,
-            is_versioned: false,
             first_ns: None,
             has_uncommitted: false,
         }
+    }
+
+    /// Whether new buckets count only once a commit follows them. A member's secret is in its key
+    /// file.
+    pub(super) fn is_member(&self) -> bool {
+        self.identity.secret.is_none()
     }
 
     /// Whether any buckets wait for a commit.
@@ -79,7 +87,7 @@ impl JournalBuffer {
         let changed = input.limiter.ledger().take_changed(LedgerReader::Storage);
         self.add_reservations(input, clocks, &changed);
         self.add_list((input, clocks), FrameContent::Buckets, buckets, write_saved);
-        self.has_uncommitted |= self.is_versioned && !buckets.is_empty();
+        self.has_uncommitted |= self.is_member() && !buckets.is_empty();
         buckets.clear();
     }
 
@@ -136,7 +144,7 @@ impl JournalBuffer {
         FrameHead {
             content,
             is_unshared: input.is_unshared,
-            needs_commit: self.is_versioned && is_usage,
+            needs_commit: self.is_member() && is_usage,
             journal_ns: self.last.map_or(0, after),
             clocks,
             identity: self.identity,

@@ -1,21 +1,25 @@
 //! Reads the journal at a start, and loads whatever is whole into the limiter.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
+use std::io;
 
-use limiter::{Act, Limiter, LoadCounts, LoadMode, ReservationRecord, SaveScope};
+use limiter::{Limiter, LoadCounts, LoadMode, SaveScope};
 use wire::history::read_history;
-use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 use wire::saved::read_saved;
 
 use super::folder::{JournalFolder, KEPT_SUFFIX};
-use super::frame::{FrameContent, FrameHead, HEAD_BYTES, HostClocks, frames};
+use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames};
+use super::writer::{JournalWriter, track};
+use crate::clocks::HostClocks;
+use crate::lists::{read_commands, read_reservations};
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "rlnode::storage::recovery";
 
 /// The whole frames of a folder, in the order in which they were written.
 #[derive(Debug)]
-pub(super) struct JournalIndex {
-    pub(super) folder: JournalFolder,
+pub struct JournalIndex {
+    folder: JournalFolder,
     frames: Vec<FramePlace>,
     /// The files with content that cannot be loaded, by index, each with the cause.
     faults: BTreeMap<usize, String>,
@@ -32,15 +36,24 @@ struct FramePlace {
 
 /// The outcome of a load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Recovered {
-    /// The newest frame that was loaded, and its age.
-    pub(super) newest: Option<(FrameHead, u64)>,
-    pub(super) counts: LoadCounts,
-    pub(super) damaged_files: u64,
+pub struct Recovered {
+    /// The age of the newest frame that was loaded, if any was.
+    pub age_ns: Option<u64>,
+    /// Whether the cluster may have lacked some of the usage then.
+    pub is_unshared: bool,
+    /// The buckets that were not loaded.
+    pub counts: LoadCounts,
+    /// The files that could not be loaded completely.
+    pub damaged_files: u64,
 }
 
 impl JournalIndex {
-    pub(super) fn read(folder: JournalFolder) -> Self {
+    /// Locks `folder`, and finds its frames.
+    ///
+    /// # Errors
+    /// Fails if the folder cannot be opened. See [`super::JournalDisk::lock`].
+    pub fn read(mut folder: JournalFolder) -> io::Result<Self> {
+        folder.open()?;
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
         for (file, listed) in folder.files.iter().enumerate() {
             let (read, mut whole) = (folder.read(listed.number, &mut bytes), 0);
@@ -59,16 +72,34 @@ impl JournalIndex {
             }
         }
         places.sort_by_key(|place| place.head.journal_ns);
-        Self { folder, frames: places, faults }
+        Ok(Self { folder, frames: places, faults })
     }
 
-    pub(super) fn newest(&self) -> Option<FrameHead> {
+    /// The identity in the files, if they have any.
+    pub fn identity(&self) -> Option<UsageIdentity> {
+        self.newest().map(|head| head.identity)
+    }
+
+    /// Loads the frames into `limiter` as of `clocks`. Returns the writer that continues them.
+    pub fn resume(
+        mut self,
+        limiter: &Limiter,
+        identity: UsageIdentity,
+        clocks: HostClocks,
+    ) -> (JournalWriter, Recovered) {
+        let (recovered, last) = (self.load(limiter, clocks), self.newest());
+        track(limiter, clocks.node_ns());
+        let writer = JournalWriter::new(self.folder, identity, false);
+        (writer.continuing(last, limiter, recovered.counts.unknown > 0), recovered)
+    }
+
+    fn newest(&self) -> Option<FrameHead> {
         self.frames.last().map(|place| place.head)
     }
 
-    /// Loads the frames as of `clocks`, which is `now_ns` on the limiter's clock. It marks and logs
-    /// the files that it cannot load completely.
-    pub(super) fn load(&mut self, limiter: &Limiter, now_ns: u64, clocks: HostClocks) -> Recovered {
+    /// Marks and logs the files that it cannot load completely.
+    fn load(&mut self, limiter: &Limiter, clocks: HostClocks) -> Recovered {
+        let now_ns = clocks.node_ns();
         let Some(newest) = self.newest() else { return self.finish(Recovered::default()) };
         let journal_ns = newest.journal_ns.saturating_add(clocks.since(newest.clocks));
         let (own, foreign): (Vec<FramePlace>, _) = self
@@ -118,8 +149,13 @@ impl JournalIndex {
                 limiter.ledger().load(now_ns, records, SaveScope::Lasting);
             }
         }
-        let newest = own.last().map(|place| (place.head, age_ns(place)));
-        self.finish(Recovered { newest, counts, damaged_files: 0 })
+        let is_unshared = own.last().is_some_and(|place| place.head.is_unshared);
+        self.finish(Recovered {
+            age_ns: own.last().map(age_ns),
+            is_unshared,
+            counts,
+            damaged_files: 0,
+        })
     }
 
     /// Removes the frames that lack their commit, because a crash cut their step short.
@@ -142,10 +178,9 @@ impl JournalIndex {
 
     /// Reads a frame again, and decodes its payload.
     fn decode<T>(&mut self, place: &FramePlace, decode: impl Fn(&[u8]) -> Option<T>) -> Option<T> {
-        let path = self.folder.path_of(self.folder.files[place.file].number);
-        let mut bytes = vec![0; place.length];
-        let read = File::open(path).and_then(|file| file.read_exact_at(&mut bytes, place.offset));
-        let decoded = read.ok().and_then(|()| decode(FrameHead::read(&bytes)?.1));
+        let number = self.folder.files[place.file].number;
+        let read = self.folder.read_at(number, place.offset, place.length);
+        let decoded = read.ok().and_then(|bytes| decode(FrameHead::read(&bytes)?.1));
         if decoded.is_none() {
             self.faults.insert(place.file, "has a frame that cannot be decoded".to_owned());
         }
@@ -157,34 +192,12 @@ impl JournalIndex {
             self.folder.files[*index].must_keep = true;
             let path = self.folder.path_of(self.folder.files[*index].number);
             tracing::warn!(
+                target: LOG_TARGET,
                 "`{}` {fault}; the node continues with the rest, and keeps the file with the \
                  suffix `{KEPT_SUFFIX}`",
                 path.display()
             );
         }
         Recovered { damaged_files: self.faults.len() as u64, ..recovered }
-    }
-}
-
-/// Decodes bans and key overrides that were saved `age_ns` ago.
-pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<Act>> {
-    let Ok(PeerDecoded::Frame(PeerFrame::Acts(mut commands))) = decode_peer(bytes) else {
-        return None;
-    };
-    for command in &mut commands {
-        // An expired command must still replace the older ones for its target.
-        command.holds.take_if(|holds| holds.for_ns.is_some_and(|for_ns| for_ns <= age_ns));
-        if let Some(for_ns) = command.holds.as_mut().and_then(|holds| holds.for_ns.as_mut()) {
-            *for_ns -= age_ns;
-        }
-    }
-    Some(commands)
-}
-
-/// Decodes records of reservations that were saved at `written_ns` on the limiter's clock.
-pub(crate) fn read_reservations(bytes: &[u8], written_ns: u64) -> Option<Vec<ReservationRecord>> {
-    match decode_peer(bytes) {
-        Ok(PeerDecoded::Frame(PeerFrame::Reservations(frame))) => Some(frame.records(written_ns)),
-        _ => None,
     }
 }

@@ -7,7 +7,6 @@
 //! and a start ignores the usage that follows the last one.
 
 use std::io;
-use std::path::PathBuf;
 
 use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, StorePart};
 
@@ -15,6 +14,8 @@ use super::folder::JournalFolder;
 use super::frame::{FrameContent, FrameHead, UsageIdentity, frames};
 use super::pending::{JournalBuffer, JournalInput};
 
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "rlnode::storage::journal";
 /// The buckets that are read in one go. They share a reading of the clocks.
 const PART_BUCKETS: usize = 2_048;
 /// A step appends once it has this much. It also bounds what waits in memory after an error.
@@ -31,11 +32,16 @@ const IDLE_NS_MAX: u64 = 60_000_000_000;
 /// A member copies its changes at most this often before it stops replication for the rest.
 const PASSES_MAX: usize = 3;
 
+/// Makes `limiter` remember the changes that the journal must save.
+pub fn track(limiter: &Limiter, now_ns: u64) {
+    limiter.saver().track(now_ns, SaveScope::Lasting, false);
+    limiter.ledger().track(LedgerReader::Storage);
+}
+
+/// Writes the journal of one process. Dropping it releases the folder.
 #[derive(Debug)]
-pub(super) struct JournalWriter {
-    path: PathBuf,
-    /// `None` until the folder can be opened.
-    folder: Option<JournalFolder>,
+pub struct JournalWriter {
+    folder: JournalFolder,
     /// The files in a folder that is yet to open have usage that the limiter lacks.
     has_unread_files: bool,
     pending: JournalBuffer,
@@ -48,6 +54,8 @@ pub(super) struct JournalWriter {
     needs_round: bool,
     /// The files may lack buckets that have not changed, until a round is complete.
     is_partial: bool,
+    /// The previous process wrote the files, so they lack buckets only if its disk failed.
+    is_inherited: bool,
     /// The size of the last round's slices.
     live_bytes: u64,
 }
@@ -61,11 +69,11 @@ struct JournalRound {
 }
 
 impl JournalWriter {
-    /// A journal that opens its folder at the first step, and loads nothing from it.
-    pub(super) fn new(path: PathBuf, identity: UsageIdentity, has_unread_files: bool) -> Self {
+    /// A journal that opens its folder at the first step, and loads nothing from it. With
+    /// `has_unread_files`, it sets aside the files that it finds, instead of replacing them.
+    pub fn new(folder: JournalFolder, identity: UsageIdentity, has_unread_files: bool) -> Self {
         Self {
-            path,
-            folder: None,
+            folder,
             has_unread_files,
             pending: JournalBuffer::new(identity),
             commands: 0,
@@ -74,37 +82,37 @@ impl JournalWriter {
             round: None,
             needs_round: true,
             is_partial: true,
+            is_inherited: false,
             live_bytes: 0,
         }
     }
 
-    /// Continues in a folder whose frames, up to `last`, are in `limiter`. With `has_leftovers`,
+    /// Continues in an open folder whose frames, up to `last`, are in `limiter`. With `has_leftovers`,
     /// the files also have buckets that the limiter did not take.
     pub(super) fn continuing(
         mut self,
-        (folder, last): (JournalFolder, Option<FrameHead>),
+        last: Option<FrameHead>,
         limiter: &Limiter,
         has_leftovers: bool,
     ) -> Self {
         let needs_round = has_leftovers
-            || folder.files.len() > FILES_AT_START_MAX
-            || folder.files.iter().any(|file| file.must_keep);
+            || self.folder.files.len() > FILES_AT_START_MAX
+            || self.folder.files.iter().any(|file| file.must_keep);
         let commands = limiter.act_changes();
         self.pending.last = last;
-        Self { folder: Some(folder), commands, needs_round, is_partial: false, ..self }
+        Self { commands, needs_round, is_partial: false, ..self }
     }
 
     /// The size of the files, and of all that this process has written.
-    pub(super) fn bytes(&self) -> (u64, u64) {
-        let files = self.folder.as_ref().map_or(0, JournalFolder::bytes);
-        (files, self.pending.made_bytes - self.pending.bytes.len() as u64)
+    pub fn bytes(&self) -> (u64, u64) {
+        (self.folder.bytes(), self.pending.made_bytes - self.pending.bytes.len() as u64)
     }
 
     /// Saves what has changed, and the next slice.
     ///
     /// # Errors
     /// Nothing is lost: the next step writes what this one could not.
-    pub(super) fn step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
+    pub fn step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
         let before = self.pending.made_bytes;
         self.begin_step(input)?;
         let slice_bytes = SLICE_BYTES_MIN.max(2 * (self.pending.made_bytes - before));
@@ -122,7 +130,10 @@ impl JournalWriter {
     }
 
     /// Saves everything that the files lack.
-    pub(super) fn finish(&mut self, input: JournalInput<'_>) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// The disk has failed, so the latest changes may be lost.
+    pub fn finish(&mut self, input: JournalInput<'_>) -> io::Result<()> {
         self.begin_step(input)?;
         if self.is_partial {
             self.advance_round(input, u64::MAX)?;
@@ -134,8 +145,6 @@ impl JournalWriter {
         self.open_folder()?;
         // While the disk fails, the changes wait in the limiter, which bounds their memory.
         self.append()?;
-        // A history must not claim usage that the files may lack.
-        self.pending.is_versioned = self.is_member() && !self.is_partial;
         self.add_commands(input);
         self.new_reservations.extend(input.limiter.ledger().take_new(LedgerReader::Storage));
         self.add_changes(input, APPEND_BYTES).map(drop)
@@ -144,8 +153,9 @@ impl JournalWriter {
     /// Commits a member's usage, and removes the files that a complete round has replaced.
     fn end_step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
         let complete = self.round.filter(|round| round.from.is_none());
-        if self.is_member()
-            && !self.is_partial
+        // A history must not claim usage that the files lack.
+        if self.pending.is_member()
+            && (!self.is_partial || self.is_inherited)
             && (complete.is_some() || self.pending.has_uncommitted())
         {
             self.commit(input)?;
@@ -155,17 +165,16 @@ impl JournalWriter {
         self.append()?;
         if let Some(JournalRound { first_file, bytes, .. }) = complete {
             // The newest file is the likeliest to be damaged, so the round must not depend on it.
-            self.folder().rotate();
+            self.folder.rotate();
             self.pending.add_mark(input);
             self.append()?;
-            self.folder().retire_before(first_file)?;
+            self.folder.retire_before(first_file)?;
             (self.round, self.live_bytes) = (None, bytes);
         }
         Ok(())
     }
 
     fn commit(&mut self, input: JournalInput<'_>) -> io::Result<()> {
-        self.pending.is_versioned = true;
         for _ in 0..PASSES_MAX {
             if self.add_rows(input, APPEND_BYTES)? + self.add_changes(input, APPEND_BYTES)?
                 <= PART_BUCKETS
@@ -222,7 +231,7 @@ impl JournalWriter {
         // A reload may have removed a limit, whose buckets must not return with it.
         let plan_number = input.limiter.plan_number();
         self.needs_round |= std::mem::replace(&mut self.plan_number, plan_number) != plan_number;
-        let bytes = self.folder().bytes() + self.pending.bytes.len() as u64;
+        let bytes = self.folder.bytes() + self.pending.bytes.len() as u64;
         if self.round.is_none()
             && (self.needs_round || bytes >= ROUND_AFTER_BYTES.max(2 * self.live_bytes))
         {
@@ -249,7 +258,7 @@ impl JournalWriter {
 
     fn begin_round(&mut self, input: JournalInput<'_>) -> io::Result<()> {
         self.append()?;
-        let (first_file, before) = (self.folder().rotate(), self.pending.made_bytes);
+        let (first_file, before) = (self.folder.rotate(), self.pending.made_bytes);
         (self.needs_round, self.commands) = (false, 0);
         self.add_commands(input);
         let records = input.limiter.ledger().records(LedgerReader::Storage);
@@ -260,20 +269,18 @@ impl JournalWriter {
         Ok(())
     }
 
-    /// A member's secret is in its key file.
-    fn is_member(&self) -> bool {
-        self.pending.identity.secret.is_none()
-    }
-
     fn open_folder(&mut self) -> io::Result<()> {
-        if self.folder.take_if(|folder| folder.has_vanished()).is_some() {
-            tracing::warn!("files in `{}` were removed; writing them again", self.path.display());
+        let (folder, mut bytes) = (&mut self.folder, Vec::new());
+        if folder.has_vanished() {
+            let path = folder.path().display();
+            tracing::warn!(target: LOG_TARGET, "files in `{path}` were removed; writing them again");
+            folder.close();
             (self.round, self.needs_round, self.is_partial) = (None, true, true);
         }
-        if self.folder.is_some() {
+        if folder.is_open() {
             return Ok(());
         }
-        let (mut folder, mut bytes) = (JournalFolder::open(&self.path)?, Vec::new());
+        folder.open()?;
         let newest = folder.files.iter().rev().find_map(|file| {
             folder.read(file.number, &mut bytes).ok()?;
             frames(&bytes).map(|(_, _, head)| head).max_by_key(|head| head.journal_ns)
@@ -281,18 +288,15 @@ impl JournalWriter {
         // All members share a secret, so only the folder's id shows that the limiter has this usage.
         let is_own = newest.is_some_and(|it| it.identity == self.pending.identity);
         let must_keep = std::mem::take(&mut self.has_unread_files) || !is_own;
+        self.is_inherited = !must_keep && self.pending.last.is_none();
         if must_keep && !folder.files.is_empty() {
-            tracing::warn!("the files in `{}` were not loaded, and are kept", self.path.display());
+            let path = folder.path().display();
+            tracing::warn!(target: LOG_TARGET, "the files in `{path}` were not loaded, and are kept");
         }
         folder.files.iter_mut().for_each(|file| file.must_keep = must_keep);
         self.pending.last =
             newest.into_iter().chain(self.pending.last).max_by_key(|head| head.journal_ns);
-        self.folder = Some(folder);
         Ok(())
-    }
-
-    fn folder(&mut self) -> &mut JournalFolder {
-        self.folder.as_mut().expect("a step opens the folder first")
     }
 
     fn add_commands(&mut self, input: JournalInput<'_>) {
@@ -313,8 +317,8 @@ impl JournalWriter {
     }
 
     fn append(&mut self) -> io::Result<()> {
-        if let Some(folder) = self.folder.as_mut().filter(|_| !self.pending.bytes.is_empty()) {
-            folder.append(&self.pending.bytes)?;
+        if !self.pending.bytes.is_empty() {
+            self.folder.append(&self.pending.bytes)?;
             self.pending.bytes = Vec::new();
         }
         Ok(())

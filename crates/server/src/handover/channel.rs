@@ -8,7 +8,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use limiter::{Act, ReservationRecord, SavedBucket, SavedHistory};
+use persist::handover::UsageList;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -16,15 +16,10 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
-use wire::history::{read_history, write_history};
-use wire::peer::{write_acts, write_reservations};
-use wire::saved::{read_saved, write_saved};
 
 use crate::bind::SocketRole;
-use crate::clock;
 use crate::labels::ListenerKind;
 use crate::parked::ConnectionState;
-use crate::storage::{read_commands, read_reservations};
 
 pub(super) const VERSION: u32 = 1;
 /// The longest message is a Redis connection with a full transaction, in JSON.
@@ -32,11 +27,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// How long the other process may leave a message unread.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Every other kind is a [`UsageList`].
 const CONTROL: u8 = 0;
-const BUCKETS: u8 = 1;
-const COMMANDS: u8 = 2;
-const RESERVATIONS: u8 = 3;
-const HISTORY: u8 = 4;
 
 /// A step of the handover, in JSON. Later versions may add fields.
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,11 +85,7 @@ impl std::fmt::Debug for Inheritance {
 #[derive(Debug)]
 pub(super) enum HandoverMessage {
     Step(HandoverStep, Option<OwnedFd>),
-    /// Buckets, and the time since boot at which they were saved.
-    Buckets(Vec<SavedBucket>, u64),
-    Commands(Vec<Act>),
-    Reservations(Vec<ReservationRecord>),
-    History(Vec<SavedHistory>),
+    Usage(UsageList),
 }
 
 #[derive(Debug)]
@@ -117,48 +105,10 @@ impl HandoverChannel {
         self.send_message(&encode(step), socket).await
     }
 
-    /// Sends buckets that were saved at `boot_ns`.
-    pub(super) async fn send_buckets(
-        &mut self,
-        buckets: &[SavedBucket],
-        boot_ns: u64,
-    ) -> io::Result<()> {
-        self.send_list(BUCKETS, boot_ns, buckets, write_saved).await
-    }
-
-    /// Sends bans and key overrides that were saved at `boot_ns`.
-    pub(super) async fn send_commands(&mut self, commands: &[Act], boot_ns: u64) -> io::Result<()> {
-        self.send_list(COMMANDS, boot_ns, commands, write_acts).await
-    }
-
-    pub(super) async fn send_reservations(
-        &mut self,
-        records: &[ReservationRecord],
-    ) -> io::Result<()> {
-        let boot_ns = clock::boot_ns();
-        let now_ns = boot_ns + clock::HEAD_START_NS;
-        let write = |out: &mut Vec<u8>, records: &[_]| write_reservations(out, now_ns, records);
-        self.send_list(RESERVATIONS, boot_ns, records, write).await
-    }
-
-    pub(super) async fn send_history(&mut self, pieces: &[SavedHistory]) -> io::Result<()> {
-        let boot_ns = clock::boot_ns();
-        let now_ns = boot_ns + clock::HEAD_START_NS;
-        self.send_list(HISTORY, boot_ns, pieces, |out, pieces| write_history(out, now_ns, pieces))
-            .await
-    }
-
-    async fn send_list<T>(
-        &mut self,
-        kind: u8,
-        boot_ns: u64,
-        mut items: &[T],
-        write: impl Fn(&mut Vec<u8>, &[T]) -> usize,
-    ) -> io::Result<()> {
-        while !items.is_empty() {
-            let mut payload = boot_ns.to_le_bytes().to_vec();
-            items = &items[write(&mut payload, items)..];
-            self.send_message(&message(kind, &payload), None).await?;
+    /// Empties `lists` into messages.
+    pub(super) async fn send_usage(&mut self, lists: &mut Vec<UsageList>) -> io::Result<()> {
+        for list in lists.drain(..) {
+            self.send_message(&message(list.kind, &list.payload), None).await?;
         }
         Ok(())
     }
@@ -205,7 +155,11 @@ impl HandoverChannel {
         }
         let mut payload = vec![0; length];
         self.0.read_exact(&mut payload).await?;
-        decode(kind, &payload, socket).ok_or_else(unexpected)
+        if kind != CONTROL {
+            return Ok(HandoverMessage::Usage(UsageList { kind, payload }));
+        }
+        let step = serde_json::from_slice(&payload).map_err(|_| unexpected())?;
+        Ok(HandoverMessage::Step(step, socket))
     }
 }
 
@@ -217,25 +171,6 @@ pub(super) fn encode(step: &HandoverStep) -> Vec<u8> {
 fn message(kind: u8, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("a message is small");
     [&length.to_le_bytes()[..], &[kind], payload].concat()
-}
-
-fn decode(kind: u8, payload: &[u8], socket: Option<OwnedFd>) -> Option<HandoverMessage> {
-    if kind == CONTROL {
-        return Some(HandoverMessage::Step(serde_json::from_slice(payload).ok()?, socket));
-    }
-    let (boot_ns, list) = payload.split_first_chunk()?;
-    let boot_ns = u64::from_le_bytes(*boot_ns);
-    let written_ns = boot_ns.saturating_add(clock::HEAD_START_NS);
-    match kind {
-        BUCKETS => Some(HandoverMessage::Buckets(read_saved(list)?, boot_ns)),
-        COMMANDS => {
-            let age_ns = clock::boot_ns().saturating_sub(boot_ns);
-            read_commands(list, age_ns).map(HandoverMessage::Commands)
-        }
-        RESERVATIONS => read_reservations(list, written_ns).map(HandoverMessage::Reservations),
-        HISTORY => read_history(list, written_ns).map(HandoverMessage::History),
-        _ => None,
-    }
 }
 
 pub(super) fn unexpected() -> io::Error {

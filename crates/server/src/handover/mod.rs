@@ -9,7 +9,7 @@
 //! | `channel` | their messages |
 //! | `supervisor` | systemd and containers |
 //!
-//! `server/restart.rs` has the order of the steps.
+//! `server/restart.rs` has the order of the steps, and [`persist::handover`] copies the usage.
 
 mod channel;
 mod predecessor;

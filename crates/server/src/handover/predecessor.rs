@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
-use limiter::{About, LoadMode, SaveScope};
 use member::Restored;
+use persist::handover::UsageReceiver;
 
 use super::channel::{
     HandoverChannel, HandoverMessage, HandoverStep, Inheritance, VERSION, encode, unexpected,
@@ -13,15 +13,13 @@ use super::channel::{
 use crate::bind::Sockets;
 use crate::node::Node;
 use crate::parked::ParkedConnection;
-use crate::{clock, environment, storage};
+use crate::{clock, environment};
 
 /// The process that this one replaces.
 #[derive(Debug)]
 pub(crate) struct Predecessor {
     channel: HandoverChannel,
-    fingerprint: u64,
-    /// The buckets for which this process had no room.
-    dropped: u64,
+    usage: UsageReceiver,
 }
 
 /// Tells the previous process, if there is one, why this one cannot start.
@@ -51,7 +49,8 @@ impl Predecessor {
                 HandoverMessage::Step(HandoverStep::Offer(offer), _)
                     if offer.version == VERSION =>
                 {
-                    let predecessor = Self { channel, fingerprint: offer.fingerprint, dropped: 0 };
+                    let predecessor =
+                        Self { channel, usage: UsageReceiver::new(offer.fingerprint) };
                     return Ok(Some((predecessor, offer, sockets)));
                 }
                 _ => return Err(unexpected()),
@@ -64,22 +63,16 @@ impl Predecessor {
         if !self.has_same_secret(node) {
             tracing::warn!("the secret has changed, so usage and key overrides start afresh");
         }
-        let (mut passes, ledger) = (0, node.limiter().ledger());
-        ledger.pause();
         loop {
-            match self.receive(node, LoadMode::Replace).await? {
+            match self.receive(node).await? {
                 HandoverStep::CatchUp => {
-                    // The journal's first round covers the copy, which is the first pass.
-                    passes += 1;
-                    if passes == 2 && node.storage().is_some() {
-                        storage::track(node.limiter());
-                    }
+                    self.usage.catch_up(node.limiter(), clock::boot_ns(), node.storage().is_some());
                     // Little is then left to adopt while the clients wait.
                     node.adopt_reservations();
                     self.channel.send(&HandoverStep::CaughtUp, None).await?;
                 }
                 HandoverStep::TakeOver => {
-                    ledger.resume(clock::node_ns());
+                    self.usage.take_over(node.limiter(), clock::boot_ns());
                     node.adopt_reservations();
                     return Ok(());
                 }
@@ -101,8 +94,8 @@ impl Predecessor {
             true
         });
         node.adopt_reservations();
-        if self.dropped > 0 {
-            let buckets = self.dropped;
+        let buckets = self.usage.dropped();
+        if buckets > 0 {
             tracing::warn!(buckets, "usage did not fit, and is lost; raise `max` in [memory]");
         }
         Restored { age_ns: self.has_same_secret(node).then_some(0), is_unshared, ..restored }
@@ -110,45 +103,29 @@ impl Predecessor {
 
     /// Loads the last usage and the history. Returns whether the cluster may lack some of it.
     async fn receive_rest(&mut self, node: &Node) -> io::Result<bool> {
-        // Both processes may have used a bucket since the switch.
-        let step = self.receive(node, LoadMode::Published).await?;
-        let HandoverStep::End { is_unshared, has_history } = step else { return Err(unexpected()) };
+        let HandoverStep::End { is_unshared, has_history } = self.receive(node).await? else {
+            return Err(unexpected());
+        };
         if has_history && self.has_same_secret(node) {
-            // A part of a history would be worse than none.
-            let mut lists = Vec::new();
-            loop {
-                match self.channel.receive().await? {
-                    HandoverMessage::History(pieces) => lists.push(pieces),
-                    HandoverMessage::Step(HandoverStep::HistoryEnd, _) => break,
-                    _ => return Err(unexpected()),
-                }
-            }
-            let saver = node.limiter().saver();
-            lists.into_iter().for_each(|pieces| saver.load_history(clock::node_ns(), &pieces));
+            let HandoverStep::HistoryEnd = self.receive(node).await? else {
+                return Err(unexpected());
+            };
+            self.usage.end_history(node.limiter(), clock::boot_ns());
         }
         Ok(is_unshared)
     }
 
     /// Applies usage and adopts connections, until any other step arrives.
-    async fn receive(&mut self, node: &Node, mode: LoadMode) -> io::Result<HandoverStep> {
-        let (limiter, has_same_secret) = (node.limiter(), self.has_same_secret(node));
+    async fn receive(&mut self, node: &Node) -> io::Result<HandoverStep> {
         loop {
             match self.channel.receive().await? {
-                HandoverMessage::Buckets(buckets, saved_ns) if has_same_secret => {
-                    let boot_ns = clock::boot_ns();
-                    let (now_ns, age_ns) =
-                        (boot_ns + clock::HEAD_START_NS, boot_ns.saturating_sub(saved_ns));
-                    self.dropped += limiter.saver().load(now_ns, age_ns, &buckets, mode).dropped;
+                HandoverMessage::Usage(list) => {
+                    let loaded = self.usage.receive(node.limiter(), clock::boot_ns(), &list);
+                    loaded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                    if list.has_commands() {
+                        node.expiries().handle_change(node.limiter());
+                    }
                 }
-                HandoverMessage::Commands(mut commands) => {
-                    commands.retain(|it| has_same_secret || matches!(it.about, About::Ban(_)));
-                    limiter.take_acts(clock::node_ns(), commands);
-                    node.expiries().handle_change(limiter);
-                }
-                HandoverMessage::Reservations(records) if has_same_secret => {
-                    limiter.ledger().load(clock::node_ns(), records, SaveScope::All);
-                }
-                HandoverMessage::Buckets(..) | HandoverMessage::Reservations(_) => {}
                 HandoverMessage::Step(HandoverStep::Connection { listener, state }, socket) => {
                     // The socket is missing if this process is out of file descriptors.
                     if let Some(socket) = socket {
@@ -156,12 +133,11 @@ impl Predecessor {
                     }
                 }
                 HandoverMessage::Step(step, _) => return Ok(step),
-                HandoverMessage::History(_) => return Err(unexpected()),
             }
         }
     }
 
     fn has_same_secret(&self, node: &Node) -> bool {
-        node.limiter().fingerprint() == self.fingerprint
+        self.usage.has_same_secret(node.limiter())
     }
 }

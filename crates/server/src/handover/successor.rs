@@ -6,7 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use limiter::{LedgerReader, Limiter, SaveScope, StorePart};
+use limiter::Limiter;
+use persist::handover::UsageSender;
+use persist::journal::UsageIdentity;
 use tokio::time::timeout;
 
 use super::channel::{
@@ -15,15 +17,12 @@ use super::channel::{
 use crate::bind::Sockets;
 use crate::node::Node;
 use crate::parked::ParkedConnection;
-use crate::storage::UsageIdentity;
 use crate::{clock, environment};
 
 /// How long the new process may take to start. A member looks up its peers first.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long clients wait for the new process before the old one continues instead.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The buckets that are read in one go.
-const PART_BUCKETS: usize = 2_048;
 /// The copy repeats until a pass has at most this many changes, which take well below 1 ms.
 const FEW_BUCKETS: usize = 1_000;
 /// Under heavy load the passes stop shrinking, so their number is bounded too.
@@ -36,8 +35,7 @@ pub(crate) struct Successor<'n> {
     is_serving: bool,
     channel: HandoverChannel,
     limiter: &'n Limiter,
-    /// The cursor of the bans and key overrides that it has.
-    commands: u64,
+    usage: UsageSender,
 }
 
 impl<'n> Successor<'n> {
@@ -67,10 +65,9 @@ impl<'n> Successor<'n> {
         let _ = successor.offer(sockets, offer).await;
         successor.expect(HandoverStep::CaughtUp, START_TIMEOUT).await?;
 
-        node.limiter().saver().track(clock::node_ns(), SaveScope::All, true);
-        node.limiter().ledger().track(LedgerReader::Successor);
-        let records = node.limiter().ledger().records(LedgerReader::Successor);
-        successor.channel.send_reservations(&records).await?;
+        let mut lists = Vec::new();
+        successor.usage = UsageSender::begin(node.limiter(), clock::boot_ns(), &mut lists);
+        successor.channel.send_usage(&mut lists).await?;
         for _ in 0..PASSES_MAX {
             let buckets = successor.send_changes().await?;
             successor.channel.send(&HandoverStep::CatchUp, None).await?;
@@ -93,7 +90,7 @@ impl<'n> Successor<'n> {
         let child = command.spawn().map_err(|error| {
             io::Error::other(format!("`{}` cannot be run: {error}", program.display()))
         })?;
-        Ok(Self { child, is_serving: false, channel, limiter, commands: 0 })
+        Ok(Self { child, is_serving: false, channel, limiter, usage: UsageSender::default() })
     }
 
     async fn offer(&mut self, sockets: &Sockets, offer: Inheritance) -> io::Result<()> {
@@ -130,27 +127,14 @@ impl<'n> Successor<'n> {
     /// Sends the commands, buckets and reservations that the new process lacks. Returns the number
     /// of buckets.
     pub(crate) async fn send_changes(&mut self) -> io::Result<usize> {
-        let (limiter, boot_ns) = (self.limiter, clock::boot_ns());
-        if self.commands != limiter.act_changes() {
-            let now_ns = boot_ns + clock::HEAD_START_NS;
-            let (commands, cursor) = limiter.acts_since(now_ns, self.commands, usize::MAX);
-            self.channel.send_commands(&commands, boot_ns).await?;
-            self.commands = cursor;
+        let mut lists = Vec::new();
+        loop {
+            let buckets = self.usage.next_changes(self.limiter, clock::boot_ns(), &mut lists);
+            self.channel.send_usage(&mut lists).await?;
+            if let Some(buckets) = buckets {
+                return Ok(buckets);
+            }
         }
-        let new = limiter.ledger().take_new(LedgerReader::Successor);
-        let (mut from, mut buckets, mut count) = (Some(StorePart::START), Vec::new(), 0);
-        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
-            let boot_ns = clock::boot_ns();
-            let now_ns = boot_ns + clock::HEAD_START_NS;
-            from = limiter.saver().save_changes(now_ns, SaveScope::All, part, &mut buckets);
-            let changed = limiter.ledger().take_changed(LedgerReader::Successor);
-            self.channel.send_reservations(&changed).await?;
-            self.channel.send_buckets(&buckets, boot_ns).await?;
-            count += buckets.len();
-            buckets.clear();
-        }
-        self.channel.send_reservations(&new).await?;
-        Ok(count)
     }
 
     /// Tells the new process that the peer socket and the storage folder are free. With
@@ -165,12 +149,10 @@ impl<'n> Successor<'n> {
     }
 
     async fn send_history(&mut self) -> io::Result<()> {
-        let (mut from, mut pieces) = (Some(0), Vec::new());
-        self.limiter.saver().save_origins(SaveScope::All, &mut pieces);
-        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
-            from = self.limiter.saver().save_tail(SaveScope::All, part, &mut pieces);
-            self.channel.send_history(&pieces).await?;
-            pieces.clear();
+        let (mut next, mut lists) = (Some(0), Vec::new());
+        while let Some(from) = next {
+            next = UsageSender::next_history(self.limiter, clock::boot_ns(), from, &mut lists);
+            self.channel.send_usage(&mut lists).await?;
         }
         self.channel.send(&HandoverStep::HistoryEnd, None).await
     }
@@ -198,9 +180,7 @@ impl Drop for Successor<'_> {
             // An error means that the process has already ended.
             let _ = self.child.kill();
             let _ = self.child.wait();
-            self.limiter.saver().untrack(clock::node_ns(), SaveScope::All);
-            self.limiter.ledger().untrack(LedgerReader::Successor);
-            self.limiter.ledger().resume(clock::node_ns());
+            UsageSender::cancel(self.limiter, clock::boot_ns());
         }
     }
 }

@@ -361,11 +361,12 @@ mod tests {
     use std::collections::BTreeSet;
 
     use limiter::Request;
+    use persist::journal::UsageIdentity;
 
     use super::*;
     use crate::audit::{AuditHandle, KeySample};
     use crate::scripted::{Scripted, sample};
-    use crate::storage::{StorageStart, UsageIdentity};
+    use crate::storage::StorageStart;
 
     const MANUAL: &str = include_str!("../../../../docs/metrics.md");
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use limiter::{Limiter, Plan, StoreConfig, Witness};
 use member::{Member, Restored};
+use persist::journal::UsageIdentity;
 
 use super::ServerError;
 use crate::admin::Admin;
@@ -17,7 +18,7 @@ use crate::engine::Engine;
 use crate::handover::Inheritance;
 use crate::labels::ListenerAddress;
 use crate::node::Node;
-use crate::storage::{StorageStart, UsageIdentity};
+use crate::storage::StorageStart;
 
 /// A node whose member and journal have not started yet.
 pub(super) struct Assembled {

@@ -14,6 +14,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use member::{Restored, StartError};
+use persist::journal::UsageIdentity;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
@@ -30,7 +31,7 @@ use crate::node::{Node, NodeReadiness};
 use crate::reload::Reloader;
 use crate::reload::watch::Watcher;
 use crate::shutdown::{DRAIN, ShutdownPhase};
-use crate::storage::{Storage, UsageIdentity};
+use crate::storage::Storage;
 
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::server";

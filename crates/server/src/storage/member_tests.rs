@@ -1,18 +1,17 @@
 //! A member's journal: its buckets and its history always fit each other.
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 
 use limiter::{
-    BatchPlace, Limit, Limiter, Op, PARTS, Plan, Quota, Rate, Request, SaveScope, ShareConfig,
-    StoreConfig, StorePart, Unmatched, VersionVector,
+    BatchPlace, Limit, Limiter, Op, PARTS, Plan, Quota, Rate, Request, ShareConfig, StoreConfig,
+    StorePart, Unmatched, VersionVector,
 };
+use persist::HostClocks;
+use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, frames};
 
-use super::folder::JournalFolder;
-use super::frame::{HostClocks, UsageIdentity, frames};
-use super::journal::JournalWriter;
-use super::pending::JournalInput;
-use super::recovery::JournalIndex;
+use super::disk::folder_at;
 
 const BURST: u64 = 1_000;
 const ORIGIN: u64 = 7;
@@ -41,18 +40,9 @@ impl MemberProcess {
             CLOCKS.node_ns(),
         );
         limiter.replica().publish_alone(now_ns, true);
-        let mut index = JournalIndex::read(JournalFolder::open(dir).unwrap());
-        index.load(&limiter, now_ns, CLOCKS);
-        limiter.saver().track(now_ns, SaveScope::Lasting, false);
-        let (identity, last) = (
-            UsageIdentity { folder: 5, fingerprint: limiter.fingerprint(), secret },
-            index.newest(),
-        );
-        let journal = JournalWriter::new(dir.into(), identity, false).continuing(
-            (index.folder, last),
-            &limiter,
-            false,
-        );
+        let identity = UsageIdentity { folder: 5, fingerprint: limiter.fingerprint(), secret };
+        let (journal, _) =
+            JournalIndex::read(folder_at(dir)).unwrap().resume(&limiter, identity, CLOCKS);
         Self { limiter, journal }
     }
 
@@ -125,6 +115,33 @@ fn a_crash_after_any_frame_leaves_whole_steps_and_later_processes_agree() {
     }
     seen.dedup();
     assert_eq!(seen, [0, 1, 2, 3]);
+}
+
+/// Its first buckets had no history, so the peers added their tails to them a second time.
+#[test]
+fn a_crash_in_the_first_step_of_a_successor_leaves_the_history_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut process = MemberProcess::start(dir.path(), None);
+    process.publish(5);
+    process.step();
+    let fingerprint = process.limiter.fingerprint();
+    let identity = UsageIdentity { folder: 5, fingerprint, secret: None };
+    process.journal = JournalWriter::new(folder_at(dir.path()), identity, false);
+    process.publish(5);
+    // A crash at each reading of the clocks leaves the files as they are then.
+    let seen = RefCell::new(Vec::new());
+    let read_clocks = &|| {
+        let copy = tempfile::tempdir().unwrap();
+        for file in fs::read_dir(dir.path()).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        }
+        seen.borrow_mut().push(MemberProcess::start(copy.path(), None).counts());
+        CLOCKS
+    };
+    let input = JournalInput { limiter: &process.limiter, is_unshared: false, read_clocks };
+    process.journal.step(input).unwrap();
+    seen.borrow_mut().dedup();
+    assert_eq!(seen.take(), [[1; 3], [2; 3]]);
 }
 
 #[test]

@@ -1,24 +1,11 @@
 //! Keeps the usage of long limits, the bans, the key overrides and the reservations on disk.
 //!
 //! Checks never wait for the disk: a thread of its own writes about once a second. No fault of the
-//! disk stops the node.
-//!
-//! | module | responsibility |
-//! |---|---|
-//! | this file | the start, the writer's thread and its status |
-//! | `journal` | what to write, and when to remove old files |
-//! | `pending` | the frames that wait for the disk |
-//! | `recovery` | what a start loads |
-//! | `folder` | the files |
-//! | `frame` | the format, and the time between two processes |
+//! disk stops the node. [`persist::journal`] decides what to write and to load.
 
-mod folder;
-mod frame;
-mod journal;
+mod disk;
 #[cfg(test)]
 mod member_tests;
-mod pending;
-mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -28,19 +15,15 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use limiter::{LedgerReader, Limiter, SaveScope};
+use limiter::Limiter;
 use member::Restored;
 use parking_lot::Mutex;
+use persist::HostClocks;
+use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, track};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use self::folder::JournalFolder;
-use self::frame::HostClocks;
-pub(crate) use self::frame::UsageIdentity;
-use self::journal::JournalWriter;
-use self::pending::JournalInput;
-use self::recovery::JournalIndex;
-pub(crate) use self::recovery::{read_commands, read_reservations};
+use self::disk::folder_at;
 use crate::node::Node;
 use crate::{clock, environment};
 
@@ -81,9 +64,9 @@ impl StorageStart {
     /// # Errors
     /// Fails only if another process uses the folder.
     pub(crate) fn read(path: PathBuf) -> io::Result<Self> {
-        match JournalFolder::open(&path) {
+        match JournalIndex::read(folder_at(&path)) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Err(error),
-            folder => Ok(Self { index: Some(folder.map(JournalIndex::read)), path }),
+            index => Ok(Self { index: Some(index), path }),
         }
     }
 
@@ -94,48 +77,37 @@ impl StorageStart {
 
     /// The identity in the files, if they have any.
     pub(crate) fn identity(&self) -> Option<UsageIdentity> {
-        Some(self.index.as_ref()?.as_ref().ok()?.newest()?.identity)
+        self.index.as_ref()?.as_ref().ok()?.identity()
     }
 
     /// Loads the files into `limiter`.
     pub(crate) fn load(self, limiter: &Limiter, identity: UsageIdentity) -> (Storage, Restored) {
-        let has_unread_files = matches!(self.index, Some(Err(_)));
-        let mut journal = JournalWriter::new(self.path.clone(), identity, has_unread_files);
         let mut status = StorageStatus { saved_at_ms: clock::unix_ms(), ..Default::default() };
         let mut restored = Restored { folder: identity.folder, ..Restored::default() };
-        match self.index {
-            Some(Ok(mut index)) => {
+        let journal = match self.index {
+            Some(Ok(index)) => {
                 let clocks = read_clocks(boot_id());
-                let loaded = index.load(limiter, clocks.node_ns(), clocks);
+                let (journal, loaded) = index.resume(limiter, identity, clocks);
                 let (buckets, of_other_limits) = (limiter.usage().entries, loaded.counts.unknown);
                 tracing::info!(dir = %self.path.display(), buckets, of_other_limits, "loaded usage");
-                if let Some((head, age_ns)) = loaded.newest {
-                    restored.age_ns = Some(age_ns + clock::boot_ns() - clocks.boot_ns);
-                    restored.is_unshared = head.is_unshared;
-                }
+                restored.age_ns = loaded.age_ns.map(|ns| ns + clock::boot_ns() - clocks.boot_ns);
+                restored.is_unshared = loaded.is_unshared;
                 (status.damaged_files, status.dropped) =
                     (loaded.damaged_files, loaded.counts.dropped);
-                status.bytes = index.folder.bytes();
-                let last = index.newest();
-                journal = journal.continuing((index.folder, last), limiter, of_other_limits > 0);
-                track(limiter);
+                status.bytes = journal.bytes().0;
+                journal
             }
             Some(Err(error)) => {
                 record_failure(&mut status, &self.path, &error);
-                track(limiter);
+                track(limiter, clock::node_ns());
+                JournalWriter::new(folder_at(&self.path), identity, true)
             }
-            None => {}
-        }
+            None => JournalWriter::new(folder_at(&self.path), identity, false),
+        };
         let (stop, stopped) = mpsc::sync_channel(1);
         let writer = Mutex::new(Some((journal, stopped)));
         (Storage { path: self.path, status: Mutex::new(status), writer, stop }, restored)
     }
-}
-
-/// Makes `limiter` remember the changes that the journal must save.
-pub(crate) fn track(limiter: &Limiter) {
-    limiter.saver().track(clock::node_ns(), SaveScope::Lasting, false);
-    limiter.ledger().track(LedgerReader::Storage);
 }
 
 /// The storage of a running node.

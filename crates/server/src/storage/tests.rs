@@ -5,18 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use limiter::{
-    Limit, Limiter, Op, Operation, Plan, Quota, Rate, Request, SaveScope, StoreConfig, Subject,
-    Unmatched,
+    Limit, Limiter, Op, Operation, Plan, Quota, Rate, Request, StoreConfig, Subject, Unmatched,
 };
+use persist::journal::{
+    FrameHead, JournalIndex, JournalInput, JournalWriter, Recovered, UsageIdentity, frames,
+};
+use persist::{HEAD_START_NS, HostClocks};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use super::folder::JournalFolder;
-use super::frame::{FrameHead, HostClocks, UsageIdentity, frames};
-use super::journal::JournalWriter;
-use super::pending::JournalInput;
-use super::recovery::{JournalIndex, Recovered};
-use crate::clock::HEAD_START_NS;
+use super::disk::folder_at;
 
 const SECOND: u64 = 1_000_000_000;
 const HOUR: u64 = 3_600 * SECOND;
@@ -44,14 +42,11 @@ impl Process {
     }
 
     fn start_with(dir: &Path, clocks: HostClocks, store: StoreConfig) -> Self {
-        let (limiter, now_ns) = (Limiter::new(plan("l"), store), clocks.boot_ns + HEAD_START_NS);
+        let limiter = Limiter::new(plan("l"), store);
         let (fingerprint, secret) = (limiter.fingerprint(), Some(store.secret));
-        let mut index = JournalIndex::read(JournalFolder::open(dir).unwrap());
-        let (recovered, last) = (index.load(&limiter, now_ns, clocks), index.newest());
-        limiter.saver().track(now_ns, SaveScope::Lasting, false);
-        let journal =
-            JournalWriter::new(dir.into(), UsageIdentity { folder: 5, fingerprint, secret }, false)
-                .continuing((index.folder, last), &limiter, recovered.counts.unknown > 0);
+        let (identity, index) =
+            (UsageIdentity { folder: 5, fingerprint, secret }, JournalIndex::read(folder_at(dir)));
+        let (journal, recovered) = index.unwrap().resume(&limiter, identity, clocks);
         Self { limiter, journal, clocks: clocks.into(), recovered }
     }
 
@@ -325,7 +320,7 @@ fn a_successor_keeps_the_files_of_another_folder_with_the_same_secret() {
     let mut process = Process::start(own.path(), BOOTED);
     let fingerprint = process.limiter.fingerprint();
     let identity = UsageIdentity { folder: 6, fingerprint, secret: Some(SECRET) };
-    process.journal = JournalWriter::new(other.path().into(), identity, false);
+    process.journal = JournalWriter::new(folder_at(other.path()), identity, false);
     process.step();
     assert_eq!(kept(other.path()), before);
 }
@@ -334,7 +329,7 @@ fn a_successor_keeps_the_files_of_another_folder_with_the_same_secret() {
 fn only_one_process_gets_a_folder() {
     let dir = with_alice();
     let _first = Process::start(dir.path(), BOOTED);
-    let error = JournalFolder::open(dir.path()).unwrap_err();
+    let error = JournalIndex::read(folder_at(dir.path())).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
 }
 

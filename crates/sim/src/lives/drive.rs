@@ -1,17 +1,15 @@
 //! Draws one run: rounds of faults under traffic, each followed by a quiet time and a judgement.
 
-use std::sync::Arc;
-
-use cluster::Restored;
-use limiter::{BucketId, Limiter, LoadMode, Op, Operation, SaveScope};
+use limiter::{BucketId, Op, Operation};
+use persist::HEAD_START_NS;
 use rng::Rng;
 
-use super::folder::SimFolder;
+use super::host::{HostPhase, SimHost};
 use super::oracle::UsageOracle;
 use super::{LifeRun, LifeTally};
 use crate::clock::{MS, SECOND};
 use crate::network::{LinkMatrix, Partition};
-use crate::process::{KeyRequest, SimProcess, scratch_member};
+use crate::process::{KeyRequest, scratch_member};
 use crate::scenario::{LimitSpec, Scenario, SimAlgorithm, all_nodes};
 use crate::simulation::Simulation;
 
@@ -28,46 +26,22 @@ const ALGORITHMS: [SimAlgorithm; 5] = [
 const KEYS: usize = 12 * ALGORITHMS.len();
 /// Only these first keys get returns that overlap.
 const WILD_KEYS: usize = 2 * ALGORITHMS.len();
-const TICK_NS: u64 = 20 * MS;
-/// Usage waits for a batch for at most the failure timeout and a sync interval.
-const UNPUBLISHED_NS: u64 = cluster::DEFAULT_FAILURE_TIMEOUT_NS + 200 * MS + TICK_NS;
+pub(super) const TICK_NS: u64 = 20 * MS;
 /// The nodes must agree once they have been whole for this long.
 const QUIET_NS: u64 = 4 * SECOND;
 /// They must be whole again this long after the last fault.
 const RECOVERY_NS: u64 = 30 * SECOND;
 
 pub(super) struct LifeDriver {
-    simulation: Simulation,
-    rng: Rng,
-    oracle: UsageOracle,
+    pub(super) simulation: Simulation,
+    pub(super) rng: Rng,
+    pub(super) oracle: UsageOracle,
     keys: Vec<(KeyRequest, BucketId)>,
-    hosts: Vec<SimHost>,
+    pub(super) hosts: Vec<SimHost>,
     /// When the last partition or pause ends.
     split_until_ns: u64,
-    tally: LifeTally,
+    pub(super) tally: LifeTally,
     violations: Vec<String>,
-}
-
-#[derive(Default)]
-struct SimHost {
-    phase: HostPhase,
-    /// The journal, and the true time up to which it has the node's answers.
-    folder: (SimFolder, u64),
-    /// An earlier copy of both.
-    backup: (SimFolder, u64),
-    save_at_ns: u64,
-    /// The forks of its process that the oracle knows of.
-    forks: u64,
-}
-
-#[derive(Default)]
-enum HostPhase {
-    #[default]
-    Running,
-    /// The process leaves the cluster. A successor answers checks meanwhile.
-    Stopping(Arc<Limiter>, Option<Box<SimProcess>>),
-    /// The next process starts at this time.
-    Down(u64),
 }
 
 impl LifeDriver {
@@ -76,7 +50,7 @@ impl LifeDriver {
         let nodes = rng.one_of(&[2, 3, 3, 4, 5]);
         let specs =
             ALGORITHMS.map(|algorithm| LimitSpec::balanced(UNITS, UNITS, YEAR_NS).by(algorithm));
-        let scenario = Scenario {
+        let mut scenario = Scenario {
             versions: vec![specs.to_vec()],
             keys: Vec::new(),
             links: LinkMatrix {
@@ -92,19 +66,15 @@ impl LifeDriver {
             keep_notes: narrates,
             ..Scenario::new(nodes, specs[0], seed)
         };
+        scenario.clocks.iter_mut().for_each(|clock| clock.offset_ns += HEAD_START_NS);
         let scratch = scratch_member(scenario.plan(0).map_err(|error| format!("{error:?}"))?);
         let key = |key| {
             let request = KeyRequest::new(key % ALGORITHMS.len(), key);
             request.bucket(&scratch).map(|bucket| (request, bucket))
         };
         let keys = (0..KEYS).map(key).collect::<Option<_>>().ok_or("a key has no bucket")?;
-        let mut simulation = Simulation::new(scenario)?;
-        for process in simulation.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
-            process.limiter.saver().track(0, SaveScope::Lasting, false);
-            process.cluster.set_silent_seeds(true);
-        }
-        Ok(Self {
-            simulation,
+        let mut driver = Self {
+            simulation: Simulation::new(scenario)?,
             rng,
             oracle: UsageOracle::new(nodes, KEYS),
             keys,
@@ -112,7 +82,9 @@ impl LifeDriver {
             split_until_ns: 0,
             tally: LifeTally { runs: 1, ..LifeTally::default() },
             violations: Vec::new(),
-        })
+        };
+        (0..nodes).for_each(|node| driver.begin(node));
+        Ok(driver)
     }
 
     pub(super) fn run(mut self) -> Result<LifeRun, String> {
@@ -178,10 +150,7 @@ impl LifeDriver {
             self.split_until_ns = self.split_until_ns.max(now_ns + for_ns);
             self.tally.splits += 1;
         } else if matches!(self.hosts[node].phase, HostPhase::Running) {
-            self.narrate(node, || "is killed".into());
-            self.simulation.stop(node, false);
-            self.tally.kills += 1;
-            self.go_down(node);
+            self.kill(node);
         }
         Ok(())
     }
@@ -199,118 +168,9 @@ impl LifeDriver {
         self.tally.splits += 1;
     }
 
-    fn stop(&mut self, node: usize, hands_over: bool) -> Result<(), String> {
-        if !self.is_awake(node) {
-            return Ok(());
-        }
-        self.narrate(node, || if hands_over { "hands over" } else { "stops" }.into());
-        let (process, local_ns) = self.simulation.running(node);
-        let (limiter, members) =
-            (Arc::clone(&process.limiter), process.cluster.members_and_reached().0);
-        let inherited = process.accepting.then_some(members);
-        let successor =
-            hands_over.then(|| self.simulation.prepare((node, 0), inherited)).transpose()?;
-        if let Some(successor) = &successor {
-            let mut copy = SimFolder::default();
-            limiter.saver().track(local_ns, SaveScope::All, true);
-            copy.save_buckets(&limiter, local_ns, SaveScope::All);
-            copy.load(&successor.limiter, local_ns, LoadMode::Replace);
-            successor.limiter.saver().track(local_ns, SaveScope::Lasting, false);
-        }
-        *if hands_over { &mut self.tally.handovers } else { &mut self.tally.stops } += 1;
-        self.hosts[node].phase = HostPhase::Stopping(limiter, successor.map(Box::new));
-        self.simulation.leave(node);
-        Ok(())
-    }
-
-    /// Chooses when the next process starts, and from which folder.
-    fn go_down(&mut self, node: usize) {
-        let (host, choice) = (&mut self.hosts[node], self.rng.below(8));
-        host.phase = HostPhase::Down(
-            self.simulation.now_ns + self.rng.one_of(&[50, 500, 3_000, 6_000]) * MS,
-        );
-        match choice {
-            0 => (host.folder, host.backup) = Default::default(),
-            1 => host.folder = host.backup.clone(),
-            _ => {}
-        }
-        let since_ns = host.folder.1;
-        self.oracle.lost(node, since_ns);
-        self.narrate(node, || format!("is down, with a folder of {} ms", since_ns / MS));
-    }
-
     fn tick(&mut self) -> Result<(), String> {
         self.simulation.run_to(self.simulation.now_ns + TICK_NS);
         (0..self.hosts.len()).try_for_each(|node| self.tend(node))
-    }
-
-    /// Saves, starts and replaces the process of `node` when that is due.
-    fn tend(&mut self, node: usize) -> Result<(), String> {
-        let (now_ns, is_awake) = (self.simulation.now_ns, self.is_awake(node));
-        let local_ns = self.simulation.scenario.clocks[node].local(now_ns);
-        let (others, resumed_ns) =
-            (self.hosts.len() - 1, self.simulation.nodes[node].paused_until_ns);
-        if let Some(process) =
-            self.simulation.nodes[node].process.as_mut().filter(|it| it.ends.len() >= others)
-        {
-            process.cluster.set_silent_seeds(false);
-        }
-        let (host, process) = (&mut self.hosts[node], self.simulation.nodes[node].process.as_ref());
-        if let Some(forks) =
-            process.map(|it| it.cluster.counts().forks).filter(|it| *it > host.forks)
-        {
-            self.tally.forks += forks - std::mem::replace(&mut host.forks, forks);
-            self.oracle.forked();
-        }
-        match (std::mem::take(&mut host.phase), process) {
-            (HostPhase::Running, Some(process))
-                if is_awake && process.accepting && now_ns >= host.save_at_ns =>
-            {
-                if self.rng.chance(100_000) {
-                    host.backup = host.folder.clone();
-                    host.folder.0.round(&process.limiter, local_ns);
-                } else {
-                    host.folder.0.step(&process.limiter, local_ns, SaveScope::Lasting);
-                }
-                // A journal leaves out what no batch has carried yet. Silent peers and pauses delay batches.
-                if now_ns >= resumed_ns + UNPUBLISHED_NS {
-                    host.folder.1 = host.folder.1.max(now_ns - UNPUBLISHED_NS);
-                }
-                host.save_at_ns = now_ns + SECOND;
-            }
-            (HostPhase::Stopping(limiter, successor), None) => {
-                host.folder.0.step(&limiter, local_ns, SaveScope::Lasting);
-                let Some(successor) = successor else {
-                    host.folder.1 = now_ns + 1;
-                    self.go_down(node);
-                    return Ok(());
-                };
-                let mut rest = SimFolder::default();
-                rest.step(&limiter, local_ns, SaveScope::All);
-                rest.load(&successor.limiter, local_ns, LoadMode::Published);
-                self.launch(node, *successor, Some(0));
-            }
-            (HostPhase::Down(until_ns), _) if now_ns >= until_ns => {
-                let (process, folder) = (self.simulation.prepare((node, 0), None)?, &host.folder.0);
-                folder.load(&process.limiter, local_ns, LoadMode::Replace);
-                process.limiter.saver().track(local_ns, SaveScope::Lasting, false);
-                let age_ns = folder.saved_ns.map(|saved_ns| local_ns - saved_ns);
-                self.launch(node, process, age_ns);
-            }
-            (phase, _) => host.phase = phase,
-        }
-        Ok(())
-    }
-
-    fn launch(&mut self, node: usize, mut process: SimProcess, age_ns: Option<u64>) {
-        let local_ns = self.simulation.scenario.clocks[node].local(self.simulation.now_ns);
-        process
-            .cluster
-            .restore(local_ns, Restored { folder: node as u64 + 1, age_ns, is_unshared: false });
-        process.cluster.set_silent_seeds(true);
-        self.hosts[node].forks = 0;
-        self.narrate(node, || "starts".into());
-        self.simulation.launch(node, process);
     }
 
     /// Sends one random request to one random node.
@@ -320,7 +180,9 @@ impl LifeDriver {
         let (local_ns, is_awake) =
             (self.simulation.scenario.clocks[node].local(now_ns), self.is_awake(node));
         let process = match &mut self.hosts[node].phase {
-            HostPhase::Stopping(_, successor) => successor.as_deref_mut().filter(|it| it.accepting),
+            HostPhase::Stopping { handover, .. } => {
+                handover.as_mut().map(|it| &mut it.successor).filter(|it| it.accepting)
+            }
             _ => self.simulation.nodes[node].process.as_mut().filter(|it| it.accepting && is_awake),
         };
         let Some(process) = process else { return };
@@ -397,12 +259,12 @@ impl LifeDriver {
     }
 
     /// Whether the node has a process that neither stops nor pauses.
-    fn is_awake(&self, node: usize) -> bool {
+    pub(super) fn is_awake(&self, node: usize) -> bool {
         matches!(self.hosts[node].phase, HostPhase::Running)
             && self.simulation.nodes[node].paused_until_ns <= self.simulation.now_ns
     }
 
-    fn narrate(&mut self, node: usize, text: impl FnOnce() -> String) {
+    pub(super) fn narrate(&mut self, node: usize, text: impl FnOnce() -> String) {
         self.simulation.record.narrate(self.simulation.now_ns, node, text);
     }
 }

@@ -1,76 +1,99 @@
-//! Saves a node's usage as a journal or a handover does, in the same encodings, and loads it again.
+//! A storage folder in memory, whose host can crash in the middle of a write.
 
-use limiter::{Limiter, LoadMode, SaveScope, SavedBucket, SavedHistory, StorePart};
-use wire::history::{read_history, write_history};
-use wire::saved::{read_saved, write_saved};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
 
-const EVERYTHING: (StorePart, usize) = (StorePart::START, usize::MAX);
+use persist::journal::JournalDisk;
 
-/// Encoded lists, each with the time of its save on the node's clock.
-type SavedLists = Vec<(u64, Vec<u8>)>;
-
-/// What a node has saved, up to some step.
+/// Its clones share the files.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SimFolder {
-    buckets: SavedLists,
-    origins: SavedLists,
-    rows: SavedLists,
-    /// The node's clock at the last step, if there was any.
-    pub(super) saved_ns: Option<u64>,
+pub(super) struct SimFolder(Arc<Mutex<FolderState>>);
+
+#[derive(Clone, Debug, Default)]
+struct FolderState {
+    files: BTreeMap<String, Vec<u8>>,
+    /// The file that was created last.
+    newest: String,
+    /// The bytes that still reach the disk before the crash, if one is coming.
+    bytes_left: Option<usize>,
 }
 
 impl SimFolder {
-    /// Appends the buckets that have changed.
-    pub(super) fn save_buckets(&mut self, limiter: &Limiter, local_ns: u64, scope: SaveScope) {
-        let mut buckets = Vec::new();
-        limiter.saver().save_changes(local_ns, scope, EVERYTHING, &mut buckets);
-        append(&mut self.buckets, local_ns, &buckets, write_saved);
+    /// Another folder with the same files.
+    pub(super) fn copy(&self) -> Self {
+        Self(Arc::new(Mutex::new(self.state().clone())))
     }
 
-    /// Appends the buckets and the history that have changed.
-    pub(super) fn step(&mut self, limiter: &Limiter, local_ns: u64, scope: SaveScope) {
-        self.save_buckets(limiter, local_ns, scope);
-        let (mut origins, mut rows) = (Vec::new(), Vec::new());
-        limiter.saver().save_origins(scope, &mut origins);
-        limiter.saver().save_tail(scope, (0, usize::MAX), &mut rows);
-        let write =
-            |out: &mut Vec<u8>, pieces: &[SavedHistory]| write_history(out, local_ns, pieces);
-        append(&mut self.origins, local_ns, &origins, write);
-        append(&mut self.rows, local_ns, &rows, write);
-        self.saved_ns = Some(local_ns);
+    /// Makes every change fail after `bytes` more.
+    pub(super) fn crash_after(&self, bytes: usize) {
+        self.state().bytes_left = Some(bytes);
     }
 
-    /// Replaces everything by a complete round.
-    pub(super) fn round(&mut self, limiter: &Limiter, local_ns: u64) {
-        let mut buckets: Vec<SavedBucket> = Vec::new();
-        *self = Self::default();
-        limiter.saver().resave_history();
-        limiter.saver().save_lasting(local_ns, EVERYTHING, &mut buckets);
-        append(&mut self.buckets, local_ns, &buckets, write_saved);
-        self.step(limiter, local_ns, SaveScope::Lasting);
+    /// Lets the changes succeed again.
+    pub(super) fn recover(&self) {
+        self.state().bytes_left = None;
     }
 
-    pub(super) fn load(&self, limiter: &Limiter, local_ns: u64, mode: LoadMode) {
-        for (saved_ns, list) in &self.buckets {
-            let buckets = read_saved(list).expect("the list is whole");
-            limiter.saver().load(local_ns, local_ns - saved_ns, &buckets, mode);
+    fn state(&self) -> MutexGuard<'_, FolderState> {
+        self.0.lock().expect("a run has one thread")
+    }
+
+    fn change(&self, act: impl FnOnce(&mut FolderState)) -> io::Result<()> {
+        let mut state = self.state();
+        if state.bytes_left != Some(0) {
+            act(&mut state);
         }
-        for (saved_ns, list) in self.origins.iter().chain(&self.rows) {
-            let pieces = read_history(list, *saved_ns).expect("the list is whole");
-            limiter.saver().load_history(local_ns, &pieces);
-        }
+        if state.bytes_left == Some(0) { Err(ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 }
 
-fn append<T>(
-    lists: &mut SavedLists,
-    local_ns: u64,
-    mut rest: &[T],
-    write: impl Fn(&mut Vec<u8>, &[T]) -> usize,
-) {
-    while !rest.is_empty() {
-        let mut list = Vec::new();
-        rest = &rest[write(&mut list, rest)..];
-        lists.push((local_ns, list));
+impl JournalDisk for SimFolder {
+    fn path(&self) -> &Path {
+        Path::new("folder")
     }
+
+    fn lock(&mut self) -> io::Result<Vec<(String, u64)>> {
+        Ok(self.state().files.iter().map(|(name, it)| (name.clone(), it.len() as u64)).collect())
+    }
+
+    fn has_lost(&self, names: &[String]) -> bool {
+        names.iter().any(|name| !self.state().files.contains_key(name))
+    }
+
+    fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {
+        let state = self.state();
+        let rest = &state.files.get(name).ok_or(ErrorKind::NotFound)?[to_usize(offset)..];
+        out.extend_from_slice(&rest[..rest.len().min(to_usize(bytes_max))]);
+        Ok(())
+    }
+
+    fn create(&mut self, name: &str) -> io::Result<()> {
+        self.change(|state| {
+            name.clone_into(&mut state.newest);
+            state.files.insert(name.to_owned(), Vec::new());
+        })
+    }
+
+    fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.change(|FolderState { files, newest, bytes_left }| {
+            let written = bytes_left.map_or(bytes.len(), |left| left.min(bytes.len()));
+            *bytes_left = bytes_left.map(|left| left - written);
+            let file = files.get_mut(newest).expect("a file was created");
+            file.truncate(to_usize(offset));
+            file.extend_from_slice(&bytes[..written]);
+        })
+    }
+
+    fn retire(&mut self, name: &str, new_name: Option<&str>) -> io::Result<()> {
+        self.change(|state| {
+            let file = state.files.remove(name);
+            state.files.extend(new_name.map(str::to_owned).zip(file));
+        })
+    }
+}
+
+fn to_usize(bytes: u64) -> usize {
+    usize::try_from(bytes).expect("the files fit in memory")
 }

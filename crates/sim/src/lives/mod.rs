@@ -1,11 +1,13 @@
 //! Runs in which nodes stop, crash, hand over and start from any folder, while the network splits.
 //!
-//! `drive` draws the faults and the requests. `folder` saves and loads a node with the limiter's own
-//! calls and the real encodings. `oracle` knows the right usage from the answers alone.
+//! `drive` draws the faults and the requests. `host` ends and starts the processes. `saving` runs
+//! their real journals and handovers, on the disks of `folder`. `oracle` knows the right usage from the answers alone.
 
 mod drive;
 mod folder;
+mod host;
 mod oracle;
+mod saving;
 
 use std::fmt;
 use std::ops::Range;

@@ -1,0 +1,19 @@
+//! How usage outlives a process: in the journal of a storage folder, or through a handover.
+#![doc = include_str!("../README.md")]
+//!
+//! This crate owns no file, socket, clock or thread. The server gives it real ones, and the
+//! simulator virtual ones.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | [`journal`] | what a node stores, and what its next start loads |
+//! | [`handover`] | what the old process of a restart sends, and what the new one does with it |
+//! | `lists` | the decoding of the lists that both have |
+//! | `clocks` | the time between two processes |
+
+mod clocks;
+pub mod handover;
+pub mod journal;
+mod lists;
+
+pub use clocks::{HEAD_START_NS, HostClocks};

@@ -1,0 +1,27 @@
+//! Decodes the saved lists that have the form of peer frames.
+
+use limiter::{Act, ReservationRecord};
+use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
+
+/// Decodes bans and key overrides that were saved `age_ns` ago.
+pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<Act>> {
+    let Ok(PeerDecoded::Frame(PeerFrame::Acts(mut commands))) = decode_peer(bytes) else {
+        return None;
+    };
+    for command in &mut commands {
+        // An expired command must still replace the older ones for its target.
+        command.holds.take_if(|holds| holds.for_ns.is_some_and(|for_ns| for_ns <= age_ns));
+        if let Some(for_ns) = command.holds.as_mut().and_then(|holds| holds.for_ns.as_mut()) {
+            *for_ns -= age_ns;
+        }
+    }
+    Some(commands)
+}
+
+/// Decodes records of reservations that were saved at `written_ns` on the limiter's clock.
+pub(crate) fn read_reservations(bytes: &[u8], written_ns: u64) -> Option<Vec<ReservationRecord>> {
+    match decode_peer(bytes) {
+        Ok(PeerDecoded::Frame(PeerFrame::Reservations(frame))) => Some(frame.records(written_ns)),
+        _ => None,
+    }
+}

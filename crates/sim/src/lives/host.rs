@@ -1,0 +1,182 @@
+//! Starts, saves, stops and replaces the process of each host.
+
+use std::sync::Arc;
+
+use cluster::Restored;
+use limiter::Limiter;
+use persist::{HEAD_START_NS, HostClocks};
+
+use super::drive::{LifeDriver, TICK_NS};
+use super::folder::SimFolder;
+use super::saving::{SimHandover, SimStorage};
+use crate::clock::{MS, SECOND};
+use crate::process::SimProcess;
+
+/// Usage waits for a batch for at most the failure timeout and a sync interval.
+const UNPUBLISHED_NS: u64 = cluster::DEFAULT_FAILURE_TIMEOUT_NS + 200 * MS + TICK_NS;
+/// A kill may cut a step of the journal within this many bytes. Most steps are shorter.
+const TORN_BYTES_MAX: usize = 4_000;
+
+#[derive(Default)]
+pub(super) struct SimHost {
+    pub(super) phase: HostPhase,
+    /// The files, and the true time up to which they have the node's answers.
+    folder: (SimFolder, u64),
+    /// An earlier copy of both.
+    backup: (SimFolder, u64),
+    storage: Option<SimStorage>,
+    save_at_ns: u64,
+    reboots: u64,
+    /// The forks of its process that the oracle knows of.
+    forks: u64,
+}
+
+#[derive(Default)]
+pub(super) enum HostPhase {
+    #[default]
+    Running,
+    /// The process leaves the cluster. A successor answers checks meanwhile.
+    Stopping { limiter: Arc<Limiter>, is_unshared: bool, handover: Option<Box<SimHandover>> },
+    /// The next process starts at this time.
+    Down(u64),
+}
+
+impl LifeDriver {
+    /// Gives the first process of `node` an empty folder.
+    pub(super) fn begin(&mut self, node: usize) {
+        let (clocks, id, host) =
+            (self.clocks(node), self.rng.next_u64() | 1, &mut self.hosts[node]);
+        let process = self.simulation.nodes[node].process.as_mut().expect("every node starts");
+        host.storage = Some(SimStorage::start((&host.folder.0, id), &process.limiter, clocks).0);
+        process.cluster.set_silent_seeds(true);
+    }
+
+    pub(super) fn stop(&mut self, node: usize, hands_over: bool) -> Result<(), String> {
+        if !self.is_awake(node) {
+            return Ok(());
+        }
+        self.narrate(node, || if hands_over { "hands over" } else { "stops" }.into());
+        let (process, boot_ns) = (self.simulation.running(node).0, self.clocks(node).boot_ns);
+        let (limiter, is_unshared) =
+            (Arc::clone(&process.limiter), process.cluster.has_unshared_usage());
+        let inherited = process.accepting.then_some(process.cluster.members_and_reached().0);
+        let successor =
+            hands_over.then(|| self.simulation.prepare((node, 0), inherited)).transpose()?;
+        let handover = successor.map(|it| Box::new(SimHandover::begin(&limiter, it, boot_ns)));
+        *if hands_over { &mut self.tally.handovers } else { &mut self.tally.stops } += 1;
+        self.hosts[node].phase = HostPhase::Stopping { limiter, is_unshared, handover };
+        self.simulation.leave(node);
+        Ok(())
+    }
+
+    /// Kills the process, in every other case while it writes its journal.
+    pub(super) fn kill(&mut self, node: usize) {
+        if self.rng.chance(500_000) && self.is_awake(node) {
+            self.hosts[node].folder.0.crash_after(self.rng.index(TORN_BYTES_MAX));
+            self.save(node);
+        }
+        self.narrate(node, || "is killed".into());
+        self.simulation.stop(node, false);
+        self.tally.kills += 1;
+        self.go_down(node);
+    }
+
+    /// Chooses when the next process starts, and from which folder.
+    fn go_down(&mut self, node: usize) {
+        let (host, down_ns) =
+            (&mut self.hosts[node], self.rng.one_of(&[50, 500, 3_000, 6_000]) * MS);
+        (host.phase, host.storage) = (HostPhase::Down(self.simulation.now_ns + down_ns), None);
+        match self.rng.below(8) {
+            0 => (host.folder, host.backup) = Default::default(),
+            1 => host.folder = (host.backup.0.copy(), host.backup.1),
+            2 => host.reboots += 1,
+            _ => {}
+        }
+        let since_ns = host.folder.1;
+        self.oracle.lost(node, since_ns);
+        self.narrate(node, || format!("is down, with a folder of {} ms", since_ns / MS));
+    }
+
+    /// Saves, starts and replaces the process of `node` when that is due.
+    pub(super) fn tend(&mut self, node: usize) -> Result<(), String> {
+        self.watch(node);
+        let (now_ns, clocks) = (self.simulation.now_ns, self.clocks(node));
+        let (has_ended, is_awake) =
+            (self.simulation.nodes[node].process.is_none(), self.is_awake(node));
+        let host = &mut self.hosts[node];
+        match std::mem::take(&mut host.phase) {
+            HostPhase::Running if is_awake && now_ns >= host.save_at_ns => self.save(node),
+            HostPhase::Stopping { limiter, is_unshared, handover } if has_ended => {
+                let mut storage = host.storage.take().expect("a process has storage");
+                storage.finish(&limiter, is_unshared, clocks);
+                if let Some(handover) = handover {
+                    let started = storage.inherit(&host.folder.0, is_unshared);
+                    self.launch(node, handover.end(&limiter, clocks.boot_ns), started);
+                } else {
+                    host.folder.1 = now_ns + 1;
+                    self.go_down(node);
+                }
+            }
+            HostPhase::Down(until_ns) if now_ns >= until_ns => {
+                let (process, id) =
+                    (self.simulation.prepare((node, 0), None)?, self.rng.next_u64() | 1);
+                let started = SimStorage::start((&host.folder.0, id), &process.limiter, clocks);
+                self.launch(node, process, started);
+            }
+            phase => host.phase = phase,
+        }
+        Ok(())
+    }
+
+    /// Tells the process when all its seeds have answered, and the oracle of its forks.
+    fn watch(&mut self, node: usize) {
+        let Some(process) = &mut self.simulation.nodes[node].process else { return };
+        if process.ends.len() >= self.hosts.len() - 1 {
+            process.cluster.set_silent_seeds(false);
+        }
+        let (forks, host) = (process.cluster.counts().forks, &mut self.hosts[node]);
+        if forks > host.forks {
+            self.tally.forks += forks - std::mem::replace(&mut host.forks, forks);
+            self.oracle.forked();
+        }
+    }
+
+    /// Takes one step of the journal, once the process is ready.
+    fn save(&mut self, node: usize) {
+        let (now_ns, clocks, sim_node) =
+            (self.simulation.now_ns, self.clocks(node), &self.simulation.nodes[node]);
+        let Some(process) = sim_node.process.as_ref().filter(|it| it.accepting) else { return };
+        let host = &mut self.hosts[node];
+        if self.rng.chance(100_000) {
+            host.backup = (host.folder.0.copy(), host.folder.1);
+        }
+        let is_saved = host.storage.as_mut().expect("a process has storage").step(process, clocks);
+        // A journal leaves out what no batch has carried yet. Silent peers and pauses delay batches.
+        if is_saved && now_ns >= sim_node.paused_until_ns + UNPUBLISHED_NS {
+            host.folder.1 = host.folder.1.max(now_ns - UNPUBLISHED_NS);
+        }
+        host.save_at_ns = now_ns + SECOND;
+    }
+
+    fn launch(
+        &mut self,
+        node: usize,
+        mut process: SimProcess,
+        (storage, restored): (SimStorage, Restored),
+    ) {
+        process.cluster.restore(self.clocks(node).node_ns(), restored);
+        process.cluster.set_silent_seeds(true);
+        (self.hosts[node].storage, self.hosts[node].forks) = (Some(storage), 0);
+        self.narrate(node, || "starts".into());
+        self.simulation.launch(node, process);
+    }
+
+    fn clocks(&self, node: usize) -> HostClocks {
+        let (scenario, now_ns) = (&self.simulation.scenario, self.simulation.now_ns);
+        HostClocks {
+            boot_id: 1 + self.hosts[node].reboots,
+            boot_ns: scenario.clocks[node].local(now_ns) - HEAD_START_NS,
+            unix_ns: scenario.wall_ns(node, now_ns),
+        }
+    }
+}
