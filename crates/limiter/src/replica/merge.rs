@@ -120,6 +120,9 @@ impl Replica<'_> {
             if let Some(base) =
                 base.filter(|it| !it.needs_snapshot() || chunk.scope == ChunkScope::All)
             {
+                // In a comparison, the late rows are so new that both sums are exact. The larger wins.
+                let is_comparison = chunk.scope == ChunkScope::Lasting && base == MergeBase::Either;
+                let base = if is_comparison { MergeBase::Fork } else { base };
                 let run = PartMerge { parts: parts.start..end, own: &own, chunk: &chunk, base };
                 let new_rows = self.merge_buckets(now_ns, &run, &is_shared);
                 self.history.with(|history| {
