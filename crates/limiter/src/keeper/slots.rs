@@ -27,6 +27,8 @@ const STEP_PAUSE_NS: u64 = 20_000_000;
 const STEP_BUCKETS: usize = 65_536;
 /// A slot stays for this long without a record, because the record follows it.
 const YOUNG_NS: u64 = 2_000_000_000;
+/// A slot that is further from the time in a record is not its slot. It would end at the wrong time.
+const DISTANCE_NS_MAX: u64 = 250_000_000;
 
 /// The progress of a pass of [`super::LedgerHandle::restore_slots`]. It first finds the holders of
 /// each bucket's slots, and then visits the buckets.
@@ -87,11 +89,10 @@ impl SlotRestoration {
         while self.from.is_none() && self.search_from.is_none() && read < STEP_RECORDS {
             let Some((bucket, ids)) = self.holders.pop_first() else { break };
             read += ids.len().max(1);
-            let suspects = self.unheld.remove(&bucket).unwrap_or_default();
-            let unheld = match is_ahead(state, bucket, delivered) {
-                true => suspects,
-                false => restore(state, &plan, now_ns, (bucket, ids), &suspects),
-            };
+            let mut unheld = self.unheld.remove(&bucket).unwrap_or_default();
+            if !is_ahead(state, bucket, delivered) {
+                unheld = restore(state, &plan, now_ns, (bucket, ids), &unheld);
+            }
             self.unheld.extend((!unheld.is_empty()).then_some((bucket, unheld)));
         }
         if self.is_running() {
@@ -125,8 +126,9 @@ fn is_ahead(state: &LimiterState, bucket: BucketId, delivered: &[(u64, u64)]) ->
     })
 }
 
-/// Makes `bucket` count the slots that the reservations `ids` still have. It frees those of the
-/// `suspects` that none of them holds, and returns the times of the other such slots.
+/// Makes `bucket` count the slots that the reservations `ids` still have. One of the `suspects` that
+/// none of them holds moves to a reservation without a slot, or is freed. Returns the times of the
+/// other such slots.
 fn restore(
     state: &LimiterState,
     plan: &PinnedPlan<'_>,
@@ -150,12 +152,22 @@ fn restore(
     let booked = times_of(|it| it.closing.is_none() && it.expiry.version == it.booking.renewed);
     let (held, has_all_records) = (times_of(|_| true), ledger.counts.dropped == 0);
     let unheld = plan.lock(now_ns, bucket.hash).with_replicated(bucket, |it| {
+        let (mut unheld, lacking) = it.unpaired_slots(&held, DISTANCE_NS_MAX);
+        let mut lacking = lacking.into_iter();
+        unheld.retain(|&ns| {
+            let is_suspect = suspects.contains(&ns);
+            let moved_to = is_suspect.then(|| lacking.next()).flatten();
+            let is_old = has_all_records && now_ns.saturating_sub(ns) >= YOUNG_NS;
+            let is_removed = moved_to.is_some() || (is_suspect && is_old);
+            if is_removed {
+                it.lower(-1, When::At { ns });
+            }
+            if let Some(when) = moved_to {
+                it.lower(1, when);
+            }
+            !is_removed
+        });
         it.cover_slots(&booked);
-        let mut unheld = it.unheld_slots(&held);
-        unheld.retain(|ns| has_all_records && now_ns.saturating_sub(*ns) >= YOUNG_NS);
-        for ns in unheld.extract_if(.., |ns| suspects.contains(ns)) {
-            it.lower(-1, When::At { ns });
-        }
         unheld
     });
     unheld.unwrap_or_default()

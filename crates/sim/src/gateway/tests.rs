@@ -78,13 +78,46 @@ fn finds_a_slot_that_belongs_to_no_call() {
 #[test]
 fn a_node_restores_a_slot_from_its_record() {
     violations(|simulation| {
-        let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
-        let sums = [Sum { bucket, ticks: -1, when: When::At { ns } }];
-        process.limiter.replica().receive_backlog(ns, &sums);
+        let bucket = add_slots(simulation, &[(-1, 0)]);
         assert_eq!(simulation.used(1, bucket, 40), 0);
         simulation.run_to(simulation.now_ns + SECOND);
         assert_eq!(simulation.used(1, bucket, 40), 1);
     });
+}
+
+/// A merge counted a slot twice, and it stayed until the end of its lease.
+#[test]
+fn a_node_frees_a_slot_that_no_record_has() {
+    violations(|simulation| {
+        let bucket = add_slots(simulation, &[(1, 0)]);
+        assert_eq!(simulation.used(1, bucket, 40), 2);
+        simulation.run_to(simulation.now_ns + 5 * SECOND / 4);
+        assert_eq!(simulation.used(1, bucket, 40), 1);
+    });
+}
+
+/// Delayed releases left a slot with a later time, which outlasted the lease of its call.
+#[test]
+fn a_node_moves_a_slot_to_the_time_in_its_record() {
+    violations(|simulation| {
+        let bucket = add_slots(simulation, &[(-1, SECOND / 2), (1, 0)]);
+        simulation.run_to(simulation.now_ns + SECOND);
+        let (process, ns) = simulation.running(1);
+        let mut saved = Vec::new();
+        let all = (limiter::StorePart::START, usize::MAX);
+        process.limiter.saver().save_common(ns + 7 * SECOND / 4, all, &mut saved);
+        assert!(saved.iter().all(|it| it.hash != bucket.hash), "the lease has ended: {saved:?}");
+    });
+}
+
+/// Changes the slots of the call's key on node 1, each by a count and at an age.
+fn add_slots(simulation: &mut Simulation, changes: &[(i64, u64)]) -> limiter::BucketId {
+    let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
+    for &(ticks, age_ns) in changes {
+        let sums = [Sum { bucket, ticks, when: When::At { ns: ns - age_ns } }];
+        process.limiter.replica().receive_backlog(ns, &sums);
+    }
+    bucket
 }
 
 #[test]

@@ -54,3 +54,15 @@ fn a_busy_key_keeps_the_slots_of_its_long_calls() {
 fn nothing_counts_twice_around_a_new_link() {
     assert_each_holds(&[697, 2_150]);
 }
+
+/// A slot with a wrong time outlasted the lease of its call, or ended before it.
+#[test]
+fn a_slot_ends_with_the_lease_of_its_call() {
+    assert_each_holds(&[170, 340, 907]);
+}
+
+/// A comparison under load left out the node's newest usage, and the difference stayed.
+#[test]
+fn the_nodes_agree_on_the_share_reservation_of_a_crashed_peer() {
+    assert_each_holds(&[2_033]);
+}

@@ -225,21 +225,27 @@ impl ReplicatedBucket<'_> {
         }
     }
 
-    /// Returns the times of the slots in the common log that are left once each of the `held` times
-    /// has taken the nearest one.
-    pub(crate) fn unheld_slots(&self, held: &[When]) -> Vec<u64> {
-        let Some(Count::Log(log)) = self.usage.spent.count() else { return Vec::new() };
-        let mut times: Vec<_> = log.newest(self.missing()).collect();
-        if times.len() <= held.len() {
-            return Vec::new();
-        }
-        for when in held {
-            let When::At { ns } = *when else { continue };
-            let later = times.partition_point(|at_ns| *at_ns <= ns);
-            let near = later.saturating_sub(1)..times.len().min(later + 1);
-            times.remove(near.min_by_key(|at| times[*at].abs_diff(ns)).expect("a slot is left"));
-        }
-        times
+    /// Pairs each of the `held` times with the nearest slot of the common log, within
+    /// `distance_ns_max`. Returns the slots and the times that are left, oldest first.
+    pub(crate) fn unpaired_slots(
+        &self,
+        held: &[When],
+        distance_ns_max: u64,
+    ) -> (Vec<u64>, Vec<When>) {
+        let Some(Count::Log(log)) = self.usage.spent.count() else { return Default::default() };
+        let (mut slots, mut held): (Vec<_>, _) =
+            (log.newest(self.missing()).collect(), held.to_vec());
+        held.retain(|when| {
+            let When::At { ns } = *when else { return false };
+            let later = slots.partition_point(|at_ns| *at_ns <= ns);
+            let near = later.saturating_sub(1)..slots.len().min(later + 1);
+            let nearest = near.map(|at| (slots[at].abs_diff(ns), at)).min();
+            let paired = nearest.filter(|(distance_ns, _)| *distance_ns <= distance_ns_max);
+            // A slot that has taken the place of this one may outlast it.
+            let is_recent = self.still_counts(When::At { ns: ns + 2 * distance_ns_max });
+            paired.map(|(_, at)| slots.remove(at)).is_none() && is_recent
+        });
+        (slots, held)
     }
 
     /// Lowers the common level by `ticks`, or raises it if they are negative. It stays between full
