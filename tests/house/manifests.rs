@@ -6,7 +6,7 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 17] = [
+const MAY_IMPORT: [(&str, &[&str]); 18] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),

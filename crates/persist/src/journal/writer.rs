@@ -54,8 +54,6 @@ pub struct JournalWriter {
     needs_round: bool,
     /// The files may lack buckets that have not changed, until a round is complete.
     is_partial: bool,
-    /// The previous process wrote the files, so they lack buckets only if its disk failed.
-    is_inherited: bool,
     /// The size of the last round's slices.
     live_bytes: u64,
 }
@@ -82,7 +80,6 @@ impl JournalWriter {
             round: None,
             needs_round: true,
             is_partial: true,
-            is_inherited: false,
             live_bytes: 0,
         }
     }
@@ -153,11 +150,7 @@ impl JournalWriter {
     /// Commits a member's usage, and removes the files that a complete round has replaced.
     fn end_step(&mut self, input: JournalInput<'_>) -> io::Result<()> {
         let complete = self.round.filter(|round| round.from.is_none());
-        // A history must not claim usage that the files lack.
-        if self.pending.is_member()
-            && (!self.is_partial || self.is_inherited)
-            && (complete.is_some() || self.pending.has_uncommitted())
-        {
+        if self.pending.is_member() && (complete.is_some() || self.pending.has_uncommitted()) {
             self.commit(input)?;
         }
         let new = std::mem::take(&mut self.new_reservations);
@@ -288,7 +281,6 @@ impl JournalWriter {
         // All members share a secret, so only the folder's id shows that the limiter has this usage.
         let is_own = newest.is_some_and(|it| it.identity == self.pending.identity);
         let must_keep = std::mem::take(&mut self.has_unread_files) || !is_own;
-        self.is_inherited = !must_keep && self.pending.last.is_none();
         if must_keep && !folder.files.is_empty() {
             let path = folder.path().display();
             tracing::warn!(target: LOG_TARGET, "the files in `{path}` were not loaded, and are kept");

@@ -46,6 +46,13 @@ impl MemberProcess {
         Self { limiter, journal }
     }
 
+    /// Continues with the journal of a successor, which loads nothing from `dir`.
+    fn inherit(&mut self, dir: &Path) {
+        let fingerprint = self.limiter.fingerprint();
+        let identity = UsageIdentity { folder: 5, fingerprint, secret: None };
+        self.journal = JournalWriter::new(folder_at(dir), identity, false);
+    }
+
     fn debit(&self, key: usize) {
         let key = key.to_string();
         self.limiter
@@ -124,9 +131,7 @@ fn a_crash_in_the_first_step_of_a_successor_leaves_the_history_whole() {
     let mut process = MemberProcess::start(dir.path(), None);
     process.publish(5);
     process.step();
-    let fingerprint = process.limiter.fingerprint();
-    let identity = UsageIdentity { folder: 5, fingerprint, secret: None };
-    process.journal = JournalWriter::new(folder_at(dir.path()), identity, false);
+    process.inherit(dir.path());
     process.publish(5);
     // A crash at each reading of the clocks leaves the files as they are then.
     let seen = RefCell::new(Vec::new());
@@ -142,6 +147,25 @@ fn a_crash_in_the_first_step_of_a_successor_leaves_the_history_whole() {
     process.journal.step(input).unwrap();
     seen.borrow_mut().dedup();
     assert_eq!(seen.take(), [[1; 3], [2; 3]]);
+}
+
+/// Nothing counted until the round was complete, although the status said that it was saved.
+#[test]
+fn a_crash_during_the_first_round_of_a_new_folder_keeps_the_changes() {
+    const KEYS: usize = 400_000;
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut process = MemberProcess::start(old.path(), None);
+    process.limiter.replica().publish_alone(CLOCKS.node_ns(), false);
+    (1..KEYS).for_each(|key| process.debit(key));
+    process.step();
+    process.limiter.replica().publish_alone(CLOCKS.node_ns(), true);
+    process.inherit(new.path());
+    process.publish(1);
+    process.step();
+    drop(process);
+    let process = MemberProcess::start(new.path(), None);
+    assert!(process.limiter.usage().entries < KEYS as u64, "the round needs several steps");
+    assert_eq!(process.counts(), [1; 3]);
 }
 
 #[test]
