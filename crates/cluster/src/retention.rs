@@ -24,10 +24,12 @@ const IDLE_NS_MAX: u64 = 3_600 * SECOND;
 
 #[derive(Debug)]
 pub(crate) struct TailRetention {
-    /// A process holds from its start, and whenever it is isolated.
+    /// A process holds from its start, and whenever it [must](must_hold).
     hold_until_ns: u64,
     /// When the process started, until [`Self::end_first_hold`] has decided.
     started_ns: Option<u64>,
+    /// The most members that it has counted. Fewer may be one side of a split.
+    size_max: usize,
     report_at_ns: u64,
     report_at_deltas: u64,
     /// Whether the limiter publishes usage even as the sole member.
@@ -44,6 +46,7 @@ impl TailRetention {
         Self {
             hold_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
             started_ns: Some(cx.now_ns),
+            size_max: 0,
             report_at_ns: cx.now_ns,
             report_at_deltas: 0,
             publishes_alone: true,
@@ -69,7 +72,10 @@ impl TailRetention {
             return;
         };
         let is_new = self.started_ns.take().is_some_and(|started_ns| started_ns <= formed_ns);
-        if is_new && members.is_whole() && !joining.has_silent_seeds() {
+        if is_new
+            && members.reached() >= self.size_max.max(members.size())
+            && !joining.has_silent_seeds()
+        {
             self.hold_until_ns = 0;
         }
     }
@@ -81,7 +87,8 @@ impl TailRetention {
         members: &Membership,
         replication: &mut Replication,
     ) {
-        if members.is_isolated() {
+        self.size_max = self.size_max.max(members.size());
+        if must_hold(cx, members) {
             self.hold_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
         }
         let holds = cx.now_ns < self.hold_until_ns;
@@ -111,7 +118,7 @@ impl TailRetention {
         if self.is_unrecorded && !self.has_noted_unrecorded {
             self.note_unrecorded(cx, replication);
         }
-        if !members.is_isolated() {
+        if !must_hold(cx, members) {
             let hold_of = |peer| match replication.vectors.merging().contains(peer) {
                 true => replication.vectors.of(peer).hold_until_ns,
                 // A release that cannot merge has no tail to offer.
@@ -147,6 +154,13 @@ impl TailRetention {
                 .drop_tail(|origin, it| if origin == cx.incarnation { it.seen } else { 0 });
         }
     }
+}
+
+/// Whether the missing members may forget this group, and drop their tails. After a recent join,
+/// they may count themselves as a majority even if this half has the first member.
+fn must_hold(cx: &NodeContext, members: &Membership) -> bool {
+    let is_lasting = cx.elapsed_ns(members.changed_ns()) >= cx.config.forget_after_ns / 2;
+    members.is_isolated() || (members.reached() * 2 == members.size() && is_lasting)
 }
 
 /// Drops the segments that all members have seen. The last one of a crashed process stays until its

@@ -41,7 +41,7 @@ pub(super) struct LifeDriver {
     /// When the last partition or pause ends.
     split_until_ns: u64,
     pub(super) tally: LifeTally,
-    violations: Vec<String>,
+    pub(super) violations: Vec<String>,
 }
 
 impl LifeDriver {

@@ -138,6 +138,11 @@ impl LifeDriver {
         if forks > host.forks {
             self.tally.forks += forks - std::mem::replace(&mut host.forks, forks);
             self.oracle.forked();
+            // No run outlasts the real hold, so one side must have kept its tail.
+            if self.simulation.scenario.keep_for_ns == cluster::DEFAULT_KEEP_FOR_NS {
+                self.violations
+                    .push(format!("{} ms: node {node} forks", self.simulation.now_ns / MS));
+            }
         }
     }
 
