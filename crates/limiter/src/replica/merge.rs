@@ -8,8 +8,8 @@ use super::history::push_row;
 use crate::bucket::{MergeSide, Parameters, ReplicatedBucket};
 use crate::history::sum_rows;
 use crate::model::{
-    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, Slot, Standing, TailRow, VersionVector,
-    When, part_of, segment_start,
+    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, SaveScope, Slot, Standing, TailRow,
+    VersionVector, When, part_of, segment_start,
 };
 
 /// A difference between two nodes that refills within this time is not worth repairing.
@@ -178,9 +178,16 @@ impl Replica<'_> {
                     own_entries.clear();
                     bucket.read_published(&mut own_entries);
                     let own = MergeSide { entries: &own_entries, late: &own_late };
-                    merged = bucket
-                        .math()
-                        .merge([own, MergeSide { entries, late: &new_rows[first..] }], *base);
+                    // A journal has no short limits, so a side may lack usage that its vector names.
+                    let may_lack =
+                        !bucket.parameters.is_in(SaveScope::Lasting) && !own_entries.is_empty();
+                    let base = if may_lack && *base == MergeBase::Theirs {
+                        MergeBase::Fork
+                    } else {
+                        *base
+                    };
+                    let theirs = MergeSide { entries, late: &new_rows[first..] };
+                    merged = bucket.math().merge([own, theirs], base);
                 });
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
