@@ -28,6 +28,7 @@ impl ReplicatedBucket<'_> {
             return Some((Reason::Limit, self.or_after_partition(share, cost, wait)));
         }
         if share.node_may_spend(ticks)
+            || share.covers_reserved(parameters, cost, turn)
             || share.fits_own(parameters, cost, turn)
             || share.fits_kept(parameters, cost)
         {

@@ -54,6 +54,8 @@ pub(crate) struct ShareReservations {
 pub(super) struct OwnReservations {
     /// The reserved units, including those that are kept.
     pub(super) units: u64,
+    /// The part of them that deferred checks have reserved, and that no delta has yet.
+    pub(super) unpublished: u64,
     /// The costs of the deferred checks, with or without a reservation.
     pub(super) waiting: u64,
     /// Whether other limits may still deny some of those checks.
@@ -76,7 +78,13 @@ impl ShareReservations {
     pub(super) fn own(&self) -> OwnReservations {
         let waiting = self.queue.units().waiting();
         let is_in_doubt = self.is_in_doubt && waiting > 0;
-        OwnReservations { units: self.own_units(), waiting, is_in_doubt, kept: self.kept }
+        OwnReservations {
+            units: self.own_units(),
+            unpublished: self.queue.units().unpublished,
+            waiting,
+            is_in_doubt,
+            kept: self.kept,
+        }
     }
 
     pub(super) fn own_units(&self) -> u64 {

@@ -32,6 +32,8 @@ pub(crate) struct Share {
     available: i128,
     /// The part of `available` that this node and its peers have reserved.
     reserved: i128,
+    /// The part of that which peers may know of.
+    announced: i128,
     /// The group's partition quota of a full bucket.
     capacity: i128,
     /// The local usage that peers may not know.
@@ -68,13 +70,16 @@ impl Share {
         let available = group.quota(parameters, level, hash) - deduction.ticks;
         let unseen = hot.map_or(0, |hot| parameters.signed_ticks(hot.unseen()));
         let reservations = hot.and_then(HotState::reservations);
-        let reserved =
-            reservations.map_or(0, |it| parameters.ticks(it.units().min(parameters.debit_max())));
+        let (reserved, announced) = reservations.map_or((0, 0), |it| {
+            let ticks = |units: u64| parameters.ticks(units.min(parameters.debit_max()));
+            (ticks(it.units()), ticks(it.units() - it.own().unpublished))
+        });
         let mut share = Self {
             level,
             deduction,
             available,
             reserved,
+            announced,
             capacity,
             unseen,
             allowance: available + unseen,
@@ -123,7 +128,7 @@ impl Share {
     /// The ticks that the nodes divide: the level that all of them can see, without reservations.
     #[inline(always)]
     fn divided(&self) -> i128 {
-        (self.available + self.unseen).min(self.capacity) - self.reserved
+        (self.available + self.unseen).min(self.capacity) - self.announced
     }
 
     /// The part of them that this node's demand earns.

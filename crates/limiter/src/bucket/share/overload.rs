@@ -12,22 +12,26 @@ impl Share {
     /// than its limit. It must not wait then, or one key would take all places for deferred checks.
     pub(crate) fn is_overloaded(&self, parameters: &Parameters, units: u64) -> bool {
         let has_free = self.has_free(parameters.ticks(units));
-        if self.own.waiting > 0 && has_free && self.group_has(self.with_waiting(parameters, units))
-        {
+        if !self.is_drained(parameters) {
+            return !has_free && !self.has_place(parameters, units);
+        }
+        // The level may look low only because of the checks that wait here.
+        let kept = self.own.kept.map_or(0, |kept| kept.units());
+        let announced = self.own.units - kept - self.own.unpublished;
+        if has_free && self.divided() + parameters.ticks(announced) >= self.low_mark(parameters) {
             return false;
         }
-        if self.is_drained(parameters) {
-            // The shares hand out all single units of a level. A window or log cannot save its last
-            // ones until the ranks reach them.
-            let needs_reservation =
-                units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
-            let is_first = self
+        // The shares hand out all single units of a level. A window or log cannot save its last
+        // ones until the ranks reach them.
+        let needs_reservation =
+            units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
+        // Reserved units lie idle for a round trip, so a node has one message's worth at a time.
+        let is_first = announced == 0
+            && self
                 .own
                 .kept
-                .is_none_or(|kept| kept.cost < units || (kept.cost == units && kept.is_joinable()));
-            return !(needs_reservation && is_first && self.may_reserve(parameters, units));
-        }
-        !has_free && !self.has_place(parameters, units)
+                .is_none_or(|it| it.cost < units || (it.cost == units && it.is_joinable()));
+        !(needs_reservation && is_first && self.may_reserve(parameters, units))
     }
 
     /// Whether an exact limiter may have `units` left. It would have charged the checks that wait
@@ -44,7 +48,7 @@ impl Share {
             let (unit, mark, free) =
                 (parameters.ticks(1), self.low_mark(parameters), self.divided());
             // If all units are reserved, their client may be gone, and a check must be able to object.
-            let left = if free >= unit { free } else { free + self.reserved };
+            let left = if free >= unit { free } else { free + self.announced };
             mark > unit && left < mark
         }
     }

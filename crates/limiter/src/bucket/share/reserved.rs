@@ -34,6 +34,19 @@ impl Share {
         turn == CheckTurn::Granted && self.peers_leave(parameters, cost)
     }
 
+    /// Whether the share has come to cover a check that waits for the grant of its `cost`. A window
+    /// or log would lose the units for as long as they wait.
+    pub(in crate::bucket) fn covers_reserved(
+        &self,
+        parameters: &Parameters,
+        cost: u64,
+        turn: CheckTurn,
+    ) -> bool {
+        turn == CheckTurn::Reserved
+            && self.has_free(0)
+            && self.unseen + parameters.ticks(cost) <= self.allowance
+    }
+
     /// Whether a check of `cost` spends the kept units. A smaller one does so only if it must.
     pub(in crate::bucket) fn fits_kept(&self, parameters: &Parameters, cost: u64) -> bool {
         let Some(kept) = self.own.kept.filter(KeptUnits::is_granted) else { return false };
