@@ -9,10 +9,6 @@ use crate::output::LinkRefusal;
 use crate::vectors::send_step;
 
 impl ClusterNode {
-    pub(crate) fn counts(&self) -> &crate::Counts {
-        &self.cx.counts
-    }
-
     pub(super) fn poll_merges(&mut self) {
         let Self { cx, members, replication, merges, .. } = self;
         self.stored.poll(cx, members);

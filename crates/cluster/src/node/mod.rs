@@ -274,6 +274,10 @@ impl ClusterNode {
         self.cx.counts.holds_refused += 1;
     }
 
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.cx.counts
+    }
+
     pub(crate) fn members(&self) -> &Membership {
         &self.members
     }

@@ -49,12 +49,12 @@ impl AddressCache {
         self.0.retain(|name, _| names.contains(name));
     }
 
-    /// Estimates the hosts that have not answered. A dual-stack host answers in one family.
-    pub(super) fn silent_hosts(&self, has_answered: impl Fn(SocketAddr) -> bool) -> usize {
+    /// Whether some host has probably not answered. A dual-stack host answers in one family.
+    pub(super) fn has_silent_host(&self, has_answered: impl Fn(SocketAddr) -> bool) -> bool {
         let all = self.addresses();
         let answered = all.iter().filter(|address| has_answered(**address)).count();
         let by_name: usize = self.0.values().map(hosts).sum();
-        by_name.min(all.len()).saturating_sub(answered)
+        answered < by_name.min(all.len())
     }
 
     pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {
@@ -169,12 +169,9 @@ mod tests {
         let dual = ("a:1".to_owned(), set(&["192.0.2.1:1", "[2001:db8::1]:1"]));
         let found =
             AddressCache([dual, ("b:1".to_owned(), set(&["192.0.2.2:1", "192.0.2.3:1"]))].into());
-        let silent =
-            |answered: &[&str]| found.silent_hosts(|address| set(answered).contains(&address));
-        assert_eq!(
-            [silent(&[]), silent(&["192.0.2.1:1"]), silent(&["192.0.2.1:1", "192.0.2.2:1"])],
-            [3, 2, 1]
-        );
+        let is_silent = |answered: &[&str]| found.has_silent_host(|it| set(answered).contains(&it));
+        assert!(is_silent(&["192.0.2.1:1", "192.0.2.2:1"]));
+        assert!(!is_silent(&["192.0.2.1:1", "192.0.2.2:1", "192.0.2.3:1"]));
     }
 
     #[test]

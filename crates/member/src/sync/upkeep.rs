@@ -78,7 +78,7 @@ impl SyncLoop {
                 || self.settings.advertise == Some(address)
                 || is_own(address, local)
         };
-        self.has_silent_seeds = self.found.silent_hosts(has_answered) > 0;
+        self.has_silent_seeds = self.found.has_silent_host(has_answered);
         self.machine.set_silent_seeds(self.has_silent_seeds);
     }
 
