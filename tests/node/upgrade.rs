@@ -18,7 +18,7 @@ use wire::{RequestWriter, ServerFrame};
 
 use crate::storage::STORAGE;
 use crate::support::client::read_frame;
-use crate::support::fleet::await_connected;
+use crate::support::fleet::{await_connected, await_isolated, await_left, spend};
 use crate::support::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, COUNTER_BURST, SHARE};
 use crate::support::time::PATIENCE;
 use crate::support::{Fleet, Listener, Load, Node, Stopwatch, check, pause, process, wait_until};
@@ -140,6 +140,33 @@ fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
         assert!(most <= LOGIN_BURST + LOGIN_OVERSHOOT && logins >= due * 95 / 100);
         assert_eq!(passed, sent);
         nodes.iter().for_each(|node| await_counted(node, &tallies));
+    }
+}
+
+/// The old member's usage reached the node that was cut off twice: in its backlog, and in a merge
+/// with the other new member.
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn a_partition_of_a_half_upgraded_cluster_counts_nothing_twice() {
+    let (names, programs) = (["a", "b", "c"], [Program::This, Program::Former, Program::This]);
+    let limits = "[[limit]]\nname = \"quota\"\nrate = \"1/day\"\nburst = 1000\n";
+    let (fleet, relay) = Fleet::behind_relay(&names, "name = \"test\"", limits, 1);
+    let nodes: Vec<_> =
+        names.iter().zip(programs).map(|(name, it)| spawn(&fleet, name, it)).collect();
+    let nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
+    await_connected(&nodes);
+    for round in 0..10 {
+        let key = format!("key-{round}");
+        relay.isolate(2);
+        await_isolated(&nodes, 2);
+        let spent: usize =
+            nodes.iter().zip([200, 20, 50]).map(|(node, units)| spend(node, &key, units)).sum();
+        assert_eq!(spent, 270);
+        pause(PHASE);
+        relay.rejoin(2);
+        await_connected(&nodes);
+        pause(PHASE);
+        nodes.iter().for_each(|node| await_left(node, &key, 730));
     }
 }
 

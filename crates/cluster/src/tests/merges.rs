@@ -1,6 +1,6 @@
 //! Usage counts once, whatever restarts, returns or joins.
 
-use limiter::{Freshness, Limit, Quota};
+use limiter::{Freshness, Limit, Quota, Request};
 
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
@@ -179,6 +179,28 @@ fn a_batch_that_arrives_on_the_old_link_during_a_handshake_counts_once() {
         fleet.net.run(steps * MS / 4);
         (fleet.net.stalled, fleet.net.dials) = (None, true);
         fleet.assert_used(40);
+    }
+}
+
+/// Only one peer counts the reservation as spent. The others left their own newest usage out of the
+/// comparison, and stayed behind by that.
+#[test]
+fn all_nodes_count_the_share_reservation_of_a_crashed_peer_under_load() {
+    for mut fleet in Fleet::with(3, config("", 3)) {
+        fleet.net.partition("b", "c");
+        let (now_ns, large) = (fleet.net.now_ns, Request::check(b"", b"alice").with_cost(120));
+        assert!(!fleet.net.node("c").limiter.decide(now_ns, &large).unwrap().verdict.allowed);
+        fleet.net.run(100 * MS);
+        fleet.net.crash("c");
+        fleet.net.run(SECOND);
+        fleet.net.reconnect();
+        fleet.start_empty("c");
+        let mut spent = 120;
+        for _ in 0..120 {
+            fleet.net.run(25 * MS);
+            spent += fleet.net.spend("b", 1) as u64;
+        }
+        fleet.assert_used(spent);
     }
 }
 

@@ -252,6 +252,18 @@ fn checks_of_any_costs_wait_for_at_most_two_round_trips() {
     }
 }
 
+#[test]
+fn a_check_that_the_share_comes_to_cover_does_not_wait_for_its_grant() {
+    let group = Group::sharing(3, Quota::SlidingLog { limit: 100, period_ns: SECOND });
+    let node = &group.nodes[0];
+    let check = |cost| deferred(node.check(START, &alice().with_cost(cost), true).unwrap());
+    assert_eq!(group.passes(0, START, "alice", 33), 33);
+    let (first, deltas) = (check(10), early(&group, 0));
+    let second = check(35);
+    group.deliver(0, START, &deltas);
+    assert!([first, second].into_iter().all(|it| node.give_up(START, it).verdict.allowed));
+}
+
 fn early(group: &Group, at: usize) -> Vec<Delta> {
     let mut deltas = Vec::new();
     group.nodes[at].replica().collect_early(START, &mut deltas);
