@@ -298,6 +298,68 @@ fn survivors_get_the_whole_limit_back_only_with_the_setting() {
     }
 }
 
+/// A fleet with the real hold, whose groups forget each other within seconds.
+fn holding(size: usize, forget_isolated_after_ns: Option<u64>) -> Fleet {
+    let (forget_after_ns, keep_for_ns) = (2 * SECOND, crate::DEFAULT_KEEP_FOR_NS);
+    let settings =
+        NodeSettings { forget_after_ns, forget_isolated_after_ns, keep_for_ns, ..config("", size) };
+    Fleet::with(size, settings).next().unwrap()
+}
+
+/// Spends on both sides once they have forgotten each other, and asserts that all of it counts.
+#[track_caller]
+fn assert_both_sides_count(fleet: &mut Fleet, names: [&str; 2]) {
+    fleet.net.run(12 * SECOND);
+    for name in names {
+        assert!(fleet.net.members(name).0 < fleet.names.len(), "{name}");
+        fleet.spend(name, 50);
+    }
+    fleet.net.run(3 * SECOND);
+    fleet.assert_used(100);
+    assert_eq!(fleet.forks(), 0);
+}
+
+/// One side had two of three members, and the other two of four with the first. Neither held.
+#[test]
+fn a_join_at_the_start_of_an_even_split_loses_nothing() {
+    let mut fleet = holding(4, None);
+    fleet.net.run(10 * SECOND);
+    fleet.stop("a");
+    [("a", "b"), ("a", "d"), ("c", "b"), ("c", "d")]
+        .into_iter()
+        .for_each(|(x, y)| fleet.net.partition(x, y));
+    fleet.start_empty("a");
+    assert_both_sides_count(&mut fleet, ["c", "b"]);
+}
+
+/// The end of the first hold also ended the one that the isolation had begun.
+#[test]
+fn a_node_that_is_cut_off_soon_after_a_cold_start_loses_nothing() {
+    let mut fleet = holding(3, Some(2 * SECOND));
+    fleet.cut_off("c");
+    assert_both_sides_count(&mut fleet, ["a", "c"]);
+}
+
+/// Its vector named the batches, so the missing bucket looked like a reset.
+#[test]
+fn a_folder_without_short_limits_erases_no_usage_of_a_peer() {
+    let mut fleet = holding(2, None);
+    fleet.quota = Quota::SlidingLog { limit: 300, period_ns: 60 * SECOND };
+    for name in ["a", "b"] {
+        fleet.stop(name);
+    }
+    fleet.settings.keep_for_ns = SECOND;
+    ["a", "b"].into_iter().for_each(|name| fleet.start_empty(name));
+    fleet.net.run(4 * SECOND);
+    fleet.spend("a", 200);
+    fleet.cut_off("b");
+    fleet.net.run(5 * SECOND);
+    let disk = fleet.stop("a");
+    assert!(disk.buckets.is_empty());
+    fleet.start("a", &disk);
+    fleet.assert_used(200);
+}
+
 #[test]
 fn a_reset_of_units_that_have_refilled_since_cancels_no_newer_usage() {
     let rate = limiter::Rate { count: 6, period_ns: SECOND };
