@@ -131,6 +131,8 @@ async fn play(
     let of_number = |kind: u8, number: u64| {
         Bytes::from([&[kind, 0, 0, 0, 16, 0, 0, 0], &number.to_le_bytes()[..]].concat())
     };
+    // A slow node may ask even a peer that has started with it.
+    let chunk = if answer.contains("synced") { "peers/chunk.hex" } else { "peers/chunk_empty.hex" };
     while let Some(event) = events.recv().await {
         let mut talk = talk.lock().expect("nobody panics with the lock");
         match event {
@@ -146,7 +148,7 @@ async fn play(
                     DONE => Some((Channel::Ordered, written("peers/heal.hex"))),
                     HEAL => Some((Channel::Ordered, of_number(HEAL_ACK, number(&bytes)))),
                     BATCH => Some((Channel::Ordered, of_number(ACK, number(&bytes) + 1))),
-                    SNAPSHOT_REQUEST => Some((Channel::Bulk, written("peers/chunk.hex"))),
+                    SNAPSHOT_REQUEST => Some((Channel::Bulk, written(chunk))),
                     _ => None,
                 };
                 if let (Some((channel, reply)), Some(link)) = (reply, &talk.link) {
