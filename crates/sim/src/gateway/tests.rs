@@ -89,7 +89,7 @@ fn a_node_restores_a_slot_from_its_record() {
 #[test]
 fn a_node_frees_a_slot_that_no_record_has() {
     violations(|simulation| {
-        let bucket = add_slots(simulation, &[(1, 0)]);
+        let bucket = add_slots(simulation, &[(1, 6 * SECOND / 5)]);
         assert_eq!(simulation.used(1, bucket, 40), 2);
         simulation.run_to(simulation.now_ns + 5 * SECOND / 4);
         assert_eq!(simulation.used(1, bucket, 40), 1);

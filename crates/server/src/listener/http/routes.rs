@@ -593,9 +593,9 @@ mod tests {
         };
         let explained = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
         let bucket = &explained["limits"][0]["applied"]["bucket"];
-        // The deferred check has reserved its unit, so the share is half of nine.
+        // The deferred check has reserved its unit, but no peer knows of that yet.
         let names = ["held", "reserved", "allowance", "in_flight", "remaining"];
-        assert_eq!(names.map(|name| &bucket[name]), [1, 1, 4, 5, 5], "{bucket}");
+        assert_eq!(names.map(|name| &bucket[name]), [1, 1, 5, 5, 5], "{bucket}");
         assert_eq!(
             (&explained["next"]["reason"], &explained["next"]["may_wait"]),
             (&json!("share"), &json!(true))
