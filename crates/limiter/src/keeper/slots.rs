@@ -154,11 +154,13 @@ fn restore(
     let unheld = plan.lock(now_ns, bucket.hash).with_replicated(bucket, |it| {
         let (mut unheld, lacking) = it.unpaired_slots(&held, DISTANCE_NS_MAX);
         let mut lacking = lacking.into_iter();
+        // While releases are on their way, an old slot may stand in for that of a new call.
+        let is_settled = has_all_records && unheld.iter().all(|ns| suspects.contains(ns));
         unheld.retain(|&ns| {
             let is_suspect = suspects.contains(&ns);
             let moved_to = is_suspect.then(|| lacking.next()).flatten();
-            let is_old = has_all_records && now_ns.saturating_sub(ns) >= YOUNG_NS;
-            let is_removed = moved_to.is_some() || (is_suspect && is_old);
+            let is_surplus = is_settled && now_ns.saturating_sub(ns) >= YOUNG_NS;
+            let is_removed = moved_to.is_some() || is_surplus;
             if is_removed {
                 it.lower(-1, When::At { ns });
             }
