@@ -10,8 +10,14 @@ fn usage_counts_once_whatever_restarts_returns_or_joins() {
 }
 
 #[test]
-fn a_seed_names_one_run_that_judges_most_keys_exactly() {
+fn a_seed_names_one_run() {
     let [first, again] = [7; 2].map(|seed| run(seed, true).unwrap());
     assert_eq!((&first.story, first.tally), (&again.story, again.tally));
-    assert!(first.tally.keys_in_doubt * 2 < first.tally.keys, "{}", first.tally);
+}
+
+#[test]
+fn the_oracle_judges_most_keys_exactly() {
+    let tallies: Vec<_> = (0..20).map(|seed| run(seed, false).unwrap().tally).collect();
+    let in_doubt: u64 = tallies.iter().map(|it| it.keys_in_doubt).sum();
+    assert!(in_doubt * 2 < tallies.iter().map(|it| it.keys).sum(), "{tallies:?}");
 }
