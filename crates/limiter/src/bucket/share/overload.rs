@@ -17,8 +17,8 @@ impl Share {
         }
         // The level may look low only because of the checks that wait here.
         let kept = self.own.kept.map_or(0, |kept| kept.units());
-        let announced = self.own.units - kept - self.own.unpublished;
-        if has_free && self.divided() + parameters.ticks(announced) >= self.low_mark(parameters) {
+        let sent = self.own.units - kept - self.own.unpublished;
+        if has_free && self.divided() + parameters.ticks(sent) >= self.low_mark(parameters) {
             return false;
         }
         // The shares hand out all single units of a level. A window or log cannot save its last
@@ -26,7 +26,7 @@ impl Share {
         let needs_reservation =
             units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
         // Reserved units lie idle for a round trip, so a node has one message's worth at a time.
-        let is_first = announced == 0
+        let is_first = sent == 0
             && self
                 .own
                 .kept

@@ -99,7 +99,7 @@ fn no_more_checks_wait_than_the_bucket_can_admit() {
     for (quota, cost) in [(bucket(100, 100, HOUR), 1), (bucket(100, 100, HOUR), 5), (log, 2)] {
         let group = Group::sharing(3, quota);
         let (mut tickets, mut reasons) = ask(&group, 0, START, cost, 50 / cost);
-        // The first reservation is on its way, so that the flood must wait behind it.
+        // The first reservation is on its way, so that the flood must wait for the next delta.
         assert!(!group.due(0, START).is_empty());
         let (more_tickets, more_reasons) = ask(&group, 0, START, cost, 1_000);
         tickets.extend(more_tickets);
