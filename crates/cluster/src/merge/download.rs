@@ -104,7 +104,9 @@ impl MergeDownload {
                     Some(base)
                 }
                 // A fork loses usage, and the missing batches may be on their way.
-                None => Some(base).filter(|base| *base != MergeBase::Fork),
+                None if is_requested => Some(base).filter(|base| *base != MergeBase::Fork),
+                // A starting node has yet to decide what becomes of its stored usage.
+                None => Some(base).filter(|base| !base.needs_snapshot()),
             },
         );
     }

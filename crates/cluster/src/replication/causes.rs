@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use limiter::{ChunkScope, Delta, Members, VersionVector, part_of};
+use limiter::{ChunkScope, Delta, VersionVector, part_of};
 
 use crate::context::NodeContext;
 use crate::membership::Membership;
@@ -17,21 +17,20 @@ const PARTS_PER_REPORT_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct CauseSender {
-    /// The reachable peers that can merge, and what all of them have seen.
-    peers: Members,
+    /// What all peers that can merge have seen.
     seen: VersionVector,
     parts_left: usize,
 }
 
 impl CauseSender {
     /// Takes in the peers' latest reports.
-    pub(super) fn refresh(&mut self, members: &Membership, vectors: &VectorExchange) {
-        self.peers = vectors.merging().minus(vectors.merging().minus(members.reachable()));
-        (self.seen, self.parts_left) = (vectors.least(self.peers), PARTS_PER_REPORT_MAX);
+    pub(super) fn refresh(&mut self, vectors: &VectorExchange) {
+        (self.seen, self.parts_left) = (vectors.least(vectors.merging()), PARTS_PER_REPORT_MAX);
     }
 
-    pub(super) fn remove_links(&mut self, peers: Members) {
-        self.peers = self.peers.minus(peers);
+    /// Notes a new link, whose peer has reported nothing yet.
+    pub(super) fn add_link(&mut self) {
+        self.seen = VersionVector::default();
     }
 
     /// Sends the parts that must precede `deltas`, which the history has recorded.
@@ -42,7 +41,7 @@ impl CauseSender {
         vectors: &VectorExchange,
         deltas: &[Delta],
     ) {
-        if self.peers.is_empty() {
+        if vectors.merging().is_empty() {
             return;
         }
         let may_overtake = |delta: &&Delta| {
@@ -60,7 +59,8 @@ impl CauseSender {
             let step = (part..part + 1, usize::MAX);
             let chunk =
                 cx.limiter.replica().read_chunk(cx.now_ns, step, &self.seen, ChunkScope::Lacking);
-            self.peers
+            vectors
+                .merging()
                 .iter()
                 .for_each(|peer| vectors.send_chunk(cx, members.link(peer).id, &chunk, false));
         }

@@ -108,7 +108,7 @@ impl Replication {
         hold_until_ns: u64,
     ) {
         self.vectors.report(cx, members, hold_until_ns);
-        self.causes.refresh(members, &self.vectors);
+        self.causes.refresh(&self.vectors);
     }
 
     /// Returns the number for a resync frame, and the number after the last batch.
@@ -198,13 +198,14 @@ impl Replication {
 
     pub(crate) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
         self.sender.add_link(members, peer, handshake_rtt_ns);
+        self.causes.add_link();
     }
 
     /// Switches to the larger group after peers have become reachable.
     pub(crate) fn handle_reachable(&mut self, cx: &mut NodeContext, members: &Membership) {
         cx.limiter.replica().regain(cx.now_ns, &members.view());
         self.missed_by = self.missed_by.minus(members.reachable());
-        self.causes.refresh(members, &self.vectors);
+        self.causes.refresh(&self.vectors);
         self.settle(cx, members);
     }
 
@@ -261,7 +262,6 @@ impl Replication {
         self.sender.remove_links(peers);
         self.acks.remove(peers);
         self.vectors.remove_links(peers);
-        self.causes.remove_links(peers);
     }
 
     /// Updates the logs after a change of the group.

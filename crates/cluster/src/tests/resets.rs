@@ -10,7 +10,7 @@ const HOUR: u64 = 3_600 * SECOND;
 const ALL: [&str; 3] = ["a", "b", "c"];
 
 /// Returns a quota of 100 units for each algorithm.
-fn quotas() -> [Quota; 5] {
+pub(super) fn quotas() -> [Quota; 5] {
     let (limit, burst, period_ns) = (100, 100, HOUR);
     let rate = Rate { count: 1, period_ns };
     [
@@ -90,6 +90,38 @@ fn late_usage_does_not_undo_a_reset() {
         net.run(SECOND);
         assert_eq!(left(&net), [100; 3], "{quota:?}");
         assert_eq!(net.counts("c").splits, 0, "{quota:?}: the delay caused no partition");
+    }
+}
+
+/// `c` follows the batches of `a` again, but `a` does not count it as reachable yet.
+#[test]
+fn late_usage_does_not_undo_a_reset_on_a_node_that_is_returning() {
+    const RESYNC_ACK: u8 = 0x87;
+    for quota in quotas() {
+        let mut net = formed(&quota);
+        net.partition("a", "c");
+        net.partition("b", "c");
+        net.run(2 * SECOND);
+        net.reconnect();
+        net.partition("b", "c");
+        net.lost.push(("a", RESYNC_ACK));
+        while !net.is_linked("a", "c") {
+            net.run(MS);
+        }
+        net.run(50 * MS);
+        net.spend_all("b", 30);
+        net.run(20 * MS);
+        net.reconnect();
+        net.partition("a", "b");
+        assert_eq!((net.state("a", "c"), net.reset("a", b"alice")), (PeerState::Linked, 30));
+        // `c` gets the reset, and then merges the usage from `b`, which lacks the reset.
+        net.run(250 * MS);
+        net.reconnect();
+        // Only a new link repeats the lost frame.
+        net.lost.clear();
+        net.sever("a", "c");
+        net.run(10 * SECOND);
+        assert_eq!(left(&net), [100; 3], "{quota:?}");
     }
 }
 
