@@ -4,6 +4,7 @@
 //! two milliseconds. Any other waits for the budget.
 
 use limiter::{Bucket, Delta, LedgerReader, StorePart};
+use wire::peer::LedgerStep;
 
 use crate::config::MS;
 use crate::context::NodeContext;
@@ -156,10 +157,13 @@ fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Re
     }
     let new = ledger.take_new(LedgerReader::Peers);
     let deltas = collect_urgent(cx, &ledger.take_buckets());
-    if !replication.publish(cx, members, deltas) {
-        reservations::send_changed(cx, members);
-    }
-    reservations::broadcast(cx, members, &new);
+    let [before, after] = match deltas.is_empty() || members.has_old_peers() {
+        true => [LedgerStep::Changes; 2],
+        false => [LedgerStep::BeforeUsage, LedgerStep::AfterUsage],
+    };
+    reservations::send_changed(cx, members, before);
+    replication.publish(cx, members, deltas);
+    reservations::broadcast(cx, members, after, &new);
     true
 }
 

@@ -8,7 +8,7 @@ use limiter::{
     BookingStage, LedgerPart, LedgerReader, Members, ReservationId, ReservationRecord,
     SlotRestoration, member_id,
 };
-use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
+use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step};
 
 use crate::config::MS;
 use crate::context::NodeContext;
@@ -46,6 +46,8 @@ struct LedgerTransfer {
     from: Option<LedgerPart>,
     open_parts: usize,
     is_receiving: bool,
+    /// Whether only a part of the peer's flush has arrived, so that records and slots may differ.
+    is_in_flush: bool,
 }
 
 impl LedgerExchange {
@@ -91,6 +93,8 @@ impl LedgerExchange {
         let transfer = &mut self.transfers[peer];
         match step {
             LedgerStep::Changes => {}
+            LedgerStep::BeforeUsage => transfer.is_in_flush = true,
+            LedgerStep::AfterUsage => transfer.is_in_flush = false,
             LedgerStep::Part => {
                 transfer.is_receiving = true;
                 send_step(cx, members, peer, LedgerStep::Taken, &[]);
@@ -146,8 +150,8 @@ impl LedgerExchange {
         let restores = is_settled && cx.now_ns >= self.restore_at_ns;
         let has_work = self.has_orphans || !self.inheritance.is_empty();
         let adopts = has_work && is_stable && cx.now_ns >= self.adopt_at_ns;
-        let has_all =
-            || members.is_whole() && self.transfers.select(|it| it.is_receiving).is_empty();
+        let is_partial = |it: &LedgerTransfer| it.is_receiving || it.is_in_flush;
+        let has_all = || members.is_whole() && self.transfers.select(is_partial).is_empty();
         if !((restores || adopts) && has_all()) {
             return;
         }
@@ -217,19 +221,24 @@ fn send_step(
 }
 
 /// Sends the changed records. They must precede every batch, which may have their refunds.
-pub(crate) fn send_changed(cx: &mut NodeContext, members: &Membership) {
+pub(crate) fn send_changed(cx: &mut NodeContext, members: &Membership, step: LedgerStep) {
     let records = cx.limiter.ledger().take_changed(LedgerReader::Peers);
-    broadcast(cx, members, &records);
+    broadcast(cx, members, step, &records);
 }
 
+/// Sends `records` to all linked peers. Only [`LedgerStep::Changes`] needs no frame without any.
 pub(crate) fn broadcast(
     cx: &mut NodeContext,
     members: &Membership,
+    step: LedgerStep,
     mut records: &[ReservationRecord],
 ) {
-    while !records.is_empty() && !members.linked().is_empty() {
-        let frame = encode(|out| records = &records[write_reservations(out, cx.now_ns, records)..]);
+    let mut is_due = step != LedgerStep::Changes || !records.is_empty();
+    while is_due && !members.linked().is_empty() {
+        let frame =
+            encode(|out| records = &records[write_ledger_step(out, step, cx.now_ns, records)..]);
         members.broadcast(cx, &frame);
+        is_due = !records.is_empty();
     }
 }
 

@@ -11,7 +11,7 @@ mod sender;
 mod sent;
 
 use limiter::{BatchPlace, Bucket, Delta, Loss, Members, PartSet, Sender, segment_start};
-use wire::peer::{BatchFrame, write_ack};
+use wire::peer::{BatchFrame, LedgerStep, write_ack};
 
 use self::acks::PendingAcks;
 use self::causes::CauseSender;
@@ -80,7 +80,7 @@ impl Replication {
         if deltas.iter().any(|delta| delta.spent != 0) {
             self.missed_by = self.missed_by.union(members.unlinked());
         }
-        reservations::send_changed(cx, members);
+        reservations::send_changed(cx, members, LedgerStep::Changes);
         let seqs = self.sender.record(cx, members, &deltas);
         self.causes.send(cx, members, &self.vectors, &deltas);
         self.sender.send(cx, members, &seqs, deltas);

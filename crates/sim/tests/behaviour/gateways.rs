@@ -61,6 +61,12 @@ fn a_slot_ends_with_the_lease_of_its_call() {
     assert_each_holds(&[170, 340, 907]);
 }
 
+/// A pass compared the records with the slots while only a part of a peer's flush had arrived.
+#[test]
+fn slots_are_restored_only_between_flushes() {
+    assert_each_holds(&[509, 1_855]);
+}
+
 /// A comparison under load left out the node's newest usage, and the difference stayed.
 #[test]
 fn the_nodes_agree_on_the_share_reservation_of_a_crashed_peer() {

@@ -21,8 +21,14 @@ const WRITTEN_NS: u64 = 1 << 63;
 const STAGES: [BookingStage; 4] =
     [BookingStage::Unseen, BookingStage::Open, BookingStage::Expired, BookingStage::Settled];
 
-const STEPS: [LedgerStep; 4] =
-    [LedgerStep::Changes, LedgerStep::Part, LedgerStep::End, LedgerStep::Taken];
+const STEPS: [LedgerStep; 6] = [
+    LedgerStep::Changes,
+    LedgerStep::Part,
+    LedgerStep::End,
+    LedgerStep::Taken,
+    LedgerStep::BeforeUsage,
+    LedgerStep::AfterUsage,
+];
 
 const UNCLOSED: u8 = 0;
 const RELEASE: u8 = 1;
@@ -45,6 +51,10 @@ pub enum LedgerStep {
     End,
     /// The sender has merged one more part.
     Taken,
+    /// Its records have changed, and their usage follows. Releases before 0.3.0 refuse this step.
+    BeforeUsage,
+    /// That usage is complete, and these are its new records.
+    AfterUsage,
 }
 
 /// Records of reservations, whose times the receiver has yet to put on its clock.
