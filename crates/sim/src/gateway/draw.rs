@@ -88,7 +88,7 @@ pub fn scenario(seed: u64) -> Scenario {
     }
     scenario.gateways =
         Some(GatewayLoad { keys: KEYS, base_units: BURST / 4, on_expiry, slots, lease_ns, calls });
-    scenario.inspect_every_ns = 50 * MS;
+    scenario.inspect_every_ns = super::judge::INSPECT_EVERY_NS;
     scenario.end_ns = renewed_ns + lease_ns;
     scenario.settle_ns = 8 * SECOND;
     scenario

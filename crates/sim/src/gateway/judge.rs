@@ -14,6 +14,7 @@ use crate::queue::ProcessId;
 use crate::scenario::Scenario;
 use crate::simulation::Simulation;
 
+pub(super) const INSPECT_EVERY_NS: u64 = 50 * MS;
 /// Frames that a partition has delayed leave within this time after its end.
 const RETRANSMIT_NS: u64 = 120 * MS;
 /// A shorter outage delays frames without closing their link.
@@ -35,7 +36,7 @@ pub(crate) struct GatewayJudge {
     lease_ns: u64,
     /// Without faults, an operation reaches all nodes within this time.
     lag_ns: u64,
-    /// The last time at which the cluster had a fault.
+    /// The last inspection at which the cluster had a fault. That may have lasted until the next.
     fault_ns: u64,
     /// [`crate::RunRecord::changes`] at the last inspection.
     changes: u64,
@@ -203,7 +204,8 @@ impl GatewayJudge {
         };
         // A node dates a peer's slot by its arrival, so a release may free a neighbouring one. The
         // end of a lease is thus uncertain by the delay of a frame.
-        let stalled_ns = if now_ns < self.fault_ns + self.lease_ns { UNNOTICED_NS } else { 0 };
+        let is_after_fault = now_ns < self.fault_ns + INSPECT_EVERY_NS + self.lease_ns;
+        let stalled_ns = if is_after_fault { UNNOTICED_NS } else { 0 };
         let until_ns = now_ns + self.lag_ns + stalled_ns;
         let mut least = count(&|it| it.must_have_slot(until_ns, process, self.replicated_ns));
         // The release of a slot that a node never counted frees another, until the node restores it.
