@@ -1,8 +1,15 @@
 //! The ledger reaches a new member in parts, and a settlement may overtake its reservation.
 
-use limiter::{Request, ReservationId, ReserveOptions, SettleOutcome, Settlement};
+use std::time::Duration;
+
+use limiter::{
+    Limit, OnExpiry, Plan, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement,
+    Unmatched,
+};
 
 use super::network::{Network, config, hourly, three};
+use super::resets::quotas;
+use crate::NodeSettings;
 use crate::config::SECOND;
 
 fn reserve(net: &mut Network, name: &str, key: &[u8]) -> ReservationId {
@@ -75,4 +82,58 @@ fn a_range_that_cannot_wait_gets_the_share_of_its_node() {
         ReserveOptions { min_costs: Request::check(b"", b"").with_cost(5).costs, ttl: None };
     let reserved = net.node("a").limiter.reserve(now_ns, &requests, &range).expect("it is valid");
     assert_eq!(reserved.reservation.expect("the minimum fits").granted[..], [33]);
+}
+
+fn commit(net: &mut Network, name: &str, id: ReservationId, cost: u64) {
+    let (now_ns, costs) = (net.now_ns, Request::check(b"", b"").with_cost(cost).costs);
+    let settled = net.node(name).limiter.settle_reservation(now_ns, id, &Settlement::Commit(costs));
+    assert!(settled.expect("the cost is valid").outcome.is_accepted());
+}
+
+/// The successor returns the estimate at its expiry, or gets the same commit.
+#[test]
+fn a_commit_at_a_keeper_that_is_forgotten_counts_once() {
+    const ALL: [&str; 3] = ["a", "b", "c"];
+    let cases = [(6, false), (6, true), (10, false), (15, false), (15, true)];
+    for (quota, (cost, is_repeated)) in
+        quotas().into_iter().flat_map(|it| cases.map(|case| (it.clone(), case)))
+    {
+        let mut net = Network::new();
+        for name in ALL {
+            let config = NodeSettings { forget_after_ns: 2 * SECOND, ..config(name, 3) };
+            let limits = vec![Limit::new("l", quota.clone())];
+            net.start(name, config, limits.clone());
+            let plan = Plan::compile(limits, Unmatched::Allow).expect("the limit is valid");
+            let plan = plan.with_on_expiry("l", OnExpiry::Return).expect("the limit exists");
+            let now_ns = net.now_ns;
+            net.node(name).limiter.replace(now_ns, plan).expect("there are slots");
+        }
+        net.run(2 * SECOND);
+        net.spend_all("a", 20);
+        net.run(SECOND);
+        let (now_ns, requests) = (net.now_ns, [Request::check(b"", b"alice").with_cost(10)]);
+        let options = ReserveOptions { ttl: Some(Duration::from_secs(8)), ..Default::default() };
+        let reserved = net.node("c").limiter.reserve(now_ns, &requests, &options);
+        let id = reserved.expect("a valid request").reservation.expect("the key has units").id;
+        net.run(SECOND);
+        net.partition("a", "c");
+        net.partition("b", "c");
+        net.run(SECOND);
+        commit(&mut net, "c", id, cost);
+        if is_repeated {
+            commit(&mut net, "a", id, cost);
+        }
+        net.run(10 * SECOND);
+        for name in ALL {
+            let now_ns = net.now_ns;
+            net.node(name).limiter.sweep(now_ns, 0);
+        }
+        net.run(SECOND);
+        let apart = if is_repeated { 80 - cost } else { 80 };
+        assert_eq!((net.members("a"), net.remaining("a")), ((2, 2), apart), "{quota:?}");
+        net.reconnect();
+        net.run(5 * SECOND);
+        let left = ALL.map(|name| net.remaining(name));
+        assert_eq!(left, [80 - cost; 3], "{quota:?}, {cost}, {is_repeated}");
+    }
 }

@@ -48,22 +48,31 @@ pub(crate) struct HoldChange {
     pub(crate) debited: u64,
 }
 
-/// Applies `change` to the bucket of `hold`. Returns [`BucketHold::when`] and
-/// [`BucketHold::overflow_weight`] of the debited units.
+/// What a [`HoldChange`] has done.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChangedHold {
+    pub(crate) returned: u64,
+    /// Where the debited units count, as in a [`BucketHold`].
+    pub(crate) when: When,
+    pub(crate) overflow_weight: u8,
+}
+
+/// Applies `change` to the bucket of `hold`.
 pub(crate) fn change(
     state: &LimiterState,
     plan: &PinnedPlan<'_>,
     now_ns: u64,
     (rule, hold): (&Rule, &BucketHold),
     HoldChange { returned, debited }: HoldChange,
-) -> (When, u8) {
+) -> ChangedHold {
     let stages = Stages { state, plan, now_ns };
     let mut shards = [plan.lock(now_ns, hold.hash)];
     let units = give_back(stages, &mut shards[0], (rule, hold), returned);
     let at_ns = shards[0].now.ns;
 
     let matched = RuleMatch { rule, hash: Some(hold.hash), cost: debited, place: None };
-    let (mut lanes, mut place) = ([RuleLane::new(matched)], (When::Untimed, 0));
+    let mut lanes = [RuleLane::new(matched)];
+    let mut changed = ChangedHold { returned: units, when: When::Untimed, overflow_weight: 0 };
     if debited > 0 {
         lanes[0].terms = hold.terms.as_deref().copied();
         let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
@@ -72,7 +81,7 @@ pub(crate) fn change(
         let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, false, report);
         debug_assert!(ticket.is_none(), "a debit is never deferred");
         let new = hold_of(stages, &lanes[0], &mut shards[0], &verdict.expect("one rule reports"));
-        place = (new.when, new.overflow_weight);
+        (changed.when, changed.overflow_weight) = (new.when, new.overflow_weight);
     }
     stages.unlock(Op::Debit, &lanes, shards);
 
@@ -83,7 +92,7 @@ pub(crate) fn change(
             witness.handle_spend(Spend { at_ns, slot, hash, kind, units });
         }
     }
-    place
+    changed
 }
 
 /// Returns up to `units` of `hold`, and says how many.

@@ -1,10 +1,9 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
-use crate::check::holds::{self, HoldChange};
-use crate::ledger::{LedgerEntry, LedgerTable};
+use crate::check::holds::{self, ChangedHold, HoldChange};
+use crate::ledger::{LedgerEntry, LedgerTable, UnitChanges};
 use crate::model::{
     BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry, ReservationRecord,
-    When,
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -32,22 +31,41 @@ impl<'a> Bookkeeper<'a> {
             return false;
         }
         if record.closing.is_some() {
-            self.close(ledger, record);
+            self.close(ledger, entry);
         } else if record.is_open() && record.expiry.at_ns <= self.now_ns {
             ledger.counts.expired += 1;
-            entry.is_kept = self.expire(ledger, record);
+            entry.is_kept = self.expire(ledger, entry);
         } else if record.is_open() && record.expiry.version > record.booking.renewed {
             self.renew(ledger, record);
         } else if !record.is_open() && self.has_units_to_return(record) {
-            entry.is_kept = self.expire(ledger, record);
+            entry.is_kept = self.expire(ledger, entry);
         } else {
             return false;
         }
-        record.booking.revision = record.booking.revision.saturating_add(1);
+        entry.record.booking.revision = entry.record.booking.revision.saturating_add(1);
         true
     }
 
-    fn close(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+    /// Takes back the units that this process has changed since its takeover. The settlement of the
+    /// earlier keeper then counts alone. Slots follow the records anyway.
+    pub(super) fn undo(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) {
+        for (hold, units) in entry.changes.take().into_iter().flat_map(|it| it.0) {
+            let Some(rule) = self.plan.rule_by_id(hold.rule) else { continue };
+            let id = BucketId { slot: rule.slot(), hash: hold.hash };
+            if units > 0 {
+                let change = HoldChange { returned: units.unsigned_abs(), debited: 0 };
+                self.change(ledger, (rule, &hold), change);
+            } else {
+                ledger.feeds.add_bucket(id);
+                self.plan.lock(self.now_ns, id.hash).with_room(id, -units, |bucket| {
+                    bucket.charge_again(units.unsigned_abs(), hold.when);
+                });
+            }
+        }
+    }
+
+    fn close(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) {
+        let LedgerEntry { record, changes, .. } = entry;
         for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
             let cost = match &record.closing {
                 Some(Closing::Commit(costs)) if !rule.has_slots() => {
@@ -56,7 +74,7 @@ impl<'a> Bookkeeper<'a> {
                 }
                 _ => 0,
             };
-            self.set_charge(ledger, (rule, hold), cost);
+            self.set_charge(ledger, (rule, hold), cost, changes.as_deref_mut());
         }
         record.booking.stage = BookingStage::Settled;
         // A settled record only has to say that it is settled.
@@ -68,11 +86,12 @@ impl<'a> Bookkeeper<'a> {
     ///
     /// An isolated node returns no units, because another keeper may have applied a commit. It
     /// gives the record up, and takes it over again once it has the records of all members.
-    fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) -> bool {
+    fn expire(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) -> bool {
+        let LedgerEntry { record, changes, .. } = entry;
         let is_connected = self.state.sync.as_ref().is_none_or(|it| it.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
-                self.set_charge(ledger, (rule, hold), 0);
+                self.set_charge(ledger, (rule, hold), 0, changes.as_deref_mut());
                 hold.is_charged = false;
             }
         }
@@ -92,7 +111,9 @@ impl<'a> Bookkeeper<'a> {
         for (rule, hold) in self.with_rules(&mut booking.holds) {
             if rule.has_slots() && hold.is_charged {
                 let change = HoldChange { returned: 1, debited: 1 };
-                (hold.when, hold.overflow_weight) = self.change(ledger, (rule, hold), change);
+                let ChangedHold { when, overflow_weight, .. } =
+                    self.change(ledger, (rule, hold), change);
+                (hold.when, hold.overflow_weight) = (when, overflow_weight);
             }
         }
         // The renewing node may not have seen the reservation, or may have another lease.
@@ -106,15 +127,29 @@ impl<'a> Bookkeeper<'a> {
     }
 
     /// Debits or returns the difference between `cost` and what `hold` is charged.
-    fn set_charge(self, ledger: &mut LedgerTable, (rule, hold): (&Rule, &BucketHold), cost: u64) {
+    fn set_charge(
+        self,
+        ledger: &mut LedgerTable,
+        (rule, hold): (&Rule, &BucketHold),
+        cost: u64,
+        changes: Option<&mut UnitChanges>,
+    ) {
         let charged = if hold.is_charged { hold.granted } else { 0 };
-        if cost != charged {
-            let (returned, debited) = (charged.saturating_sub(cost), cost.saturating_sub(charged));
-            self.change(ledger, (rule, hold), HoldChange { returned, debited });
-            if rule.has_slots() {
-                // Calls on other nodes may be waiting for the slot.
-                self.flush_early();
-            }
+        if cost == charged {
+            return;
+        }
+        let (returned, debited) = (charged.saturating_sub(cost), cost.saturating_sub(charged));
+        let changed = self.change(ledger, (rule, hold), HoldChange { returned, debited });
+        if rule.has_slots() {
+            // Calls on other nodes may be waiting for the slot.
+            self.flush_early();
+        } else if let Some(UnitChanges(changes)) = changes {
+            let ChangedHold { returned, when, overflow_weight } = changed;
+            let signed = |units| i64::try_from(units).unwrap_or(i64::MAX);
+            changes.push(match debited {
+                0 => (hold.clone(), -signed(returned)),
+                _ => (BucketHold { when, overflow_weight, ..hold.clone() }, signed(debited)),
+            });
         }
     }
 
@@ -123,7 +158,7 @@ impl<'a> Bookkeeper<'a> {
         ledger: &mut LedgerTable,
         hold: (&Rule, &BucketHold),
         change: HoldChange,
-    ) -> (When, u8) {
+    ) -> ChangedHold {
         ledger.feeds.add_bucket(BucketId { slot: hold.0.slot(), hash: hold.1.hash });
         holds::change(self.state, self.plan, self.now_ns, hold, change)
     }

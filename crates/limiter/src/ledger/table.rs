@@ -43,9 +43,15 @@ pub(crate) struct LedgerEntry {
     /// Whether this process is the keeper. The record's name of the keeper does not tell: an
     /// earlier process of that name may have done more than this one has heard yet.
     pub(crate) is_kept: bool,
+    /// What this process has done to the buckets since it took the reservation over.
+    pub(crate) changes: Option<Box<UnitChanges>>,
     /// The entry's time in `open` or `ended`, once it has been there.
     place_ns: Option<u64>,
 }
+
+/// The units that a keeper has debited, or returned if negative. Each hold has their time.
+#[derive(Debug, Default)]
+pub(crate) struct UnitChanges(pub(crate) Vec<(BucketHold, i64)>);
 
 /// Where a change of a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +64,7 @@ pub(crate) enum ChangeOrigin {
 
 impl LedgerEntry {
     pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
-        Box::new(Self { record, is_kept: false, place_ns: None })
+        Box::new(Self { record, is_kept: false, changes: None, place_ns: None })
     }
 }
 

@@ -39,6 +39,20 @@ pub struct Booking {
     pub holds: Box<[BucketHold]>,
 }
 
+/// The low bits of a revision count the changes of one keeper, and the others the takeovers.
+const CHANGE_BITS: u32 = 20;
+
+impl Booking {
+    /// How often a member has taken the reservation over.
+    pub(crate) fn takeovers(&self) -> u32 {
+        self.revision >> CHANGE_BITS
+    }
+
+    pub(crate) fn count_takeover(&mut self) {
+        self.revision = (self.revision | ((1 << CHANGE_BITS) - 1)).saturating_add(1);
+    }
+}
+
 /// The stages of a reservation, in the order in which it passes them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BookingStage {

@@ -177,6 +177,22 @@ impl ReplicatedBucket<'_> {
         returned.unsigned_abs()
     }
 
+    /// Reverses [`Self::give_back`], as far as the `units` would still count.
+    pub(crate) fn charge_again(&mut self, units: u64, when: When) {
+        let (parameters, now_ns) = (self.parameters, self.now.ns);
+        let (units, when) = match parameters.counter() {
+            Some(_) => (saturated(units.into()), when),
+            None => (saturated(parameters.unrefilled(units, when, now_ns).into()), When::Untimed),
+        };
+        if units == 0 || !self.still_counts(when) {
+            return;
+        }
+        let Some(hot) = self.heat() else { return self.peers.sync.count(SyncEvent::RowsFull) };
+        hot.spend(parameters.counter(), when, units);
+        self.charge(parameters.signed_ticks(units), when);
+        self.mark_dirty();
+    }
+
     fn give_back_count(&mut self, counter: &Counter, units: u64, when: When) -> i64 {
         let (now, wanted, mut returned) = (self.now, saturated(units.into()), 0);
         if !self.is_common_slot(counter, when)
