@@ -1,8 +1,9 @@
 //! Loads without faults: steady loads, floods, many hot keys, large costs and bursts.
 
 use sim::clock::{MS, SECOND};
+use sim::network::LinkMatrix;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{LimitSpec, Scenario};
+use sim::{LimitSpec, Scenario, SimAlgorithm};
 
 use crate::{default_limit, flow, run_checked};
 
@@ -77,4 +78,18 @@ fn a_burst_on_an_idle_key_waits_for_an_acknowledgement_and_passes() {
     let (_, report) = run_checked(&scenario);
     assert_eq!(report.rejected, 0, "{report:?}");
     assert!(report.deferred_percent > 0.0 && report.wait_p99_ms <= 5.0, "{report:?}");
+}
+
+/// No check can wait, and no client retries. Each node's next check comes just after the units that
+/// it kept have become free for its peers, so it must still be able to spend them.
+#[test]
+fn a_flood_of_costs_above_the_share_uses_up_each_window() {
+    let limit = LimitSpec::balanced(100, 100, SECOND).with_max_wait(5 * MS);
+    let mut scenario = Scenario::new(9, limit.by(SimAlgorithm::FixedWindow), 1);
+    scenario.links = LinkMatrix::even(9, 20 * MS);
+    let mut workload = WorkloadBuilder::new(1);
+    (0..780).for_each(|k| workload.one(k as u64 * 12_800_000, k % 9, 0, 5));
+    scenario.arrivals = workload.done();
+    let (_, report) = run_checked(&scenario);
+    assert!(report.utilisation_percent >= 98.0, "{report:?}");
 }

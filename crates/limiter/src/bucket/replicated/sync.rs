@@ -32,6 +32,10 @@ impl ReplicatedBucket<'_> {
     /// Appends the new local usage, demand and reservation to `out`, if there is any.
     #[inline]
     pub(crate) fn publish(&mut self, flush: Flush, out: &mut Vec<Delta>) {
+        let now_ns = self.now.ns;
+        if let (Flush::Round { .. }, Some(reservations)) = (flush, self.reservations()) {
+            reservations.yield_kept(now_ns);
+        }
         if !self.dequeue(flush) {
             return;
         }

@@ -48,8 +48,4 @@ impl KeptUnits {
         let checks = self.checks.min(units / self.cost);
         (checks > 0).then_some(Self { checks, ..self })
     }
-
-    pub(super) fn is_expired(&self, now_ns: u64, is_contested: bool) -> bool {
-        now_ns >= self.until_ns || (is_contested && now_ns >= self.yields_ns)
-    }
 }

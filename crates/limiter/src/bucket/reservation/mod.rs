@@ -258,10 +258,18 @@ impl ShareReservations {
         std::mem::replace(&mut self.has_denied_last, true) || !self.has_seen_unspent
     }
 
+    /// Releases the kept units if another check needs them, and their client is late. Call this
+    /// only when the peers will hear of it. Until then, a local check may as well spend them.
+    pub(super) fn yield_kept(&mut self, now_ns: u64) {
+        if self.kept.take_if(|kept| self.is_contested && now_ns >= kept.yields_ns).is_some() {
+            (self.has_news, self.has_seen_unspent) = (true, true);
+        }
+    }
+
     pub(super) fn expire(&mut self, now_ns: u64) {
         let before = self.own_units();
         self.queue.expire(now_ns);
-        self.kept.take_if(|kept| kept.is_expired(now_ns, self.is_contested));
+        self.kept.take_if(|kept| now_ns >= kept.until_ns);
         if self.own_units() < before {
             (self.has_news, self.has_seen_unspent) = (true, true);
         }
@@ -316,7 +324,7 @@ impl ShareReservations {
             self.has_seen_unspent = delta.spent <= 0 && has_waited;
         } else {
             self.contest();
-            self.expire(now_ns);
+            self.yield_kept(now_ns);
         }
     }
 
