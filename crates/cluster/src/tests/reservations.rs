@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use limiter::{
-    Limit, OnExpiry, Plan, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement,
-    Unmatched,
+    Limit, OnExpiry, Plan, Quota, Request, ReservationId, ReserveOptions, SettleOutcome,
+    Settlement, Unmatched,
 };
 
 use super::network::{Network, config, hourly, three};
@@ -90,50 +90,64 @@ fn commit(net: &mut Network, name: &str, id: ReservationId, cost: u64) {
     assert!(settled.expect("the cost is valid").outcome.is_accepted());
 }
 
-/// The successor returns the estimate at its expiry, or gets the same commit.
+const ALL: [&str; 3] = ["a", "b", "c"];
+
+/// Uses 20 units and reserves 10 at `c`, which is then cut off. Each side forgets the other, gets
+/// the commits of `cost` at the nodes `at`, and expires what is still open.
+fn split_keeper(quota: &Quota, cost: u64, at: &[&str]) -> Network {
+    let mut net = Network::new();
+    for name in ALL {
+        let config = NodeSettings {
+            forget_after_ns: 2 * SECOND,
+            forget_isolated_after_ns: Some(4 * SECOND),
+            keep_for_ns: 3_600 * SECOND,
+            ..config(name, 3)
+        };
+        let limits = vec![Limit::new("l", quota.clone())];
+        net.start(name, config, limits.clone());
+        let plan = Plan::compile(limits, Unmatched::Allow).expect("the limit is valid");
+        let plan = plan.with_on_expiry("l", OnExpiry::Return).expect("the limit exists");
+        let now_ns = net.now_ns;
+        net.node(name).limiter.replace(now_ns, plan).expect("there are slots");
+    }
+    // The hold after the cold start ends, so the majority will drop its tail.
+    net.run(12 * SECOND);
+    net.spend_all("a", 20);
+    net.run(SECOND);
+    let (now_ns, requests) = (net.now_ns, [Request::check(b"", b"alice").with_cost(10)]);
+    let options = ReserveOptions { ttl: Some(Duration::from_secs(8)), ..Default::default() };
+    let reserved = net.node("c").limiter.reserve(now_ns, &requests, &options);
+    let id = reserved.expect("a valid request").reservation.expect("the key has units").id;
+    net.run(SECOND);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    net.run(SECOND);
+    at.iter().for_each(|name| commit(&mut net, name, id, cost));
+    net.run(8 * SECOND);
+    for name in ALL {
+        let now_ns = net.now_ns;
+        net.node(name).limiter.sweep(now_ns, 0);
+    }
+    net.run(SECOND);
+    assert_eq!((net.members("a"), net.members("c")), ((2, 2), (1, 1)));
+    net
+}
+
 #[test]
-fn a_commit_at_a_keeper_that_is_forgotten_counts_once() {
-    const ALL: [&str; 3] = ["a", "b", "c"];
-    let cases = [(6, false), (6, true), (10, false), (15, false), (15, true)];
-    for (quota, (cost, is_repeated)) in
-        quotas().into_iter().flat_map(|it| cases.map(|case| (it.clone(), case)))
-    {
-        let mut net = Network::new();
-        for name in ALL {
-            let config = NodeSettings { forget_after_ns: 2 * SECOND, ..config(name, 3) };
-            let limits = vec![Limit::new("l", quota.clone())];
-            net.start(name, config, limits.clone());
-            let plan = Plan::compile(limits, Unmatched::Allow).expect("the limit is valid");
-            let plan = plan.with_on_expiry("l", OnExpiry::Return).expect("the limit exists");
-            let now_ns = net.now_ns;
-            net.node(name).limiter.replace(now_ns, plan).expect("there are slots");
+fn a_reservation_with_two_keepers_counts_once() {
+    let cases: [(u64, &[&str]); 6] =
+        [(0, &[]), (6, &["c"]), (6, &["a"]), (6, &["a", "c"]), (15, &["c"]), (15, &["a", "c"])];
+    for (quota, (cost, at)) in quotas().iter().flat_map(|it| cases.map(|case| (it, case))) {
+        // In one of the two runs, the old keeper first meets the node that is not its successor.
+        for later in ["a", "b"] {
+            let mut net = split_keeper(quota, cost, at);
+            net.reconnect();
+            net.partition(later, "c");
+            net.run(SECOND);
+            net.reconnect();
+            net.run(4 * SECOND);
+            let left = ALL.map(|name| net.remaining(name));
+            assert_eq!(left, [80 - cost; 3], "{quota:?}: {cost} at {at:?}, {later} later");
         }
-        net.run(2 * SECOND);
-        net.spend_all("a", 20);
-        net.run(SECOND);
-        let (now_ns, requests) = (net.now_ns, [Request::check(b"", b"alice").with_cost(10)]);
-        let options = ReserveOptions { ttl: Some(Duration::from_secs(8)), ..Default::default() };
-        let reserved = net.node("c").limiter.reserve(now_ns, &requests, &options);
-        let id = reserved.expect("a valid request").reservation.expect("the key has units").id;
-        net.run(SECOND);
-        net.partition("a", "c");
-        net.partition("b", "c");
-        net.run(SECOND);
-        commit(&mut net, "c", id, cost);
-        if is_repeated {
-            commit(&mut net, "a", id, cost);
-        }
-        net.run(10 * SECOND);
-        for name in ALL {
-            let now_ns = net.now_ns;
-            net.node(name).limiter.sweep(now_ns, 0);
-        }
-        net.run(SECOND);
-        let apart = if is_repeated { 80 - cost } else { 80 };
-        assert_eq!((net.members("a"), net.remaining("a")), ((2, 2), apart), "{quota:?}");
-        net.reconnect();
-        net.run(5 * SECOND);
-        let left = ALL.map(|name| net.remaining(name));
-        assert_eq!(left, [80 - cost; 3], "{quota:?}, {cost}, {is_repeated}");
     }
 }

@@ -1,7 +1,7 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
 use crate::check::holds::{self, ChangedHold, HoldChange};
-use crate::ledger::{LedgerEntry, LedgerTable, UnitChanges};
+use crate::ledger::{LedgerEntry, LedgerTable, UnitChange};
 use crate::model::{
     BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry, ReservationRecord,
 };
@@ -46,10 +46,18 @@ impl<'a> Bookkeeper<'a> {
         true
     }
 
-    /// Takes back the units that this process has changed since its takeover. The settlement of the
-    /// earlier keeper then counts alone. Slots follow the records anyway.
-    pub(super) fn undo(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) {
-        for (hold, units) in entry.changes.take().into_iter().flat_map(|it| it.0) {
+    /// Takes back this process's changes that the booking of `entry` lacks. Another keeper was then
+    /// at work during a partition, and its booking has won. Slots follow the records anyway.
+    pub(super) fn undo_overruled(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) {
+        let (Some(changes), booking) = (&mut entry.changes, &entry.record.booking) else { return };
+        let mut overruled = Vec::new();
+        if booking.returner != ledger.keeper() {
+            overruled.append(&mut changes.at_expiry);
+        }
+        if booking.keeper != ledger.keeper() {
+            overruled.append(&mut changes.at_settlement);
+        }
+        for (hold, units) in overruled {
             let Some(rule) = self.plan.rule_by_id(hold.rule) else { continue };
             let id = BucketId { slot: rule.slot(), hash: hold.hash };
             if units > 0 {
@@ -74,9 +82,12 @@ impl<'a> Bookkeeper<'a> {
                 }
                 _ => 0,
             };
-            self.set_charge(ledger, (rule, hold), cost, changes.as_deref_mut());
+            let change = self.set_charge(ledger, (rule, hold), cost);
+            if let Some(change) = change.filter(|_| record.booking.takeovers() > 0) {
+                changes.get_or_insert_default().at_settlement.push(change);
+            }
         }
-        record.booking.stage = BookingStage::Settled;
+        record.booking.settle();
         // A settled record only has to say that it is settled.
         record.closing = Some(Closing::Release);
     }
@@ -91,7 +102,11 @@ impl<'a> Bookkeeper<'a> {
         let is_connected = self.state.sync.as_ref().is_none_or(|it| it.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
-                self.set_charge(ledger, (rule, hold), 0, changes.as_deref_mut());
+                let change = self.set_charge(ledger, (rule, hold), 0);
+                if let Some((change, member)) = change.zip(ledger.member) {
+                    changes.get_or_insert_default().at_expiry.push(change);
+                    record.booking.returner = member;
+                }
                 hold.is_charged = false;
             }
         }
@@ -126,30 +141,31 @@ impl<'a> Bookkeeper<'a> {
         booking.renewed = expiry.version;
     }
 
-    /// Debits or returns the difference between `cost` and what `hold` is charged.
+    /// Debits or returns the difference between `cost` and what `hold` is charged. Returns the
+    /// change, unless it concerns a slot.
     fn set_charge(
         self,
         ledger: &mut LedgerTable,
         (rule, hold): (&Rule, &BucketHold),
         cost: u64,
-        changes: Option<&mut UnitChanges>,
-    ) {
+    ) -> Option<UnitChange> {
         let charged = if hold.is_charged { hold.granted } else { 0 };
         if cost == charged {
-            return;
+            return None;
         }
         let (returned, debited) = (charged.saturating_sub(cost), cost.saturating_sub(charged));
-        let changed = self.change(ledger, (rule, hold), HoldChange { returned, debited });
+        let ChangedHold { returned, when, overflow_weight } =
+            self.change(ledger, (rule, hold), HoldChange { returned, debited });
         if rule.has_slots() {
             // Calls on other nodes may be waiting for the slot.
             self.flush_early();
-        } else if let Some(UnitChanges(changes)) = changes {
-            let ChangedHold { returned, when, overflow_weight } = changed;
-            let signed = |units| i64::try_from(units).unwrap_or(i64::MAX);
-            changes.push(match debited {
-                0 => (hold.clone(), -signed(returned)),
-                _ => (BucketHold { when, overflow_weight, ..hold.clone() }, signed(debited)),
-            });
+            return None;
+        }
+        let signed = |units| i64::try_from(units).unwrap_or(i64::MAX);
+        match (debited, returned) {
+            (0, 0) => None,
+            (0, _) => Some((hold.clone(), -signed(returned))),
+            _ => Some((BucketHold { when, overflow_weight, ..hold.clone() }, signed(debited))),
         }
     }
 

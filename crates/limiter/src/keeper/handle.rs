@@ -100,13 +100,10 @@ impl LedgerHandle<'_> {
         for record in records {
             // Requests wait for one record at most.
             let mut ledger = self.0.ledger.lock();
-            let is_overtaken = ledger.find(record.id).is_some_and(|it| settles_before(&record, it));
             let Some((mut entry, mut change)) = merged(&mut ledger, now_ns, record) else {
                 continue;
             };
-            if is_overtaken {
-                keeper.undo(&mut ledger, &mut entry);
-            }
+            keeper.undo_overruled(&mut ledger, &mut entry);
             if keeper.catch_up(&mut ledger, &mut entry) {
                 change = Some(ChangeOrigin::Here);
             }
@@ -202,7 +199,6 @@ impl LedgerHandle<'_> {
                 // A standalone node's previous process may still send a newer revision.
                 if ledger.member.is_some() {
                     entry.record.booking.count_takeover();
-                    entry.changes.get_or_insert_default();
                 }
                 keeper.catch_up(&mut ledger, &mut entry);
                 ledger.counts.adopted += 1;
@@ -223,12 +219,6 @@ fn is_inherited(entry: &LedgerEntry, me: u64, peers: &[u64]) -> bool {
     let rank = |member| (rendezvous(member, tag.expect("an id has 16 bytes")), member);
     is_orphan(entry, |member| peers.contains(&member))
         && (entry.record.booking.keeper == me || peers.iter().all(|peer| rank(*peer) < rank(me)))
-}
-
-/// Whether an earlier keeper has settled `record`, unaware that another had taken `entry` over.
-fn settles_before(record: &ReservationRecord, entry: &LedgerEntry) -> bool {
-    record.booking.stage == BookingStage::Settled
-        && record.booking.takeovers() < entry.record.booking.takeovers()
 }
 
 /// Takes the entry of `record` out of the ledger and merges the two. `None` drops the record.

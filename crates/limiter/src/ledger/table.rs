@@ -43,15 +43,21 @@ pub(crate) struct LedgerEntry {
     /// Whether this process is the keeper. The record's name of the keeper does not tell: an
     /// earlier process of that name may have done more than this one has heard yet.
     pub(crate) is_kept: bool,
-    /// What this process has done to the buckets since it took the reservation over.
+    /// What this process has done to the buckets, as far as another keeper may overrule it.
     pub(crate) changes: Option<Box<UnitChanges>>,
     /// The entry's time in `open` or `ended`, once it has been there.
     place_ns: Option<u64>,
 }
 
-/// The units that a keeper has debited, or returned if negative. Each hold has their time.
+/// Few entries have any, so they are behind one pointer.
 #[derive(Debug, Default)]
-pub(crate) struct UnitChanges(pub(crate) Vec<(BucketHold, i64)>);
+pub(crate) struct UnitChanges {
+    pub(crate) at_expiry: Vec<UnitChange>,
+    pub(crate) at_settlement: Vec<UnitChange>,
+}
+
+/// Units that a keeper has debited, or returned if negative. The hold has their bucket and time.
+pub(crate) type UnitChange = (BucketHold, i64);
 
 /// Where a change of a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +111,7 @@ impl LedgerTable {
         let stage = BookingStage::Open;
         let mut entry = LedgerEntry::new(ReservationRecord {
             id,
-            booking: Booking { stage, revision: 0, keeper, renewed: 0, holds },
+            booking: Booking { stage, keeper, holds, ..Booking::default() },
             expiry: ReservationExpiry { version: 0, at_ns: now.ns.saturating_add(ttl_ns), ttl_ns },
             closing: None,
         });

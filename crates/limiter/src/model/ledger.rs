@@ -29,10 +29,12 @@ pub struct ReservationRecord {
 pub struct Booking {
     /// How far the reservation has come.
     pub stage: BookingStage,
-    /// Grows with each change.
+    /// Orders the bookings of one stage. It grows with each change, until the settlement.
     pub revision: u32,
     /// The [`crate::member_id`] of the keeper, or 0 for a standalone node.
     pub keeper: u64,
+    /// The member that has returned units at the expiry, or 0.
+    pub returner: u64,
     /// The [`ReservationExpiry::version`] for which the slots were last extended.
     pub renewed: u64,
     /// What it has in each bucket. A settled reservation has nothing.
@@ -43,13 +45,20 @@ pub struct Booking {
 const CHANGE_BITS: u32 = 20;
 
 impl Booking {
-    /// How often a member has taken the reservation over.
+    /// How often a member has taken the unsettled reservation over.
     pub(crate) fn takeovers(&self) -> u32 {
         self.revision >> CHANGE_BITS
     }
 
     pub(crate) fn count_takeover(&mut self) {
         self.revision = (self.revision | ((1 << CHANGE_BITS) - 1)).saturating_add(1);
+    }
+
+    /// If two keepers settle, the one with fewer takeovers wins. The first keeper thus never has to
+    /// remember what it did.
+    pub(crate) fn settle(&mut self) {
+        self.revision = (u32::MAX >> CHANGE_BITS) - self.takeovers();
+        self.stage = BookingStage::Settled;
     }
 }
 

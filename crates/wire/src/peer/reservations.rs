@@ -131,6 +131,9 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
     }
     varint::append(out, booking.holds.len() as u64);
     booking.holds.iter().for_each(|hold| append_hold(out, now_ns, hold));
+    if booking.returner != 0 {
+        out.extend_from_slice(&booking.returner.to_le_bytes());
+    }
 }
 
 fn append_hold(out: &mut Vec<u8>, now_ns: u64, hold: &BucketHold) {
@@ -200,7 +203,8 @@ fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
     };
     let count = varint::read(entry).filter(|count| *count <= HOLDS_MAX as u64)?;
     let holds = (0..count).map(|_| read_hold(entry)).collect::<Option<_>>()?;
-    let booking = Booking { stage, revision, keeper, renewed, holds };
+    let returner = entry.u64().unwrap_or(0);
+    let booking = Booking { stage, revision, keeper, returner, renewed, holds };
     Some(ReservationRecord { id, booking, expiry, closing })
 }
 

@@ -31,6 +31,7 @@ fn record(now_ns: u64) -> ReservationRecord {
             stage: BookingStage::Open,
             revision: 2,
             keeper: 7,
+            returner: 0,
             renewed: 0,
             holds: [hold(1, 1_000, window, None), hold(3, 1, earlier, Some(terms))].into(),
         },
