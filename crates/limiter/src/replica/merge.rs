@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::handle::Replica;
 use super::history::push_row;
-use crate::bucket::{MergeSide, Parameters, ReplicatedBucket};
+use crate::bucket::{MergeSide, Parameters, PublishedUsage, ReplicatedBucket};
 use crate::history::sum_rows;
 use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, SaveScope, Slot, Standing, TailRow,
@@ -198,7 +198,9 @@ impl Replica<'_> {
                     let units =
                         entries.iter().map(|it: &Standing| it.missing.saturating_add(it.charge));
                     shard.with_room(*id, units.fold(1, i64::saturating_add), |bucket| {
-                        merged.map(|merged| bucket.write_published(merged));
+                        if let Some(merged) = merged {
+                            write_merged(bucket, merged, &new_rows[first..]);
+                        }
                         demand.inspect(|entry| bucket.adopt_demand(entry));
                     });
                 }
@@ -238,6 +240,17 @@ struct PartMerge<'a> {
     own: &'a VersionVector,
     chunk: &'a MergeChunk,
     base: MergeBase,
+}
+
+/// Replaces the usage of `bucket` by that of a merge, which has added the `late` rows.
+fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late: &[TailRow]) {
+    let (parameters, before) = (bucket.parameters, bucket.level());
+    bucket.write_published(merged);
+    let explained: i128 = late.iter().map(|row| parameters.signed_ticks(row.units)).sum();
+    let unexplained = parameters.units((before - bucket.level() - explained).max(0));
+    if let Some(reservations) = bucket.reservations() {
+        reservations.presume_spent(u64::try_from(unexplained).unwrap_or(u64::MAX));
+    }
 }
 
 /// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`. If that

@@ -67,6 +67,12 @@ fn slots_are_restored_only_between_flushes() {
     assert_each_holds(&[509, 1_855]);
 }
 
+/// A merge brought a crashed node's share reservation as usage, and the node then counted it again.
+#[test]
+fn the_share_reservation_of_a_crashed_peer_counts_once() {
+    assert_each_holds(&[27_314_791, 27_315_319]);
+}
+
 /// A comparison under load left out the node's newest usage, and the difference stayed.
 #[test]
 fn the_nodes_agree_on_the_share_reservation_of_a_crashed_peer() {

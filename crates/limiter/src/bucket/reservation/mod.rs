@@ -67,6 +67,8 @@ pub(super) struct OwnReservations {
 struct PeerReservation {
     peer: u8,
     units: u64,
+    /// The part of them that another node may have counted as spent, and passed on in a merge.
+    presumed: u64,
     until_ns: u64,
     /// This node has objected to it.
     is_contested: bool,
@@ -313,6 +315,7 @@ impl ShareReservations {
             self.of_peers.push(PeerReservation {
                 peer,
                 units,
+                presumed: 0,
                 until_ns,
                 is_contested: false,
                 stranded: None,
@@ -338,12 +341,21 @@ impl ShareReservations {
         }
     }
 
-    /// Removes the stranded reservation of `peer`. Returns its units, the time of the loss, and its
-    /// expiry.
+    /// Notes that a merge has brought `units` which no batch explains. They may be reservations of a
+    /// crashed peer, which must not count a second time.
+    pub(crate) fn presume_spent(&mut self, mut units: u64) {
+        for it in &mut self.of_peers {
+            let part = units.min(it.units - it.presumed);
+            (it.presumed, units) = (it.presumed + part, units - part);
+        }
+    }
+
+    /// Removes the stranded reservation of `peer`. Returns its units that do not count yet, the time
+    /// of the loss, and its expiry.
     pub(crate) fn take_stranded(&mut self, peer: u8) -> Option<(u64, When, u64)> {
         let it =
             self.of_peers.extract_if(.., |it| it.peer == peer && it.stranded.is_some()).next()?;
-        Some((it.units, it.stranded?, it.until_ns))
+        Some((it.units - it.presumed, it.stranded?, it.until_ns))
     }
 
     /// Ends the local reservations, because the old group's acknowledgements do not bind the new
