@@ -89,7 +89,8 @@ impl LedgerExchange {
     ) -> Result<(), LinkRefusal> {
         let (step, peers) = (frame.step, peer_ids(members));
         let records = frame.records(cx.now_ns);
-        self.has_orphans |= cx.limiter.ledger().merge(cx.now_ns, records, |it| peers.contains(&it));
+        let (ledger, sender) = (cx.limiter.ledger(), Some(member_id(&members.name(peer))));
+        self.has_orphans |= ledger.merge(cx.now_ns, sender, records, |it| peers.contains(&it));
         let transfer = &mut self.transfers[peer];
         match step {
             LedgerStep::Changes => {}

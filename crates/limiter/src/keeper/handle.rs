@@ -87,11 +87,13 @@ impl LedgerHandle<'_> {
 impl LedgerHandle<'_> {
     /// Merges copies of records, and applies their settlements to those that this process keeps.
     ///
-    /// `is_peer` tells whether a [`crate::member_id`] belongs to another member. The result says
-    /// whether some record has no keeper, so that [`Self::adopt`] is due.
+    /// `sender` is the [`crate::member_id`] of the peer that sent them, and `is_peer` tells whether
+    /// such an id belongs to another member. The result says whether some record has no keeper, so
+    /// that [`Self::adopt`] is due.
     pub fn merge(
         self,
         now_ns: u64,
+        sender: Option<u64>,
         records: Vec<ReservationRecord>,
         is_peer: impl Fn(u64) -> bool,
     ) -> bool {
@@ -100,9 +102,15 @@ impl LedgerHandle<'_> {
         for record in records {
             // Requests wait for one record at most.
             let mut ledger = self.0.ledger.lock();
+            let known = ledger.find(record.id).map(|it| it.record.progress());
+            let progress = record.progress();
+            let is_secondhand = sender.is_some_and(|it| it != record.booking.keeper);
             let Some((mut entry, mut change)) = merged(&mut ledger, now_ns, record) else {
                 continue;
             };
+            if Some(progress) > known || (Some(progress) == known && !is_secondhand) {
+                entry.is_secondhand = is_secondhand;
+            }
             keeper.undo_overruled(&mut ledger, &mut entry);
             if keeper.catch_up(&mut ledger, &mut entry) {
                 change = Some(ChangeOrigin::Here);
@@ -123,7 +131,7 @@ impl LedgerHandle<'_> {
                 hold.when = When::Untimed;
             }
         }
-        self.merge(now_ns, records, |_| false);
+        self.merge(now_ns, None, records, |_| false);
     }
 
     /// Makes a member count a slot for each open reservation, until the end of its lease, and no

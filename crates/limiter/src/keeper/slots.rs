@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::ledger::LedgerEntry;
 use crate::model::{
     BucketId, LedgerPart, PARTS, Quota, ReservationId, ReservationRecord, When, part_of,
 };
@@ -141,15 +142,14 @@ fn restore(
     ids.dedup();
     // Under this lock no slot is freed.
     let ledger = state.ledger.lock();
-    let times_of = |is_wanted: fn(&ReservationRecord) -> bool| {
-        let records = ids.iter().filter_map(|id| Some(&ledger.find(*id)?.record));
-        let slots = records.filter(|it| is_wanted(it)).flat_map(|record| slots_of(plan, record));
+    let times_of = |is_wanted: fn(&LedgerEntry) -> bool| {
+        let entries = ids.iter().filter_map(|id| ledger.find(*id)).filter(|it| is_wanted(it));
+        let slots = entries.flat_map(|entry| slots_of(plan, &entry.record));
         let mut times: Vec<_> = slots.filter(|(of, _)| *of == bucket).map(|(_, at)| at).collect();
         times.sort_unstable();
         times
     };
-    // A copy with a settlement may come from a third node, ahead of the keeper's usage.
-    let booked = times_of(|it| it.closing.is_none() && it.expiry.version == it.booking.renewed);
+    let booked = times_of(|it| it.is_kept || !it.is_secondhand);
     let (held, has_all_records) = (times_of(|_| true), ledger.counts.dropped == 0);
     let unheld = plan.lock(now_ns, bucket.hash).with_replicated(bucket, |it| {
         let (mut unheld, lacking) = it.unpaired_slots(&held, DISTANCE_NS_MAX);

@@ -43,6 +43,8 @@ pub(crate) struct LedgerEntry {
     /// Whether this process is the keeper. The record's name of the keeper does not tell: an
     /// earlier process of that name may have done more than this one has heard yet.
     pub(crate) is_kept: bool,
+    /// Whether the booking has come only from a third node. It may then be ahead of its usage.
+    pub(crate) is_secondhand: bool,
     /// What this process has done to the buckets, as far as another keeper may overrule it.
     pub(crate) changes: Option<Box<UnitChanges>>,
     /// The entry's time in `open` or `ended`, once it has been there.
@@ -70,7 +72,13 @@ pub(crate) enum ChangeOrigin {
 
 impl LedgerEntry {
     pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
-        Box::new(Self { record, is_kept: false, changes: None, place_ns: None })
+        Box::new(Self {
+            record,
+            is_kept: false,
+            is_secondhand: false,
+            changes: None,
+            place_ns: None,
+        })
     }
 }
 

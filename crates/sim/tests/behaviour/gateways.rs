@@ -67,6 +67,12 @@ fn slots_are_restored_only_between_flushes() {
     assert_each_holds(&[509, 1_855]);
 }
 
+/// A third node's copy of a record overtook the keeper's usage, and a pass added the slot.
+#[test]
+fn a_slot_is_restored_only_from_the_keepers_own_record() {
+    assert_each_holds(&[309, 27_314_858]);
+}
+
 /// A merge brought a crashed node's share reservation as usage, and the node then counted it again.
 #[test]
 fn the_share_reservation_of_a_crashed_peer_counts_once() {
