@@ -23,7 +23,7 @@ fn debit(node: &Node, keys: usize) {
 
 #[test]
 #[ignore = "measures: scripts/long tail"]
-fn the_tail_grows_with_keys_and_origins_up_to_its_bound() {
+fn the_tail_grows_with_keys_and_origins_but_not_with_time() {
     const KEYS: usize = 100_000;
     let limits = "[memory]\nmax = \"128MiB\"\n[[limit]]\nname = \"l\"\nrate = \"100/30d\"\n";
     let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", limits, 1);
@@ -48,13 +48,29 @@ fn the_tail_grows_with_keys_and_origins_up_to_its_bound() {
     await_connected(&nodes);
     process::report(&format!("whole again after {:?}", clock.elapsed()));
     assert_eq!((left(&nodes[2], "7"), metric("tail_overflows_total")), (89, 0));
+}
+
+/// A log has a row for each batch. Levels would reach the bound on unreplicated buckets first.
+#[test]
+#[ignore = "takes half a minute: scripts/long tail"]
+fn a_full_tail_is_dropped_and_no_usage_is_lost() {
+    let limits = "[memory]\nmax = \"64MiB\"\n[[limit]]\nname = \"l\"\nrate = \"100/30d\"\n\
+                  algorithm = \"sliding-log\"\n";
+    let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", limits, 1);
+    let nodes = fleet.start();
     relay.isolate(2);
     await_isolated(&nodes, 2);
-    debit(&nodes[0], 12 * KEYS);
+    let overflows = || nodes[0].metrics().sum("rlnode_cluster_tail_overflows_total", &[]);
+    let passes = (1..=40).find(|_| {
+        debit(&nodes[0], 20_000);
+        overflows() > 0
+    });
+    let passes = passes.expect("the tail overflows");
     relay.rejoin(2);
     await_connected(&nodes);
-    wait_until("the tail to overflow", PATIENCE, || metric("tail_overflows_total") > 0);
-    assert!(nodes.iter().all(|node| left(node, "7") == 88));
+    for key in ["0", "7", "19999"] {
+        assert!(nodes.iter().all(|node| left(node, key) == 100 - passes), "{key}");
+    }
 }
 
 #[test]
