@@ -54,7 +54,7 @@ fn the_tail_grows_with_keys_and_origins_but_not_with_time() {
 #[test]
 #[ignore = "takes half a minute: scripts/long tail"]
 fn a_full_tail_is_dropped_and_no_usage_is_lost() {
-    let limits = "[memory]\nmax = \"64MiB\"\n[[limit]]\nname = \"l\"\nrate = \"100/30d\"\n\
+    let limits = "[memory]\nmax = \"64MiB\"\n[[limit]]\nname = \"l\"\nlimit = \"100 per 30d\"\n\
                   algorithm = \"sliding-log\"\n";
     let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", limits, 1);
     let nodes = fleet.start();
