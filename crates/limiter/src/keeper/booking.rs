@@ -1,9 +1,10 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
 use crate::check::holds::{self, ChangedHold, HoldChange};
-use crate::ledger::{LedgerEntry, LedgerTable, UnitChange};
+use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
-    BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry, ReservationRecord,
+    Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
+    ReservationRecord,
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -31,49 +32,45 @@ impl<'a> Bookkeeper<'a> {
             return false;
         }
         if record.closing.is_some() {
-            self.close(ledger, entry);
+            self.close(ledger, record);
         } else if record.is_open() && record.expiry.at_ns <= self.now_ns {
             ledger.counts.expired += 1;
-            entry.is_kept = self.expire(ledger, entry);
+            entry.is_kept = self.expire(ledger, record);
         } else if record.is_open() && record.expiry.version > record.booking.renewed {
             self.renew(ledger, record);
         } else if !record.is_open() && self.has_units_to_return(record) {
-            entry.is_kept = self.expire(ledger, entry);
+            entry.is_kept = self.expire(ledger, record);
         } else {
             return false;
         }
-        entry.record.booking.revision = entry.record.booking.revision.saturating_add(1);
+        record.booking.revision = record.booking.revision.saturating_add(1);
         true
     }
 
-    /// Takes back this process's changes that the booking of `entry` lacks. Another keeper was then
-    /// at work during a partition, and its booking has won. Slots follow the records anyway.
-    pub(super) fn undo_overruled(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) {
-        let (Some(changes), booking) = (&mut entry.changes, &entry.record.booking) else { return };
-        let mut overruled = Vec::new();
-        if booking.returner != ledger.keeper() {
-            overruled.append(&mut changes.at_expiry);
-        }
-        if booking.keeper != ledger.keeper() {
-            overruled.append(&mut changes.at_settlement);
-        }
-        for (hold, units) in overruled {
-            let Some(rule) = self.plan.rule_by_id(hold.rule) else { continue };
-            let id = BucketId { slot: rule.slot(), hash: hold.hash };
-            if units > 0 {
-                let change = HoldChange { returned: units.unsigned_abs(), debited: 0 };
-                self.change(ledger, (rule, &hold), change);
-            } else {
-                ledger.feeds.add_bucket(id);
-                self.plan.lock(self.now_ns, id.hash).with_room(id, -units, |bucket| {
-                    bucket.charge_again(units.unsigned_abs(), hold.when);
-                });
+    /// Takes back the amendments that the booking of `record` has overruled. Slots need none,
+    /// because they follow the records.
+    pub(super) fn undo_overruled(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        let ReservationRecord { booking, amendments, .. } = record;
+        for amendment in amendments.iter_mut().filter(|it| it.is_overruled_by(booking)) {
+            amendment.is_undone = true;
+            for (rule, hold) in self.with_rules(std::slice::from_mut(&mut amendment.hold)) {
+                if hold.is_charged {
+                    let change = HoldChange { returned: hold.granted, debited: 0 };
+                    self.change(ledger, (rule, hold), change);
+                } else {
+                    let id = BucketId { slot: rule.slot(), hash: hold.hash };
+                    let units = i64::try_from(hold.granted).unwrap_or(i64::MAX);
+                    ledger.feeds.add_bucket(id);
+                    self.plan.lock(self.now_ns, id.hash).with_room(id, units, |bucket| {
+                        bucket.charge_again(hold.granted, hold.when);
+                    });
+                }
             }
         }
     }
 
-    fn close(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) {
-        let LedgerEntry { record, changes, .. } = entry;
+    fn close(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        let mut changes = Vec::new();
         for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
             let cost = match &record.closing {
                 Some(Closing::Commit(costs)) if !rule.has_slots() => {
@@ -83,11 +80,10 @@ impl<'a> Bookkeeper<'a> {
                 _ => 0,
             };
             let change = self.set_charge(ledger, (rule, hold), cost);
-            if let Some(change) = change.filter(|_| record.booking.takeovers() > 0) {
-                changes.get_or_insert_default().at_settlement.push(change);
-            }
+            changes.extend(change.filter(|_| record.booking.takeovers() > 0));
         }
         record.booking.settle();
+        note_changes(ledger, record, changes);
         // A settled record only has to say that it is settled.
         record.closing = Some(Closing::Release);
     }
@@ -97,20 +93,17 @@ impl<'a> Bookkeeper<'a> {
     ///
     /// An isolated node returns no units, because another keeper may have applied a commit. It
     /// gives the record up, and takes it over again once it has the records of all members.
-    fn expire(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) -> bool {
-        let LedgerEntry { record, changes, .. } = entry;
+    fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) -> bool {
+        let mut changes = Vec::new();
         let is_connected = self.state.sync.as_ref().is_none_or(|it| it.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
-                let change = self.set_charge(ledger, (rule, hold), 0);
-                if let Some((change, member)) = change.zip(ledger.member) {
-                    changes.get_or_insert_default().at_expiry.push(change);
-                    record.booking.returner = member;
-                }
+                changes.extend(self.set_charge(ledger, (rule, hold), 0));
                 hold.is_charged = false;
             }
         }
         record.booking.stage = BookingStage::Expired;
+        note_changes(ledger, record, changes);
         !self.has_units_to_return(record)
     }
 
@@ -142,13 +135,13 @@ impl<'a> Bookkeeper<'a> {
     }
 
     /// Debits or returns the difference between `cost` and what `hold` is charged. Returns the
-    /// change, unless it concerns a slot.
+    /// changed units as in an [`Amendment`], unless they are a slot or in the overflow bucket.
     fn set_charge(
         self,
         ledger: &mut LedgerTable,
         (rule, hold): (&Rule, &BucketHold),
         cost: u64,
-    ) -> Option<UnitChange> {
+    ) -> Option<BucketHold> {
         let charged = if hold.is_charged { hold.granted } else { 0 };
         if cost == charged {
             return None;
@@ -161,12 +154,12 @@ impl<'a> Bookkeeper<'a> {
             self.flush_early();
             return None;
         }
-        let signed = |units| i64::try_from(units).unwrap_or(i64::MAX);
-        match (debited, returned) {
-            (0, 0) => None,
-            (0, _) => Some((hold.clone(), -signed(returned))),
-            _ => Some((BucketHold { when, overflow_weight, ..hold.clone() }, signed(debited))),
-        }
+        let changed = if debited > 0 {
+            BucketHold { granted: debited, is_charged: true, when, overflow_weight, ..hold.clone() }
+        } else {
+            BucketHold { granted: returned, is_charged: false, ..hold.clone() }
+        };
+        (changed.granted > 0 && changed.overflow_weight == 0).then_some(changed)
     }
 
     fn change(
@@ -203,4 +196,15 @@ impl<'a> Bookkeeper<'a> {
             sync.request_early();
         }
     }
+}
+
+/// Notes what a member has changed to bring `record` to its stage. A standalone node has no rival.
+fn note_changes(ledger: &LedgerTable, record: &mut ReservationRecord, changes: Vec<BucketHold>) {
+    let Some(keeper) = ledger.member.filter(|_| !changes.is_empty()) else { return };
+    let is_settlement = record.booking.stage == BookingStage::Settled;
+    if !is_settlement {
+        record.booking.returner = keeper;
+    }
+    let amendment = |hold| Amendment { keeper, is_settlement, is_undone: false, hold };
+    record.amend(changes.into_iter().map(amendment).collect());
 }

@@ -88,8 +88,7 @@ impl LedgerHandle<'_> {
     /// Merges copies of records, and applies their settlements to those that this process keeps.
     ///
     /// `sender` is the [`crate::member_id`] of the peer that sent them, and `is_peer` tells whether
-    /// such an id belongs to another member. The result says whether some record has no keeper, so
-    /// that [`Self::adopt`] is due.
+    /// such an id belongs to another member. The result says whether [`Self::adopt`] is due.
     pub fn merge(
         self,
         now_ns: u64,
@@ -111,7 +110,6 @@ impl LedgerHandle<'_> {
             if Some(progress) > known || (Some(progress) == known && !is_secondhand) {
                 entry.is_secondhand = is_secondhand;
             }
-            keeper.undo_overruled(&mut ledger, &mut entry);
             if keeper.catch_up(&mut ledger, &mut entry) {
                 change = Some(ChangeOrigin::Here);
             }
@@ -125,7 +123,7 @@ impl LedgerHandle<'_> {
     /// buckets are gone, and cannot be returned.
     pub fn load(self, now_ns: u64, mut records: Vec<ReservationRecord>, scope: SaveScope) {
         let plan = self.0.plan();
-        for hold in records.iter_mut().flat_map(|record| &mut record.booking.holds) {
+        for hold in records.iter_mut().flat_map(ReservationRecord::holds_mut) {
             let parameters = plan.rule_by_id(hold.rule).and_then(|rule| rule.parameters());
             if scope != SaveScope::All && !parameters.is_some_and(|it| it.is_in(scope)) {
                 hold.when = When::Untimed;
@@ -193,7 +191,8 @@ impl LedgerHandle<'_> {
     }
 
     /// Makes this process the keeper of those `ids` that are still in its [`Self::inheritance`], and
-    /// applies what is due for them.
+    /// applies what is due for them. Only here are amendments undone, because a booking that has yet
+    /// to arrive may overrule other ones.
     pub fn adopt(self, now_ns: u64, peers: &[u64], ids: &[ReservationId]) {
         let plan = self.0.pin();
         let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };
@@ -203,13 +202,19 @@ impl LedgerHandle<'_> {
             if ledger.find(*id).is_some_and(|entry| is_inherited(entry, me, peers))
                 && let Some(mut entry) = ledger.take(now_ns, *id)
             {
-                (entry.record.booking.keeper, entry.is_kept) = (me, true);
-                // A standalone node's previous process may still send a newer revision.
-                if ledger.member.is_some() {
-                    entry.record.booking.count_takeover();
+                let is_member = ledger.member.is_some();
+                if is_member {
+                    keeper.undo_overruled(&mut ledger, &mut entry.record);
+                }
+                if lacks_keeper(&entry) {
+                    (entry.record.booking.keeper, entry.is_kept) = (me, true);
+                    ledger.counts.adopted += 1;
+                    // A standalone node's previous process may still send a newer revision.
+                    if is_member {
+                        entry.record.booking.count_takeover();
+                    }
                 }
                 keeper.catch_up(&mut ledger, &mut entry);
-                ledger.counts.adopted += 1;
                 ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
             }
         }
@@ -262,10 +267,13 @@ fn merged(
     Some((entry, change))
 }
 
-/// Whether `entry` may still change a bucket, and no running process is known to keep it.
+/// Whether `entry` needs a takeover or an undoing, and no peer is its keeper.
 fn is_orphan(entry: &LedgerEntry, is_peer: impl Fn(u64) -> bool) -> bool {
-    let booking = &entry.record.booking;
-    matches!(booking.stage, BookingStage::Open | BookingStage::Expired)
+    (lacks_keeper(entry) || entry.record.has_overruled()) && !is_peer(entry.record.booking.keeper)
+}
+
+/// Whether `entry` is yet to be settled, and this process does not keep it.
+fn lacks_keeper(entry: &LedgerEntry) -> bool {
+    matches!(entry.record.booking.stage, BookingStage::Open | BookingStage::Expired)
         && !entry.is_kept
-        && !is_peer(booking.keeper)
 }

@@ -111,5 +111,6 @@ fn bare_record(now_ns: u64, id: ReservationId, stage: BookingStage) -> Reservati
         booking: Booking { stage, ..Booking::default() },
         expiry,
         closing: None,
+        amendments: Box::default(),
     }
 }

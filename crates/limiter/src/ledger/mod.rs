@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use record::NewReservation;
-pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable, UnitChange};
+pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable};
 
 /// The table, with the facts that callers read without its lock.
 #[derive(Debug)]

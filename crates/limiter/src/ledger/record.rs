@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 
 use crate::algorithm::Now;
 use crate::model::{
-    BookingStage, BucketHold, BucketId, Closing, DEFAULT_TTL, HOLDS_MAX, REMEMBERED_FOR,
-    ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
+    AMENDMENTS_MAX, Amendment, BookingStage, BucketHold, BucketId, Closing, DEFAULT_TTL, HOLDS_MAX,
+    REMEMBERED_FOR, ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
 };
 use crate::plan::{ActivePlan, Rule, unit_id};
 
@@ -123,7 +123,11 @@ impl ReservationRecord {
         };
         if theirs > mine {
             self.booking = other.booking;
+        } else if theirs == mine {
+            // A copy from a release before 0.3.0 names no returner.
+            self.booking.returner = self.booking.returner.max(other.booking.returner);
         }
+        let is_amended = self.amend(other.amendments.into_vec());
         let latest_ns = self.expiry.at_ns.max(other.expiry.at_ns);
         if has_newer_expiry {
             self.expiry = other.expiry;
@@ -136,7 +140,28 @@ impl ReservationRecord {
         if has_better_closing {
             self.closing = other.closing;
         }
-        theirs > mine || has_newer_expiry || has_better_closing
+        theirs > mine || has_newer_expiry || has_better_closing || is_amended
+    }
+
+    /// Adds the amendments `new`, or what they say about known ones. Returns whether that is news.
+    pub(crate) fn amend(&mut self, new: Vec<Amendment>) -> bool {
+        if new.is_empty() {
+            return false;
+        }
+        let mut all = [&self.amendments[..], &new].concat();
+        all.sort_by_key(Amendment::key);
+        all.dedup_by(|copy, kept| {
+            let is_same = copy.key() == kept.key();
+            kept.is_undone |= is_same && copy.is_undone;
+            is_same
+        });
+        all.truncate(AMENDMENTS_MAX);
+        std::mem::replace(&mut self.amendments, all.into()) != self.amendments
+    }
+
+    /// Whether some amendment has yet to be undone.
+    pub(crate) fn has_overruled(&self) -> bool {
+        self.amendments.iter().any(|it| it.is_overruled_by(&self.booking))
     }
 
     /// Orders the bookings of one reservation.

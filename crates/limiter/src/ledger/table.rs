@@ -45,21 +45,9 @@ pub(crate) struct LedgerEntry {
     pub(crate) is_kept: bool,
     /// Whether the booking has come only from a third node. It may then be ahead of its usage.
     pub(crate) is_secondhand: bool,
-    /// What this process has done to the buckets, as far as another keeper may overrule it.
-    pub(crate) changes: Option<Box<UnitChanges>>,
     /// The entry's time in `open` or `ended`, once it has been there.
     place_ns: Option<u64>,
 }
-
-/// Few entries have any, so they are behind one pointer.
-#[derive(Debug, Default)]
-pub(crate) struct UnitChanges {
-    pub(crate) at_expiry: Vec<UnitChange>,
-    pub(crate) at_settlement: Vec<UnitChange>,
-}
-
-/// Units that a keeper has debited, or returned if negative. The hold has their bucket and time.
-pub(crate) type UnitChange = (BucketHold, i64);
 
 /// Where a change of a record comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,13 +60,7 @@ pub(crate) enum ChangeOrigin {
 
 impl LedgerEntry {
     pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
-        Box::new(Self {
-            record,
-            is_kept: false,
-            is_secondhand: false,
-            changes: None,
-            place_ns: None,
-        })
+        Box::new(Self { record, is_kept: false, is_secondhand: false, place_ns: None })
     }
 }
 
@@ -122,6 +104,7 @@ impl LedgerTable {
             booking: Booking { stage, keeper, holds, ..Booking::default() },
             expiry: ReservationExpiry { version: 0, at_ns: now.ns.saturating_add(ttl_ns), ttl_ns },
             closing: None,
+            amendments: Box::default(),
         });
         entry.is_kept = true;
         new.buckets.into_iter().for_each(|bucket| self.feeds.add_bucket(bucket));
@@ -242,10 +225,12 @@ impl LedgerTable {
 
     /// Keeps only the holds that `counts` accepts.
     pub(crate) fn retain_holds(&mut self, counts: impl Fn(&BucketHold) -> bool) {
-        for holds in self.entries.values_mut().map(|entry| &mut entry.record.booking.holds) {
+        for record in self.entries.values_mut().map(|entry| &mut entry.record) {
+            let holds = &mut record.booking.holds;
             if !holds.iter().all(&counts) {
                 *holds = std::mem::take(holds).into_iter().filter(&counts).collect();
             }
+            record.amendments.iter_mut().for_each(|it| it.is_undone |= !counts(&it.hold));
         }
     }
 

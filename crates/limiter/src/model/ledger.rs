@@ -10,6 +10,8 @@ use super::reservation::ReservationId;
 /// A reservation settles at most this many buckets, which bounds the size of its record. Any others
 /// keep the estimate, as after a check.
 pub const HOLDS_MAX: usize = 256;
+/// A record has at most this many amendments. Any other change stays if its keeper is overruled.
+pub const AMENDMENTS_MAX: usize = 256;
 
 /// All that a node knows about one reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +24,44 @@ pub struct ReservationRecord {
     pub expiry: ReservationExpiry,
     /// The commit or release that some node has accepted.
     pub closing: Option<Closing>,
+    /// The changes of all its keepers that another booking can overrule, in the order of their keys.
+    pub amendments: Box<[Amendment]>,
+}
+
+impl ReservationRecord {
+    /// Returns the holds of the booking and of the amendments.
+    pub fn holds_mut(&mut self) -> impl Iterator<Item = &mut BucketHold> {
+        self.booking.holds.iter_mut().chain(self.amendments.iter_mut().map(|it| &mut it.hold))
+    }
+}
+
+/// Units that a keeper has returned or debited in one bucket.
+///
+/// A partition that outlasts the keeper's membership gives a reservation two keepers. One booking
+/// wins, and its keeper undoes the amendments of the other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Amendment {
+    /// The [`crate::member_id`] of the keeper that made it.
+    pub keeper: u64,
+    /// Whether it belongs to a settlement. Otherwise it belongs to an expiry.
+    pub is_settlement: bool,
+    /// Whether it was overruled, and a keeper has taken it back.
+    pub is_undone: bool,
+    /// The bucket, the units and their time. They are charged if the keeper has debited them.
+    pub hold: BucketHold,
+}
+
+impl Amendment {
+    /// What all copies of this amendment share.
+    pub(crate) fn key(&self) -> (u64, bool, u64) {
+        (self.keeper, self.is_settlement, self.hold.hash)
+    }
+
+    /// Whether it still counts in its bucket, although `booking` does not include it.
+    pub(crate) fn is_overruled_by(&self, booking: &Booking) -> bool {
+        let winner = if self.is_settlement { booking.keeper } else { booking.returner };
+        !self.is_undone && self.keeper != winner
+    }
 }
 
 /// The part of a record that only the keeper changes.
@@ -54,8 +94,8 @@ impl Booking {
         self.revision = (self.revision | ((1 << CHANGE_BITS) - 1)).saturating_add(1);
     }
 
-    /// If two keepers settle, the one with fewer takeovers wins. The first keeper thus never has to
-    /// remember what it did.
+    /// If two keepers settle, the one with fewer takeovers wins. The first keeper's settlement thus
+    /// needs no [`Amendment`].
     pub(crate) fn settle(&mut self) {
         self.revision = (u32::MAX >> CHANGE_BITS) - self.takeovers();
         self.stage = BookingStage::Settled;

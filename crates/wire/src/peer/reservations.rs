@@ -3,8 +3,8 @@
 //! Times travel as distances from the moment of writing, so no clocks need to agree.
 
 use limiter::{
-    Booking, BookingStage, BucketHold, COSTS_MAX, Closing, HOLDS_MAX, Rate, ReservationExpiry,
-    ReservationId, ReservationRecord, TTL_MAX, Terms, When,
+    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, COSTS_MAX, Closing, HOLDS_MAX,
+    Rate, ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX, Terms, When,
 };
 
 use super::error::PayloadError;
@@ -13,8 +13,6 @@ use super::timed::read_window;
 use crate::cursor::ByteReader;
 use crate::varint;
 
-/// An upper bound on the size of an entry. A hold has at most 77 bytes.
-const ENTRY_BYTES_MAX: usize = 160 + 77 * HOLDS_MAX;
 /// The moment of writing, on the clock of a frame that is decoded but not yet dated.
 const WRITTEN_NS: u64 = 1 << 63;
 
@@ -39,6 +37,9 @@ const IN_WINDOW: u8 = 1;
 const AT_TIME: u8 = 2;
 const IS_CHARGED: u8 = 4;
 const HAS_TERMS: u8 = 8;
+
+const IS_SETTLEMENT: u8 = 1;
+const IS_UNDONE: u8 = 2;
 
 /// Why a frame of reservations is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +72,7 @@ impl ReservationsFrame {
         let date = |ns: &mut u64| *ns = written_ns.saturating_add_signed(distance(*ns, WRITTEN_NS));
         for record in &mut self.records {
             date(&mut record.expiry.at_ns);
-            for hold in &mut record.booking.holds {
+            for hold in record.holds_mut() {
                 if let When::At { ns } = &mut hold.when {
                     date(ns);
                 }
@@ -95,7 +96,7 @@ pub fn write_ledger_step(
 ) -> usize {
     let (mut frame, mut written) = (PeerFrameWriter::new(out, FrameType::Reservations), 0);
     frame.out().push(step as u8);
-    while written < records.len() && frame.remaining() >= ENTRY_BYTES_MAX {
+    while written < records.len() && frame.remaining() >= bytes_max(&records[written]) {
         let out = frame.out();
         let start = out.len();
         out.extend_from_slice(&[0, 0]);
@@ -108,8 +109,17 @@ pub fn write_ledger_step(
     written
 }
 
+/// An upper bound on the size of an entry. A hold has at most 77 bytes, and an amendment 9 more.
+fn bytes_max(record: &ReservationRecord) -> usize {
+    160 + 77 * record.booking.holds.len() + 86 * record.amendments.len()
+}
+
+fn flag(is_set: bool, flag: u8) -> u8 {
+    if is_set { flag } else { 0 }
+}
+
 fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
-    let ReservationRecord { id, booking, expiry, closing } = record;
+    let ReservationRecord { id, booking, expiry, closing, amendments } = record;
     out.extend_from_slice(&id.to_bytes());
     out.push(booking.stage as u8);
     out.extend_from_slice(&booking.keeper.to_le_bytes());
@@ -131,14 +141,19 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
     }
     varint::append(out, booking.holds.len() as u64);
     booking.holds.iter().for_each(|hold| append_hold(out, now_ns, hold));
-    if booking.returner != 0 {
+    if booking.returner != 0 || !amendments.is_empty() {
         out.extend_from_slice(&booking.returner.to_le_bytes());
+        varint::append(out, amendments.len() as u64);
+        for Amendment { keeper, is_settlement, is_undone, hold } in amendments {
+            out.push(flag(*is_settlement, IS_SETTLEMENT) | flag(*is_undone, IS_UNDONE));
+            out.extend_from_slice(&keeper.to_le_bytes());
+            append_hold(out, now_ns, hold);
+        }
     }
 }
 
 fn append_hold(out: &mut Vec<u8>, now_ns: u64, hold: &BucketHold) {
     let when = if hold.overflow_weight == 0 { hold.when } else { When::Untimed };
-    let flag = |is_set, flag| if is_set { flag } else { 0 };
     out.push(
         flag(matches!(when, When::Window { .. }), IN_WINDOW)
             | flag(matches!(when, When::At { .. }), AT_TIME)
@@ -205,7 +220,16 @@ fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
     let holds = (0..count).map(|_| read_hold(entry)).collect::<Option<_>>()?;
     let returner = entry.u64().unwrap_or(0);
     let booking = Booking { stage, revision, keeper, returner, renewed, holds };
-    Some(ReservationRecord { id, booking, expiry, closing })
+    let count = if entry.len() > 0 { varint::read(entry)? } else { 0 };
+    let count = Some(count).filter(|count| *count <= AMENDMENTS_MAX as u64)?;
+    let amendments = (0..count).map(|_| read_amendment(entry)).collect::<Option<_>>()?;
+    Some(ReservationRecord { id, booking, expiry, closing, amendments })
+}
+
+fn read_amendment(entry: &mut ByteReader<'_>) -> Option<Amendment> {
+    let flags = entry.u8().filter(|flags| *flags < 2 * IS_UNDONE)?;
+    let (is_settlement, is_undone) = (flags & IS_SETTLEMENT != 0, flags & IS_UNDONE != 0);
+    Some(Amendment { keeper: entry.u64()?, is_settlement, is_undone, hold: read_hold(entry)? })
 }
 
 fn read_hold(entry: &mut ByteReader<'_>) -> Option<BucketHold> {

@@ -1,8 +1,8 @@
 //! The frame with the records of reservations.
 
 use limiter::{
-    Booking, BookingStage, BucketHold, Closing, HOLDS_MAX, Rate, ReservationExpiry, ReservationId,
-    ReservationRecord, Terms, When,
+    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, Closing, HOLDS_MAX, Rate,
+    ReservationExpiry, ReservationId, ReservationRecord, Terms, When,
 };
 use wire::peer::{PeerFrame, PeerFrameError, write_reservations};
 
@@ -37,6 +37,7 @@ fn record(now_ns: u64) -> ReservationRecord {
         },
         expiry: ReservationExpiry { version: 0, at_ns: now_ns + 20 * SECOND, ttl_ns: 30 * SECOND },
         closing: Some(Closing::Commit([(9, 400)].into())),
+        amendments: Box::default(),
     }
 }
 
@@ -58,6 +59,21 @@ fn the_receiver_dates_a_record_by_its_own_clock() {
 }
 
 #[test]
+fn amendments_are_dated_like_holds_and_bounded() {
+    let amended = |now_ns, count| {
+        let mut record = record(now_ns);
+        let hold = record.booking.holds[1].clone();
+        record.amendments =
+            vec![Amendment { keeper: 9, is_settlement: false, is_undone: true, hold }; count]
+                .into();
+        [record]
+    };
+    assert_eq!(read(&written(&amended(NOW_NS, 2)).0, 77 * SECOND), amended(77 * SECOND, 2));
+    let crowded = written(&amended(NOW_NS, AMENDMENTS_MAX + 1)).0;
+    assert_eq!(fault(&crowded), PeerFrameError::Malformed(0x0a));
+}
+
+#[test]
 fn the_largest_records_fill_several_frames() {
     let mut largest = record(NOW_NS);
     let rate = Rate { count: u64::MAX, period_ns: u64::MAX };
@@ -67,7 +83,9 @@ fn the_largest_records_fill_several_frames() {
         terms: Some(Box::new(Terms { burst: u64::MAX, rate })),
         ..largest.booking.holds[0].clone()
     };
-    largest.booking.holds = vec![hold; HOLDS_MAX].into();
+    largest.booking.holds = vec![hold.clone(); HOLDS_MAX].into();
+    let amendment = Amendment { keeper: 7, is_settlement: true, is_undone: false, hold };
+    largest.amendments = vec![amendment; AMENDMENTS_MAX].into();
     largest.closing = Some(Closing::Commit([(1, u64::MAX); 4].into()));
     let records = vec![largest; 20];
     let (frame, count) = written(&records);
