@@ -23,6 +23,8 @@ const FIRST_PARTS_MAX: usize = 16;
 /// A takeover proceeds in steps, because 100,000 reservations at once would look like a failure.
 const ADOPTIONS_MAX: usize = 1_024;
 const ADOPTION_PAUSE_NS: u64 = 20 * MS;
+/// The search repeats this often while a keeper may be a node whose end this one would not see.
+const INDIRECT_PAUSE_NS: u64 = 2_000 * MS;
 /// Slots are restored this long after a member returns. Until then, a record from a third node may
 /// be ahead of its keeper's usage.
 const RESTORE_AFTER_NS: u64 = 300 * MS;
@@ -163,14 +165,19 @@ impl LedgerExchange {
             self.restore_at_ns = cx.now_ns.saturating_add(pause_ns);
         }
         if adopts {
-            let peers = peer_ids(members);
+            // A node that a peer is linked with still keeps its reservations, and inherits its part.
+            let indirect = vectors.indirect(cx, members);
+            let peers = [&peer_ids(members)[..], &indirect].concat();
             // Each search reads the whole ledger, so a takeover in progress ends first.
             if self.inheritance.is_empty() {
-                (self.inheritance, self.has_orphans) = (ledger.inheritance(&peers), false);
+                self.inheritance = ledger.inheritance(&peers);
+                self.has_orphans = !indirect.is_empty();
             }
             let first = self.inheritance.len().saturating_sub(ADOPTIONS_MAX);
             ledger.adopt(cx.now_ns, &peers, &self.inheritance.split_off(first));
-            self.adopt_at_ns = cx.now_ns.saturating_add(ADOPTION_PAUSE_NS);
+            let is_waiting = self.inheritance.is_empty() && !indirect.is_empty();
+            let pause_ns = if is_waiting { INDIRECT_PAUSE_NS } else { ADOPTION_PAUSE_NS };
+            self.adopt_at_ns = cx.now_ns.saturating_add(pause_ns);
         }
     }
 }

@@ -24,12 +24,14 @@ const IDLE_NS_MAX: u64 = 3_600 * SECOND;
 
 #[derive(Debug)]
 pub(crate) struct TailRetention {
-    /// A process holds from its start, and whenever it [must](must_hold).
+    /// A process holds from its start, and whenever it [must](Self::must_hold).
     hold_until_ns: u64,
     /// When the process started, until [`Self::end_first_hold`] has decided.
     started_ns: Option<u64>,
     /// The most members that it has counted. Fewer may be one side of a split.
     size_max: usize,
+    /// Since when each report has found a node that only the peers are linked with.
+    indirect_since_ns: Option<u64>,
     report_at_ns: u64,
     report_at_deltas: u64,
     /// Whether the limiter publishes usage even as the sole member.
@@ -47,6 +49,7 @@ impl TailRetention {
             hold_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
             started_ns: Some(cx.now_ns),
             size_max: 0,
+            indirect_since_ns: None,
             report_at_ns: cx.now_ns,
             report_at_deltas: 0,
             publishes_alone: true,
@@ -88,7 +91,7 @@ impl TailRetention {
         replication: &mut Replication,
     ) {
         self.size_max = self.size_max.max(members.size());
-        if must_hold(cx, members) {
+        if self.must_hold(cx, members) {
             self.hold_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
         }
         let holds = cx.now_ns < self.hold_until_ns;
@@ -118,7 +121,9 @@ impl TailRetention {
         if self.is_unrecorded && !self.has_noted_unrecorded {
             self.note_unrecorded(cx, replication);
         }
-        if !must_hold(cx, members) {
+        let has_indirect = !replication.vectors.indirect(cx, members).is_empty();
+        self.indirect_since_ns = has_indirect.then(|| self.indirect_since_ns.unwrap_or(cx.now_ns));
+        if !self.must_hold(cx, members) {
             let hold_of = |peer| match replication.vectors.merging().contains(peer) {
                 true => replication.vectors.of(peer).hold_until_ns,
                 // A release that cannot merge has no tail to offer.
@@ -142,6 +147,16 @@ impl TailRetention {
         true
     }
 
+    /// Whether another group may forget this one, and drop its tails. Any group that this one does not
+    /// outnumber may: after a recent join, it need not know of the first member. So may a node that
+    /// shares a peer with this one, because it counts that peer for its own side.
+    fn must_hold(&self, cx: &NodeContext, members: &Membership) -> bool {
+        let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
+        members.is_isolated()
+            || (members.reached() * 2 == members.size() && lasts(members.changed_ns()))
+            || self.indirect_since_ns.is_some_and(lasts)
+    }
+
     /// Adds a dropped segment, so that every other node must take this node's buckets.
     fn note_unrecorded(&mut self, cx: &NodeContext, replication: &mut Replication) {
         let is_empty =
@@ -154,13 +169,6 @@ impl TailRetention {
                 .drop_tail(|origin, it| if origin == cx.incarnation { it.seen } else { 0 });
         }
     }
-}
-
-/// Whether the missing members may forget this group, and drop their tails. After a recent join,
-/// they may count themselves as a majority even if this half has the first member.
-fn must_hold(cx: &NodeContext, members: &Membership) -> bool {
-    let is_lasting = cx.elapsed_ns(members.changed_ns()) >= cx.config.forget_after_ns / 2;
-    members.is_isolated() || (members.reached() * 2 == members.size() && is_lasting)
 }
 
 /// Drops the segments that all members have seen. The last one of a crashed process stays until its

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limiter::{BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector};
+use limiter::{BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector, member_id};
 use wire::peer::{MergeStep, OriginVersions, write_merge, write_merge_rows, write_timed_standings};
 
 use crate::context::NodeContext;
@@ -17,6 +17,7 @@ pub(crate) struct VectorExchange {
     /// What this node has reported. Every link has the same reports.
     reported: VersionVector,
     reported_hold_ns: u64,
+    reported_links: Vec<u64>,
     peers: PerLink<PeerVector>,
 }
 
@@ -27,6 +28,8 @@ pub(crate) struct PeerVector {
     pub(crate) hold_until_ns: u64,
     /// The peer's own position after the frames that have arrived. `None` before its first report.
     pub(crate) position: Option<u64>,
+    /// The member ids of the nodes with which it has a link.
+    links: Vec<u64>,
 }
 
 impl VectorExchange {
@@ -43,6 +46,17 @@ impl VectorExchange {
     pub(crate) fn delivered(&self, members: &Membership) -> Vec<(u64, u64)> {
         let origin = |peer| members.link(peer).greeting.incarnation;
         self.peers.iter().filter_map(|(peer, it)| Some((origin(peer), it.position?))).collect()
+    }
+
+    /// Returns the member ids of the nodes that have a link with a peer, but none with this node.
+    pub(crate) fn indirect(&self, cx: &NodeContext, members: &Membership) -> Vec<u64> {
+        let (me, direct) = (member_id(&cx.config.node), linked_ids(members));
+        let all = self.peers.iter().flat_map(|(_, peer)| peer.links.iter().copied());
+        let mut ids: Vec<_> =
+            all.filter(|id| *id != me && direct.binary_search(id).is_err()).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids
     }
 
     /// Returns what all of `peers` have seen, or this node's own vector if there are none.
@@ -68,6 +82,7 @@ impl VectorExchange {
         self.report(cx, members, hold_until_ns);
         let changes = self.reported.changes(&VersionVector::default());
         send_step(cx, members.link(peer).id, &MergeStep::Report { changes, hold_until_ns });
+        send_step(cx, members.link(peer).id, &MergeStep::Links(self.reported_links.clone()));
         self.peers.insert(peer, PeerVector { hold_until_ns: u64::MAX, ..PeerVector::default() });
     }
 
@@ -88,13 +103,24 @@ impl VectorExchange {
         let is_same_hold =
             std::mem::replace(&mut self.reported_hold_ns, hold_until_ns) == hold_until_ns;
         if !(changes.is_empty() && is_same_hold) {
-            let frame = encode(|out| {
-                write_merge(out, cx.now_ns, &MergeStep::Report { changes, hold_until_ns });
-            });
-            for peer in self.merging().iter() {
-                cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, Arc::clone(&frame));
-            }
+            self.broadcast(cx, members, &MergeStep::Report { changes, hold_until_ns });
         }
+        let links = linked_ids(members);
+        if links != self.reported_links {
+            self.reported_links.clone_from(&links);
+            self.broadcast(cx, members, &MergeStep::Links(links));
+        }
+    }
+
+    fn broadcast(&self, cx: &mut NodeContext, members: &Membership, step: &MergeStep) {
+        let frame = encode(|out| write_merge(out, cx.now_ns, step));
+        for peer in self.merging().iter() {
+            cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, Arc::clone(&frame));
+        }
+    }
+
+    pub(crate) fn handle_links(&mut self, peer: u8, links: Vec<u64>) {
+        self.peers[peer].links = links;
     }
 
     /// Like [`Self::report`], without any change of the hold.
@@ -164,6 +190,13 @@ impl VectorExchange {
         let (parts, changes) = (chunk.parts.clone(), chunk.vector.changes(&self.reported));
         send_step(cx, link, &MergeStep::Chunk { parts, changes, scope: chunk.scope, is_requested });
     }
+}
+
+/// Returns the sorted member ids of the linked peers.
+fn linked_ids(members: &Membership) -> Vec<u64> {
+    let mut ids: Vec<_> = members.links().map(|(_, it)| member_id(&it.greeting.node)).collect();
+    ids.sort_unstable();
+    ids
 }
 
 pub(crate) fn send_step(cx: &mut NodeContext, link: LinkId, step: &MergeStep) {

@@ -98,6 +98,7 @@ impl ClusterNode {
             MergeStep::Report { changes, hold_until_ns } => {
                 vectors.handle_report(cx, members, peer, (changes, hold_until_ns))?;
             }
+            MergeStep::Links(links) => vectors.handle_links(peer, links),
             MergeStep::Request(scope) => self.uploads.handle_request(cx, peer, scope),
             MergeStep::Taken => self.uploads.handle_taken(cx.now_ns, peer),
             MergeStep::Rows(rows) => download.add_rows(cx, limits.slots(peer), &rows)?,

@@ -4,9 +4,9 @@
 //! to send.
 
 mod acks;
-mod causes;
 mod missed;
 mod received;
+mod returns;
 mod sender;
 mod sent;
 
@@ -14,9 +14,9 @@ use limiter::{BatchPlace, Bucket, Delta, Loss, Members, PartSet, Sender, segment
 use wire::peer::{BatchFrame, LedgerStep, write_ack};
 
 use self::acks::PendingAcks;
-use self::causes::CauseSender;
 use self::missed::{LossEvidence, MissedUsage, mark_replicated};
 use self::received::ReceivedLog;
+use self::returns::ReturnOrder;
 pub(crate) use self::sender::{BatchSender, FIRST_POSITION};
 use crate::context::NodeContext;
 use crate::limits::SlotMap;
@@ -29,7 +29,7 @@ use crate::{Cause, reservations};
 pub(crate) struct Replication {
     sender: BatchSender,
     received: ReceivedLog,
-    causes: CauseSender,
+    returns: ReturnOrder,
     pub(crate) vectors: VectorExchange,
     pub(crate) acks: PendingAcks,
     /// The members that have missed usage of this node.
@@ -82,7 +82,7 @@ impl Replication {
         }
         reservations::send_changed(cx, members, LedgerStep::Changes);
         let seqs = self.sender.record(cx, members, &deltas);
-        self.causes.send(cx, members, &self.vectors, &deltas);
+        self.returns.send_causes(cx, members, &self.vectors, &deltas);
         self.sender.send(cx, members, &seqs, deltas);
         true
     }
@@ -108,7 +108,8 @@ impl Replication {
         hold_until_ns: u64,
     ) {
         self.vectors.report(cx, members, hold_until_ns);
-        self.causes.refresh(&self.vectors);
+        self.returns.refresh(&self.vectors);
+        self.returns.send_comparisons(cx, members, &self.vectors);
     }
 
     /// Returns the number for a resync frame, and the number after the last batch.
@@ -198,14 +199,14 @@ impl Replication {
 
     pub(crate) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
         self.sender.add_link(members, peer, handshake_rtt_ns);
-        self.causes.add_link();
+        self.returns.add_link();
     }
 
     /// Switches to the larger group after peers have become reachable.
     pub(crate) fn handle_reachable(&mut self, cx: &mut NodeContext, members: &Membership) {
         cx.limiter.replica().regain(cx.now_ns, &members.view());
         self.missed_by = self.missed_by.minus(members.reachable());
-        self.causes.refresh(&self.vectors);
+        self.returns.refresh(&self.vectors);
         self.settle(cx, members);
     }
 

@@ -1,6 +1,6 @@
 //! Usage counts once, whatever restarts, returns or joins.
 
-use limiter::{Freshness, Limit, Quota, Request};
+use limiter::{Freshness, Limit, Operation, Quota, Request};
 
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
@@ -338,6 +338,47 @@ fn a_node_that_is_cut_off_soon_after_a_cold_start_loses_nothing() {
     let mut fleet = holding(3, Some(2 * SECOND));
     fleet.cut_off("c");
     assert_both_sides_count(&mut fleet, ["a", "c"]);
+}
+
+/// Each side had two of three members, because both counted `b`.
+#[test]
+fn two_nodes_that_forget_each_other_beside_a_common_peer_lose_nothing() {
+    let mut fleet = holding(3, None);
+    fleet.net.run(10 * SECOND);
+    fleet.net.partition("a", "c");
+    fleet.net.run(5 * SECOND);
+    fleet.stop("b");
+    fleet.names = &["a", "c"];
+    assert_both_sides_count(&mut fleet, ["a", "c"]);
+}
+
+#[test]
+fn a_member_that_leaves_or_joins_begins_no_hold() {
+    let mut fleet = holding(3, None);
+    fleet.net.run(10 * SECOND);
+    for name in ["a", "b", "c"] {
+        fleet.stop(name);
+        fleet.net.run(2 * SECOND);
+        fleet.start_empty(name);
+        fleet.net.run(2 * SECOND);
+    }
+    assert!(fleet.names.iter().all(|name| !fleet.net.status(name).holds_tail));
+}
+
+/// `c` adds its new usage before the two resets, and the others add it after them.
+#[test]
+fn nodes_agree_after_two_resets_at_once() {
+    for mut fleet in Fleet::each(3) {
+        fleet.spend("a", 60);
+        fleet.net.run(4 * SECOND);
+        assert_eq!(fleet.net.spend("c", 7), 7);
+        let now_ns = fleet.net.now_ns;
+        for name in ["a", "b"] {
+            let reset = Operation::Reset { request: Request::check(b"", b"alice"), limit: None };
+            assert_eq!(fleet.net.node(name).cluster.operate(now_ns, &reset).unwrap().units, 60);
+        }
+        fleet.assert_used(7);
+    }
 }
 
 /// Its vector named the batches, so the missing bucket looked like a reset.

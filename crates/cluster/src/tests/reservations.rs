@@ -10,7 +10,7 @@ use limiter::{
 use super::network::{Network, config, hourly, three};
 use super::resets::quotas;
 use crate::NodeSettings;
-use crate::config::SECOND;
+use crate::config::{MS, SECOND};
 
 fn reserve(net: &mut Network, name: &str, key: &[u8]) -> ReservationId {
     let (now_ns, requests) = (net.now_ns, [Request::check(b"", key)]);
@@ -84,6 +84,33 @@ fn a_range_that_cannot_wait_gets_the_share_of_its_node() {
     assert_eq!(reserved.reservation.expect("the minimum fits").granted[..], [33]);
 }
 
+/// `b` passes the record on with its renewal, while the slot waits on the link from `a` to `c`.
+#[test]
+fn a_record_that_overtakes_its_slot_through_a_third_node_adds_no_slot() {
+    for start_ms in (0..250).step_by(50) {
+        let (mut net, slots) =
+            (Network::new(), Quota::Concurrency { limit: 9, lease_ns: 2 * SECOND });
+        for name in ALL {
+            net.start(name, config(name, 3), vec![Limit::new("l", slots.clone())]);
+        }
+        net.run(4 * SECOND + start_ms * MS);
+        let id = reserve(&mut net, "a", b"alice");
+        net.partition("a", "c");
+        while net.node("b").limiter.reservation_counts().open == 0 {
+            net.run(MS);
+        }
+        let now_ns = net.now_ns;
+        net.node("b").limiter.settle_reservation(now_ns, id, &Settlement::Renew(None)).unwrap();
+        net.run(150 * MS);
+        assert_eq!(net.node("c").limiter.reservation_counts().open, 1);
+        net.reconnect();
+        for _ in 0..10 {
+            net.run(100 * MS);
+            assert_eq!(ALL.map(|name| net.level_key(name, b"alice")), [8; 3], "{start_ms}");
+        }
+    }
+}
+
 fn commit(net: &mut Network, name: &str, id: ReservationId, cost: u64) {
     let (now_ns, costs) = (net.now_ns, Request::check(b"", b"").with_cost(cost).costs);
     let settled = net.node(name).limiter.settle_reservation(now_ns, id, &Settlement::Commit(costs));
@@ -92,24 +119,33 @@ fn commit(net: &mut Network, name: &str, id: ReservationId, cost: u64) {
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 
+fn start(net: &mut Network, name: &'static str, quota: &Quota) {
+    let config = NodeSettings {
+        forget_after_ns: 2 * SECOND,
+        forget_isolated_after_ns: Some(4 * SECOND),
+        keep_for_ns: 3_600 * SECOND,
+        ..config(name, 3)
+    };
+    let limits = vec![Limit::new("l", quota.clone())];
+    net.start(name, config, limits.clone());
+    let plan = Plan::compile(limits, Unmatched::Allow).expect("the limit is valid");
+    let plan = plan.with_on_expiry("l", OnExpiry::Return).expect("the limit exists");
+    let now_ns = net.now_ns;
+    net.node(name).limiter.replace(now_ns, plan).expect("there are slots");
+}
+
+fn stop(net: &mut Network, name: &'static str) {
+    let now_ns = net.now_ns;
+    net.node(name).cluster.leave(now_ns);
+    net.run(SECOND / 10);
+    net.crash(name);
+}
+
 /// Uses 20 units and reserves 10 at `c`, which is then cut off. Each side forgets the other, gets
 /// the commits of `cost` at the nodes `at`, and expires what is still open.
 fn split_keeper(quota: &Quota, cost: u64, at: &[&str]) -> Network {
     let mut net = Network::new();
-    for name in ALL {
-        let config = NodeSettings {
-            forget_after_ns: 2 * SECOND,
-            forget_isolated_after_ns: Some(4 * SECOND),
-            keep_for_ns: 3_600 * SECOND,
-            ..config(name, 3)
-        };
-        let limits = vec![Limit::new("l", quota.clone())];
-        net.start(name, config, limits.clone());
-        let plan = Plan::compile(limits, Unmatched::Allow).expect("the limit is valid");
-        let plan = plan.with_on_expiry("l", OnExpiry::Return).expect("the limit exists");
-        let now_ns = net.now_ns;
-        net.node(name).limiter.replace(now_ns, plan).expect("there are slots");
-    }
+    ALL.into_iter().for_each(|name| start(&mut net, name, quota));
     // The hold after the cold start ends, so the majority will drop its tail.
     net.run(12 * SECOND);
     net.spend_all("a", 20);
@@ -133,21 +169,53 @@ fn split_keeper(quota: &Quota, cost: u64, at: &[&str]) -> Network {
     net
 }
 
-#[test]
-fn a_reservation_with_two_keepers_counts_once() {
+/// Runs `heal` after each kind of [`split_keeper`]. The nodes that it returns must count the commit.
+fn assert_counts_once(heal: impl Fn(&mut Network, &Quota) -> &'static [&'static str]) {
     let cases: [(u64, &[&str]); 6] =
         [(0, &[]), (6, &["c"]), (6, &["a"]), (6, &["a", "c"]), (15, &["c"]), (15, &["a", "c"])];
     for (quota, (cost, at)) in quotas().iter().flat_map(|it| cases.map(|case| (it, case))) {
-        // In one of the two runs, the old keeper first meets the node that is not its successor.
-        for later in ["a", "b"] {
-            let mut net = split_keeper(quota, cost, at);
+        let mut net = split_keeper(quota, cost, at);
+        let names = heal(&mut net, quota);
+        net.reconnect();
+        net.run(6 * SECOND);
+        for name in names {
+            assert_eq!(net.remaining(name), 80 - cost, "{name}, {quota:?}: {cost} at {at:?}");
+        }
+    }
+}
+
+/// In half of the runs, the old keeper first meets the node that is not its successor.
+#[test]
+fn a_reservation_with_two_keepers_counts_once() {
+    for (later, seconds) in [("a", 1), ("b", 1), ("a", 5), ("b", 5)] {
+        assert_counts_once(|net, _| {
             net.reconnect();
             net.partition(later, "c");
-            net.run(SECOND);
-            net.reconnect();
-            net.run(4 * SECOND);
-            let left = ALL.map(|name| net.remaining(name));
-            assert_eq!(left, [80 - cost; 3], "{quota:?}: {cost} at {at:?}, {later} later");
+            net.run(seconds * SECOND);
+            &ALL
+        });
+    }
+}
+
+#[test]
+fn a_second_keeper_that_restarts_during_the_partition_refunds_no_commit() {
+    assert_counts_once(|net, quota| {
+        for name in ["a", "b"] {
+            stop(net, name);
+            start(net, name, quota);
+            net.run(3 * SECOND);
         }
+        &ALL
+    });
+}
+
+#[test]
+fn a_second_keeper_that_leaves_during_the_partition_refunds_no_commit() {
+    for (gone, names) in [("a", &["b", "c"]), ("b", &["a", "c"])] {
+        assert_counts_once(|net, _| {
+            stop(net, gone);
+            net.run(3 * SECOND);
+            names
+        });
     }
 }

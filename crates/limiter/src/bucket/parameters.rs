@@ -140,6 +140,19 @@ impl Parameters {
         self.per_unit
     }
 
+    /// Whether a difference of `ticks` between two nodes is worth repairing. Slots follow the ledger
+    /// instead.
+    pub(crate) fn would_last(&self, ticks: i128) -> bool {
+        /// A difference that refills within this time is not.
+        const SOON_NS: u64 = 5_000_000_000;
+        match self.counter() {
+            Some(counter) => {
+                ticks > 0 && !counter.has_slots() && self.refill_ns(self.capacity()) > SOON_NS
+            }
+            None => ticks > self.flow(SOON_NS),
+        }
+    }
+
     /// The ticks that refill in `ns` on average, capped far above any capacity.
     pub(crate) fn flow(&self, ns: u64) -> i128 {
         self.algorithm.flow(ns).min(u128::MAX >> 32).cast_signed()

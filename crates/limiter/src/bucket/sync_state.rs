@@ -1,6 +1,7 @@
 //! The replication state that all shards share: the early flush queue, the sync thread's timing,
 //! and counters.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
@@ -8,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::larger::LargerParameters;
 use super::parameters::Parameters;
-use crate::model::{BucketId, Freshness, RoundTrip, ShareCounts, Slot, Wait};
+use crate::model::{BucketId, Freshness, RoundTrip, ShareCounts, Slot, Wait, part_of};
 
 /// The values that a member's checks and its sync thread exchange.
 #[derive(Debug)]
@@ -46,6 +47,8 @@ pub struct SyncState {
     debt_permille: AtomicU64,
     /// The deepest debt in units, for each rule that had any.
     debts: Mutex<HashMap<Slot, u64>>,
+    /// See [`Self::take_cut_parts`].
+    cut_parts: Mutex<BTreeSet<u16>>,
     pub(crate) larger: LargerParameters,
 }
 
@@ -86,6 +89,7 @@ impl SyncState {
             events: Default::default(),
             debt_permille: AtomicU64::new(0),
             debts: Mutex::default(),
+            cut_parts: Mutex::default(),
             larger: LargerParameters::default(),
         }
     }
@@ -252,6 +256,16 @@ impl SyncState {
 
     pub(crate) fn count(&self, event: SyncEvent) {
         self.events[event as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_cut_return(&self, bucket: BucketId) {
+        self.cut_parts.lock().insert(part_of(bucket.hash));
+    }
+
+    /// Takes the parts in which a peer has returned more units than a bucket counted. The usage of
+    /// such a bucket depends on the order of the batches, so another node may count less.
+    pub fn take_cut_parts(&self) -> BTreeSet<u16> {
+        std::mem::take(&mut *self.cut_parts.lock())
     }
 
     /// Updates the deepest debts with a bucket's `level`, in ticks.

@@ -5,15 +5,15 @@ use std::ops::Range;
 
 use super::handle::Replica;
 use super::history::push_row;
-use crate::bucket::{MergeSide, Parameters, PublishedUsage, ReplicatedBucket};
+use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket};
 use crate::history::sum_rows;
 use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, SaveScope, Slot, Standing, TailRow,
     VersionVector, When, part_of, segment_start,
 };
 
-/// A difference between two nodes that refills within this time is not worth repairing.
-const SOON_NS: u64 = 5_000_000_000;
+/// A return that exceeds the usage by less than the refill of this time needs no causes.
+const OVERTAKE_NS: u64 = 500_000_000;
 /// A chunk ends after it has searched this many times more buckets than it may list.
 const SEARCH_FACTOR: usize = 16;
 
@@ -227,7 +227,7 @@ impl Replica<'_> {
         let exceeds = |bucket: &ReplicatedBucket<'_>| {
             let parameters = bucket.parameters;
             let used = parameters.full() - bucket.level() - bucket.unpublished_ticks();
-            let refill = parameters.level().map_or(0, |_| parameters.flow(SOON_NS / 10));
+            let refill = parameters.level().map_or(0, |_| parameters.flow(OVERTAKE_NS));
             parameters.signed_ticks(unseen) > used + refill
         };
         unseen > 0 && self.plan.lock(now_ns, id.hash).read_replicated(id, exceeds) == Some(true)
@@ -278,15 +278,11 @@ fn counts(bucket: &ReplicatedBucket<'_>, row: &TailRow) -> bool {
         && bucket.still_counts(row.when)
 }
 
-/// Whether a difference from this bucket would last. Slots follow the ledger instead.
+/// Whether a difference from this bucket would last. A window may count more than its level shows.
 fn has_lasting_usage(bucket: &ReplicatedBucket<'_>) -> bool {
-    let parameters: &Parameters = bucket.parameters;
-    match parameters.counter() {
-        Some(counter) => {
-            !counter.has_slots() && parameters.refill_ns(parameters.capacity()) > SOON_NS
-        }
-        None => parameters.full() - bucket.level() > parameters.flow(SOON_NS),
-    }
+    let parameters = bucket.parameters;
+    let is_level = parameters.level().is_some();
+    parameters.would_last(parameters.full() - if is_level { bucket.level() } else { 0 })
 }
 
 /// Sorts buckets by shard, and removes duplicates.

@@ -20,6 +20,7 @@ const ROWS: u8 = 2;
 const CHUNK: u8 = 3;
 const TAKEN: u8 = 4;
 const END: u8 = 5;
+const LINKS: u8 = 6;
 
 const SCOPES: [ChunkScope; 3] = [ChunkScope::Lacking, ChunkScope::Lasting, ChunkScope::All];
 
@@ -60,6 +61,8 @@ pub enum MergeStep {
         /// Those that it knows by name. Each has 1 to 255 bytes.
         members: Vec<String>,
     },
+    /// The [`limiter::member_id`] of each node with which the sender now has a link.
+    Links(Vec<u64>),
 }
 
 /// A validated step, borrowed from the input.
@@ -97,6 +100,10 @@ pub fn write_merge(out: &mut Vec<u8>, now_ns: u64, step: &MergeStep) {
             append_versions(out, now_ns, changes);
         }
         MergeStep::Taken => out.push(TAKEN),
+        MergeStep::Links(ids) => {
+            out.push(LINKS);
+            out.extend(ids.iter().flat_map(|id| id.to_le_bytes()));
+        }
         MergeStep::End { size, members } => {
             out.extend([END, *size]);
             for name in members {
@@ -162,6 +169,7 @@ fn read_step(payload: &[u8], now_ns: u64) -> Option<MergeStep> {
             }
         }
         TAKEN => MergeStep::Taken,
+        LINKS => MergeStep::Links(read_rest(cursor, MEMBERS_MAX, |cursor| cursor.u64())?),
         END => {
             let size = cursor.u8().filter(|size| usize::from(*size) <= MEMBERS_MAX)?;
             let members = read_rest(cursor, MEMBERS_MAX, |cursor| {
@@ -213,6 +221,7 @@ mod tests {
                 }
             ),
             Just(MergeStep::Taken),
+            vec(any::<u64>(), 0..=MEMBERS_MAX).prop_map(MergeStep::Links),
             (0..=64_u8, vec("[a-z]{1,255}", 0..=64))
                 .prop_map(|(size, members)| MergeStep::End { size, members }),
         ]

@@ -138,7 +138,10 @@ impl ReplicatedBucket<'_> {
     pub(crate) fn receive(&mut self, delta: &Delta, sender: Sender) -> bool {
         let (parameters, reach) = (self.parameters, self.peers.group.reach);
         if sender.adds_usage {
-            self.charge_remote(parameters.signed_ticks(delta.spent), delta.when);
+            match parameters.signed_ticks(delta.spent) {
+                ticks @ ..0 => self.return_remote(-ticks, delta.when),
+                ticks => self.charge_remote(ticks, delta.when),
+            }
             self.peers.sync.note_level(self.id.slot, self.common_level(), parameters);
             if let Some(level) =
                 delta.level.filter(|_| sender.is_calm && parameters.level().is_some())
@@ -178,6 +181,15 @@ impl ReplicatedBucket<'_> {
         };
         !share.covers_unseen(parameters)
             && (shrinks_share || delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
+    }
+
+    /// Applies a peer's return. Notes the bucket if so much of it is cut off that this would last.
+    fn return_remote(&mut self, ticks: i128, when: When) {
+        let before = self.level();
+        self.charge_remote(-ticks, when);
+        if self.parameters.would_last(ticks - (self.level() - before)) {
+            self.peers.sync.note_cut_return(self.id);
+        }
     }
 
     /// Lowers a level slightly towards `theirs`, if that has been lower for long. The peer's clock
