@@ -1,5 +1,9 @@
 # docs/kubernetes.md explains the chart.
 
+# These replace the chart's name, and the whole name of the resources. Set them at the installation.
+nameOverride: ""
+fullnameOverride: ""
+
 image:
   # Required: the repository to which you pushed the image.
   repository: ""
@@ -22,8 +26,15 @@ cluster:
   # If half of the hosts or more are gone for this long, the others take over their part of each
   # limit. With "" they wait for an operator, and a long partition can admit no second limit.
   forgetIsolatedAfter: 5m
-  # The secret with ca.pem, fleet.pem and fleet.key. The default is the release's full name + "-tls".
+  # The secret with the certificate. The default is the release's full name + "-tls".
   tlsSecret: ""
+  # Opaque has ca.pem, fleet.pem and fleet.key. kubernetes.io/tls, which cert-manager writes, has
+  # ca.crt, tls.crt and tls.key, and needs `secret`.
+  tlsSecretType: Opaque
+  # The secret and its entry with the `RLNODE SECRET` block. Without a name, the block is in fleet.key.
+  secret:
+    name: ""
+    key: secret.pem
   # The DNS domain of the Kubernetes cluster.
   domain: cluster.local
 
@@ -40,11 +51,23 @@ listeners:
 ipFamily: IPv4
 
 memory:
-  # The cap of the bucket tables. Keep the memory limit at least 64 MiB above it, plus the
-  # connections' memory (docs/running.md).
+  # The cap of the bucket tables. The memory limit must be above it. Allow a quarter more, 64 MiB
+  # for the process, and the connections' memory (docs/running.md).
   max: 256MiB
   # The treatment of a new key at the cap: overflow, allow or deny.
   whenFull: overflow
+
+storage:
+  # A folder on every host that keeps long-term usage, such as /var/lib/rlnode-usage. Give each
+  # release its own. An update then leaves each host without a node for some seconds.
+  hostPath: ""
+  # An image with `chown`. It runs as root, and gives the folder to the node's user. Without it, the
+  # folder must exist and belong to the user 65532.
+  chownImage: ""
+
+# With true, OpenShift chooses the pod's user, as its profile restricted-v2 demands. With false, the
+# user is 65532. `auto` looks for OpenShift's API.
+openshift: auto
 
 # A CPU limit would pause the node, and its peers would take that for a partition.
 resources:

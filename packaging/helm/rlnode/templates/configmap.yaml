@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "rlnode.fullname" . }}
+  name: {{ include "rlnode.fullname" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rlnode.labels" . | nindent 4 }}

@@ -1,7 +1,11 @@
+{{- include "rlnode.validate" . -}}
+{{- $isOpenShift := include "rlnode.isOpenShift" . -}}
+{{- $storage := .Values.storage | default dict -}}
+{{- $secret := .Values.cluster.secret | default dict -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: {{ include "rlnode.fullname" . }}
+  name: {{ include "rlnode.fullname" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rlnode.labels" . | nindent 4 }}
@@ -9,37 +13,61 @@ spec:
   selector:
     matchLabels:
       {{- include "rlnode.selectorLabels" . | nindent 6 }}
-  # A host's new node joins and loads the usage before its old node leaves.
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
+      {{- if $storage.hostPath }}
+      # The old node locks the host's folder, so it must leave before the new one starts.
+      maxSurge: 0
+      maxUnavailable: 1
+      {{- else }}
+      # A host's new node joins and loads the usage before its old node leaves.
       maxSurge: 1
       maxUnavailable: 0
+      {{- end }}
   minReadySeconds: 10
   template:
     metadata:
       labels:
-        {{- include "rlnode.labels" . | nindent 8 }}
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "rlnode.overlay" (list (include "rlnode.labels" . | fromYaml) .Values.podLabels) | nindent 8 }}
       annotations:
         # The checksum leaves out `config`, so that a changed limit replaces no pod.
-        checksum/startup-config: {{ include "rlnode.startupConfig" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $checksum := dict "checksum/startup-config" (include "rlnode.startupConfig" . | sha256sum) }}
+        {{- include "rlnode.overlay" (list $checksum .Values.podAnnotations) | nindent 8 }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 15
       securityContext:
         runAsNonRoot: true
+        {{- if not $isOpenShift }}
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        {{- end }}
         seccompProfile:
           type: RuntimeDefault
+      {{- if and $storage.hostPath $storage.chownImage }}
+      # The kubelet creates a host's folder for root, and does not apply `fsGroup` to it.
+      initContainers:
+        - name: chown
+          image: {{ quote $storage.chownImage }}
+          command: [chown, "65532:65532", /var/lib/rlnode-host]
+          securityContext:
+            runAsNonRoot: false
+            runAsUser: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [CHOWN]
+          {{- with .Values.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          volumeMounts:
+            - { name: storage, mountPath: /var/lib/rlnode-host }
+      {{- end }}
       containers:
         - name: rlnode
           image: "{{ required "set image.repository to the repository to which you pushed the image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -76,6 +104,10 @@ spec:
             preStop:
               sleep: { seconds: 5 }
           securityContext:
+            {{- if $isOpenShift }}
+            # This is OpenShift's usual group. It can read the key even if the pod gets no `fsGroup`.
+            runAsGroup: 0
+            {{- end }}
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities:
@@ -90,10 +122,16 @@ spec:
             - { name: tls, mountPath: /etc/rlnode-tls, readOnly: true }
             - { name: sockets, mountPath: /run/rlnode }
             - { name: state, mountPath: /var/lib/rlnode }
+            {{- if $secret.name }}
+            - { name: cluster-secret, mountPath: /etc/rlnode-secret, readOnly: true }
+            {{- end }}
+            {{- if $storage.hostPath }}
+            - { name: storage, mountPath: /var/lib/rlnode-host }
+            {{- end }}
       volumes:
         - name: config
           configMap:
-            name: {{ include "rlnode.fullname" . }}
+            name: {{ include "rlnode.fullname" . | quote }}
         - name: tls
           secret:
             secretName: {{ .Values.cluster.tlsSecret | default (printf "%s-tls" (include "rlnode.fullname" .)) | quote }}
@@ -103,6 +141,21 @@ spec:
           emptyDir: { medium: Memory }
         - name: state
           emptyDir: {}
+        {{- if $secret.name }}
+        - name: cluster-secret
+          secret:
+            secretName: {{ quote $secret.name }}
+            items:
+              - { key: {{ $secret.key | default "secret.pem" | quote }}, path: secret.pem }
+            defaultMode: 288
+        {{- end }}
+        {{- if $storage.hostPath }}
+        - name: storage
+          hostPath:
+            path: {{ quote $storage.hostPath }}
+            # The node could not write to a folder that the kubelet has created for root.
+            type: {{ empty $storage.chownImage | ternary "Directory" "DirectoryOrCreate" }}
+        {{- end }}
       {{- range $field := list "imagePullSecrets" "priorityClassName" "nodeSelector" "affinity" "tolerations" }}
       {{- with get $.Values $field }}
       {{- dict $field . | toYaml | nindent 6 }}

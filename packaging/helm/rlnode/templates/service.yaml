@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "rlnode.fullname" . }}
+  name: {{ include "rlnode.fullname" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rlnode.labels" . | nindent 4 }}
