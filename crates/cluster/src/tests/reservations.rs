@@ -219,3 +219,30 @@ fn a_second_keeper_that_leaves_during_the_partition_refunds_no_commit() {
         });
     }
 }
+
+/// Both sides learn of the overruled change, forget each other again, and correct it.
+#[test]
+fn a_link_that_flaps_makes_no_correction_count_twice() {
+    assert_counts_once(|net, _| {
+        net.reconnect();
+        net.run(700 * MS);
+        ["a", "b"].into_iter().for_each(|name| net.partition(name, "c"));
+        net.run(12 * SECOND);
+        &ALL
+    });
+}
+
+/// The old keeper's record arrives before the transfer of the majority's ledger has reached its copy.
+#[test]
+fn a_busy_majority_refunds_no_commit() {
+    let mut net = split_keeper(&quotas()[0], 6, &["c"]);
+    for key in 0..20_000_u32 {
+        let id = reserve(&mut net, "a", &key.to_le_bytes());
+        release(&mut net, "a", id);
+        net.run(u64::from(key % 500 == 0) * 100 * MS);
+    }
+    stop(&mut net, "b");
+    net.reconnect();
+    net.run(8 * SECOND);
+    assert_eq!(["a", "c"].map(|name| net.remaining(name)), [74; 2]);
+}

@@ -47,24 +47,28 @@ impl<'a> Bookkeeper<'a> {
         true
     }
 
-    /// Takes back the amendments that the booking of `record` has overruled. Slots need none,
-    /// because they follow the records.
-    pub(super) fn undo_overruled(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
-        let ReservationRecord { booking, amendments, .. } = record;
-        for amendment in amendments.iter_mut().filter(|it| it.is_overruled_by(booking)) {
-            amendment.is_undone = true;
-            for (rule, hold) in self.with_rules(std::slice::from_mut(&mut amendment.hold)) {
+    /// Makes the changes of all keepers of `record` count as its booking says. Slots need no
+    /// correction, because they follow the records.
+    pub(super) fn correct(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        while let Some((mut correction, author)) = record.due_correction().zip(ledger.member) {
+            for (rule, hold) in self.with_rules(std::slice::from_mut(&mut correction.hold)) {
                 if hold.is_charged {
-                    let change = HoldChange { returned: hold.granted, debited: 0 };
-                    self.change(ledger, (rule, hold), change);
-                } else {
                     let id = BucketId { slot: rule.slot(), hash: hold.hash };
                     let units = i64::try_from(hold.granted).unwrap_or(i64::MAX);
                     ledger.feeds.add_bucket(id);
                     self.plan.lock(self.now_ns, id.hash).with_room(id, units, |bucket| {
                         bucket.charge_again(hold.granted, hold.when);
                     });
+                } else {
+                    let change = HoldChange { returned: hold.granted, debited: 0 };
+                    self.change(ledger, (rule, hold), change);
                 }
+            }
+            let known = record.amendments.len();
+            record.add_amendment(Amendment { author, ..correction });
+            if record.amendments.len() == known {
+                // Only a peer's malformed steps can take the place of this one.
+                return;
             }
         }
     }
@@ -205,6 +209,7 @@ fn note_changes(ledger: &LedgerTable, record: &mut ReservationRecord, changes: V
     if !is_settlement {
         record.booking.returner = keeper;
     }
-    let amendment = |hold| Amendment { keeper, is_settlement, is_undone: false, hold };
-    record.amend(changes.into_iter().map(amendment).collect());
+    for hold in changes {
+        record.add_amendment(Amendment { keeper, is_settlement, step: 0, author: keeper, hold });
+    }
 }

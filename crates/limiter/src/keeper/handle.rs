@@ -191,8 +191,8 @@ impl LedgerHandle<'_> {
     }
 
     /// Makes this process the keeper of those `ids` that are still in its [`Self::inheritance`], and
-    /// applies what is due for them. Only here are amendments undone, because a booking that has yet
-    /// to arrive may overrule other ones.
+    /// applies what is due for them. Only here are changes corrected, because the other keeper may
+    /// be at work until all members have met.
     pub fn adopt(self, now_ns: u64, peers: &[u64], ids: &[ReservationId]) {
         let plan = self.0.pin();
         let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };
@@ -202,15 +202,12 @@ impl LedgerHandle<'_> {
             if ledger.find(*id).is_some_and(|entry| is_inherited(entry, me, peers))
                 && let Some(mut entry) = ledger.take(now_ns, *id)
             {
-                let is_member = ledger.member.is_some();
-                if is_member {
-                    keeper.undo_overruled(&mut ledger, &mut entry.record);
-                }
+                keeper.correct(&mut ledger, &mut entry.record);
                 if lacks_keeper(&entry) {
                     (entry.record.booking.keeper, entry.is_kept) = (me, true);
                     ledger.counts.adopted += 1;
                     // A standalone node's previous process may still send a newer revision.
-                    if is_member {
+                    if ledger.member.is_some() {
                         entry.record.booking.count_takeover();
                     }
                 }
@@ -254,7 +251,10 @@ fn merged(
     let is_outdated =
         record.booking.stage != BookingStage::Unseen && record.progress() < entry.record.progress();
     let (closing, version) = (record.closing.clone(), record.expiry.version);
+    let amendments = record.amendments.len();
     let has_changed = entry.record.merge(record);
+    // The sender may be the keeper, which corrects the amendments of all others.
+    let is_outdated = is_outdated || (has_changed && amendments < entry.record.amendments.len());
     // A change moves the entry, perhaps behind a scan that had yet to pass on its settlement.
     let has_settlement = entry.record.booking.stage != BookingStage::Settled
         && (entry.record.closing != closing || entry.record.expiry.version > version);
@@ -267,9 +267,10 @@ fn merged(
     Some((entry, change))
 }
 
-/// Whether `entry` needs a takeover or an undoing, and no peer is its keeper.
+/// Whether `entry` needs a takeover or a correction, and no peer is its keeper.
 fn is_orphan(entry: &LedgerEntry, is_peer: impl Fn(u64) -> bool) -> bool {
-    (lacks_keeper(entry) || entry.record.has_overruled()) && !is_peer(entry.record.booking.keeper)
+    (lacks_keeper(entry) || entry.record.due_correction().is_some())
+        && !is_peer(entry.record.booking.keeper)
 }
 
 /// Whether `entry` is yet to be settled, and this process does not keep it.

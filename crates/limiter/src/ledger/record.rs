@@ -143,25 +143,40 @@ impl ReservationRecord {
         theirs > mine || has_newer_expiry || has_better_closing || is_amended
     }
 
-    /// Adds the amendments `new`, or what they say about known ones. Returns whether that is news.
-    pub(crate) fn amend(&mut self, new: Vec<Amendment>) -> bool {
+    /// Adds the amendments `new`. Returns whether any was unknown.
+    fn amend(&mut self, new: Vec<Amendment>) -> bool {
         if new.is_empty() {
             return false;
         }
         let mut all = [&self.amendments[..], &new].concat();
         all.sort_by_key(Amendment::key);
-        all.dedup_by(|copy, kept| {
-            let is_same = copy.key() == kept.key();
-            kept.is_undone |= is_same && copy.is_undone;
-            is_same
-        });
+        all.dedup_by_key(|it| it.key());
         all.truncate(AMENDMENTS_MAX);
         std::mem::replace(&mut self.amendments, all.into()) != self.amendments
     }
 
-    /// Whether some amendment has yet to be undone.
-    pub(crate) fn has_overruled(&self) -> bool {
-        self.amendments.iter().any(|it| it.is_overruled_by(&self.booking))
+    /// Adds an amendment that this node has applied, as the next step of its change.
+    pub(crate) fn add_amendment(&mut self, amendment: Amendment) {
+        let known = self.amendments.iter().filter(|it| it.change() == amendment.change()).count();
+        self.amend(vec![Amendment { step: u8::try_from(known).unwrap_or(u8::MAX), ..amendment }]);
+    }
+
+    /// Returns a step that makes some change count as the booking says: once, or not at all if it is
+    /// overruled. Its author and its number are yet to be set.
+    pub(crate) fn due_correction(&self) -> Option<Amendment> {
+        if self.amendments.len() >= AMENDMENTS_MAX {
+            return None;
+        }
+        self.amendments.chunk_by(|a, b| a.change() == b.change()).find_map(|steps| {
+            let (change, booking) = (&steps[0], &self.booking);
+            let winner = if change.is_settlement { booking.keeper } else { booking.returner };
+            let made =
+                steps.iter().filter(|it| it.hold.is_charged == change.hold.is_charged).count();
+            let wanted = steps.len() - made + usize::from(change.keeper == winner);
+            let is_charged = change.hold.is_charged == (made < wanted);
+            let hold = BucketHold { is_charged, ..change.hold.clone() };
+            (made != wanted).then(|| Amendment { hold, ..change.clone() })
+        })
     }
 
     /// Orders the bookings of one reservation.

@@ -230,7 +230,8 @@ impl LedgerTable {
             if !holds.iter().all(&counts) {
                 *holds = std::mem::take(holds).into_iter().filter(&counts).collect();
             }
-            record.amendments.iter_mut().for_each(|it| it.is_undone |= !counts(&it.hold));
+            let amendments = std::mem::take(&mut record.amendments).into_iter();
+            record.amendments = amendments.filter(|it| counts(&it.hold)).collect();
         }
     }
 

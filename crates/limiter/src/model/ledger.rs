@@ -10,7 +10,7 @@ use super::reservation::ReservationId;
 /// A reservation settles at most this many buckets, which bounds the size of its record. Any others
 /// keep the estimate, as after a check.
 pub const HOLDS_MAX: usize = 256;
-/// A record has at most this many amendments. Any other change stays if its keeper is overruled.
+/// A record has at most this many amendments. Its changes then stay as they are.
 pub const AMENDMENTS_MAX: usize = 256;
 
 /// All that a node knows about one reservation.
@@ -35,32 +35,34 @@ impl ReservationRecord {
     }
 }
 
-/// Units that a keeper has returned or debited in one bucket.
+/// Units that a keeper has returned or debited in one bucket, or a correction of that change.
 ///
 /// A partition that outlasts the keeper's membership gives a reservation two keepers. One booking
-/// wins, and its keeper undoes the amendments of the other.
+/// wins, and its keeper corrects the changes of the other. A correction is an amendment too, so one
+/// that two nodes have made is corrected in turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amendment {
-    /// The [`crate::member_id`] of the keeper that made it.
+    /// The [`crate::member_id`] of the keeper that made the change.
     pub keeper: u64,
-    /// Whether it belongs to a settlement. Otherwise it belongs to an expiry.
+    /// Whether the change belongs to a settlement. Otherwise it belongs to an expiry.
     pub is_settlement: bool,
-    /// Whether it was overruled, and a keeper has taken it back.
-    pub is_undone: bool,
-    /// The bucket, the units and their time. They are charged if the keeper has debited them.
+    /// How many amendments of that change its author knew. It is 0 for the change itself.
+    pub step: u8,
+    /// The member that has applied this amendment.
+    pub author: u64,
+    /// The bucket, the units and their time. They are charged if the author has debited them.
     pub hold: BucketHold,
 }
 
 impl Amendment {
-    /// What all copies of this amendment share.
-    pub(crate) fn key(&self) -> (u64, bool, u64) {
+    /// What a change shares with its corrections.
+    pub(crate) fn change(&self) -> (u64, bool, u64) {
         (self.keeper, self.is_settlement, self.hold.hash)
     }
 
-    /// Whether it still counts in its bucket, although `booking` does not include it.
-    pub(crate) fn is_overruled_by(&self, booking: &Booking) -> bool {
-        let winner = if self.is_settlement { booking.keeper } else { booking.returner };
-        !self.is_undone && self.keeper != winner
+    /// What all copies of this amendment share.
+    pub(crate) fn key(&self) -> ((u64, bool, u64), u8, u64) {
+        (self.change(), self.step, self.author)
     }
 }
 

@@ -38,9 +38,6 @@ const AT_TIME: u8 = 2;
 const IS_CHARGED: u8 = 4;
 const HAS_TERMS: u8 = 8;
 
-const IS_SETTLEMENT: u8 = 1;
-const IS_UNDONE: u8 = 2;
-
 /// Why a frame of reservations is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LedgerStep {
@@ -109,13 +106,9 @@ pub fn write_ledger_step(
     written
 }
 
-/// An upper bound on the size of an entry. A hold has at most 77 bytes, and an amendment 9 more.
+/// An upper bound on the size of an entry. A hold has at most 77 bytes, and an amendment 18 more.
 fn bytes_max(record: &ReservationRecord) -> usize {
-    160 + 77 * record.booking.holds.len() + 86 * record.amendments.len()
-}
-
-fn flag(is_set: bool, flag: u8) -> u8 {
-    if is_set { flag } else { 0 }
+    160 + 77 * record.booking.holds.len() + 95 * record.amendments.len()
 }
 
 fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
@@ -144,9 +137,9 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
     if booking.returner != 0 || !amendments.is_empty() {
         out.extend_from_slice(&booking.returner.to_le_bytes());
         varint::append(out, amendments.len() as u64);
-        for Amendment { keeper, is_settlement, is_undone, hold } in amendments {
-            out.push(flag(*is_settlement, IS_SETTLEMENT) | flag(*is_undone, IS_UNDONE));
-            out.extend_from_slice(&keeper.to_le_bytes());
+        for Amendment { keeper, is_settlement, step, author, hold } in amendments {
+            out.extend([u8::from(*is_settlement), *step]);
+            out.extend([keeper, author].into_iter().flat_map(|member| member.to_le_bytes()));
             append_hold(out, now_ns, hold);
         }
     }
@@ -154,6 +147,7 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
 
 fn append_hold(out: &mut Vec<u8>, now_ns: u64, hold: &BucketHold) {
     let when = if hold.overflow_weight == 0 { hold.when } else { When::Untimed };
+    let flag = |is_set, flag| if is_set { flag } else { 0 };
     out.push(
         flag(matches!(when, When::Window { .. }), IN_WINDOW)
             | flag(matches!(when, When::At { .. }), AT_TIME)
@@ -227,9 +221,9 @@ fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
 }
 
 fn read_amendment(entry: &mut ByteReader<'_>) -> Option<Amendment> {
-    let flags = entry.u8().filter(|flags| *flags < 2 * IS_UNDONE)?;
-    let (is_settlement, is_undone) = (flags & IS_SETTLEMENT != 0, flags & IS_UNDONE != 0);
-    Some(Amendment { keeper: entry.u64()?, is_settlement, is_undone, hold: read_hold(entry)? })
+    let (is_settlement, step) = (entry.u8().filter(|it| *it <= 1)? == 1, entry.u8()?);
+    let (keeper, author) = (entry.u64()?, entry.u64()?);
+    Some(Amendment { keeper, is_settlement, step, author, hold: read_hold(entry)? })
 }
 
 fn read_hold(entry: &mut ByteReader<'_>) -> Option<BucketHold> {

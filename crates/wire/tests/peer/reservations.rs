@@ -64,7 +64,7 @@ fn amendments_are_dated_like_holds_and_bounded() {
         let mut record = record(now_ns);
         let hold = record.booking.holds[1].clone();
         record.amendments =
-            vec![Amendment { keeper: 9, is_settlement: false, is_undone: true, hold }; count]
+            vec![Amendment { keeper: 9, is_settlement: false, step: 1, author: 7, hold }; count]
                 .into();
         [record]
     };
@@ -84,7 +84,7 @@ fn the_largest_records_fill_several_frames() {
         ..largest.booking.holds[0].clone()
     };
     largest.booking.holds = vec![hold.clone(); HOLDS_MAX].into();
-    let amendment = Amendment { keeper: 7, is_settlement: true, is_undone: false, hold };
+    let amendment = Amendment { keeper: 7, is_settlement: true, step: 0, author: 7, hold };
     largest.amendments = vec![amendment; AMENDMENTS_MAX].into();
     largest.closing = Some(Closing::Commit([(1, u64::MAX); 4].into()));
     let records = vec![largest; 20];
