@@ -206,7 +206,15 @@ impl LifeDriver {
                 .map_or(0, |it| signed * i64::from(it.verdict.allowed)),
         };
         if units != 0 {
+            let may_be_full = self.oracle.least_at(node, key) <= 0;
             self.oracle.answered(now_ns, (node, key), units);
+            let is_level = matches!(
+                ALGORITHMS[key % ALGORITHMS.len()],
+                SimAlgorithm::TokenBucket | SimAlgorithm::LeakyBucket
+            );
+            if units == -1 && is_level && may_be_full {
+                self.oracle.rounded_up(key);
+            }
             self.tally.returns += u64::from(units < 0);
             self.simulation.record.narrate(now_ns, node, || format!("key {key}: {units:+}"));
         }

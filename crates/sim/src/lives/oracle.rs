@@ -1,10 +1,11 @@
 //! Knows the right usage of each key, from the answers and the faults. It never reads a node.
 //!
-//! The right usage is the sum of all answers. It becomes a range in three cases:
+//! The right usage is the sum of all answers. It becomes a range in four cases:
 //!
 //! - Every node that surely had an answer has lost its state.
 //! - Two returns overlap, so that both may cancel the same usage.
 //! - A merge forks, while some node may lack an answer.
+//! - A level returns one unit, although it may have been full: it rounds any fraction up.
 
 use std::ops::RangeInclusive;
 
@@ -44,6 +45,11 @@ impl UsageOracle {
         }
         let held_ns = (0..self.nodes).map(|it| (it == node).then_some(now_ns)).collect();
         self.keys[key].push(CountedAnswer { units, held_ns, is_in_doubt });
+    }
+
+    /// Records that the last return of `key` may have cancelled only a fraction of a unit.
+    pub(super) fn rounded_up(&mut self, key: usize) {
+        self.keys[key].last_mut().expect("the key has an answer").is_in_doubt = true;
     }
 
     /// Returns whether `node` surely has every return of `key`.
