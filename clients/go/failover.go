@@ -1,0 +1,107 @@
+package rlnode
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// This file chooses the node for a frame, as docs/clients.md specifies under "Fail-over".
+
+// A route is one address of a client.
+type route struct {
+	dialer   dialer
+	health   health
+	isPadded atomic.Bool
+}
+
+// probe spends nothing, whatever the limits are.
+var probe = Request{Key: "-", Costs: []Cost{{Amount: 0}}}
+
+// deliver offers a frame to each address in turn, until a node may have spent it. Without a silence
+// and an error, the frame has its records. The error is a frameError or that of ctx.
+func (c *Client) deliver(ctx context.Context, f *frame) (Silence, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
+	silence := SilenceUnreachable
+	for _, r := range c.routes {
+		var err error
+		if !r.health.isUp() {
+			if r.health.skips(time.Now(), c.hasRouteUp()) {
+				continue
+			}
+			if silence, err = c.test(ctx, r, f); err != nil {
+				return "", err
+			} else if silence != "" {
+				continue
+			}
+		}
+		silence, err = c.send(ctx, r, f)
+		if silence == "" || silence.MayHaveSpent() || f.left == 0 {
+			return silence, err
+		}
+	}
+	return silence, nil
+}
+
+func (c *Client) hasRouteUp() bool {
+	return slices.ContainsFunc(c.routes, func(r *route) bool { return r.health.isUp() })
+}
+
+// test peeks at a down address, with half of the time that a frame has left. It returns no silence
+// if the frame should go there.
+func (c *Client) test(ctx context.Context, r *route, f *frame) (Silence, error) {
+	if len(c.routes) == 1 {
+		return "", nil
+	}
+	peek := newFrame(f.left / 2)
+	defer peek.free()
+	peek.addCheck(OpPeek, &probe, 0)
+
+	// If this process stalls during the test, the frame still keeps its own half of the time.
+	f.left -= peek.left
+	r.health.setTestedUntil(time.Now().Add(peek.left))
+	// A node that rejects the peek has answered too.
+	silence, _ := c.send(ctx, r, peek)
+	r.health.setTestedUntil(time.Time{})
+	f.left += peek.left
+
+	if silence.MayHaveSpent() {
+		// The cause describes the frame, which has not left this process.
+		silence = SilenceUnreachable
+	}
+	return silence, ctx.Err()
+}
+
+// send exchanges a frame with one node, and records the health of that node.
+func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) {
+	isPadded, epoch, id := r.isPadded.Load(), r.health.currentEpoch(), c.lastID.Add(1)
+	started := time.Now()
+	silence, err := r.dialer.exchange(ctx, f, id, f.seal(id, c.boundMicros, isPadded), started.Add(f.left))
+	if err != nil {
+		return "", err
+	}
+	f.left = max(f.left-time.Since(started), 0)
+	if silence == "" {
+		silence, err = f.decode(&c.names)
+	}
+
+	if silence != "" {
+		// The only node stays in use while it is merely slow or starting.
+		backsOff := len(c.routes) > 1 || silence == SilenceUnreachable || silence == SilenceLost
+		if r.health.handleSilence(epoch, time.Now(), backsOff) {
+			c.logger.Warn("rlnode: an address is down", "address", r.dialer.address.target, "cause", silence)
+		}
+		return silence, nil
+	}
+	if r.health.handleAnswer() {
+		c.logger.Info("rlnode: an address is up again", "address", r.dialer.address.target)
+	}
+	if rejection, ok := err.(frameError); ok && rejection.code == errorTooShort && !isPadded {
+		r.isPadded.Store(true)
+		return c.send(ctx, r, f)
+	}
+	return "", err
+}

@@ -1,0 +1,126 @@
+package rlnode
+
+import (
+	"sync"
+	"time"
+)
+
+// A frame is one request with its reply. A pool keeps the buffers, the channel and the timer, so
+// that a check allocates nothing.
+type frame struct {
+	// request has room for the header, and then the records.
+	request []byte
+	count   int
+	// replyBytes is the size of the longest reply that padding makes room for.
+	replyBytes int
+	// op is the operation of a frame with one reserve or settlement, and 0 for checks.
+	op byte
+	// costCount is the number of amounts that the grant of a reserve must have.
+	costCount int
+	// left is the rest of the time-out, which all addresses share.
+	left time.Duration
+
+	// While the frame is pending on a link, the link's lock guards these fields. The link sets
+	// reply or silence, and then signals done.
+	extension time.Duration
+	reply     []byte
+	silence   Silence
+
+	done    chan struct{}
+	timer   *time.Timer
+	records []record
+}
+
+var frames = sync.Pool{New: func() any {
+	return &frame{
+		request: make([]byte, headerBytes, 256),
+		done:    make(chan struct{}, 1),
+		timer:   time.NewTimer(Never),
+	}
+}}
+
+func newFrame(timeout time.Duration) *frame {
+	f := frames.Get().(*frame)
+	f.request, f.count, f.replyBytes = f.request[:headerBytes], 0, headerBytes
+	f.op, f.left = 0, timeout
+	return f
+}
+
+// free recycles a frame that is pending on no link.
+func (f *frame) free() {
+	f.timer.Stop()
+	frames.Put(f)
+}
+
+// fits reports whether the frame has room for another record. The first may displace the trailer.
+func (f *frame) fits(recordBytes int) bool {
+	return f.count == 0 || f.count < recordsMax && len(f.request)+recordBytes+trailerBytes <= frameBytesMax
+}
+
+func (f *frame) addCheck(op Op, r *Request, maxWaitMicros uint32) {
+	f.request = appendCheck(f.request, op, r, maxWaitMicros)
+	f.count++
+	f.replyBytes += answerRoom(r)
+}
+
+func (f *frame) setReserve(r *Request, options *ReserveOptions, maxWaitMicros uint32) {
+	f.request = appendReserve(f.request, r, options, maxWaitMicros)
+	f.count, f.op, f.costCount = 1, wireReserve, len(r.Costs)
+	f.replyBytes += answerRoom(r) + grantBytesMax
+}
+
+func (f *frame) setSettlement(s *settlement) {
+	f.request = appendSettlement(f.request, s)
+	f.count, f.op = 1, s.op
+	f.replyBytes += answerBytesMax
+}
+
+// seal returns the bytes to send. It can be called again, for another node.
+func (f *frame) seal(id uint64, boundMicros uint32, isPadded bool) []byte {
+	b := appendTrailer(f.request, boundMicros)
+	if isPadded {
+		size := f.replyBytes
+		if boundMicros == waitDefault {
+			size += noticeBytes
+		}
+		b = appendPadding(b, size)
+	}
+	putHeader(b, id, f.count)
+	// This keeps a buffer that has grown.
+	f.request = b[:len(f.request)]
+	return b
+}
+
+// decode fills records from the reply. It recognises the replies that count as silence, and returns
+// a frameError for any other rejection.
+func (f *frame) decode(names *nameTable) (Silence, error) {
+	var err error
+	f.records, err = decodeReply(f.records[:0], f.reply, names)
+	if rejection, ok := err.(frameError); ok {
+		if rejection.code == errorOverloaded {
+			return SilenceOverloaded, nil
+		}
+		return "", err
+	}
+	if err != nil || len(f.records) != f.count || !f.matches(&f.records[0]) {
+		return SilenceGarbled, nil
+	}
+	for i := range f.records {
+		if f.records[i].status != statusStarting {
+			return "", nil
+		}
+	}
+	return SilenceStarting, nil
+}
+
+// matches reports whether a record has the fields that the operation of the frame needs.
+func (f *frame) matches(r *record) bool {
+	switch {
+	case f.op == 0 || r.status != 0:
+		return true
+	case f.op == wireReserve:
+		return !r.answer.Allowed || r.flags&flagGrant != 0 && len(r.granted) == f.costCount
+	default:
+		return r.flags&flagSettled != 0
+	}
+}

@@ -1,0 +1,48 @@
+package httplimit
+
+import (
+	"net/http"
+	"strconv"
+	"strings"
+
+	"rlnode"
+)
+
+const (
+	headerLimit     = "X-Ratelimit-Limit"
+	headerRemaining = "X-Ratelimit-Remaining"
+	headerReset     = "X-Ratelimit-Reset"
+)
+
+// addLimitHeaders adds the rate limit headers. Only a node's answer from a limit with a capacity has any.
+func addLimitHeaders(header http.Header, answer *rlnode.Answer) {
+	if answer.Silence != "" || answer.Limit == rlnode.Unlimited {
+		return
+	}
+	// The three values describe one limit, so they must not mix with those of another.
+	if !hasOwnLimit(header) {
+		header.Set(headerLimit, strconv.FormatUint(answer.Limit, 10))
+		header.Set(headerRemaining, strconv.FormatUint(answer.Remaining, 10))
+		if !answer.ResetAt.IsZero() {
+			header.Set(headerReset, strconv.FormatInt((answer.ResetAt.UnixMilli()+999)/1000, 10))
+		}
+	}
+	// These are lists, which may have the limits of several servers.
+	if value := answer.Headers.RateLimit; value != "" {
+		header.Add("Ratelimit", value)
+	}
+	if value := answer.Headers.RateLimitPolicy; value != "" {
+		header.Add("Ratelimit-Policy", value)
+	}
+}
+
+// hasOwnLimit also finds the keys that an application has put into the map in its own spelling.
+func hasOwnLimit(header http.Header) bool {
+	for name := range header {
+		if strings.EqualFold(name, headerLimit) || strings.EqualFold(name, headerRemaining) ||
+			strings.EqualFold(name, headerReset) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,40 @@
+package httplimit
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"rlnode"
+)
+
+// warningInterval keeps an outage visible in the log without flooding it.
+const warningInterval = 10 * time.Second
+
+// warn reports that the policy has decided a request.
+func (m *middleware) warn(ctx context.Context, cause rlnode.Silence, now time.Time) {
+	if requests := m.silences.add(now); requests > 0 {
+		m.options.Logger.WarnContext(ctx, "rlnode: the node does not answer, so the policy decides",
+			"cause", cause, "requests", requests)
+	}
+}
+
+// A silenceCounter counts the requests that the policy has decided since the last warning.
+type silenceCounter struct {
+	mu       sync.Mutex
+	requests int
+	warnAt   time.Time
+}
+
+// add counts a request. If a warning is due, it returns the count and starts again. Otherwise it returns 0.
+func (c *silenceCounter) add(now time.Time) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.requests++
+	if now.Before(c.warnAt) {
+		return 0
+	}
+	requests := c.requests
+	c.requests, c.warnAt = 0, now.Add(warningInterval)
+	return requests
+}

@@ -1,0 +1,65 @@
+package rlnode
+
+import "time"
+
+// A Policy answers requests while no node does. Its zero value is [Allow].
+type Policy struct {
+	kind   policyKind
+	count  int64
+	period time.Duration
+}
+
+type policyKind uint8
+
+const (
+	policyAllow policyKind = iota
+	policyDeny
+	policyLocal
+)
+
+// LocalLimitName is the [Verdict.LimitName] in the answers of [CountLocally].
+const LocalLimitName = "local"
+
+// Allow lets every request pass.
+func Allow() Policy { return Policy{kind: policyAllow} }
+
+// Deny denies every request, with a retry after one second.
+func Deny() Policy { return Policy{kind: policyDeny} }
+
+// CountLocally admits count requests per key and period, as a token bucket with a burst of count.
+// Each client counts on its own, and only while no node answers.
+//
+// [New] accepts a count from 1 to 2^60, and a period from 1 ms to 366 days.
+func CountLocally(count int64, period time.Duration) Policy {
+	return Policy{kind: policyLocal, count: count, period: period}
+}
+
+// Fallback answers a check by the client's [Policy] without asking a node, with the cause
+// [SilenceOverloaded]. Use it after [ErrBusy].
+func (c *Client) Fallback(request Request) (Answer, error) {
+	if _, err := validateCheck(OpCheck, &request); err != nil {
+		return Answer{}, err
+	}
+	return c.fallBack(OpCheck, &request, SilenceOverloaded), nil
+}
+
+// fallBack answers a valid request by the policy.
+func (c *Client) fallBack(op Op, r *Request, silence Silence) Answer {
+	answer := Answer{Verdict: Verdict{Limit: Unlimited, Remaining: Unlimited}, Silence: silence}
+	switch c.policy {
+	case policyAllow:
+		answer.Allowed = true
+	case policyDeny:
+		answer.RetryAfter = time.Second
+	case policyLocal:
+		cost, ok := amountOf(r.Costs, unitRequests)
+		if !ok {
+			cost = 1
+		}
+		answer.Verdict = c.local.decide(op, r.Key, cost, time.Now())
+		if r.Details {
+			answer.Details = []Detail{{Verdict: answer.Verdict}}
+		}
+	}
+	return answer
+}
