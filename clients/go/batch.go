@@ -58,6 +58,7 @@ func (c *Client) callFrame(ctx context.Context, calls []Call, silence Silence) (
 	for i := range calls {
 		switch call := &calls[i]; {
 		case call.Err != nil:
+			// The call is invalid, so the frame has no record for it.
 		case err != nil:
 			call.Err = err
 		default:

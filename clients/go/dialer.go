@@ -43,7 +43,9 @@ type lookup struct {
 }
 
 // exchange sends a request once, and waits for the reply with its id. It returns only the error of ctx.
-func (d *dialer) exchange(ctx context.Context, f *frame, id uint64, request []byte, deadline time.Time) (Silence, error) {
+func (d *dialer) exchange(
+	ctx context.Context, f *frame, id uint64, request []byte, deadline time.Time,
+) (Silence, error) {
 	// An open link may have broken since its last use. It then sends nothing, and a new one may.
 	for range 2 {
 		l := d.connect(ctx, deadline)

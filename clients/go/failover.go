@@ -34,7 +34,8 @@ func (c *Client) deliver(ctx context.Context, f *frame) (Silence, error) {
 			}
 			if silence, err = c.test(ctx, r, f); err != nil {
 				return "", err
-			} else if silence != "" {
+			}
+			if silence != "" {
 				continue
 			}
 		}

@@ -16,8 +16,10 @@ const (
 	// abandonedMax bounds the reserves whose late grants a link recognises. At the bound it forgets
 	// the oldest, whose grant then expires by itself.
 	abandonedMax = 1024
-	// writePatience is how often a write to a full socket looks at its context.
-	writePatience = 10 * time.Millisecond
+	// A write to a full socket looks at its context after writeWaitMax. It gets writeWaitMin even
+	// after its time-out, because a connection does not try a write whose deadline has passed.
+	writeWaitMin = time.Millisecond
+	writeWaitMax = 10 * time.Millisecond
 	// A time-out that is noticed stallMin late shows that this process has stalled. The reply may
 	// then be in the socket, so the frame waits stallGrace more for the link to read it.
 	stallMin   = 2 * time.Millisecond
@@ -117,6 +119,7 @@ func (l *link) send(ctx context.Context, f *frame, id uint64, request []byte, de
 	}
 	switch isFull := errors.Is(err, os.ErrDeadlineExceeded); {
 	case isFull && written == 0:
+		// The link is intact, and its node may read again.
 	case !isFull && l.network == networkUDP:
 		// This write has consumed the report of a closed port, which concerns the pending frames.
 		l.close(SilenceLost)
@@ -129,7 +132,9 @@ func (l *link) send(ctx context.Context, f *frame, id uint64, request []byte, de
 
 func (l *link) write(ctx context.Context, b []byte, deadline time.Time) (written int, err error) {
 	for {
-		if err := l.conn.SetWriteDeadline(time.Now().Add(writePatience)); err != nil {
+		now := time.Now()
+		wait := min(max(deadline.Sub(now), writeWaitMin), writeWaitMax)
+		if err := l.conn.SetWriteDeadline(now.Add(wait)); err != nil {
 			return written, err
 		}
 		n, err := l.conn.Write(b[written:])
@@ -140,6 +145,7 @@ func (l *link) write(ctx context.Context, b []byte, deadline time.Time) (written
 	}
 }
 
+// await waits until a pending frame is done, or else abandons it.
 func (l *link) await(ctx context.Context, f *frame, id uint64, deadline time.Time) (Silence, error) {
 	hadGrace := false
 	for wait := time.Until(deadline); ; {
@@ -156,7 +162,8 @@ func (l *link) await(ctx context.Context, f *frame, id uint64, deadline time.Tim
 				continue
 			}
 			if wait < -stallMin && !hadGrace {
-				hadGrace, deadline, wait = true, deadline.Add(stallGrace-wait), stallGrace
+				deadline = deadline.Add(stallGrace - wait)
+				wait, hadGrace = stallGrace, true
 				continue
 			}
 			if l.abandon(id) {

@@ -95,7 +95,6 @@ func (c *check) ask(ctx context.Context, client *rlnode.Client) (rlnode.Answer, 
 		}
 		// After a silence, each further reading would cost a time-out, and count in a local limit.
 		if err != nil || !answer.Allowed || answer.Silence != "" {
-			answer.Delay = max(answer.Delay, first.Delay)
 			return answer, err
 		}
 		if i == 0 {

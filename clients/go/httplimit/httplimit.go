@@ -59,7 +59,8 @@ func New(client *rlnode.Client, options Options) func(http.Handler) http.Handler
 		panic("httplimit: give `Key` or `KeyHeader`, not both")
 	}
 	if options.KeyHeader != "" {
-		options.Key = func(r *http.Request) string { return r.Header.Get(options.KeyHeader) }
+		name := http.CanonicalHeaderKey(options.KeyHeader)
+		options.Key = func(r *http.Request) string { return r.Header.Get(name) }
 	}
 	options.ProxyHeader = cmp.Or(options.ProxyHeader, "X-Forwarded-For")
 	options.Logger = cmp.Or(options.Logger, slog.Default())

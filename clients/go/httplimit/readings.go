@@ -27,8 +27,8 @@ func routedEndpoints(r *http.Request) ([]string, error) {
 	}
 
 	// A file server decodes the whole path, and some routers decode none of it.
-	escaped := escapedPath(r.URL)
 	endpoints := []string{method + " " + urlpath.FromDecoded(r.URL.Path)}
+	escaped := escapedPath(r.URL)
 	if !strings.Contains(escaped, "%") {
 		return endpoints, nil
 	}

@@ -66,7 +66,9 @@ func run(udp, unix string, duration time.Duration, rounds int) error {
 		}
 		defer client.Close()
 		for _, size := range batchSizes {
-			rows = append(rows, &row{Client: "rlnode", Style: "blocking", Transport: node.transport, Batch: size, client: client})
+			rows = append(rows, &row{
+				Client: "rlnode", Style: "blocking", Transport: node.transport, Batch: size, client: client,
+			})
 		}
 	}
 	if err := measure(rows, duration, rounds); err != nil {
@@ -126,9 +128,11 @@ func (r *row) send(ctx context.Context, calls []rlnode.Call) error {
 		return err
 	}
 	for i := range calls {
-		if call := &calls[i]; call.Err != nil {
+		call := &calls[i]
+		if call.Err != nil {
 			return call.Err
-		} else if !call.Answer.Allowed || call.Answer.Silence != "" {
+		}
+		if !call.Answer.Allowed || call.Answer.Silence != "" {
 			return fmt.Errorf("a check over %s was denied or not answered by the node", r.Transport)
 		}
 	}
