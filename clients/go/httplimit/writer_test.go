@@ -1,0 +1,86 @@
+package httplimit
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httptrace"
+	"net/textproto"
+	"strings"
+	"testing"
+	"time"
+)
+
+// fetch sends a request through a real server, whose writer has all optional methods.
+func fetch(t *testing.T, ctx context.Context, handler http.HandlerFunc) *http.Response {
+	t.Helper()
+	server := httptest.NewServer(start(t, Options{}, always(allowed)).limit(handler))
+	t.Cleanup(server.Close)
+	r, _ := http.NewRequestWithContext(ctx, "GET", server.URL, nil)
+	response, err := server.Client().Do(r)
+	want(t, err, nil)
+	t.Cleanup(func() { response.Body.Close() })
+	return response
+}
+
+func TestEveryWayToRespondGetsTheHeadersOnce(t *testing.T) {
+	for name, respond := range map[string]func(http.ResponseWriter){
+		"nothing":     func(http.ResponseWriter) {},
+		"WriteHeader": func(w http.ResponseWriter) { w.WriteHeader(404) },
+		"Write":       func(w http.ResponseWriter) { w.Write([]byte("a")) },
+		"WriteString": func(w http.ResponseWriter) { io.WriteString(w, "a") },
+		"ReadFrom":    func(w http.ResponseWriter) { w.(io.ReaderFrom).ReadFrom(strings.NewReader("a")) },
+		"Flush":       func(w http.ResponseWriter) { w.(http.Flusher).Flush() },
+		"switch":      func(w http.ResponseWriter) { w.WriteHeader(http.StatusSwitchingProtocols) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			response := fetch(t, context.Background(), func(w http.ResponseWriter, _ *http.Request) { respond(w) })
+			want(t, len(response.Header.Values("RateLimit")), 1)
+		})
+	}
+}
+
+func TestTheApplicationsOwnHeadersStay(t *testing.T) {
+	var hints textproto.MIMEHeader
+	ctx := httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{
+		Got1xxResponse: func(_ int, header textproto.MIMEHeader) error {
+			hints = header
+			return nil
+		},
+	})
+	response := fetch(t, ctx, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Link", "</a.css>")
+		w.WriteHeader(http.StatusEarlyHints)
+		w.Header()["X-RateLimit-Remaining"] = []string{"4999"}
+		w.Header().Set("RateLimit", `"upstream";r=1`)
+	})
+	want(t, hints, textproto.MIMEHeader{"Link": {"</a.css>"}})
+	want(t, response.Header.Values("X-RateLimit-Remaining"), []string{"4999"})
+	want(t, response.Header.Get("X-RateLimit-Limit")+response.Header.Get("X-RateLimit-Reset"), "")
+	want(t, response.Header.Values("RateLimit"), []string{`"upstream";r=1`, `"per-key";r=99;t=1`})
+}
+
+func TestAResponseControllerReachesTheServer(t *testing.T) {
+	proceed, result := make(chan struct{}), make(chan error, 1)
+	fetch(t, context.Background(), func(w http.ResponseWriter, _ *http.Request) {
+		controller := http.NewResponseController(w)
+		result <- errors.Join(controller.SetWriteDeadline(time.Time{}), controller.Flush())
+		<-proceed
+	})
+	close(proceed)
+	want(t, <-result, nil)
+}
+
+func TestAHandlerCanHijackIfTheServerCan(t *testing.T) {
+	response := fetch(t, context.Background(), func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := w.(http.Hijacker).Hijack()
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 418 Teapot\r\n\r\n")
+	})
+	want(t, response.StatusCode, 418)
+
+	_, _, err := (&responseWriter{ResponseWriter: httptest.NewRecorder()}).Hijack()
+	want(t, errors.Is(err, http.ErrNotSupported), true)
+}
