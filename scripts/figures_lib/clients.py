@@ -40,7 +40,8 @@ class StepFailed(Exception):
 def measure(binaries: Path) -> Output:
     target = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
     python = target / "clients/python/bin/python"
-    programs = [
+    go = target / "clients/go-programs/speed"
+    with_redis = [
         [str(binaries / "rlbench-clients")],
         [str(python), "-B", str(ROOT / "clients/python/speed.py")],
         ["node", str(ROOT / "clients/node/speed.mjs")],
@@ -48,10 +49,12 @@ def measure(binaries: Path) -> Output:
     try:
         for script in ("check-python", "check-node"):
             output_of([str(ROOT / "scripts" / script), "install"])
-        with one_cpu(), servers(binaries) as arguments:
-            arguments += ["--script", str(ROOT / SCRIPT)]
-            arguments += ["--seconds", str(SECONDS), "--rounds", str(ROUNDS)]
-            reports = [json.loads(output_of(it + arguments)) for it in programs]
+        output_of([str(ROOT / "scripts/check-go"), "speed"])
+        with one_cpu(), servers(binaries) as (node, redis):
+            node += ["--seconds", str(SECONDS), "--rounds", str(ROUNDS)]
+            redis += ["--script", str(ROOT / SCRIPT)]
+            commands = [it + node + redis for it in with_redis] + [[str(go), *node]]
+            reports = [json.loads(output_of(it)) for it in commands]
     except (StepFailed, OSError, json.JSONDecodeError) as error:
         return None, "", str(error)
     return 0, json.dumps({"languages": reports}), ""
@@ -76,8 +79,8 @@ def one_cpu() -> Iterator[None]:
 
 
 @contextmanager
-def servers(binaries: Path) -> Iterator[list[str]]:
-    """Runs a node and Redis, and yields the arguments that name their sockets."""
+def servers(binaries: Path) -> Iterator[tuple[list[str], list[str]]]:
+    """Runs a node and Redis, and yields the arguments that name each one."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
         free.bind(("127.0.0.1", 0))
         udp = f"127.0.0.1:{free.getsockname()[1]}"
@@ -90,7 +93,7 @@ def servers(binaries: Path) -> Iterator[list[str]]:
         stack.enter_context(server(node, unix))
         store = ["redis-server", "--port", "0", "--unixsocket", str(redis)]
         stack.enter_context(server([*store, "--save", ""], redis))
-        yield ["--udp", udp, "--unix", str(unix), "--redis", str(redis)]
+        yield ["--udp", udp, "--unix", str(unix)], ["--redis", str(redis)]
 
 
 @contextmanager
@@ -142,8 +145,9 @@ SECTIONS = [
         f"""One caller checks 10,000 keys with each [client](clients.md) and with a
         Redis client of the same language, on the same CPU as the servers. It waits for
         each answer and verifies it. Redis runs a token bucket [script](../{SCRIPT}),
-        and takes a batch as a pipeline. redis-py uses hiredis. The cases of a language
-        take turns, and figures are medians of {ROUNDS} rounds of {SECONDS} s.""",
+        and takes a batch as a pipeline. redis-py uses hiredis. Go has no Redis row,
+        because its module has no dependencies. The cases of a language take turns, and
+        figures are medians of {ROUNDS} rounds of {SECONDS} s.""",
         [COMMAND],
         clients,
         programs=["rlnode", "rlbench-clients"],
