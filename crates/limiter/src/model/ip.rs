@@ -15,21 +15,20 @@ const TAG_OPAQUE: u8 = 0;
 const TAG_V4: u8 = 4;
 const TAG_V6: u8 = 6;
 
-/// Maps an IPv4-mapped address to IPv4, and an IPv6 address to its network of `ipv6_prefix` bits.
-/// Other text stays unchanged. The tag separates the three cases.
+/// Maps an address to the [`caller_network`] that has it. Other text stays unchanged. The tag separates the three cases.
 ///
 /// Only the last element of a list counts, even if it is not an address, because a client can forge
 /// the others.
 pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
     let mut out = Normalised::new();
-    match parse(text) {
+    match parse(text).map(|address| caller_network(address, ipv6_prefix).0) {
         Some(IpAddr::V4(v4)) => {
             out.push(TAG_V4);
             out.extend_from_slice(&v4.octets());
         }
         Some(IpAddr::V6(v6)) => {
             out.push(TAG_V6);
-            out.extend_from_slice(&network(v6, ipv6_prefix).octets());
+            out.extend_from_slice(&v6.octets());
         }
         None => {
             out.push(TAG_OPAQUE);
@@ -37,6 +36,20 @@ pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
         }
     }
     out
+}
+
+/// Returns the addresses of the caller that has `address`, as a network and its prefix length.
+///
+/// That is an IPv6 network of `ipv6_prefix` bits, unless the address stands for an IPv4 one. A
+/// translator gives all its callers addresses of one network (RFC 6052, RFC 8215).
+pub fn caller_network(address: IpAddr, ipv6_prefix: u8) -> (IpAddr, u8) {
+    let IpAddr::V6(v6) = address.to_canonical() else { return (address.to_canonical(), 32) };
+    match (v6.segments(), v6.octets()) {
+        ([0x64, 0xff9b, 0, 0, 0, 0, ..], [.., a, b, c, d]) => ([a, b, c, d].into(), 32),
+        // Each network chooses where these have the IPv4 address.
+        ([0x64, 0xff9b, 1, ..], _) => (address, 128),
+        _ => (network(v6, ipv6_prefix).into(), ipv6_prefix),
+    }
 }
 
 /// Whether [`normalise`] found no address in the text.

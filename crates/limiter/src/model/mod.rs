@@ -21,7 +21,7 @@ pub use calendar::*;
 pub use decision::*;
 pub use delta::*;
 pub use history::*;
-pub use ip::forwarded_addresses;
+pub use ip::{caller_network, forwarded_addresses};
 pub use ledger::*;
 pub use limit::*;
 pub use members::*;

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::identity::RuleIdentity;
 use super::matching::{Conditions, ListedKeys, Matcher, Pattern, PatternId, Rank};
-use super::naming::{check_name, override_name};
+use super::naming::{check_name, masked_name, override_name};
 use super::rule::{Rule, RuleAt};
 use super::template::KeyTemplate;
 use crate::bucket::Allowance;
@@ -113,7 +113,9 @@ impl Compiler {
             }
             ties.add(own);
             let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
+            let masked = masked_name(limit, over, &name);
             self.push(at, limit, &template, &over.quota, allowance, Some(name), merged)?;
+            self.rules.last_mut().expect("the rule is pushed").masked_name = masked;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Validates the names of limits and overrides, and derives those of unnamed overrides.
 
 use super::identity::unkeyed_hash;
-use crate::model::{NAME_BYTES_MAX, Override, Selector};
+use crate::model::{Limit, NAME_BYTES_MAX, Override, Selector};
 
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let printable = |c: char| matches!(c, ' '..='~') && !matches!(c, '"' | '\\' | '/');
@@ -43,6 +43,14 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
         parts.push(format!("key={}", keys.join(",")));
     }
     Ok(shortened(parts.join(";")))
+}
+
+/// Returns what stands for the derived `name` of `over` in metrics, if that has a caller's key.
+pub(crate) fn masked_name(limit: &Limit, over: &Override, name: &str) -> Option<String> {
+    let is_in_key = |(name, _): &(String, String)| limit.key.contains(&format!("{{{name}}}"));
+    let has_key = !over.selector.keys.is_empty() || over.selector.attributes.iter().any(is_in_key);
+    (over.name.is_none() && has_key)
+        .then(|| format!("{}/~{:016x}", limit.name, unkeyed_hash(name.as_bytes())))
 }
 
 /// Percent-encodes separators and all bytes outside printable ASCII.

@@ -23,6 +23,8 @@ pub struct RuleAt {
 #[derive(Debug)]
 pub struct Rule {
     pub(crate) name: String,
+    /// See [`Self::label`].
+    pub(crate) masked_name: Option<String>,
     /// The index of the name in [`super::Names`].
     pub(crate) name_at: usize,
     /// See [`Self::slot`].
@@ -58,6 +60,7 @@ impl Rule {
     ) -> Self {
         Self {
             name,
+            masked_name: None,
             name_at: 0,
             slot,
             counters: None,
@@ -89,6 +92,11 @@ impl Rule {
     /// `name` of a limit, `name/override` of an override.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the name for metrics. It has a hash in place of a derived name that lists keys.
+    pub fn label(&self) -> &str {
+        self.masked_name.as_deref().unwrap_or(&self.name)
     }
 
     /// Returns the number by which buckets, usage and peers refer to the rule. It is stable across
@@ -145,6 +153,11 @@ impl Rule {
     /// Returns whether this is the per-request limit ([`crate::CARRIED`]).
     pub fn is_carried(&self) -> bool {
         matches!(self.allowance, Allowance::PerRequest)
+    }
+
+    /// Returns how long a spent bucket takes to become full, in nanoseconds, or 0 without a bucket.
+    pub fn refill_ns(&self) -> u64 {
+        self.parameters().map_or(0, |it| it.refill_ns(it.capacity()))
     }
 
     /// `None` if the rule counts nothing or is the per-request limit.

@@ -66,7 +66,7 @@ impl Matcher {
         limits: &[Limit],
         request: &Request<'_>,
     ) -> (Vec<Consideration>, usize) {
-        let endpoint = self.index.matches(request.endpoint);
+        let endpoint = self.index.matches(request);
         let (mut found, mut others, mut from) = (Vec::new(), 0, 0);
         for limit in limits {
             let end = from + 1 + limit.overrides.len();

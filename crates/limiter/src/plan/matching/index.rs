@@ -84,6 +84,10 @@ impl EndpointIndex {
         found
     }
 
+    pub(crate) fn is_prefix(&self, id: PatternId) -> bool {
+        matches!(self.patterns[usize::from(id)].path, PathPattern::Prefix(_))
+    }
+
     /// Walks the tree; visits each node at most once, whatever the path.
     fn match_templates(
         &self,

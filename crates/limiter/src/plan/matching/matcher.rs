@@ -8,8 +8,9 @@
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use super::index::{EndpointIndex, Matches, PatternId};
+use super::index::{Matches, PatternId};
 use super::pattern::{Pattern, PatternRank};
+use super::spelling::EndpointPatterns;
 use crate::model::Request;
 use crate::plan::template::{KeySource, KeyTemplate};
 
@@ -66,7 +67,7 @@ impl ListedKeys {
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     pub(super) rules: Vec<Conditions>,
-    pub(super) index: EndpointIndex,
+    pub(super) index: EndpointPatterns,
     /// Rules without an anchor have no conditions: they apply to every request.
     always: Vec<RuleIndex>,
     by_pattern: Vec<Vec<RuleIndex>>,
@@ -92,7 +93,7 @@ impl Matcher {
             matcher.insert(index, rule, &popularity);
         }
         drop(popularity);
-        matcher.index = EndpointIndex::new(patterns);
+        matcher.index = EndpointPatterns::new(patterns);
         matcher.rules = rules;
         matcher
     }
@@ -150,7 +151,7 @@ impl Matcher {
     }
 
     fn search(&self, request: &Request<'_>, found: &mut Matched) {
-        let endpoint = self.index.matches(request.endpoint);
+        let endpoint = self.index.matches(request);
         found.clear();
         self.always.iter().for_each(|index| found.push(*index));
         let mut add = |indices: &[RuleIndex]| {

@@ -5,6 +5,7 @@ mod foreign;
 mod index;
 mod matcher;
 mod pattern;
+mod spelling;
 
 pub use considered::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack};
 pub(crate) use index::PatternId;
