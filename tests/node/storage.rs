@@ -232,7 +232,7 @@ fn a_full_disk_is_reported_and_loses_nothing_once_there_is_room() {
 }
 
 #[test]
-fn a_folder_without_permission_is_reported_and_its_files_are_kept() {
+fn files_without_permission_are_reported_until_they_are_moved_away() {
     if !rustix::process::geteuid().is_root() {
         return skip("only root can run the node as another user");
     }
@@ -252,9 +252,51 @@ fn a_folder_without_permission_is_reported_and_its_files_are_kept() {
     assert!(node.log().wait_for("let the node's user read and write it", PATIENCE));
     debit_each(&node, 10);
     open_up(&dir).expect("our folder");
+    let failures = || node.metrics().sum("rlnode_storage_failures_total", &[]);
+    let so_far = failures();
+    wait_until("two more attempts", PATIENCE, || failures() >= so_far + 2);
+    let after: Vec<_> = files(&dir).iter().map(|file| fs::read(file).expect("a file")).collect();
+    assert_eq!(after, before);
+    files(&dir).iter().for_each(|file| fs::remove_file(file).expect("our file"));
     await_saved(&node);
-    let kept = files(&dir).into_iter().filter(|file| file.extension().is_some());
-    assert_eq!(kept.map(|file| fs::read(file).expect("a file")).collect::<Vec<_>>(), before);
     node.stop();
     assert_eq!(left_of_each(&fixture.start()), [9_990; 6]);
+}
+
+#[test]
+fn usage_in_a_folder_of_another_owner_returns_after_a_chown() {
+    if !rustix::process::geteuid().is_root() {
+        return skip("only root can act as another user");
+    }
+    let fixture = Fixture::new(&config());
+    let node = fixture.start();
+    debit_each(&node, 4_000);
+    node.stop();
+    let chown = |owner: &str, path: &Path| {
+        assert!(Command::new("chown").args(["-R", owner]).arg(path).status().unwrap().success());
+    };
+    let start = || {
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid=65534", "--regid=65534", "--clear-groups", RLNODE]);
+        command.args(fixture.command().get_args());
+        Node::spawn(std::sync::Arc::clone(&fixture), command)
+    };
+    let await_error = |node: &Node, words: &str| {
+        let error = || node.status()["storage"]["error"].to_string();
+        wait_until(words, PATIENCE, || error().contains(words));
+    };
+    let dir = fixture.folder().join(format!("usage-{}", fixture.node()));
+    chown("65534", fixture.folder());
+    files(&dir).iter().for_each(|file| chown("0", file));
+    let node = start();
+    await_error(&node, "let the node's user read and write it");
+    chown("65534", &dir);
+    await_error(&node, "stop and start the node to load that");
+    node.stop();
+
+    let node = start();
+    assert_eq!(left_of_each(&node), [6_000; 6]);
+    await_saved(&node);
+    chown("0", &dir);
+    await_error(&node, "let the node's user read and write it");
 }

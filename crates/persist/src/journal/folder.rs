@@ -23,8 +23,9 @@ pub trait JournalDisk: Debug + Send {
     /// the lock.
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>>;
 
-    /// Whether another program has removed the folder, or any of the files `names`.
-    fn has_lost(&self, names: &[String]) -> bool;
+    /// Whether a start would miss what was written: the path leads to another folder than the locked
+    /// one, or one of `files` is gone, replaced, unreadable or below its size.
+    fn has_lost(&self, files: &[(String, u64)]) -> bool;
 
     /// Appends up to `bytes_max` of a file to `out`, from `offset` on.
     fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()>;
@@ -51,7 +52,7 @@ pub struct JournalFolder {
     next_number: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JournalFile {
     pub(super) number: u64,
     pub(super) bytes: u64,
@@ -115,10 +116,10 @@ impl JournalFolder {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Whether another program has removed any file of the open folder, or the whole folder.
+    /// See [`JournalDisk::has_lost`].
     pub(super) fn has_vanished(&self) -> bool {
-        let names: Vec<_> = self.files.iter().map(|file| name_of(file.number)).collect();
-        self.is_open && self.disk.has_lost(&names)
+        let files: Vec<_> = self.files.iter().map(|it| (name_of(it.number), it.bytes)).collect();
+        self.is_open && self.disk.has_lost(&files)
     }
 
     /// Appends `frames` and waits until they are on the disk.

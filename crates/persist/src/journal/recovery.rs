@@ -51,7 +51,7 @@ impl JournalIndex {
     /// Locks `folder`, and finds its frames.
     ///
     /// # Errors
-    /// Fails if the folder cannot be opened. See [`super::JournalDisk::lock`].
+    /// Fails if the folder cannot be opened, or a file may not be read. See [`super::JournalDisk::lock`].
     pub fn read(mut folder: JournalFolder) -> io::Result<Self> {
         folder.open()?;
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
@@ -62,6 +62,9 @@ impl JournalIndex {
                 whole += length as u64;
             }
             if let Err(error) = read {
+                if error.kind() == io::ErrorKind::PermissionDenied {
+                    return Err(error);
+                }
                 faults.insert(file, format!("cannot be read: {error}"));
             } else if whole < listed.bytes {
                 let rest = listed.bytes - whole;
@@ -89,7 +92,7 @@ impl JournalIndex {
     ) -> (JournalWriter, Recovered) {
         let (recovered, last) = (self.load(limiter, clocks), self.newest());
         track(limiter, clocks.node_ns());
-        let writer = JournalWriter::new(self.folder, identity, false);
+        let writer = JournalWriter::new(self.folder, identity);
         (writer.continuing(last, limiter, recovered.counts.unknown > 0), recovered)
     }
 

@@ -6,11 +6,11 @@
 //! A member's buckets and its history must fit each other exactly. So its step ends with a *commit*,
 //! and a start ignores the usage that follows the last one.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, StorePart};
 
-use super::folder::JournalFolder;
+use super::folder::{JournalFile, JournalFolder};
 use super::frame::{FrameContent, FrameHead, UsageIdentity, frames};
 use super::pending::{JournalBuffer, JournalInput};
 
@@ -42,8 +42,10 @@ pub fn track(limiter: &Limiter, now_ns: u64) {
 #[derive(Debug)]
 pub struct JournalWriter {
     folder: JournalFolder,
-    /// The files in a folder that is yet to open have usage that the limiter lacks.
-    has_unread_files: bool,
+    /// Whether the files of another node that the folder has at its next opening are set aside.
+    is_taking_over: bool,
+    /// The files that made the last opening fail. They are not read again while they stay the same.
+    unloaded: Vec<JournalFile>,
     pending: JournalBuffer,
     /// The cursor of the bans and key overrides.
     commands: u64,
@@ -67,12 +69,21 @@ struct JournalRound {
 }
 
 impl JournalWriter {
-    /// A journal that opens its folder at the first step, and loads nothing from it. With
-    /// `has_unread_files`, it sets aside the files that it finds, instead of replacing them.
-    pub fn new(folder: JournalFolder, identity: UsageIdentity, has_unread_files: bool) -> Self {
+    /// Like [`Self::new`], for a process that has its usage from the previous one. It sets aside the
+    /// files of any other node that it finds first.
+    pub fn taking_over(folder: JournalFolder, identity: UsageIdentity) -> Self {
+        Self { is_taking_over: true, ..Self::new(folder, identity) }
+    }
+
+    /// A journal that opens its folder at the first step, and loads nothing from it.
+    ///
+    /// It leaves a folder alone that has usage of another identity, such as a volume that is mounted
+    /// late. Its steps then fail with [`ErrorKind::AlreadyExists`], and the next start loads that usage.
+    pub fn new(folder: JournalFolder, identity: UsageIdentity) -> Self {
         Self {
             folder,
-            has_unread_files,
+            is_taking_over: false,
+            unloaded: Vec::new(),
             pending: JournalBuffer::new(identity),
             commands: 0,
             new_reservations: Vec::new(),
@@ -263,31 +274,53 @@ impl JournalWriter {
     }
 
     fn open_folder(&mut self) -> io::Result<()> {
-        let (folder, mut bytes) = (&mut self.folder, Vec::new());
-        if folder.has_vanished() {
-            let path = folder.path().display();
-            tracing::warn!(target: LOG_TARGET, "files in `{path}` were removed; writing them again");
-            folder.close();
+        if self.folder.has_vanished() {
+            let path = self.folder.path().display();
+            tracing::warn!(target: LOG_TARGET, "files in `{path}` were removed or replaced");
+            self.folder.close();
             (self.round, self.needs_round, self.is_partial) = (None, true, true);
         }
-        if folder.is_open() {
+        if self.folder.is_open() {
             return Ok(());
         }
-        folder.open()?;
-        let newest = folder.files.iter().rev().find_map(|file| {
-            folder.read(file.number, &mut bytes).ok()?;
-            frames(&bytes).map(|(_, _, head)| head).max_by_key(|head| head.journal_ns)
-        });
-        // All members share a secret, so only the folder's id shows that the limiter has this usage.
-        let is_own = newest.is_some_and(|it| it.identity == self.pending.identity);
-        let must_keep = std::mem::take(&mut self.has_unread_files) || !is_own;
-        if must_keep && !folder.files.is_empty() {
-            let path = folder.path().display();
+        self.folder.open()?;
+        self.adopt_files().inspect_err(|_| self.folder.close())
+    }
+
+    /// Decides which of the files in a folder that has just been opened a round may replace.
+    fn adopt_files(&mut self) -> io::Result<()> {
+        let unloaded = || {
+            io::Error::new(ErrorKind::AlreadyExists, "it has usage that the node has not loaded")
+        };
+        if !self.unloaded.is_empty() && self.unloaded == self.folder.files {
+            return Err(unloaded());
+        }
+        let (mut files, mut bytes, mut last) =
+            (self.folder.files.clone(), Vec::new(), self.pending.last);
+        for file in &mut files {
+            match self.folder.read(file.number, &mut bytes) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
+                _ => {}
+            }
+            let (mut whole_bytes, mut is_foreign) = (0, false);
+            for (_, length, head) in frames(&bytes) {
+                // All members share a secret, so only the folder's id shows that the limiter has this.
+                is_foreign |= head.identity != self.pending.identity;
+                whole_bytes += length as u64;
+                last = last.into_iter().chain([head]).max_by_key(|head| head.journal_ns);
+            }
+            if is_foreign && !self.is_taking_over {
+                self.unloaded.clone_from(&self.folder.files);
+                return Err(unloaded());
+            }
+            file.must_keep = is_foreign || whole_bytes < file.bytes;
+        }
+        if files.iter().any(|file| file.must_keep) {
+            let path = self.folder.path().display();
             tracing::warn!(target: LOG_TARGET, "the files in `{path}` were not loaded, and are kept");
         }
-        folder.files.iter_mut().for_each(|file| file.must_keep = must_keep);
-        self.pending.last =
-            newest.into_iter().chain(self.pending.last).max_by_key(|head| head.journal_ns);
+        (self.folder.files, self.pending.last) = (files, last);
+        (self.is_taking_over, self.unloaded) = (false, Vec::new());
         Ok(())
     }
 

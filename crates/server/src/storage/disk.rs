@@ -1,11 +1,12 @@
 //! The storage folder on the host's file system: the lock, and durable changes.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use persist::journal::{JournalDisk, JournalFolder};
+use rustix::fs::{Access, access};
 
 /// The files contain a secret and banned keys, so only the node's user may read them.
 const FILE_MODE: u32 = 0o600;
@@ -21,8 +22,8 @@ struct HostDisk {
     path: PathBuf,
     /// The folder itself. Closing it releases the lock.
     directory: Option<File>,
-    /// The file that was created last.
-    file: Option<File>,
+    /// The file that was created last, with its name.
+    file: Option<(String, File)>,
 }
 
 impl HostDisk {
@@ -60,10 +61,12 @@ impl JournalDisk for HostDisk {
         Ok(files)
     }
 
-    fn has_lost(&self, names: &[String]) -> bool {
-        let is_gone = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
-        let mut paths = names.iter().map(|name| self.path.join(name)).chain([self.path.clone()]);
-        paths.any(|path| path.symlink_metadata().is_err_and(|error| is_gone(error.kind())))
+    fn has_lost(&self, files: &[(String, u64)]) -> bool {
+        let is_whole = |(name, bytes): &(String, u64)| {
+            let open = self.file.as_ref().filter(|(own, _)| own == name).map(|(_, file)| file);
+            size_at(&self.path.join(name), open).is_some_and(|size| size >= *bytes)
+        };
+        size_at(&self.path, self.directory.as_ref()).is_none() || !files.iter().all(is_whole)
     }
 
     fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {
@@ -75,12 +78,12 @@ impl JournalDisk for HostDisk {
     fn create(&mut self, name: &str) -> io::Result<()> {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(FILE_MODE);
-        self.file = Some(options.open(self.path.join(name))?);
+        self.file = Some((name.to_owned(), options.open(self.path.join(name))?));
         Ok(())
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let file = self.file.as_ref().expect("a file was created");
+        let (_, file) = self.file.as_ref().expect("a file was created");
         if let Err(error) = file.write_all_at(bytes, offset).and_then(|()| file.sync_data()) {
             // If this fails too, the next attempt overwrites the partial frame.
             let _ = file.set_len(offset);
@@ -97,4 +100,13 @@ impl JournalDisk for HostDisk {
         };
         self.sync_directory().and(retired)
     }
+}
+
+/// The size of what a start would find at `path`. `None` if it could not read that, or if that is
+/// not the `open` file.
+fn size_at(path: &Path, open: Option<&File>) -> Option<u64> {
+    access(path, Access::READ_OK).ok()?;
+    let (found, identity) = (path.metadata().ok()?, |it: &Metadata| (it.dev(), it.ino()));
+    let is_open = |file: &File| file.metadata().is_ok_and(|it| identity(&it) == identity(&found));
+    open.is_none_or(is_open).then_some(found.len())
 }

@@ -50,7 +50,7 @@ impl MemberProcess {
     fn inherit(&mut self, dir: &Path) {
         let fingerprint = self.limiter.fingerprint();
         let identity = UsageIdentity { folder: 5, fingerprint, secret: None };
-        self.journal = JournalWriter::new(folder_at(dir), identity, false);
+        self.journal = JournalWriter::taking_over(folder_at(dir), identity);
     }
 
     fn debit(&self, key: usize) {

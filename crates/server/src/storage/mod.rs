@@ -100,9 +100,9 @@ impl StorageStart {
             Some(Err(error)) => {
                 record_failure(&mut status, &self.path, &error);
                 track(limiter, clock::node_ns());
-                JournalWriter::new(folder_at(&self.path), identity, true)
+                JournalWriter::new(folder_at(&self.path), identity)
             }
-            None => JournalWriter::new(folder_at(&self.path), identity, false),
+            None => JournalWriter::taking_over(folder_at(&self.path), identity),
         };
         let (stop, stopped) = mpsc::sync_channel(1);
         let writer = Mutex::new(Some((journal, stopped)));
@@ -189,6 +189,10 @@ fn record_failure(status: &mut StorageStatus, path: &Path, error: &io::Error) {
     let remedy = match error.kind() {
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             "let the node's user read and write it"
+        }
+        ErrorKind::AlreadyExists => {
+            "stop and start the node to load that, or move those files away to keep the usage since \
+             its start"
         }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => "make room",
         _ => "fix that, or set `dir` in [storage] to another folder",

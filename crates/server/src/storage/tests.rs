@@ -320,9 +320,67 @@ fn a_successor_keeps_the_files_of_another_folder_with_the_same_secret() {
     let mut process = Process::start(own.path(), BOOTED);
     let fingerprint = process.limiter.fingerprint();
     let identity = UsageIdentity { folder: 6, fingerprint, secret: Some(SECRET) };
-    process.journal = JournalWriter::new(folder_at(other.path()), identity, false);
+    process.journal = JournalWriter::taking_over(folder_at(other.path()), identity);
     process.step();
     assert_eq!(kept(other.path()), before);
+}
+
+#[test]
+fn a_folder_that_is_replaced_by_its_copy_gets_the_later_usage() {
+    let (dir, moved) = (with_alice(), tempfile::tempdir().unwrap());
+    let mut process = Process::start(dir.path(), later(BOOTED, SECOND));
+    process.spend("bob", 5);
+    process.step();
+    let copy = copy_of(dir.path());
+    fs::rename(dir.path(), moved.path()).unwrap();
+    fs::rename(copy.path(), dir.path()).unwrap();
+    process.spend("bob", 7);
+    process.step();
+    let process = process.restart(dir.path());
+    assert_eq!((process.used("alice"), process.used("bob")), (100, 12));
+}
+
+#[test]
+fn a_file_that_is_emptied_or_replaced_by_its_copy_is_written_again() {
+    let replace = |file: &Path| {
+        fs::copy(file, file.with_extension("copy")).unwrap();
+        fs::rename(file.with_extension("copy"), file).unwrap();
+    };
+    for damage in [replace, |file: &Path| fs::write(file, "").unwrap()] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut process = Process::start(dir.path(), BOOTED);
+        process.spend("alice", 100);
+        process.step();
+        damage(files(dir.path()).last().unwrap());
+        process.spend("bob", 5);
+        process.step();
+        let process = process.restart(dir.path());
+        assert_eq!((process.used("alice"), process.used("bob")), (100, 5));
+    }
+}
+
+#[test]
+fn a_volume_that_arrives_after_the_start_stays_untouched_until_its_files_are_moved_away() {
+    let (volume, dir, moved) =
+        (with_alice(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let contents =
+        |dir: &Path| files(dir).iter().map(|it| fs::read(it).unwrap()).collect::<Vec<_>>();
+    let stored = contents(volume.path());
+    let mut process = Process::start_with(dir.path(), BOOTED, StoreConfig::new(64 << 20, [8; 16]));
+    process.spend("bob", 5);
+    process.step();
+    fs::rename(dir.path(), moved.path()).unwrap();
+    fs::rename(volume.path(), dir.path()).unwrap();
+    for _ in 0..2 {
+        assert_eq!(process.try_step().unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+    }
+    assert_eq!(contents(dir.path()), stored);
+
+    files(dir.path()).iter().for_each(|file| fs::remove_file(file).unwrap());
+    process.step();
+    drop(process);
+    let store = StoreConfig::new(64 << 20, [8; 16]);
+    assert_eq!(Process::start_with(dir.path(), later(BOOTED, SECOND), store).used("bob"), 5);
 }
 
 #[test]

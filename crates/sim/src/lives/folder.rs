@@ -58,8 +58,8 @@ impl JournalDisk for SimFolder {
         Ok(self.state().files.iter().map(|(name, it)| (name.clone(), it.len() as u64)).collect())
     }
 
-    fn has_lost(&self, names: &[String]) -> bool {
-        names.iter().any(|name| !self.state().files.contains_key(name))
+    fn has_lost(&self, files: &[(String, u64)]) -> bool {
+        files.iter().any(|(name, _)| !self.state().files.contains_key(name))
     }
 
     fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {

@@ -34,7 +34,7 @@ impl SimStorage {
 
     /// The storage of this process's successor, which does not read `folder`.
     pub(super) fn inherit(self, folder: &SimFolder, is_unshared: bool) -> (Self, Restored) {
-        let journal = JournalWriter::new(JournalFolder::new(folder.clone()), self.identity, false);
+        let journal = JournalWriter::taking_over(JournalFolder::new(folder.clone()), self.identity);
         let restored = Restored { folder: self.identity.folder, age_ns: Some(0), is_unshared };
         (Self { journal, ..self }, restored)
     }
