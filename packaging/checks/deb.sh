@@ -111,6 +111,47 @@ prints '^active$' host systemctl is-active rlnode
 cmp edited.toml /etc/rlnode/cluster.toml
 test -e /var/lib/rlnode/kept
 
+claim "a stop after a restart and an upgrade loses nothing, and the peer continues at once"
+rlnode cert issue --dir ca --node peer >/dev/null
+cat >peer.toml <<'TOML'
+listen = { udp = "127.0.0.1:7500", http = "127.0.0.1:7580", unix = false }
+limit = [{ name = "per-key", rate = "7/day" }]
+
+[cluster]
+name = "edge"
+listen = "127.0.0.1:7501"
+peers = ["127.0.0.1:7401"]
+tls = { ca = "ca/ca.pem", cert = "ca/peer.pem", key = "ca/peer.key" }
+TOML
+rlnode --config peer.toml --node peer &>peer.log &
+peer=$!
+eventually prints 'reaches 2 of 2' host rlnode status
+prints '^restarted' host rlnode restart
+host cp --remove-destination newer/usr/bin/rlnode /usr/bin/rlnode
+prints '^restarted' host rlnode restart
+prints '^allowed' host rlnode check "GET /" dave --cost 2
+host systemctl stop rlnode
+prints '^success$' host systemctl show --property Result --value rlnode
+prints 'reaches 1 of 1' rlnode status --addr 127.0.0.1:7580
+kill "$peer" && wait "$peer"
+host systemctl start rlnode
+eventually prints '5 of 7 left' host rlnode check "GET /" dave --op peek
+
+claim "a unit of the operator's own may wait for readiness, and stops cleanly after a restart"
+printf 'listen = { udp = false, http = false, unix = "/run/own.sock" }\nlimit = [{ name = "l", rate = "1/s" }]\n' >/etc/own.toml
+printf '[Service]\nType=notify\nExecStart=/usr/bin/rlnode --config /etc/own.toml\n' >/etc/systemd/system/own.service
+printf '[Service]\nExecStart=/bin/sh -c "/usr/bin/rlnode --config /etc/own.toml; true"\n' >/etc/systemd/system/wrapped.service
+host systemctl start own
+prints '^restarted' host rlnode restart --addr /run/own.http
+host systemctl stop own
+prints '^success$' host systemctl show --property Result --value own
+
+claim "under a wrapper script, a restart is refused and the node keeps running"
+host systemctl start wrapped
+eventually prints 'exec' host rlnode restart --addr /run/own.http
+prints '^active$' host systemctl is-active wrapped
+host systemctl stop wrapped
+
 claim "an upgrade that cannot start leaves the node running"
 pid=$(main_pid)
 echo nonsense >/etc/rlnode/cluster.toml
@@ -126,6 +167,17 @@ rm -r /etc/systemd/system/rlnode.service.d
 host dpkg --purge rlnode &>>dpkg.log
 prints '^ca.pem node.key node.pem token$' echo "$(cd /etc/rlnode && echo *)"
 prints '^$' host find /etc/systemd /lib/systemd /run /usr/bin /var/lib -maxdepth 4 -name 'rlnode*'
+
+claim "a purge empties a state folder that is, or contains, a mount point"
+root=$work/mounted
+for volume in var/lib/rlnode var/lib/rlnode/usage; do
+    mkdir -p "$root/$volume"
+    mount -t tmpfs volume "$root/$volume"
+    touch "$root/var/lib/rlnode/other" "$root/$volume/journal"
+    DPKG_ROOT=$root DPKG_MAINTSCRIPT_PACKAGE=rlnode sh newer/DEBIAN/postrm purge 2>>dpkg.log
+    prints '^$' find "$root/var/lib/rlnode" -type f
+    umount "$root/$volume"
+done
 
 claim "lintian has no error or warning"
 wait "$lintian"

@@ -367,7 +367,8 @@ fn a_file_for_several_nodes_suggests_the_flag_that_selects_one() {
         assert!(unnamed.stderr.contains("`--node a`"), "{}", unnamed.stderr);
         for name in ["a", "c"] {
             let named = run_in(fixture.folder(), &["validate", "cluster.toml", "--node", name]);
-            assert_eq!((named.code, named.stderr.as_str()), (Some(0), ""));
+            let other = named.stderr.lines().find(|line| !line.contains("certificates were not"));
+            assert_eq!((named.code, other), (Some(0), None));
         }
     }
 }

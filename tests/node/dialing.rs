@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::support::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated};
+use crate::support::network::{Network, command_on};
 use crate::support::{Fleet, Stopwatch, pause, process, wait_until};
 
 /// The deadline for links to return after a partition. Members dial at least every half second, and
@@ -51,4 +52,19 @@ fn forty_members_on_one_processor_reach_each_other() {
     };
     wait_until("every node reaches all others", PATIENCE, is_connected);
     process::report(&format!("{MEMBERS} members reach each other after {:?}", clock.elapsed()));
+}
+
+/// keepalived sets `ip_nonlocal_bind`. Every peer on the node's own port then passed for the node.
+#[test]
+fn a_host_that_may_bind_any_address_still_expects_its_peer() {
+    let Some(network) = Network::open(2) else { return };
+    let fleet = Fleet::on_hosts(&["a", "b"], HUNDRED_PER_HOUR, &network);
+    let allow = ["-c", "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind"];
+    assert!(command_on(network.host_process(0), "sh").args(allow).status().unwrap().success());
+    let (file, own) = (fleet.folder().join("cluster.toml"), fleet.at(0));
+    let text = std::fs::read_to_string(&file).unwrap().replace(&format!("\"{own}\", "), "");
+    std::fs::write(file, text.replace(&own.ip().to_string(), "0.0.0.0")).unwrap();
+    let node = fleet.spawn("a");
+    assert!(node.log().wait_for("listening", PATIENCE));
+    assert_eq!(node.cluster()["members"], 2);
 }

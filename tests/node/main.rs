@@ -77,4 +77,5 @@ mod suspension;
 mod tails;
 mod transactions;
 mod upgrade;
+mod validate;
 mod windows;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::storage::{STORAGE, await_saved, debit_each, left_of_each, limits, operate};
 use crate::support::fleet::{await_connected, left};
@@ -179,6 +179,8 @@ fn systemd_learns_of_each_new_process_or_the_restart_is_refused() {
     systemd.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let command = fixture.command_after(&format!("{service} NOTIFY_SOCKET=$PWD/notify"));
     let (mut node, mut message) = (Node::spawn(Arc::clone(&fixture), command), [0; 64]);
+    let length = systemd.recv(&mut message).expect("a message");
+    assert_eq!(message[..length], *b"READY=1");
     for _ in 0..2 {
         node.restart();
         let length = systemd.recv(&mut message).expect("a message");
@@ -219,4 +221,85 @@ fn a_member_may_restart_right_after_its_only_peer() {
         nodes[index].restart();
     }
     assert_eq!(formed(&nodes), at_first);
+}
+
+#[test]
+fn a_script_that_systemd_has_started_refuses_the_restart_of_its_child() {
+    for run in ["\"$0\" \"$@\"", "sh -c '\"$0\" \"$@\"; true' \"$0\" \"$@\""] {
+        let fixture = Fixture::new(&Config::with_plenty());
+        let script = format!("export INVOCATION_ID=1 SYSTEMD_EXEC_PID=$$; {run}; true");
+        let mut command = Command::new("setsid");
+        command.args(["sh", "-c", &script, RLNODE]).args(fixture.command().get_args());
+        let mut node = Node::spawn(Arc::clone(&fixture), command);
+        let id = node.status()["process"]["id"].as_i64().and_then(|id| id.try_into().ok());
+        let ended = node.try_restart();
+        kill_process(id.and_then(Pid::from_raw).expect("an id"), Signal::TERM).expect("a signal");
+        assert!(ended.code == Some(1) && ended.stderr.contains("`exec`"), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_restart_follows_the_link_to_the_current_release() {
+    let fixture = Fixture::new(&Config::with_plenty());
+    let in_folder = |name: &str| fixture.folder().join(name);
+    for release in ["first", "second"] {
+        fs::create_dir(in_folder(release)).expect("a folder");
+        install(
+            &in_folder(release),
+            &format!("#!/bin/bash\ntouch ran; exec -a ./rlnode {RLNODE} \"$@\"\n"),
+        );
+    }
+    std::os::unix::fs::symlink("first", in_folder("current")).expect("a link");
+    let mut command = Command::new("./rlnode");
+    command.args(fixture.command().get_args());
+    command.current_dir(in_folder("current")).env("PWD", in_folder("current"));
+    let mut node = Node::spawn(Arc::clone(&fixture), command);
+    fs::remove_file(in_folder("current")).expect("a link");
+    std::os::unix::fs::symlink("second", in_folder("current")).expect("a link");
+    node.restart();
+    assert!(in_folder("second/ran").exists());
+}
+
+#[test]
+fn a_process_with_too_little_memory_does_not_take_over() {
+    let fixture = Fixture::new(&Config::of_rate("5/30d"));
+    let mut node = fixture.start();
+    let mut client = node.client(Listener::Stream);
+    let keys: Vec<_> = (0..2_000).map(|key| key.to_string()).collect();
+    assert!(keys.iter().all(|key| client.decide(&check("", key)).allowed));
+    let smaller = format!("{}[memory]\nmax_entries = 1000\n", Config::of_rate("5/30d").text());
+    fs::write(fixture.config_path(), smaller).expect("a file");
+    let ended = node.try_restart();
+    assert!(ended.code == Some(1) && ended.stderr.contains("do not fit"), "{ended:?}");
+    assert!(keys.iter().step_by(50).all(|key| left(&node, key) == 4));
+}
+
+#[test]
+fn a_process_that_its_peers_would_refuse_does_not_take_over() {
+    let fleet = Fleet::new(&["a", "b"], &limits());
+    let mut nodes = fleet.start();
+    fleet.run_cert(&["cert", "init", "--dir", "other"]);
+    fleet.run_cert(&["cert", "issue", "--dir", "other", "--node", "a"]);
+    let (file, id) = (fleet.folder().join("cluster.toml"), nodes[0].id());
+    let valid = fs::read_to_string(&file).expect("a file");
+    let with_authority = valid.replace("\"ca.pem", "\"other/ca.pem");
+    for (text, why) in [
+        (valid.replace("\"test\"", "\"tset\""), "its cluster is `tset`"),
+        (
+            with_authority
+                .replace("\"{node}.pem", "\"other/a.pem")
+                .replace("\"{node}.key", "\"other/a.key"),
+            "another authority",
+        ),
+        (with_authority, "no authority in"),
+        (valid.replace(".key\" }", ".key\" }\nsecret = \"other/a.key\""), "another cluster secret"),
+    ] {
+        fs::write(&file, text).expect("a file");
+        let ended = nodes[0].try_restart();
+        assert!(ended.code == Some(1) && ended.stderr.contains(why), "{ended:?}");
+        assert_eq!(nodes[0].status()["process"]["id"], id);
+    }
+    fs::write(&file, valid).expect("a file");
+    nodes[0].restart();
+    await_connected(&nodes);
 }

@@ -206,6 +206,10 @@ impl Engine {
         }
     }
 
+    pub(crate) fn trust(&self) -> Option<member::tls::TlsTrust> {
+        self.member().map(Member::trust)
+    }
+
     fn member(&self) -> Option<&Member> {
         match self {
             Self::Member { member, .. } => Some(member),

@@ -16,6 +16,8 @@ pub(crate) const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 pub(crate) const SERVICE_RUN: &str = "INVOCATION_ID";
 /// The id of the process that systemd has started.
 pub(crate) const SERVICE_PROCESS: &str = "SYSTEMD_EXEC_PID";
+/// The working folder, as the shell has named it.
+pub(crate) const WORKING_FOLDER: &str = "PWD";
 /// Disables colours if it is not empty.
 pub const NO_COLOR: &str = "NO_COLOR";
 

@@ -27,6 +27,7 @@ pub mod certificate;
 pub mod clock;
 pub mod config;
 pub mod counters;
+pub mod credentials;
 pub mod display;
 pub mod distance;
 pub mod engine;

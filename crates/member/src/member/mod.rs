@@ -22,7 +22,7 @@ use crate::settings::{Clock, Settings, StartError, StartOptions};
 use crate::settle::Deferrals;
 use crate::status::Status;
 use crate::sync::{self, MemberShared, OwnedGrant, RenewError, SyncCommand};
-use crate::tls::Credentials;
+use crate::tls::{Credentials, TlsTrust};
 
 /// A running cluster member. Cloning it is cheap.
 ///
@@ -184,6 +184,12 @@ impl Member {
     #[must_use]
     pub fn limiter(&self) -> &Limiter {
         &self.0.shared.limiter
+    }
+
+    /// Returns the certificates with which this member makes new links.
+    #[must_use]
+    pub fn trust(&self) -> TlsTrust {
+        self.0.shared.trust.lock().clone()
     }
 
     /// Returns the clocks by which this member decides.

@@ -12,7 +12,7 @@ use super::grant::OwnedGrant;
 use super::renewal::RenewError;
 use crate::settings::Clock;
 use crate::status::Status;
-use crate::tls::Credentials;
+use crate::tls::{Credentials, TlsTrust};
 
 /// The capacity of the command queue. Only operators and shutdown send commands.
 pub(crate) const COMMANDS_MAX: usize = 64;
@@ -68,6 +68,8 @@ pub(crate) struct MemberShared {
     has_started: AtomicBool,
     has_unshared_usage: AtomicBool,
     status: Mutex<Arc<Status>>,
+    /// The certificates in use.
+    pub(crate) trust: Mutex<TlsTrust>,
     progress: AtomicU64,
     holds_refused: AtomicU64,
 }
@@ -82,6 +84,7 @@ impl MemberShared {
             has_unshared_usage: true.into(),
             readiness: watch::Sender::new(status.cluster.readiness),
             status: Mutex::new(Arc::new(status)),
+            trust: Mutex::default(),
             progress: AtomicU64::new(0),
             holds_refused: AtomicU64::new(0),
         }

@@ -207,6 +207,7 @@ async fn begin(
     limiter.set_wall((clock.now_ns)(), (clock.unix_ns)());
     let mut machine =
         StateMachine::new(config, Arc::clone(&limiter), incarnation, (clock.now_ns)());
+    let trust = credentials.trust().clone();
     if credentials.has_untrusted_issuer() {
         machine.mark_files_inconsistent();
     }
@@ -224,6 +225,7 @@ async fn begin(
         resolved,
         alarm: Alarm::new()?,
     });
+    *sync.shared().trust.lock() = trust;
     Ok((sync.shared(), sync))
 }
 

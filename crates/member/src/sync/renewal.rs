@@ -55,6 +55,7 @@ impl SyncLoop {
             Err(RenewError::Unavailable)
         } else {
             self.certificate_expiry = credentials.expiry();
+            self.shared.trust.lock().clone_from(credentials.trust());
             self.refresh_status(self.now_ns());
             Ok(())
         }

@@ -1,7 +1,7 @@
 //! Resolves the names in `peers` and derives the expected member count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use tokio::net::lookup_host;
@@ -104,10 +104,20 @@ pub(super) fn is_own(address: SocketAddr, listen: SocketAddr) -> bool {
     if address == listen {
         return true;
     }
-    // Only a local address can be bound. Use port 0, because the real port may be taken.
-    address.port() == listen.port()
-        && listen.ip().is_unspecified()
-        && UdpSocket::bind((address.ip(), 0)).is_ok()
+    address.port() == listen.port() && listen.ip().is_unspecified() && is_local(address)
+}
+
+/// Asks the kernel for a route, and sends nothing. A bind alone proves nothing, because
+/// `ip_nonlocal_bind` lets it take any address.
+fn is_local(address: SocketAddr) -> bool {
+    let ip = address.ip().to_canonical();
+    // IPv4 routes only from a local address. IPv6 picks a local destination as the source.
+    let source = if ip.is_ipv4() { ip } else { Ipv6Addr::UNSPECIFIED.into() };
+    let routed = UdpSocket::bind((source, 0)).and_then(|socket| {
+        socket.connect(if ip.is_ipv4() { SocketAddr::new(ip, address.port()) } else { address })?;
+        socket.local_addr()
+    });
+    ip.is_unspecified() || routed.is_ok_and(|source| source.ip() == ip)
 }
 
 #[cfg(test)]

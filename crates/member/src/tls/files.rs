@@ -122,6 +122,7 @@ impl fmt::Display for Fault {
 
 pub(super) struct PemContents {
     pub(super) roots: Arc<RootCertStore>,
+    pub(super) authorities: Vec<Vec<u8>>,
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
     pub(super) secret: Secret,
@@ -129,8 +130,9 @@ pub(super) struct PemContents {
 }
 
 pub(super) fn read(files: &TlsFiles) -> Result<PemContents, CredentialsError> {
-    let mut roots = RootCertStore::empty();
+    let (mut roots, mut authorities) = (RootCertStore::empty(), Vec::new());
     for authority in certificates(&files.ca)? {
+        authorities.push(authority.to_vec());
         roots.add(authority).map_err(|_| CredentialsError::new(&files.ca, Fault::NotX509))?;
     }
     let chain = certificates(&files.cert)?;
@@ -146,7 +148,7 @@ pub(super) fn read(files: &TlsFiles) -> Result<PemContents, CredentialsError> {
         }
         None => secret(&files.key, &text)?,
     };
-    Ok(PemContents { roots: Arc::new(roots), chain, key, secret, warnings })
+    Ok(PemContents { roots: Arc::new(roots), authorities, chain, key, secret, warnings })
 }
 
 /// Returns a chain's identity and its earliest expiry.

@@ -8,6 +8,7 @@ mod expiry;
 mod files;
 mod identity;
 mod secret;
+mod trust;
 mod verifier;
 
 use std::path::{Path, PathBuf};
@@ -26,6 +27,7 @@ pub use files::{CredentialsError, Fault};
 pub use identity::NAME_LEN_MAX;
 pub(crate) use identity::certificate_identity;
 pub use secret::{SECRET_LABEL, Secret};
+pub use trust::TlsTrust;
 
 use verifier::ServerVerifier;
 
@@ -61,7 +63,7 @@ pub struct Credentials {
     secret: Secret,
     expiry: Expiry,
     warnings: Vec<String>,
-    has_untrusted_issuer: bool,
+    trust: TlsTrust,
     client: TlsDialer,
     server: Arc<QuicServerConfig>,
 }
@@ -82,9 +84,10 @@ impl Credentials {
         let (identity, expiry) = files::describe(&files.cert, &read.chain)?;
         let (client, server) = configs(&read.roots, &read.chain, &read.key)
             .map_err(|error| CredentialsError::new(&files.cert, Fault::Unusable(error)))?;
-        let has_untrusted_issuer = client.verifier.has_untrusted_issuer(&read.chain);
+        let chain = read.chain.iter().map(|it| it.to_vec()).collect();
+        let trust = TlsTrust { authorities: read.authorities, chain };
         let (secret, warnings) = (read.secret, read.warnings);
-        Ok(Self { identity, secret, expiry, warnings, has_untrusted_issuer, client, server })
+        Ok(Self { identity, secret, expiry, warnings, trust, client, server })
     }
 
     /// Returns the identity in this node's certificate.
@@ -113,8 +116,15 @@ impl Credentials {
 
     /// Returns whether no trusted authority signed the certificate, ignoring its dates. If so,
     /// either the authority's file or the certificate is wrong.
-    pub(crate) fn has_untrusted_issuer(&self) -> bool {
-        self.has_untrusted_issuer
+    #[must_use]
+    pub fn has_untrusted_issuer(&self) -> bool {
+        !self.trust.trusts(&self.trust)
+    }
+
+    /// Returns the certificates.
+    #[must_use]
+    pub fn trust(&self) -> &TlsTrust {
+        &self.trust
     }
 
     pub(crate) fn client(&self) -> TlsDialer {

@@ -3,13 +3,18 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use server::config::Config;
+use server::credentials;
 
 use super::config_file::FILE_HELP;
 use super::run::warn_of_host_name;
 use super::{Console, load_config};
 use crate::exit::Exit;
 
-/// Check a configuration file; exit 0 if it is valid, else 1
+/// The shortest day of a time zone.
+const DAY_NS_MIN: u64 = 23 * 3_600_000_000_000;
+
+/// Check a configuration file and its certificates; exit 0 if it is valid, else 1
 #[derive(Debug, Args)]
 pub(crate) struct ValidateArgs {
     #[arg(help = FILE_HELP)]
@@ -29,8 +34,18 @@ impl ValidateArgs {
         match load_config(&file, self.node.clone()) {
             Ok(mut config) => {
                 warn_of_host_name(&mut config, self.node.as_deref());
-                for warning in &config.warnings {
+                let warnings = config.warnings.iter().map(ToString::to_string);
+                let checked = config.cluster.as_ref().map(|it| credentials::validate(&it.member));
+                let (of_files, error) = match checked.transpose() {
+                    Ok(warnings) => (warnings.unwrap_or_default(), None),
+                    Err(error) => (Vec::new(), Some(error)),
+                };
+                for warning in warnings.chain(unstored_quota(&config)).chain(of_files) {
                     output.print_error(&format_args!("warning: {warning}"));
+                }
+                if let Some(error) = error {
+                    output.print_error(&error);
+                    return Exit::Refused;
                 }
                 let cluster = config.cluster.as_ref().map_or_else(String::new, |cluster| {
                     format!(" of cluster `{}`", cluster.member.cluster)
@@ -51,6 +66,17 @@ impl ValidateArgs {
             }
         }
     }
+}
+
+/// Warns about the first limit whose usage of a day or more exists only in memory.
+fn unstored_quota(config: &Config) -> Option<String> {
+    let is_long = |rule: &&limiter::Rule| !rule.has_slots() && rule.refill_ns() >= DAY_NS_MIN;
+    let rule = config.plan.rules().iter().find(is_long).filter(|_| config.storage.is_none())?;
+    let loss = if config.cluster.is_some() { "all nodes stop" } else { "the node stops" };
+    Some(format!(
+        "the limit `{}` counts for a day or more, but starts afresh when {loss}; add [storage]",
+        rule.label()
+    ))
 }
 
 /// Formats the number of concurrency limits and overrides, unless there are none.

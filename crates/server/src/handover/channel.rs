@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
+use super::fitness::AcceptedMember;
 use crate::bind::SocketRole;
 use crate::labels::ListenerKind;
 use crate::parked::ConnectionState;
@@ -34,6 +35,8 @@ const CONTROL: u8 = 0;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum HandoverStep {
+    /// The old program has started the new process, with this id, through a child of its own.
+    Detached(u32),
     /// A listening socket is attached.
     Socket(SocketRole),
     /// Follows the last socket.
@@ -72,6 +75,9 @@ pub(crate) struct Inheritance {
     pub(crate) is_ready: bool,
     /// The size of its cluster, if it has one.
     pub(crate) members: Option<usize>,
+    /// Absent if it reaches no peer, or is of release 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) accepted: Option<AcceptedMember>,
     /// Whether it is the main process of a systemd service.
     pub(crate) is_service: bool,
 }

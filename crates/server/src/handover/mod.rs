@@ -6,12 +6,16 @@
 //! | this file | the requests for a restart, and their outcome |
 //! | `successor` | the old process's side |
 //! | `predecessor` | the new process's side |
+//! | `launch` | how the old process starts the new one |
+//! | `fitness` | whether the new one could join the cluster |
 //! | `channel` | their messages |
 //! | `supervisor` | systemd and containers |
 //!
 //! `server/restart.rs` has the order of the steps, and [`persist::handover`] copies the usage.
 
 mod channel;
+mod fitness;
+mod launch;
 mod predecessor;
 mod successor;
 pub(crate) mod supervisor;
@@ -21,6 +25,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 pub(crate) use self::channel::Inheritance;
+pub(crate) use self::fitness::check_fitness;
+pub(crate) use self::launch::Launcher;
+pub use self::launch::detach_if_asked;
 pub(crate) use self::predecessor::Predecessor;
 pub use self::predecessor::report_failure;
 pub(crate) use self::successor::Successor;

@@ -66,6 +66,7 @@ impl Predecessor {
         loop {
             match self.receive(node).await? {
                 HandoverStep::CatchUp => {
+                    self.ensure_nothing_dropped(node)?;
                     self.usage.catch_up(node.limiter(), clock::boot_ns(), node.storage().is_some());
                     // Little is then left to adopt while the clients wait.
                     node.adopt_reservations();
@@ -79,6 +80,19 @@ impl Predecessor {
                 _ => return Err(unexpected()),
             }
         }
+    }
+
+    fn ensure_nothing_dropped(&self, node: &Node) -> io::Result<()> {
+        let (count, what, setting) = match node.limiter().reservation_counts().dropped {
+            0 => (self.usage.dropped(), "buckets", "`max` or `max_entries`"),
+            dropped => (dropped, "reservations", "`reservations`"),
+        };
+        if count == 0 {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "{count} {what} do not fit; raise {setting} in [memory], or stop and start the node"
+        )))
     }
 
     /// Says that the listeners run.

@@ -1,9 +1,7 @@
 //! The new process of a restart, as the old one sees it.
 
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
-use std::process::{Child, Command};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use limiter::Limiter;
@@ -14,10 +12,12 @@ use tokio::time::timeout;
 use super::channel::{
     HandoverChannel, HandoverMessage, HandoverStep, Inheritance, VERSION, unexpected,
 };
+use super::fitness::AcceptedMember;
+use super::launch::{Launched, Launcher, cannot_start};
 use crate::bind::Sockets;
+use crate::clock;
 use crate::node::Node;
 use crate::parked::ParkedConnection;
-use crate::{clock, environment};
 
 /// How long the new process may take to start. A member looks up its peers first.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ const PASSES_MAX: usize = 8;
 /// A process that is about to replace this one. Dropping it before it serves kills it.
 #[derive(Debug)]
 pub(crate) struct Successor<'n> {
-    child: Child,
+    process: Launched,
     is_serving: bool,
     channel: HandoverChannel,
     limiter: &'n Limiter,
@@ -45,21 +45,25 @@ impl<'n> Successor<'n> {
         node: &'n Node,
         sockets: &Sockets,
         UsageIdentity { folder, fingerprint, secret }: UsageIdentity,
-        is_service: bool,
+        launcher: &Launcher,
     ) -> io::Result<Self> {
-        let mut successor = Self::spawn(node.limiter())?;
+        let (process, channel) =
+            timeout(START_TIMEOUT, launcher.launch()).await.map_err(|_| too_slow())??;
+        let (limiter, usage) = (node.limiter(), UsageSender::default());
+        let mut successor = Self { process, is_serving: false, channel, limiter, usage };
         let is_ready = node.engine().is_ready();
         // The cached status may lack a peer that has just restarted. A successor that expects no
         // peer would form a second cluster.
-        let members = node.engine().member_status().await.map(|it| it.cluster.members);
+        let status = node.engine().member_status().await.map(|it| it.cluster);
         let offer = Inheritance {
             version: VERSION,
             folder,
             fingerprint,
             secret,
             is_ready,
-            members,
-            is_service,
+            members: status.as_ref().map(|it| it.members),
+            accepted: status.and_then(|it| AcceptedMember::of(node, &it)),
+            is_service: launcher.is_service,
         };
         // If sending fails, the process has ended, and its last message says why.
         let _ = successor.offer(sockets, offer).await;
@@ -79,20 +83,6 @@ impl<'n> Successor<'n> {
         Ok(successor)
     }
 
-    fn spawn(limiter: &'n Limiter) -> io::Result<Self> {
-        let (ours, theirs) = UnixStream::pair()?;
-        let channel = HandoverChannel::new(ours)?;
-        // The name finds a program that an upgrade has replaced. `/proc/self/exe` would not.
-        let mut arguments = std::env::args_os();
-        let program = arguments.next().ok_or(ErrorKind::NotFound)?;
-        let mut command = Command::new(&program);
-        command.args(arguments).env(environment::HANDOVER, "1").stdin(OwnedFd::from(theirs));
-        let child = command.spawn().map_err(|error| {
-            io::Error::other(format!("`{}` cannot be run: {error}", program.display()))
-        })?;
-        Ok(Self { child, is_serving: false, channel, limiter, usage: UsageSender::default() })
-    }
-
     async fn offer(&mut self, sockets: &Sockets, offer: Inheritance) -> io::Result<()> {
         for (role, socket) in sockets {
             self.channel.send(&HandoverStep::Socket(role.clone()), Some(socket.as_fd())).await?;
@@ -103,7 +93,7 @@ impl<'n> Successor<'n> {
 
     /// The id of the process.
     pub(crate) fn id(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// Sends the last changes, and waits until the new process serves. The listeners are paused.
@@ -160,7 +150,7 @@ impl<'n> Successor<'n> {
     async fn expect(&mut self, wanted: HandoverStep, patience: Duration) -> io::Result<()> {
         match timeout(patience, self.channel.receive()).await.map_err(|_| too_slow())? {
             Ok(HandoverMessage::Step(HandoverStep::Failed { error }, _)) => {
-                Err(io::Error::other(format!("the new process cannot start: {error}")))
+                Err(cannot_start(&error))
             }
             Ok(HandoverMessage::Step(step, _))
                 if std::mem::discriminant(&step) == std::mem::discriminant(&wanted) =>
@@ -177,9 +167,7 @@ impl<'n> Successor<'n> {
 impl Drop for Successor<'_> {
     fn drop(&mut self) {
         if !self.is_serving {
-            // An error means that the process has already ended.
-            let _ = self.child.kill();
-            let _ = self.child.wait();
+            self.process.kill();
             UsageSender::cancel(self.limiter, clock::boot_ns());
         }
     }

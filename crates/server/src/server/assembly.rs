@@ -1,5 +1,6 @@
 //! Builds a node from its configuration, with the usage that it has stored.
 
+use std::io;
 use std::net::UdpSocket;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::bind::Bound;
 use crate::clock;
 use crate::config::{ClusterConfig, Config};
 use crate::engine::Engine;
-use crate::handover::Inheritance;
+use crate::handover::{Inheritance, check_fitness};
 use crate::labels::ListenerAddress;
 use crate::node::Node;
 use crate::storage::StorageStart;
@@ -71,8 +72,8 @@ fn build(
         None => StorageStart::read(dir.clone()).map_err(|_| ServerError::Storage(dir)),
     });
     let storage = storage.transpose()?;
-    let (folder, secret) = match (inheritance, storage.as_ref().and_then(StorageStart::identity)) {
-        (Some(Inheritance { folder, secret, .. }), _)
+    let (folder, secret) = match (&inheritance, storage.as_ref().and_then(StorageStart::identity)) {
+        (&Some(Inheritance { folder, secret, .. }), _)
         | (None, Some(UsageIdentity { folder, secret, .. })) => (folder, secret),
         (None, None) => (0, None),
     };
@@ -91,6 +92,7 @@ fn build(
 
     let (audit, receiver) = config.audit.as_ref().map(|it| AuditHandle::new(it.sample)).unzip();
     let sync_interval_ns = cluster.as_ref().map_or(0, |(cluster, _)| cluster.sync_interval_ns());
+    let member = cluster.as_ref().map(|(cluster, _)| cluster.member.clone());
     let engine = start_engine(cluster, plan, store, audit.as_ref().map(AuditHandle::observer))?;
     engine.limiter().set_reservations_max(memory.reservations);
     if let (Some(settings), Some(receiver)) = (config.audit, receiver) {
@@ -98,6 +100,10 @@ fn build(
             .map_err(ServerError::Audit)?;
     }
     let node = Node::new(name, addresses, engine, config.show_keys).with_audit(audit);
+    if let Some((previous, settings)) = inheritance.zip(member) {
+        let fitness = check_fitness(&previous, &node, &settings);
+        fitness.map_err(|why| ServerError::Handover(io::Error::other(why)))?;
+    }
     node.set_admin(admin);
     node.set_mappings(config.envoy);
     node.headers().set(config.headers);

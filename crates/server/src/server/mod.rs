@@ -26,7 +26,7 @@ use crate::admin::AdminError;
 use crate::audit::AuditError;
 use crate::bind::{Bound, ListenError};
 use crate::config::{self, Config};
-use crate::handover::{Predecessor, supervisor};
+use crate::handover::{Launcher, Predecessor, supervisor};
 use crate::node::{Node, NodeReadiness};
 use crate::reload::Reloader;
 use crate::reload::watch::Watcher;
@@ -107,8 +107,7 @@ struct RunningServer {
     identity: UsageIdentity,
     /// What the start has loaded.
     restored: Restored,
-    /// Whether this is the main process of a systemd service.
-    is_service: bool,
+    launcher: Launcher,
 }
 
 impl RunningServer {
@@ -124,6 +123,7 @@ impl RunningServer {
             };
         let is_service =
             inheritance.as_ref().map_or_else(supervisor::is_service, |it| it.is_service);
+        let launcher = Launcher::new(is_service);
         let workers = available_parallelism().map_or(1, NonZero::get);
         let mut bound =
             Bound::bind(&config.listen, workers, inherited).map_err(ServerError::Bind)?;
@@ -147,7 +147,10 @@ impl RunningServer {
         if let Some(address) = node.engine().peer_address() {
             tracing::info!(%address, "listening for peers");
         }
-        Ok((Self { node, bound, listeners, identity, restored, is_service }, predecessor))
+        if predecessor.is_none() {
+            supervisor::announce_ready();
+        }
+        Ok((Self { node, bound, listeners, identity, restored, launcher }, predecessor))
     }
 
     /// Serves until the node must stop, and returns the outcome. `None` means that another process

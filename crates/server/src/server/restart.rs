@@ -40,8 +40,8 @@ impl RunningServer {
     ) -> RestartOutcome {
         let node = Arc::clone(&self.node);
         let prepare = async {
-            supervisor::check_supervisor(self.is_service)?;
-            Successor::prepare(&node, &self.bound.sockets, self.identity, self.is_service).await
+            supervisor::check_supervisor(self.launcher.is_service)?;
+            Successor::prepare(&node, &self.bound.sockets, self.identity, &self.launcher).await
         };
         let prepared = tokio::select! {
             prepared = prepare => prepared.map_err(|error| error.to_string()),
@@ -83,8 +83,11 @@ impl RunningServer {
         if !self.node.engine().may_defer(DEFAULT_MAX_WAIT) {
             self.node.engine().end_waits();
         }
-        let mut outcome =
-            if self.is_service { supervisor::announce_main(successor.id()) } else { Ok(()) };
+        let mut outcome = if self.launcher.is_service {
+            supervisor::announce_main(successor.id())
+        } else {
+            Ok(())
+        };
         let sent = async {
             while let Some(connection) = next_parked(&mut self.listeners, parked).await {
                 successor.send_connection(connection).await?;

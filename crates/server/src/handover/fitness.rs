@@ -1,0 +1,56 @@
+//! Keeps a process from taking over if it could not join the cluster of the previous one.
+//!
+//! It cannot try, because the previous process still has the peer port. So it compares what the
+//! peers will.
+
+use member::Settings;
+use member::tls::{Credentials, TlsTrust};
+use serde::{Deserialize, Serialize};
+
+use super::Inheritance;
+use crate::credentials;
+use crate::node::Node;
+
+/// What the peers of the previous process have accepted.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct AcceptedMember {
+    cluster: String,
+    authorities: Vec<Vec<u8>>,
+    chain: Vec<Vec<u8>>,
+}
+
+impl AcceptedMember {
+    /// Returns `None` if `node` reaches no peer. A restart may then be what repairs it.
+    pub(super) fn of(node: &Node, status: &cluster::Status) -> Option<Self> {
+        let TlsTrust { authorities, chain } = node.engine().trust()?;
+        (status.reached > 1).then(|| Self { cluster: status.cluster.clone(), authorities, chain })
+    }
+}
+
+/// Fails if the peers of the `previous` process would refuse `node`, which has `settings`.
+pub(crate) fn check_fitness(
+    previous: &Inheritance,
+    node: &Node,
+    settings: &Settings,
+) -> Result<(), String> {
+    let credentials = Credentials::load(&settings.tls).map_err(|error| error.to_string())?;
+    if previous.members.is_some_and(|members| members > 1) {
+        credentials::check(settings, &credentials)?;
+    }
+    let Some(AcceptedMember { cluster, authorities, chain }) = &previous.accepted else {
+        return Ok(());
+    };
+    let accepted = TlsTrust { authorities: authorities.clone(), chain: chain.clone() };
+    let why = if *cluster != settings.cluster {
+        format!("its cluster is `{}`, and theirs is `{cluster}`", settings.cluster)
+    } else if !(accepted.trusts(credentials.trust()) && credentials.trust().trusts(&accepted)) {
+        format!("`{}` has another authority than theirs", settings.tls.ca.display())
+    } else if previous.fingerprint != node.limiter().fingerprint() {
+        "it has another cluster secret".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "the peers would refuse it, because {why}; if you mean that, stop and start the node"
+    ))
+}
