@@ -292,3 +292,64 @@ fn commits_at_several_nodes_charge_once() {
         wait_until("the node has both charges", PATIENCE, || gateway.left() == [9_500]);
     }
 }
+
+const POLICIES: &str = r#"
+[[limit]]
+name = "per-key"
+rate = "100/day"
+
+[[limit]]
+name = "user"
+endpoint = "user"
+rate = "2/day"
+
+[[limit]]
+name = "global"
+endpoint = "global"
+rate = "3/day"
+
+[[envoy]]
+descriptor = ["limit.user__1a2b", "auth.identity.userid"]
+key = "{auth.identity.userid}"
+endpoint = "user"
+
+[[envoy]]
+descriptor = ["limit.global__3c4d"]
+key = "all"
+endpoint = "global"
+"#;
+
+#[test]
+fn each_limit_of_a_merged_descriptor_applies() {
+    let node = Node::start(&Config::new(POLICIES).listen(LISTEN));
+    let mut client = GrpcClient::connect(&node);
+    let answers = ["ann", "ann", "ann", "bob", "bob"].map(|user| {
+        let entries = [
+            ("limit.global__3c4d", "1"),
+            ("limit.unmapped__5e6f", "1"),
+            ("limit.user__1a2b", "1"),
+            ("auth.identity.userid", user),
+        ];
+        let reply = client.check(&call(DOMAIN, &[Descriptor::of(&entries)])).expect("an answer");
+        let [status] = &reply.statuses[..] else { panic!("{reply:?}") };
+        format!("{} {}", status.name, if reply.is_over { "denies" } else { "allows" })
+    });
+    assert_eq!(
+        answers,
+        ["user allows", "user allows", "user denies", "global allows", "global denies"]
+    );
+}
+
+#[test]
+fn the_descriptor_of_metric_labels_costs_nothing() {
+    let limits =
+        POLICIES.replace("endpoint = \"global\"\n", "endpoint = \"global\"\nunit = \"tokens\"\n");
+    let node = Node::start(&Config::new(&limits.replace("3/day", "9000/day")).listen(LISTEN));
+    let descriptors =
+        [Descriptor::of(&[("limit.global__3c4d", "1")]), Descriptor::of(&[("user", "ann")])];
+    let mut gateway = KuadrantGateway::new(&node, &descriptors);
+    assert!(gateway.reserve(5_000).is_some());
+    assert!(!gateway.send(REPORT, 1_000));
+    assert_eq!(gateway.left().len(), 2);
+    assert_eq!(crate::support::fleet::left(&node, "ann"), 100);
+}

@@ -48,6 +48,7 @@ ignore_limit = true
 const LISTEN: &str = "envoy = \"127.0.0.1:0\"";
 
 // The numbers of `RateLimitUnit`.
+const MINUTE: i32 = 2;
 const HOUR: i32 = 3;
 const DAY: i32 = 4;
 const YEAR: i32 = 6;
@@ -231,4 +232,21 @@ fn a_plain_debit_of_zero_is_never_denied() {
     let debit = |hits| [Descriptor::of(&[("debit", "alice")]).with_hits(hits)];
     assert_eq!(statuses(&mut client, &debit(150)), [(false, 0)]);
     assert_eq!(statuses(&mut client, &debit(0)), [(false, 0)]);
+}
+
+#[test]
+fn a_window_is_a_multiple_of_a_unit_for_a_caller_that_reads_multipliers() {
+    const UNKNOWN: i32 = 0;
+    let tables = "[[limit]]\nname = 'l'\nrate = '5/15min'\n\
+                  [[envoy]]\ndescriptor = ['new']\nkey = '{new}'\nunit_multiplier = true\n";
+    let node = Node::start(&Config::new(tables).listen("envoy = \"127.0.0.1:0\""));
+    let own = Descriptor::of(&[("own", "a")]).with_limit(10, MINUTE).with_multiplier(10);
+    let descriptors = [Descriptor::of(&[("old", "b")]), Descriptor::of(&[("new", "c")]), own];
+    let reply = GrpcClient::connect(&node).check(&call("web", &descriptors)).expect("an answer");
+    let limits = reply.statuses.iter().map(|it| (it.unit, it.unit_multiplier, it.reset_s));
+    let wanted = [(UNKNOWN, None, 180), (MINUTE, Some(15), 180), (MINUTE, Some(10), 60)];
+    assert!(
+        limits.eq(wanted.map(|(unit, count, reset_s)| (unit, count, Some(reset_s)))),
+        "{reply:?}"
+    );
 }

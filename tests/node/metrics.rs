@@ -170,3 +170,27 @@ fn status_reports_the_counters() {
     assert_eq!(stream["checks"]["allowed"], 10);
     assert_eq!(stream["addresses"][0], node.stream_path().display().to_string());
 }
+
+#[test]
+fn the_key_of_an_unnamed_override_is_no_label() {
+    let node = Node::start(&Config::new(
+        r#"
+        [[limit]]
+        name = "by-key"
+        rate = "1/s"
+        override = [{ keys = ["sk-secret"], rate = "2/s" }, { attributes = { plan = "pro" }, rate = "3/s" }]
+
+        [[limit]]
+        name = "by-token"
+        key = "{token}"
+        rate = "1/s"
+        override = [{ attributes = { token = "sk-secret" }, rate = "2/s" }]
+        "#,
+    ));
+    let text = node.connection().get("/metrics").text();
+    assert!(!text.contains("sk-secret"), "{text}");
+    assert!(
+        ["by-key/~", "by-token/~", "by-key/plan=pro"].iter().all(|it| text.contains(it)),
+        "{text}"
+    );
+}

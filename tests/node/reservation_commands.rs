@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 use crate::reservation_http::{TOKENS_AND_SLOTS, UNKNOWN_ID, tokens_left};
 use crate::support::process::{finish, rlnode};
+use crate::support::resp::RespClient;
+use crate::support::time::PATIENCE;
 use crate::support::{Config, Ended, Node, run};
 
 fn node() -> Node {
@@ -150,4 +152,30 @@ fn a_missing_answer_says_what_to_do() {
     assert_prints(&reserved, 2, "no node listens here; nothing was reserved");
     let released = run_at(&absent, &format!("release {UNKNOWN_ID}"));
     assert_prints(&released, 2, "no node listens here; the command is safe to repeat");
+}
+
+#[test]
+fn a_misspelt_unit_is_named_on_every_listener_and_counted_and_logged() {
+    let node = node();
+    let reserve = || {
+        id_of(&run_at(&addresses(&node)[0], "check / alice --reserve --cost 100 --unit tokens"))
+            .to_owned()
+    };
+    for address in addresses(&node) {
+        let ended = run_at(&address, &format!("commit {} --cost 7 --unit tokns", reserve()));
+        assert_prints(&ended, 0, "ok: committed; no limit counts `tokns`");
+    }
+    assert_eq!(tokens_left(&node), 800);
+    let body = json!({"id": reserve(), "costs": {"tokens": 7, "tokns": 9}}).to_string();
+    let answer = node.connection().request("POST", "/v1/commit", &[], body.as_bytes()).json();
+    assert_eq!((&answer["unknown_units"], tokens_left(&node)), (&json!(["tokns"]), json!(793)));
+    let answer = RespClient::connect(&node).line(&format!("RL.COMMIT {} UNIT tokns 7", reserve()));
+    assert_eq!(answer.array().last().expect("fields").array()[0].clone().bulk(), b"tokns");
+
+    assert_eq!(
+        node.metrics().sum("rlnode_reservation_events_total", &[("event", "unknown_unit")]),
+        4
+    );
+    assert!(node.log().wait_for("unit=tokns", PATIENCE));
+    assert_eq!(node.log().count("no limit counts"), 1);
 }

@@ -218,6 +218,21 @@ impl Client {
         self.nodes().settle(id, &Settlement::Commit(valid_costs(costs)?)).await
     }
 
+    /// Like [`Self::commit`]. Also returns the units that no limit counts, which are probably
+    /// misspelt.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub async fn commit_with_unknown<'c>(
+        &self,
+        id: ReservationId,
+        costs: &[(&'c [u8], u64)],
+    ) -> Result<(Settled, Vec<&'c [u8]>), SettleError> {
+        let commit = Settlement::Commit(valid_costs(costs)?);
+        let (settled, unknown) = self.nodes().settle_in_detail(id, &commit).await?;
+        Ok((settled, unknown.units(costs)))
+    }
+
     /// Returns all units of the reservation `id`, and frees its slots.
     ///
     /// # Errors

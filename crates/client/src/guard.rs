@@ -62,7 +62,7 @@ impl ReservationGuard {
     /// so that a cancelled call pays for what it has used.
     ///
     /// # Errors
-    /// The costs are invalid. Dropping the guard then sends nothing, so the reservation expires.
+    /// The costs are invalid. Dropping the guard then commits what was granted.
     pub fn commit_on_drop(&mut self, costs: &[(&[u8], u64)]) -> Result<(), SettleError> {
         self.state.commit_on_drop(costs)
     }

@@ -94,6 +94,14 @@ impl AsyncNodes {
         id: ReservationId,
         settlement: &Settlement<'_>,
     ) -> Result<Settled, SettleError> {
+        self.settle_in_detail(id, settlement).await.map(|(settled, _)| settled)
+    }
+
+    pub(crate) async fn settle_in_detail(
+        &self,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Result<(Settled, wire::UnknownCosts), SettleError> {
         let mut attempts = 0;
         loop {
             let (_, outcome) = self.exchange(CallContent::Settle(id, settlement), self.style).await;

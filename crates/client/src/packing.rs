@@ -8,7 +8,7 @@ use limiter::{Op, Request, Reservation, ReservationId, ReserveOptions, Settled, 
 use wire::ratelimit::RateLimitFields;
 use wire::{
     DecodedAnswer, ErrorCode, FrameError, NeededWait, RequestWriter, ServerFrame, Status,
-    WriteError,
+    UnknownCosts, WriteError,
 };
 
 use crate::answer::{Answer, Silence};
@@ -99,7 +99,7 @@ impl PackedRequests {
         let sent = self.taken.iter().filter(|taken| taken.is_ok()).count();
         let mut answered = match outcome {
             FrameOutcome::Answered(list, _) if list.len() == sent => Ok(list.into_iter()),
-            FrameOutcome::Answered(..) | FrameOutcome::Granted(_) | FrameOutcome::Settled(_) => {
+            FrameOutcome::Answered(..) | FrameOutcome::Granted(_) | FrameOutcome::Settled(..) => {
                 Err(Ok(Silence::Garbled))
             }
             FrameOutcome::Silent(silence) => Err(Ok(silence)),
@@ -170,7 +170,7 @@ pub(crate) enum FrameOutcome {
     /// The node allowed a reserve.
     Granted(Box<(Answer, Reservation)>),
     /// The node answered a commit, release or renew.
-    Settled(Settled),
+    Settled(Settled, UnknownCosts),
     /// The node gave no decision, so the fallback applies.
     Silent(Silence),
     /// The frame failed, and the fallback must not hide the error.
@@ -209,7 +209,7 @@ impl FrameOutcome {
     /// Only a frame's first answer counts, because a call sends a reserve or settlement alone.
     fn of_reservation(answer: &DecodedAnswer<'_>) -> Option<Self> {
         let Some(reservation) = answer.reservation() else {
-            return answer.settled().map(Self::Settled);
+            return answer.settled().map(|settled| Self::Settled(settled, answer.unknown_costs()));
         };
         Some(Self::Granted(Box::new((Answer::from_wire(answer.clone()), reservation))))
     }
@@ -227,7 +227,7 @@ impl FrameOutcome {
                 (is_starting && !list.is_empty()).then_some(Silence::Starting)
             }
             Self::Silent(silence) => Some(*silence),
-            Self::Granted(_) | Self::Settled(_) | Self::Failed(_) => None,
+            Self::Granted(_) | Self::Settled(..) | Self::Failed(_) => None,
         }
     }
 

@@ -9,6 +9,7 @@ use limiter::{
     COSTS_MAX, Costs, Op, Request, Reservation, ReservationId, SettleOutcome, Settled, Settlement,
     Wait,
 };
+use wire::UnknownCosts;
 
 use crate::answer::{Answer, Silence};
 use crate::fallback::Fallback;
@@ -80,7 +81,8 @@ impl GuardState {
     /// Makes the guard commit `costs` when it is dropped. After an error it sends nothing, because
     /// a release would return the units of a call that has run.
     pub(crate) fn commit_on_drop(&mut self, costs: &[(&[u8], u64)]) -> Result<(), SettleError> {
-        self.on_drop = None;
+        // The call has run, so invalid costs must not make it free.
+        self.on_drop = Some(OwnedSettlement::Commit(std::iter::empty().collect()));
         let costs = valid_costs(costs)?.into_iter().map(|(unit, amount)| (unit.into(), amount));
         self.on_drop = Some(OwnedSettlement::Commit(costs.collect()));
         Ok(())
@@ -143,13 +145,13 @@ pub(crate) fn read_reserved(
 }
 
 /// Interprets the outcome of one attempt to settle.
-pub(crate) fn read_settled(outcome: &FrameOutcome) -> Result<Settled, SettleError> {
+pub(crate) fn read_settled(outcome: &FrameOutcome) -> Result<(Settled, UnknownCosts), SettleError> {
     if let Some(silence) = outcome.silence() {
         return Err(SettleError::Unanswered(silence));
     }
     let garbled = SettleError::Unanswered(Silence::Garbled);
     match outcome {
-        FrameOutcome::Settled(settled) => Ok(*settled),
+        FrameOutcome::Settled(settled, unknown) => Ok((*settled, *unknown)),
         FrameOutcome::Failed(error) => Err(SettleError::Client(*error)),
         FrameOutcome::Answered(list, _) => match list[..] {
             [Err(status)] => Err(SettleError::Client(Error::Refused(status))),
@@ -165,7 +167,7 @@ pub(crate) fn read_settled(outcome: &FrameOutcome) -> Result<Settled, SettleErro
 /// next node. The later ones wait as long as a link backs off.
 pub(crate) fn pause_after(
     attempts: u32,
-    result: &Result<Settled, SettleError>,
+    result: &Result<(Settled, UnknownCosts), SettleError>,
     reconnect: &Backoff,
 ) -> Option<Duration> {
     let may_help =
@@ -191,7 +193,7 @@ mod tests {
         for error in [Error::Closed, Error::Refused(Status::UnsupportedOp)] {
             assert_eq!(pauses(Err(SettleError::Client(error))), [None; 4]);
         }
-        assert_eq!(pauses(Ok(GuardState::NOT_ISSUED)), [None; 4]);
+        assert_eq!(pauses(Ok((GuardState::NOT_ISSUED, UnknownCosts(0)))), [None; 4]);
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl Node {
                     headers_for.map(|it| self.limiter().service_limits(now_ns, it, decision));
                 reply.reserved(reserved, reset_at_ms, limits.as_deref());
             }
-            RecordAnswer::Settled(settled) => reply.settled(*settled),
+            RecordAnswer::Settled(settled, unknown) => reply.committed(*settled, *unknown),
             RecordAnswer::Status(status) => reply.status(*status),
         }
     }

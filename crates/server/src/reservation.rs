@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use limiter::{
-    Request, ReservationId, ReserveAnswer, ReserveOptions, Reserved, SettleOutcome, Settled,
-    Settlement,
+    DEFAULT_UNIT, Request, ReservationId, ReserveAnswer, ReserveOptions, Reserved, SettleOutcome,
+    Settled, Settlement,
 };
+use wire::UnknownCosts;
 
 use crate::engine::Engine;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::log::Throttle;
 use crate::node::{Node, Undecided};
 use crate::submit::{DeferredGuard, wait_of};
 
@@ -71,7 +73,8 @@ impl Node {
         }
     }
 
-    /// Commits, releases or renews a reservation, and counts the outcome.
+    /// Commits, releases or renews a reservation, and counts the outcome. Also returns the costs of
+    /// a commit that no limit counts.
     ///
     /// # Errors
     /// The node is starting, or a cost is invalid; nothing was changed.
@@ -81,13 +84,40 @@ impl Node {
         id: ReservationId,
         settlement: &Settlement<'_>,
         listener: ListenerKind,
-    ) -> Result<Settled, Undecided> {
+    ) -> Result<(Settled, UnknownCosts), Undecided> {
         self.ensure_started(listener)?;
         let settled = self.engine().settle_reservation(now_ns, id, settlement);
         let settled =
             settled.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))?;
         self.settlements().count(settlement, settled.outcome);
-        Ok(settled)
+        let Settlement::Commit(costs) = settlement else {
+            return Ok((settled, UnknownCosts::default()));
+        };
+        Ok((settled, self.find_unknown(now_ns, costs)))
+    }
+
+    /// Counts and logs a commit with units that no limit has. They are probably misspelt.
+    fn find_unknown(&self, now_ns: u64, costs: &[(&[u8], u64)]) -> UnknownCosts {
+        let plan = self.limiter().plan();
+        let is_known = |unit: &[u8]| {
+            unit.is_empty()
+                || unit == DEFAULT_UNIT.as_bytes()
+                || plan.limits().iter().any(|limit| limit.unit.as_bytes() == unit)
+        };
+        let bits = costs.iter().enumerate().map(|(at, (unit, _))| u8::from(!is_known(unit)) << at);
+        let (unknown, counters) = (UnknownCosts(bits.sum()), self.settlements());
+        if let Some(unit) = unknown.units(costs).first() {
+            counters.unknown_units.fetch_add(1, Ordering::Relaxed);
+            if let Some(suppressed) = counters.unknown_warning.pass(now_ns) {
+                tracing::warn!(
+                    unit = %unit.escape_ascii(),
+                    suppressed,
+                    "a commit names a unit that no limit counts; if that is misspelt, the estimate \
+                     stays charged"
+                );
+            }
+        }
+        unknown
     }
 
     /// See [`limiter::Limiter::remember_once`].
@@ -119,9 +149,23 @@ impl Node {
     }
 }
 
+/// The units of `settlement` that `unknown` marks.
+pub(crate) fn unknown_units<'s>(
+    settlement: &Settlement<'s>,
+    unknown: UnknownCosts,
+) -> impl Iterator<Item = &'s [u8]> {
+    let costs = if let Settlement::Commit(costs) = settlement { &costs[..] } else { &[] };
+    unknown.units(costs).into_iter()
+}
+
 /// The settlements since the start, by operation and outcome.
 #[derive(Debug, Default)]
-pub(crate) struct SettlementCounters([[AtomicU64; SettleOutcome::ALL.len()]; OPERATIONS.len()]);
+pub(crate) struct SettlementCounters {
+    outcomes: [[AtomicU64; SettleOutcome::ALL.len()]; OPERATIONS.len()],
+    /// The commits that named a unit which no limit counts.
+    unknown_units: AtomicU64,
+    unknown_warning: Throttle,
+}
 
 const OPERATIONS: [&str; 3] = ["commit", "release", "renew"];
 
@@ -132,12 +176,16 @@ impl SettlementCounters {
             Settlement::Release => 1,
             Settlement::Renew(_) => 2,
         };
-        self.0[operation][outcome as usize].fetch_add(1, Ordering::Relaxed);
+        self.outcomes[operation][outcome as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn unknown_units(&self) -> u64 {
+        self.unknown_units.load(Ordering::Relaxed)
     }
 
     /// Each count with its operation and its outcome.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, SettleOutcome, u64)> {
-        OPERATIONS.into_iter().zip(&self.0).flat_map(|(operation, counts)| {
+        OPERATIONS.into_iter().zip(&self.outcomes).flat_map(|(operation, counts)| {
             let counts = SettleOutcome::ALL.into_iter().zip(counts);
             counts.map(move |(outcome, count)| (operation, outcome, count.load(Ordering::Relaxed)))
         })

@@ -29,6 +29,6 @@ pub use frame::{
     ErrorCode, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, LIMIT_NAME_BYTES_MAX, NOTICE_BYTES,
     NeededWait, PausedReply, REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX, ReplyExtra, ReplyFrame,
     ReplyWriter, RequestFrame, RequestRecord, RequestRecords, RequestWriter, ReservationCall,
-    ServerFrame, Status, VERSION, WriteError, decode_notice, decode_reply, frame_id, frame_length,
-    reply_bytes_max, write_error, write_notice,
+    ServerFrame, Status, UnknownCosts, VERSION, WriteError, decode_notice, decode_reply, frame_id,
+    frame_length, reply_bytes_max, write_error, write_notice,
 };

@@ -46,7 +46,16 @@ impl Descriptor {
 
     /// Adds the descriptor's own limit. `unit` is the number of a `RateLimitUnit`.
     pub(crate) fn with_limit(self, requests_per_unit: u32, unit: i32) -> Self {
-        Self { limit: Some(RateLimitOverride { requests_per_unit, unit }), ..self }
+        Self {
+            limit: Some(RateLimitOverride { requests_per_unit, unit, unit_multiplier: None }),
+            ..self
+        }
+    }
+
+    /// Makes the period of its own limit last `multiplier` units.
+    pub(crate) fn with_multiplier(self, multiplier: u32) -> Self {
+        let unit_multiplier = Some(multiplier);
+        Self { limit: self.limit.map(|it| RateLimitOverride { unit_multiplier, ..it }), ..self }
     }
 
     /// Sets the descriptor's own cost.
@@ -108,6 +117,7 @@ pub(crate) struct Status {
     pub(crate) name: String,
     pub(crate) requests_per_unit: u32,
     pub(crate) unit: i32,
+    pub(crate) unit_multiplier: Option<u32>,
     pub(crate) remaining: u32,
     pub(crate) reset_s: Option<i64>,
 }
@@ -479,6 +489,7 @@ fn reply_of(message: Vec<u8>) -> Reply {
                     is_over: is_over(status.code),
                     name: limit.name,
                     requests_per_unit: limit.requests_per_unit,
+                    unit_multiplier: limit.unit_multiplier,
                     unit: limit.unit,
                     remaining: status.limit_remaining,
                     reset_s: status.duration_until_reset.map(|reset| reset.seconds),

@@ -156,6 +156,21 @@ impl Client {
         self.settle(id, &Settlement::Commit(valid_costs(costs)?))
     }
 
+    /// Like [`Self::commit`]. Also returns the units that no limit counts, which are probably
+    /// misspelt.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub fn commit_with_unknown<'c>(
+        &mut self,
+        id: ReservationId,
+        costs: &[(&'c [u8], u64)],
+    ) -> Result<(Settled, Vec<&'c [u8]>), SettleError> {
+        let commit = Settlement::Commit(valid_costs(costs)?);
+        let (settled, unknown) = self.settle_in_detail(id, &commit)?;
+        Ok((settled, unknown.units(costs)))
+    }
+
     /// Returns all units of the reservation `id`, and frees its slots.
     ///
     /// # Errors
@@ -205,6 +220,14 @@ impl Client {
         id: ReservationId,
         settlement: &Settlement<'_>,
     ) -> Result<Settled, SettleError> {
+        self.settle_in_detail(id, settlement).map(|(settled, _)| settled)
+    }
+
+    fn settle_in_detail(
+        &mut self,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Result<(Settled, wire::UnknownCosts), SettleError> {
         let mut attempts = 0;
         loop {
             let result = read_settled(&self.exchange(CallContent::Settle(id, settlement)).1);

@@ -47,6 +47,10 @@ fn range() -> ReserveOptions<'static> {
     ReserveOptions { ttl: Some(TTL), min_costs: [(&b"tokens"[..], 100)].into_iter().collect() }
 }
 
+fn commit_of_the_grant() -> Settlement<'static> {
+    Settlement::Commit(std::iter::empty().collect())
+}
+
 fn commit() -> Settlement<'static> {
     Settlement::Commit(COSTS.into_iter().collect())
 }
@@ -186,7 +190,7 @@ async fn close_waits_for_what_a_dropped_guard_or_future_sends() {
         (|guard| drop(guard.release()), Some(Settlement::Release)),
         (|guard| drop(guard.commit(&COSTS)), Some(commit())),
         (|mut guard| guard.commit_on_drop(&COSTS).unwrap(), Some(commit())),
-        (|guard| drop(guard.commit(&[COSTS[0]; 2])), None),
+        (|guard| drop(guard.commit(&[COSTS[0]; 2])), Some(commit_of_the_grant())),
     ];
     for (end, settlement) in endings {
         let node = node_that_expects(settlement);
@@ -203,7 +207,10 @@ fn a_dropped_blocking_guard_releases_or_commits() {
     let endings: [(Ending, _); 3] = [
         (|guard| drop(guard), Some(Settlement::Release)),
         (|mut guard| guard.commit_on_drop(&COSTS).unwrap(), Some(commit())),
-        (|guard| assert_eq!(guard.commit(&[COSTS[0]; 5]), Err(SettleError::TooManyCosts)), None),
+        (
+            |guard| assert_eq!(guard.commit(&[COSTS[0]; 5]), Err(SettleError::TooManyCosts)),
+            Some(commit_of_the_grant()),
+        ),
     ];
     for (end, settlement) in endings {
         let node = node_that_expects(settlement);

@@ -101,9 +101,9 @@ impl Deliverable for OutgoingSettlement<'_> {
 
     fn send_frame(&self, client: &mut blocking::Client) -> Result<PrintedOutcome, Undelivered> {
         let settled = match &self.settlement {
-            Settlement::Commit(costs) => client.commit(self.id, costs),
-            Settlement::Release => client.release(self.id),
-            Settlement::Renew(ttl) => client.renew(self.id, *ttl),
+            Settlement::Commit(costs) => client.commit_with_unknown(self.id, costs),
+            Settlement::Release => client.release(self.id).map(|it| (it, Vec::new())),
+            Settlement::Renew(ttl) => client.renew(self.id, *ttl).map(|it| (it, Vec::new())),
         };
         settled.map(PrintedOutcome::new).map_err(|error| match error {
             SettleError::Unanswered(silence) => Undelivered::Silent(silence),
@@ -139,11 +139,17 @@ struct PrintedOutcome {
     outcome: String,
     accepted: bool,
     ttl_ms: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unknown_units: Vec<String>,
 }
 
 impl PrintedOutcome {
-    fn new(Settled { outcome, ttl }: Settled) -> Self {
+    fn new((Settled { outcome, ttl }, unknown): (Settled, Vec<&[u8]>)) -> Self {
         Self {
+            unknown_units: unknown
+                .iter()
+                .map(|it| String::from_utf8_lossy(it).into_owned())
+                .collect(),
             outcome: outcome.as_str().to_owned(),
             accepted: outcome.is_accepted(),
             ttl_ms: ttl.to_ms().expect("a time to live is finite"),
@@ -171,7 +177,9 @@ impl PrintedOutcome {
             None if self.accepted => "accepted",
             None => "nothing changed",
         };
-        format!("{}: {meaning}", self.outcome)
+        let units = self.unknown_units.iter();
+        let unknown = units.map(|it| format!("; no limit counts `{}`", it.escape_debug()));
+        format!("{}: {meaning}{}", self.outcome, unknown.collect::<Vec<_>>().concat())
     }
 }
 
@@ -182,7 +190,12 @@ mod tests {
     #[test]
     fn an_outcome_of_a_newer_node_is_described_by_its_acceptance() {
         for (accepted, want) in [(true, "moved: accepted"), (false, "moved: nothing changed")] {
-            let outcome = PrintedOutcome { outcome: "moved".to_owned(), accepted, ttl_ms: 0 };
+            let outcome = PrintedOutcome {
+                outcome: "moved".to_owned(),
+                accepted,
+                ttl_ms: 0,
+                unknown_units: Vec::new(),
+            };
             assert_eq!(outcome.describe(&Settlement::Release), want);
         }
     }

@@ -66,8 +66,9 @@ fn read_mapping(
         problems.add(section.span(), message);
     }
     let endpoint = section.take_parsed("endpoint", parse, problems);
-    let [debit, peek_at_zero, ignore_limit] = ["debit", "peek_at_zero", "ignore_limit"]
-        .map(|name| section.take_bool(name, problems).is_some_and(Spanned::into_inner));
+    let [debit, peek_at_zero, ignore_limit, unit_multiplier] =
+        ["debit", "peek_at_zero", "ignore_limit", "unit_multiplier"]
+            .map(|name| section.take_bool(name, problems).is_some_and(Spanned::into_inner));
     let unit = section.take_parsed("unit", parse_unit, problems).map(Spanned::into_inner);
     let written = section.take_string_table("attributes", problems).unwrap_or_default();
     let attributes = read_attributes(written, parse, problems);
@@ -82,6 +83,7 @@ fn read_mapping(
         debit,
         peek_at_zero,
         ignore_limit,
+        unit_multiplier,
         unit,
     })
 }

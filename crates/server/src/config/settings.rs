@@ -103,6 +103,7 @@ pub(super) const ENVOY: TableSchema = TableSchema {
         ("debit", "debit = true"),
         ("peek_at_zero", "peek_at_zero = true"),
         ("ignore_limit", "ignore_limit = true"),
+        ("unit_multiplier", "unit_multiplier = true"),
         ("unit", r#"unit = "bytes""#),
     ],
     refused: &[],

@@ -33,7 +33,7 @@ impl<'n> FrameResponder<'n, '_> {
                 let listener = self.origin.listener;
                 let answer =
                     match self.node.settle_reservation(self.now_ns, id, &settlement, listener) {
-                        Ok(settled) => RecordAnswer::Settled(settled),
+                        Ok((settled, unknown)) => RecordAnswer::Settled(settled, unknown),
                         Err(undecided) => RecordAnswer::Status(undecided.into()),
                     };
                 self.push_slot(AnswerSlot::Known(answer), None);

@@ -1,7 +1,7 @@
 //! The answers that cannot be written yet, because a record of their frame is deferred.
 
 use limiter::{Decision, Request, Reserved, Settled};
-use wire::{RequestFrame, RequestWriter, Status};
+use wire::{RequestFrame, RequestWriter, Status, UnknownCosts};
 
 use crate::batch::SubmissionRef;
 use crate::engine::DeferredDecision;
@@ -11,7 +11,7 @@ use crate::reservation::DeferredReserved;
 pub(super) enum RecordAnswer<'n> {
     Decision(Decision<'n>),
     Reserved(Reserved<'n>),
-    Settled(Settled),
+    Settled(Settled, UnknownCosts),
     Status(Status),
 }
 

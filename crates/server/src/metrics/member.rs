@@ -288,7 +288,7 @@ fn encode_limits(
         .iter()
         .zip(counts.iter().zip(debts))
         .filter_map(|(rule, (counts, debt))| {
-            Some((rule.name(), counts.share_denied, debt, ceiling_of(rule)?))
+            Some((rule.label(), counts.share_denied, debt, ceiling_of(rule)?))
         })
         .collect();
     counter_family(

@@ -111,14 +111,14 @@ fn encode_limits(encoder: &mut DescriptorEncoder<'_>, plan: &Plan, counts: &Coun
         "Decisions by limit and outcome",
         rules().flat_map(|(rule, counts)| {
             outcomes_of(counts)
-                .map(|(outcome, count)| ([("limit", rule.name()), ("outcome", outcome)], count))
+                .map(|(outcome, count)| ([("limit", rule.label()), ("outcome", outcome)], count))
         }),
     )?;
     counter_family(
         encoder,
         "rlnode_units",
         "Units spent by limit",
-        rules().map(|(rule, counts)| ([("limit", rule.name())], counts.units)),
+        rules().map(|(rule, counts)| ([("limit", rule.label())], counts.units)),
     )
 }
 

@@ -22,6 +22,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encode
         ("refused", counts.refused),
         ("dropped", counts.dropped),
         ("evicted", counts.evicted),
+        ("unknown_unit", node.settlements().unknown_units()),
     ];
     counter_family(
         encoder,

@@ -22,7 +22,7 @@ pub use reply::{
 pub use reply_writer::{PausedReply, ReplyWriter};
 pub use request::{Checks, DecodedCheck, ReplyExtra, RequestFrame, RequestRecord, RequestRecords};
 pub use request_writer::RequestWriter;
-pub use reservation::ReservationCall;
+pub use reservation::{ReservationCall, UnknownCosts};
 pub use wait::{NeededWait, decode_notice, write_notice};
 
 /// The version that this crate reads and writes.

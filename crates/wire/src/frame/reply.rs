@@ -3,7 +3,7 @@
 use limiter::{Freshness, Reason, Reservation, Settled, Wait};
 
 use super::header::{FrameHeader, FrameKind};
-use super::reservation::{read_reservation, read_settled};
+use super::reservation::{UnknownCosts, read_reservation, read_settled};
 use super::{
     ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW,
     ErrorCode, FrameError, NO_NUMBER, Status,
@@ -132,6 +132,13 @@ impl<'a> DecodedAnswer<'a> {
     /// `Unknown`.
     pub fn settled(&self) -> Option<Settled> {
         read_settled(&mut self.has(ANSWER_SETTLED).then(|| self.after_details())?, self.allowed)
+    }
+
+    /// Returns the costs whose units no limit counts, if this answers a commit.
+    pub fn unknown_costs(&self) -> UnknownCosts {
+        let mut fields = self.after_details();
+        let is_settled = self.has(ANSWER_SETTLED) && read_settled(&mut fields, true).is_some();
+        UnknownCosts(fields.u8().filter(|_| is_settled).unwrap_or(0))
     }
 
     /// Returns the header values, or `None` if the record has no valid ones.

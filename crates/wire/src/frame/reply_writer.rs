@@ -3,7 +3,7 @@
 use limiter::{Decision, Reserved, ServiceLimit, Settled, Verdict};
 
 use super::header::{FrameKind, FrameWriter};
-use super::reservation::{append_reservation, append_settled};
+use super::reservation::{UnknownCosts, append_reservation, append_settled};
 use super::{
     ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX,
     DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX, FRAME_BYTES_MAX, HEADER_VALUES_BYTES_MAX,
@@ -121,12 +121,17 @@ impl<'b> ReplyWriter<'b> {
 
     /// Appends the answer to a commit, release or renew.
     pub fn settled(&mut self, settled: Settled) {
+        self.committed(settled, UnknownCosts::default());
+    }
+
+    /// Like [`Self::settled`], for a commit that may have `unknown` units.
+    pub fn committed(&mut self, settled: Settled, unknown: UnknownCosts) {
         let out = self.frame.out();
         let start = out.len();
         out.extend_from_slice(&[0; REPLY_RECORD_BYTES]);
         out[start + 3] =
             ANSWER_SETTLED | if settled.outcome.is_accepted() { ANSWER_ALLOWED } else { 0 };
-        append_settled(out, settled);
+        append_settled(out, settled, unknown);
         set_length(&mut out[start..]);
         self.frame.count_record();
     }

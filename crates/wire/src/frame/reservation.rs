@@ -59,6 +59,18 @@ impl<'a> ReservationCall<'a> {
     }
 }
 
+/// The costs of a commit whose units no limit counts. Bit *i* stands for cost *i*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnknownCosts(pub u8);
+
+impl UnknownCosts {
+    /// Returns the units that it marks among `costs`.
+    pub fn units<'c>(self, costs: &[(&'c [u8], u64)]) -> Vec<&'c [u8]> {
+        let marked = (0..u8::BITS).zip(costs).filter(|(bit, _)| self.0 >> bit & 1 == 1);
+        marked.map(|(_, (unit, _))| *unit).collect()
+    }
+}
+
 /// The fields after the costs of a request record: extra, time to live and minimums.
 pub(super) type TrailingFields = ArrayVec<u8, { 1 + 4 + 8 * COSTS_MAX }>;
 
@@ -115,9 +127,10 @@ pub(super) fn read_reservation(fields: &mut ByteReader<'_>) -> Option<Reservatio
 }
 
 /// Appends the fields of a settlement's answer to a reply record.
-pub(super) fn append_settled(out: &mut Vec<u8>, settled: Settled) {
+pub(super) fn append_settled(out: &mut Vec<u8>, settled: Settled, unknown: UnknownCosts) {
     out.push(settled.outcome as u8);
     out.extend_from_slice(&ttl_bytes(settled.ttl.to_ns().into()));
+    out.extend((unknown.0 != 0).then_some(unknown.0));
 }
 
 /// `is_accepted` is the record's flag, which decides about an outcome of a later version.

@@ -3,8 +3,8 @@
 use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Request};
 use tonic::Status;
 
-use super::descriptor_limit::SuppliedLimit;
-use super::mapping::MappedRequest;
+use super::descriptor_limit::{SuppliedLimit, multiplier};
+use super::mapping::{MappedRequest, is_limit};
 use super::messages::RateLimitDescriptor;
 use super::response::DescriptorDecision;
 use crate::node::Node;
@@ -12,13 +12,15 @@ use crate::node::Node;
 /// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
 pub(super) const DESCRIPTORS_MAX: usize = 64;
 
-/// What one descriptor asks of the limiter.
+/// What one descriptor asks of the limiter, or one of the limits that Kuadrant has merged into it.
 pub(super) struct DescriptorRequest {
     pub(super) op: Op,
     cost: u64,
     mapped: MappedRequest,
     /// The descriptor's own limit, if that decides instead of the configuration.
     limit: Option<SuppliedLimit>,
+    position: usize,
+    has_multiplier: bool,
 }
 
 impl DescriptorRequest {
@@ -34,17 +36,28 @@ impl DescriptorRequest {
     ) -> Result<Vec<Self>, Status> {
         validate(domain, descriptors.len())?;
         let (mappings, paths) = (node.mappings(), node.paths());
-        let requests = descriptors.iter().map(|descriptor| {
-            let mapped = mappings.map_descriptor(paths, domain, &descriptor.entries);
-            let (op, cost) = operation(descriptor, &mapped);
-            let mut request = Self { op, cost, mapped, limit: None };
-            request.limit = descriptor.limit.and_then(|sent| {
-                let identity = mappings.identity(paths, domain, &descriptor.entries)?;
-                SuppliedLimit::new(sent, &identity).filter(|it| request.is_decided_by(node, it))
-            });
-            request
-        });
-        Ok(requests.collect())
+        let is_of_kuadrant =
+            descriptors.iter().flat_map(|it| &it.entries).any(|it| is_limit(&it.key));
+        let mut requests = Vec::with_capacity(descriptors.len());
+        for (position, descriptor) in descriptors.iter().enumerate() {
+            let mapped = if is_of_kuadrant && descriptor.limit.is_none() {
+                mappings.map_merged(paths, domain, &descriptor.entries)
+            } else {
+                vec![mappings.map_descriptor(paths, domain, &descriptor.entries)]
+            };
+            for mapped in mapped {
+                let (op, cost) = operation(descriptor, &mapped);
+                let has_multiplier =
+                    mapped.unit_multiplier || descriptor.limit.is_some_and(|it| multiplier(it) > 1);
+                let mut request = Self { op, cost, mapped, limit: None, position, has_multiplier };
+                request.limit = descriptor.limit.and_then(|sent| {
+                    let identity = mappings.identity(paths, domain, &descriptor.entries)?;
+                    SuppliedLimit::new(sent, &identity).filter(|it| request.is_decided_by(node, it))
+                });
+                requests.push(request);
+            }
+        }
+        validate(domain, requests.len()).map(|()| requests)
     }
 
     /// Whether `limit` decides. Bans and lists come first, but they name the mapped caller and not
@@ -102,7 +115,8 @@ impl DescriptorRequest {
         if let Some(limit) = &self.limit {
             limit.restate(&mut decision.verdict);
         }
-        DescriptorDecision { decision, may_deny: self.may_deny() }
+        let Self { position, has_multiplier, .. } = *self;
+        DescriptorDecision { decision, may_deny: self.may_deny(), position, has_multiplier }
     }
 }
 

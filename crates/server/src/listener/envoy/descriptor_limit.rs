@@ -10,6 +10,14 @@ use super::messages::{RateLimitOverride, Unit};
 /// do not meet these by accident. It affects bucket identities, so it must never change.
 const KEY_PREFIX: &[u8] = b"\xffenvoy";
 
+/// A longer period counts as this one, ten years, so that every count makes a valid bucket.
+const PERIOD_NS_MAX: u64 = 10 * 365 * 86_400 * 1_000_000_000;
+
+/// How many units of time the period of `sent` has.
+pub(super) fn multiplier(sent: RateLimitOverride) -> u32 {
+    sent.unit_multiplier.unwrap_or(1).max(1)
+}
+
 /// A descriptor's own limit, with its bucket.
 #[derive(Debug)]
 pub struct SuppliedLimit {
@@ -21,13 +29,19 @@ pub struct SuppliedLimit {
 impl SuppliedLimit {
     /// Returns the limit of the descriptor with this [identity], or `None` for an unknown unit.
     ///
-    /// The bucket depends on the unit, so that a limit per minute and one per day do not overwrite
+    /// The bucket depends on the period, so that a limit per minute and one per day do not overwrite
     /// each other. It does not depend on the count, so that usage survives a change of plan.
     ///
     /// [identity]: super::mapping::DescriptorMappings::identity
     pub fn new(sent: RateLimitOverride, identity: &[u8]) -> Option<Self> {
-        let period_ns = Unit::try_from(sent.unit).ok()?.to_ns()?;
-        let mut key = [KEY_PREFIX, &sent.unit.to_be_bytes(), identity].concat();
+        let (unit_ns, multiplier) = (Unit::try_from(sent.unit).ok()?.to_ns()?, multiplier(sent));
+        let period_ns = unit_ns.saturating_mul(multiplier.into()).min(PERIOD_NS_MAX);
+        let mut key = [KEY_PREFIX, &sent.unit.to_be_bytes()].concat();
+        if multiplier > 1 {
+            // An identity starts with a zero.
+            key.extend([b'x'].into_iter().chain(multiplier.to_be_bytes()));
+        }
+        key.extend_from_slice(identity);
         // Envoy may fail open on a refusal.
         key.truncate(KEY_BYTES_MAX);
         Some(Self { count: sent.requests_per_unit.into(), period_ns, key })
@@ -66,7 +80,10 @@ mod tests {
     use super::*;
 
     fn limit(requests_per_unit: u32, unit: i32, identity: &[u8]) -> Option<SuppliedLimit> {
-        SuppliedLimit::new(RateLimitOverride { requests_per_unit, unit }, identity)
+        SuppliedLimit::new(
+            RateLimitOverride { requests_per_unit, unit, unit_multiplier: None },
+            identity,
+        )
     }
 
     #[test]
@@ -78,6 +95,23 @@ mod tests {
                 assert!(limit.terms().make_a_bucket(), "{count} per {unit:?}");
                 assert_eq!(limit.request(Op::Check, 1).validate(), Ok(()));
             }
+        }
+    }
+
+    #[test]
+    fn a_multiplier_lengthens_the_period_and_has_its_own_bucket() {
+        let minutes = |requests_per_unit, unit_multiplier| {
+            let sent = RateLimitOverride { requests_per_unit, unit: 2, unit_multiplier };
+            SuppliedLimit::new(sent, b"\0a").expect("a limit")
+        };
+        assert_eq!(
+            minutes(10, Some(10)).terms().rate,
+            Rate { count: 10, period_ns: 600_000_000_000 }
+        );
+        assert_ne!(minutes(10, Some(10)).key, minutes(10, None).key);
+        assert!([0, 1].into_iter().all(|it| minutes(10, Some(it)).key == minutes(10, None).key));
+        for count in [1, 7, u32::MAX] {
+            assert!(minutes(count, Some(u32::MAX)).terms().make_a_bucket(), "{count}");
         }
     }
 

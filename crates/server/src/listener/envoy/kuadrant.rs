@@ -23,7 +23,7 @@ pub(super) fn check(node: &Node, call: &RateLimitRequest) -> Result<RateLimitRes
     let peeks = DescriptorRequest::from_call(node, &call.domain, &call.descriptors, |sent, _| {
         (Op::Peek, call.cost_of(sent).max(1))
     })?;
-    Ok(response(&decide_each(node, &peeks)?))
+    Ok(response(call.descriptors.len(), &decide_each(node, &peeks)?))
 }
 
 /// `Report`: charges the costs, even above the limits.
@@ -32,7 +32,7 @@ pub(super) fn report(node: &Node, call: &RateLimitRequest) -> Result<RateLimitRe
         DescriptorRequest::from_call(node, &call.domain, &call.descriptors, |sent, _| {
             (if sent.is_negative_hits { Op::Refund } else { Op::Debit }, call.cost_of(sent))
         })?;
-    Ok(response(&decide_each(node, &charges)?))
+    Ok(response(call.descriptors.len(), &decide_each(node, &charges)?))
 }
 
 /// `Reserve`: makes one reservation for all descriptors, which the node may defer for `max_wait`.
@@ -76,7 +76,7 @@ pub(super) fn commit(
     let outcome = match call.reservation_id.parse::<ReservationId>() {
         Ok(id) => {
             let commit = Settlement::Commit(costs_of(&debits, call.actual_amount)?);
-            node.settle_reservation(now_ns, id, &commit, ListenerKind::Envoy)?.outcome
+            node.settle_reservation(now_ns, id, &commit, ListenerKind::Envoy)?.0.outcome
         }
         Err(_) => SettleOutcome::Unknown,
     };

@@ -1,6 +1,7 @@
 //! Maps an Envoy descriptor to the endpoint, key, attributes and unit of a request.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use limiter::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, ENDPOINT_BYTES_MAX,
@@ -22,6 +23,11 @@ const PATHS: [&str; 2] = ["path", ":path"];
 const ADDRESSES: [&str; 2] = ["remote_address", "masked_remote_address"];
 /// The substitute for an empty key from a gateway, because the limiter rejects empty keys.
 pub const EMPTY_KEY: &[u8] = b"-";
+
+/// Whether Kuadrant has named an entry after one of its policies' limits.
+pub(super) fn is_limit(name: &str) -> bool {
+    (name.starts_with("limit.") || name.starts_with("tokenlimit.")) && name.contains("__")
+}
 
 /// Text in which `{name}` stands for the value of an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,14 +110,20 @@ pub struct DescriptorMapping {
     pub peek_at_zero: bool,
     /// Whether the configured limits decide even if the descriptor has its own.
     pub ignore_limit: bool,
+    /// Whether responses may state a window as a multiple of a unit of time.
+    pub unit_multiplier: bool,
     /// The unit of the cost. `None` means `requests`.
     pub unit: Option<String>,
 }
 
 impl DescriptorMapping {
     fn matches(&self, domain: &str, entries: &[NormalisedEntry<'_>]) -> bool {
+        self.descriptor.len() == entries.len() && self.matches_some(domain, entries)
+    }
+
+    /// Like [`Self::matches`], but `entries` may have others too.
+    fn matches_some(&self, domain: &str, entries: &[NormalisedEntry<'_>]) -> bool {
         self.domain.as_ref().is_none_or(|own| own == domain)
-            && self.descriptor.len() == entries.len()
             && self.numbered().all(|(name, nth, values)| {
                 let mut named = entries.iter().filter(|entry| entry.name == name);
                 named.nth(nth).is_some_and(|entry| values.matches(&entry.normalised))
@@ -141,6 +153,7 @@ impl DescriptorMapping {
             attributes: attributes.collect(),
             debit: self.debit,
             peek_at_zero: self.peek_at_zero,
+            unit_multiplier: self.unit_multiplier,
             unit: self.unit.clone(),
         }
     }
@@ -197,6 +210,8 @@ pub struct MappedRequest {
     pub debit: bool,
     /// Whether a cost of 0 asks if a whole unit is left.
     pub peek_at_zero: bool,
+    /// See [`DescriptorMapping::unit_multiplier`].
+    pub unit_multiplier: bool,
     /// The unit of the cost. `None` means `requests`.
     pub unit: Option<String>,
 }
@@ -206,13 +221,22 @@ pub struct MappedRequest {
 pub struct DescriptorMappings {
     mappings: Vec<DescriptorMapping>,
     index: PatternIndex,
+    /// The mappings that name one limit of Kuadrant, by that entry.
+    by_limit: BTreeMap<String, Vec<usize>>,
 }
 
 impl DescriptorMappings {
     /// Indexes `mappings`.
     pub fn new(mappings: Vec<DescriptorMapping>) -> Self {
         let index = PatternIndex::new(mappings.iter().map(DescriptorMapping::index_key));
-        Self { mappings, index }
+        let mut by_limit = BTreeMap::<_, Vec<_>>::new();
+        for (at, mapping) in mappings.iter().enumerate() {
+            let mut limits = mapping.descriptor.iter().filter(|(name, _)| is_limit(name));
+            if let (Some((name, _)), None) = (limits.next(), limits.next()) {
+                by_limit.entry(name.clone()).or_default().push(at);
+            }
+        }
+        Self { mappings, index, by_limit }
     }
 
     /// Yields the mappings in their original order.
@@ -241,6 +265,35 @@ impl DescriptorMappings {
         match self.most_specific(domain, &entries) {
             Some(mapping) => mapping.apply(&entries),
             None => unmapped(domain, &entries),
+        }
+    }
+
+    /// Like [`Self::map_descriptor`], for a call of Kuadrant. It merges the entries of all limits that
+    /// apply into one descriptor, and sends the labels of its metrics as another.
+    ///
+    /// Without a mapping of the whole descriptor, each limit in it thus gets its own. A descriptor
+    /// without a limit maps to nothing.
+    pub(super) fn map_merged(
+        &self,
+        paths: Paths,
+        domain: &str,
+        entries: &[DescriptorEntry],
+    ) -> Vec<MappedRequest> {
+        let entries: Vec<_> =
+            entries.iter().map(|entry| NormalisedEntry::new(paths, entry)).collect();
+        if let Some(mapping) = self.most_specific(domain, &entries) {
+            return vec![mapping.apply(&entries)];
+        }
+        let limits: BTreeSet<_> =
+            entries.iter().map(|it| it.name).filter(|it| is_limit(it)).collect();
+        let mapped = limits.iter().filter_map(|name| {
+            let named = self.by_limit.get(*name)?.iter().map(|at| &self.mappings[*at]);
+            let fitting = named.filter(|it| it.matches_some(domain, &entries));
+            Some(fitting.max_by_key(|it| (it.descriptor.len(), it.rank()))?.apply(&entries))
+        });
+        match mapped.collect::<Vec<_>>() {
+            none if none.is_empty() && !limits.is_empty() => vec![unmapped(domain, &entries)],
+            mapped => mapped,
         }
     }
 
@@ -370,6 +423,7 @@ fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedRequest {
         attributes,
         debit: false,
         peek_at_zero: false,
+        unit_multiplier: false,
         unit: None,
     }
 }

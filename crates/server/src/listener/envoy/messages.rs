@@ -64,6 +64,9 @@ pub struct RateLimitOverride {
     /// The unit of time. The schema's `RateLimitUnit` has the same numbers as [`Unit`].
     #[prost(enumeration = "Unit", tag = "2")]
     pub unit: i32,
+    /// How many of those units the period has. Absent or 0 means one.
+    #[prost(message, optional, tag = "3")]
+    pub unit_multiplier: Option<u32>,
 }
 
 /// `google.protobuf.UInt64Value`.
@@ -152,6 +155,9 @@ pub struct CurrentLimit {
     /// Name of the limit.
     #[prost(string, tag = "3")]
     pub name: String,
+    /// How many units of time the period has. Absent means one.
+    #[prost(message, optional, tag = "4")]
+    pub unit_multiplier: Option<u32>,
 }
 
 /// `RateLimitResponse.RateLimit.Unit`.
@@ -329,7 +335,11 @@ mod tests {
             domain: "edge".into(),
             descriptors: vec![
                 RateLimitDescriptor {
-                    limit: Some(RateLimitOverride { requests_per_unit: 9, unit: 2 }),
+                    limit: Some(RateLimitOverride {
+                        requests_per_unit: 9,
+                        unit: 2,
+                        unit_multiplier: None,
+                    }),
                     ..descriptor(vec![entry("path", "/x"), entry("user", "é")], None)
                 },
                 descriptor(vec![entry("a", "")], Some(300)),
@@ -356,6 +366,7 @@ mod tests {
     fn encodes_a_response_like_the_reference_encoder() {
         let status = |code: Code| DescriptorStatus { code: code.into(), ..Default::default() };
         let limit = CurrentLimit {
+            unit_multiplier: None,
             requests_per_unit: 5,
             unit: Unit::Hour.into(),
             name: "per-address".into(),

@@ -1,7 +1,9 @@
 //! Builds the response to Envoy from decisions: statuses, response headers and the body of a
 //! denial.
 
-use limiter::{Decision, Verdict, Wait};
+use std::cmp::Reverse;
+
+use limiter::{Decision, Verdict};
 use serde_json::json;
 
 use super::messages::{
@@ -12,16 +14,23 @@ pub(super) struct DescriptorDecision<'d> {
     pub(super) decision: Decision<'d>,
     /// False for debits and refunds, which always succeed.
     pub(super) may_deny: bool,
+    /// The descriptor's position in the call. It may have any number of decisions.
+    pub(super) position: usize,
+    /// Whether the caller reads `unit_multiplier`. An older Envoy would report the bare unit.
+    pub(super) has_multiplier: bool,
 }
 
-/// Builds the response to a call from the decisions of its descriptors.
-pub(super) fn response(decided: &[DescriptorDecision<'_>]) -> RateLimitResponse {
+/// Builds the response to a call with `descriptors` from their decisions.
+pub(super) fn response(
+    descriptors: usize,
+    decided: &[DescriptorDecision<'_>],
+) -> RateLimitResponse {
     let denied = decided.iter().filter(|it| it.may_deny && !it.decision.verdict.allowed);
     // Report the denial with the longest wait, because an earlier retry would fail again.
     let worst = denied.map(|it| &it.decision.verdict).max_by_key(|it| it.retry_after);
     let mut response = RateLimitResponse {
         overall_code: Code::Ok.into(),
-        statuses: decided.iter().map(status).collect(),
+        statuses: (0..descriptors).map(|position| status_at(position, decided)).collect(),
         response_headers_to_add: Vec::new(),
         raw_body: Vec::new(),
     };
@@ -35,12 +44,25 @@ pub(super) fn response(decided: &[DescriptorDecision<'_>]) -> RateLimitResponse 
     response
 }
 
+/// The status of a descriptor is that of its longest denial, or else of its fewest units left.
+fn status_at(position: usize, decided: &[DescriptorDecision<'_>]) -> DescriptorStatus {
+    let own = decided.iter().filter(|it| it.position == position);
+    let tightest = own.max_by_key(|DescriptorDecision { decision, may_deny, .. }| {
+        let Verdict { allowed, retry_after, remaining, .. } = decision.verdict;
+        (*may_deny && !allowed, retry_after, Reverse(remaining.unwrap_or(u64::MAX)))
+    });
+    tightest
+        .map_or_else(|| DescriptorStatus { code: Code::Ok.into(), ..Default::default() }, status)
+}
+
 fn status(decided: &DescriptorDecision<'_>) -> DescriptorStatus {
     let verdict = &decided.decision.verdict;
     let code = if decided.may_deny && !verdict.allowed { Code::OverLimit } else { Code::Ok };
     DescriptorStatus {
         code: code.into(),
-        current_limit: verdict.limit.map(|limit| current_limit(verdict, limit)),
+        current_limit: verdict
+            .limit
+            .map(|limit| current_limit(verdict, limit, decided.has_multiplier)),
         limit_remaining: verdict.remaining.map_or(0, saturating_u32),
         // Round up to whole seconds, because Envoy truncates fractions.
         duration_until_reset: verdict.limit.and(verdict.reset_after.to_secs()).map(|seconds| {
@@ -49,14 +71,21 @@ fn status(decided: &DescriptorDecision<'_>) -> DescriptorStatus {
     }
 }
 
-/// The capacity per window. The unit is `Unknown` unless the window equals one of Envoy's units.
-fn current_limit(verdict: &Verdict<'_>, limit: u64) -> CurrentLimit {
-    let is_window = |unit: &Unit| unit.to_ns().map(Wait::from_ns) == Some(verdict.window);
-    let unit = Unit::KNOWN.into_iter().find(is_window).unwrap_or(Unit::Unknown);
+/// The capacity per window. The unit is `Unknown` unless the window is one of Envoy's units, or with
+/// `has_multiplier` a multiple of one.
+fn current_limit(verdict: &Verdict<'_>, limit: u64, has_multiplier: bool) -> CurrentLimit {
+    let window_ns = verdict.window.to_ns();
+    let multiples = Unit::KNOWN.into_iter().filter_map(|unit| {
+        let unit_ns = unit.to_ns().filter(|unit_ns| window_ns.is_multiple_of(*unit_ns))?;
+        Some((u32::try_from(window_ns / unit_ns).ok()?, unit))
+    });
+    let usable = multiples.filter(|(count, _)| *count == 1 || (has_multiplier && *count > 1));
+    let (count, unit) = usable.min_by_key(|(count, _)| *count).unwrap_or((1, Unit::Unknown));
     CurrentLimit {
         requests_per_unit: saturating_u32(limit),
         unit: unit.into(),
         name: verdict.limit_name.to_owned(),
+        unit_multiplier: (count > 1).then_some(count),
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) async fn should_rate_limit(
                 cost => (Op::Check, cost),
             }
         })?;
-    Ok(response(&decide_all(&node, &descriptors, max_wait).await?))
+    Ok(response(call.descriptors.len(), &decide_all(&node, &descriptors, max_wait).await?))
 }
 
 /// Returns the decisions in the order of `descriptors`. The peeks are decided first, then the

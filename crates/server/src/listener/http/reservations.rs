@@ -2,6 +2,7 @@
 //!
 //! No route needs the admin token, because a reservation's id authorises its settlement.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -17,7 +18,7 @@ use super::reservation_body::{ParsedReserve, ParsedSettlement};
 use super::routes::{measured, read_body, refuse_invalid, refuse_undecided};
 use crate::labels::ListenerKind;
 use crate::node::Node;
-use crate::reservation::ReserveSubmission;
+use crate::reservation::{ReserveSubmission, unknown_units};
 
 type SettlementParser = fn(&[u8]) -> Result<ParsedSettlement, InvalidHttpRequest>;
 
@@ -78,8 +79,12 @@ async fn settle(
 }
 
 fn answer_settlement(node: &Node, now_ns: u64, parsed: &ParsedSettlement) -> Response {
-    match node.settle_reservation(now_ns, parsed.id, &parsed.to_settlement(), ListenerKind::Http) {
-        Ok(Settled { outcome, ttl }) => Json(SettledJson {
+    let settlement = parsed.to_settlement();
+    match node.settle_reservation(now_ns, parsed.id, &settlement, ListenerKind::Http) {
+        Ok((Settled { outcome, ttl }, unknown)) => Json(SettledJson {
+            unknown_units: unknown_units(&settlement, unknown)
+                .map(String::from_utf8_lossy)
+                .collect(),
             outcome: outcome.as_str(),
             accepted: outcome.is_accepted(),
             ttl_ms: ttl.to_ms().expect("a time to live is finite"),
@@ -121,10 +126,12 @@ fn as_object<S: Serializer>(pairs: &[(&str, u64)], to: S) -> Result<S::Ok, S::Er
 }
 
 #[derive(Serialize)]
-struct SettledJson {
+struct SettledJson<'u> {
     outcome: &'static str,
     accepted: bool,
     ttl_ms: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unknown_units: Vec<Cow<'u, str>>,
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::labels::ListenerKind;
 use crate::node::Node;
-use crate::reservation::ReserveSubmission;
+use crate::reservation::{ReserveSubmission, unknown_units};
 
 /// The arguments of `RL.RESERVE`.
 pub(super) const RESERVE_USAGE: &str = "<key> <endpoint> [COST <n> [MIN <n>]] [UNIT <name> <n> \
@@ -100,7 +100,10 @@ fn settle<'c, 'n>(
     let node = call.node;
     measured(node, |now_ns| {
         match node.settle_reservation(now_ns, id, &settlement, ListenerKind::Redis) {
-            Ok(settled) => write_settled(&mut call.reply(), settled),
+            Ok((settled, unknown)) => {
+                let units: Vec<_> = unknown_units(&settlement, unknown).collect();
+                write_settled(&mut call.reply(), settled, &units);
+            }
             Err(undecided) => call.reply().error(&undecided_text(undecided)),
         }
         Execution::Done(AfterReply::Continue)
@@ -184,12 +187,17 @@ fn write_reserved<'u>(
     }
 }
 
-fn write_settled(reply: &mut RespWriter<'_>, Settled { outcome, ttl }: Settled) {
-    reply.map(3);
+fn write_settled(reply: &mut RespWriter<'_>, Settled { outcome, ttl }: Settled, unknown: &[&[u8]]) {
+    reply.map(3 + usize::from(!unknown.is_empty()));
     reply.bulk(b"outcome");
     reply.bulk(outcome.as_str().as_bytes());
     reply.bulk(b"accepted");
     reply.boolean(outcome.is_accepted());
     reply.bulk(b"ttl_ms");
     reply.unsigned(ttl.to_ms().expect("a time to live is finite"));
+    if !unknown.is_empty() {
+        reply.bulk(b"unknown_units");
+        reply.array(unknown.len());
+        unknown.iter().for_each(|unit| reply.bulk(unit));
+    }
 }
