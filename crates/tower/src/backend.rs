@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::{Answer, Client, RateLimitFields, Source};
-use limiter::{Decision, Limiter, Request, RequestError};
+use limiter::{Decision, Limiter, Op, Request, RequestError};
 use wire::WriteError;
 
 use crate::clock;
+use crate::warning::SilenceWarning;
 
 /// Requests sweep the limiter, so the layer needs no task. At most one does so in this interval.
 const SWEEP_INTERVAL_NS: u64 = 20_000_000;
@@ -27,7 +28,7 @@ pub(crate) enum LimitBackend {
     /// The duration bounds the wait of a deferred check.
     #[cfg(feature = "member")]
     Member(member::Member, std::time::Duration, SweepTimer),
-    Node(Client),
+    Node(Client, SilenceWarning),
 }
 
 /// Why a request has no decision. It does not pass, and nothing was spent.
@@ -44,6 +45,36 @@ pub(crate) enum NoDecision {
 }
 
 impl LimitBackend {
+    /// Decides a request whose path has two readings. If one meets all limits of the other, only that
+    /// one is checked, so that each limit counts the request once.
+    pub(crate) async fn decide_readings(
+        &self,
+        [first, second]: [Request<'_>; 2],
+    ) -> Result<(Answer, RateLimitFields), NoDecision> {
+        let (Some(one), Some(other)) = (self.peek(&first).await, self.peek(&second).await) else {
+            return self.decide(&first).await;
+        };
+        if meets_all_of(&one, &other) {
+            return self.decide(&first).await;
+        }
+        if !meets_all_of(&other, &one) {
+            let decided = self.decide(&first).await?;
+            if !decided.0.allowed {
+                return Ok(decided);
+            }
+        }
+        self.decide(&second).await
+    }
+
+    async fn peek(&self, request: &Request<'_>) -> Option<Answer> {
+        let peek = request.clone().with_op(Op::Peek);
+        let answer = match self {
+            Self::Node(client, _) => client.peek(&peek).await.ok()?,
+            _ => self.decide(&peek).await.ok()?.0,
+        };
+        (answer.source == Source::Node).then_some(answer)
+    }
+
     /// Returns the answer, and the values of the `RateLimit` headers.
     pub(crate) async fn decide(
         &self,
@@ -68,15 +99,21 @@ impl LimitBackend {
                 }
                 Ok(describe(member.limiter(), now_ns, request, &decision))
             }
-            Self::Node(client) => match client.check_with_headers(request).await? {
+            Self::Node(client, warning) => {
+                let (answer, fields) = client.check_with_headers(request).await?;
+                let Source::Fallback(cause) = answer.source else { return Ok((answer, fields)) };
+                warning.handle_silence(clock::now_ns(), cause);
                 // Only `OnSilence::Closed` denies in the node's place without consulting a limit.
-                (Answer { source: Source::Fallback(_), allowed: false, reason: None, .. }, _) => {
-                    Err(NoDecision::Unavailable)
-                }
-                decided => Ok(decided),
-            },
+                let is_closed = !answer.allowed && answer.reason.is_none();
+                if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }
+            }
         }
     }
+}
+
+fn meets_all_of(one: &Answer, other: &Answer) -> bool {
+    let meets = |name: &String| one.details.iter().any(|it| it.limit_name == *name);
+    !other.details_cut && other.details.iter().all(|it| meets(&it.limit_name))
 }
 
 fn sweep(limiter: &Limiter, now_ns: u64) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::HeaderName;
 use http::request::Parts;
-use limiter::{Network, forwarded_addresses};
+use limiter::{Network, caller_network, forwarded_addresses};
 
 /// One customer usually has a whole network of this size, so its addresses share a key.
 const IPV6_PREFIX: u8 = 64;
@@ -44,8 +44,8 @@ impl fmt::Debug for CallerKey {
     }
 }
 
-fn address_key(address: IpAddr) -> Vec<u8> {
-    let prefix = if address.is_ipv4() { 32 } else { IPV6_PREFIX };
+pub(crate) fn address_key(address: IpAddr) -> Vec<u8> {
+    let (address, prefix) = caller_network(address, IPV6_PREFIX);
     Network::new(address, prefix).expect("the prefix fits the family").to_string().into_bytes()
 }
 
@@ -80,8 +80,13 @@ pub(crate) fn client_address(request: &Parts, proxies: Option<&TrustedProxies>) 
 
 fn peer_address(request: &Parts) -> Option<SocketAddr> {
     #[cfg(feature = "axum")]
-    if let Some(axum::extract::ConnectInfo(address)) = request.extensions.get() {
-        return Some(*address);
+    {
+        use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
+        let real = request.extensions.get().map(|ConnectInfo(address)| *address);
+        let mock = || request.extensions.get().map(|MockConnectInfo(address)| *address);
+        if let Some(address) = real.or_else(mock) {
+            return Some(address);
+        }
     }
     request.extensions.get().copied()
 }

@@ -31,17 +31,24 @@ pub struct HttpCheck {
 
 impl HttpCheck {
     pub(crate) fn new(request: &Parts, key: Vec<u8>, address: Option<IpAddr>) -> Self {
-        let path = wire::path::normal(original_uri(request).path().as_bytes());
-        let method = if request.method == Method::HEAD { "GET" } else { request.method.as_str() };
         let ip = address.map(|address| ("ip".to_owned(), address.to_string().into_bytes()));
         Self {
             key,
-            endpoint: [method.as_bytes(), b" ", &path].concat(),
+            endpoint: endpoint(request, original_uri(request).path().as_bytes()),
             attributes: ip.into_iter().collect(),
             cost: 1,
             other_costs: Vec::new(),
             is_skipped: false,
         }
+    }
+
+    /// Returns this check with the path as a file server reads it, if that differs. An endpoint that
+    /// the application has chosen has no other reading.
+    pub(crate) fn decoded_reading(&self, request: &Parts) -> Option<Self> {
+        let path = original_uri(request).path();
+        let decoded = decode_reserved(path)?;
+        (self.endpoint == endpoint(request, path.as_bytes()))
+            .then(|| Self { endpoint: endpoint(request, &decoded), ..self.clone() })
     }
 
     /// Returns `None` if there are too many attributes or costs.
@@ -62,13 +69,35 @@ impl HttpCheck {
 /// Whether the path has a segment `.` or `..`. Routers match those literally, and file servers
 /// resolve them. Under either reading, some path would escape its limit.
 pub(crate) fn has_dot_segment(request: &Parts) -> bool {
-    const SPELLINGS: [&str; 6] = [".", "..", "%2e", ".%2e", "%2e.", "%2e%2e"];
-    let mut segments = original_uri(request).path().split('/');
+    const SPELLINGS: [&[u8]; 6] = [b".", b"..", b"%2e", b".%2e", b"%2e.", b"%2e%2e"];
+    let path = original_uri(request).path();
+    let decoded = decode_reserved(path);
+    let mut segments = decoded.as_deref().unwrap_or(path.as_bytes()).split(|byte| *byte == b'/');
     segments.any(|segment| SPELLINGS.iter().any(|dots| segment.eq_ignore_ascii_case(dots)))
 }
 
+fn endpoint(request: &Parts, path: &[u8]) -> Vec<u8> {
+    let method = if request.method == Method::HEAD { "GET" } else { request.method.as_str() };
+    [method.as_bytes(), b" ", &wire::path::normal(path)].concat()
+}
+
+/// Decodes the reserved characters that a path may also have unescaped, if it has any escaped.
+fn decode_reserved(path: &str) -> Option<Vec<u8>> {
+    const RESERVED: &[u8] = b"!$&'()*+,/:;=@[]";
+    let (first, rest) = path.split_once('%')?;
+    let mut decoded = first.as_bytes().to_vec();
+    for piece in rest.split('%') {
+        let byte = piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        match byte.filter(|byte| RESERVED.contains(byte)) {
+            Some(byte) => decoded.extend([byte].iter().chain(&piece.as_bytes()[2..])),
+            None => decoded.extend(b"%".iter().chain(piece.as_bytes())),
+        }
+    }
+    (decoded.len() < path.len()).then_some(decoded)
+}
+
 /// The URI that the client sent. A nested router of axum strips its prefix from the request's.
-fn original_uri(request: &Parts) -> &Uri {
+pub(crate) fn original_uri(request: &Parts) -> &Uri {
     #[cfg(feature = "axum")]
     if let Some(axum::extract::OriginalUri(uri)) = request.extensions.get() {
         return uri;

@@ -11,9 +11,11 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use tower_layer::Layer;
 
 use crate::backend::{LimitBackend, NoDecision, SweepTimer};
-use crate::caller::{CallerKey, TrustedProxies, client_address};
+use crate::caller::{CallerKey, TrustedProxies, address_key, client_address};
 use crate::check::{HttpCheck, has_dot_segment};
+use crate::cors::PreflightMemory;
 use crate::service::RateLimit;
+use crate::warning::SilenceWarning;
 
 /// The memory cap of a limiter that the layer creates: enough for two million active keys.
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -25,6 +27,7 @@ const MEMORY_BYTES: u64 = 64 << 20;
 #[derive(Clone)]
 pub struct RateLimitLayer {
     backend: Arc<LimitBackend>,
+    pub(crate) preflights: Arc<PreflightMemory>,
     key: CallerKey,
     proxies: Option<TrustedProxies>,
     adjust: Option<Arc<AdjustFunction>>,
@@ -100,11 +103,17 @@ impl RateLimitLayer {
     /// [`OnSilence`](client::OnSilence) applies: `Open` passes requests, `Closed` answers 503, and
     /// `Local` passes them or answers 429.
     pub fn from_client(client: Client) -> Self {
-        Self::from_backend(LimitBackend::Node(client))
+        Self::from_backend(LimitBackend::Node(client, SilenceWarning::default()))
     }
 
     fn from_backend(backend: LimitBackend) -> Self {
-        Self { backend: Arc::new(backend), key: CallerKey::Address, proxies: None, adjust: None }
+        Self {
+            backend: Arc::new(backend),
+            preflights: Arc::default(),
+            key: CallerKey::Address,
+            proxies: None,
+            adjust: None,
+        }
     }
 }
 
@@ -155,10 +164,11 @@ impl RateLimitLayer {
         Self { adjust: Some(Arc::new(function)), ..self }
     }
 
-    /// Returns `None` if the request is skipped.
+    /// Returns `None` if the request is skipped, or an outer layer has made the same check.
     pub(crate) async fn decide(
         &self,
-        request: &Parts,
+        request: &mut Parts,
+        is_preflight: bool,
     ) -> Result<Option<(Answer, RateLimitFields)>, NoDecision> {
         if has_dot_segment(request) {
             return Err(NoDecision::DotSegment);
@@ -168,17 +178,33 @@ impl RateLimitLayer {
         let key =
             self.key.key(request, address).filter(|_| address.is_some() || self.proxies.is_none());
         let key = key.ok_or_else(|| misconfigured(NO_ADDRESS))?;
+        let key = address.filter(|_| is_preflight && key.is_empty()).map_or(key, address_key);
         let mut check = HttpCheck::new(request, key, address);
         if let Some(adjust) = &self.adjust {
             adjust(request, &mut check);
         }
-        if check.is_skipped {
+        let is_same =
+            |(backend, made): &(_, _)| Arc::ptr_eq(backend, &self.backend) && *made == check;
+        if check.is_skipped
+            || request.extensions.get().is_some_and(|MadeChecks(all)| all.iter().any(is_same))
+        {
             return Ok(None);
         }
-        let request = check.to_request().ok_or_else(|| misconfigured(TOO_MANY))?;
-        self.backend.decide(&request).await.map(Some)
+        let decoded = check.decoded_reading(request);
+        let literal = check.to_request().ok_or_else(|| misconfigured(TOO_MANY))?;
+        let decided = match decoded.as_ref().and_then(HttpCheck::to_request) {
+            Some(decoded) => Box::pin(self.backend.decide_readings([decoded, literal])).await,
+            None => self.backend.decide(&{ literal }).await,
+        };
+        let made = request.extensions.get_or_insert_default::<MadeChecks>();
+        made.0.push((Arc::clone(&self.backend), check));
+        decided.map(Some)
     }
 }
+
+/// The checks of a request so far, each with what has decided it.
+#[derive(Clone, Default)]
+struct MadeChecks(Vec<(Arc<LimitBackend>, HttpCheck)>);
 
 impl<S> Layer<S> for RateLimitLayer {
     type Service = RateLimit<S>;

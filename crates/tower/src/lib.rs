@@ -5,9 +5,11 @@ mod backend;
 mod caller;
 mod check;
 mod clock;
+mod cors;
 mod layer;
 mod response;
 mod service;
+mod warning;
 
 pub use check::HttpCheck;
 pub use client::{self, Answer};

@@ -18,16 +18,17 @@ use crate::clock;
 /// An inner layer may have added its own. The `RateLimit` lists then name the limits of both, and
 /// the `X-RateLimit-*` headers of the inner layer stay.
 pub(crate) fn add_headers(headers: &mut HeaderMap, answer: &Answer, fields: RateLimitFields) {
-    const LIMIT: &str = "x-ratelimit-limit";
+    const SINGLE: [&str; 3] = ["x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset"];
+    let [limit_name, remaining_name, reset_name] = SINGLE;
     if answer.source == Source::Node
         && let Some((limit, remaining)) = answer.limit.zip(answer.remaining)
-        && !headers.contains_key(LIMIT)
+        && !SINGLE.iter().any(|name| headers.contains_key(*name))
     {
-        headers.insert(LIMIT, limit.into());
-        headers.insert("x-ratelimit-remaining", remaining.into());
+        headers.insert(limit_name, limit.into());
+        headers.insert(remaining_name, remaining.into());
         if let Some(reset_at) = answer.reset_at {
             let unix_s = clock::to_unix_ns(reset_at).div_ceil(1_000_000_000);
-            headers.insert("x-ratelimit-reset", unix_s.into());
+            headers.insert(reset_name, unix_s.into());
         }
     }
     for (name, list) in [("ratelimit", fields.state), ("ratelimit-policy", fields.policy)] {

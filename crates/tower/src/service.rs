@@ -1,5 +1,6 @@
 //! The service that checks each request before it calls the application.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -7,8 +8,9 @@ use std::task::{Context, Poll};
 use http::{Request, Response};
 use tower_service::Service;
 
+use crate::cors::CrossOriginCall;
 use crate::layer::RateLimitLayer;
-use crate::response;
+use crate::{clock, response};
 
 /// Limits the requests to the service `S`. [`RateLimitLayer`] creates it.
 ///
@@ -30,31 +32,43 @@ where
     type Error = S::Error;
     type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
+    /// Always ready. The inner service may reserve something when it becomes ready, such as the permit
+    /// of a concurrency limit. A request that is queued or denied must not hold that.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
-        // The service that `poll_ready` prepared must get the request. Its clone may not be ready.
-        let unready = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, unready);
-        let layer = Arc::clone(&self.layer);
+        let (mut inner, layer) = (self.inner.clone(), Arc::clone(&self.layer));
         Box::pin(async move {
             let (mut parts, body) = request.into_parts();
-            let (answer, fields) = match layer.decide(&parts).await {
-                Ok(Some(decided)) => decided,
-                Ok(None) => return inner.call(Request::from_parts(parts, body)).await,
-                Err(why) => return Ok(response::failure(&why)),
+            let call = CrossOriginCall::of(&parts);
+            let is_preflight = call.as_ref().is_some_and(|it| it.is_preflight);
+            let refuse = |refusal| match &call {
+                Some(call) => layer.preflights.adapt(clock::now_ns(), call, refusal),
+                None => refusal,
             };
-            if !answer.allowed {
-                return Ok(response::denial(&answer, fields));
+            let admitted = match layer.decide(&mut parts, is_preflight).await {
+                Ok(Some((answer, fields))) if !answer.allowed => {
+                    return Ok(refuse(response::denial(&answer, fields)));
+                }
+                Ok(admitted) => admitted,
+                Err(why) => return Ok(refuse(response::failure(&why))),
+            };
+            if let Some((answer, _)) = &admitted {
+                if let Some(delay) = answer.delay.filter(|delay| !delay.is_zero()) {
+                    tokio::time::sleep(delay).await;
+                }
+                parts.extensions.insert(answer.clone());
             }
-            if let Some(delay) = answer.delay.filter(|delay| !delay.is_zero()) {
-                tokio::time::sleep(delay).await;
-            }
-            parts.extensions.insert(answer.clone());
+            poll_fn(|context| inner.poll_ready(context)).await?;
             let mut response = inner.call(Request::from_parts(parts, body)).await?;
-            response::add_headers(response.headers_mut(), &answer, fields);
+            if let Some((answer, fields)) = admitted {
+                response::add_headers(response.headers_mut(), &answer, fields);
+                if let Some(call) = call.filter(|it| it.is_preflight) {
+                    layer.preflights.remember(clock::now_ns(), call, &response);
+                }
+            }
             Ok(response)
         })
     }

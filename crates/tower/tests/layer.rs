@@ -1,19 +1,21 @@
 //! Tests the layer in front of an axum router. `tests/node` covers real nodes and members.
 
+use std::convert::Infallible;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
-use axum::extract::ConnectInfo;
-use axum::http::{HeaderMap, Request};
+use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
+use axum::http::{HeaderMap, Request, Response};
 use axum::routing::any;
 use axum::{Extension, Router};
 use rlnode_tower::client::{Client, OnSilence, Options};
 use rlnode_tower::limiter::{Limit, Plan, Quota, Unmatched};
 use rlnode_tower::{Answer, HttpCheck, Rate, RateLimitLayer};
 use serde_json::{Value, json};
-use tower::ServiceExt;
+use tower::limit::ConcurrencyLimit;
+use tower::{Layer, ServiceExt};
 
 /// The status, headers and body of a response.
 struct Received(u16, HeaderMap, String);
@@ -232,4 +234,27 @@ async fn the_policy_of_the_client_decides_while_the_node_is_silent() {
             assert!(!received.1.keys().any(|name| name.as_str().contains("ratelimit")));
         }
     }
+}
+
+#[tokio::test]
+async fn a_mocked_address_is_the_key() {
+    let peer = SocketAddr::from(([192, 0, 2, 9], 5000));
+    let app = app(RateLimitLayer::new(Rate::per_minute(5))).layer(MockConnectInfo(peer));
+    assert_eq!(send(&app, "", "/", &[]).await.2, "Some(4)");
+    assert_eq!(send(&app, "192.0.2.9:1", "/", &[]).await.2, "Some(3)");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_request_holds_no_permit_of_the_inner_service() {
+    let quota = Quota::LeakyBucket { rate: Rate::per_minute(1), burst: 5, queue: true };
+    let hello = tower::service_fn(|_| async { Ok::<_, Infallible>(Response::new(String::new())) });
+    let service =
+        RateLimitLayer::new(quota).key_header("key").layer(ConcurrencyLimit::new(hello, 1));
+    let call =
+        |key| service.clone().oneshot(Request::get("/").header("key", key).body(()).unwrap());
+    call("busy").await.unwrap();
+    let queued = tokio::spawn(call("busy"));
+    tokio::task::yield_now().await;
+    assert!(tokio::time::timeout(Duration::from_secs(1), call("other")).await.is_ok());
+    assert!(!queued.is_finished());
 }

@@ -1,0 +1,51 @@
+//! Says at a limited rate that the node does not answer.
+
+use std::io::Write;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use client::Silence;
+use tracing::subscriber::NoSubscriber;
+
+const WARN_EVERY_NS: u64 = 10_000_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct SilenceWarning {
+    due_ns: AtomicU64,
+    unanswered: AtomicU64,
+}
+
+impl SilenceWarning {
+    /// Counts a request that the policy has decided. An application without a subscriber gets the
+    /// warning on its standard error, because failing open must never be silent.
+    pub(crate) fn handle_silence(&self, now_ns: u64, cause: Silence) {
+        let Some(count) = self.take_due(now_ns) else { return };
+        let message = format!(
+            "the node does not answer ({cause}); requests that the policy has decided: {count}"
+        );
+        if tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
+            let _ = writeln!(std::io::stderr(), "rlnode: {message}");
+        } else {
+            tracing::warn!(target: "rlnode_tower", "{message}");
+        }
+    }
+
+    /// Returns the requests since the last warning, if the next one is due.
+    fn take_due(&self, now_ns: u64) -> Option<u64> {
+        self.unanswered.fetch_add(1, Ordering::Relaxed);
+        let next = |due_ns| (now_ns >= due_ns).then(|| now_ns.saturating_add(WARN_EVERY_NS));
+        self.due_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).ok()?;
+        Some(self.unanswered.swap(0, Ordering::Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warns_at_once_and_then_every_ten_seconds() {
+        let warning = SilenceWarning::default();
+        let due = [5, 6, WARN_EVERY_NS + 4, WARN_EVERY_NS + 5].map(|ns| warning.take_due(ns));
+        assert_eq!(due, [Some(1), None, None, Some(3)]);
+    }
+}
