@@ -6,13 +6,14 @@ uvicorn llm_gateway:app
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 from math import ceil
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
-from fastapi import Depends, FastAPI, Header, HTTPException
+from fastapi import FastAPI, Header, HTTPException
 from fastapi.responses import StreamingResponse
 from pydantic import BaseModel, Field
+from starlette.types import Receive, Scope, Send
 
 from rlnode import AsyncClient, AsyncReservation
 
@@ -20,8 +21,19 @@ ACCOUNTS = {"key-ann": ("ann", "free"), "key-acme": ("acme", "pro")}
 MICRODOLLARS_PER_TOKEN = {"small": 1, "large": 15}
 OUTPUT_TOKENS_MIN = 16
 
-app = FastAPI()
 limiter = AsyncClient(timeout_s=1)
+open_calls: set[asyncio.Task[Any]] = set()
+
+
+@asynccontextmanager
+async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+    """A server cancels the open calls at its shutdown. They must settle before the process ends."""
+    async with limiter:
+        yield
+        await asyncio.gather(*open_calls, return_exceptions=True)
+
+
+app = FastAPI(lifespan=lifespan)
 
 
 class Chat(BaseModel):
@@ -30,27 +42,38 @@ class Chat(BaseModel):
     max_tokens: int = Field(default=4096, ge=1, le=100_000)
 
 
-async def after_response() -> AsyncIterator[AsyncExitStack]:
-    """FastAPI unwinds this stack when the response has ended, however it ended."""
-    async with AsyncExitStack() as stack:
-        yield stack
+class MeteredStream(StreamingResponse):
+    """Unwinds `cleanup` when the response has ended, however it ended."""
+
+    def __init__(self, tokens: AsyncIterator[str], cleanup: AsyncExitStack) -> None:
+        super().__init__(tokens, media_type="text/plain")
+        self.cleanup = cleanup
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async with self.cleanup:
+            await super().__call__(scope, receive, send)
 
 
 @app.post("/v1/chat")
-async def chat(
-    call: Chat,
-    x_api_key: Annotated[str, Header()],
-    cleanup: Annotated[AsyncExitStack, Depends(after_response)],
-) -> StreamingResponse:
+async def chat(call: Chat, x_api_key: Annotated[str, Header()]) -> MeteredStream:
     if x_api_key not in ACCOUNTS:
         raise HTTPException(401)
     customer, plan = ACCOUNTS[x_api_key]
     price = MICRODOLLARS_PER_TOKEN[call.model]
     prompt_tokens, output_tokens = len(call.prompt.split()), 0
+    if task := asyncio.current_task():
+        open_calls.add(task)
+        task.add_done_callback(open_calls.discard)
 
     def cost(output_tokens: int) -> dict[str, int]:
         tokens = prompt_tokens + output_tokens
         return {"tokens": tokens, "microdollars": tokens * price}
+
+    async def relay(stream: AsyncIterator[str]) -> AsyncIterator[str]:
+        nonlocal output_tokens
+        async for token in stream:
+            output_tokens += 1
+            yield token
 
     reservation = await limiter.reserve(
         customer,
@@ -64,24 +87,18 @@ async def chat(
         wait_s = reservation.answer.retry_after_s
         headers = {} if wait_s is None else {"Retry-After": str(ceil(wait_s))}
         raise HTTPException(429, reservation.answer.limit_name, headers)
-    # From here on, a response that ends without a commit releases the reservation.
-    await cleanup.enter_async_context(reservation)
-    cleanup.callback(asyncio.create_task(keep_open(reservation)).cancel)
 
-    granted = min(reservation.granted["tokens"], reservation.granted["microdollars"] // price)
-    try:
-        stream = await call_model(call.prompt, max_tokens=granted - prompt_tokens)
-    except ConnectionError:
-        raise HTTPException(502) from None
-    cleanup.push_async_callback(lambda: reservation.commit(cost(output_tokens)))
-
-    async def relay() -> AsyncIterator[str]:
-        nonlocal output_tokens
-        async for token in stream:
-            output_tokens += 1
-            yield token
-
-    return StreamingResponse(relay(), media_type="text/plain")
+    async with AsyncExitStack() as cleanup:
+        # From here on, a call that ends without a commit releases the reservation.
+        await cleanup.enter_async_context(reservation)
+        cleanup.callback(asyncio.create_task(keep_open(reservation)).cancel)
+        granted = min(reservation.granted["tokens"], reservation.granted["microdollars"] // price)
+        try:
+            stream = await call_model(call.prompt, max_tokens=granted - prompt_tokens)
+        except ConnectionError:
+            raise HTTPException(502) from None
+        cleanup.push_async_callback(lambda: reservation.commit(cost(output_tokens)))
+        return MeteredStream(relay(stream), cleanup.pop_all())
 
 
 async def keep_open(reservation: AsyncReservation) -> None:

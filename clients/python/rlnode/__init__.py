@@ -1,10 +1,10 @@
 """Clients for rlnode, a clustered rate limiter.
 
-`Client` blocks, and `AsyncClient` runs on asyncio. The modules `rlnode.asgi` and `rlnode.wsgi`
-limit a whole web application.
+`Client` blocks, and `AsyncClient` runs on asyncio or trio. The modules `rlnode.asgi` and
+`rlnode.wsgi` limit a whole web application.
 """
 
-from ._asyncio import AsyncClient
+from ._async_client import AsyncClient
 from ._blocking import Client
 from ._local import LocalLimit, OnSilence
 from ._model import (

@@ -3,29 +3,20 @@
 from __future__ import annotations
 
 import os
-import select
-import time
-from collections import deque
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ._address import parse_addresses
-from ._channel import Channel, resolve
-from ._codec import MalformedError, decode_id, decode_notice, encode_settlement
-from ._core import Core, Exchange, Route, Steps
+from ._codec import encode_settlement
+from ._core import Core
 from ._local import OnSilence
-from ._model import Answer, Check, CheckOptions, Cost, Error, Settled, Silence
+from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
+from ._pool import Pool
 from ._reservation import Reservation
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
-
-# The idle connections kept per address. It exceeds the threads of a typical server process.
-IDLE_MAX = 64
-
-_T = TypeVar("_T")
 
 
 class Client:
@@ -53,7 +44,7 @@ class Client:
         on_silence: OnSilence = "allow",
     ) -> None:
         self._new_core = partial(Core, parse_addresses(addresses), timeout_s, on_silence)
-        self._pool = _Pool(self._new_core())
+        self._pool = Pool(self._new_core())
 
     def check(
         self, key: str | bytes, endpoint: str | bytes = "", **options: Unpack[CheckOptions]
@@ -139,118 +130,13 @@ class Client:
         self.close()
 
     def _settle(self, record: bytes) -> Settled:
-        pool = self._own_pool()
-        pauses_s = pool.core.retry_pauses_s()
-        while True:
-            settled = pool.run(pool.core.settle(record))
-            if not settled.silence or (pause_s := next(pauses_s, None)) is None:
-                return settled
-            time.sleep(pause_s)
+        return self._own_pool().settle(record)
 
-    def _own_pool(self) -> _Pool:
+    def _own_pool(self) -> Pool:
         # A forked child must not read its parent's replies or wait for a lock of its threads.
         # `os.register_at_fork` would miss servers that fork in C.
         inherited = self._pool
         if inherited.pid != os.getpid():
-            self._pool = _Pool(self._new_core())
+            self._pool = Pool(self._new_core())
             inherited.close()
         return self._pool
-
-
-class _Pool:
-    """The state of a client in one process."""
-
-    def __init__(self, core: Core) -> None:
-        self.core = core
-        self.pid = os.getpid()
-        # `append` and `pop` of a deque are atomic.
-        self._idle: dict[Route, deque[Channel]] = {route: deque() for route in core.routes}
-
-    def run(self, steps: Steps[_T]) -> _T:
-        try:
-            exchange = next(steps)
-            while True:
-                exchange = steps.send(self._exchange(exchange))
-        except StopIteration as end:
-            result: _T = end.value
-            return result
-
-    def close(self) -> None:
-        for idle in self._idle.values():
-            while channel := _take(idle):
-                channel.socket.close()
-
-    def _exchange(self, exchange: Exchange) -> bytes | Silence:
-        route = exchange.route
-        # An idle connection may have broken since its last use. It then accepts no byte.
-        while channel := _take(self._idle[route]):
-            if (reply := self._borrow(channel, exchange)) != "unreachable":
-                return reply
-        ip = None
-        if route.address.is_name and not (ip := resolve(route.address, route.turn)):
-            return "unreachable"
-        try:
-            channel = Channel(route.address, ip)
-        except OSError:
-            return "unreachable"
-        return self._borrow(channel, exchange)
-
-    def _borrow(self, channel: Channel, exchange: Exchange) -> bytes | Silence:
-        """Uses a connection, and keeps it only if no reply is outstanding."""
-        idle = self._idle[exchange.route]
-        reply = None
-        try:
-            reply = _round_trip(channel, exchange)
-            return reply
-        finally:
-            if isinstance(reply, bytes) and len(idle) < IDLE_MAX:
-                idle.append(channel)
-            else:
-                channel.socket.close()
-
-
-def _take(idle: deque[Channel]) -> Channel | None:
-    try:
-        return idle.pop()
-    except IndexError:
-        return None
-
-
-def _round_trip(channel: Channel, exchange: Exchange) -> bytes | Silence:
-    try:
-        sent = channel.socket.send(exchange.frame)
-    except OSError:
-        return "unreachable"
-    deadline = time.monotonic() + exchange.wait_s
-    try:
-        if sent < len(exchange.frame):
-            channel.socket.settimeout(exchange.wait_s)
-            channel.socket.sendall(exchange.frame[sent:])
-            channel.socket.setblocking(False)
-        return _receive(channel, exchange.frame_id, deadline)
-    except (TimeoutError, BlockingIOError):
-        return "timed_out"
-    except OSError:
-        return "lost"
-    except MalformedError:
-        return "garbled"
-
-
-def _receive(channel: Channel, frame_id: int, deadline: float) -> bytes | Silence:
-    """Waits for a reply. It reads once after the deadline, in case this thread was stalled."""
-    poller = select.poll()
-    poller.register(channel.socket, select.POLLIN)
-    extension_s = 0.0
-    while True:
-        left_s = max(deadline + extension_s - time.monotonic(), 0)
-        if poller.poll(left_s * 1000):
-            with suppress(BlockingIOError):
-                for frame in channel.receive():
-                    if decode_id(frame) != frame_id:
-                        continue
-                    if (wait_s := decode_notice(frame)) is None:
-                        return frame
-                    if not extension_s:
-                        extension_s = left_s = wait_s
-        if not left_s:
-            return "timed_out"

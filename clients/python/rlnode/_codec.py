@@ -133,6 +133,16 @@ def encode_settlement(
     return _encode_record(_SETTLE_OPS[op], check, costs, tail, DEFAULT_WAIT)
 
 
+def committed_units(record: bytes) -> list[str]:
+    """Returns the units that the record of a settlement names, in their order."""
+    *_, count, key_len, _ = _CHECK.unpack_from(record)
+    units, at = [], _CHECK.size + key_len
+    for _ in range(count):
+        start, at = at + _COST.size, at + _COST.size + record[at]
+        units.append(record[start:at].decode(errors="replace"))
+    return units
+
+
 def by_unit(cost: Cost) -> dict[str, int]:
     """Returns the amounts of `cost` in their order, with `requests` under that name."""
     costs = cost if isinstance(cost, Mapping) else {"": cost}
@@ -321,15 +331,20 @@ def decode_reserved(cost: Cost, frame: bytes, start: int) -> tuple[Reserved | in
     return reserved, end
 
 
-def decode_settled(frame: bytes, start: int) -> tuple[Settled | int, int]:
-    """The `Decoder` for a commit, release or renewal."""
+def decode_settled(
+    frame: bytes, start: int, units: Sequence[str] = ()
+) -> tuple[Settled | int, int]:
+    """The `Decoder` for a commit of `units`, a release or a renewal."""
     answer, rest, end = _decode_decision(frame, start)
     if isinstance(answer, int):
         return answer, end
     if not frame[start + 3] & _IS_SETTLED:
         raise MalformedError
     outcome, ttl_ms = _SETTLED.unpack_from(rest)
-    return Settled(answer.allowed, _OUTCOMES.get(outcome), ttl_ms / 1000 if ttl_ms else None), end
+    settled = Settled(answer.allowed, _OUTCOMES.get(outcome), ttl_ms / 1000 if ttl_ms else None)
+    unknown = int.from_bytes(rest[_SETTLED.size : _SETTLED.size + 1], "little")
+    settled.unknown_units = tuple(unit for at, unit in enumerate(units) if unknown >> at & 1)
+    return settled, end
 
 
 def _decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int]:

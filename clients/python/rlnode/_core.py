@@ -19,6 +19,7 @@ from ._local import Fallback, OnSilence
 from ._model import (
     NS_PER_S,
     Answer,
+    BusyError,
     Check,
     Cost,
     Error,
@@ -32,6 +33,10 @@ from ._model import (
 # A node answers or announces a wait at once. This covers scheduling delays on a busy host.
 DEFAULT_TIMEOUT_S = 0.02
 _TIMEOUT_S_MAX = 60
+# It bounds the memory of waiting calls while a node is slow.
+FRAMES_IN_FLIGHT_MAX = 1024
+# How long a client looks out for the grant of a reserve that no caller awaits any more.
+LATE_S_MAX = 10
 # The wait of a node that ignores the trailer.
 _OLD_NODE_WAIT_NS = 5_000_000
 _BACKOFF_NS_MIN, _BACKOFF_NS_MAX = 10_000_000, NS_PER_S
@@ -109,6 +114,8 @@ class Exchange:
     frame_id: int
     frame: bytes
     wait_s: float
+    # Only for a reserve. It turns a reply that no caller has seen into the frame that releases it.
+    undo: Callable[[bytes], bytes | None] | None = None
 
 
 _T = TypeVar("_T")
@@ -126,6 +133,7 @@ class _Frame(Generic[_T]):
     decode: codec.Decoder[_T]
     # The room that the reply needs beyond the answers to `checks`.
     extra_bytes: int = 0
+    undo: Callable[[bytes], bytes | None] | None = None
 
 
 class Core:
@@ -191,6 +199,7 @@ class Core:
         record = codec.encode_reserve(check, min_cost, ttl_s, self._max_wait_us)
         decode = partial(codec.decode_reserved, check.cost)
         frame = _Frame([check], [record], self._timeout_ns, decode, codec.GRANT_BYTES_MAX)
+        frame.undo = partial(self._release_frame, decode)
         result = yield from self._route_one(frame)
         if isinstance(result, Reserved):
             return result
@@ -199,7 +208,8 @@ class Core:
 
     def settle(self, record: bytes) -> Steps[Settled]:
         """Makes one attempt. A silence marks the address down, so the next attempt fails over."""
-        frame = _Frame([], [record], self._timeout_ns, codec.decode_settled, codec.ANSWER_BYTES_MAX)
+        decode = partial(codec.decode_settled, units=codec.committed_units(record))
+        frame = _Frame([], [record], self._timeout_ns, decode, codec.ANSWER_BYTES_MAX)
         result = yield from self._route_one(frame)
         return result if isinstance(result, Settled) else Settled(False, silence=result)
 
@@ -210,6 +220,14 @@ class Core:
     def fall_back(self, check: Check, silence: Silence) -> Answer:
         """Answers a valid check by the policy."""
         return self._fallback.answer(check, silence, self._clock_ns())
+
+    def _release_frame(self, decode: codec.Decoder[Reserved], reply: bytes) -> bytes | None:
+        match _read(reply, decode, 1):
+            case [Reserved(id=str(granted))]:
+                release = codec.encode_settlement("release", granted)
+                size_min = codec.padded_size([], codec.ANSWER_BYTES_MAX)
+                return codec.encode_request(next(self._ids), [release], size_min)
+        return None
 
     def _pack(self, valid: Iterable[tuple[Check, bytes]]) -> Iterator[_Frame[Answer]]:
         frame, size = _Frame([], [], self._timeout_ns, codec.decode_answer), 0
@@ -277,12 +295,14 @@ class Core:
         size_min = codec.padded_size(frame.checks, extra_bytes) if is_padded else 0
         request = codec.encode_request(frame_id, frame.records, size_min, self._trailer)
         started_ns = self._clock_ns()
-        reply = yield Exchange(route, frame_id, request, frame.left_ns / NS_PER_S)
+        reply = yield Exchange(route, frame_id, request, frame.left_ns / NS_PER_S, frame.undo)
         now_ns = self._clock_ns()
         # If this process stalls during a test, the frame still keeps its own half of the time.
         frame.left_ns = max(frame.left_ns - (now_ns - started_ns), 0)
 
-        outcome = reply if isinstance(reply, str) else _read(reply, frame)
+        outcome = (
+            reply if isinstance(reply, str) else _read(reply, frame.decode, len(frame.records))
+        )
         if isinstance(outcome, str):
             backs_off = len(self.routes) > 1 or outcome in ("unreachable", "lost")
             route.handle_silence(outcome, epoch, now_ns, backs_off=backs_off)
@@ -312,6 +332,14 @@ class Core:
         return _status_error(status)
 
 
+def refuse_if_busy(in_flight: int) -> None:
+    """Raises `BusyError` at the bound. A call has one frame in flight at a time."""
+    if in_flight >= FRAMES_IN_FLIGHT_MAX:
+        raise BusyError(
+            f"{FRAMES_IN_FLIGHT_MAX} frames are already in flight; use batches or slow down"
+        )
+
+
 def _frame_error(rejection: codec.Rejection) -> RejectedError:
     lowest, highest = rejection.versions
     return RejectedError(
@@ -325,11 +353,10 @@ def _status_error(status: int) -> RejectedError:
     return RejectedError(f"the node rejected the check with status {status}: {meaning}")
 
 
-def _read(reply: bytes, frame: _Frame[_T]) -> _Outcome[_T]:
-    """Decodes the reply to `frame`, and recognises the replies that count as silence."""
-    count = len(frame.records)
+def _read(reply: bytes, decode: codec.Decoder[_T], count: int) -> _Outcome[_T]:
+    """Decodes the reply to `count` records, and recognises the replies that count as silence."""
     try:
-        outcome = codec.decode_reply(reply, frame.decode)
+        outcome = codec.decode_reply(reply, decode)
     except codec.MalformedError:
         return "garbled"
     if isinstance(outcome, codec.Rejection):

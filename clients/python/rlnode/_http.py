@@ -1,132 +1,153 @@
-"""What the ASGI and WSGI middleware share: a request's check, and the response to an answer."""
+"""What the ASGI and WSGI middleware share: the rules of docs/middleware.md. It does no I/O."""
 
 import ipaddress
-import json
 import re
-from collections.abc import Callable
-from dataclasses import dataclass
-from http import HTTPStatus
-from typing import Generic, TypeVar
+import time
+from collections.abc import Callable, Iterator, MutableMapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Any
 
 from ._address import parse_ip
 from ._core import log
-from ._local import LOCAL_NAME
-from ._model import NS_PER_S, Answer, Attributes, Check, Cost, Error, UnfitRequestError, divide_up
+from ._cors import CrossOriginCall, PreflightMemory
+from ._model import Answer, Check, Error
 from ._paths import routed_endpoint
+from ._responses import Headers, Refusal, refuse_answer, refuse_error
 
-Headers = list[tuple[str, str]]
+WARN_EVERY_S = 10
 
-_QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceeded"
 _ANONYMOUS = "-"
+_PASSED = "rlnode.passed"
 _WITH_PORT = re.compile(r"\[(.+)\](?::\d+)?|([\d.]+):\d+")
-
-_Request = TypeVar("_Request")
+_NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
+# Each network chooses where these addresses have the IPv4 address (RFC 8215).
+_LOCAL_NAT64 = ipaddress.IPv6Network("64:ff9b:1::/48")
 
 
 @dataclass(frozen=True, slots=True)
-class CheckBuilder(Generic[_Request]):
-    """The user's functions that turn a request into a check."""
+class HttpRequest:
+    """What the middleware reads from a scope or an environ."""
 
-    key: Callable[[_Request], str | bytes | None] | None
-    endpoint: Callable[[_Request], str | bytes] | None
-    attributes: Callable[[_Request], Attributes] | None
-    cost: Callable[[_Request], Cost] | None
+    method: str
+    paths: list[bytes]
+    """The decoded path in each of its readings."""
+    ip: str | None
+    call: CrossOriginCall | None
+    is_preflight: bool
 
-    def build(self, request: _Request, method: str, decoded_path: bytes, ip: str | None) -> Check:
+    @classmethod
+    def read(
+        cls, method: str, paths: list[bytes], ip: str | None, header: Callable[[str], str]
+    ) -> "HttpRequest":
+        """`header` returns the value of a header, or the empty text."""
         # Some proxies forward the caller's port, which differs for each connection.
         if ip and (match := _WITH_PORT.fullmatch(ip)):
             ip = match[1] or match[2]
-        attributes: dict[str, str | bytes] = {"ip": ip} if ip else {}
-        if self.attributes:
-            attributes.update(self.attributes(request))
-        return Check(
-            (self.key(request) if self.key else ip and _network(ip)) or _ANONYMOUS,
-            self.endpoint(request) if self.endpoint else routed_endpoint(method, decoded_path),
-            cost=self.cost(request) if self.cost else 1,
-            attributes=attributes,
-            details=True,
-            headers=True,
-        )
+        if not (origin := header("origin")):
+            return cls(method, paths, ip, None, False)
+        asked = header("access-control-request-method") if method == "OPTIONS" else ""
+        call = CrossOriginCall(origin, header("host"), paths[-1].decode("latin-1"), asked or method)
+        return cls(method, paths, ip, call, bool(asked))
+
+    def to_checks(self, given: dict[str, Any]) -> list[Check]:
+        """Returns a check for each reading. `given` has the results of the user's functions."""
+        key = given.get("key")
+        if not key and self.ip and ("key" not in given or self.is_preflight):
+            key = _network(self.ip)
+        attributes = {**({"ip": self.ip} if self.ip else {}), **given.get("attributes", {})}
+        if "endpoint" in given:
+            endpoints = [given["endpoint"]]
+        else:
+            endpoints = [routed_endpoint(self.method, path) for path in self.paths]
+        cost = given.get("cost", 1)
+        return [
+            Check(
+                key or _ANONYMOUS, it, cost=cost, attributes=attributes, details=True, headers=True
+            )
+            for it in endpoints
+        ]
 
 
 def _network(address: str) -> str:
     """The key of a client address. An IPv6 caller usually controls a whole /64."""
     ip = parse_ip(address) if ":" in address else None
-    if isinstance(ip, ipaddress.IPv6Address):
-        return str(ipaddress.IPv6Network((int(ip), 64), strict=False))
-    return address if ip is None else str(ip)
+    if not isinstance(ip, ipaddress.IPv6Address):
+        return address if ip is None else str(ip)
+    if ip in _NAT64:
+        return str(ipaddress.IPv4Address(ip.packed[-4:]))
+    return str(ip if ip in _LOCAL_NAT64 else ipaddress.IPv6Network((int(ip), 64), strict=False))
 
 
-@dataclass(frozen=True, slots=True)
-class Refusal:
-    """A response in place of the application's."""
-
-    status: HTTPStatus
-    headers: Headers
-    body: bytes
+def is_counted(state: MutableMapping[str, Any], client: object, checks: list[Check]) -> bool:
+    """Whether an outer middleware has admitted the request by the same checks."""
+    return (client, checks) in state.get(_PASSED, ())
 
 
-def limit_headers(answer: Answer) -> Headers:
-    """The rate limit headers. Only a node's answer from a limit with a capacity has any."""
-    if answer.silence or answer.limit is None:
-        return []
-    headers = [
-        ("x-ratelimit-limit", str(answer.limit)),
-        ("x-ratelimit-remaining", str(answer.remaining)),
-    ]
-    if answer.reset_at_ms is not None:
-        headers.append(("x-ratelimit-reset", str(divide_up(answer.reset_at_ms, 1000))))
-    if answer.headers:
-        values = zip(("ratelimit", "ratelimit-policy"), answer.headers, strict=True)
-        headers += [(name, value) for name, value in values if value]
-    return headers
+@contextmanager
+def counted(state: MutableMapping[str, Any], client: object, checks: list[Check]) -> Iterator[None]:
+    """Tells inner middleware, through the scope or the environ, what has admitted the request."""
+    outer = state.get(_PASSED, ())
+    state[_PASSED] = (*outer, (client, checks))
+    try:
+        yield
+    finally:
+        state[_PASSED] = outer
 
 
-def refuse_error(error: Error) -> Refusal:
-    """The response to a request whose check has no answer."""
-    if isinstance(error, UnfitRequestError):
-        return _problem(HTTPStatus.BAD_REQUEST, str(error), [])
-    log.error("%s", error)
-    return _problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the rate limiter rejected the check", [])
+def to_peeks(readings: Sequence[Check]) -> list[Check]:
+    """The peeks whose answers `choose` needs."""
+    return [replace(check, op="peek", headers=False) for check in readings]
 
 
-def refuse_answer(answer: Answer) -> Refusal:
-    """The response to a denial. The body is that of the node's `GET /v1/auth`."""
-    headers = limit_headers(answer)
-    if answer.retry_after_ns is not None:
-        headers.append(("retry-after", str(max(divide_up(answer.retry_after_ns, NS_PER_S), 1))))
-    if answer.silence and answer.limit_name != LOCAL_NAME:
-        return _problem(HTTPStatus.SERVICE_UNAVAILABLE, "the rate limiter does not answer", headers)
-
-    is_quota = answer.reason in ("limit", "share", "isolated", "full")
-    fields = {
-        "type": _QUOTA_EXCEEDED if is_quota else "about:blank",
-        "title": "Request cannot be satisfied as assigned quota has been exceeded"
-        if is_quota
-        else "Request is denied",
-        "violated-policies": [
-            detail.limit_name for detail in answer.details if not (detail.allowed or detail.shadow)
-        ],
-        "limit_name": answer.limit_name,
-        "limit": answer.limit,
-        "remaining": answer.remaining,
-        "reset_after_ms": _to_ms(answer.reset_after_ns),
-        "retry_after_ms": (retry_ms := _to_ms(answer.retry_after_ns)),
-        "reason": answer.reason,
-    }
-    by = f" by `{answer.limit_name}`" if answer.limit_name else ""
-    advice = "no wait helps" if retry_ms is None else f"it would pass in {retry_ms} ms"
-    detail = f"denied{by} ({answer.reason or 'unknown'}); {advice}"
-    return _problem(HTTPStatus.TOO_MANY_REQUESTS, detail, headers, **fields)
+def choose(readings: list[Check], peeked: Sequence[Answer | Error]) -> list[Check]:
+    """Returns the first reading that meets the limits of all, or else all."""
+    answers = [it for it in peeked if isinstance(it, Answer) and not it.silence]
+    if len(answers) < len(readings):
+        return readings[:1]
+    limits = [{detail.limit_name for detail in answer.details} for answer in answers]
+    union = set().union(*limits)
+    if union in limits and not any(answer.details_cut for answer in answers):
+        return [readings[limits.index(union)]]
+    return readings
 
 
-def _problem(status: HTTPStatus, detail: str, headers: Headers, /, **fields: object) -> Refusal:
-    """A response with problem details (RFC 9457)."""
-    plain = {"type": "about:blank", "title": status.phrase, "status": status.value}
-    body = json.dumps({**plain, "detail": detail, **fields}, separators=(",", ":")).encode()
-    content = [("content-type", "application/problem+json"), ("content-length", str(len(body)))]
-    return Refusal(status, [*content, *headers, ("cache-control", "no-store")], body)
+class Responder:
+    """Decides the response to an answer. Threads may share it: a race repeats a warning at most."""
 
+    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
+        self._clock_s = clock_s
+        self._preflights = PreflightMemory()
+        self._unanswered = 0
+        self._warn_at_s = clock_s()
 
-def _to_ms(time_ns: int | None) -> int | None:
-    return None if time_ns is None else divide_up(time_ns, 1_000_000)
+    def refuse_error(self, request: HttpRequest, error: Error) -> Refusal:
+        """Returns the response to a request whose check has no answer."""
+        return self._for_browser(request, refuse_error(error))
+
+    def handle_answer(self, request: HttpRequest, answer: Answer) -> Refusal | None:
+        """Returns the response to send instead of running the application, if any."""
+        if answer.silence:
+            self._warn(answer)
+        if answer.allowed and answer.delay_ns is not None:
+            return None
+        return self._for_browser(request, refuse_answer(answer))
+
+    def handle_response(self, request: HttpRequest, status: int, headers: Headers) -> None:
+        """Takes note of the application's response."""
+        if request.call and request.is_preflight:
+            self._preflights.remember(request.call, status, headers, self._clock_s())
+
+    def _for_browser(self, request: HttpRequest, refusal: Refusal) -> Refusal:
+        if request.call is None:
+            return refusal
+        if request.is_preflight:
+            return self._preflights.replay(request.call, self._clock_s()) or refusal
+        return self._preflights.make_readable(request.call, refusal, self._clock_s())
+
+    def _warn(self, answer: Answer) -> None:
+        self._unanswered += 1
+        if (now_s := self._clock_s()) >= self._warn_at_s:
+            count, self._unanswered, self._warn_at_s = self._unanswered, 0, now_s + WARN_EVERY_S
+            message = "the node does not answer (%s); requests that the policy has decided: %d"
+            log.warning(message, answer.silence, count)

@@ -143,6 +143,8 @@ class Settled:
     """The new time to live after a renewal, if the node knows it."""
     silence: Silence | None = None
     """Why no node answered. `None` means that one did."""
+    unknown_units: tuple[str, ...] = ()
+    """The units of a commit that no limit counts. They are probably misspelt."""
 
     def __bool__(self) -> bool:
         return self.accepted

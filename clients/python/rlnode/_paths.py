@@ -55,3 +55,18 @@ def routed_endpoint(method: str, decoded_path: bytes) -> str:
     # A route that ends in the regular expression `$` also matches before a final line break.
     path = quote_from_bytes(decoded_path.removesuffix(b"\n"), _RESERVED + "{}")
     return f"{'GET' if method == 'HEAD' else method} {_SLASHES.sub('/', '/' + path)}"
+
+
+def readings(path: bytes, routed: bytes, prefix: str | None) -> list[bytes]:
+    """The paths that an application may route by, if it strips `prefix` from `path` itself.
+
+    `routed` is the path without the prefix that the server knows of.
+    """
+    stripped = without_prefix(path, prefix or "")
+    return [routed] if stripped in (path, routed) else [stripped, routed]
+
+
+def without_prefix(path: bytes, prefix: str) -> bytes:
+    """The path below `prefix`, or the whole path if it lies elsewhere."""
+    start = prefix.rstrip("/").encode(errors="surrogatepass")
+    return path[len(start) :] if (path + b"/").startswith(start + b"/") else path

@@ -18,9 +18,14 @@ class _Handle(Reserved):
     def __init__(self, reserved: Reserved) -> None:
         super().__init__(reserved.answer, reserved.id, reserved.granted, reserved.ttl_s)
         self._is_settled = False
+        self._was_used = False
 
     def _begin(self, op: SettleOp, cost: Cost | None, ttl_s: float | None) -> bytes | None:
         """Returns the record to send, or `None` without an id."""
+        # A commit says that the call has run, even if its cost is invalid. It then costs the grant.
+        self._was_used |= op == "commit"
+        if op == "release" and self._was_used and not self._is_settled:
+            op = "commit"
         # Invalid arguments are an error without an id too, so an outage hides no mistake.
         record = encode_settlement(op, self.id or "0" * 32, cost, ttl_s)
         # The attempt counts. A release after an unanswered commit could make the call free.
@@ -35,8 +40,9 @@ class _Handle(Reserved):
 class Reservation(_Handle):
     """The result of `Client.reserve`. It is true if the request is allowed.
 
-    A `with` block releases it at its end, unless `commit` or `release` was called. Without an `id`,
-    its calls send nothing and have the outcome `unknown`.
+    A `with` block releases it at its end, unless `commit` or `release` was called. After a commit
+    whose cost was invalid, a release charges what was granted. Without an `id`, its calls send
+    nothing and have the outcome `unknown`.
     """
 
     def __init__(self, reserved: Reserved, send: Callable[[bytes], Settled]) -> None:

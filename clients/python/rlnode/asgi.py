@@ -1,13 +1,16 @@
-"""Middleware for ASGI applications on asyncio, such as FastAPI, Starlette and Django."""
+"""Middleware for ASGI applications on asyncio or trio, such as FastAPI, Starlette and Django."""
 
-import asyncio
-from collections.abc import Awaitable, Callable, MutableMapping
+import inspect
+import sys
+from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
-from ._asyncio import AsyncClient
-from ._http import CheckBuilder, Headers, Refusal, limit_headers, refuse_answer, refuse_error
+from ._async_client import AsyncClient, sleep
+from ._http import HttpRequest, Responder, choose, counted, is_counted, to_peeks
 from ._model import Answer, Attributes, BusyError, Check, Cost, Error
+from ._paths import readings, without_prefix
+from ._responses import Headers, Refusal, added_headers
 
 __all__ = ["RateLimitMiddleware"]
 
@@ -17,14 +20,18 @@ Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
+_T = TypeVar("_T")
+_From = Callable[[Scope], _T | Awaitable[_T]]
+
 _RESPONSE_STARTS = ("http.response.start", "websocket.accept", "websocket.http.response.start")
+_LOST_ADDRESS = "0.0.0.0"
 
 
 class RateLimitMiddleware:
     """Sends one check for each HTTP request and WebSocket handshake.
 
     The application finds the `Answer` in `scope["state"]["rlnode"]`. Each function receives the
-    request's scope.
+    request's scope, and may be async.
 
     Args:
         app: The application to limit.
@@ -36,6 +43,8 @@ class RateLimitMiddleware:
         attributes: Returns attributes in addition to `ip`.
         cost: Returns the cost. The default is one request.
         skip: Returns whether the request passes without a check.
+        prefix: A prefix of the path that the application strips itself, if it is there. The default
+            is FastAPI's `root_path` or Django's `FORCE_SCRIPT_NAME`.
     """
 
     def __init__(
@@ -44,63 +53,103 @@ class RateLimitMiddleware:
         client: AsyncClient | None = None,
         *,
         key_header: str | None = None,
-        key: Callable[[Scope], str | bytes | None] | None = None,
-        endpoint: Callable[[Scope], str | bytes] | None = None,
-        attributes: Callable[[Scope], Attributes] | None = None,
-        cost: Callable[[Scope], Cost] | None = None,
-        skip: Callable[[Scope], bool] | None = None,
+        key: _From[str | bytes | None] | None = None,
+        endpoint: _From[str | bytes] | None = None,
+        attributes: _From[Attributes] | None = None,
+        cost: _From[Cost] | None = None,
+        skip: _From[bool] | None = None,
+        prefix: str | None = None,
     ) -> None:
         if key_header:
             if key:
                 raise ValueError("give `key` or `key_header`, not both")
-            key = partial(_first_header, key_header.lower().encode())
+            key = partial(_first_header, key_header.lower())
         self.app = app
         self.client = client or AsyncClient()
-        self._checks = CheckBuilder(key, endpoint, attributes, cost)
+        functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
+        self._functions = {name: it for name, it in functions.items() if it}
         self._skip = skip
+        self._prefix = prefix
+        self._responder = Responder()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] not in ("http", "websocket") or (self._skip and self._skip(scope)):
+        is_request = scope["type"] in ("http", "websocket")
+        if not is_request or (self._skip and await _call(self._skip, scope)):
             return await self.app(scope, receive, send)
-        ip = scope["client"][0] if scope.get("client") else None
+        request = _read(scope, self._prefix or _own_prefix(self.app))
         try:
-            check = self._checks.build(scope, scope.get("method", "GET"), _routed_path(scope), ip)
-            answer = await self._ask(check)
+            given = {name: await _call(it, scope) for name, it in self._functions.items()}
+            checks = request.to_checks(given)
+            answer = None if is_counted(scope, self.client, checks) else await self._ask(checks)
         except Error as error:
-            return await _refuse(scope, send, refuse_error(error))
+            return await _refuse(scope, send, self._responder.refuse_error(request, error))
+        if answer is None:
+            return await self.app(scope, receive, send)
         scope.setdefault("state", {})["rlnode"] = answer
-        if not answer.allowed or answer.delay_s is None:
-            return await _refuse(scope, send, refuse_answer(answer))
+        if refusal := self._responder.handle_answer(request, answer):
+            return await _refuse(scope, send, refusal)
         if answer.delay_s:
-            await asyncio.sleep(answer.delay_s)
-        headers = _encode(limit_headers(answer))
+            await sleep(answer.delay_s)
 
         async def send_with_headers(message: Message) -> None:
             if message["type"] in _RESPONSE_STARTS:
-                message = {**message, "headers": [*message.get("headers", ()), *headers]}
+                raw = list(message.get("headers", ()))
+                own = _decode(raw)
+                self._responder.handle_response(request, message.get("status", 101), own)
+                message = {**message, "headers": raw + _encode(added_headers(answer, own))}
             await send(message)
 
-        return await self.app(scope, receive, send_with_headers)
+        with counted(scope, self.client, checks):
+            return await self.app(scope, receive, send_with_headers)
 
-    async def _ask(self, check: Check) -> Answer:
+    async def _ask(self, checks: list[Check]) -> Answer:
         try:
-            return await self.client.send(check)
+            if len(checks) > 1:
+                checks = choose(checks, await self.client.batch(to_peeks(checks)))
+            for check in checks:
+                if not (answer := await self.client.send(check)):
+                    break
         except BusyError:
-            return self.client.fall_back(check)
+            return self.client.fall_back(checks[0])
+        return answer
 
 
-def _first_header(name: bytes, scope: Scope) -> bytes | None:
+async def _call(function: Callable[[Scope], object], scope: Scope) -> object:
+    result = function(scope)
+    return await result if inspect.isawaitable(result) else result
+
+
+def _read(scope: Scope, prefix: str | None) -> HttpRequest:
+    path = scope["path"].encode(errors="surrogatepass")
+    # A router serves the path with and without `root_path`.
+    paths = readings(path, without_prefix(path, scope.get("root_path", "")), prefix)
+
+    def header(name: str) -> str:
+        return (_first_header(name, scope) or b"").decode("latin-1")
+
+    return HttpRequest.read(scope.get("method", "GET"), paths, _address(scope), header)
+
+
+def _own_prefix(app: App) -> str | None:
+    """Middleware around an application runs before that has told the scope its prefix."""
+    if isinstance(root_path := getattr(app, "root_path", None), str):
+        return root_path
+    django = sys.modules.get("django.conf")
+    return django.settings.FORCE_SCRIPT_NAME if django and django.settings.configured else None
+
+
+def _address(scope: Scope) -> str | None:
+    """A server has no address for a unix socket, nor for a connection that was reset at once."""
+    if client := scope.get("client"):
+        return str(client[0])
+    _, port = scope.get("server") or (None, None)
+    return None if port is None else _LOST_ADDRESS
+
+
+def _first_header(name: str, scope: Scope) -> bytes | None:
     """Applications read the first copy of a header, so a second must not change the key."""
-    return next((value for field, value in scope["headers"] if field.lower() == name), None)
-
-
-def _routed_path(scope: Scope) -> bytes:
-    """The path below `root_path`. A router serves it with and without that prefix."""
-    path: str = scope["path"]
-    root = scope.get("root_path", "").rstrip("/")
-    if f"{path}/".startswith(f"{root}/"):
-        path = path[len(root) :]
-    return path.encode(errors="surrogatepass")
+    wanted = name.encode()
+    return next((value for field, value in scope["headers"] if field.lower() == wanted), None)
 
 
 async def _refuse(scope: Scope, send: Send, refusal: Refusal) -> None:
@@ -115,4 +164,8 @@ async def _refuse(scope: Scope, send: Send, refusal: Refusal) -> None:
 
 
 def _encode(headers: Headers) -> list[tuple[bytes, bytes]]:
-    return [(name.encode(), value.encode()) for name, value in headers]
+    return [(name.encode("latin-1"), value.encode("latin-1")) for name, value in headers]
+
+
+def _decode(headers: Iterable[tuple[bytes, bytes]]) -> Headers:
+    return [(str(name, "latin-1"), str(value, "latin-1")) for name, value in headers]

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import inspect
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ._blocking import Client
-from ._http import CheckBuilder, Headers, Refusal, limit_headers, refuse_answer, refuse_error
-from ._model import Attributes, Cost, Error
+from ._http import HttpRequest, Responder, choose, counted, is_counted, to_peeks
+from ._model import Answer, Attributes, Check, Cost, Error
+from ._paths import readings
+from ._responses import Headers, Refusal, added_headers
 
 if TYPE_CHECKING:
     from _typeshed.wsgi import StartResponse, WSGIApplication
@@ -23,7 +26,8 @@ class RateLimitMiddleware:
     """Sends one check for each request.
 
     The application finds the `Answer` in `environ["rlnode.answer"]`. The arguments are those of
-    `rlnode.asgi.RateLimitMiddleware`, but the client blocks and each function receives the environ.
+    `rlnode.asgi.RateLimitMiddleware`, but the client blocks, each function receives the environ
+    and is not async, and `prefix` has no default.
     """
 
     def __init__(
@@ -37,36 +41,71 @@ class RateLimitMiddleware:
         attributes: Callable[[Environ], Attributes] | None = None,
         cost: Callable[[Environ], Cost] | None = None,
         skip: Callable[[Environ], bool] | None = None,
+        prefix: str | None = None,
     ) -> None:
         if key_header:
             if key:
                 raise ValueError("give `key` or `key_header`, not both")
-            key = partial(_first, "HTTP_" + key_header.upper().replace("-", "_"))
+            key = partial(_first, _variable(key_header))
         self.app = app
         self.client = client or Client()
-        self._checks = CheckBuilder(key, endpoint, attributes, cost)
+        functions = {"attributes": attributes, "key": key, "endpoint": endpoint, "cost": cost}
+        for name, function in {**functions, "skip": skip}.items():
+            if inspect.iscoroutinefunction(function):
+                raise TypeError(f"`{name}` is async, but WSGI has no event loop; use a plain `def`")
+        self._functions = {name: it for name, it in functions.items() if it}
         self._skip = skip
+        self._prefix = prefix
+        self._responder = Responder()
 
     def __call__(self, environ: Environ, start_response: StartResponse) -> Iterable[bytes]:
         if self._skip and self._skip(environ):
             return self.app(environ, start_response)
-        method, path = environ["REQUEST_METHOD"], _raw("PATH_INFO", environ)
+        request = _read(environ, self._prefix)
         try:
-            check = self._checks.build(environ, method, path, environ.get("REMOTE_ADDR"))
-            answer = environ["rlnode.answer"] = self.client.send(check)
+            checks = request.to_checks({name: it(environ) for name, it in self._functions.items()})
+            answer = None if is_counted(environ, self.client, checks) else self._ask(checks)
         except Error as error:
-            return _refuse(method, start_response, refuse_error(error))
-        if not answer.allowed or answer.delay_s is None:
-            return _refuse(method, start_response, refuse_answer(answer))
+            return _refuse(request, start_response, self._responder.refuse_error(request, error))
+        if answer is None:
+            return self.app(environ, start_response)
+        environ["rlnode.answer"] = answer
+        if refusal := self._responder.handle_answer(request, answer):
+            return _refuse(request, start_response, refusal)
         if answer.delay_s:
             time.sleep(answer.delay_s)
 
         def start_with_headers(
             status: str, headers: Headers, exc_info: Any = None, /
         ) -> Callable[[bytes], object]:
-            return start_response(status, headers + limit_headers(answer), exc_info)
+            self._responder.handle_response(request, int(status[:3]), headers)
+            return start_response(status, headers + added_headers(answer, headers), exc_info)
 
-        return self.app(environ, start_with_headers)
+        with counted(environ, self.client, checks):
+            return self.app(environ, start_with_headers)
+
+    def _ask(self, checks: list[Check]) -> Answer:
+        if len(checks) > 1:
+            checks = choose(checks, self.client.batch(to_peeks(checks)))
+        for check in checks:
+            if not (answer := self.client.send(check)):
+                break
+        return answer
+
+
+def _read(environ: Environ, prefix: str | None) -> HttpRequest:
+    method, path = environ["REQUEST_METHOD"], _raw("PATH_INFO", environ)
+
+    def header(name: str) -> str:
+        return str(environ.get(_variable(name), ""))
+
+    return HttpRequest.read(
+        method, readings(path, path, prefix), environ.get("REMOTE_ADDR"), header
+    )
+
+
+def _variable(header: str) -> str:
+    return "HTTP_" + header.upper().replace("-", "_")
 
 
 def _raw(name: str, environ: Environ) -> bytes:
@@ -80,6 +119,6 @@ def _first(name: str, environ: Environ) -> bytes:
     return _raw(name, environ).partition(b",")[0]
 
 
-def _refuse(method: str, start_response: StartResponse, refusal: Refusal) -> list[bytes]:
+def _refuse(request: HttpRequest, start_response: StartResponse, refusal: Refusal) -> list[bytes]:
     start_response(f"{refusal.status.value} {refusal.status.phrase}", refusal.headers)
-    return [] if method == "HEAD" else [refusal.body]
+    return [] if request.method == "HEAD" else [refusal.body]

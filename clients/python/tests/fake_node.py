@@ -116,8 +116,9 @@ def decision(
     return struct.pack("<H6B6Q8x", 64 + len(name) + len(tail), *fields) + name + tail
 
 
-def settled(outcome: int = 0, *, accepted: bool = True, ttl_ms: int = 0) -> bytes:
-    return struct.pack("<HBB60xBI", 69, 0, 8 | accepted, outcome, ttl_ms)
+def settled(outcome: int = 0, *, accepted: bool = True, ttl_ms: int = 0, unknown: int = 0) -> bytes:
+    tail = bytes([unknown] if unknown else [])
+    return struct.pack("<HBB60xBI", 69 + len(tail), 0, 8 | accepted, outcome, ttl_ms) + tail
 
 
 def status(code: int) -> bytes:

@@ -15,7 +15,7 @@ import pytest
 from awaiting import Awaiting
 from fake_node import PATIENCE_S, RESERVATION_ID, FakeNode, Request, echo
 
-from rlnode import Answer, AsyncClient, BusyError, Check, Client, _blocking
+from rlnode import Answer, AsyncClient, BusyError, Check, Client, _pool
 from rlnode._address import parse_addresses
 from rlnode._channel import Channel
 from rlnode._codec import encode_check, encode_request
@@ -180,7 +180,7 @@ def test_threads_get_their_own_answers(node: FakeNode) -> None:
 def test_keeps_a_bounded_number_of_connections(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_blocking, "IDLE_MAX", 2)
+    monkeypatch.setattr(_pool, "IDLE_MAX", 2)
     together = threading.Barrier(3, timeout=PATIENCE_S)
 
     def respond(request: Request) -> list[bytes]:
@@ -292,7 +292,7 @@ def test_stalled_thread_reads_a_reply_after_its_deadline(node: FakeNode) -> None
     with channel.socket:
         channel.socket.send(encode_request(7, [encode_check(Check("a"))]))
         select.select([channel.socket], [], [], PATIENCE_S)
-        assert isinstance(_blocking._receive(channel, 7, deadline=0), bytes)
+        assert isinstance(_pool._receive(channel, 7, deadline=0), bytes)
 
 
 def test_one_client_serves_successive_loops(node: FakeNode) -> None:

@@ -19,7 +19,7 @@ from wsgiref.validate import validator
 import pytest
 from fake_node import NEVER, PATIENCE_S, FakeNode, decision, status
 
-from rlnode import Answer, AsyncClient, Client, LocalLimit, OnSilence, _asyncio, asgi, wsgi
+from rlnode import Answer, AsyncClient, Client, LocalLimit, OnSilence, _core, asgi, wsgi
 
 PACKAGE = Path(__file__).parents[1]
 QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceeded"
@@ -294,7 +294,7 @@ def test_wsgi_reads_the_first_of_joined_headers(node: FakeNode) -> None:
 
 
 def test_busy_client_gets_the_policy(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_asyncio, "FRAMES_IN_FLIGHT_MAX", 0)
+    monkeypatch.setattr(_core, "FRAMES_IN_FLIGHT_MAX", 0)
     client = AsyncClient(on_silence="deny")
     call = partial(call_asgi, asgi.RateLimitMiddleware(asgi_app, client), client)
     assert [call(Sent(target=target)).status for target in ("/", "/" * 2 + "a" * 70_000)] == [
@@ -323,6 +323,55 @@ def test_asgi_limits_websockets_but_not_lifespan(node: FakeNode) -> None:
     assert kinds == ["websocket.accept", "websocket.accept", "websocket.close"]
     scope["extensions"] = {"websocket.http.response": {}}
     assert run_asgi(app, scope, client)[0]["status"] == 429
+
+
+def test_asgi_awaits_async_functions(node: FakeNode) -> None:
+    def returning(value: object) -> Any:
+        async def function(_: asgi.Scope) -> object:
+            return value
+
+        return function
+
+    values = {
+        "key": "ann",
+        "endpoint": "e",
+        "attributes": {"plan": "pro"},
+        "cost": 3,
+        "skip": False,
+    }
+    functions = {name: returning(value) for name, value in values.items()}
+    client = AsyncClient(timeout_s=PATIENCE_S)
+    call_asgi(asgi.RateLimitMiddleware(asgi_app, client, **functions), client, Sent())
+    (record,) = node.records
+    assert (record.key, record.endpoint, record.costs) == (b"ann", b"e", {b"": 3})
+    assert record.attributes[b"plan"] == b"pro"
+    with pytest.raises(TypeError, match="`skip` is async"):
+        wsgi.RateLimitMiddleware(wsgi_app, skip=functions["skip"])
+
+
+@pytest.mark.parametrize(("server", "ip"), [(("::", 80), b"0.0.0.0"), (("/socket", None), None)])
+def test_asgi_caller_without_an_address(node: FakeNode, server: object, ip: bytes | None) -> None:
+    client = AsyncClient(timeout_s=PATIENCE_S)
+    scope = {**asgi_scope(Sent(ip=None)), "server": server}
+    run_asgi(asgi.RateLimitMiddleware(asgi_app, client), scope, client)
+    assert node.records[0].attributes.get(b"ip") == ip
+
+
+@pytest.mark.parametrize(
+    ("limits", "checked"),
+    [
+        ((b"all", b"all"), [b"GET /login"]),
+        ((b"short", b"long"), [b"GET /login", b"GET /shop/login"]),
+    ],
+)
+def test_own_prefix_gives_two_readings(
+    node: FakeNode, serve: Serve, limits: tuple[bytes, bytes], checked: list[bytes]
+) -> None:
+    node.respond = lambda request: [
+        request.reply(*(decision(name=limits[b"shop" in it.endpoint]) for it in request.records))
+    ]
+    serve(prefix="/shop/")(Sent(target="/shop/login"))
+    assert [record.endpoint for record in node.records if record.op == 1] == checked
 
 
 def test_fastapi_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path
@@ -9,6 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+import trio
 from awaiting import Awaiting
 from fake_node import (
     COMMIT,
@@ -31,7 +33,7 @@ from rlnode import (
     LocalLimit,
     RejectedError,
     Settled,
-    _asyncio,
+    _core,
 )
 
 ID = RESERVATION_ID.hex()
@@ -88,8 +90,29 @@ def test_block_releases_what_is_only_renewed(node: FakeNode, reserve: Reserve) -
 
 def test_block_releases_after_an_error(node: FakeNode, reserve: Reserve) -> None:
     with pytest.raises(InvalidCheckError), reserve() as reservation:
-        reservation.commit(-1)
+        reservation.renew(-1)
     assert ops(node) == [RESERVE, RELEASE]
+
+
+@pytest.mark.parametrize("cost", [-1, 2500.0, math.nan, {"tokens": None}])
+def test_invalid_commit_charges_the_grant(node: FakeNode, reserve: Reserve, cost: object) -> None:
+    with pytest.raises(InvalidCheckError), reserve() as reservation:
+        reservation.commit(cost)
+    assert (ops(node), node.records[1].costs) == ([RESERVE, COMMIT], {})
+
+
+def test_invalid_commit_can_be_corrected(node: FakeNode, reserve: Reserve) -> None:
+    with reserve() as reservation:
+        with pytest.raises(InvalidCheckError):
+            reservation.commit(2.5)
+        reservation.commit(3)
+    assert (ops(node), node.records[1].costs) == ([RESERVE, COMMIT], {b"": 3})
+
+
+def test_names_the_units_that_no_limit_counts(node: FakeNode, reserve: Reserve) -> None:
+    with reserve() as reservation:
+        reply_in_turn(node, lambda request: request.reply(settled(unknown=0b10)))
+        assert reservation.commit({"tokens": 1, "tokns": 2}).unknown_units == ("tokns",)
 
 
 @pytest.mark.parametrize(("call", "op"), [("commit", COMMIT), ("release", RELEASE)])
@@ -238,9 +261,79 @@ def test_settlement_outlives_its_cancelled_caller(node: FakeNode) -> None:
 def test_settlement_waits_for_a_busy_loop(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> Settled:
         async with AsyncClient(timeout_s=PATIENCE_S) as client:
-            monkeypatch.setattr(_asyncio, "FRAMES_IN_FLIGHT_MAX", 0)
+            monkeypatch.setattr(_core, "FRAMES_IN_FLIGHT_MAX", 0)
             assert (await client.commit(ID)).silence == "overloaded"
             asyncio.get_running_loop().call_later(0.01, monkeypatch.undo)
             return await client.commit(ID)
 
     assert asyncio.run(main()).outcome == "ok"
+
+
+def hold_reserves(node: FakeNode) -> tuple[threading.Event, threading.Event]:
+    """Returns two events: a reserve has arrived, and the node may answer it."""
+    has_arrived, may_answer = threading.Event(), threading.Event()
+
+    def respond(request: Request) -> list[bytes]:
+        if request.records[0].op == RESERVE:
+            has_arrived.set()
+            may_answer.wait(PATIENCE_S)
+        return node.count(request)
+
+    node.respond = respond
+    return has_arrived, may_answer
+
+
+@pytest.mark.parametrize("transport", ["udp", "unix"])
+@pytest.mark.parametrize("turns", range(4))
+def test_cancelled_reserve_is_released(node: FakeNode, turns: int) -> None:
+    """The task is cancelled before its reply arrives, or in one of the loop's turns after that."""
+
+    async def handler(client: AsyncClient) -> None:
+        async with await client.reserve("a"):
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        async with AsyncClient(timeout_s=PATIENCE_S) as client:
+            has_arrived, may_answer = hold_reserves(node)
+            task = asyncio.create_task(handler(client))
+            await asyncio.to_thread(has_arrived.wait)
+            may_answer.set()
+            threading.Event().wait(0.05)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.wait([task])
+            await client.peek("a")
+            await client.peek("a")
+
+    asyncio.run(main())
+    assert [op for op in ops(node) if op != PEEK] == [RESERVE, RELEASE]
+
+
+@pytest.mark.parametrize("transport", ["udp", "unix"])
+@pytest.mark.parametrize("is_blocking", [True, False])
+def test_grant_after_the_timeout_is_released(node: FakeNode, is_blocking: bool) -> None:
+    with closing(asyncio.new_event_loop()) as loop:
+        client: Any = Awaiting(AsyncClient(timeout_s=SHORT_S), loop)
+        client = Client(timeout_s=SHORT_S) if is_blocking else client
+        _, may_answer = hold_reserves(node)
+        assert client.reserve("a").answer.silence == "timed_out"
+        may_answer.set()
+        for _ in range(100 * PATIENCE_S):
+            if client.peek("a") and RELEASE in ops(node):
+                break
+            threading.Event().wait(0.01)
+        client.close() if is_blocking else client.aclose()
+    assert [op for op in ops(node) if op != PEEK] == [RESERVE, RELEASE]
+
+
+def test_trio_settles_for_a_cancelled_caller(node: FakeNode) -> None:
+    async def main() -> None:
+        async with AsyncClient(timeout_s=PATIENCE_S) as client:
+            with trio.CancelScope() as scope:
+                async with await client.reserve("a"):
+                    scope.cancel()
+                    await trio.sleep_forever()
+
+    trio.run(main)
+    assert ops(node) == [RESERVE, RELEASE]

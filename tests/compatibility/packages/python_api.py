@@ -1,4 +1,4 @@
-"""Checks the Python package against `python.txt`, which lists the public items of release 0.2.0.
+"""Checks the Python package against `python.txt`, which lists its public items.
 
     python_api.py           prints each line that the package no longer has, and fails if any
     python_api.py --list    prints the lines of the package, from which to add entries

@@ -1,0 +1,155 @@
+"""The asynchronous client. `_asyncio` and `_trio` run its calls."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from ._address import parse_addresses
+from ._asyncio import AsyncioDriver
+from ._codec import encode_check, encode_settlement
+from ._core import Core
+from ._local import OnSilence
+from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
+from ._reservation import AsyncReservation
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+    from ._trio import TrioDriver
+
+
+class AsyncClient:
+    """Sends checks from asyncio or trio. The arguments and calls are those of `Client`.
+
+    It may be created outside an event loop, and used in several. A cancelled call does not disturb
+    the others, but the node may have spent its cost. The client releases the grant of a cancelled
+    reserve. A call raises `BusyError` if its loop has 1,024 frames in flight.
+
+    A commit, release or renewal goes on if its caller is cancelled, because that is how servers
+    end the handler of a caller that has disconnected. It treats a busy loop like a silent node.
+    """
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str] | None = None,
+        *,
+        timeout_s: float | None = None,
+        on_silence: OnSilence = "allow",
+    ) -> None:
+        self._core = Core(parse_addresses(addresses), timeout_s, on_silence)
+        self._drivers: dict[asyncio.AbstractEventLoop, AsyncioDriver] = {}
+        self._trio: TrioDriver | None = None
+
+    async def check(
+        self, key: str | bytes, endpoint: str | bytes = "", **options: Unpack[CheckOptions]
+    ) -> Answer:
+        """Spends the cost if every limit admits it. The arguments are those of `Check`."""
+        return await self.send(Check(key, endpoint, **options))
+
+    async def peek(
+        self, key: str | bytes, endpoint: str | bytes = "", **options: Unpack[CheckOptions]
+    ) -> Answer:
+        """Answers like `check`, but spends nothing."""
+        return await self.send(Check(key, endpoint, op="peek", **options))
+
+    async def debit(
+        self, key: str | bytes, endpoint: str | bytes = "", **options: Unpack[CheckOptions]
+    ) -> Answer:
+        """Always spends, for costs that are known only afterwards."""
+        return await self.send(Check(key, endpoint, op="debit", **options))
+
+    async def refund(
+        self, key: str | bytes, endpoint: str | bytes = "", **options: Unpack[CheckOptions]
+    ) -> Answer:
+        """Returns units that a check or debit spent."""
+        return await self.send(Check(key, endpoint, op="refund", **options))
+
+    async def send(self, check: Check) -> Answer:
+        """Applies the operation of `check`."""
+        return await self._driver().run(self._core.call(check))
+
+    async def batch(self, checks: Iterable[Check]) -> list[Answer | Error]:
+        """Sends any number of checks, and returns an answer or an error for each, in order."""
+        return await self._driver().run(self._core.batch(checks))
+
+    async def reserve(
+        self,
+        key: str | bytes,
+        endpoint: str | bytes = "",
+        *,
+        min_cost: Cost | None = None,
+        ttl_s: float | None = None,
+        **options: Unpack[CheckOptions],
+    ) -> AsyncReservation:
+        """Decides like `check`, and holds the cost and any slots until they are settled."""
+        steps = self._core.reserve(Check(key, endpoint, **options), min_cost, ttl_s)
+        return AsyncReservation(await self._driver().run(steps), self._settle)
+
+    async def commit(self, reservation_id: str, cost: Cost | None = None) -> Settled:
+        """Charges the real cost and frees the slots. An omitted unit costs what was granted."""
+        return await self._settle(encode_settlement("commit", reservation_id, cost))
+
+    async def release(self, reservation_id: str) -> Settled:
+        """Returns all units of a reservation and frees its slots."""
+        return await self._settle(encode_settlement("release", reservation_id))
+
+    async def renew(self, reservation_id: str, ttl_s: float | None = None) -> Settled:
+        """Keeps a reservation open for `ttl_s` from now, or else for its last time to live."""
+        return await self._settle(encode_settlement("renew", reservation_id, ttl_s=ttl_s))
+
+    def fall_back(self, check: Check) -> Answer:
+        """Answers by the policy with the cause `overloaded`, for use after a `BusyError`."""
+        # An invalid check is an error under every policy.
+        encode_check(check)
+        return self._core.fall_back(check, "overloaded")
+
+    async def aclose(self) -> None:
+        """Waits for this loop's settlements, and closes each connection once its calls end.
+
+        A later call connects again.
+        """
+        self._close_stale_drivers()
+        await self._driver().aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def _settle(self, record: bytes) -> Settled:
+        return await self._driver().settle(record)
+
+    def _driver(self) -> AsyncioDriver | TrioDriver:
+        if (loop := _running_loop()) is None:
+            from ._trio import TrioDriver
+
+            self._trio = self._trio or TrioDriver(self._core)
+            return self._trio
+        if (driver := self._drivers.get(loop)) is None:
+            self._close_stale_drivers()
+            driver = self._drivers[loop] = AsyncioDriver(self._core, loop)
+        return driver
+
+    def _close_stale_drivers(self) -> None:
+        for loop in list(self._drivers):
+            if loop.is_closed() and (driver := self._drivers.pop(loop, None)):
+                driver.close()
+
+
+async def sleep(time_s: float) -> None:
+    """Sleeps on asyncio or trio."""
+    await (asyncio if _running_loop() else sys.modules["trio"]).sleep(time_s)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    """Returns `None` on trio."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        if "trio" in sys.modules:
+            return None
+        raise

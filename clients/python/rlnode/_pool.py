@@ -1,0 +1,165 @@
+"""Runs calls by blocking their thread. Each call borrows a connection."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import time
+from collections import deque
+from contextlib import suppress
+from typing import TypeVar
+
+from ._channel import Channel, resolve
+from ._codec import MalformedError, decode_id, decode_notice
+from ._core import LATE_S_MAX, Core, Exchange, Route, Steps
+from ._model import Settled, Silence
+
+# The idle connections kept per address. It exceeds the threads of a typical server process.
+IDLE_MAX = 64
+
+_T = TypeVar("_T")
+
+
+class Pool:
+    """The state of a client in one process."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.pid = os.getpid()
+        # `append` and `pop` of a deque are atomic.
+        self._idle: dict[Route, deque[Channel]] = {route: deque() for route in core.routes}
+        # The connections on which a grant may still arrive, and until when.
+        self._abandoned: deque[tuple[Channel, Exchange, float]] = deque()
+
+    def run(self, steps: Steps[_T]) -> _T:
+        if self._abandoned:
+            self._release_late_grants(keeps_waiting=True)
+        try:
+            exchange = next(steps)
+            while True:
+                exchange = steps.send(self._exchange(exchange))
+        except StopIteration as end:
+            result: _T = end.value
+            return result
+
+    def settle(self, record: bytes) -> Settled:
+        pauses_s = self.core.retry_pauses_s()
+        while True:
+            settled = self.run(self.core.settle(record))
+            if not settled.silence or (pause_s := next(pauses_s, None)) is None:
+                return settled
+            time.sleep(pause_s)
+
+    def close(self) -> None:
+        self._release_late_grants(keeps_waiting=False)
+        for idle in self._idle.values():
+            while channel := _take(idle):
+                channel.socket.close()
+
+    def _exchange(self, exchange: Exchange) -> bytes | Silence:
+        route = exchange.route
+        # An idle connection may have broken since its last use. It then accepts no byte.
+        while channel := _take(self._idle[route]):
+            if (reply := self._borrow(channel, exchange)) != "unreachable":
+                return reply
+        ip = None
+        if route.address.is_name and not (ip := resolve(route.address, route.turn)):
+            return "unreachable"
+        try:
+            channel = Channel(route.address, ip)
+        except OSError:
+            return "unreachable"
+        return self._borrow(channel, exchange)
+
+    def _borrow(self, channel: Channel, exchange: Exchange) -> bytes | Silence:
+        """Uses a connection, and keeps it only if no reply is outstanding."""
+        idle = self._idle[exchange.route]
+        reply = None
+        try:
+            reply = _round_trip(channel, exchange)
+            return reply
+        finally:
+            if isinstance(reply, bytes) and len(idle) < IDLE_MAX:
+                idle.append(channel)
+            elif reply in (None, "timed_out") and exchange.undo and len(self._abandoned) < IDLE_MAX:
+                self._abandoned.append((channel, exchange, time.monotonic() + LATE_S_MAX))
+            else:
+                channel.socket.close()
+
+    def _release_late_grants(self, *, keeps_waiting: bool) -> None:
+        for _ in range(len(self._abandoned)):
+            if not (entry := _take(self._abandoned)):
+                return
+            channel, exchange, until = entry
+            # A forked child must not read its parent's replies.
+            is_pending = self.pid == os.getpid() and _try_undo(channel, exchange)
+            if is_pending and keeps_waiting and time.monotonic() < until:
+                self._abandoned.appendleft(entry)
+            else:
+                channel.socket.close()
+
+
+def _try_undo(channel: Channel, exchange: Exchange) -> bool:
+    """Releases what a late reply has granted. Returns whether the reply is yet to come."""
+    try:
+        reply = _receive(channel, exchange.frame_id, 0)
+        if isinstance(reply, bytes) and exchange.undo and (release := exchange.undo(reply)):
+            channel.socket.send(release)
+    except (OSError, MalformedError):
+        return False
+    return reply == "timed_out"
+
+
+def _take(shared: deque[_T]) -> _T | None:
+    try:
+        return shared.pop()
+    except IndexError:
+        return None
+
+
+def _round_trip(channel: Channel, exchange: Exchange) -> bytes | Silence:
+    try:
+        sent = channel.socket.send(exchange.frame)
+    except OSError:
+        return "unreachable"
+    deadline = time.monotonic() + exchange.wait_s
+    try:
+        if sent < len(exchange.frame):
+            channel.socket.settimeout(exchange.wait_s)
+            channel.socket.sendall(exchange.frame[sent:])
+            channel.socket.setblocking(False)
+        return _receive(channel, exchange.frame_id, deadline)
+    except (TimeoutError, BlockingIOError):
+        return "timed_out"
+    except OSError:
+        return "lost"
+    except MalformedError:
+        return "garbled"
+
+
+def _receive(channel: Channel, frame_id: int, deadline: float) -> bytes | Silence:
+    """Waits for a reply. It reads once after the deadline, in case this thread was stalled."""
+    extension_s = 0.0
+    while True:
+        left_s = max(deadline + extension_s - time.monotonic(), 0)
+        if _await_bytes(channel.socket, left_s):
+            with suppress(BlockingIOError):
+                for frame in channel.receive():
+                    if decode_id(frame) != frame_id:
+                        continue
+                    if (wait_s := decode_notice(frame)) is None:
+                        return frame
+                    if not extension_s:
+                        extension_s = left_s = wait_s
+        if not left_s:
+            return "timed_out"
+
+
+def _await_bytes(source: socket.socket, wait_s: float) -> bool:
+    # eventlet removes `poll`. Unlike the system's, its `select` takes descriptors above 1,023.
+    if not hasattr(select, "poll"):
+        return bool(select.select([source], [], [], wait_s)[0])
+    poller = select.poll()
+    poller.register(source, select.POLLIN)
+    return bool(poller.poll(wait_s * 1000))

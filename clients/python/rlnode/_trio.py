@@ -1,0 +1,39 @@
+"""Runs calls on trio. Each blocks a thread, which takes one time-out at most."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
+
+import trio
+
+from ._core import Core, Steps, refuse_if_busy
+from ._model import Settled
+from ._pool import IDLE_MAX, Pool
+
+_T = TypeVar("_T")
+
+
+class TrioDriver:
+    """The state of a client on trio."""
+
+    def __init__(self, core: Core) -> None:
+        self._pool = Pool(core)
+        # The application's own blocking work must not delay a check.
+        self._threads = trio.CapacityLimiter(IDLE_MAX)
+
+    async def run(self, steps: Steps[_T]) -> _T:
+        refuse_if_busy(self._threads.borrowed_tokens + self._threads.statistics().tasks_waiting)
+        return await self._in_thread(partial(self._pool.run, steps))
+
+    async def settle(self, record: bytes) -> Settled:
+        """Goes on if the caller is cancelled."""
+        with trio.CancelScope(shield=True):
+            return await self._in_thread(partial(self._pool.settle, record))
+        raise AssertionError("nothing cancels the scope")
+
+    async def aclose(self) -> None:
+        self._pool.close()
+
+    async def _in_thread(self, call: Callable[[], _T]) -> _T:
+        """A call that has begun returns its result, so a cancelled caller still sees its grant."""
+        return await trio.to_thread.run_sync(call, limiter=self._threads)

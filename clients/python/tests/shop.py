@@ -1,0 +1,160 @@
+"""The application of tests/node/clients/middleware.rs, which describes its routes.
+
+Usage: shop.py fastapi|django|flask uvicorn|trio|gunicorn|eventlet
+"""
+
+import importlib
+import os
+import posixpath
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+if sys.argv[-1] == "eventlet":
+    importlib.import_module("eventlet").monkey_patch()
+
+from rlnode import AsyncClient, Client, asgi, wsgi
+
+PORT, FILES = int(os.environ["PORT"]), os.environ["FILES"]
+SHOP = {"Access-Control-Allow-Origin": "https://shop.example"}
+EVERY_METHOD = ["GET", "POST", "OPTIONS", "PUT"]
+ROUTES = {
+    "/login": ["POST"],
+    "/resetPassword": ["POST"],
+    "/orders/": ["POST"],
+    "/forgot": ["POST"],
+    "/users/<id>": ["GET"],
+    "/relay": ["GET"],
+    "/twice": ["GET"],
+    "/runs": ["GET"],
+    "/api": ["GET", "OPTIONS"],
+    "/any": EVERY_METHOD,
+}
+OWN_HEADERS = {
+    "/relay": {"X-RateLimit-Remaining": "4999"},
+    "/api": SHOP,
+    "/any": {"Access-Control-Allow-Origin": "*"},
+}
+runs: list[str] = []
+
+
+def respond(route: str, method: str) -> tuple[str, int, dict[str, str]]:
+    """Returns the body, the status and the headers."""
+    if method not in ROUTES[route]:
+        return "", 405, {}
+    if route == "/runs":
+        return str(len(runs)), 200, {}
+    if (route, method) == ("/api", "OPTIONS"):
+        return "", 204, {**SHOP, "Access-Control-Allow-Headers": "x-api-key"}
+    runs.append(route)
+    return "ran", 200, OWN_HEADERS.get(route, {})
+
+
+def fastapi_shop(_: bool) -> Any:
+    from fastapi import FastAPI, Request, Response
+    from fastapi.staticfiles import StaticFiles
+
+    def handler(route: str) -> Callable[[Request], Any]:
+        async def handle(request: Request) -> Response:
+            return Response(*respond(route, request.method))
+
+        return handle
+
+    app = FastAPI(root_path="/shop")
+    for route, methods in ROUTES.items():
+        app.add_api_route(route.replace("<id>", "{id}"), handler(route), methods=methods)
+    files = StaticFiles(directory=FILES)
+
+    @app.get("/{path:path}")
+    async def file(path: str, request: Request) -> Response:
+        return await files.get_response(posixpath.normpath(path).lstrip("/"), request.scope)
+
+    return app
+
+
+def django_shop(is_asgi: bool) -> Any:
+    from django.conf import settings
+    from django.core.asgi import get_asgi_application
+    from django.core.wsgi import get_wsgi_application
+    from django.http import HttpRequest, HttpResponse
+    from django.urls import path
+    from django.views.static import serve
+
+    def view(request: HttpRequest, route: str, **_: str) -> HttpResponse:
+        body, status, headers = respond(route, request.method or "")
+        return HttpResponse(body, status=status, headers=headers)
+
+    patterns = [path(route[1:], view, {"route": route}) for route in ROUTES]
+    patterns.append(path("<path:path>", serve, {"document_root": FILES}))
+    urls = type("Urls", (), {"urlpatterns": patterns})
+    settings.configure(ROOT_URLCONF=urls, ALLOWED_HOSTS=["*"], FORCE_SCRIPT_NAME="/shop")
+    return get_asgi_application() if is_asgi else get_wsgi_application()
+
+
+def flask_shop(_: bool) -> Any:
+    from flask import Flask, request
+
+    app = Flask("shop", static_folder=FILES, static_url_path="")
+    for route, methods in ROUTES.items():
+        app.add_url_rule(
+            route, route, lambda route=route, **_: respond(route, request.method), methods=methods
+        )
+    return app
+
+
+def limit_asgi(app: asgi.App) -> asgi.App:
+    options: dict[str, Any] = {"client": AsyncClient(timeout_s=10), "key_header": "X-Api-Key"}
+    once = asgi.RateLimitMiddleware(app, **options, skip=lambda it: it["path"] == "/runs")
+    twice = asgi.RateLimitMiddleware(once, **options, skip=lambda it: it["path"] != "/twice")
+
+    async def front(scope: asgi.Scope, receive: asgi.Receive, send: asgi.Send) -> None:
+        if forwarded := dict(scope.get("headers", ())).get(b"x-forwarded-for"):
+            scope["client"] = (forwarded.decode(), 0)
+        if scope.get("path") == "/forgot":
+            await importlib.import_module("anyio").sleep(0.03)
+        await twice(scope, receive, send)
+
+    return front
+
+
+def limit_wsgi(app: Any) -> Any:
+    options: dict[str, Any] = {"client": Client(timeout_s=10), "key_header": "X-Api-Key"}
+    once = wsgi.RateLimitMiddleware(app, **options, skip=lambda it: it["PATH_INFO"] == "/runs")
+    twice = wsgi.RateLimitMiddleware(once, **options, skip=lambda it: it["PATH_INFO"] != "/twice")
+
+    def front(environ: wsgi.Environ, start_response: Any) -> Any:
+        environ["REMOTE_ADDR"] = environ.get("HTTP_X_FORWARDED_FOR", environ["REMOTE_ADDR"])
+        if environ["PATH_INFO"] == "/forgot":
+            time.sleep(0.03)
+        return twice(environ, start_response)
+
+    return front
+
+
+def serve(server: str, app: Any) -> None:
+    load, address = importlib.import_module, f"127.0.0.1:{PORT}"
+    if server == "uvicorn":
+        load("uvicorn").run(app, port=PORT, log_level="error", lifespan="off")
+    elif server == "trio":
+        config = load("hypercorn").Config.from_mapping(bind=[address])
+        load("trio").run(load("hypercorn.trio").serve, app, config)
+    elif server == "eventlet":
+        listener = load("eventlet").listen(("127.0.0.1", PORT))
+        load("eventlet.wsgi").server(listener, app, log_output=False)
+    else:
+        # The worker notices within the time-out that its parent was killed.
+        sys.argv[1:] = ["--no-control-socket", "--timeout", "10", "--bind", address, "unused"]
+        gunicorn = load("gunicorn.app.wsgiapp").WSGIApplication()
+        gunicorn.callable = app
+        gunicorn.run()
+
+
+def main(framework: str, server: str) -> None:
+    is_asgi = server in ("uvicorn", "trio")
+    app = {"fastapi": fastapi_shop, "django": django_shop, "flask": flask_shop}[framework](is_asgi)
+    serve(server, limit_asgi(app) if is_asgi else limit_wsgi(app))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
