@@ -190,7 +190,7 @@ export class Client {
   async #settle(settlement: EncodedCheck): Promise<Settled> {
     for (let attempt = 0; ; attempt++) {
       const record = soleRecord(await this.#send([settlement], "overloaded"));
-      const result = typeof record === "string" ? record : (record.settled ?? "garbled");
+      const result = typeof record === "string" ? record : settledOf(settlement, record);
       if (typeof result !== "string") return result;
       const pauseMs = RETRY_PAUSES_MS[attempt];
       if (pauseMs === undefined)
@@ -272,6 +272,13 @@ function soleRecord(outcome: Outcome | CheckError): ReplyRecord | Silence {
   const record = outcome.answers[0] ?? assert.fail("a reply has an answer for each check");
   if (typeof record === "number") throw statusError(record);
   return record;
+}
+
+function settledOf({ units = [] }: EncodedCheck, record: ReplyRecord): Settled | Silence {
+  const { settled, unknownCosts = 0 } = record;
+  if (settled === undefined) return "garbled";
+  const unknownUnits = units.filter((_, at) => unknownCosts & (1 << at));
+  return unknownUnits.length > 0 ? { ...settled, unknownUnits } : settled;
 }
 
 function nowMs(): number {

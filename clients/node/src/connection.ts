@@ -15,7 +15,13 @@ import {
   type Reply,
   STATUS_STARTING,
 } from "./reply.js";
-import { type EncodedCheck, encodeFrame, type NeededWait } from "./request.js";
+import {
+  type EncodedCheck,
+  encodeFrame,
+  encodeSettlement,
+  isReserve,
+  type NeededWait,
+} from "./request.js";
 import { openTransport, type Transport } from "./transport.js";
 
 interface PendingFrame {
@@ -34,6 +40,8 @@ export class Connection implements Channel {
   readonly #nowMs: () => number;
   readonly #wait: NeededWait;
   readonly #pending = new Map<bigint, PendingFrame>();
+  /** The reserves that have timed out, oldest first. No caller will see their grants. */
+  readonly #abandoned = new Set<bigint>();
   #transport: Transport | undefined;
   #isOpen = false;
   #isPadded: boolean;
@@ -103,8 +111,11 @@ export class Connection implements Channel {
     this.#lastReceivedId = id;
     this.#silentSinceMs = undefined;
     const frame = this.#pending.get(id);
-    if (frame === undefined) return;
     const waitMs = decodeNotice(bytes);
+    if (frame === undefined) {
+      if (waitMs === null && this.#abandoned.delete(id)) this.#release(decodeReply(bytes));
+      return;
+    }
     if (waitMs !== null) {
       this.#extend(id, frame, waitMs);
       return;
@@ -116,6 +127,14 @@ export class Connection implements Channel {
     } else {
       this.#settle(id, outcomeOf(reply, frame.checks.length));
     }
+  }
+
+  /** Sends one release for a late grant. If that is lost, the reservation expires. */
+  #release(reply: Reply | null): void {
+    const record = reply?.kind === "answers" ? reply.answers[0] : undefined;
+    if (typeof record !== "object" || record.grant === undefined) return;
+    const release = encodeSettlement(record.grant.id, { op: "release" });
+    this.#transport?.send(encodeFrame(this.#nextId++, [release], this.#isPadded, this.#wait));
   }
 
   /** Gives a deferred frame the wait that its node has announced, once. */
@@ -145,7 +164,11 @@ export class Connection implements Channel {
   }
 
   #expire(id: bigint): void {
-    if (!this.#pending.get(id)?.isOverdue) return;
+    const frame = this.#pending.get(id);
+    if (!frame?.isOverdue) return;
+    if (frame.checks.some(isReserve)) this.#abandoned.add(id);
+    const [oldest = id] = this.#abandoned;
+    if (this.#abandoned.size > ABANDONED_MAX) this.#abandoned.delete(oldest);
     this.#settle(id, this.#isOpen ? "timed_out" : "unreachable");
     // Otherwise the frames for a node that has stopped reading would pile up without a bound.
     if (this.#isOpen && this.#transport?.isStalled()) this.close();
@@ -173,5 +196,7 @@ function outcomeOf(reply: Reply | null, checkCount: number): Outcome {
 
 /** libuv reads 32 datagrams in a turn, so this covers twice the most frames in flight. */
 const DRAIN_TURNS_MAX = 64;
+/** As many as may be in flight. */
+const ABANDONED_MAX = 1024;
 /** A host name is looked up again after its node was silent for this long. */
 const SILENCE_MS_MAX = 1000;

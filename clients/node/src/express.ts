@@ -2,7 +2,7 @@
 
 import type { Request, RequestHandler } from "express";
 import { Client } from "./client.js";
-import { type LimitOptions, rule } from "./middleware.js";
+import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
 declare global {
@@ -25,16 +25,19 @@ export type RateLimitOptions = LimitOptions<Request>;
  * whatever the settings of its application.
  */
 export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
-  const client = options.client ?? new Client();
+  const gate = new Gate(options.client ?? new Client(), options, true);
   return (request, response, next) => {
     // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
     const target = (request.baseUrl + request.path).toLowerCase();
-    rule(client, options, request, target)
-      .then(({ answer, headers, refusal }) => {
+    gate
+      .rule(request, target)
+      .then(({ answer, headers, refusal, handleResponse }) => {
         request.rlnode = answer;
         // Other middleware, such as a time-out, may have responded during the wait.
         if (response.headersSent) return;
         for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);
+        if (handleResponse)
+          response.once("finish", () => handleResponse(response.statusCode, response.getHeaders()));
         if (refusal) response.status(refusal.status).end(refusal.body);
         else next();
       })

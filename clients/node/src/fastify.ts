@@ -2,7 +2,7 @@
 
 import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
 import { Client } from "./client.js";
-import { type LimitOptions, rule } from "./middleware.js";
+import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
 declare module "fastify" {
@@ -35,14 +35,18 @@ export const rateLimit: FastifyPluginCallback<RateLimitOptions> = (app, options,
   }
   if (client !== options.client) app.addHook("onClose", () => client.close());
   if (!app.hasRequestDecorator("rlnode")) app.decorateRequest("rlnode");
-  const targetOf = routerView(app.initialConfig);
+  const { targetOf, ignoresCase } = routerView(app.initialConfig);
+  const gate = new Gate<FastifyRequest>(client, options, ignoresCase);
 
   // With a callback, the handler runs only after `next`, however long a denial takes to send.
   const hook = (request: FastifyRequest, reply: FastifyReply, next: (error?: Error) => void) => {
-    rule(client, options, request, targetOf(request.url))
-      .then(({ answer, headers, refusal }) => {
+    gate
+      .rule(request, targetOf(request.url))
+      .then(({ answer, headers, refusal, handleResponse }) => {
         request.rlnode = answer;
         reply.headers(headers);
+        if (handleResponse)
+          reply.raw.once("finish", () => handleResponse(reply.statusCode, reply.getHeaders()));
         if (refusal) reply.code(refusal.status).send(refusal.body);
         else next();
       })
@@ -59,8 +63,11 @@ Object.assign(rateLimit, {
   [Symbol.for("plugin-meta")]: { name: "rlnode", fastify: "5.x" },
 });
 
-/** Returns a function that spells a URL as the router compares it. */
-function routerView(config: FastifyInstance["initialConfig"]): (url: string) => string {
+/** `targetOf` spells a URL as the router compares it. */
+function routerView(config: FastifyInstance["initialConfig"]): {
+  targetOf: (url: string) => string;
+  ignoresCase: boolean;
+} {
   // The router's settings have two places, and the unused one may report the defaults.
   const places: { caseSensitive?: boolean; useSemicolonDelimiter?: boolean }[] = [
     config,
@@ -68,10 +75,11 @@ function routerView(config: FastifyInstance["initialConfig"]): (url: string) => 
   ];
   const ignoresCase = places.some((place) => place.caseSensitive === false);
   const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;].*/s : /[?#].*/s;
-  return (url) => {
+  const targetOf = (url: string) => {
     const path = url.replace(delimiter, "").split("%25").map(decodeIfValid).join("%25");
     return ignoresCase ? path.toLowerCase() : path;
   };
+  return { targetOf, ignoresCase };
 }
 
 function decodeIfValid(text: string): string {

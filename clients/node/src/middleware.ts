@@ -1,15 +1,27 @@
-// What the express middleware and the fastify plugin share: the check for a request, and the
-// response for its answer (docs/middleware.md).
+// What the express middleware and the fastify plugin share: the rules of docs/middleware.md.
 
+import assert from "node:assert";
 import type { IncomingHttpHeaders } from "node:http";
-import { isIPv6 } from "node:net";
+import type { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
+import { addressKey, addressOf, keepAddresses } from "./caller.js";
 import type { Client } from "./client.js";
-import { routedEndpoint } from "./path.js";
+import { crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
+import { routedEndpoints } from "./path.js";
+import { ATTRIBUTES_MAX } from "./request.js";
+import {
+  type Headers,
+  rateLimitHeaders,
+  type Refusal,
+  refuseAnswer,
+  refuseUnfit,
+} from "./responses.js";
 import {
   type Answer,
   type Bytes,
   type Check,
+  CheckError,
   type CheckOptions,
   UnfitRequestError,
 } from "./types.js";
@@ -33,77 +45,145 @@ export interface LimitOptions<Request> {
   cost?: From<Request, CheckOptions["cost"]> | undefined;
   /** Whether the request passes without a check. */
   skip?: From<Request, boolean> | undefined;
+  /** Receives the warning that the node does not answer. The default is `console.warn`. */
+  warn?: ((message: string) => void) | undefined;
 }
 
 /** What to do with a request. */
 export interface Ruling {
   /** Absent if the request was skipped or its check is invalid. */
   answer?: Answer;
-  headers: Record<string, string>;
+  headers: Headers;
   /** The response to send instead of running the application. */
-  refusal?: { status: number; body: Buffer };
+  refusal?: Refusal;
+  /** Present if the middleware wants to see the application's response. */
+  handleResponse?: (status: number, headers: OwnHeaders) => void;
 }
 
 interface HttpRequest {
   method: string;
   headers: IncomingHttpHeaders;
   ip: string | undefined;
+  socket: Socket;
 }
 
-/**
- * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the router
- * compares it. Rejects if the node rejects the check, or if an option's function fails or returns
- * an invalid value.
- */
-export async function rule<Request extends HttpRequest>(
-  client: Client,
-  options: LimitOptions<Request>,
-  request: Request,
-  target: string,
-): Promise<Ruling> {
-  if (await options.skip?.(request)) return { headers: {} };
-  let answer: Answer;
-  try {
-    answer = await client.checkOrFallBack(await checkOf(options, request, target));
-  } catch (error) {
-    if (!(error instanceof UnfitRequestError)) throw error;
-    return refuse({}, { type: BLANK, title: "Bad Request", status: 400, detail: error.message });
+/** The checks that have admitted each request. */
+const passed = new WeakMap<object, { client: Client; checks: Check[]; answer: Answer }[]>();
+
+/** The state of one middleware. */
+export class Gate<Request extends HttpRequest> {
+  readonly #client: Client;
+  readonly #options: LimitOptions<Request>;
+  readonly #pathIgnores: string;
+  readonly #preflights = new PreflightMemory();
+  #unanswered = 0;
+  #warnAtMs = -Infinity;
+
+  /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
+  constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean) {
+    this.#client = client;
+    this.#options = options;
+    this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
+    keepAddresses();
   }
-  const headers = answer.silence === null ? rateLimitHeaders(answer) : {};
-  if (answer.allowed) {
+
+  /**
+   * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the
+   * router compares it. Rejects if the node rejects the check, or if an option's function fails or
+   * returns an invalid value.
+   */
+  async rule(request: Request, target: string): Promise<Ruling> {
+    if (await this.#options.skip?.(request)) return { headers: {} };
+    const call = crossOriginCall(request.method, request.headers, target);
+    const refuse = (plain: Refusal) => {
+      const refusal = call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
+      return { headers: refusal.headers, refusal };
+    };
+    const [client, earlier] = [this.#client, passed.get(request) ?? []];
+    let checks: Check[], answer: Answer;
+    try {
+      checks = await this.#checksOf(request, target, call?.isPreflight ?? false);
+      const same = earlier.find(
+        (it) => it.client === client && isDeepStrictEqual(it.checks, checks),
+      );
+      if (same) return { answer: same.answer, headers: {} };
+      answer = await this.#ask(checks);
+    } catch (error) {
+      if (!(error instanceof UnfitRequestError)) throw error;
+      return refuse(refuseUnfit(error.message));
+    }
+    if (answer.silence !== null) this.#warn(answer.silence);
+    if (!answer.allowed) return { answer, ...refuse(refuseAnswer(answer)) };
+    passed.set(request, [...earlier, { client, checks, answer }]);
     if (answer.delayMs !== 0) await sleep(Math.min(answer.delayMs ?? Infinity, TIMER_MS_MAX));
-    return { answer, headers };
+    const ruling: Ruling = { answer, headers: rateLimitHeaders(answer) };
+    if (call?.isPreflight) {
+      ruling.handleResponse = (status, headers) =>
+        this.#preflights.remember(call, status, headers, performance.now());
+    }
+    return ruling;
   }
-  if (answer.retryAfterMs !== null) {
-    headers["Retry-After"] = String(Math.max(toSeconds(answer.retryAfterMs), 1));
+
+  /** Returns a check for each reading of the path. */
+  async #checksOf(request: Request, target: string, isPreflight: boolean): Promise<Check[]> {
+    const [options, ip] = [this.#options, addressOf(request)];
+    let key = options.key && (await keyOf(options.key, request));
+    if (isEmpty(key) && ip && (options.key === undefined || isPreflight)) key = addressKey(ip);
+    const own = await options.endpoint?.(request);
+    const endpoints = own == null ? routedEndpoints(request.method, target) : [own];
+    const attributes = { ...(ip ? { ip } : {}), ...(await options.attributes?.(request)) };
+    const hasRoom = Object.keys(attributes).length < ATTRIBUTES_MAX;
+    const shared = {
+      key: isEmpty(key) ? "-" : key,
+      attributes:
+        own == null && hasRoom ? { "path-ignores": this.#pathIgnores, ...attributes } : attributes,
+      cost: await options.cost?.(request),
+      details: true,
+      headers: true,
+    };
+    return endpoints.map((endpoint) => ({ ...shared, endpoint }));
   }
-  const isUndecided = answer.silence !== null && answer.limitName === "";
-  return { answer, ...refuse(headers, isUndecided ? UNAVAILABLE : denial(answer)) };
+
+  async #ask(readings: Check[]): Promise<Answer> {
+    const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
+    const checks =
+      readings.length > 1
+        ? choose(readings, await this.#client.batch(readings.map(peek)))
+        : readings;
+    for (const check of checks.slice(0, -1)) {
+      const answer = await this.#client.checkOrFallBack(check);
+      if (!answer.allowed) return answer;
+    }
+    return this.#client.checkOrFallBack(checks.at(-1) ?? assert.fail("a path has a reading"));
+  }
+
+  #warn(cause: string): void {
+    this.#unanswered++;
+    if (performance.now() < this.#warnAtMs) return;
+    const count = `requests that the policy has decided: ${this.#unanswered}`;
+    [this.#unanswered, this.#warnAtMs] = [0, performance.now() + WARN_EVERY_MS];
+    (this.#options.warn ?? console.warn)(`rlnode: the node does not answer (${cause}); ${count}`);
+  }
 }
 
-async function checkOf<Request extends HttpRequest>(
-  options: LimitOptions<Request>,
-  request: Request,
-  target: string,
-): Promise<Check> {
-  const ip = request.ip && withoutPort(request.ip);
-  const key = await keyOf(options.key, request, ip);
-  return {
-    key: key === null || key === undefined || key.length === 0 ? "-" : key,
-    endpoint: (await options.endpoint?.(request)) ?? routedEndpoint(request.method, target),
-    attributes: { ...(ip ? { ip } : {}), ...(await options.attributes?.(request)) },
-    cost: await options.cost?.(request),
-    details: true,
-    headers: true,
-  };
+/** Returns the first reading that meets the limits of all, or else all. */
+export function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[] {
+  const answers = peeked.filter((it): it is Answer => !(it instanceof CheckError || it.silence));
+  if (answers.length < readings.length) return readings.slice(0, 1);
+  const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
+  const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
+  return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);
+}
+
+/** A value of another type is not empty, so that the check refuses it. */
+function isEmpty(key: Bytes | null | undefined): key is "" | null | undefined {
+  return key === null || key === undefined || key.length === 0;
 }
 
 function keyOf<Request extends HttpRequest>(
-  source: LimitOptions<Request>["key"],
+  source: NonNullable<LimitOptions<Request>["key"]>,
   request: Request,
-  ip: string | undefined,
 ) {
-  if (source === undefined) return ip && addressKey(ip);
   if (typeof source === "function") return source(request);
   // Node.js joins repeated headers, so a second one would make a new key.
   const [first = ""] = String(request.headers[source.header.toLowerCase()] ?? "").split(",", 1);
@@ -111,98 +191,6 @@ function keyOf<Request extends HttpRequest>(
   return Buffer.from(first, "latin1");
 }
 
-/** Some proxies forward the caller's port, which differs for each connection. */
-function withoutPort(ip: string): string {
-  const match = /^\[(.+)\](?::\d+)?$|^([\d.]+):\d+$/.exec(ip);
-  return match?.[1] ?? match?.[2] ?? ip;
-}
-
-/** One IPv6 caller usually has a whole /64 network. An IPv4-mapped address counts as IPv4. */
-function addressKey(ip: string): string {
-  if (!isIPv6(ip)) return ip;
-  const [head = [], tail = []] = canonicalIpv6(ip.replace(/%.*/, ""))
-    .split("::")
-    .map((part) => (part === "" ? [] : part.split(":")));
-  const groups = [...head, ...Array<string>(8 - head.length - tail.length).fill("0"), ...tail];
-  if (groups.slice(0, 6).join(":") !== "0:0:0:0:0:ffff") {
-    return `${canonicalIpv6(`${groups.slice(0, 4).join(":")}::`)}/64`;
-  }
-  const halves = groups.slice(6).map((group) => parseInt(group, 16));
-  return halves.flatMap((half) => [half >> 8, half & 0xff]).join(".");
-}
-
-/** The URL parser writes the form of RFC 5952, with hexadecimal groups only. */
-function canonicalIpv6(ip: string): string {
-  return new URL(`http://[${ip}]`).hostname.slice(1, -1);
-}
-
-function rateLimitHeaders(answer: Answer): Record<string, string> {
-  const headers: Record<string, string> = {};
-  if (answer.limit !== null && answer.remaining !== null) {
-    headers["X-RateLimit-Limit"] = String(answer.limit);
-    headers["X-RateLimit-Remaining"] = String(answer.remaining);
-    if (answer.resetAtMs !== null)
-      headers["X-RateLimit-Reset"] = String(toSeconds(answer.resetAtMs));
-  }
-  if (answer.headers?.rateLimit) headers.RateLimit = answer.headers.rateLimit;
-  if (answer.headers?.rateLimitPolicy) headers["RateLimit-Policy"] = answer.headers.rateLimitPolicy;
-  return headers;
-}
-
-/** A body of the type `application/problem+json` (RFC 9457). */
-interface Problem extends Record<string, unknown> {
-  type: string;
-  title: string;
-  status: number;
-  detail: string;
-}
-
-/** The body that the node's `GET /v1/auth` sends for the same denial. */
-function denial({ limitName, retryAfterMs, ...answer }: Answer): Problem {
-  const reason = answer.reason ?? "unknown";
-  const isQuota = ["limit", "share", "isolated", "full"].includes(reason);
-  const subject = limitName === "" ? "denied" : `denied by \`${limitName}\``;
-  const retry = retryAfterMs === null ? "no wait helps" : `it would pass in ${retryAfterMs} ms`;
-  const violated = answer.details.filter((detail) => !detail.shadow && !detail.allowed);
-  return {
-    ...(isQuota ? QUOTA_EXCEEDED : { type: BLANK, title: "Request is denied" }),
-    status: 429,
-    detail: `${subject} (${reason}); ${retry}`,
-    "violated-policies": violated.map((detail) => detail.limitName),
-    limit_name: limitName,
-    limit: answer.limit,
-    remaining: answer.remaining,
-    reset_after_ms: answer.resetAfterMs,
-    retry_after_ms: retryAfterMs,
-    reason,
-  };
-}
-
-function refuse(headers: Record<string, string>, problem: Problem): Ruling {
-  return {
-    headers: {
-      ...headers,
-      "Cache-Control": "no-store",
-      "Content-Type": "application/problem+json",
-    },
-    refusal: { status: problem.status, body: Buffer.from(JSON.stringify(problem)) },
-  };
-}
-
-function toSeconds(ms: number): number {
-  return Math.ceil(ms / 1000);
-}
-
-const BLANK = "about:blank";
-const QUOTA_EXCEEDED = {
-  type: "https://iana.org/assignments/http-problem-types#quota-exceeded",
-  title: "Request cannot be satisfied as assigned quota has been exceeded",
-};
-const UNAVAILABLE: Problem = {
-  type: BLANK,
-  title: "Service Unavailable",
-  status: 503,
-  detail: "the rate limiter does not answer",
-};
+const WARN_EVERY_MS = 10_000;
 /** A longer timer fires at once. */
 const TIMER_MS_MAX = 2 ** 31 - 1;

@@ -3,20 +3,23 @@
 import { UnfitRequestError } from "./types.js";
 
 /**
- * The endpoint of a request that a router dispatches by `target`. Routers send `HEAD` to the
- * handler of `GET` and can serve a path with or without a trailing slash, so each pair is one.
+ * The endpoints of a request that a router dispatches by `target`: as a file server reads its
+ * escapes, and if that differs, as the router does. Routers send `HEAD` to the handler of `GET` and
+ * can serve a path with or without a trailing slash, so each pair is one.
  *
  * @throws {CheckError} if the target is not a path, or has a `.` or `..` segment. Routers match
  * such a segment literally and file servers resolve it, so either reading would open a way around
  * some limit.
  */
-export function routedEndpoint(method: string, target: string): string {
+export function routedEndpoints(method: string, target: string): string[] {
   const path = TARGET.exec(target)?.[2];
-  if (path === undefined ? target !== "*" : DOT_SEGMENT.test(path)) {
+  const decoded = path?.replace(RESERVED_ESCAPE, decodeURIComponent);
+  if (decoded === undefined ? target !== "*" : DOT_SEGMENT.test(decoded)) {
     throw new UnfitRequestError("the path is ambiguous; send it without `.` and `..` segments");
   }
-  const normal = normalEndpoint(target).replace(/(?<=.)\/$/, "");
-  return `${method === "HEAD" ? "GET" : method} ${normal}`;
+  const readings = decoded === undefined || decoded === path ? [target] : [decoded, target];
+  const routed = (reading: string) => normalEndpoint(reading).replace(/(?<=.)\/$/, "");
+  return readings.map((reading) => `${method === "HEAD" ? "GET" : method} ${routed(reading)}`);
 }
 
 /** The node's normal form of a path, optionally after a method. Any other endpoint is unchanged. */
@@ -44,6 +47,8 @@ function respell(match: string, hex: string | undefined): string {
 /** Captures the leading word with its space, and the path without origin, query and fragment. */
 const TARGET = /^([^ /]+ )?(?:https?:\/\/[^/?#]*|(?=\/))([^?#]*)/i;
 const DOT_SEGMENT = /\/(?:\.|%2e){1,2}(?:\/|$)/i;
+/** The reserved characters that a path may also have unescaped. */
+const RESERVED_ESCAPE = /%(?:2[146-9A-CF]|3[ABD]|40|5[BD])/gi;
 const ESCAPE_OR_UNSAFE = /%([\dA-Fa-f]{2})|[^\w.~{}!$&'()*+,;=:@[\]/-]/gu;
 /** RFC 3986, 2.3, and the braces of route names such as `/users/{id}`. */
 const UNRESERVED = /[\w.~{}-]/;

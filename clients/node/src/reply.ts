@@ -20,6 +20,8 @@ export type Reply =
 export interface ReplyRecord extends Answer {
   grant?: Grant;
   settled?: Settled;
+  /** A bit for each cost of a commit whose unit no limit counts. */
+  unknownCosts?: number;
 }
 
 /** What a node has reserved. The amounts are in the order of the request's costs. */
@@ -133,7 +135,9 @@ function decodeAnswer(frame: Buffer, start: number, end: number): ReplyRecord | 
     if (at + SETTLED_BYTES > end) return null;
     const outcome = OUTCOMES[frame.readUInt8(at)] ?? null;
     const ttlMs = frame.readUInt32LE(at + 1) || null;
-    return { ...answer, settled: { accepted: answer.allowed, outcome, ttlMs, silence: null } };
+    const settled = { accepted: answer.allowed, outcome, ttlMs, silence: null };
+    if (at + SETTLED_BYTES === end) return { ...answer, settled };
+    return { ...answer, settled, unknownCosts: frame.readUInt8(at + SETTLED_BYTES) };
   }
   if (flags & FLAG_GRANT) {
     const grant = decodeGrant(frame.subarray(at, end));

@@ -25,6 +25,8 @@ export interface EncodedCheck {
   wantsDetails: boolean;
   /** The space that the answer needs in a reply. */
   answerBytes: number;
+  /** The units that a settlement names, in their order. */
+  units?: string[];
 }
 
 /**
@@ -82,7 +84,13 @@ export function encodeSettlement(id: string, { op, cost, ttlMs }: Settlement): E
     refuse(`\`${id}\` is not a reservation's id; give its 32 hexadecimal digits`);
   }
   const check = { key: Buffer.from(id, "hex"), cost };
-  return encodeRecord(SETTLEMENTS[op], check, encodeTail({ ttlMs }, []), null);
+  const encoded = encodeRecord(SETTLEMENTS[op], check, encodeTail({ ttlMs }, []), null);
+  return cost === undefined ? encoded : { ...encoded, units: [...byUnit(cost).keys()] };
+}
+
+/** Whether `check` takes a reservation. */
+export function isReserve(check: EncodedCheck): boolean {
+  return check.record[2] === RESERVE;
 }
 
 /**
@@ -284,7 +292,7 @@ const KIND_REQUEST = 1;
 const FIXED_BYTES = 14;
 const RECORD_BYTES_MAX = FRAME_BYTES_MAX - HEADER_BYTES;
 const CHECKS_MAX = 256;
-const ATTRIBUTES_MAX = 16;
+export const ATTRIBUTES_MAX = 16;
 const COSTS_MAX = 4;
 const NAME_BYTES_MAX = 64;
 const ANSWER_BYTES = 193;

@@ -9,12 +9,14 @@ import type { Answer, Cost, Settled } from "./types.js";
  * The result of a reserve, whether allowed or denied.
  *
  * `await using` releases it at the end of the block, unless {@link commit} or {@link release} was
- * called. Without an {@link id}, its calls send nothing and have the outcome `unknown`.
+ * called. After a commit whose cost was invalid, a release charges what was granted. Without an
+ * {@link id}, its calls send nothing and have the outcome `unknown`.
  */
 export class Reservation implements AsyncDisposable {
   readonly #send: (settlement: EncodedCheck) => Promise<Settled>;
   #ttlMs: number | null;
   #isSettled = false;
+  #wasUsed = false;
 
   /** The decision, as for a check. */
   readonly answer: Answer;
@@ -65,7 +67,11 @@ export class Reservation implements AsyncDisposable {
     if (!this.#isSettled) await this.release();
   }
 
-  async #settle(settlement: Settlement): Promise<Settled> {
+  async #settle(wanted: Settlement): Promise<Settled> {
+    // A commit says that the call has run, even if its cost is invalid. It then costs the grant.
+    this.#wasUsed ||= wanted.op === "commit";
+    const isOwed = wanted.op === "release" && this.#wasUsed && !this.#isSettled;
+    const settlement: Settlement = isOwed ? { op: "commit" } : wanted;
     // Invalid arguments are an error without an id too, so an outage hides no mistake.
     const encoded = encodeSettlement(this.id ?? "0".repeat(32), settlement);
     // The attempt counts. A release after an unanswered commit could make the call free.

@@ -35,7 +35,8 @@ function openUdp(host: string, port: number, events: TransportEvents): Transport
     if (error && !isClosed) events.handleFailure("lost");
   };
   // A node listens on IPv4 by default, while `localhost` often resolves to `::1` first.
-  lookup(host, { order: "ipv4first" }, (error, ip, family) => {
+  // Node.js ignores `order` before 20.13.
+  lookup(host, { order: "ipv4first", verbatim: false }, (error, ip, family) => {
     handleError(error);
     if (error || isClosed) return;
     socket = createSocket({ type: family === 6 ? "udp6" : "udp4", recvBufferSize: RECEIVE_BYTES });

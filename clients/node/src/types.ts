@@ -110,6 +110,8 @@ export interface Settled {
   ttlMs: number | null;
   /** Why no node answered. `null` means that one did. */
   silence: Silence | null;
+  /** The units of a commit that no limit counts, if there are any. They are probably misspelt. */
+  unknownUnits?: string[];
 }
 
 /** A check that got no decision and spent nothing. A denial or a silent node is not an error. */

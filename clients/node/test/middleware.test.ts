@@ -47,6 +47,7 @@ const onFastify =
 async function setUp(t: TestContext, serve: Serve, options: Options & ClientOptions = {}) {
   const node = await FakeNode.start(t, "unix");
   const client = new Client({ address: node.address, timeoutMs: 30_000, ...options });
+  options.warn ??= () => undefined;
   const served: (Answer | undefined)[] = [];
   const server = await serve({ client, ...options }, (answer) => String(served.push(answer)));
   t.after(() => server.close());
@@ -70,6 +71,48 @@ const FRAMEWORKS = {
 };
 
 for (const [name, serve] of Object.entries(FRAMEWORKS)) {
+  const attributesOf = (ip: string) => ({
+    ip,
+    "path-ignores": name === "fastify" ? "slash" : "case,slash",
+  });
+
+  test(`${name}: a silent node causes one warning, however many requests pass`, async (t) => {
+    const warnings: string[] = [];
+    const { node, send } = await setUp(t, serve, { warn: (it) => warnings.push(it) });
+    await node.stop();
+    for (let sent = 0; sent < 3; sent++) await send();
+    assert.deepEqual(warnings, [
+      "rlnode: the node does not answer (unreachable); requests that the policy has decided: 1",
+    ]);
+  });
+
+  test(`${name}: two readings count once, unless each meets a limit of its own`, async (t) => {
+    const { node, send } = await setUp(t, serve);
+    const [decoded, literal] = ["GET /api/a/b", "GET /api/a%2Fb"];
+    const cases: [string[], string[], string[]][] = [
+      [["all"], ["all"], [decoded]],
+      [["all"], ["all", "route"], [literal]],
+      [["files"], ["route"], [decoded, literal]],
+    ];
+    for (const [first, second, checked] of cases) {
+      node.frames.length = 0;
+      node.answerWith(({ endpoint }) => ({
+        details: (endpoint === decoded ? first : second).map((name) => ({ name, flags: 1 })),
+      }));
+      await send({ path: "/api/a%2Fb" });
+      assert.deepEqual(
+        node.checks.filter(({ op }) => op === 1).map((it) => it.endpoint),
+        checked,
+      );
+    }
+  });
+
+  test(`${name}: the application keeps all sixteen attributes`, async (t) => {
+    const own = Object.fromEntries(Array.from({ length: 15 }, (_, at) => [`a${at}`, "x"]));
+    const { send } = await setUp(t, serve, { attributes: () => own });
+    assert.equal((await send()).status, 200);
+  });
+
   test(`${name}: an allowed request waits for its turn and gets the headers`, async (t) => {
     const { node, served, send } = await setUp(t, serve);
     node.answerWith(() => ({ delayMs: 300, headers: ['"a";r=99', '"a";q=100'] }));
@@ -85,7 +128,7 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       "ratelimit-policy": '"a";q=100',
     });
     assert.equal(served[0]?.remaining, 99);
-    const [key, endpoint, attributes] = ["127.0.0.1", "GET /api/login", { ip: "127.0.0.1" }];
+    const [key, endpoint, attributes] = ["127.0.0.1", "GET /api/login", attributesOf("127.0.0.1")];
     assert.deepEqual(node.checks, [
       { op: 1, flags: 1, maxWaitUs: 0xffff_ffff, key, endpoint, attributes, costs: {}, extra: "H" },
     ]);
@@ -194,9 +237,14 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       "2001::4:5:6:7:8": "2001:0:0:4::/64",
       "fe80::1%eth0": "fe80::/64",
       "::1": "::/64",
+      "64:ff9b::192.0.2.7": "192.0.2.7",
+      "64:ff9b:1:0::c000:207": "64:ff9b:1::c000:207",
     })) {
       await send({ headers: { "X-Forwarded-For": ip } });
-      assert.deepEqual([node.checks.at(-1)?.key, node.checks.at(-1)?.attributes], [key, { ip }]);
+      assert.deepEqual(
+        [node.checks.at(-1)?.key, node.checks.at(-1)?.attributes],
+        [key, attributesOf(ip)],
+      );
     }
   });
 

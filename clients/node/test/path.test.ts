@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { normalEndpoint, routedEndpoint } from "../src/path.js";
+import { normalEndpoint, routedEndpoints } from "../src/path.js";
 import { readRepository } from "./fixtures.js";
 
 test("normalises paths like the node, and only once", () => {
@@ -17,12 +17,25 @@ test("normalises paths like the node, and only once", () => {
 
 test("keeps the root, the asterisk and dots within a segment", () => {
   for (const path of ["/", "*", "/a/...", "/.well-known/a..b"]) {
-    assert.equal(routedEndpoint("OPTIONS", path), `OPTIONS ${path}`);
+    assert.deepEqual(routedEndpoints("OPTIONS", path), [`OPTIONS ${path}`]);
   }
 });
 
-test("refuses a target that has two readings", () => {
-  for (const target of ["/a/../b", "/a/.", "/%2E%2e/b", "http://host/./a", "/a/..?x", "*login"]) {
-    assert.throws(() => routedEndpoint("GET", target), { code: "invalid" }, target);
+test("refuses a dot segment", () => {
+  for (const target of [
+    "/a/../b",
+    "/a/.",
+    "/%2E%2e/b",
+    "http://host/./a",
+    "/a/..?x",
+    "*login",
+    "/a%2f..%2Fb",
+  ]) {
+    assert.throws(() => routedEndpoints("GET", target), { code: "invalid" }, target);
   }
+});
+
+test("an escaped reserved character gives a second reading", () => {
+  assert.deepEqual(routedEndpoints("GET", "/a%2fb%40?%2F"), ["GET /a/b@", "GET /a%2Fb%40"]);
+  assert.deepEqual(routedEndpoints("GET", "/a%252F%3F%20?%2F"), ["GET /a%252F%3F%20"]);
 });

@@ -86,10 +86,37 @@ test("a block releases after an error", async (t) => {
   const { node, client } = await setUp(t);
   const block = async () => {
     await using reservation = await client.reserve("a");
-    await reservation.commit(-1);
+    await reservation.renew(-1);
   };
   await assert.rejects(block, { code: "invalid" });
   assert.deepEqual(ops(node), [RESERVE, RELEASE]);
+});
+
+test("a commit with an invalid cost charges the grant", async (t) => {
+  for (const cost of [-1, 2.5, NaN, { tokens: Infinity }]) {
+    const { node, client } = await setUp(t);
+    const block = async () => {
+      await using reservation = await client.reserve("a");
+      await reservation.commit(cost);
+    };
+    await assert.rejects(block, { code: "invalid" });
+    assert.deepEqual([ops(node), node.checks[1]?.costs], [[RESERVE, COMMIT], {}]);
+  }
+});
+
+test("releases a grant that arrives after its time-out, once", async (t) => {
+  const { node, client } = await setUp(t, { timeoutMs: SHORT_MS });
+  node.handleFrame = () => undefined;
+  assert.equal((await client.reserve("a")).answer.silence, "timed_out");
+  const [late = assert.fail("the reserve has arrived")] = node.frames;
+  node.answerWith(grantOrSettle);
+  for (let copy = 0; copy < 2; copy++) late.send(late.reply([{ granted: [1] }]));
+  // The client has read both copies once the first peek is answered.
+  for (let peeks = 0; peeks < 2; peeks++) await client.peek("a");
+  assert.deepEqual(
+    ops(node).filter((op) => op !== PEEK),
+    [RESERVE, RELEASE],
+  );
 });
 
 test("a block leaves what is settled", async (t) => {
