@@ -8,6 +8,7 @@
 --         txn.rlnode.endpoint  the endpoint (default: method and path)
 --         txn.rlnode.paths     "as-sent" turns path normalisation off
 --         txn.rlnode.cost      the cost in requests (default: 1)
+--         txn.rlnode.path_ignores  the attribute `path-ignores`
 -- Writes  txn.rlnode.verdict   "allowed", "denied", or "silent" if there is no decision
 --         txn.rlnode.limit, .remaining, .reset, .state, .policy, .retry_after
 --                              the values of the response headers, if any
@@ -26,13 +27,22 @@ local VARIABLES = {
 -- How long this thread skips a node that did not respond. Otherwise every request would wait for a stalled node
 -- until the timeout.
 local AWAY_S = 0.2
+local WARNING_PERIOD_S = 10
 
 local last_id = 0
 local away_until_s = 0
+local warns_at_s = 0
 
 local function now_s()
     local now = core.now()
     return now.sec + now.usec / 1e6
+end
+
+local function warn(message)
+    if now_s() >= warns_at_s then
+        warns_at_s = now_s() + WARNING_PERIOD_S
+        core.Warning("rlnode: " .. message)
+    end
 end
 
 -- Returns the next frame, or nil. The connection carries one check, so a frame with another id is invalid.
@@ -55,7 +65,7 @@ local function ask(address, timeout_s, check)
     check.id, check.headers = last_id, true
     local question, fault = rlnode.question(check)
     if not question then
-        core.Warning("rlnode: " .. fault)
+        warn(fault)
         return nil, fault == rlnode.TOO_LONG
     end
     local socket = core.tcp()
@@ -69,9 +79,14 @@ local function ask(address, timeout_s, check)
     socket:close()
     if not frame then
         away_until_s = now_s() + AWAY_S
+        warn("the node does not answer at " .. address)
         return nil
     end
-    return (rlnode.answer(frame))
+    local answer, refusal = rlnode.answer(frame)
+    if not answer then
+        warn(refusal)
+    end
+    return answer
 end
 
 core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms)
@@ -97,6 +112,7 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
         key = key and key ~= "" and key or rlnode.EMPTY_KEY,
         endpoint = endpoint,
         cost = cost and tonumber(cost),
+        attributes = { ["path-ignores"] = txn:get_var("txn.rlnode.path_ignores") },
     })
     if not answer then
         -- An oversized request must not bypass the limit.

@@ -181,9 +181,10 @@ fn assert_limits(nginx: &Nginx) {
 fn assert_search_override(nginx: &Nginx) {
     let mut connection = nginx.connection();
     let body = vec![b'x'; 100_000];
-    let statuses: Vec<u16> =
-        (0..4).map(|_| connection.request("POST", "/search?q=1", &[], &body).status).collect();
+    let statuses = ["/search?q=%2F", "/search", "/SEARCH", "/search/"]
+        .map(|path| connection.request("POST", path, &[], &body).status);
     assert_eq!(statuses, [200, 200, 429, 429]);
+    assert_eq!(connection.request("POST", "/%2Fsearch", &[], b"").status, 400);
 }
 
 /// Requests pass while the node is suspended or dead. This test uses TCP.

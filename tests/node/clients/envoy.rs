@@ -133,6 +133,7 @@ fn envoy_counts_and_denies() {
         assert_eq!(denied.json()["limit_name"], "per-address");
         assert_eq!(denied.number("x-ratelimit-remaining"), 0);
     }
+    assert_eq!(connection.get("/a%2Fpage").status, 400);
     assert_eq!(application.take_request_count(), 5);
     let checks = |outcome| node.metrics().checks("envoy", outcome);
     assert_eq!((checks("allowed"), checks("denied")), (5, 5));

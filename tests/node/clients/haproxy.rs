@@ -8,6 +8,7 @@ use super::proxy::{
     distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, free_port};
+use crate::support::time::PATIENCE;
 use crate::support::{Config, Node};
 
 const PAGE: &str = include_str!("../../../docs/recipes/haproxy.md");
@@ -60,6 +61,7 @@ fn haproxy_limits_and_fails_open() {
     let proxy = haproxy(&program, port, &conf("", "", port, &node, &application));
     assert_limits(&proxy, &application);
     assert_outage(&proxy, &fixture, node, [[10, 0, 0]; 2]);
+    assert!(proxy.log.wait_for("rlnode: the node does not answer", PATIENCE));
 }
 
 /// Requests get 503 while the node is suspended or dead.

@@ -179,11 +179,17 @@ pub(super) fn assert_search_override(proxy: &Proxy) {
         "/a//%2e%2E/search",
         "/search?/../x",
         "http://localhost/search",
+        "/SEARCH",
+        "/search/",
+        "/search?next=%2F",
     ];
     let post = |path| proxy.connection().request("POST", path, &[], &body).status;
     let statuses = spellings.map(post);
     let (passed, denied) = statuses.split_at(2);
-    assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", proxy.log.text());
+    assert_eq!((passed, denied), (&[200; 2][..], &[429; 11][..]), "{}", proxy.log.text());
+    for path in ["/%2Fsearch", "/a%2f..%2fsearch"] {
+        assert_eq!(proxy.connection().request("POST", path, &[], b"").status, 400, "{path}");
+    }
 }
 
 /// Suspends, kills and restarts the node. `counts` has the expected statuses of ten requests while
