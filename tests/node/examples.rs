@@ -16,7 +16,7 @@ use crate::support::{
 
 /// A running web application that allows each API key 100 requests a minute.
 pub(crate) struct WebExample {
-    _process: Background,
+    pub(crate) process: Background,
     address: SocketAddr,
 }
 
@@ -32,7 +32,7 @@ impl WebExample {
             assert!(!process.has_ended(), "{command:?} has ended");
             HttpConnection::tcp(address).is_ok()
         });
-        Self { _process: process, address }
+        Self { process, address }
     }
 
     fn get(&self, key: &str) -> Response {
@@ -120,7 +120,7 @@ pub(crate) fn node() -> Node {
 }
 
 /// Returns the command for an example, which `cargo test --workspace` has built.
-fn example(name: &str) -> Option<Command> {
+pub(crate) fn example(name: &str) -> Option<Command> {
     let program = Path::new(RLNODE).with_file_name("examples").join(name);
     if !program.exists() {
         process::skip(&format!("the example `{name}` is not built; run cargo test --workspace"));

@@ -1,4 +1,4 @@
-//! The clients and example applications in Python and Node, against real nodes.
+//! The clients and example applications in Python, Node and Go, against real nodes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use limiter::Op;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::downloaded;
@@ -48,23 +48,26 @@ impl Adapter for AdapterProgram {
     }
 }
 
-fn source(path: &str) -> PathBuf {
+pub(super) fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(path)
 }
 
-fn with_package(mut command: Command) -> Command {
-    command.env("PYTHONPATH", source("python")).env("PYTHONDONTWRITEBYTECODE", "1");
+/// With `is_oldest`, the oldest supported frameworks hide the newest.
+pub(super) fn with_package(mut command: Command, is_oldest: bool) -> Command {
+    let oldest = is_oldest.then(|| super::folder().join("python/oldest"));
+    let path = std::env::join_paths([source("python")].into_iter().chain(oldest));
+    command.env("PYTHONPATH", path.expect("plain folders")).env("PYTHONDONTWRITEBYTECODE", "1");
     command
 }
 
 /// Verifies the contract, reservations, and that a node beyond loopback accepts the client's padding.
-fn verify(interpreter: &str, script: &str, arguments: &[&str], transports: &[Listener]) {
+fn verify(program: &str, script: Option<&str>, arguments: &[&str], transports: &[Listener]) {
     let start = |command: Command, settings: &Value| {
-        let mut command = with_package(command);
-        command.arg(source(script)).args(arguments);
+        let mut command = with_package(command, false);
+        command.args(script.map(source)).args(arguments);
         AdapterProgram::start(command, settings)
     };
-    let open = |it: &Value| -> Box<dyn Adapter> { Box::new(start(Command::new(interpreter), it)) };
+    let open = |it: &Value| -> Box<dyn Adapter> { Box::new(start(Command::new(program), it)) };
     Contract { open: &open, transports }.verify();
     reservations_are_granted_and_settled(&open);
     a_commit_reaches_the_next_node_and_charges_once(&open);
@@ -74,7 +77,7 @@ fn verify(interpreter: &str, script: &str, arguments: &[&str], transports: &[Lis
     let listen = format!("udp = \"{udp}\"\nhttp = \"{}:0\"", network.address(0));
     let fixture = Fixture::new(&Config::of_rate("100/h").listen(&listen));
     let _node = Node::spawn(fixture.clone(), fixture.command_on(network.host_process(0)));
-    let mut command = command_on(network.host_process(1), interpreter);
+    let mut command = command_on(network.host_process(1), program);
     command.envs(std::env::vars_os().filter(|(name, _)| name == "PATH"));
     let settings = json!({"addresses": [udp], "timeout_ms": 10_000, "on_silence": "deny"});
     let client = &mut start(command, &settings);
@@ -152,7 +155,7 @@ fn a_commit_reaches_the_next_node_and_charges_once(open: OpenAdapter<'_>) {
     await_left(&nodes[0], "k", 960);
 }
 
-fn is_node_client_built() -> bool {
+pub(super) fn is_node_client_built() -> bool {
     let is_built = source("node/dist").exists();
     if !is_built {
         process::skip("the Node client is not built; run scripts/clients");
@@ -165,21 +168,41 @@ const ALL_TRANSPORTS: [Listener; 3] = [Listener::Udp, Listener::Stream, Listener
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_blocking_python_client_keeps_the_contract() {
-    verify("python3", "python/tests/adapter.py", &["blocking"], &ALL_TRANSPORTS);
+    verify("python3", Some("python/tests/adapter.py"), &["blocking"], &ALL_TRANSPORTS);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_asyncio_client_keeps_the_contract() {
-    verify("python3", "python/tests/adapter.py", &["asyncio"], &ALL_TRANSPORTS);
+    verify("python3", Some("python/tests/adapter.py"), &["asyncio"], &ALL_TRANSPORTS);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_node_client_keeps_the_contract() {
     if is_node_client_built() {
-        verify("node", "node/test/adapter.mjs", &[], &[Listener::Udp, Listener::Stream]);
+        verify("node", Some("node/test/adapter.mjs"), &[], &[Listener::Udp, Listener::Stream]);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_go_client_keeps_the_contract() {
+    let Some(adapter) = downloaded("go-programs/adapter", "the Go client") else { return };
+    verify(&adapter.to_string_lossy(), None, &[], &ALL_TRANSPORTS);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_go_example_limits() {
+    let Some(programs) = downloaded("go-programs", "the Go client") else { return };
+    let node = node();
+    let example = WebExample::start(|address| {
+        let mut command = Command::new(programs.join("nethttp"));
+        command.env("RLNODE_ADDR", node.udp().to_string()).env("PORT", address.port().to_string());
+        command
+    });
+    example.assert_asks(node);
 }
 
 /// Runs a framework's example with rlnode, and the one with its usual limiter.
@@ -194,8 +217,8 @@ fn verify_examples([ours, usual]: [&str; 2], command: impl Fn(&str, SocketAddr) 
     WebExample::start(|address| command(usual, address)).assert_denies_one_key();
 }
 
-fn python_server(program: &Path) -> Command {
-    let mut command = with_package(Command::new(program));
+fn python_server(program: &Path, is_oldest: bool) -> Command {
+    let mut command = with_package(Command::new(program), is_oldest);
     command.current_dir(source("python/examples")).args(["--log-level", "error"]);
     command
 }
@@ -211,7 +234,7 @@ fn node_server(file: &str, address: SocketAddr) -> Command {
 fn the_fastapi_examples_limit() {
     let Some(uvicorn) = downloaded("python/bin/uvicorn", "uvicorn") else { return };
     verify_examples(["fastapi_rlnode:app", "fastapi_slowapi:app"], |app, address| {
-        let mut command = python_server(&uvicorn);
+        let mut command = python_server(&uvicorn, false);
         command.args([app, "--port", &address.port().to_string()]);
         command
     });
@@ -222,7 +245,7 @@ fn the_fastapi_examples_limit() {
 fn the_django_examples_limit() {
     let Some(gunicorn) = downloaded("python/bin/gunicorn", "gunicorn") else { return };
     verify_examples(["django_rlnode", "django_with_ratelimit"], |app, address| {
-        let mut command = python_server(&gunicorn);
+        let mut command = python_server(&gunicorn, false);
         // The worker notices within this time-out that its parent was killed.
         command.args([
             app,
@@ -261,13 +284,14 @@ struct LlmGateway {
 }
 
 impl LlmGateway {
-    fn start(limits: &str) -> Option<Self> {
+    fn start(limits: &str, is_oldest: bool) -> Option<Self> {
         let uvicorn = downloaded("python/bin/uvicorn", "uvicorn")?;
         let node = Node::start(&Config::new(limits));
         let mut chosen = None;
         let process = WebExample::start(|address| {
             chosen = Some(address);
-            let mut command = python_server(&uvicorn);
+            let mut command = python_server(&uvicorn, is_oldest);
+            command.args(["--timeout-graceful-shutdown", "1"]);
             command.args(["llm_gateway:app", "--port", &address.port().to_string()]);
             command.env("RLNODE_ADDR", node.stream_path());
             command
@@ -326,7 +350,11 @@ fn the_gateway_page_shows_its_example_and_valid_limits() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_gateway_charges_what_it_has_streamed() {
-    let Some(gateway) = LlmGateway::start(gateway_block("toml")) else { return };
+    [false, true].into_iter().for_each(assert_charges_each_end);
+}
+
+fn assert_charges_each_end(is_oldest: bool) {
+    let Some(gateway) = LlmGateway::start(gateway_block("toml"), is_oldest) else { return };
     assert_eq!(gateway.response("acme", "to be or not", 4096).text(), "to be or not ");
     gateway.await_usage("acme", 4 + 4, 0);
 
@@ -337,19 +365,31 @@ fn the_gateway_charges_what_it_has_streamed() {
     assert!(gateway.call("acme", "one two fail four", 4096).receive().is_err());
     gateway.await_usage("acme", 8 + 4 + 2, 0);
 
-    let mut disconnecting = TcpStream::connect(gateway.address).unwrap();
-    disconnecting.set_read_timeout(Some(PATIENCE)).unwrap();
-    disconnecting.write_all(&LlmGateway::request("acme", "one two think", 4096)).unwrap();
-    assert!(BufReader::new(&disconnecting).lines().any(|line| line.unwrap() == "two "));
+    let mut disconnecting = TcpStream::connect(gateway.address).expect("the gateway answers");
+    disconnecting.set_read_timeout(Some(PATIENCE)).expect("the gateway answers");
+    disconnecting
+        .write_all(&LlmGateway::request("acme", "one two think", 4096))
+        .expect("the gateway answers");
+    assert!(
+        BufReader::new(&disconnecting)
+            .lines()
+            .any(|line| line.expect("the gateway answers") == "two ")
+    );
     gateway.await_usage("acme", 14 + 3 + 4096, 1);
     drop(disconnecting);
     gateway.await_usage("acme", 14 + 3 + 2, 0);
+
+    let _open = gateway.call("acme", "one think", 100);
+    gateway.await_usage("acme", 19 + 2 + 100, 1);
+    let server = Pid::from_child(&gateway.process.as_ref().expect("it runs").process.0);
+    kill_process(server, Signal::TERM).expect("a signal");
+    gateway.await_usage("acme", 19 + 2 + 1, 0);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn the_gateway_cuts_a_response_to_a_small_budget() {
-    let Some(gateway) = LlmGateway::start(gateway_block("toml")) else { return };
+    let Some(gateway) = LlmGateway::start(gateway_block("toml"), false) else { return };
     let prompt = "word ".repeat(1200);
     assert_eq!(gateway.response("ann", &prompt, 4096).text(), "word ".repeat(800));
     gateway.await_usage("ann", 2000, 0);
@@ -366,7 +406,7 @@ fn the_gateway_cuts_a_response_to_a_small_budget() {
 #[ignore = "needs real clients: scripts/clients"]
 fn the_gateway_keeps_its_slots_until_it_crashes() {
     let limits = gateway_block("toml").replace("\"30s\"", "\"3s\"");
-    let Some(mut gateway) = LlmGateway::start(&limits) else { return };
+    let Some(mut gateway) = LlmGateway::start(&limits, false) else { return };
     let _streams = [(); 2].map(|()| gateway.call("ann", "think", 99));
     gateway.await_usage("ann", 200, 2);
     pause(Duration::from_secs(4));

@@ -9,6 +9,7 @@ mod contract;
 mod envoy;
 mod haproxy;
 mod languages;
+mod middleware;
 mod nginx_lua;
 mod proxy;
 mod redis;

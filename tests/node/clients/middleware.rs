@@ -1,0 +1,313 @@
+//! One table of spellings and callers, which every middleware must pass against a real node.
+//!
+//! Each framework serves the same *shop*. It takes the key from `X-Api-Key`, and trusts
+//! `X-Forwarded-For`. Each handler answers `ran`.
+//!
+//! | route | besides that |
+//! |---|---|
+//! | `POST /login`, `POST /resetPassword`, `POST /orders/`, `GET /users/{id}` | |
+//! | `POST /forgot` | a slow layer precedes the middleware |
+//! | `/any` | takes every method, and allows every origin |
+//! | `GET /api` | a layer behind the middleware answers its preflights |
+//! | `GET /relay` | sets `X-RateLimit-Remaining` itself |
+//! | `GET /twice` | passes the middleware twice |
+//! | `GET /runs` | has no limit, and answers how often the handlers ran |
+//! | any other `GET` | goes to a file server |
+//!
+//! The shops of FastAPI and Django also serve each route below `/shop`.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use limiter::Op;
+
+use super::downloaded;
+use super::languages::{is_node_client_built, source, with_package};
+use crate::examples::{WebExample, example};
+use crate::support::http::request_bytes;
+use crate::support::time::PATIENCE;
+use crate::support::{Config, HttpConnection, Listener, Node, Response, check, pause, wait_until};
+
+/// Each limited route: its pattern, the usual request, and other spellings of that. A framework may
+/// serve, redirect or refuse a spelling, but it must not serve one beyond the limit.
+const SPELLINGS: [(&str, &str, &[&str]); 5] = [
+    (
+        "POST /login",
+        "POST /login",
+        &[
+            "/login?a=1",
+            "/%6cogin",
+            "//login",
+            "/login/",
+            "/LOGIN",
+            "/./login",
+            "/a/../login",
+            "/%2Flogin",
+            "/login%0A",
+            "/login;a",
+            "/shop/login",
+            "/shop//login",
+            "http://shop/login",
+        ],
+    ),
+    (
+        "POST /resetPassword",
+        "POST /resetPassword",
+        &["/resetpassword", "/RESETPASSWORD/", "/reset%50assword", "/shop/resetPassword"],
+    ),
+    ("POST /orders/", "POST /orders/", &["/orders", "/orders//", "/Orders/", "/orders%2F"]),
+    (
+        "GET /users/{id}",
+        "GET /users/7",
+        &["/users/a%2Fb", "/users/a%40b", "/users/%2F", "/Users/7/", "/users/a%2F..%2F..%2Fb"],
+    ),
+    (
+        "GET /Files/a:b/*",
+        "GET /Files/a:b/map",
+        &[
+            "/Files%2Fa:b%2fmap",
+            "/Files/a%3Ab/map",
+            "/%46iles/a:b//map",
+            "/x/../Files/a:b/map",
+            "/x%2F..%2FFiles/a:b/map",
+            "/x%2f%2e%2e%2fFiles/a:b/map",
+            "/.%2FFiles/a:b/map",
+        ],
+    ),
+];
+/// What each limit admits.
+const LIMIT: usize = 3;
+const ORIGIN: (&str, &str) = ("Origin", "https://shop.example");
+
+fn limits() -> String {
+    let patterns = SPELLINGS.iter().map(|(pattern, ..)| *pattern).chain(["/any", "/api"]);
+    let limit =
+        |(at, it)| format!("[[limit]]\nname = 'l{at}'\nendpoint = '{it}'\nrate = '{LIMIT}/30d'\n");
+    let by_address =
+        format!("name = 'mail'\nendpoint = '/forgot'\nkey = '{{ip}}'\nrate = '{LIMIT}/30d'");
+    let routes: String = patterns.enumerate().map(limit).collect();
+    format!("{routes}[[limit]]\n{by_address}\n[[limit]]\nname = 'all'\nrate = '1000/1000d'\n")
+}
+
+struct Shop {
+    _process: WebExample,
+    address: SocketAddr,
+}
+
+impl Shop {
+    /// Sends `request`, a method and a target, on a connection of its own.
+    fn send(&self, request: &str, headers: &[(&str, &str)]) -> Response {
+        let (method, target) = request.split_once(' ').expect("a method and a target");
+        let mut connection = HttpConnection::tcp(self.address).expect("the shop listens");
+        connection.request(method, target, headers, b"")
+    }
+
+    fn status(&self, request: &str, key: &str) -> u16 {
+        self.send(request, &[("X-Api-Key", key)]).status
+    }
+
+    fn preflight(&self, path: &str, caller: &str) -> Response {
+        let headers =
+            [ORIGIN, ("Access-Control-Request-Method", "GET"), ("X-Forwarded-For", caller)];
+        self.send(&format!("OPTIONS {path}"), &headers)
+    }
+
+    fn runs(&self) -> usize {
+        self.send("GET /runs", &[]).text().trim().parse().expect("a number")
+    }
+
+    /// How often the handlers run during `requests`.
+    fn runs_of(&self, requests: impl FnOnce()) -> usize {
+        let before = self.runs();
+        requests();
+        self.runs() - before
+    }
+}
+
+/// The requests of `key` that the general limit has counted.
+fn counted(node: &Node, key: &str) -> u64 {
+    let peeked = node.client(Listener::Stream).decide(&check("", key).with_op(Op::Peek));
+    1_000 - peeked.remaining.expect("a limit applies")
+}
+
+/// Runs the table against the shop that `prepare` builds for a node, an address and a folder.
+fn verify(prepare: impl FnOnce(&str, SocketAddr, &Path) -> Command) {
+    let node = Node::start(&Config::new(&limits()));
+    let folder = tempfile::tempdir().expect("a folder");
+    let (files, log) = (folder.path().join("public"), folder.path().join("log"));
+    fs::create_dir_all(files.join("Files/a:b")).expect("a folder");
+    fs::create_dir(files.join("x")).expect("a folder");
+    fs::write(files.join("Files/a:b/map"), "ran").expect("a file");
+    let (udp, mut chosen) = (node.udp().to_string(), None);
+    let process = WebExample::start(|address| {
+        chosen = Some(address);
+        let mut command = prepare(&udp, address, &files);
+        command.env("RLNODE_ADDR", &udp).env("PORT", address.port().to_string());
+        command.env("FILES", &files).stderr(File::create(&log).expect("a file"));
+        command
+    });
+    let shop = Shop { _process: process, address: chosen.expect("it has started") };
+
+    no_spelling_escapes_its_limit(&shop);
+    a_request_counts_once(&shop, &node);
+    a_header_of_the_application_stays_single(&shop);
+    browsers_behind_one_address_are_served(&shop);
+    a_forged_preflight_is_counted_by_its_caller(&shop);
+    a_caller_that_hangs_up_is_counted(&shop);
+
+    node.crash();
+    assert!((0..5).all(|_| shop.status("POST /login", "silence") == 200));
+    let warnings =
+        || fs::read_to_string(&log).expect("a log").matches("the node does not answer").count();
+    wait_until("a warning", PATIENCE, || warnings() > 0);
+    assert!(warnings() < 5, "the warnings have a limited rate");
+}
+
+fn no_spelling_escapes_its_limit(shop: &Shop) {
+    for (pattern, usual, others) in SPELLINGS {
+        let statuses = [(); LIMIT + 1].map(|()| shop.status(usual, pattern));
+        assert_eq!(statuses, [200, 200, 200, 429], "{usual}");
+        let (method, _) = usual.split_once(' ').expect("a method and a target");
+        for request in others.iter().map(|target| format!("{method} {target}")) {
+            assert_ne!(shop.status(&request, pattern), 200, "{request}");
+        }
+    }
+    let mut head = HttpConnection::tcp(shop.address).expect("the shop listens");
+    let runs = shop.runs_of(|| {
+        let headers = [("X-Api-Key", "GET /users/{id}"), ("Connection", "close")];
+        head.send(&request_bytes("HEAD", "/users/7", &headers, b"")).expect("the shop reads");
+        // The body that the head announces never comes.
+        drop(head.receive());
+    });
+    assert_eq!(runs, 0, "HEAD");
+}
+
+fn a_request_counts_once(shop: &Shop, node: &Node) {
+    for request in ["GET /twice", "GET /users/a%40b", "GET /Files/a%3Ab/map"] {
+        assert_eq!((shop.status(request, request), counted(node, request)), (200, 1), "{request}");
+    }
+}
+
+fn a_header_of_the_application_stays_single(shop: &Shop) {
+    let response = shop.send("GET /relay", &[("X-Api-Key", "relay")]);
+    assert_eq!(response.header("X-RateLimit-Remaining"), Some("4999"));
+    assert!(response.header("RateLimit").is_some());
+}
+
+fn browsers_behind_one_address_are_served(shop: &Shop) {
+    for customer in 0..20 {
+        let preflight = shop.preflight("/api", "192.0.2.1");
+        assert_eq!(preflight.status, 204, "{customer}");
+        assert_eq!(preflight.header("Access-Control-Allow-Headers"), Some("x-api-key"));
+        assert_eq!(shop.status("GET /api", &format!("customer-{customer}")), 200);
+    }
+    let calls = [(); LIMIT + 1].map(|()| shop.send("GET /api", &[ORIGIN, ("X-Api-Key", "busy")]));
+    let [.., denial] = &calls;
+    assert_eq!(
+        (denial.status, denial.header("Access-Control-Allow-Origin")),
+        (429, Some(ORIGIN.1))
+    );
+    let stranger = [("Origin", "https://other.example"), ("X-Api-Key", "busy")];
+    assert_eq!(shop.send("GET /api", &stranger).header("Access-Control-Allow-Origin"), None);
+}
+
+fn a_forged_preflight_is_counted_by_its_caller(shop: &Shop) {
+    // Ten requests come from ten addresses, which end in a digit each.
+    for (start, runs) in [
+        ("2001:db8:0:1::", LIMIT),
+        ("198.51.100.", 10),
+        ("::ffff:203.0.113.", 10),
+        ("64:ff9b::192.0.2.1", 10),
+        ("64:ff9b:1::c000:20", 10),
+    ] {
+        let forge =
+            || (0..10).for_each(|end| drop(shop.preflight("/any", &format!("{start}{end}"))));
+        assert_eq!(shop.runs_of(forge), runs, "{start}");
+    }
+    let mail =
+        |end| shop.send("POST /forgot", &[("X-Forwarded-For", &format!("64:ff9b::192.0.2.{end}"))]);
+    assert!((1..=5).all(|end| mail(end).status == 200), "the node's `{{ip}}` tells them apart too");
+}
+
+/// A close leaves the server time to learn the address. A reset may not, and such callers then share
+/// the limit of one more address.
+fn a_caller_that_hangs_up_is_counted(shop: &Shop) {
+    for is_reset in [false, true] {
+        let runs = shop.runs_of(|| {
+            for _ in 0..12 {
+                let mut stream = TcpStream::connect(shop.address).expect("the shop listens");
+                let linger = is_reset.then_some(Duration::ZERO);
+                socket2::SockRef::from(&stream).set_linger(linger).expect("a socket");
+                let request = request_bytes("POST", "/forgot", &[], b"");
+                stream.write_all(&request).expect("the shop reads");
+            }
+            pause(Duration::from_millis(700));
+        });
+        assert!(runs <= if is_reset { 2 * LIMIT } else { LIMIT }, "{runs} runs, reset: {is_reset}");
+    }
+}
+
+/// With `is_oldest`, the shop runs on the oldest supported release of its framework.
+fn verify_python(framework: &str, server: &str, is_oldest: bool) {
+    let Some(python) = downloaded("python/bin/python", "Python's frameworks") else { return };
+    verify(|_, _, _| {
+        let mut command = with_package(Command::new(python), is_oldest);
+        command.arg(source("python/tests/shop.py")).args([framework, server]);
+        command
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn asgi_passes_the_table() {
+    for (framework, is_oldest) in
+        [("fastapi", false), ("fastapi", true), ("django", false), ("django", true)]
+    {
+        verify_python(framework, "uvicorn", is_oldest);
+    }
+    verify_python("fastapi", "trio", false);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn wsgi_passes_the_table() {
+    for (framework, is_oldest) in
+        [("flask", false), ("flask", true), ("django", false), ("django", true)]
+    {
+        verify_python(framework, "gunicorn", is_oldest);
+    }
+    verify_python("flask", "eventlet", false);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn express_and_fastify_pass_the_table() {
+    let packages = ["express4-oldest", "express4", "express", "fastify-oldest", "fastify"];
+    for package in packages.into_iter().filter(|_| is_node_client_built()) {
+        verify(|_, _, _| {
+            let mut command = Command::new("node");
+            command.arg(source("node/test/shop.mjs")).arg(package);
+            command
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn go_passes_the_table() {
+    let Some(program) = downloaded("go-programs/shop", "the Go client") else { return };
+    verify(|_, _, _| Command::new(program));
+}
+
+#[test]
+fn tower_passes_the_table() {
+    let Some(mut command) = example("shop") else { return };
+    verify(|node, address, files| {
+        command.args([node, &address.to_string()]).arg(files);
+        command
+    });
+}
