@@ -47,12 +47,17 @@ impl FailureDetector<'_> {
     /// Returns the time after which `peer` fails unless something arrives, and the cause.
     fn deadline(&self, peer: u8, link: &PeerLink) -> (u64, Cause) {
         let failure_ns = self.timeouts.failure_ns();
-        let silent = (link.heard_ns + failure_ns, Cause::Silent);
+        let is_reachable = self.members.reachable().contains(peer);
+        // On a slow link, everything waits behind the chunks. No share depends on such a peer yet.
+        let is_merging = !is_reachable && self.merging.contains(peer);
+        // A joining node would rather take its snapshot from another peer.
+        let is_patient = is_merging && self.synced_ns.is_some();
+        let silent_ns = if is_patient { self.timeouts.resync_ns() } else { failure_ns };
+        let silent = (link.heard_ns + silent_ns, Cause::Silent);
         let (_, oldest_ns) = self.sender.unacknowledged(peer);
-        let since_ns = match self.members.reachable().contains(peer) {
+        let since_ns = match is_reachable {
             true => Some(link.reachable_ns),
-            // Batches and acknowledgements wait behind the chunks, and no share depends on them yet.
-            false => (!self.merging.contains(peer)).then_some(link.since_ns.max(self.merged_ns)),
+            false => (!is_merging).then_some(link.since_ns.max(self.merged_ns)),
         };
         let ack_ns =
             oldest_ns.zip(since_ns).map(|(sent_ns, since_ns)| sent_ns.max(since_ns) + failure_ns);
