@@ -62,7 +62,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 524,
+            permille: 520,
             class: "disturbed",
             seed: 20,
             units: 81,
@@ -78,7 +78,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 797,
+            permille: 796,
             class: "disturbed",
             seed: 66,
             units: 74,
@@ -97,7 +97,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 69,
         },
         disturbed: Find {
-            permille: 531,
+            permille: 530,
             class: "disturbed",
             seed: 16,
             units: 49,
@@ -113,7 +113,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 7,
         },
         fast_disturbed: Find {
-            permille: 793,
+            permille: 783,
             class: "disturbed",
             seed: 70,
             units: 47,
@@ -194,7 +194,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 80,
+            permille: 65,
             class: "undisturbed",
             seed: 56,
             units: 9,
@@ -202,7 +202,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 557,
+            permille: 552,
             class: "disturbed",
             seed: 68,
             units: 22,
@@ -229,7 +229,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 32,
         undisturbed: Find {
-            permille: 77,
+            permille: 67,
             class: "undisturbed",
             seed: 20,
             units: 1,
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "0ae43aa6", runs: 213_231 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "eded6b28", runs: 213_231 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
