@@ -2,6 +2,7 @@
 # Runs the fuzz targets of tests/fuzz on stable Rust, each for SECONDS, from its committed corpus.
 #
 #   scripts/fuzz.sh [--keep] SECONDS [TARGET...]
+#   scripts/fuzz.sh 0                                only builds the targets
 #
 # Without TARGET, it runs every file in tests/fuzz/src/bin. A failure stops the run with status 1
 # and prints the command that reproduces it. The script discards inputs that reach new code; --keep
@@ -20,7 +21,7 @@ if [[ ${1-} == --keep ]]; then
     shift
 fi
 seconds=${1-}
-[[ $seconds =~ ^[1-9][0-9]*$ ]] || usage
+[[ $seconds =~ ^(0|[1-9][0-9]*)$ ]] || usage
 shift
 
 cd "$(dirname "${BASH_SOURCE[0]}")/../tests/fuzz"
@@ -47,6 +48,7 @@ RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module \
 -Cllvm-args=-sanitizer-coverage-pc-table \
 -Cllvm-args=-sanitizer-coverage-trace-compares" \
     cargo build --locked --release --target "$host" --bins
+((seconds > 0)) || exit 0
 
 artifacts=$PWD/artifacts
 scratch=$(mktemp -d)

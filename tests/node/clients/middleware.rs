@@ -176,8 +176,8 @@ fn no_spelling_escapes_its_limit(shop: &Shop) {
             assert_ne!(shop.status(&request, pattern), 200, "{request}");
         }
     }
-    let mut head = HttpConnection::tcp(shop.address).expect("the shop listens");
     let runs = shop.runs_of(|| {
+        let mut head = HttpConnection::tcp(shop.address).expect("the shop listens");
         let headers = [("X-Api-Key", "GET /users/{id}"), ("Connection", "close")];
         head.send(&request_bytes("HEAD", "/users/7", &headers, b"")).expect("the shop reads");
         // The body that the head announces never comes.
