@@ -181,6 +181,11 @@ fn the_key_of_an_unnamed_override_is_no_label() {
         override = [{ keys = ["sk-secret"], rate = "2/s" }, { attributes = { plan = "pro" }, rate = "3/s" }]
 
         [[limit]]
+        name = "by-attribute"
+        rate = "1/s"
+        override = [{ attributes = { Api-Key = "sk-secret" }, rate = "2/s" }]
+
+        [[limit]]
         name = "by-token"
         key = "{token}"
         rate = "1/s"

@@ -45,10 +45,17 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     Ok(shortened(parts.join(";")))
 }
 
+/// An attribute with one of these in its name probably has a credential.
+const SECRET_WORDS: [&str; 5] = ["key", "token", "secret", "auth", "password"];
+
 /// Returns what stands for the derived `name` of `over` in metrics, if that has a caller's key.
 pub(crate) fn masked_name(limit: &Limit, over: &Override, name: &str) -> Option<String> {
-    let is_in_key = |(name, _): &(String, String)| limit.key.contains(&format!("{{{name}}}"));
-    let has_key = !over.selector.keys.is_empty() || over.selector.attributes.iter().any(is_in_key);
+    let is_key = |(name, _): &(String, String)| {
+        let lower = name.to_ascii_lowercase();
+        limit.key.contains(&format!("{{{name}}}"))
+            || SECRET_WORDS.iter().any(|it| lower.contains(it))
+    };
+    let has_key = !over.selector.keys.is_empty() || over.selector.attributes.iter().any(is_key);
     (over.name.is_none() && has_key)
         .then(|| format!("{}/~{:016x}", limit.name, unkeyed_hash(name.as_bytes())))
 }

@@ -1,4 +1,4 @@
-//! Matches an endpoint as a router does that ignores letter case or a trailing slash.
+//! Matches an endpoint as a router does that ignores some differences of spelling.
 
 use smallvec::SmallVec;
 
@@ -6,8 +6,8 @@ use super::index::{EndpointIndex, Matches};
 use super::pattern::{PathPattern, Pattern, Segment, split_method};
 use crate::model::Request;
 
-/// The attribute that lists what the application's router ignores: `case`, `slash` or both, with a
-/// comma between them.
+/// The attribute that lists what the application's router ignores: `case`, `slash`, `escapes` and
+/// `method` with commas between them, or `all`.
 const ATTRIBUTE: &str = "path-ignores";
 
 /// The endpoint patterns of a plan.
@@ -35,36 +35,107 @@ impl EndpointPatterns {
     }
 
     fn matches_ignoring(&self, endpoint: &[u8], ignored: &[u8]) -> Matches {
-        let ignores = |what: &[u8]| ignored.split(|byte| *byte == b',').any(|it| it == what);
-        let (mut index, mut endpoint) = (&self.as_written, SmallVec::<[u8; 128]>::from(endpoint));
+        let ignores = |what: &[u8]| {
+            ignored == b"all" || ignored.split(|byte| *byte == b',').any(|it| it == what)
+        };
+        let mut spellings = Spellings::from_iter([Spelling::from(endpoint)]);
+        if ignores(b"method") {
+            respell(&mut spellings, routed_method);
+        }
+        if ignores(b"escapes") {
+            respell(&mut spellings, decode_reserved);
+        }
+        let mut index = &self.as_written;
         if ignores(b"case") {
-            let path_at = endpoint.len() - split_method(&endpoint).1.len();
-            endpoint[path_at..].make_ascii_lowercase();
+            for spelling in &mut spellings {
+                let (method, path) =
+                    spelling.split_at(spelling.len() - split_method(spelling).1.len());
+                *spelling = method.iter().copied().chain(fold(path)).collect();
+            }
             index = self.folded.as_ref().unwrap_or(index);
         }
-        let mut found = index.matches(&endpoint);
-        if ignores(b"slash") {
-            if endpoint.ends_with(b"/") {
-                endpoint.pop();
-            } else {
-                endpoint.push(b'/');
+        let mut found = Matches::new();
+        for mut spelling in spellings {
+            found.extend(index.matches(&spelling));
+            if ignores(b"slash") {
+                if spelling.ends_with(b"/") {
+                    spelling.pop();
+                } else {
+                    spelling.push(b'/');
+                }
+                // `/a/*` names the paths below `/a`, and that one is not among them.
+                found.extend(
+                    index.matches(&spelling).into_iter().filter(|id| !index.is_prefix(*id)),
+                );
             }
-            // `/a/*` names the paths below `/a`, and that one is not among them.
-            let whole = index.matches(&endpoint).into_iter().filter(|id| !index.is_prefix(*id));
-            found.extend(whole);
         }
+        found.sort_unstable();
+        found.dedup();
         found
     }
 }
 
+type Spelling = SmallVec<[u8; 128]>;
+type Spellings = SmallVec<[Spelling; 2]>;
+
+/// Adds the `other` spelling of each, where that differs.
+fn respell(spellings: &mut Spellings, other: fn(&[u8]) -> Spelling) {
+    for at in 0..spellings.len() {
+        let respelt = other(&spellings[at]);
+        if respelt != spellings[at] {
+            spellings.push(respelt);
+        }
+    }
+}
+
+/// Routers take a method in any case, and answer `HEAD` with the handler of `GET`.
+fn routed_method(endpoint: &[u8]) -> Spelling {
+    let letters = endpoint.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
+    match endpoint.split_at(letters) {
+        (method, rest @ [b' ', b'/', ..]) => {
+            let method = if method.eq_ignore_ascii_case(b"HEAD") { b"GET" } else { method };
+            method.iter().map(u8::to_ascii_uppercase).chain(rest.iter().copied()).collect()
+        }
+        _ => endpoint.into(),
+    }
+}
+
+/// A slash stays escaped, because decoding it would change the segments.
+fn decode_reserved(endpoint: &[u8]) -> Spelling {
+    decode(endpoint, |byte| b"!$&'()*+,;=:@[]".contains(&byte))
+}
+
+/// Returns `path` in lower case. Letters beyond ASCII are decoded for that.
+fn fold(path: &[u8]) -> Spelling {
+    let mut decoded = decode(path, |byte| !byte.is_ascii());
+    match str::from_utf8(&decoded) {
+        Ok(text) if !text.is_ascii() => decoded = text.to_lowercase().as_bytes().into(),
+        _ => decoded.make_ascii_lowercase(),
+    }
+    decoded
+}
+
+/// Decodes the escapes of the bytes that `is_wanted` accepts.
+fn decode(mut text: &[u8], is_wanted: fn(u8) -> bool) -> Spelling {
+    let mut decoded = Spelling::new();
+    while let [first, rest @ ..] = text {
+        let digits = rest.get(..2).filter(|it| *first == b'%' && it[0].is_ascii_hexdigit());
+        let escaped = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        let wanted = escaped.filter(|byte| is_wanted(*byte));
+        decoded.push(wanted.unwrap_or(*first));
+        text = if wanted.is_some() { &rest[2..] } else { rest };
+    }
+    decoded
+}
+
 fn fold_pattern(pattern: &Pattern) -> Pattern {
     let fold_segment = |segment: &Segment| match segment {
-        Segment::Literal(bytes) => Segment::Literal(bytes.to_ascii_lowercase()),
+        Segment::Literal(bytes) => Segment::Literal(fold(bytes).into_vec()),
         Segment::Any => Segment::Any,
     };
     let path = match &pattern.path {
-        PathPattern::Exact(bytes) => PathPattern::Exact(bytes.to_ascii_lowercase()),
-        PathPattern::Prefix(bytes) => PathPattern::Prefix(bytes.to_ascii_lowercase()),
+        PathPattern::Exact(bytes) => PathPattern::Exact(fold(bytes).into_vec()),
+        PathPattern::Prefix(bytes) => PathPattern::Prefix(fold(bytes).into_vec()),
         PathPattern::Template(all) => PathPattern::Template(all.iter().map(fold_segment).collect()),
     };
     Pattern { method: pattern.method.clone(), path }
@@ -76,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_request_says_what_its_router_ignores() {
-        let all = ["POST /resetPassword", "/caf%C3%A9", "/Users/{id}/", "/Files/*", "/plain"];
+        let all =
+            ["POST /resetPassword", "/caf%C3%A9", "/Users/{id}/", "/Files/*", "/plain", "GET /a:b"];
         let patterns = EndpointPatterns::new(all.map(|it| Pattern::parse(it).unwrap()).into());
         for (endpoint, ignored, expected) in [
             ("POST /resetpassword", "", None),
@@ -89,6 +161,12 @@ mod tests {
             ("GET /Users/7", "slash", Some(2)),
             ("GET /files/a", "case,slash", Some(3)),
             ("GET /files", "case,slash", None),
+            ("GET /CAF%C3%89", "case", Some(1)),
+            ("HEAD /a:b", "case,slash,escapes", None),
+            ("GET /a%3Ab", "case,slash,method", None),
+            ("head /A%3Ab/", "all", Some(5)),
+            ("HEAD /Files/a%3Ab", "all", Some(3)),
+            ("GET /Files%2Fa", "all", None),
             ("GET /Plain/", "slash,case", Some(4)),
         ] {
             let request = Request::check(endpoint.as_bytes(), b"k")
