@@ -353,3 +353,14 @@ fn the_descriptor_of_metric_labels_costs_nothing() {
     assert_eq!(gateway.left().len(), 2);
     assert_eq!(crate::support::fleet::left(&node, "ann"), 100);
 }
+
+#[test]
+fn a_merged_limit_without_a_mapping_gets_the_default_one() {
+    let own = "[[limit]]\nname = 'own'\nattributes = { 'limit.own__7a' = '1' }\nrate = '1/day'\n";
+    let node = Node::start(&Config::new(&format!("{own}{POLICIES}")).listen(LISTEN));
+    let mut client = GrpcClient::connect(&node);
+    let merged = [Descriptor::of(&[("limit.global__3c4d", "1"), ("limit.own__7a", "1")])];
+    let answers =
+        [(); 2].map(|()| client.check(&call(DOMAIN, &merged)).expect("an answer").is_over);
+    assert_eq!(answers, [false, true]);
+}

@@ -225,7 +225,12 @@ fn a_member_may_restart_right_after_its_only_peer() {
 
 #[test]
 fn a_script_that_systemd_has_started_refuses_the_restart_of_its_child() {
-    for run in ["\"$0\" \"$@\"", "sh -c '\"$0\" \"$@\"; true' \"$0\" \"$@\""] {
+    for run in [
+        "\"$0\" \"$@\"",
+        "flock . \"$0\" \"$@\"",
+        "export SYSTEMD_EXEC_PID=$(sh -c 'echo $$'); \"$0\" \"$@\"",
+        "sh -c '\"$0\" \"$@\"; true' \"$0\" \"$@\"",
+    ] {
         let fixture = Fixture::new(&Config::with_plenty());
         let script = format!("export INVOCATION_ID=1 SYSTEMD_EXEC_PID=$$; {run}; true");
         let mut command = Command::new("setsid");
@@ -292,6 +297,7 @@ fn a_process_that_its_peers_would_refuse_does_not_take_over() {
             "another authority",
         ),
         (with_authority, "no authority in"),
+        (format!("{valid}\n[storage]\ndir = 'ca.pem/usage'\n"), "cannot be stored"),
         (valid.replace(".key\" }", ".key\" }\nsecret = \"other/a.key\""), "another cluster secret"),
     ] {
         fs::write(&file, text).expect("a file");
@@ -302,4 +308,34 @@ fn a_process_that_its_peers_would_refuse_does_not_take_over() {
     fs::write(&file, valid).expect("a file");
     nodes[0].restart();
     await_connected(&nodes);
+}
+
+/// The open links survive the reload, but no peer would accept a new one.
+#[test]
+fn a_reload_does_not_make_another_authority_pass_for_accepted() {
+    let fleet = Fleet::new(&["a", "b"], &limits());
+    let (file, secret) = (fleet.folder().join("cluster.toml"), fleet.folder().join("secret.pem"));
+    fs::copy(fleet.folder().join("a.key"), secret).expect("a file");
+    let text = fs::read_to_string(&file).expect("a file");
+    fs::write(&file, text.replace(".key\" }", ".key\" }\nsecret = \"secret.pem\""))
+        .expect("a file");
+    let mut nodes = fleet.start();
+    fleet.run_cert(&["cert", "init", "--force", "--dir", "."]);
+    fleet.run_cert(&["cert", "issue", "--force", "--dir", ".", "--node", "a"]);
+    let socket = nodes[0].http_path();
+    let reloaded = crate::support::run(&["reload", "--addr", &socket.to_string_lossy()]);
+    assert_eq!(reloaded.code, Some(0), "{reloaded:?}");
+    let ended = nodes[0].try_restart();
+    assert!(ended.code == Some(1) && ended.stderr.contains("another authority"), "{ended:?}");
+}
+
+#[test]
+fn a_member_does_not_become_standalone_by_a_restart() {
+    let fleet = Fleet::new(&["a", "b"], &limits());
+    let mut nodes = fleet.start();
+    let text = fs::read_to_string(fleet.folder().join("cluster.toml")).unwrap();
+    let tables = text.split("\n[").filter(|it| !it.split(']').next().unwrap().ends_with("cluster"));
+    fs::write(fleet.folder().join("cluster.toml"), tables.collect::<Vec<_>>().join("\n[")).unwrap();
+    let ended = nodes[0].try_restart();
+    assert!(ended.code == Some(1) && ended.stderr.contains("lacks [cluster]"), "{ended:?}");
 }

@@ -300,3 +300,32 @@ fn usage_in_a_folder_of_another_owner_returns_after_a_chown() {
     chown("0", &dir);
     await_error(&node, "let the node's user read and write it");
 }
+
+/// The copy has the identity of the folder, but usage of its own.
+#[test]
+fn a_copy_that_has_gone_its_own_way_is_left_for_the_next_start() {
+    let fixture = Fixture::new(&config());
+    let shell = |script: &str| {
+        let ran = Command::new("sh").args(["-ec", script]).current_dir(fixture.folder()).status();
+        assert!(ran.unwrap().success(), "{script}");
+    };
+    let serve = |cost| {
+        let node = fixture.start();
+        debit_each(&node, cost);
+        node.stop();
+    };
+    serve(1_000);
+    shell("cp -a usage-n1 stale");
+    serve(8_000);
+    shell("mv usage-n1 volume; mv stale usage-n1");
+    let mut node = fixture.start();
+    await_saved(&node);
+    node.suspend();
+    shell("mv usage-n1 hidden; mv volume usage-n1");
+    node.signal(rustix::process::Signal::CONT);
+    assert!(node.log().wait_for("usage that the node has not loaded", PATIENCE));
+    let ended = node.try_restart();
+    assert!(ended.code == Some(1) && ended.stderr.contains("stop and start"), "{ended:?}");
+    node.stop();
+    assert_eq!(left_of_each(&fixture.start()), [1_000; 6]);
+}

@@ -1,8 +1,9 @@
 //! `rlnode validate` checks the certificates, and warns about quotas that a stop would erase.
 
 use std::fs;
+use std::process::Command;
 
-use crate::support::{Ended, Fleet, run_in};
+use crate::support::{Ended, Fleet, process, run_in};
 
 const SHORT: &str = "[[limit]]\nname = 'short'\nrate = '100/h'\n";
 
@@ -41,4 +42,18 @@ fn a_daily_or_monthly_limit_without_storage_gets_a_warning() {
         fleet.write("name = 'test'", &format!("[storage]\ndir = 'usage'\n{limits}"));
         assert!(!validate(&fleet, "a").stderr.contains("[storage]"));
     }
+}
+
+#[test]
+fn a_certificate_for_servers_only_is_an_error() {
+    let fleet = Fleet::new(&["a"], SHORT);
+    fs::write(fleet.folder().join("usage"), "subjectAltName=DNS:a\nextendedKeyUsage=serverAuth\n")
+        .unwrap();
+    let script = "openssl req -new -key a.key -subj /CN=a | \
+                  openssl x509 -req -CA ca.pem -CAkey ca.key -extfile usage -out a.pem";
+    let issued = Command::new("sh").args(["-c", script]).current_dir(fleet.folder()).output();
+    if !issued.unwrap().status.success() {
+        return process::skip("openssl cannot issue a certificate");
+    }
+    assert_ends(&validate(&fleet, "a"), 1, "for servers and for clients");
 }

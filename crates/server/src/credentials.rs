@@ -40,6 +40,10 @@ pub(crate) fn check(settings: &Settings, credentials: &Credentials) -> Result<()
         ))
     } else if credentials.expiry().unix_s < unix_s() {
         Err(format!("`{cert}` has expired; run `rlnode cert renew`"))
+    } else if let Some(why) = credentials.trust().refusal(unix_s().cast_unsigned()) {
+        Err(format!(
+            "peers would refuse `{cert}` ({why}); it must be valid now, for servers and for clients"
+        ))
     } else {
         Ok(())
     }

@@ -55,7 +55,12 @@ impl SyncLoop {
             Err(RenewError::Unavailable)
         } else {
             self.certificate_expiry = credentials.expiry();
-            self.shared.trust.lock().clone_from(credentials.trust());
+            // Open links outlive a change of the authority, so they do not show that peers accept it.
+            let mut accepted = self.shared.trust.lock();
+            if accepted.is_mutual(credentials.trust()) {
+                accepted.clone_from(credentials.trust());
+            }
+            drop(accepted);
             self.refresh_status(self.now_ns());
             Ok(())
         }

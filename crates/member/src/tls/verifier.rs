@@ -49,7 +49,7 @@ impl ServerVerifier {
         matches!(verified, Err(Error::InvalidCertificate(UnknownIssuer | BadSignature)))
     }
 
-    fn verify(
+    pub(super) fn verify(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

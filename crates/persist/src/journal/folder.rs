@@ -24,7 +24,7 @@ pub trait JournalDisk: Debug + Send {
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>>;
 
     /// Whether a start would miss what was written: the path leads to another folder than the locked
-    /// one, or one of `files` is gone, replaced, unreadable or below its size.
+    /// one, or one of `files` is gone, replaced, unreadable or changed.
     fn has_lost(&self, files: &[(String, u64)]) -> bool;
 
     /// Appends up to `bytes_max` of a file to `out`, from `offset` on.

@@ -3,6 +3,8 @@
 //! Each frame stands alone: it has its own checksum, time and secret. Damage to one frame therefore
 //! costs no other.
 
+use std::ops::RangeInclusive;
+
 use std::fmt;
 
 use crate::clocks::HostClocks;
@@ -142,4 +144,10 @@ pub fn frames(file: &[u8]) -> impl Iterator<Item = (usize, usize, FrameHead)> {
 
 fn field<const N: usize>(head: &[u8; HEAD_BYTES], at: usize) -> [u8; N] {
     *head[at..].first_chunk().expect("the field lies in the head")
+}
+
+/// The journal times that `heads` span, if there are any.
+pub(super) fn times_of(heads: impl Iterator<Item = FrameHead>) -> Option<RangeInclusive<u64>> {
+    let times = heads.map(|head| (head.journal_ns, head.journal_ns));
+    times.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))).map(|(first, last)| first..=last)
 }

@@ -29,7 +29,7 @@ pub(super) struct JournalBuffer {
     /// The size of all frames that this process has made.
     pub(super) made_bytes: u64,
     /// The journal time of this process's first frame.
-    first_ns: Option<u64>,
+    pub(super) first_ns: Option<u64>,
     has_uncommitted: bool,
 }
 

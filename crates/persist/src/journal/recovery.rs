@@ -8,7 +8,7 @@ use wire::history::read_history;
 use wire::saved::read_saved;
 
 use super::folder::{JournalFolder, KEPT_SUFFIX};
-use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames};
+use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, times_of};
 use super::writer::{JournalWriter, track};
 use crate::clocks::HostClocks;
 use crate::lists::{read_commands, read_reservations};
@@ -92,8 +92,10 @@ impl JournalIndex {
     ) -> (JournalWriter, Recovered) {
         let (recovered, last) = (self.load(limiter, clocks), self.newest());
         track(limiter, clocks.node_ns());
+        let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
+        let loaded = (0..self.folder.files.len()).filter_map(|it| times_of(heads(it))).collect();
         let writer = JournalWriter::new(self.folder, identity);
-        (writer.continuing(last, limiter, recovered.counts.unknown > 0), recovered)
+        (writer.continuing((last, loaded), limiter, recovered.counts.unknown > 0), recovered)
     }
 
     fn newest(&self) -> Option<FrameHead> {

@@ -7,11 +7,12 @@
 //! and a start ignores the usage that follows the last one.
 
 use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
 
 use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, StorePart};
 
 use super::folder::{JournalFile, JournalFolder};
-use super::frame::{FrameContent, FrameHead, UsageIdentity, frames};
+use super::frame::{FrameContent, FrameHead, UsageIdentity, frames, times_of};
 use super::pending::{JournalBuffer, JournalInput};
 
 /// Operators filter their logs by this released name.
@@ -46,6 +47,8 @@ pub struct JournalWriter {
     is_taking_over: bool,
     /// The files that made the last opening fail. They are not read again while they stay the same.
     unloaded: Vec<JournalFile>,
+    /// The journal times of each file whose usage the limiter has, apart from this process's own.
+    loaded: Vec<RangeInclusive<u64>>,
     pending: JournalBuffer,
     /// The cursor of the bans and key overrides.
     commands: u64,
@@ -77,13 +80,14 @@ impl JournalWriter {
 
     /// A journal that opens its folder at the first step, and loads nothing from it.
     ///
-    /// It leaves a folder alone that has usage of another identity, such as a volume that is mounted
+    /// It leaves a folder alone that has usage which the limiter lacks, such as a volume that is mounted
     /// late. Its steps then fail with [`ErrorKind::AlreadyExists`], and the next start loads that usage.
     pub fn new(folder: JournalFolder, identity: UsageIdentity) -> Self {
         Self {
             folder,
             is_taking_over: false,
             unloaded: Vec::new(),
+            loaded: Vec::new(),
             pending: JournalBuffer::new(identity),
             commands: 0,
             new_reservations: Vec::new(),
@@ -95,11 +99,11 @@ impl JournalWriter {
         }
     }
 
-    /// Continues in an open folder whose frames, up to `last`, are in `limiter`. With `has_leftovers`,
-    /// the files also have buckets that the limiter did not take.
+    /// Continues in an open folder whose frames, up to `last`, are in `limiter`. `loaded` has the times
+    /// of each file. With `has_leftovers`, the files also have buckets that the limiter did not take.
     pub(super) fn continuing(
         mut self,
-        last: Option<FrameHead>,
+        (last, loaded): (Option<FrameHead>, Vec<RangeInclusive<u64>>),
         limiter: &Limiter,
         has_leftovers: bool,
     ) -> Self {
@@ -108,7 +112,7 @@ impl JournalWriter {
             || self.folder.files.iter().any(|file| file.must_keep);
         let commands = limiter.act_changes();
         self.pending.last = last;
-        Self { commands, needs_round, is_partial: false, ..self }
+        Self { commands, needs_round, is_partial: false, loaded, ..self }
     }
 
     /// The size of the files, and of all that this process has written.
@@ -287,6 +291,14 @@ impl JournalWriter {
         self.adopt_files().inspect_err(|_| self.folder.close())
     }
 
+    /// Whether this process has loaded or written a file with frames of these `times`.
+    fn has_frames(&self, times: &RangeInclusive<u64>) -> bool {
+        let own = self.pending.first_ns.zip(self.pending.last);
+        let mut loaded = self.loaded.iter().filter(|it| it.start() == times.start());
+        loaded.any(|it| it.contains(times.end()))
+            || own.is_some_and(|(ns, last)| ns <= *times.start() && *times.end() <= last.journal_ns)
+    }
+
     /// Decides which of the files in a folder that has just been opened a round may replace.
     fn adopt_files(&mut self) -> io::Result<()> {
         let unloaded = || {
@@ -303,6 +315,13 @@ impl JournalWriter {
                 _ => {}
             }
             let (mut whole_bytes, mut is_foreign) = (0, false);
+            let times = times_of(frames(&bytes).map(|(_, _, head)| head));
+            if self.is_taking_over {
+                self.loaded.extend(times);
+            } else {
+                // A copy of the folder has the same identity, and may have gone its own way.
+                is_foreign = times.is_some_and(|it| !self.has_frames(&it));
+            }
             for (_, length, head) in frames(&bytes) {
                 // All members share a secret, so only the folder's id shows that the limiter has this.
                 is_foreign |= head.identity != self.pending.identity;

@@ -1,6 +1,7 @@
-//! Keeps a process from taking over if it could not join the cluster of the previous one.
+//! Keeps a process from taking over if it could not store its usage, or join the cluster of the
+//! previous one.
 //!
-//! It cannot try, because the previous process still has the peer port. So it compares what the
+//! It cannot try to join, because the previous process still has the peer port. So it compares what the
 //! peers will.
 
 use member::Settings;
@@ -10,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::Inheritance;
 use crate::credentials;
 use crate::node::Node;
+use crate::storage::StorageStart;
+
+const REMEDY: &str = "if you mean that, stop and start the node";
 
 /// What the peers of the previous process have accepted.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,12 +31,27 @@ impl AcceptedMember {
     }
 }
 
-/// Fails if the peers of the `previous` process would refuse `node`, which has `settings`.
+/// Fails if `node`, with its settings as a `member` and its `storage`, is worse than `previous`.
 pub(crate) fn check_fitness(
     previous: &Inheritance,
     node: &Node,
-    settings: &Settings,
+    member: Option<&Settings>,
+    storage: Option<&StorageStart>,
 ) -> Result<(), String> {
+    if let Some(storage) = storage.filter(|_| !previous.has_storage_fault) {
+        storage.check_access()?;
+    }
+    match member {
+        Some(settings) => check_member(previous, node, settings),
+        None if previous.accepted.is_some() => {
+            Err(format!("it would leave its cluster, because the file lacks [cluster]; {REMEDY}"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Fails if the peers of the `previous` process would refuse `node`.
+fn check_member(previous: &Inheritance, node: &Node, settings: &Settings) -> Result<(), String> {
     let credentials = Credentials::load(&settings.tls).map_err(|error| error.to_string())?;
     if previous.members.is_some_and(|members| members > 1) {
         credentials::check(settings, &credentials)?;
@@ -43,14 +62,12 @@ pub(crate) fn check_fitness(
     let accepted = TlsTrust { authorities: authorities.clone(), chain: chain.clone() };
     let why = if *cluster != settings.cluster {
         format!("its cluster is `{}`, and theirs is `{cluster}`", settings.cluster)
-    } else if !(accepted.trusts(credentials.trust()) && credentials.trust().trusts(&accepted)) {
+    } else if !accepted.is_mutual(credentials.trust()) {
         format!("`{}` has another authority than theirs", settings.tls.ca.display())
     } else if previous.fingerprint != node.limiter().fingerprint() {
         "it has another cluster secret".to_owned()
     } else {
         return Ok(());
     };
-    Err(format!(
-        "the peers would refuse it, because {why}; if you mean that, stop and start the node"
-    ))
+    Err(format!("the peers would refuse it, because {why}; {REMEDY}"))
 }

@@ -7,7 +7,7 @@
 //! | `successor` | the old process's side |
 //! | `predecessor` | the new process's side |
 //! | `launch` | how the old process starts the new one |
-//! | `fitness` | whether the new one could join the cluster |
+//! | `fitness` | whether the new one would be worse |
 //! | `channel` | their messages |
 //! | `supervisor` | systemd and containers |
 //!

@@ -1,10 +1,12 @@
 //! Keeps the supervisor from mistaking the end of the old process for the end of the node.
 
+use std::fs::{self, File};
+use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::{fs, io};
 
-use rustix::process::{Pid, getppid, getsid};
+use rustix::io::Errno;
+use rustix::process::{Pid, getppid, test_kill_process};
 
 use crate::environment;
 
@@ -26,30 +28,41 @@ pub(crate) fn check_supervisor(is_service: bool) -> io::Result<()> {
         "systemd would stop the new process with the old one; add `NotifyAccess=main` to the \
          unit, and use `systemctl restart` this time"
     } else if !is_service && is_wrapped() {
-        "systemd would stop the new process with the script that started the old one; let the \
-         script `exec` rlnode, and use `systemctl restart` this time"
+        "systemd would stop the new process with the old one, which it has not started itself; \
+         start rlnode directly or by `exec`, and use `systemctl restart` this time"
     } else {
         return Ok(());
     };
     Err(io::Error::other(why))
 }
 
-/// Whether only shells stand between this process and the main one of its service. The service then
-/// ends with this process. A terminal of a service has a session of its own.
+/// Whether the service ends with this process, although systemd has started another one. That has
+/// either left this one behind, or only waits for it.
 fn is_wrapped() -> bool {
     let main = environment::text(environment::SERVICE_PROCESS).and_then(|id| id.parse().ok());
-    let main = main.and_then(Pid::from_raw).filter(|main| getsid(None) == Ok(*main));
-    let mut ancestors = std::iter::successors(getppid(), |id| parent_of_shell(*id));
-    main.is_some_and(|main| ancestors.any(|id| id == main))
+    // A service may also be a terminal, whose shell outlives its commands.
+    let Some(main) = main.and_then(Pid::from_raw).filter(|_| File::open("/dev/tty").is_err())
+    else {
+        return false;
+    };
+    let mut ancestors = std::iter::successors(getppid(), |id| parent_of_wrapper(*id));
+    test_kill_process(main) == Err(Errno::SRCH) || ancestors.any(|id| id == main)
 }
 
-/// Returns `None` unless the process `id` is a shell.
-fn parent_of_shell(id: Pid) -> Option<Pid> {
-    let id = id.as_raw_nonzero();
-    let program = fs::read_link(format!("/proc/{id}/exe")).ok()?;
-    let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?;
-    Pid::from_raw(parent).filter(|_| program.to_string_lossy().ends_with("sh"))
+/// Returns `None` unless the process `id` is a shell, or has only one child, as `flock` and `su` do.
+fn parent_of_wrapper(id: Pid) -> Option<Pid> {
+    let read =
+        |name: &str| fs::read_to_string(format!("/proc/{}/{name}", id.as_raw_nonzero())).ok();
+    let status = read("status")?;
+    let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+    let children = read(&format!("task/{}/children", id.as_raw_nonzero())).unwrap_or_default();
+    let only_waits = field("Threads:")? == "1" && children.split_whitespace().count() <= 1;
+    Pid::from_raw(field("PPid:")?.parse().ok()?).filter(|_| only_waits || is_shell(id))
+}
+
+fn is_shell(id: Pid) -> bool {
+    let program = fs::read_link(format!("/proc/{}/exe", id.as_raw_nonzero()));
+    program.is_ok_and(|it| it.to_string_lossy().ends_with("sh"))
 }
 
 /// Tells systemd that the node listens, which a unit of `Type=notify` waits for.

@@ -100,8 +100,8 @@ fn build(
             .map_err(ServerError::Audit)?;
     }
     let node = Node::new(name, addresses, engine, config.show_keys).with_audit(audit);
-    if let Some((previous, settings)) = inheritance.zip(member) {
-        let fitness = check_fitness(&previous, &node, &settings);
+    if let Some(previous) = inheritance {
+        let fitness = check_fitness(&previous, &node, member.as_ref(), storage.as_ref());
         fitness.map_err(|why| ServerError::Handover(io::Error::other(why)))?;
     }
     node.set_admin(admin);

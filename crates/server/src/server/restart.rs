@@ -16,6 +16,7 @@ use crate::clock;
 use crate::handover::{RestartReply, Successor, supervisor};
 use crate::node::DEFAULT_MAX_WAIT;
 use crate::parked::{ParkedConnection, Parking};
+use crate::storage::Storage;
 
 /// How long the switch waits for requests in progress. Later ones still get their answer from this
 /// process. All clients wait meanwhile, so this is far below their timeouts.
@@ -41,6 +42,7 @@ impl RunningServer {
         let node = Arc::clone(&self.node);
         let prepare = async {
             supervisor::check_supervisor(self.launcher.is_service)?;
+            node.storage().map_or(Ok(()), Storage::check_loaded)?;
             Successor::prepare(&node, &self.bound.sockets, self.identity, &self.launcher).await
         };
         let prepared = tokio::select! {

@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use persist::journal::{JournalDisk, JournalFolder};
 use rustix::fs::{Access, access};
@@ -14,7 +15,12 @@ const FOLDER_MODE: u32 = 0o700;
 
 /// The storage folder at `path`.
 pub(super) fn folder_at(path: &Path) -> JournalFolder {
-    JournalFolder::new(HostDisk { path: path.to_owned(), directory: None, file: None })
+    JournalFolder::new(HostDisk {
+        path: path.to_owned(),
+        directory: None,
+        file: None,
+        modified: None,
+    })
 }
 
 #[derive(Debug)]
@@ -24,9 +30,15 @@ struct HostDisk {
     directory: Option<File>,
     /// The file that was created last, with its name.
     file: Option<(String, File)>,
+    /// When this process last changed that file.
+    modified: Option<SystemTime>,
 }
 
 impl HostDisk {
+    fn read_modified(&self) -> Option<SystemTime> {
+        self.file.as_ref().and_then(|(_, file)| file.metadata().ok()?.modified().ok())
+    }
+
     fn sync_directory(&self) -> io::Result<()> {
         self.directory.as_ref().expect("the folder is locked").sync_all()
     }
@@ -38,7 +50,7 @@ impl JournalDisk for HostDisk {
     }
 
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>> {
-        (self.directory, self.file) = (None, None);
+        (self.directory, self.file, self.modified) = (None, None, None);
         DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(&self.path)?;
         let directory = File::open(&self.path)?;
         directory.try_lock().map_err(|error| match error {
@@ -64,9 +76,11 @@ impl JournalDisk for HostDisk {
     fn has_lost(&self, files: &[(String, u64)]) -> bool {
         let is_whole = |(name, bytes): &(String, u64)| {
             let open = self.file.as_ref().filter(|(own, _)| own == name).map(|(_, file)| file);
-            size_at(&self.path.join(name), open).is_some_and(|size| size >= *bytes)
+            size_at(&self.path.join(name), open).is_some_and(|size| size == *bytes)
         };
-        size_at(&self.path, self.directory.as_ref()).is_none() || !files.iter().all(is_whole)
+        size_at(&self.path, self.directory.as_ref()).is_none()
+            || !files.iter().all(is_whole)
+            || self.read_modified() != self.modified
     }
 
     fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {
@@ -79,16 +93,19 @@ impl JournalDisk for HostDisk {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(FILE_MODE);
         self.file = Some((name.to_owned(), options.open(self.path.join(name))?));
+        self.modified = self.read_modified();
         Ok(())
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (_, file) = self.file.as_ref().expect("a file was created");
-        if let Err(error) = file.write_all_at(bytes, offset).and_then(|()| file.sync_data()) {
+        let written = file.write_all_at(bytes, offset).and_then(|()| file.sync_data());
+        if written.is_err() {
             // If this fails too, the next attempt overwrites the partial frame.
             let _ = file.set_len(offset);
-            return Err(error);
         }
+        self.modified = self.read_modified();
+        written?;
         if offset == 0 { self.sync_directory() } else { Ok(()) }
     }
 
@@ -100,6 +117,12 @@ impl JournalDisk for HostDisk {
         };
         self.sync_directory().and(retired)
     }
+}
+
+/// Creates the folder at `path` if it is missing, and fails unless this user may use it.
+pub(super) fn check_access(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)?;
+    Ok(access(path, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?)
 }
 
 /// The size of what a start would find at `path`. `None` if it could not read that, or if that is

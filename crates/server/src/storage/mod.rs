@@ -30,6 +30,8 @@ use crate::{clock, environment};
 const THREAD_NAME: &str = "rlnode-storage";
 /// A crash loses this interval, and the time that one step takes.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The remedy for a folder with usage that the node has not loaded.
+const LOAD_OR_MOVE: &str = "stop and start the node to load that, or move those files away to keep the usage since its start";
 
 /// The state and the counters of the storage since the node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +75,14 @@ impl StorageStart {
     /// A start that gets its usage from the previous process instead of the files.
     pub(crate) fn inherit(path: PathBuf) -> Self {
         Self { path, index: None }
+    }
+
+    /// Fails if the node could not write to the folder. It does not need the lock.
+    pub(crate) fn check_access(&self) -> Result<(), String> {
+        let path = self.path.display();
+        disk::check_access(&self.path).map_err(|error| {
+            format!("usage cannot be stored in `{path}`: {error}; correct `dir` in [storage]")
+        })
     }
 
     /// The identity in the files, if they have any.
@@ -124,6 +134,12 @@ impl Storage {
     /// Returns a copy of the current status.
     pub fn status(&self) -> StorageStatus {
         self.status.lock().clone()
+    }
+
+    /// Fails while the folder has usage that only a new start can load.
+    pub(crate) fn check_loaded(&self) -> io::Result<()> {
+        let error = self.status().error.filter(|it| it.ends_with(LOAD_OR_MOVE));
+        error.map_or(Ok(()), |it| Err(io::Error::other(it)))
     }
 
     /// Starts the thread that writes the usage of `node`, if the node has storage.
@@ -190,10 +206,7 @@ fn record_failure(status: &mut StorageStatus, path: &Path, error: &io::Error) {
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             "let the node's user read and write it"
         }
-        ErrorKind::AlreadyExists => {
-            "stop and start the node to load that, or move those files away to keep the usage since \
-             its start"
-        }
+        ErrorKind::AlreadyExists => LOAD_OR_MOVE,
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => "make room",
         _ => "fix that, or set `dir` in [storage] to another folder",
     };
