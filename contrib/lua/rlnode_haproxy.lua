@@ -8,7 +8,8 @@
 --         txn.rlnode.endpoint  the endpoint (default: method and path)
 --         txn.rlnode.paths     "as-sent" turns path normalisation off
 --         txn.rlnode.cost      the cost in requests (default: 1)
---         txn.rlnode.path_ignores  the attribute `path-ignores`
+--         txn.rlnode.ip, .path_ignores
+--                              the attributes `ip` and `path-ignores`
 -- Writes  txn.rlnode.verdict   "allowed", "denied", or "silent" if there is no decision
 --         txn.rlnode.limit, .remaining, .reset, .state, .policy, .retry_after
 --                              the values of the response headers, if any
@@ -112,7 +113,7 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
         key = key and key ~= "" and key or rlnode.EMPTY_KEY,
         endpoint = endpoint,
         cost = cost and tonumber(cost),
-        attributes = { ["path-ignores"] = txn:get_var("txn.rlnode.path_ignores") },
+        attributes = { ip = txn:get_var("txn.rlnode.ip"), ["path-ignores"] = txn:get_var("txn.rlnode.path_ignores") },
     })
     if not answer then
         -- An oversized request must not bypass the limit.

@@ -184,7 +184,9 @@ fn assert_search_override(nginx: &Nginx) {
     let statuses = ["/search?q=%2F", "/search", "/SEARCH", "/search/"]
         .map(|path| connection.request("POST", path, &[], &body).status);
     assert_eq!(statuses, [200, 200, 429, 429]);
-    assert_eq!(connection.request("POST", "/%2Fsearch", &[], b"").status, 400);
+    for path in ["/%2Fsearch", "/search/%2e./x"] {
+        assert_eq!(nginx.connection().request("POST", path, &[], b"").status, 400);
+    }
 }
 
 /// Requests pass while the node is suspended or dead. This test uses TCP.
@@ -274,7 +276,9 @@ fn one_path_has_one_limit_however_it_is_spelled() {
     let Some(program) = installed() else { return };
     let limit = "[[limit]]\nname = \"login\"\nendpoint = \"GET /login\"\nrate = \"10/h\"\n";
     let node = Node::start(&Config::new(limit));
-    let nginx = Nginx::start(&program, &nginx_conf(FailureMode::Open, &node.http().to_string()));
+    // Without the rule that refuses some of the spellings, the node sees them all.
+    let conf = nginx_conf(FailureMode::Open, &node.http().to_string());
+    let nginx = Nginx::start(&program, &conf.replace("if ($request_uri", "# "));
     let mut connection = nginx.connection();
     for (path, left) in LOGIN.into_iter().zip((0..10).rev()) {
         let response = connection.get(path);

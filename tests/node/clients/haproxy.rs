@@ -117,3 +117,16 @@ fn haproxy_waits_for_distant_peers() {
     let conf = replaced(&conf, &[(".sock 300", ".sock auto"), ("(txn.rlnode.key) src", large)]);
     assert_large_cost_passes(&haproxy(&program, port, &conf));
 }
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn haproxy_limits_an_address_under_every_spelling() {
+    let Some(program) = installed("haproxy") else { return };
+    let limits = "[[limit]]\nname = 'ip'\nendpoint = 'GET /a:b'\nkey = '{ip}'\nrate = '1/h'\n";
+    let (node, application, port) =
+        (Node::start(&Config::new(limits)), Application::start(), free_port());
+    let proxy = haproxy(&program, port, &conf("closed", "", port, &node, &application));
+    let statuses = [("GET", "/a:b"), ("GET", "/a%3Ab"), ("get", "/a:b")]
+        .map(|(method, path)| proxy.connection().request(method, path, &[], b"").status);
+    assert_eq!(statuses, [200, 429, 429]);
+}

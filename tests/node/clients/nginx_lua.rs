@@ -142,7 +142,8 @@ fn one_path_has_one_limit_however_it_is_spelled() {
     let limit = "[[limit]]\nname = \"login\"\nendpoint = \"GET /login\"\nrate = \"10/h\"\n";
     let ((fixture, address), application) = (fixture(&Config::new(limit)), Application::start());
     let (_node, port) = (fixture.start(), free_port());
-    let conf = recipe(OPEN, port, address, &application);
+    // Without the rule that refuses some of the spellings, the client sees them all.
+    let conf = replaced(&recipe(OPEN, port, address, &application), &[("if ($request_uri", "# ")]);
     let proxy = nginx(&program, port, &conf);
     let mut connection = proxy.connection();
     for (path, left) in LOGIN.into_iter().zip((0..10).rev()) {

@@ -161,22 +161,19 @@ pub(super) fn assert_limits(proxy: &Proxy, application: &Application) {
         }
     }
     assert_eq!(application.take_request_count(), 5);
-    assert_search_override(proxy);
+    assert_search_override(proxy, false);
 }
 
 /// Asserts that the node gets the method and any spelling of the path, and the application the body.
 #[track_caller]
-pub(super) fn assert_search_override(proxy: &Proxy) {
+pub(super) fn assert_search_override(proxy: &Proxy, resolves_dots: bool) {
     let body = vec![b'x'; 100_000];
     let spellings = [
         "/search?q=1",
         "//search",
         "/search",
         "/%73earch",
-        "/./search",
-        "/a/../search",
         "/%73earch?",
-        "/a//%2e%2E/search",
         "/search?/../x",
         "http://localhost/search",
         "/SEARCH",
@@ -186,7 +183,10 @@ pub(super) fn assert_search_override(proxy: &Proxy) {
     let post = |path| proxy.connection().request("POST", path, &[], &body).status;
     let statuses = spellings.map(post);
     let (passed, denied) = statuses.split_at(2);
-    assert_eq!((passed, denied), (&[200; 2][..], &[429; 11][..]), "{}", proxy.log.text());
+    assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", proxy.log.text());
+    for path in ["/./search", "/a/../search", "/a//%2e%2E/search", "/search/x/.."] {
+        assert_eq!(post(path), if resolves_dots { 429 } else { 400 }, "{path}");
+    }
     for path in ["/%2Fsearch", "/a%2f..%2fsearch"] {
         assert_eq!(proxy.connection().request("POST", path, &[], b"").status, 400, "{path}");
     }

@@ -83,7 +83,7 @@ fn assert_recipe(fallback: &str, statuses: [usize; 3]) {
     assert_eq!(denial.header("RateLimit"), Some(format!("\"per-key\";r=0;t={wait}").as_str()));
     assert_eq!(denial.header("RateLimit-Policy"), Some("\"per-key\";q=5;w=3600"));
     assert_eq!(denial.json()["status"], 429);
-    assert_search_override(&proxy);
+    assert_search_override(&proxy, true);
     assert_outage(&proxy, &fixture, node, [statuses; 2]);
     assert_eq!(proxy.flood(1).1.status, if fallback == OPEN { 200 } else { 503 }, "no node runs");
 }
