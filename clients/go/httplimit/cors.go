@@ -25,12 +25,14 @@ const (
 // A crossOriginCall is what a preflight asks about, and what the request after it does.
 type crossOriginCall struct {
 	origin, host, path, method string
+	// headers are those that a preflight asks about. Applications often answer with just these.
+	headers string
 }
 
 func crossOriginCallOf(r *http.Request) (call crossOriginCall, preflight bool) {
 	call = crossOriginCall{origin: r.Header.Get("Origin"), host: r.Host, path: r.URL.Path, method: r.Method}
 	if preflight = isPreflight(r); preflight {
-		call.method = r.Header.Get(requestMethod)
+		call.method, call.headers = r.Header.Get(requestMethod), r.Header.Get("Access-Control-Request-Headers")
 	}
 	return call, preflight
 }
@@ -52,8 +54,13 @@ type preflightAnswer struct {
 
 // remember keeps an answer that allows an origin. Any other answer ends the earlier one.
 func (m *preflightMemory) remember(call crossOriginCall, status int, header http.Header, now time.Time) {
+	// The request after the preflight does not repeat its list of headers.
+	if request := call; request.headers != "" {
+		request.headers = ""
+		m.remember(request, status, header, now)
+	}
 	kept := make(http.Header)
-	size := len(call.origin) + len(call.host) + len(call.path) + len(call.method)
+	size := len(call.origin) + len(call.host) + len(call.path) + len(call.method) + len(call.headers)
 	for name, values := range header {
 		if name = http.CanonicalHeaderKey(name); name == "Vary" || strings.HasPrefix(name, "Access-Control-") {
 			for _, value := range values {

@@ -19,7 +19,9 @@ export function keepAddresses(): void {
 export function addressOf(request: { ip: string | undefined; socket: Socket }): string | undefined {
   if (request.ip) return withoutPort(request.ip);
   const { server } = request.socket as { server?: Server };
-  return typeof server?.address() === "object" ? LOST_ADDRESS : undefined;
+  // An HTTP/2 stream that has ended no longer knows its server.
+  const isLost = server ? typeof server.address() === "object" : request.socket.destroyed;
+  return isLost ? LOST_ADDRESS : undefined;
 }
 
 /** Some proxies forward the caller's port, which differs for each connection. */

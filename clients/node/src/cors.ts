@@ -7,6 +7,8 @@ import type { Headers, Refusal } from "./responses.js";
 /** What a preflight asks about, or what the request after it does. */
 export interface CrossOriginCall {
   key: string;
+  /** The headers that a preflight asks about. Applications often answer with just these. */
+  headers: string;
   isPreflight: boolean;
 }
 
@@ -23,7 +25,8 @@ export function crossOriginCall(
   const asked = method === "OPTIONS" ? (headers["access-control-request-method"] ?? "") : "";
   const host = headers.host ?? headers[":authority"];
   const key = JSON.stringify([headers.origin, host, path, asked === "" ? method : asked]);
-  return { key, isPreflight: asked !== "" };
+  const named = asked === "" ? "" : (headers["access-control-request-headers"] ?? "");
+  return { key, headers: named, isPreflight: asked !== "" };
 }
 
 export class PreflightMemory {
@@ -33,16 +36,20 @@ export class PreflightMemory {
   remember(call: CrossOriginCall, status: number, own: OwnHeaders, nowMs: number): void {
     const kept = Object.entries(own).filter(([name]) => /^access-control-|^vary$/.test(name));
     const headers = Object.fromEntries(kept.map(([name, value]) => [name, String(value)]));
-    const bytes = call.key.length + JSON.stringify(headers).length;
-    this.#answers.delete(call.key);
-    if (status < 200 || status > 299 || !(ORIGIN in headers) || bytes > ANSWER_BYTES_MAX) return;
-    if (this.#answers.size >= ANSWERS_MAX) this.#answers.clear();
-    this.#answers.set(call.key, { untilMs: nowMs + KEPT_MS, headers });
+    const bytes = call.key.length + call.headers.length + JSON.stringify(headers).length;
+    const isKept = status >= 200 && status <= 299 && ORIGIN in headers && bytes <= ANSWER_BYTES_MAX;
+    // The request after the preflight does not repeat its list of headers.
+    for (const key of [call.key + call.headers, call.key]) {
+      this.#answers.delete(key);
+      if (!isKept) continue;
+      if (this.#answers.size >= ANSWERS_MAX) this.#answers.clear();
+      this.#answers.set(key, { untilMs: nowMs + KEPT_MS, headers });
+    }
   }
 
   /** If the application has allowed `call`, repeats that answer or lets the page read `refusal`. */
   adapt(call: CrossOriginCall, refusal: Refusal, nowMs: number): Refusal {
-    const answer = this.#answers.get(call.key);
+    const answer = this.#answers.get(call.key + call.headers);
     if (answer === undefined || nowMs >= answer.untilMs) return refusal;
     if (call.isPreflight) return { status: 204, headers: answer.headers };
     const allowed = Object.entries(answer.headers).filter(([name]) => REPEATED.includes(name));

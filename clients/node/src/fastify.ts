@@ -40,8 +40,9 @@ export const rateLimit: FastifyPluginCallback<RateLimitOptions> = (app, options,
 
   // With a callback, the handler runs only after `next`, however long a denial takes to send.
   const hook = (request: FastifyRequest, reply: FastifyReply, next: (error?: Error) => void) => {
+    const target = targetOf(request.url);
     gate
-      .rule(request, targetOf(request.url))
+      .rule(request, target, ...withEmptyParameters(target, request.params))
       .then(({ answer, headers, refusal, handleResponse }) => {
         request.rlnode = answer;
         reply.headers(headers);
@@ -80,6 +81,12 @@ function routerView(config: FastifyInstance["initialConfig"]): {
     return ignoresCase ? path.toLowerCase() : path;
   };
   return { targetOf, ignoresCase };
+}
+
+/** The router takes an empty segment for a parameter, but the normal form would drop it. */
+function withEmptyParameters(target: string, params: unknown): string[] {
+  const isFilled = target !== "/" && Object.values(params ?? {}).includes("");
+  return isFilled ? [target.replace(/(?<!^https?:)\/(?=\/|$)/gi, "/-")] : [];
 }
 
 function decodeIfValid(text: string): string {

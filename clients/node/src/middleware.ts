@@ -89,10 +89,10 @@ export class Gate<Request extends HttpRequest> {
 
   /**
    * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the
-   * router compares it. Rejects if the node rejects the check, or if an option's function fails or
-   * returns an invalid value.
+   * router compares it, and `others` are further readings. Rejects if the node rejects the check, or
+   * if an option's function fails or returns an invalid value.
    */
-  async rule(request: Request, target: string): Promise<Ruling> {
+  async rule(request: Request, target: string, ...others: string[]): Promise<Ruling> {
     if (await this.#options.skip?.(request)) return { headers: {} };
     const call = crossOriginCall(request.method, request.headers, target);
     const refuse = (plain: Refusal) => {
@@ -102,7 +102,7 @@ export class Gate<Request extends HttpRequest> {
     const [client, earlier] = [this.#client, passed.get(request) ?? []];
     let checks: Check[], answer: Answer;
     try {
-      checks = await this.#checksOf(request, target, call?.isPreflight ?? false);
+      checks = await this.#checksOf(request, [target, ...others], call?.isPreflight ?? false);
       const same = earlier.find(
         (it) => it.client === client && isDeepStrictEqual(it.checks, checks),
       );
@@ -125,12 +125,13 @@ export class Gate<Request extends HttpRequest> {
   }
 
   /** Returns a check for each reading of the path. */
-  async #checksOf(request: Request, target: string, isPreflight: boolean): Promise<Check[]> {
+  async #checksOf(request: Request, targets: string[], isPreflight: boolean): Promise<Check[]> {
     const [options, ip] = [this.#options, addressOf(request)];
     let key = options.key && (await keyOf(options.key, request));
     if (isEmpty(key) && ip && (options.key === undefined || isPreflight)) key = addressKey(ip);
     const own = await options.endpoint?.(request);
-    const endpoints = own == null ? routedEndpoints(request.method, target) : [own];
+    const endpoints =
+      own == null ? targets.flatMap((it) => routedEndpoints(request.method, it)) : [own];
     const attributes = { ...(ip ? { ip } : {}), ...(await options.attributes?.(request)) };
     const hasRoom = Object.keys(attributes).length < ATTRIBUTES_MAX;
     const shared = {

@@ -6,7 +6,7 @@ import { ANSWERS_MAX, KEPT_MS, PreflightMemory } from "../src/cors.js";
 
 const ALLOWED = { "access-control-allow-origin": "*", "set-cookie": "secret" };
 const DENIAL = { status: 429, headers: {} };
-const preflight = (key: string) => ({ key, isPreflight: true });
+const preflight = (key: string) => ({ key, headers: "", isPreflight: true });
 
 test("repeats only the CORS headers of an approval, and not for ever", () => {
   const memory = new PreflightMemory();

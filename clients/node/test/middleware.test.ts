@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type IncomingMessage, request, type RequestOptions, type Server } from "node:http";
+import { connect } from "node:http2";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
@@ -342,4 +343,21 @@ test("fastify: keeps case by default, and can check after it has read the body",
     node.checks.map(({ key, endpoint }) => [key, endpoint]),
     [["alice", "POST /Login"]],
   );
+});
+
+test("fastify: a caller that cancels its HTTP/2 stream still has an address", async (t) => {
+  const node = await FakeNode.start(t);
+  const app = Fastify({ http2: true });
+  t.after(() => app.close());
+  app.addHook("onRequest", async ({ raw }) => {
+    session.destroy();
+    await new Promise((resolve) => raw.stream.once("close", resolve));
+  });
+  const client = new Client({ address: node.address, timeoutMs: 30_000 });
+  await app.register(forFastify.rateLimit, { client });
+  const ran = new Promise((resolve) => app.get("/", resolve));
+  const session = connect(await app.listen({ host: "127.0.0.1", port: 0 }));
+  session.request({ ":path": "/" }).on("error", () => undefined);
+  await ran;
+  assert.equal(node.checks[0]?.key, "0.0.0.0");
 });

@@ -23,6 +23,8 @@ class CrossOriginCall(NamedTuple):
     host: str
     path: str
     method: str
+    headers: str = ""
+    """Those that a preflight asks about. Applications often answer with just these."""
 
 
 class PreflightMemory:
@@ -36,11 +38,13 @@ class PreflightMemory:
         named = [(name.lower(), value) for name, value in headers]
         kept = [it for it in named if it[0].startswith("access-control-") or it[0] == "vary"]
         size = sum(map(len, call)) + sum(len(name) + len(value) for name, value in kept)
-        self._answers.pop(call, None)
-        if status // 100 == 2 and _ORIGIN in dict(kept) and size <= ANSWER_BYTES_MAX:
-            if len(self._answers) >= ANSWERS_MAX:
-                self._answers.clear()
-            self._answers[call] = (now_s + KEPT_S, kept)
+        # The request after the preflight does not repeat its list of headers.
+        for key in (call, call._replace(headers="")):
+            self._answers.pop(key, None)
+            if status // 100 == 2 and _ORIGIN in dict(kept) and size <= ANSWER_BYTES_MAX:
+                if len(self._answers) >= ANSWERS_MAX:
+                    self._answers.clear()
+                self._answers[key] = (now_s + KEPT_S, kept)
 
     def replay(self, call: CrossOriginCall, now_s: float) -> Refusal | None:
         """The earlier answer to the preflight of `call`."""

@@ -47,7 +47,9 @@ class HttpRequest:
         if not (origin := header("origin")):
             return cls(method, paths, ip, None, False)
         asked = header("access-control-request-method") if method == "OPTIONS" else ""
-        call = CrossOriginCall(origin, header("host"), paths[-1].decode("latin-1"), asked or method)
+        headers = header("access-control-request-headers") if asked else ""
+        path = paths[-1].decode("latin-1")
+        call = CrossOriginCall(origin, header("host"), path, asked or method, headers)
         return cls(method, paths, ip, call, bool(asked))
 
     def to_checks(self, given: dict[str, Any]) -> list[Check]:
@@ -55,11 +57,14 @@ class HttpRequest:
         key = given.get("key")
         if not key and self.ip and ("key" not in given or self.is_preflight):
             key = _network(self.ip)
-        attributes = {**({"ip": self.ip} if self.ip else {}), **given.get("attributes", {})}
+        attributes = {**({"ip": self.ip} if self.ip else {}), **dict(given.get("attributes", {}))}
         if "endpoint" in given:
             endpoints = [given["endpoint"]]
         else:
             endpoints = [routed_endpoint(self.method, path) for path in self.paths]
+            # A line break alone can also be the value of a parameter.
+            lone = [it for it in self.paths if it.endswith(b"/\n")]
+            endpoints += [routed_endpoint(self.method, path) + "%0A" for path in lone]
         cost = given.get("cost", 1)
         return [
             Check(

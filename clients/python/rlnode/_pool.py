@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import select
 import socket
+import threading
 import time
 from collections import deque
 from contextlib import suppress
@@ -29,12 +30,10 @@ class Pool:
         self.pid = os.getpid()
         # `append` and `pop` of a deque are atomic.
         self._idle: dict[Route, deque[Channel]] = {route: deque() for route in core.routes}
-        # The connections on which a grant may still arrive, and until when.
-        self._abandoned: deque[tuple[Channel, Exchange, float]] = deque()
+        # One for each thread that awaits a late grant. Beyond those, a grant expires by itself.
+        self._watchers = threading.Semaphore(IDLE_MAX)
 
     def run(self, steps: Steps[_T]) -> _T:
-        if self._abandoned:
-            self._release_late_grants(keeps_waiting=True)
         try:
             exchange = next(steps)
             while True:
@@ -52,7 +51,6 @@ class Pool:
             time.sleep(pause_s)
 
     def close(self) -> None:
-        self._release_late_grants(keeps_waiting=False)
         for idle in self._idle.values():
             while channel := _take(idle):
                 channel.socket.close()
@@ -82,33 +80,27 @@ class Pool:
         finally:
             if isinstance(reply, bytes) and len(idle) < IDLE_MAX:
                 idle.append(channel)
-            elif reply in (None, "timed_out") and exchange.undo and len(self._abandoned) < IDLE_MAX:
-                self._abandoned.append((channel, exchange, time.monotonic() + LATE_S_MAX))
-            else:
+            elif not (reply in (None, "timed_out") and self._watch(channel, exchange)):
                 channel.socket.close()
 
-    def _release_late_grants(self, *, keeps_waiting: bool) -> None:
-        for _ in range(len(self._abandoned)):
-            if not (entry := _take(self._abandoned)):
-                return
-            channel, exchange, until = entry
-            # A forked child must not read its parent's replies.
-            is_pending = self.pid == os.getpid() and _try_undo(channel, exchange)
-            if is_pending and keeps_waiting and time.monotonic() < until:
-                self._abandoned.appendleft(entry)
-            else:
-                channel.socket.close()
+    def _watch(self, channel: Channel, exchange: Exchange) -> bool:
+        """Hands the connection to a thread that releases a late grant. Returns whether it has."""
+        if not (undo := exchange.undo) or not self._watchers.acquire(blocking=False):
+            return False
 
+        def release_late_grant() -> None:
+            with channel.socket, suppress(OSError, MalformedError):
+                reply = _receive(channel, exchange.frame_id, time.monotonic() + LATE_S_MAX)
+                if isinstance(reply, bytes) and (release := undo(reply)):
+                    channel.socket.send(release)
+            self._watchers.release()
 
-def _try_undo(channel: Channel, exchange: Exchange) -> bool:
-    """Releases what a late reply has granted. Returns whether the reply is yet to come."""
-    try:
-        reply = _receive(channel, exchange.frame_id, 0)
-        if isinstance(reply, bytes) and exchange.undo and (release := exchange.undo(reply)):
-            channel.socket.send(release)
-    except (OSError, MalformedError):
-        return False
-    return reply == "timed_out"
+        try:
+            threading.Thread(target=release_late_grant, name="rlnode", daemon=True).start()
+        except RuntimeError:
+            self._watchers.release()
+            return False
+        return True
 
 
 def _take(shared: deque[_T]) -> _T | None:

@@ -25,6 +25,7 @@ _From = Callable[[Scope], _T | Awaitable[_T]]
 
 _RESPONSE_STARTS = ("http.response.start", "websocket.accept", "websocket.http.response.start")
 _LOST_ADDRESS = "0.0.0.0"
+_LAYERS_MAX = 32
 
 
 class RateLimitMiddleware:
@@ -132,8 +133,13 @@ def _read(scope: Scope, prefix: str | None) -> HttpRequest:
 
 def _own_prefix(app: App) -> str | None:
     """Middleware around an application runs before that has told the scope its prefix."""
-    if isinstance(root_path := getattr(app, "root_path", None), str):
-        return root_path
+    layer: object = app
+    # By convention, each middleware keeps the next layer in `app`.
+    for _ in range(_LAYERS_MAX):
+        if isinstance(root_path := getattr(layer, "root_path", None), str):
+            return root_path
+        if (layer := getattr(layer, "app", None)) is None:
+            break
     django = sys.modules.get("django.conf")
     return django.settings.FORCE_SCRIPT_NAME if django and django.settings.configured else None
 

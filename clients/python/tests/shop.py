@@ -104,6 +104,10 @@ def flask_shop(_: bool) -> Any:
 
 
 def limit_asgi(app: asgi.App) -> asgi.App:
+    from starlette.middleware.gzip import GZipMiddleware
+
+    # This layer stands between the middleware and the application's own prefix.
+    app = GZipMiddleware(app)
     options: dict[str, Any] = {"client": AsyncClient(timeout_s=10), "key_header": "X-Api-Key"}
     once = asgi.RateLimitMiddleware(app, **options, skip=lambda it: it["path"] == "/runs")
     twice = asgi.RateLimitMiddleware(once, **options, skip=lambda it: it["path"] != "/twice")

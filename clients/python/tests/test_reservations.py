@@ -320,7 +320,8 @@ def test_grant_after_the_timeout_is_released(node: FakeNode, is_blocking: bool) 
         assert client.reserve("a").answer.silence == "timed_out"
         may_answer.set()
         for _ in range(100 * PATIENCE_S):
-            if client.peek("a") and RELEASE in ops(node):
+            # Only the calls of this test run the event loop.
+            if (is_blocking or client.peek("a")) and RELEASE in ops(node):
                 break
             threading.Event().wait(0.01)
         client.close() if is_blocking else client.aclose()

@@ -51,7 +51,7 @@ impl LimitBackend {
         &self,
         [first, second]: [Request<'_>; 2],
     ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        let (Some(one), Some(other)) = (self.peek(&first).await, self.peek(&second).await) else {
+        let (Some(one), Some(other)) = (self.peek(&first).await?, self.peek(&second).await?) else {
             return self.decide(&first).await;
         };
         if meets_all_of(&one, &other) {
@@ -66,13 +66,17 @@ impl LimitBackend {
         self.decide(&second).await
     }
 
-    async fn peek(&self, request: &Request<'_>) -> Option<Answer> {
+    /// Returns `None` without a node's answer. A caller must not shed a reading by its length.
+    async fn peek(&self, request: &Request<'_>) -> Result<Option<Answer>, NoDecision> {
         let peek = request.clone().with_op(Op::Peek);
         let answer = match self {
-            Self::Node(client, _) => client.peek(&peek).await.ok()?,
-            _ => self.decide(&peek).await.ok()?.0,
+            Self::Node(client, _) => client.peek(&peek).await.map_err(NoDecision::from),
+            _ => self.decide(&peek).await.map(|(answer, _)| answer),
         };
-        (answer.source == Source::Node).then_some(answer)
+        match answer {
+            Err(NoDecision::TooLarge) => Err(NoDecision::TooLarge),
+            answer => Ok(answer.ok().filter(|it| it.source == Source::Node)),
+        }
     }
 
     /// Returns the answer, and the values of the `RateLimit` headers.

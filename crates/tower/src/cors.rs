@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -24,6 +24,8 @@ const EXPOSED: &str = "Retry-After, RateLimit, RateLimit-Policy, X-RateLimit-Lim
 pub(crate) struct CrossOriginCall {
     /// The origin, the host, the path and the method. None of them can have a line break.
     key: Vec<u8>,
+    /// The headers that a preflight asks about. Applications often answer with just those.
+    headers: Vec<u8>,
     pub(crate) is_preflight: bool,
 }
 
@@ -37,7 +39,14 @@ impl CrossOriginCall {
         let host = header(HOST).or(uri.authority().map(|it| it.as_str().as_bytes()));
         let method = asked.unwrap_or(request.method.as_str().as_bytes());
         let key = [origin, host.unwrap_or_default(), uri.path().as_bytes(), method].join(&b'\n');
-        Some(Self { key, is_preflight: asked.is_some() })
+        let headers =
+            asked.and(header(ACCESS_CONTROL_REQUEST_HEADERS)).unwrap_or_default().to_vec();
+        Some(Self { key, headers, is_preflight: asked.is_some() })
+    }
+
+    fn key_with_headers(&self) -> Vec<u8> {
+        let line_break: &[u8] = if self.headers.is_empty() { b"" } else { b"\n" };
+        [&self.key[..], line_break, &self.headers].concat()
     }
 }
 
@@ -57,12 +66,15 @@ impl PreflightMemory {
         let is_approval =
             answer.status().is_success() && headers.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN);
         let mut answers = self.0.lock();
-        answers.remove(&call.key);
-        if is_approval && call.key.len() + bytes <= ANSWER_BYTES_MAX {
-            if answers.len() >= ANSWERS_MAX {
-                answers.clear();
+        // The request after the preflight does not repeat its list of headers.
+        for key in [call.key_with_headers(), call.key] {
+            answers.remove(&key);
+            if is_approval && key.len() + bytes <= ANSWER_BYTES_MAX {
+                if answers.len() >= ANSWERS_MAX {
+                    answers.clear();
+                }
+                answers.insert(key, (headers.clone(), now_ns.saturating_add(KEPT_NS)));
             }
-            answers.insert(call.key, (headers, now_ns.saturating_add(KEPT_NS)));
         }
     }
 
@@ -73,8 +85,12 @@ impl PreflightMemory {
         call: &CrossOriginCall,
         mut refusal: Response<B>,
     ) -> Response<B> {
-        let answer =
-            self.0.lock().get(&call.key).filter(|(_, until_ns)| now_ns < *until_ns).cloned();
+        let answer = self
+            .0
+            .lock()
+            .get(&call.key_with_headers())
+            .filter(|(_, until_ns)| now_ns < *until_ns)
+            .cloned();
         let Some((approved, _)) = answer else { return refusal };
         if call.is_preflight {
             let mut replay = Response::new(B::from(String::new()));
@@ -96,7 +112,7 @@ mod tests {
     use super::*;
 
     fn preflight(key: &str) -> CrossOriginCall {
-        CrossOriginCall { key: key.into(), is_preflight: true }
+        CrossOriginCall { key: key.into(), headers: Vec::new(), is_preflight: true }
     }
 
     fn answer(status: u16) -> Response<()> {

@@ -63,7 +63,15 @@ const SPELLINGS: [(&str, &str, &[&str]); 5] = [
     (
         "GET /users/{id}",
         "GET /users/7",
-        &["/users/a%2Fb", "/users/a%40b", "/users/%2F", "/Users/7/", "/users/a%2F..%2F..%2Fb"],
+        &[
+            "/users/a%2Fb",
+            "/users/a%40b",
+            "/users/%2F",
+            "/Users/7/",
+            "/users/",
+            "/users/%0A",
+            "/users/a%2F..%2F..%2Fb",
+        ],
     ),
     (
         "GET /Files/a:b/*",
@@ -176,14 +184,18 @@ fn no_spelling_escapes_its_limit(shop: &Shop) {
             assert_ne!(shop.status(&request, pattern), 200, "{request}");
         }
     }
-    let runs = shop.runs_of(|| {
-        let mut head = HttpConnection::tcp(shop.address).expect("the shop listens");
-        let headers = [("X-Api-Key", "GET /users/{id}"), ("Connection", "close")];
-        head.send(&request_bytes("HEAD", "/users/7", &headers, b"")).expect("the shop reads");
-        // The body that the head announces never comes.
-        drop(head.receive());
-    });
-    assert_eq!(runs, 0, "HEAD");
+    // Of this path, only the decoded reading fits into a frame.
+    let long = format!("/users/a{}b", "%2F".repeat(21_830));
+    for (method, target) in [("HEAD", "/users/7"), ("GET", &long)] {
+        let runs = shop.runs_of(|| {
+            let mut caller = HttpConnection::tcp(shop.address).expect("the shop listens");
+            let headers = [("X-Api-Key", "GET /users/{id}"), ("Connection", "close")];
+            // A server may hang up on a long path, and the body that a head announces never comes.
+            drop(caller.send(&request_bytes(method, target, &headers, b"")));
+            drop(caller.receive());
+        });
+        assert_eq!(runs, 0, "{method}");
+    }
 }
 
 fn a_request_counts_once(shop: &Shop, node: &Node) {
@@ -205,6 +217,13 @@ fn browsers_behind_one_address_are_served(shop: &Shop) {
         assert_eq!(preflight.header("Access-Control-Allow-Headers"), Some("x-api-key"));
         assert_eq!(shop.status("GET /api", &format!("customer-{customer}")), 200);
     }
+    let asked = [
+        ORIGIN,
+        ("Access-Control-Request-Method", "GET"),
+        ("Access-Control-Request-Headers", "x-other"),
+        ("X-Forwarded-For", "192.0.2.1"),
+    ];
+    assert_eq!(shop.send("OPTIONS /api", &asked).status, 429, "no answer is known for that header");
     let calls = [(); LIMIT + 1].map(|()| shop.send("GET /api", &[ORIGIN, ("X-Api-Key", "busy")]));
     let [.., denial] = &calls;
     assert_eq!(
