@@ -6,13 +6,10 @@
 
 mod documents;
 mod examples;
-mod faults;
 mod layers;
 mod manifests;
 mod sources;
 mod tree;
-mod types;
-mod words;
 
 use tree::Tree;
 

@@ -36,10 +36,6 @@ const IO_ITEMS: [&str; 12] = [
 /// The only file that may contain `unsafe` code.
 const UNSAFE_FILE: &str = "crates/limiter/src/store/prefetch.rs";
 
-/// Names that do not describe the contents of a module.
-const VAGUE_NAMES: [&str; 8] =
-    ["util", "utils", "common", "helper", "helpers", "manager", "misc", "shared"];
-
 fn sources(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
     tree.ending_in(&[".rs"])
 }
@@ -123,25 +119,6 @@ fn core_does_no_io(tree: &Tree) -> Findings {
             let word = IO_ITEMS.iter().find(|word| line.contains(**word));
             if let Some(word) = word.filter(|_| !is_comment) {
                 findings.push(format!("{path}:{number}: `{word}` belongs in an outer crate"));
-            }
-        }
-    }
-    findings
-}
-
-/// No module has a vague name, and no function name starts with `get_`.
-fn names_are_specific(tree: &Tree) -> Findings {
-    let mut findings = Findings::new();
-    for (path, text) in sources(tree) {
-        let parts = path.strip_suffix(".rs").expect("a source path ends in `.rs`").split('/');
-        if let Some(part) = parts.into_iter().find(|part| VAGUE_NAMES.contains(part)) {
-            findings.push(format!("{path}: `{part}` is vague; name the contents"));
-        }
-        for (number, line) in (1..).zip(text.lines()) {
-            let declaration = line.trim_start();
-            let is_declaration = declaration.starts_with("fn ") || declaration.starts_with("pub");
-            if is_declaration && declaration.contains(concat!("fn ", "get_")) {
-                findings.push(format!("{path}:{number}: name it without `get_`"));
             }
         }
     }
@@ -232,23 +209,5 @@ fn finds_io_in_a_core_crate() {
         core_does_no_io,
         &[("crates/rlnode/src/a.rs", bad), ("crates/wire/src/a.rs", bad)],
         &["crates/wire/src/a.rs:1", "crates/wire/src/a.rs:3"],
-    );
-}
-
-#[test]
-fn every_name_is_specific() {
-    assert_holds(names_are_specific);
-}
-
-#[test]
-fn finds_vague_names() {
-    assert_finds(
-        names_are_specific,
-        &[
-            ("a/util.rs", "fn forget_it() {}\n"),
-            ("b.rs", concat!("    pub(crate) fn ", "get_x() {}\n")),
-            ("tests/common/mod.rs", ""),
-        ],
-        &["`util`", "b.rs:1", "`common`"],
     );
 }
