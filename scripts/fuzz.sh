@@ -59,12 +59,14 @@ mkdir -p "$artifacts"
 fuzz() {
     local target=$1 binary=$CARGO_TARGET_DIR/$host/release/$1
     local corpus=$PWD/corpus/$target finds=$scratch/$target log=$scratch/$target.log
-    mkdir -p "$corpus" "$finds"
+    local packed=$scratch/$target.packed
+    mkdir -p "$corpus" "$finds" "$packed"
+    [[ ! -f $corpus.tar.gz ]] || tar --extract --file "$corpus.tar.gz" --directory "$packed" || return
     # libFuzzer writes new inputs to the first folder. A frame can have 65,507 bytes, but short
     # inputs find more in the same time, and other tests cover the bounds.
     if ! "$binary" -max_total_time="$seconds" -max_len=8192 -timeout=10 -rss_limit_mb=2048 \
         -artifact_prefix="$artifacts/$target-" -print_final_stats=1 \
-        "$finds" "$corpus" >"$log" 2>&1; then
+        "$finds" "$corpus" "$packed" >"$log" 2>&1; then
         cat "$log"
         local file
         file=$(sed -n 's/^.*Test unit written to //p' "$log" | tail -n 1)
@@ -73,9 +75,12 @@ fuzz() {
         return 1
     fi
     echo "fuzz: $target: $(grep -Eo 'Done [0-9]+ runs in [0-9]+ second' "$log" | tail -n 1)(s)," \
-        "from $(find "$corpus" -type f | wc -l) seeds"
+        "from $(find "$corpus" "$packed" -type f | wc -l) seeds"
     if $keep; then
-        "$binary" -merge=1 "$corpus" "$finds" 2>&1 | grep -E '^MERGE-OUTER: [0-9]+ new files'
+        "$binary" -merge=1 "$packed" "$finds" 2>&1 | grep -E '^MERGE-OUTER: [0-9]+ new files' || return
+        # The same inputs give the same bytes.
+        tar --create --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=go-w \
+            --directory "$packed" . | gzip --no-name >"$corpus.tar.gz"
     fi
 }
 
