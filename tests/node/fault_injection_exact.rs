@@ -20,8 +20,8 @@ const HEARTBEATS: Duration = Duration::from_millis(400);
 const UNIT_MS: u64 = 36_000;
 /// One node's share of 100 units when none of three nodes has demand: a third, rounded up.
 const SHARE: usize = 34;
-/// The share of the only node with known demand: 0.2 / 3 + 0.8 of the level.
-const EARNED_SHARE: u64 = 87;
+/// No node has more than half of the burst in flight, whatever share it has earned.
+const IN_FLIGHT_MAX: u64 = 50;
 /// How far drift correction may lower a level after partial replication: 4 % of the burst
 /// (docs/simulation.md). It never raises a level.
 const DRIFT_CORRECTION_MAX: u64 = 4;
@@ -146,7 +146,7 @@ fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
         let known = [&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, key));
         process::report(&format!("{passed} passed; {known:?} of 100 are left after the crash"));
         let exact = 100 - u64::try_from(passed).expect("few units");
-        let most = (exact + EARNED_SHARE).min(100);
+        let most = (exact + IN_FLIGHT_MAX).min(100);
         assert!(exact < 100 && known.iter().all(|left| (exact..=most).contains(left)), "{exact}");
     }
     wait_until("no check is deferred", HEARTBEATS * 5, || {

@@ -135,10 +135,10 @@ mod tests {
         assert!(find(Some(Path::new("/bin/true"))).is_err());
     }
 
-    /// CI must not skip a test, because the notice would go unread.
-    #[expect(clippy::disallowed_methods, reason = "the test must know whether it runs in CI")]
-    fn is_in_ci() -> bool {
-        std::env::var_os("CI").is_some_and(|value| !value.is_empty())
+    /// Our CI must not skip a test, because the notice would go unread.
+    #[expect(clippy::disallowed_methods, reason = "the test must know whether it may skip")]
+    fn must_run_all() -> bool {
+        std::env::var_os("RLNODE_TEST_ALL").is_some_and(|value| !value.is_empty())
     }
 
     /// Plays the node on one connection. It admits the first key and denies all others.
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn nginx_checks_every_page_except_the_plain_one() {
         if find(None).is_err() {
-            assert!(!is_in_ci(), "nginx is not installed, and in CI it must be");
+            assert!(!must_run_all(), "nginx is not installed, and RLNODE_TEST_ALL forbids skipping");
             let left_out = "\n*** LEFT OUT *** the nginx of the bench: nginx is not installed\n";
             let _ = writeln!(std::io::stderr(), "{left_out}");
             return;

@@ -139,14 +139,14 @@ pub(crate) fn report(what: &str) {
 }
 
 /// Reports a skipped test, or part of one. It writes to standard error directly, because the
-/// harness hides the output of passing tests. In CI a skip would go unnoticed, so it panics there.
+/// harness hides the output of passing tests. Our CI would not notice that, so it forbids skips.
 #[track_caller]
 pub(crate) fn skip(what: &str) {
-    assert!(!is_in_ci(), "tests must not be skipped in CI: {what}");
+    assert!(!must_run_all(), "RLNODE_TEST_ALL forbids skipping: {what}");
     let _ = writeln!(std::io::stderr(), "\n*** LEFT OUT *** {what}\n");
 }
 
-#[expect(clippy::disallowed_methods, reason = "the tests read `CI` only here")]
-fn is_in_ci() -> bool {
-    std::env::var_os("CI").is_some_and(|value| !value.is_empty())
+#[expect(clippy::disallowed_methods, reason = "the tests read this variable only here")]
+fn must_run_all() -> bool {
+    std::env::var_os("RLNODE_TEST_ALL").is_some_and(|value| !value.is_empty())
 }
