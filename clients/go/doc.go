@@ -10,6 +10,6 @@
 // [Client.Reserve] serves calls whose cost is known only afterwards. The package
 // [rlnode/httplimit] has middleware for net/http.
 //
-// docs/clients.md describes the behaviour that the clients of all languages share, and
-// docs/protocol.md specifies the frames.
+// docs/connect/clients.md describes the behaviour that the clients of all languages share, and
+// docs/reference/protocol.md specifies the frames.
 package rlnode

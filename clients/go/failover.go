@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// This file chooses the node for a frame, as docs/clients.md specifies under "Fail-over".
+// This file chooses the node for a frame, as docs/connect/clients.md specifies under "Fail-over".
 
 // A route is one address of a client.
 type route struct {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file has the numbers of docs/protocol.md.
+// This file has the numbers of docs/reference/protocol.md.
 
 var le = binary.LittleEndian
 

@@ -1,4 +1,4 @@
--- Encodes checks and decodes replies in version 1 of the binary protocol (docs/protocol.md), one check per frame.
+-- Encodes checks and decodes replies in version 1 of the binary protocol (docs/reference/protocol.md), one check per frame.
 --
 -- Runs on Lua 5.1 to 5.4 and LuaJIT. It does no I/O, because nginx and HAProxy each have their own socket API.
 -- On a Lua without integers, values above 2^53 lose precision.
@@ -84,7 +84,7 @@ local function normal_segment(segment)
 end
 
 -- Normalises a path, with an optional word before it: `POST //%6cogin?x=1` becomes `POST /login`. Other endpoints stay
--- unchanged. The result must equal the node's own normal form (docs/http.md#paths).
+-- unchanged. The result must equal the node's own normal form (docs/reference/http.md#paths).
 function rlnode.normal(endpoint)
     local word, target = endpoint:match("^([^ /]+ )(.*)$")
     if not word then
@@ -223,7 +223,7 @@ end
 -- Decodes a reply into the table below. Returns nil and an error message if the frame has no decision.
 --
 -- allowed      whether the request may proceed
--- reason       a reason from docs/protocol.md, or nil if this module does not know its code
+-- reason       a reason from docs/reference/protocol.md, or nil if this module does not know its code
 -- limit_name   the deciding limit, or empty if none matched
 -- limit, remaining, reset_at_s (Unix time), reset_after_s, retry_after_s
 --              times are rounded up to seconds; nil means "no value" or "never"

@@ -1,5 +1,5 @@
 -- An HAProxy action that sends a check over the node's unix socket and stores the decision in variables.
--- See docs/recipes/haproxy.md.
+-- See docs/connect/recipes/haproxy.md.
 --
 -- Usage: `http-request lua.rlnode ADDRESS TIMEOUT_MS`, with an address such as `unix@/run/rlnode/rlnode.sock`.
 -- The timeout `auto` is 20 ms, which the node extends while it waits for its peers.

@@ -1,5 +1,5 @@
 -- An nginx client for the access phase. It checks each request over UDP and returns 429 on a denial. It can count
--- locally while the node does not respond. See docs/recipes/nginx-lua.md.
+-- locally while the node does not respond. See docs/connect/recipes/nginx-lua.md.
 
 local rlnode = require("rlnode")
 

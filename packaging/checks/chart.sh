@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The Helm chart. This script plays the kubelet and the cluster's DNS: it runs the image with the
 # rendered arguments, variables and volumes, each pod in a network namespace of its own.
-manual=$PWD/docs/kubernetes.md
+manual=$PWD/docs/operate/kubernetes.md
 # shellcheck source=packaging/checks/lib.sh
 source "${BASH_SOURCE[0]%/*}/lib.sh"
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The tarball, with the commands of the README and docs/install.md.
+# The tarball, with the commands of the README and docs/guide/install.md.
 # shellcheck source=packaging/checks/lib.sh
 source "${BASH_SOURCE[0]%/*}/lib.sh"
 

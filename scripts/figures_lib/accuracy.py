@@ -191,7 +191,7 @@ SECTIONS = [
         "Other limiters",
         """Each limiter gets the same requests on ten nodes, with the limit and cells of
         [Overshoot](#overshoot). A static split gives each node a tenth of the limit,
-        and Redis is one central server. [rateguard](../bench/rateguard/README.md)
+        and Redis is one central server. [rateguard](../../bench/rateguard/README.md)
         gives each node its own burst by design, which counts as overshoot here.""",
         [row.command(WITH_OTHERS) for row in LIMITER_ROWS],
         by_limiter,

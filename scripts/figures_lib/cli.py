@@ -1,4 +1,4 @@
-"""Measures rlnode and writes docs/figures.md.
+"""Measures rlnode and writes docs/internals/figures.md.
 
 Needs release binaries, redis-server, nginx, valgrind, npm and a quiet Linux machine.
 All sections take about 35 minutes. A section without stored results keeps its text.
@@ -24,8 +24,8 @@ SECTIONS = [
     *build.SECTIONS,
 ]
 INTRODUCTION = """`scripts/figures` generates this page; do not edit it.
-[bench/README.md](../bench/README.md) explains the methods and their limits, and the
-[glossary](glossary.md) defines the terms. All processes share one machine, so no figure
+[bench/README.md](../../bench/README.md) explains the methods and their limits, and the
+[glossary](../reference/glossary.md) defines the terms. All processes share one machine, so no figure
 includes a real network. A dash marks a case that the script does not measure."""
 
 
@@ -48,7 +48,7 @@ def parse_arguments() -> argparse.Namespace:
     for flag, default, meaning in (
         ("--binaries", "target/release", "folder of rlnode and the benchmarks"),
         ("--results", "target/figures", "folder of the raw results"),
-        ("--output", "docs/figures.md", "page to write"),
+        ("--output", "docs/internals/figures.md", "page to write"),
         ("--rateguard", "bench/rateguard/target/release/rateguard-node", "optional"),
     ):
         parser.add_argument(

@@ -142,9 +142,9 @@ def clients(reader: Reader) -> Iterator[str]:
 SECTIONS = [
     Section(
         "Clients",
-        f"""One caller checks 10,000 keys with each [client](clients.md) and with a
+        f"""One caller checks 10,000 keys with each [client](../connect/clients.md) and with a
         Redis client of the same language, on the same CPU as the servers. It waits for
-        each answer and verifies it. Redis runs a token bucket [script](../{SCRIPT}),
+        each answer and verifies it. Redis runs a token bucket [script](../../{SCRIPT}),
         and takes a batch as a pipeline. redis-py uses hiredis. Go has no Redis row,
         because its module has no dependencies. The cases of a language take turns, and
         figures are medians of {ROUNDS} rounds of {SECONDS} s.""",

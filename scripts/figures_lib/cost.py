@@ -138,7 +138,7 @@ SECTIONS = [
         """rlnode's limiter, governor 0.10.4 and rateguard 0.7.4 take turns in one
         process, without sockets. Times are nanoseconds per check and thread, and a
         member's include its sync rounds. Ratios are medians of the ratios within
-        rounds. [bench/README.md](../bench/README.md#core) defines the variants.""",
+        rounds. [bench/README.md](../../bench/README.md#core) defines the variants.""",
         [CORE, INSTRUCTIONS],
         core,
         programs=["rlbench", "rlbench-core"],

@@ -68,7 +68,7 @@ SECTIONS = [
         up to 50 ms and four round trips, except in the last table. Needless denials
         are in % of the checks of keys that never exceed their limit. Batches, hot
         buckets and CPU are means per node. A run does not count if it saturates the
-        machine. [bench/README.md](../bench/README.md#fleet) has the method.""",
+        machine. [bench/README.md](../../bench/README.md#fleet) has the method.""",
         COMMANDS,
         fleet,
     )

@@ -88,7 +88,7 @@ SECTIONS = [
         "Attacks",
         f"""The simulator searches for the worst overshoot without failures
         (*undisturbed*) and with up to four (*disturbed*), and
-        [finds.txt](../{FINDS}) stores the results. A cell shows *% of the burst, for
+        [finds.txt](../../{FINDS}) stores the results. A cell shows *% of the burst, for
         bursts of 100 or more; units, for smaller bursts*. A finite search gives only
         lower bounds, and the searches for 32 and 50 nodes were very short.""",
         [],

@@ -1,4 +1,4 @@
-//! Runs the examples in docs/cookbook.md, docs/algorithms.md and docs/pacing.md.
+//! Runs the examples in docs/guide/cookbook.md, docs/guide/algorithms.md and docs/guide/pacing.md.
 //!
 //! Each example has a configuration and a table of calls. The real limiter decides the calls, on a
 //! virtual clock that the table sets.
@@ -16,9 +16,9 @@ use server::config;
 
 use recipe::{Recipe, Row, recipes};
 
-const COOKBOOK: &str = include_str!("../../docs/cookbook.md");
-const ALGORITHMS: &str = include_str!("../../docs/algorithms.md");
-const PACING: &str = include_str!("../../docs/pacing.md");
+const COOKBOOK: &str = include_str!("../../docs/guide/cookbook.md");
+const ALGORITHMS: &str = include_str!("../../docs/guide/algorithms.md");
+const PACING: &str = include_str!("../../docs/guide/pacing.md");
 /// The monotonic time at which a recipe starts. Any value but 0 works.
 const START_NS: u64 = 1_000_000_000_000;
 /// Guards against a parser or an edit that silently drops recipes.

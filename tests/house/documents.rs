@@ -1,4 +1,4 @@
-//! Rules for documents: links resolve, the README lists every page, and no work is marked
+//! Rules for documents: links resolve, the index lists every page, and no work is marked
 //! unfinished.
 
 use crate::tree::Tree;
@@ -49,13 +49,14 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// The README links to every page of the manual.
+/// The index links to every page of the manual. The recipes have their own.
 fn pages_are_indexed(tree: &Tree) -> Findings {
-    let readme = tree.text("README.md").expect("the repository has a README");
-    let is_page = |path: &str| path.strip_prefix("docs/").is_some_and(|name| !name.contains('/'));
-    tree.ending_in(&[".md"])
-        .filter(|(path, _)| is_page(path) && !links(readme).any(|link| link == *path))
-        .map(|(path, _)| format!("README.md: link to `{path}`"))
+    let index = tree.text("docs/README.md").expect("the manual has an index");
+    let pages = tree.ending_in(&[".md"]).filter_map(|(path, _)| path.strip_prefix("docs/"));
+    pages
+        .filter(|page| page.matches('/').count() < 2 && *page != "README.md")
+        .filter(|page| !links(index).any(|link| link == *page))
+        .map(|page| format!("docs/README.md: link to `{page}`"))
         .collect()
 }
 
@@ -114,14 +115,14 @@ fn finds_broken_links() {
 }
 
 #[test]
-fn the_readme_lists_every_page() {
+fn the_index_lists_every_page() {
     assert_holds(pages_are_indexed);
 }
 
 #[test]
-fn finds_a_page_that_the_readme_does_not_list() {
-    let files = [("README.md", "[a](docs/a.md)"), ("docs/a.md", ""), ("docs/b.md", "")];
-    assert_finds(pages_are_indexed, &files, &["`docs/b.md`"]);
+fn finds_a_page_that_the_index_does_not_list() {
+    let files = [("docs/README.md", "[a](x/a.md)"), ("docs/x/a.md", ""), ("docs/x/b.md", "")];
+    assert_finds(pages_are_indexed, &files, &["`x/b.md`"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// The page whose programs are all copies of examples.
-const MIDDLEWARE_PAGE: &str = "docs/middleware.md";
+const MIDDLEWARE_PAGE: &str = "docs/connect/middleware.md";
 
 /// The programs in the `examples` folder of a crate or client, with their texts.
 fn examples(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {

@@ -260,3 +260,16 @@ fn logs_can_be_json_and_quiet() {
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.stderr.contains("`no=such=level`"), "{}", ended.stderr);
 }
+
+#[test]
+fn the_reference_lists_every_command() {
+    let reference = include_str!("../../docs/reference/cli.md");
+    let help = run(&["--help"]).stdout;
+    let (_, list) = help.split_once("Commands:\n").expect("a list of commands");
+    let lines = list.lines().take_while(|line| !line.is_empty());
+    let names: Vec<_> = lines.filter_map(|line| line[2..].split(' ').next()).collect();
+    assert!(names.contains(&"check"), "{help}");
+    for name in names.into_iter().filter(|name| !["", "help"].contains(name)) {
+        assert!(reference.contains(&format!("`rlnode {name}")), "{name}");
+    }
+}

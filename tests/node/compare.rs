@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::support::{Ended, run, run_in};
 
 /// The manual of the command.
-const MANUAL: &str = include_str!("../../docs/algorithms.md");
+const MANUAL: &str = include_str!("../../docs/tools/compare.md");
 
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
@@ -51,7 +51,7 @@ fn window_edge_shows_the_admissions_of_each_algorithm() {
         assert_eq!(of_it[0][1..6].join(" "), figures, "{name}:\n{text}");
     }
     assert_eq!(printed(&[]), text, "`window-edge` is the default");
-    assert!(MANUAL.contains(&text), "docs/algorithms.md shows something else:\n{text}");
+    assert!(MANUAL.contains(&text), "docs/tools/compare.md shows something else:\n{text}");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn assert_documented(value: &Value) {
             for (name, value) in fields {
                 assert!(
                     MANUAL.contains(&format!("`{name}`")),
-                    "`{name}` is not in docs/algorithms.md"
+                    "`{name}` is not in docs/tools/compare.md"
                 );
                 assert_documented(value);
             }

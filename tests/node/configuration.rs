@@ -327,8 +327,11 @@ fn files_flags_and_operator_commands_accept_the_same_rates() {
 #[test]
 fn the_manual_spells_each_rate_and_limit_in_one_way() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folders = ["", "docs", "docs/recipes", "examples"].map(|it| fs::read_dir(root.join(it)));
-    let entries = folders.into_iter().flat_map(|folder| folder.expect("a folder"));
+    let parts =
+        ["guide", "connect", "connect/recipes", "operate", "reference", "tools", "internals"];
+    let manual = parts.map(|part| root.join("docs").join(part));
+    let folders = manual.into_iter().chain([root.to_owned(), root.join("examples")]);
+    let entries = folders.flat_map(|folder| fs::read_dir(folder).expect("a folder"));
     let is_duration = |text: &str| {
         let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
         unit != text && ["ms", "s", "m", "h", "d"].contains(&unit)

@@ -23,7 +23,7 @@ const SHARE: usize = 34;
 /// No node has more than half of the burst in flight, whatever share it has earned.
 const IN_FLIGHT_MAX: u64 = 50;
 /// How far drift correction may lower a level after partial replication: 4 % of the burst
-/// (docs/simulation.md). It never raises a level.
+/// (docs/internals/simulation.md). It never raises a level.
 const DRIFT_CORRECTION_MAX: u64 = 4;
 
 /// Starts three nodes behind a relay, and spends 40 of the 100 units of `alice`.

@@ -24,7 +24,8 @@ const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const UNITS: u64 = 1_000;
 /// The new keys of each algorithm in a round.
 const KEYS: usize = 20;
-/// A kill may lose what the node has answered within this time. `docs/storage.md` states it.
+/// A kill may lose what the node has answered within this time. `docs/operate/storage.md` states
+/// it.
 const LOSS_MAX: Duration = Duration::from_secs(3);
 
 #[test]

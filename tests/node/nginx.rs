@@ -1,4 +1,4 @@
-//! Runs the configuration from `docs/recipes/nginx.md` in real nginx.
+//! Runs the configuration from `docs/connect/recipes/nginx.md` in real nginx.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::support::log::Log;
 use crate::support::process::Background;
 use crate::support::{Config, Fixture, HttpConnection, Node, Stopwatch, process, wait_until};
 
-const RECIPE: &str = include_str!("../../docs/recipes/nginx.md");
+const RECIPE: &str = include_str!("../../docs/connect/recipes/nginx.md");
 /// The usual install locations.
 const PROGRAMS: [&str; 3] = ["/usr/sbin/nginx", "/usr/local/sbin/nginx", "/usr/bin/nginx"];
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20

@@ -1,4 +1,5 @@
-//! Tests the frame protocol with bytes built by hand from `docs/protocol.md`, without our codec.
+//! Tests the frame protocol with bytes built by hand from `docs/reference/protocol.md`, without our
+//! codec.
 
 use std::collections::HashMap;
 use std::fs;
@@ -9,7 +10,7 @@ use std::process::Command;
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Listener, Node, NodeClient, process};
 
-const MANUAL: &str = include_str!("../../docs/protocol.md");
+const MANUAL: &str = include_str!("../../docs/reference/protocol.md");
 
 /// The limit of the manual's example.
 fn node_of_the_manual() -> Node {

@@ -39,7 +39,7 @@ fn certificates_and_the_authority_are_replaced_under_load_without_a_split_or_a_d
         nodes.iter().for_each(reload);
         assert_eq!((days_left(&nodes[0]), days_left(&nodes[2]), read("a.key")), (700, 700, key));
 
-        // A new authority with the old secret, as in docs/procedures.md.
+        // A new authority with the old secret, as in docs/operate/procedures.md.
         let (old_authority, old_key) = (read("ca.pem"), read("ca.key"));
         fleet.run_cert(&["cert", "init", "--force"]);
         let (new_authority, new_key) = (read("ca.pem"), read("ca.key"));

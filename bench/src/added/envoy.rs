@@ -1,5 +1,5 @@
-//! Runs Envoy on one thread with the configuration from `docs/envoy.md`. A second listener of the
-//! same Envoy plays the application.
+//! Runs Envoy on one thread with the configuration from `docs/connect/envoy.md`. A second listener
+//! of the same Envoy plays the application.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN, replaced};
 use crate::error::BenchError;
 use crate::process::{Folder, Process, free_tcp_port, ports};
 
-const PAGE: &str = include_str!("../../../docs/envoy.md");
+const PAGE: &str = include_str!("../../../docs/connect/envoy.md");
 /// The documented addresses of Envoy, the application and the node.
 const PAGE_FRONT: &str = "{ address: 127.0.0.1, port_value: 10000 }";
 const PAGE_APPLICATION: &str = "{ address: 127.0.0.1, port_value: 8080 }";
@@ -75,7 +75,8 @@ fn conf(
 ) -> Result<String, BenchError> {
     let fence = "```yaml\n# envoy.yaml\n";
     let block = PAGE.split_once(fence).and_then(|(_, rest)| rest.split("```").next());
-    let block = block.ok_or_else(|| BenchError::new("docs/envoy.md has no configuration"))?;
+    let block =
+        block.ok_or_else(|| BenchError::new("docs/connect/envoy.md has no configuration"))?;
     let socket = |at: SocketAddr| format!("{{ address: {}, port_value: {} }}", at.ip(), at.port());
     let plain = format!(
         "              - match: {{ path: \"/{PLAIN}\" }}\n                route: {{ cluster: application }}\n"

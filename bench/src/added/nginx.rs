@@ -1,5 +1,5 @@
 //! Runs nginx as a single process that serves static files, with the configuration from
-//! `docs/recipes/nginx.md`.
+//! `docs/connect/recipes/nginx.md`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::driver::ServerAddress;
 use crate::error::BenchError;
 use crate::process::{Folder, Process, free_tcp_port};
 
-const RECIPE: &str = include_str!("../../../docs/recipes/nginx.md");
+const RECIPE: &str = include_str!("../../../docs/connect/recipes/nginx.md");
 /// Packages install nginx in directories that may be missing from `PATH`.
 const PROGRAMS: [&str; 3] = ["nginx", "/usr/sbin/nginx", "/usr/local/sbin/nginx"];
 /// The node's address in the recipe.
@@ -163,7 +163,10 @@ mod tests {
     #[test]
     fn nginx_checks_every_page_except_the_plain_one() {
         if find(None).is_err() {
-            assert!(!must_run_all(), "nginx is not installed, and RLNODE_TEST_ALL forbids skipping");
+            assert!(
+                !must_run_all(),
+                "nginx is not installed, and RLNODE_TEST_ALL forbids skipping"
+            );
             let left_out = "\n*** LEFT OUT *** the nginx of the bench: nginx is not installed\n";
             let _ = writeln!(std::io::stderr(), "{left_out}");
             return;

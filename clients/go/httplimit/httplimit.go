@@ -4,7 +4,8 @@
 //	http.ListenAndServe(":3000", limit(mux))
 //
 // The middleware sends one check for each request, answers denials itself, and adds rate limit
-// headers. docs/middleware.md has the rules that it shares with the middleware of other languages.
+// headers. docs/connect/middleware.md has the rules that it shares with the middleware of other
+// languages.
 package httplimit
 
 import (

@@ -1,4 +1,4 @@
-// Parses the addresses of nodes (docs/clients.md). This module opens no sockets.
+// Parses the addresses of nodes (docs/connect/clients.md). This module opens no sockets.
 
 import { isIPv4, isIPv6 } from "node:net";
 

@@ -1,5 +1,5 @@
-// Remembers the application's answers to preflights (docs/middleware.md#browsers). The caller passes
-// in the time.
+// Remembers the application's answers to preflights (docs/connect/middleware.md#browsers). The
+// caller passes in the time.
 
 import type { IncomingHttpHeaders } from "node:http";
 import type { Headers, Refusal } from "./responses.js";

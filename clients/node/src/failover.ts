@@ -1,5 +1,5 @@
-// Chooses the address for each frame, and backs off from silent ones (docs/clients.md). This module
-// owns no socket or clock.
+// Chooses the address for each frame, and backs off from silent ones (docs/connect/clients.md).
+// This module owns no socket or clock.
 
 import type { Reply } from "./reply.js";
 import { type EncodedCheck, encodeCheck } from "./request.js";

@@ -1,4 +1,5 @@
-// What the express middleware and the fastify plugin share: the rules of docs/middleware.md.
+// What the express middleware and the fastify plugin share: the rules of
+// docs/connect/middleware.md.
 
 import assert from "node:assert";
 import type { IncomingHttpHeaders } from "node:http";

@@ -1,4 +1,4 @@
-// Gives all spellings of a path one endpoint (docs/http.md#paths).
+// Gives all spellings of a path one endpoint (docs/reference/http.md#paths).
 
 import { UnfitRequestError } from "./types.js";
 

@@ -1,4 +1,4 @@
-// Decodes reply and error frames (docs/protocol.md). This module does no I/O.
+// Decodes reply and error frames (docs/reference/protocol.md). This module does no I/O.
 
 import { FRAME_BYTES_MAX, HEADER_BYTES, MAGIC, NOTICE_BYTES, VERSION } from "./request.js";
 import {
@@ -93,7 +93,7 @@ export function frameError({ code, versions }: Reply & { kind: "error" }): Check
   const meaning =
     code === ERROR_VERSION
       ? `use a client for version ${versions.join(" to ")} of the protocol`
-      : "look it up in docs/protocol.md";
+      : "look it up in docs/reference/protocol.md";
   return new CheckError(
     "rejected",
     `the node rejected the frame with error \`${code}\`: ${meaning}`,

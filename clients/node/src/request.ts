@@ -1,4 +1,5 @@
-// Validates checks and encodes request frames (docs/protocol.md). This module does no I/O.
+// Validates checks and encodes request frames (docs/reference/protocol.md). This module does no
+// I/O.
 
 import {
   type Bytes,

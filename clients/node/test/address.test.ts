@@ -1,4 +1,4 @@
-// The spellings of addresses in docs/clients.md. These tests open no socket.
+// The spellings of addresses in docs/connect/clients.md. These tests open no socket.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

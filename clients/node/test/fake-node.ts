@@ -1,4 +1,4 @@
-// A scripted node on a real socket. It has its own codec, written from docs/protocol.md.
+// A scripted node on a real socket. It has its own codec, written from docs/reference/protocol.md.
 
 import { createSocket } from "node:dgram";
 import { once } from "node:events";

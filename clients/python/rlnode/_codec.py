@@ -1,4 +1,4 @@
-"""Encodes requests and decodes replies as docs/protocol.md specifies. It does no I/O."""
+"""Encodes requests and decodes replies as docs/reference/protocol.md specifies. It does no I/O."""
 
 import math
 import re

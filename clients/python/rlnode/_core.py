@@ -1,4 +1,4 @@
-"""Batches, fail-over and backoff, as docs/clients.md specifies them.
+"""Batches, fail-over and backoff, as docs/connect/clients.md specifies them.
 
 This module owns no socket. A call is a generator that yields each `Exchange` with a node, and the
 client sends back the reply frame or the cause of the silence.

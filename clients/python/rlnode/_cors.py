@@ -1,4 +1,4 @@
-"""Remembers the application's answers to preflights, as docs/middleware.md#browsers specifies."""
+"""Remembers the application's answers to preflights (docs/connect/middleware.md#browsers)."""
 
 from http import HTTPStatus
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""What the ASGI and WSGI middleware share: the rules of docs/middleware.md. It does no I/O."""
+"""The rules of docs/connect/middleware.md, which ASGI and WSGI share. It does no I/O."""
 
 import ipaddress
 import re

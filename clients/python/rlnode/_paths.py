@@ -1,4 +1,4 @@
-"""The normal form of paths, as docs/http.md#paths specifies it."""
+"""The normal form of paths, as docs/reference/http.md#paths specifies it."""
 
 import re
 from urllib.parse import quote_from_bytes

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The first command paces this process alone. The second checks with a node before each call, so
-//! that any number of processes share the rate. The node needs the limit from `docs/pacing.md`.
+//! that any number of processes share the rate. The node needs the limit from
+//! `docs/guide/pacing.md`.
 
 #![expect(clippy::print_stdout, reason = "the example prints its progress")]
 

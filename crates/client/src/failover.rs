@@ -1,5 +1,5 @@
-//! Chooses the node for a frame, as `docs/clients.md` describes. This module does no I/O and reads
-//! no clock.
+//! Chooses the node for a frame, as `docs/connect/clients.md` describes. This module does no I/O
+//! and reads no clock.
 //!
 //! A check must not be sent twice, so a frame that goes to a dead node is lost. A client therefore
 //! sends checks only to nodes that are up, and tests the others with a peek.

@@ -1,5 +1,5 @@
-//! Copies the usage from the old process of a restart to the new one. `docs/restart.md` describes
-//! the order of the steps.
+//! Copies the usage from the old process of a restart to the new one. `docs/operate/restart.md`
+//! describes the order of the steps.
 //!
 //! Both processes run on one host, so every call takes the time since boot.
 

@@ -1,5 +1,5 @@
-//! Remembers the application's answers to preflights, as docs/middleware.md specifies. The caller
-//! passes in the time.
+//! Remembers the application's answers to preflights, as docs/connect/middleware.md specifies. The
+//! caller passes in the time.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Lists of the pieces of a member's history. `docs/storage-format.md` specifies the format.
+//! Lists of the pieces of a member's history. `docs/internals/storage-format.md` specifies the
+//! format.
 //!
 //! A list stands alone. It defines each origin and limit once, and then refers to it by a number.
 //! Times are ages, which round down to milliseconds.

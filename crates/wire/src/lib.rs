@@ -5,13 +5,13 @@
 //! length, and borrow from their input where they can. The crate owns no sockets, clocks or
 //! buffers, and makes no decisions about requests.
 //!
-//! - [`frame`]: the local frame for UDP and unix sockets; see `docs/protocol.md`.
-//! - [`resp`]: the Redis serialization protocol; see `docs/redis.md`.
+//! - [`frame`]: the local frame for UDP and unix sockets; see `docs/reference/protocol.md`.
+//! - [`resp`]: the Redis serialization protocol; see `docs/connect/redis.md`.
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see
-//!   `docs/http.md`.
-//! - [`peer`]: the protocol between the nodes of a cluster; see `docs/peer-protocol.md`.
+//!   `docs/reference/http.md`.
+//! - [`peer`]: the protocol between the nodes of a cluster; see `docs/internals/peer-protocol.md`.
 //! - [`saved`] and [`history`]: saved buckets, and the batches that they contain; see
-//!   `docs/storage-format.md`.
+//!   `docs/internals/storage-format.md`.
 
 mod cursor;
 pub mod frame;

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains the chart.
+# docs/operate/kubernetes.md explains the chart.
 
 # These replace the chart's name, and the whole name of the resources. Set them at the installation.
 nameOverride: ""
@@ -52,7 +52,7 @@ ipFamily: IPv4
 
 memory:
   # The cap of the bucket tables. The memory limit must be above it. Allow a quarter more, 64 MiB
-  # for the process, and the connections' memory (docs/running.md).
+  # for the process, and the connections' memory (docs/operate/running.md).
   max: 256MiB
   # The treatment of a new key at the cap: overflow, allow or deny.
   whenFull: overflow

@@ -1,4 +1,4 @@
-//! The contract of docs/clients.md, which every client must keep against real nodes.
+//! The contract of docs/connect/clients.md, which every client must keep against real nodes.
 //!
 //! An [`Adapter`] drives one client with JSON. `rust.rs` has those of the Rust clients, and
 //! `clients/languages.rs` starts the programs that do the same for Python and Node.

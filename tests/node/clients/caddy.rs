@@ -1,4 +1,4 @@
-//! Runs the configuration from `docs/recipes/caddy.md` in real Caddy.
+//! Runs the configuration from `docs/connect/recipes/caddy.md` in real Caddy.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,7 @@ use super::proxy::{
 use super::{Application, free_port};
 use crate::support::{Config, Node};
 
-const PAGE: &str = include_str!("../../../docs/recipes/caddy.md");
+const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
 /// ms.
 const TIMEOUT: (&str, &str) = ("_timeout 20ms", "_timeout 300ms");

@@ -1,4 +1,4 @@
-//! Runs the configuration from `docs/envoy.md` in real Envoy.
+//! Runs the configuration from `docs/connect/envoy.md` in real Envoy.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::support::log::Log;
 use crate::support::process::Background;
 use crate::support::{Config, Fixture, HttpConnection, Node, wait_until};
 
-const PAGE: &str = include_str!("../../../docs/envoy.md");
+const PAGE: &str = include_str!("../../../docs/connect/envoy.md");
 
 /// The documented rate limit action for the client's address.
 const ADDRESS: &str = "                  - actions:\n                    - remote_address: {}\n";

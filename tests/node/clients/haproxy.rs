@@ -1,4 +1,4 @@
-//! Runs the configuration from `docs/recipes/haproxy.md` in real HAProxy.
+//! Runs the configuration from `docs/connect/recipes/haproxy.md` in real HAProxy.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use super::{Application, free_port};
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Node};
 
-const PAGE: &str = include_str!("../../../docs/recipes/haproxy.md");
+const PAGE: &str = include_str!("../../../docs/connect/recipes/haproxy.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
 /// ms.
 const TIMEOUT: (&str, &str) = ("rlnode.sock auto", "rlnode.sock 300");

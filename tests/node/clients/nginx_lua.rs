@@ -1,5 +1,5 @@
-//! Runs the configuration from `docs/recipes/nginx-lua.md` in real nginx, and compares the codec of
-//! `contrib/lua` with the Rust one.
+//! Runs the configuration from `docs/connect/recipes/nginx-lua.md` in real nginx, and compares the
+//! codec of `contrib/lua` with the Rust one.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::paths::LOGIN;
 use crate::support::process::skip;
 use crate::support::{Config, Fixture};
 
-const PAGE: &str = include_str!("../../../docs/recipes/nginx-lua.md");
+const PAGE: &str = include_str!("../../../docs/connect/recipes/nginx-lua.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
 /// ms.
 const TIMEOUT: (&str, &str) = ("port = 7400,", "port = 7400, timeout_ms = 300,");

@@ -1,4 +1,4 @@
-//! Runs the configuration from `docs/recipes/traefik.md` in real Traefik.
+//! Runs the configuration from `docs/connect/recipes/traefik.md` in real Traefik.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use super::proxy::{
 use super::{Application, folder, free_port};
 use crate::support::{Config, HttpConnection, Node, wait_until};
 
-const PAGE: &str = include_str!("../../../docs/recipes/traefik.md");
+const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
 /// ms.
 const TIMEOUT: (&str, &str) = ("Timeout: 20ms", "Timeout: 300ms");

@@ -1,4 +1,5 @@
-// Package urlpath converts paths to the normal form that docs/http.md specifies under "Paths".
+// Package urlpath converts paths to the normal form that docs/reference/http.md specifies under
+// "Paths".
 package urlpath
 
 import (

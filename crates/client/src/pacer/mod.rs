@@ -288,7 +288,7 @@ fn check_queue(queue_max: usize) -> Result<(), PacerError> {
     (queue_max > 0).then_some(()).ok_or(PacerError::Queue)
 }
 
-/// Compiles the examples of `docs/pacing.md` as doctests.
+/// Compiles the examples of `docs/guide/pacing.md` as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../../../docs/pacing.md")]
+#[doc = include_str!("../../../../docs/guide/pacing.md")]
 struct Manual;

@@ -1,7 +1,7 @@
 //! The ceiling: the proven upper bound of a cluster's overshoot over one exact bucket.
 //!
-//! docs/accuracy.md has the derivation, which uses the same constants as the share computation. All
-//! arithmetic is in integers and rounds towards a higher ceiling.
+//! docs/internals/ceiling.md has the derivation, which uses the same constants as the share
+//! computation. All arithmetic is in integers and rounds towards a higher ceiling.
 
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::hot::CLAIMS_PART;

@@ -1,4 +1,4 @@
-//! Exact results of the token bucket: worked examples, and the faults listed in docs/faults.md.
+//! Exact results of the token bucket: worked examples, and the faults listed in tests/README.md.
 
 use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, check, passes, per_key, submit};
 use limiter::{Op, Request, Wait};

@@ -1,6 +1,6 @@
 //! Tests the limiter through its public API, on virtual time.
 //!
-//! Ids such as AR-01 refer to docs/faults.md.
+//! Ids such as AR-01 refer to tests/README.md.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

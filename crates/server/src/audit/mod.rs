@@ -1,8 +1,8 @@
 //! Records the usage that a node admits. The laboratory analyses the files.
 //!
 //! The [`recorder`] queues spends on the deciding threads and never blocks. The [`writer`] thread
-//! stores them in [`files`]. [`record`] and [`block`] define the format, which `docs/audit.md`
-//! documents for other readers.
+//! stores them in [`files`]. [`record`] and [`block`] define the format, which
+//! `docs/tools/audit.md` documents for other readers.
 
 pub mod block;
 pub mod files;

@@ -243,7 +243,10 @@ fn describe_window(deployment: &Deployment<'_>, quota: &Quota) -> Vec<(&'static 
             vec![("proven:", format!("{single_node}, while it is the only member"))]
         }
         Deployment::Cluster(..) | Deployment::UnknownSize(_) => {
-            vec![("not proven:", "the overshoot of a cluster; measured in docs/figures.md".into())]
+            vec![(
+                "not proven:",
+                "the overshoot of a cluster; measured in docs/internals/figures.md".into(),
+            )]
         }
     }
 }
@@ -362,7 +365,7 @@ mod tests {
                 assert_eq!(render(None), format!("{proven}\n"));
                 assert_eq!(render(Some(&one)), format!("{proven}, while it is the only member\n"));
                 let not = "not proven:   the overshoot of a cluster; measured in \
-                           docs/figures.md\n";
+                           docs/internals/figures.md\n";
                 assert_eq!(render(Some(&three)), not);
                 assert_eq!(render(Some(&unknown)), not);
             }

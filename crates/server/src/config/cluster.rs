@@ -2,7 +2,7 @@
 //!
 //! To add a setting, list it in [`CLUSTER`], parse it in [`read_cluster`] into a new field of
 //! [`ClusterConfig`], and name it in [`ClusterConfig::restart_settings`]. A test then demands its
-//! row in `docs/configuration.md`.
+//! row in `docs/reference/configuration.md`.
 //!
 //! This module resolves no names and opens no files. The member does both when it starts.
 

@@ -1,6 +1,7 @@
 //! Declares the settings of each table, with an example of each. `cluster.rs` declares its own.
 //!
-//! `docs/configuration.md` explains the settings, and a test keeps it in step with these lists.
+//! `docs/reference/configuration.md` explains the settings, and a test keeps it in step with these
+//! lists.
 
 use super::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
 

@@ -22,7 +22,7 @@ mod share;
 mod slots;
 
 const SHIPPED: &str = include_str!("../../../../cluster.toml");
-const MANUAL: &str = include_str!("../../../../docs/configuration.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/configuration.md");
 const ONE_LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
 /// A file that uses most settings.
 const FULL: &str = include_str!("tests/full.toml");

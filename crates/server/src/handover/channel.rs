@@ -1,5 +1,5 @@
-//! The messages between the two processes of a restart, version 1. `docs/restart.md` describes
-//! their order.
+//! The messages between the two processes of a restart, version 1. `docs/operate/restart.md`
+//! describes their order.
 //!
 //! A message is its length, a kind and a payload. A socket travels with the first byte.
 

@@ -35,7 +35,7 @@ use crate::node::Node;
 use crate::shutdown::Shutdown;
 
 /// The maximum number of connections per listening socket. Ten thousand idle connections must not
-/// lock out active clients. Each idle connection costs a few KiB (see docs/figures.md).
+/// lock out active clients. Each idle connection costs a few KiB (see docs/internals/figures.md).
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 /// A bound socket, tagged with the protocol that it serves.

@@ -368,7 +368,7 @@ mod tests {
     use crate::scripted::{Scripted, sample};
     use crate::storage::StorageStart;
 
-    const MANUAL: &str = include_str!("../../../../docs/metrics.md");
+    const MANUAL: &str = include_str!("../../../../docs/reference/metrics.md");
 
     fn lines(node: &Arc<Node>) -> Vec<String> {
         encode(node, None, MetricsFormat::Prometheus).lines().map(ToOwned::to_owned).collect()

@@ -64,7 +64,7 @@ true
 {{- include "rlnode.bytes" ((.Values.resources).limits).memory -}}
 {{- end }}
 
-{{/* What a member may use, in MiB: its tables, its tail (docs/accuracy.md) and the process (docs/running.md). */}}
+{{/* What a member may use, in MiB: its tables, its tail (docs/internals/replication.md) and the process (docs/operate/running.md). */}}
 {{- define "rlnode.neededMiB" -}}
 {{- $cap := divf (include "rlnode.capBytes" .) 0x1p20 -}}
 {{- addf $cap (maxf (divf $cap 4) 16) 64 | ceil | int64 -}}

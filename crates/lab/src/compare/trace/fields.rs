@@ -248,7 +248,7 @@ pub(super) const ADDRESS_BYTES_MAX: usize = 256;
 const LIST_CHARS_MAX: usize = 400;
 const YEAR_2000_NS: u64 = 946_684_800_000_000_000;
 
-// The usual names, in order of preference. A test compares them with docs/traces.md.
+// The usual names, in order of preference. A test compares them with docs/tools/traces.md.
 const KEY: &str = "key";
 const TIMES: [&str; 12] = [
     // Traefik also writes `time`, but that is the end of the request in whole seconds.
@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_the_usual_names_in_order() {
-        let manual = include_str!("../../../../../docs/traces.md");
+        let manual = include_str!("../../../../../docs/tools/traces.md");
         for names in [&TIMES[..], &ADDRESSES, &METHODS, &PATHS] {
             assert!(manual.contains(&listed(names)), "{}", listed(names));
         }

@@ -1,4 +1,4 @@
-//! Exact results of every algorithm: worked examples, and the faults listed in docs/faults.md.
+//! Exact results of every algorithm: worked examples, and the faults listed in tests/README.md.
 
 use limiter::{
     CalendarSpan, Limit, Limiter, Op, Plan, Quota, Rate, Request, Unmatched, Wait, Window,

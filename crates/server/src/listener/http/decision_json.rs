@@ -1,4 +1,4 @@
-//! The JSON form of a decision, with the field names of docs/semantics.md.
+//! The JSON form of a decision, with the field names of docs/reference/semantics.md.
 
 use limiter::{Decision, Verdict};
 use serde::Serialize;

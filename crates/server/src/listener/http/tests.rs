@@ -1,4 +1,5 @@
-//! Tests that the tables of docs/http.md list exactly the names that the code accepts and returns.
+//! Tests that the tables of docs/reference/http.md list exactly the names that the code accepts and
+//! returns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::scripted::Scripted;
 
-const MANUAL: &str = include_str!("../../../../../docs/http.md");
+const MANUAL: &str = include_str!("../../../../../docs/reference/http.md");
 
 /// The names in backticks at the start of the rows under `heading`, up to the next heading.
 fn documented(heading: &str) -> BTreeSet<String> {
@@ -246,9 +247,9 @@ fn every_documented_error_kind_exists() {
 #[test]
 fn every_recipe_closes_idle_connections_before_the_node() {
     for (page, setting) in [
-        (include_str!("../../../../../docs/recipes/nginx.md"), "keepalive_timeout "),
-        (include_str!("../../../../../docs/recipes/caddy.md"), "keepalive "),
-        (include_str!("../../../../../docs/recipes/traefik.md"), "idleConnTimeout: "),
+        (include_str!("../../../../../docs/connect/recipes/nginx.md"), "keepalive_timeout "),
+        (include_str!("../../../../../docs/connect/recipes/caddy.md"), "keepalive "),
+        (include_str!("../../../../../docs/connect/recipes/traefik.md"), "idleConnTimeout: "),
     ] {
         let value = page.lines().find_map(|line| line.trim().strip_prefix(setting)).expect(setting);
         let seconds: u64 = value.trim_end_matches(['s', ';']).parse().expect(value);
