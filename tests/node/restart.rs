@@ -228,7 +228,7 @@ fn a_script_that_systemd_has_started_refuses_the_restart_of_its_child() {
     for run in [
         "\"$0\" \"$@\"",
         "flock . \"$0\" \"$@\"",
-        "export SYSTEMD_EXEC_PID=$(sh -c 'echo $$'); \"$0\" \"$@\"",
+        "export PIDFILE=pid SYSTEMD_EXEC_PID=$(sh -c 'echo $$'); \"$0\" \"$@\"",
         "sh -c '\"$0\" \"$@\"; true' \"$0\" \"$@\"",
     ] {
         let fixture = Fixture::new(&Config::with_plenty());

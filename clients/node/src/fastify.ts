@@ -86,7 +86,10 @@ function routerView(config: FastifyInstance["initialConfig"]): {
 /** The router takes an empty segment for a parameter, but the normal form would drop it. */
 function withEmptyParameters(target: string, params: unknown): string[] {
   const isFilled = target !== "/" && Object.values(params ?? {}).includes("");
-  return isFilled ? [target.replace(/(?<!^https?:)\/(?=\/|$)/gi, "/-")] : [];
+  const inner = target.replace(/(?<!^https?:)\/(?=\/)/gi, "/-");
+  // A trailing slash may end the route, or precede its last parameter.
+  const readings = new Set([inner, inner.replace(/\/$/, "/-")]);
+  return isFilled ? [...readings].filter((it) => it !== target) : [];
 }
 
 function decodeIfValid(text: string): string {

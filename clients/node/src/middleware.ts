@@ -170,6 +170,8 @@ export class Gate<Request extends HttpRequest> {
 
 /** Returns the first reading that meets the limits of all, or else all. */
 export function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[] {
+  // A caller must not shed a reading by its length.
+  for (const it of peeked) if (it instanceof UnfitRequestError) throw it;
   const answers = peeked.filter((it): it is Answer => !(it instanceof CheckError || it.silence));
   if (answers.length < readings.length) return readings.slice(0, 1);
   const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));

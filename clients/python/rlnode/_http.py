@@ -11,7 +11,7 @@ from typing import Any
 from ._address import parse_ip
 from ._core import log
 from ._cors import CrossOriginCall, PreflightMemory
-from ._model import Answer, Check, Error
+from ._model import Answer, Check, Error, UnfitRequestError
 from ._paths import routed_endpoint
 from ._responses import Headers, Refusal, refuse_answer, refuse_error
 
@@ -107,6 +107,10 @@ def to_peeks(readings: Sequence[Check]) -> list[Check]:
 
 def choose(readings: list[Check], peeked: Sequence[Answer | Error]) -> list[Check]:
     """Returns the first reading that meets the limits of all, or else all."""
+    # A caller must not shed a reading by its length.
+    for error in peeked:
+        if isinstance(error, UnfitRequestError):
+            raise error
     answers = [it for it in peeked if isinstance(it, Answer) and not it.silence]
     if len(answers) < len(readings):
         return readings[:1]

@@ -136,7 +136,10 @@ def _own_prefix(app: App) -> str | None:
     layer: object = app
     # By convention, each middleware keeps the next layer in `app`.
     for _ in range(_LAYERS_MAX):
-        if isinstance(root_path := getattr(layer, "root_path", None), str):
+        # Flask has no `router`, and its `root_path` is a folder.
+        if isinstance(root_path := getattr(layer, "root_path", None), str) and hasattr(
+            layer, "router"
+        ):
             return root_path
         if (layer := getattr(layer, "app", None)) is None:
             break

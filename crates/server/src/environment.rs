@@ -16,6 +16,8 @@ pub(crate) const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 pub(crate) const SERVICE_RUN: &str = "INVOCATION_ID";
 /// The id of the process that systemd has started.
 pub(crate) const SERVICE_PROCESS: &str = "SYSTEMD_EXEC_PID";
+/// Set if systemd reads the id of the main process from a file.
+pub(crate) const SERVICE_PID_FILE: &str = "PIDFILE";
 /// The working folder, as the shell has named it.
 pub(crate) const WORKING_FOLDER: &str = "PWD";
 /// Disables colours if it is not empty.

@@ -78,9 +78,9 @@ pub(crate) struct Inheritance {
     /// Absent if it reaches no peer, or is of release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) accepted: Option<AcceptedMember>,
-    /// Whether its storage fails. The new process is then no worse if its own does.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_storage_fault: bool,
+    /// Whether its storage fails. Release 0.2.0 does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) has_storage_fault: Option<bool>,
     /// Whether it is the main process of a systemd service.
     pub(crate) is_service: bool,
 }

@@ -38,7 +38,7 @@ pub(crate) fn check_fitness(
     member: Option<&Settings>,
     storage: Option<&StorageStart>,
 ) -> Result<(), String> {
-    if let Some(storage) = storage.filter(|_| !previous.has_storage_fault) {
+    if let Some(storage) = storage.filter(|_| previous.has_storage_fault == Some(false)) {
         storage.check_access()?;
     }
     match member {

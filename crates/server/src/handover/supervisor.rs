@@ -37,7 +37,7 @@ pub(crate) fn check_supervisor(is_service: bool) -> io::Result<()> {
 }
 
 /// Whether the service ends with this process, although systemd has started another one. That has
-/// either left this one behind, or only waits for it.
+/// either named this one in a file, or only waits for it.
 fn is_wrapped() -> bool {
     let main = environment::text(environment::SERVICE_PROCESS).and_then(|id| id.parse().ok());
     // A service may also be a terminal, whose shell outlives its commands.
@@ -46,7 +46,9 @@ fn is_wrapped() -> bool {
         return false;
     };
     let mut ancestors = std::iter::successors(getppid(), |id| parent_of_wrapper(*id));
-    test_kill_process(main) == Err(Errno::SRCH) || ancestors.any(|id| id == main)
+    let has_forked = environment::text(environment::SERVICE_PID_FILE).is_some()
+        && test_kill_process(main) == Err(Errno::SRCH);
+    has_forked || ancestors.any(|id| id == main)
 }
 
 /// Returns `None` unless the process `id` is a shell, or has only one child, as `flock` and `su` do.

@@ -100,13 +100,14 @@ impl JournalDisk for HostDisk {
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (_, file) = self.file.as_ref().expect("a file was created");
         let written = file.write_all_at(bytes, offset).and_then(|()| file.sync_data());
+        let written =
+            written.and_then(|()| if offset == 0 { self.sync_directory() } else { Ok(()) });
         if written.is_err() {
             // If this fails too, the next attempt overwrites the partial frame.
             let _ = file.set_len(offset);
         }
         self.modified = self.read_modified();
-        written?;
-        if offset == 0 { self.sync_directory() } else { Ok(()) }
+        written
     }
 
     fn retire(&mut self, name: &str, new_name: Option<&str>) -> io::Result<()> {

@@ -188,8 +188,9 @@ impl Matcher {
         if found.len() > 1 {
             let rule = |index: RuleIndex| &self.rules[usize::from(index)];
             found.sort_unstable_by(|a, b| {
-                let (a, b) = (rule(*a), rule(*b));
-                a.limit.cmp(&b.limit).then(b.rank.cmp(&a.rank))
+                let (one, other) = (rule(*a), rule(*b));
+                // Two overrides tie only if they match different spellings of the endpoint.
+                one.limit.cmp(&other.limit).then(other.rank.cmp(&one.rank)).then(a.cmp(b))
             });
             found.dedup_by_key(|index| rule(*index).limit);
         }

@@ -107,12 +107,16 @@ fn decode_reserved(endpoint: &[u8]) -> Spelling {
 
 /// Returns `path` in lower case. Letters beyond ASCII are decoded for that.
 fn fold(path: &[u8]) -> Spelling {
-    let mut decoded = decode(path, |byte| !byte.is_ascii());
-    match str::from_utf8(&decoded) {
-        Ok(text) if !text.is_ascii() => decoded = text.to_lowercase().as_bytes().into(),
-        _ => decoded.make_ascii_lowercase(),
+    let mut folded = Spelling::new();
+    for chunk in decode(path, |byte| !byte.is_ascii()).utf8_chunks() {
+        for letter in chunk.valid().chars().flat_map(char::to_lowercase) {
+            // A sigma has a second lower case, for the end of a word.
+            let letter = if letter == 'ς' { 'σ' } else { letter };
+            folded.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+        folded.extend_from_slice(chunk.invalid());
     }
-    decoded
+    folded
 }
 
 /// Decodes the escapes of the bytes that `is_wanted` accepts.
@@ -147,8 +151,15 @@ mod tests {
 
     #[test]
     fn a_request_says_what_its_router_ignores() {
-        let all =
-            ["POST /resetPassword", "/caf%C3%A9", "/Users/{id}/", "/Files/*", "/plain", "GET /a:b"];
+        let all = [
+            "POST /resetPassword",
+            "/caf%C3%A9",
+            "/Users/{id}/",
+            "/Files/*",
+            "/plain",
+            "GET /a:b",
+            "/%C3%9Cber/*",
+        ];
         let patterns = EndpointPatterns::new(all.map(|it| Pattern::parse(it).unwrap()).into());
         for (endpoint, ignored, expected) in [
             ("POST /resetpassword", "", None),
@@ -167,6 +178,7 @@ mod tests {
             ("head /A%3Ab/", "all", Some(5)),
             ("HEAD /Files/a%3Ab", "all", Some(3)),
             ("GET /Files%2Fa", "all", None),
+            ("GET /%C3%9Cber/x%FF", "case", Some(6)),
             ("GET /Plain/", "slash,case", Some(4)),
         ] {
             let request = Request::check(endpoint.as_bytes(), b"k")

@@ -271,7 +271,8 @@ impl DescriptorMappings {
     /// Like [`Self::map_descriptor`], for a call of Kuadrant. It merges the entries of all limits that
     /// apply into one descriptor, and sends the labels of its metrics as another.
     ///
-    /// Without a mapping of the whole descriptor, each limit in it thus gets its own, or the default. A descriptor
+    /// Without a mapping of the whole descriptor, each limit in it thus gets its own. If any has none, the whole
+    /// descriptor also gets the default one. A descriptor
     /// without a limit maps to nothing.
     pub(super) fn map_merged(
         &self,
@@ -284,20 +285,18 @@ impl DescriptorMappings {
         if let Some(mapping) = self.most_specific(domain, &entries) {
             return vec![mapping.apply(&entries)];
         }
-        // Each limit's entry precedes those of its counters.
-        let mut seen = BTreeSet::new();
-        let parts = entries.chunk_by(|_, next| !is_limit(next.name));
-        let limits = parts.filter(|part| is_limit(part[0].name) && seen.insert(part[0].name));
-        let map = |part: &[NormalisedEntry<'_>]| {
-            let named = self.by_limit.get(part[0].name).into_iter().flatten();
-            let fitting =
-                named.map(|at| &self.mappings[*at]).filter(|it| it.matches_some(domain, &entries));
-            match fitting.max_by_key(|it| (it.descriptor.len(), it.rank())) {
-                Some(mapping) => mapping.apply(&entries),
-                None => unmapped(domain, part),
-            }
-        };
-        limits.map(map).collect()
+        let limits: BTreeSet<_> =
+            entries.iter().map(|it| it.name).filter(|it| is_limit(it)).collect();
+        let mapped = limits.iter().filter_map(|name| {
+            let named = self.by_limit.get(*name)?.iter().map(|at| &self.mappings[*at]);
+            let fitting = named.filter(|it| it.matches_some(domain, &entries));
+            Some(fitting.max_by_key(|it| (it.descriptor.len(), it.rank()))?.apply(&entries))
+        });
+        let mut mapped: Vec<_> = mapped.collect();
+        if mapped.len() < limits.len() {
+            mapped.push(unmapped(domain, &entries));
+        }
+        mapped
     }
 
     /// Returns the bytes that identify a descriptor for its own limit, or `None` if its mapping
