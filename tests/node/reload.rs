@@ -186,7 +186,8 @@ fn an_unreadable_file_changes_nothing() {
     allow(0o600);
     fs::write(&path, raised).expect("file I/O");
     wait_until("it is active", PATIENCE, || decide(&node, "alice").limit == Some(100));
-    assert!(file_status(&node)["error"].is_null());
+    // The limits apply before the status says so.
+    wait_until("the error ends", PATIENCE, || file_status(&node)["error"].is_null());
 }
 
 /// LM-06: changing a window's length keeps its usage, but removing the limit discards it.
