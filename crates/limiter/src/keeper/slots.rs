@@ -26,8 +26,9 @@ const STEP_RECORDS: usize = 512;
 const STEP_PAUSE_NS: u64 = 20_000_000;
 /// A step searches about this many buckets for slots, which takes as long.
 const STEP_BUCKETS: usize = 65_536;
-/// A slot stays for this long without a record, because the record follows it.
-const YOUNG_NS: u64 = 2_000_000_000;
+/// A slot stays for this long without a record, because the record follows it. A longer time
+/// would let a surplus slot of a busy key pass for a new one.
+const YOUNG_NS: u64 = 1_000_000_000;
 /// A slot that is further from the time in a record is not its slot. It would end at the wrong time.
 const DISTANCE_NS_MAX: u64 = 250_000_000;
 

@@ -25,6 +25,12 @@ fn a_thousand_seeds_hold() {
     assert_hold(0..1_000);
 }
 
+/// On a busy key, a surplus slot passed for a new one until two seconds after the rush.
+#[test]
+fn a_surplus_slot_ends_soon_after_a_rush() {
+    assert_each_holds(&[1_549, 1_570]);
+}
+
 /// A renewal that overtook its record kept the reservation open for a minute, without a slot.
 #[test]
 fn a_renewal_never_outlasts_the_lease() {
