@@ -4,7 +4,7 @@ use member::Settings;
 use member::tls::{Credentials, Fault};
 
 use crate::certificate::expiry_warning;
-use crate::clock;
+use crate::clock::unix_s;
 
 /// Loads the credentials of `settings`, and returns warnings about them.
 ///
@@ -47,8 +47,4 @@ pub(crate) fn check(settings: &Settings, credentials: &Credentials) -> Result<()
     } else {
         Ok(())
     }
-}
-
-fn unix_s() -> i64 {
-    (clock::unix_ms() / 1_000).cast_signed()
 }

@@ -95,7 +95,7 @@ impl JournalIndex {
         let heads = |file| self.frames.iter().filter(move |it| it.file == file).map(|it| it.head);
         let loaded = (0..self.folder.files.len()).filter_map(|it| times_of(heads(it))).collect();
         let writer = JournalWriter::new(self.folder, identity);
-        (writer.continuing((last, loaded), limiter, recovered.counts.unknown > 0), recovered)
+        (writer.continuing(last, loaded, limiter, recovered.counts.unknown > 0), recovered)
     }
 
     fn newest(&self) -> Option<FrameHead> {

@@ -103,7 +103,8 @@ impl JournalWriter {
     /// of each file. With `has_leftovers`, the files also have buckets that the limiter did not take.
     pub(super) fn continuing(
         mut self,
-        (last, loaded): (Option<FrameHead>, Vec<RangeInclusive<u64>>),
+        last: Option<FrameHead>,
+        loaded: Vec<RangeInclusive<u64>>,
         limiter: &Limiter,
         has_leftovers: bool,
     ) -> Self {
@@ -314,25 +315,20 @@ impl JournalWriter {
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
                 _ => {}
             }
-            let (mut whole_bytes, mut is_foreign) = (0, false);
-            let times = times_of(frames(&bytes).map(|(_, _, head)| head));
+            let (lengths, heads): (Vec<_>, Vec<_>) =
+                frames(&bytes).map(|(_, length, head)| (length as u64, head)).unzip();
+            // All members share a secret, so only the folder's id tells their files apart.
+            let is_foreign = heads.iter().any(|head| head.identity != self.pending.identity);
+            // A copy of the folder has the same id, so only the times tell its files apart.
+            let times = times_of(heads.iter().copied());
             if self.is_taking_over {
                 self.loaded.extend(times);
-            } else {
-                // A copy of the folder has the same identity, and may have gone its own way.
-                is_foreign = times.is_some_and(|it| !self.has_frames(&it));
-            }
-            for (_, length, head) in frames(&bytes) {
-                // All members share a secret, so only the folder's id shows that the limiter has this.
-                is_foreign |= head.identity != self.pending.identity;
-                whole_bytes += length as u64;
-                last = last.into_iter().chain([head]).max_by_key(|head| head.journal_ns);
-            }
-            if is_foreign && !self.is_taking_over {
+            } else if is_foreign || times.is_some_and(|it| !self.has_frames(&it)) {
                 self.unloaded.clone_from(&self.folder.files);
                 return Err(unloaded());
             }
-            file.must_keep = is_foreign || whole_bytes < file.bytes;
+            last = last.into_iter().chain(heads).max_by_key(|head| head.journal_ns);
+            file.must_keep = is_foreign || lengths.iter().sum::<u64>() < file.bytes;
         }
         if files.iter().any(|file| file.must_keep) {
             let path = self.folder.path().display();

@@ -28,7 +28,7 @@ pub(crate) fn check_supervisor(is_service: bool) -> io::Result<()> {
         "systemd would stop the new process with the old one; add `NotifyAccess=main` to the \
          unit, and use `systemctl restart` this time"
     } else if !is_service && is_wrapped() {
-        "systemd would stop the new process with the old one, which it has not started itself; \
+        "a wrapper has started the node, so systemd would stop the new process with the old one; \
          start rlnode directly or by `exec`, and use `systemctl restart` this time"
     } else {
         return Ok(());
@@ -36,8 +36,8 @@ pub(crate) fn check_supervisor(is_service: bool) -> io::Result<()> {
     Err(io::Error::other(why))
 }
 
-/// Whether the service ends with this process, although systemd has started another one. That has
-/// either named this one in a file, or only waits for it.
+/// Whether systemd has started a wrapper, so that the service ends with this process. The wrapper
+/// either waits for this process, or has exited and left its id in a PID file.
 fn is_wrapped() -> bool {
     let main = environment::text(environment::SERVICE_PROCESS).and_then(|id| id.parse().ok());
     // A service may also be a terminal, whose shell outlives its commands.

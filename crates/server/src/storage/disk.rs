@@ -51,7 +51,7 @@ impl JournalDisk for HostDisk {
 
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>> {
         (self.directory, self.file, self.modified) = (None, None, None);
-        DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(&self.path)?;
+        create_folder(&self.path)?;
         let directory = File::open(&self.path)?;
         directory.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
@@ -122,8 +122,12 @@ impl JournalDisk for HostDisk {
 
 /// Creates the folder at `path` if it is missing, and fails unless this user may use it.
 pub(super) fn check_access(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)?;
+    create_folder(path)?;
     Ok(access(path, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?)
+}
+
+fn create_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
 /// The size of what a start would find at `path`. `None` if it could not read that, or if that is
