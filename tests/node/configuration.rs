@@ -328,7 +328,7 @@ fn files_flags_and_operator_commands_accept_the_same_rates() {
 fn the_manual_spells_each_rate_and_limit_in_one_way() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let parts =
-        ["guide", "connect", "connect/recipes", "operate", "reference", "tools", "internals"];
+        ["", "guide", "connect", "connect/recipes", "operate", "reference", "tools", "internals"];
     let manual = parts.map(|part| root.join("docs").join(part));
     let folders = manual.into_iter().chain([root.to_owned(), root.join("examples")]);
     let entries = folders.flat_map(|folder| fs::read_dir(folder).expect("a folder"));
