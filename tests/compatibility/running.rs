@@ -1,6 +1,9 @@
 //! A node that runs: what signals do, what it logs for machines, and what load balancers hear
 //! before it is ready.
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -118,6 +121,33 @@ fn the_log_has_the_targets_and_fields_that_it_had() {
         promises.check(&line, (!is_logged).then(|| format!("the log is\n{log}")).as_slice());
     }
     promises.assert_kept();
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Targets {
+    loss: String,
+    targets: BTreeSet<String>,
+}
+
+/// Many targets log only faults that a test cannot cause, so this reads the sources. The house rules
+/// make every log call name a `LOG_TARGET`, and the compiler reports one that no call uses.
+#[test]
+fn every_log_target_is_listed_and_still_in_use() {
+    let Targets { loss, targets } = data("logs/targets.toml");
+    let _promises = Promises::new(&loss);
+    let mut declared = BTreeSet::new();
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("crates")];
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = fs::read_dir(&path) {
+            paths.extend(entries.map(|entry| entry.expect("a readable folder").path()));
+        } else if path.extension().is_some_and(|it| it == "rs") {
+            let source = fs::read_to_string(&path).expect("a source file");
+            let rests = source.split("const LOG_TARGET: &str = \"").skip(1);
+            declared.extend(rests.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
+        }
+    }
+    assert_eq!(declared, targets);
 }
 
 /// A node whose certificate is of another authority than its peer's never joins it.

@@ -1,4 +1,4 @@
-//! Rules for Rust sources: module docs, file length, lint suppressions, `unsafe`, I/O and names.
+//! Rules for Rust sources: module docs, file length, lint suppressions, `unsafe`, I/O and logs.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
@@ -32,6 +32,10 @@ const IO_ITEMS: [&str; 12] = [
     "UnixListener",
     "UnixStream",
 ];
+
+/// The macros of `tracing` that take a target.
+const LOG_MACROS: [&str; 7] =
+    ["trace!(", "debug!(", "info!(", "warn!(", "error!(", "event!(", "enabled!("];
 
 /// The only file that may contain `unsafe` code.
 const UNSAFE_FILE: &str = "crates/limiter/src/store/prefetch.rs";
@@ -125,6 +129,20 @@ fn core_does_no_io(tree: &Tree) -> Findings {
     findings
 }
 
+/// Operators filter the log by target. The default one is the module path, which changes when a file
+/// moves.
+fn log_calls_name_their_target(tree: &Tree) -> Findings {
+    let mut findings = Findings::new();
+    for (path, text) in sources(tree).filter(|(path, _)| path.starts_with("crates/")) {
+        for call in LOG_MACROS.iter().flat_map(|name| text.split(name).skip(1)) {
+            if !call.trim_start().starts_with("target: LOG_TARGET,") {
+                findings.push(format!("{path}: begin each log call with `target: LOG_TARGET,`"));
+            }
+        }
+    }
+    findings
+}
+
 #[test]
 fn every_file_starts_with_a_module_doc() {
     assert_holds(files_have_module_docs);
@@ -209,5 +227,20 @@ fn finds_io_in_a_core_crate() {
         core_does_no_io,
         &[("crates/rlnode/src/a.rs", bad), ("crates/wire/src/a.rs", bad)],
         &["crates/wire/src/a.rs:1", "crates/wire/src/a.rs:3"],
+    );
+}
+
+#[test]
+fn every_log_call_names_its_target() {
+    assert_holds(log_calls_name_their_target);
+}
+
+#[test]
+fn finds_a_log_call_with_the_default_target() {
+    let good = "tracing::warn!(\n    target: LOG_TARGET,\n    \"full\"\n);\n";
+    assert_finds(
+        log_calls_name_their_target,
+        &[("crates/a.rs", good), ("crates/b.rs", "tracing::info!(\"ready\");\n")],
+        &["b.rs"],
     );
 }

@@ -32,6 +32,8 @@ pub use crate::undecided::Undecided;
 use crate::waiting::BucketWaiters;
 use wire::path::Paths;
 
+const LOG_TARGET: &str = "rlnode::node";
+
 /// The properties of a frame's origin that affect the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameOrigin {
@@ -333,9 +335,10 @@ impl Node {
         self.readiness.store(readiness as u8, Ordering::Release);
     }
 
-    /// Logs a denial. Operators select these lines by this module's name.
+    /// Logs a denial.
     pub(crate) fn log_denial(&self, listener: ListenerKind, decision: &Decision<'_>, key: &[u8]) {
         tracing::debug!(
+            target: LOG_TARGET,
             door = listener.as_str(),
             limit = decision.verdict.limit_name,
             reason = decision.verdict.reason.as_str(),
@@ -346,7 +349,11 @@ impl Node {
 
     /// Copies `key` if [`Self::log_denial`] will need it.
     pub(crate) fn key_for_log(key: &[u8]) -> Vec<u8> {
-        if tracing::enabled!(tracing::Level::DEBUG) { key.to_vec() } else { Vec::new() }
+        if tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
+            key.to_vec()
+        } else {
+            Vec::new()
+        }
     }
 
     /// `key` as logs may show it.

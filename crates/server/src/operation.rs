@@ -7,6 +7,8 @@ use limiter::{Operated, Operation, OperationError, Quota, Subject};
 use crate::config::OverrideParameters;
 use crate::node::Node;
 
+const LOG_TARGET: &str = "rlnode::operation";
+
 /// The names of the operations in metrics and logs, indexed by [`kind_of`].
 const KINDS: [&str; 6] = ["reset", "grant", "ban", "unban", "override", "end_override"];
 
@@ -67,6 +69,7 @@ impl Node {
         let name = KINDS[kind];
         match key_of(operation) {
             Some(key) => tracing::info!(
+                target: LOG_TARGET,
                 operation = name,
                 key = %self.shown_key(key),
                 changed = operated.changed,
@@ -74,6 +77,7 @@ impl Node {
                 "operator command applied to a key"
             ),
             None => tracing::info!(
+                target: LOG_TARGET,
                 operation = name,
                 changed = operated.changed,
                 "operator command applied to a network"

@@ -16,6 +16,8 @@ use crate::log::Throttle;
 use crate::node::{Node, Undecided};
 use crate::submit::{DeferredGuard, wait_of};
 
+const LOG_TARGET: &str = "rlnode::reservation";
+
 /// The decision of a deferred reservation. Dropping the future cancels it and holds nothing.
 pub type DeferredReserved<'n> = Pin<Box<dyn Future<Output = Reserved<'n>> + Send + 'n>>;
 
@@ -110,6 +112,7 @@ impl Node {
             counters.unknown_units.fetch_add(1, Ordering::Relaxed);
             if let Some(suppressed) = counters.unknown_warning.pass(now_ns) {
                 tracing::warn!(
+                    target: LOG_TARGET,
                     unit = %unit.escape_ascii(),
                     suppressed,
                     "a commit names a unit that no limit counts; if that is misspelt, the estimate \

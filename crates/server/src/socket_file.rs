@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use socket2::{Domain, SockAddr, Socket, Type};
 
+const LOG_TARGET: &str = "rlnode::socket_file";
+
 /// The length of the accept queue. The kernel caps it at `net.core.somaxconn`.
 pub const BACKLOG: i32 = 1024;
 /// Maximum attempts to take the lock. A retry is needed only when another process has just finished
@@ -97,7 +99,12 @@ impl SocketFile {
         self.is_owned = true;
         if let Some(Err(error)) = self.new_access.take().map(|access| access.apply(&self.path)) {
             let path = self.path.display();
-            tracing::error!(%path, %error, "`unix_mode` and `unix_group` could not be applied");
+            tracing::error!(
+                target: LOG_TARGET,
+                %path,
+                %error,
+                "`unix_mode` and `unix_group` could not be applied"
+            );
         }
     }
 
@@ -115,7 +122,12 @@ impl Drop for SocketFile {
             && is_ours
             && let Err(error) = fs::remove_file(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "socket file was not removed");
+            tracing::warn!(
+                target: LOG_TARGET,
+                path = %self.path.display(),
+                %error,
+                "socket file was not removed"
+            );
         }
     }
 }
@@ -166,7 +178,12 @@ impl PathLock {
 impl Drop for PathLock {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "lock file was not removed");
+            tracing::warn!(
+                target: LOG_TARGET,
+                path = %self.path.display(),
+                %error,
+                "lock file was not removed"
+            );
         }
     }
 }

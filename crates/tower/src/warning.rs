@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use client::Silence;
 use tracing::subscriber::NoSubscriber;
 
+const LOG_TARGET: &str = "rlnode_tower";
+
 const WARN_EVERY_NS: u64 = 10_000_000_000;
 
 #[derive(Debug, Default)]
@@ -25,7 +27,7 @@ impl SilenceWarning {
         if tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
             let _ = writeln!(std::io::stderr(), "rlnode: {message}");
         } else {
-            tracing::warn!(target: "rlnode_tower", "{message}");
+            tracing::warn!(target: LOG_TARGET, "{message}");
         }
     }
 

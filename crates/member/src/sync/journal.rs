@@ -6,6 +6,8 @@ use cluster::Note;
 use tracing::{debug, info, warn};
 use wire::peer::RefusalReason;
 
+const LOG_TARGET: &str = "member::sync::journal";
+
 /// The minimum interval between identical warnings.
 const REPEAT_AFTER_NS: u64 = 60_000_000_000;
 
@@ -23,39 +25,39 @@ impl Journal {
         match note {
             // These occur at every start: a node dials itself, or two nodes dial each other.
             Note::Refused { refusal: RefusalReason::Itself | RefusalReason::Busy, .. } => {
-                debug!("{note}");
+                debug!(target: LOG_TARGET, "{note}");
             }
             Note::Refused { .. } => self.refused(now_ns, note.to_string()),
             Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } | Note::Forked { .. } => {
-                warn!("{note}");
+                warn!(target: LOG_TARGET, "{note}");
             }
             Note::TailFull => self.refused(now_ns, note.to_string()),
             Note::Clock { peer, is_off, .. } => {
                 // Leave the skew out of the key: a flapping peer reports a new value each time.
                 let state = if *is_off { "off" } else { "near" };
                 if self.is_new(now_ns, &format!("clock of `{peer}` {state}")) {
-                    warn!("{note}");
+                    warn!(target: LOG_TARGET, "{note}");
                 }
             }
             Note::Linked { .. }
             | Note::Counted { .. }
             | Note::Forgotten { .. }
             | Note::Formed { .. }
-            | Note::Joined { .. } => info!("{note}"),
+            | Note::Joined { .. } => info!(target: LOG_TARGET, "{note}"),
         }
     }
 
     /// Logs a refusal at most once a minute, because a refused peer retries every second.
     pub(super) fn refused(&mut self, now_ns: u64, line: String) {
         if self.is_new(now_ns, &line) {
-            warn!("{line}");
+            warn!(target: LOG_TARGET, "{line}");
         }
     }
 
     /// Logs why startup is blocked, at most once a minute even if the details change.
     pub(super) fn kept_out(&mut self, now_ns: u64, reason: &str) {
         if self.is_new(now_ns, "kept out") {
-            warn!("this node stays `starting`: {reason}");
+            warn!(target: LOG_TARGET, "this node stays `starting`: {reason}");
         }
     }
 

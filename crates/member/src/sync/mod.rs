@@ -39,6 +39,8 @@ use crate::settings::{
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, bind_peer_socket};
 
+const LOG_TARGET: &str = "member::sync";
+
 const THREAD_NAME: &str = "rlnode-sync";
 
 /// The receiving ends of the sync thread's queues.
@@ -83,7 +85,7 @@ pub(crate) fn start(
         return Err(StartError::Name { node: settings.node, certificate });
     }
     for warning in credentials.warnings() {
-        tracing::warn!("{warning}");
+        tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     store.secret = credentials.secret().bytes();
     let incarnation = random_incarnation()?;

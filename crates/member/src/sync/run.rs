@@ -27,6 +27,8 @@ use crate::status::Status;
 use crate::tls::{Expiry, Secret};
 use crate::transport::{CloseCode, Endpoint, Event, LinkId};
 
+const LOG_TARGET: &str = "member::sync::run";
+
 /// The maximum number of queued items handled between two polls of the state machine.
 const DRAIN_MAX: usize = 256;
 
@@ -261,6 +263,7 @@ impl SyncLoop {
             SyncWakeup::Waiter(None) | SyncWakeup::Command(None) => return false,
             SyncWakeup::Event(None) => {
                 tracing::error!(
+                    target: LOG_TARGET,
                     "the peer port closed: continuing alone within the partition quota"
                 );
                 return false;

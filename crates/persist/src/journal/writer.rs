@@ -332,7 +332,10 @@ impl JournalWriter {
         }
         if files.iter().any(|file| file.must_keep) {
             let path = self.folder.path().display();
-            tracing::warn!(target: LOG_TARGET, "the files in `{path}` were not loaded, and are kept");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the files in `{path}` were not loaded, and are kept"
+            );
         }
         (self.folder.files, self.pending.last) = (files, last);
         (self.is_taking_over, self.unloaded) = (false, Vec::new());

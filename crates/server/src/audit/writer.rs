@@ -20,6 +20,8 @@ use super::record::{
 use super::recorder::{AuditCounters, AuditReceiver, QUEUE_LEN, WriterCommand};
 use crate::log::Throttle;
 
+const LOG_TARGET: &str = "rlnode::audit::writer";
+
 /// How often the writer polls the spend queue.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum age of an unwritten block that has spends. It bounds the loss in a crash.
@@ -365,6 +367,7 @@ impl AuditWriter {
         AuditCounters::add(&self.receiver.counts.failures, 1);
         if self.throttle.pass(now_ns).is_some() {
             tracing::warn!(
+                target: LOG_TARGET,
                 %error,
                 "the audit cannot be written: it will have a gap; checks continue"
             );

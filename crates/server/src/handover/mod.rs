@@ -32,6 +32,8 @@ pub(crate) use self::predecessor::Predecessor;
 pub use self::predecessor::report_failure;
 pub(crate) use self::successor::Successor;
 
+const LOG_TARGET: &str = "rlnode::handover";
+
 /// Receives the id of the process that is about to take over, or the reason why none does.
 pub(crate) type RestartReply = oneshot::Sender<Result<u32, String>>;
 
@@ -96,7 +98,10 @@ impl Restarts {
     }
 
     pub(crate) fn record_failure(&self, error: &str) {
-        tracing::error!("the restart failed, and this process continues: {error}");
+        tracing::error!(
+            target: LOG_TARGET,
+            "the restart failed, and this process continues: {error}"
+        );
         let status = &mut self.0.lock().status;
         status.failed_restarts += 1;
         status.restart_error = Some(error.to_owned());

@@ -15,6 +15,8 @@ use crate::node::Node;
 use crate::parked::ParkedConnection;
 use crate::{clock, environment};
 
+const LOG_TARGET: &str = "rlnode::handover::predecessor";
+
 /// The process that this one replaces.
 #[derive(Debug)]
 pub(crate) struct Predecessor {
@@ -61,7 +63,10 @@ impl Predecessor {
     /// Loads the usage, until the previous process has paused its listeners.
     pub(crate) async fn catch_up(&mut self, node: &Node) -> io::Result<()> {
         if !self.has_same_secret(node) {
-            tracing::warn!("the secret has changed, so usage and key overrides start afresh");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the secret has changed, so usage and key overrides start afresh"
+            );
         }
         loop {
             match self.receive(node).await? {
@@ -104,13 +109,21 @@ impl Predecessor {
     /// the id of the storage folder, and the result adds what the member must know about the usage.
     pub(crate) async fn outlive(mut self, node: &Node, restored: Restored) -> Restored {
         let is_unshared = self.receive_rest(node).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "the previous process did not finish the restart");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                "the previous process did not finish the restart"
+            );
             true
         });
         node.adopt_reservations();
         let buckets = self.usage.dropped();
         if buckets > 0 {
-            tracing::warn!(buckets, "usage did not fit, and is lost; raise `max` in [memory]");
+            tracing::warn!(
+                target: LOG_TARGET,
+                buckets,
+                "usage did not fit, and is lost; raise `max` in [memory]"
+            );
         }
         Restored { age_ns: self.has_same_secret(node).then_some(0), is_unshared, ..restored }
     }

@@ -10,6 +10,8 @@ use rustix::process::{Pid, getppid, test_kill_process};
 
 use crate::environment;
 
+const LOG_TARGET: &str = "rlnode::handover::supervisor";
+
 /// Whether systemd has started this process as the main one of a service.
 pub(crate) fn is_service() -> bool {
     // Versions before 248 do not name the process.
@@ -71,7 +73,11 @@ fn is_shell(id: Pid) -> bool {
 pub(crate) fn announce_ready() {
     match notify("READY=1") {
         Err(error) if environment::text(environment::NOTIFY_SOCKET).is_some() => {
-            tracing::warn!(%error, "systemd cannot be told that the node is ready");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                "systemd cannot be told that the node is ready"
+            );
         }
         _ => {}
     }

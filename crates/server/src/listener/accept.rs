@@ -19,7 +19,6 @@ use crate::node::Node;
 use crate::parked::{ConnectionState, ParkedConnection};
 use crate::shutdown::{FINISH, Shutdown, ShutdownPhase};
 
-/// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::accept";
 
 /// The pause after a failed accept. The connection stays in the accept queue, so a process without

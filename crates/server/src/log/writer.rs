@@ -11,6 +11,8 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use super::LogFormat;
 use super::queue::{LogQueue, QueuedLogLine};
 
+const LOG_TARGET: &str = "rlnode::log::writer";
+
 /// Name of the thread, as process tools show it.
 const THREAD_NAME: &str = "rlnode-log";
 /// Delay before a retry if standard error is full and another program has made it non-blocking.
@@ -76,7 +78,7 @@ fn notice(format: LogFormat, dropped: u64) -> String {
     let mut time = String::new();
     // A write to a string does not fail.
     let _ = SystemTime.format_time(&mut format::Writer::new(&mut time));
-    let target = module_path!();
+    let target = LOG_TARGET;
     let mut line = String::new();
     let _ = match format {
         LogFormat::Text => writeln!(line, "{time}  WARN {target}: {TEXT} lines={dropped}"),

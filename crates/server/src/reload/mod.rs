@@ -19,6 +19,8 @@ use crate::config::{self, Config, ConfigErrors};
 use crate::labels::ListenerKind;
 use crate::node::Node;
 
+const LOG_TARGET: &str = "rlnode::reload";
+
 /// Reloads the configuration file of a node.
 #[derive(Debug)]
 pub struct Reloader {
@@ -180,6 +182,7 @@ impl Reloader {
         node.reloads().record(node.clock().now_ns(), crate::clock::unix_ms(), &outcome);
         match &outcome {
             Ok(reloaded) => tracing::info!(
+                target: LOG_TARGET,
                 kept = reloaded.limits.kept,
                 changed = reloaded.limits.changed,
                 added = reloaded.limits.added,
@@ -188,7 +191,12 @@ impl Reloader {
                 needs_restart = reloaded.needs_restart.join(", "),
                 "configuration reloaded"
             ),
-            Err(error) => tracing::error!("reload failed, keeping the previous limits: {error}"),
+            Err(error) => {
+                tracing::error!(
+                    target: LOG_TARGET,
+                    "reload failed, keeping the previous limits: {error}"
+                );
+            }
         }
         outcome
     }
@@ -244,7 +252,7 @@ fn activate(
     let limits = node.limiter().replace(node.clock().now_ns(), plan);
     let limits = limits.map_err(ReloadError::Limits)?;
     for warning in &warnings {
-        tracing::warn!("{warning}");
+        tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     node.limiter().set_reservations_max(memory.reservations);
     node.set_mappings(envoy);

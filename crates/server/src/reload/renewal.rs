@@ -10,6 +10,8 @@ use member::tls::{Credentials, TlsFiles};
 use crate::admin::Admin;
 use crate::node::Node;
 
+const LOG_TARGET: &str = "rlnode::reload::renewal";
+
 /// Activates the token in `token_file` and the credentials in `tls`. Returns the reasons why some
 /// were not activated.
 pub(super) async fn renew(
@@ -34,16 +36,27 @@ pub(super) async fn renew(
     match credentials {
         Some((Ok(credentials), cert)) => {
             let ends_s = credentials.expiry().unix_s;
-            credentials.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+            for warning in credentials.warnings() {
+                tracing::warn!(target: LOG_TARGET, "{warning}");
+            }
             match node.engine().renew(credentials).await {
                 Ok(()) if previous_ends_s == Some(ends_s) => {}
-                Ok(()) => tracing::info!(file = %cert.display(), ends_s, "certificate renewed"),
+                Ok(()) => {
+                    tracing::info!(
+                        target: LOG_TARGET,
+                        file = %cert.display(),
+                        ends_s,
+                        "certificate renewed"
+                    );
+                }
                 Err(error) => errors.push(format!("`{}`: {error}", cert.display())),
             }
         }
         Some((Err(error), _)) => errors.push(error.to_string()),
         None => {}
     }
-    errors.iter().for_each(|error| tracing::warn!("keeping the previous credentials: {error}"));
+    for error in &errors {
+        tracing::warn!(target: LOG_TARGET, "keeping the previous credentials: {error}");
+    }
     errors
 }

@@ -75,7 +75,12 @@ pub(super) fn raise_open_files(listeners: &[ListenerAddress]) {
         Ok(()) => limit.maximum,
         Err(error) => {
             let wanted = limit.maximum;
-            tracing::warn!(target: LOG_TARGET, %error, ?wanted, "the limit of open files could not be raised");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                ?wanted,
+                "the limit of open files could not be raised"
+            );
             limit.current
         }
     };

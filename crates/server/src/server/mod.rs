@@ -33,7 +33,6 @@ use crate::reload::watch::Watcher;
 use crate::shutdown::{DRAIN, ShutdownPhase};
 use crate::storage::Storage;
 
-/// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::server";
 
 /// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
@@ -65,10 +64,14 @@ async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), Serve
     let mut signals = Signals::new().map_err(ServerError::System)?;
     let hang_up = signal(SignalKind::hangup()).map_err(ServerError::System)?;
     if let Some(source) = &source {
-        tracing::info!(file = %source.file.display(), "using the configuration");
+        tracing::info!(
+            target: LOG_TARGET,
+            file = %source.file.display(),
+            "using the configuration"
+        );
     }
     for warning in &config.warnings {
-        tracing::warn!("{warning}");
+        tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     let reloading = source.map(|ConfigSource { file, host, watcher }| {
         (Reloader::new(file, host, &config, watcher.last()), watcher)
@@ -77,7 +80,11 @@ async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), Serve
     let (mut server, predecessor) = tokio::select! {
         prepared = RunningServer::prepare(config, reloader) => prepared?,
         name = signals.next() => {
-            tracing::info!(signal = name, "stopped before the node had started");
+            tracing::info!(
+                target: LOG_TARGET,
+                signal = name,
+                "stopped before the node had started"
+            );
             return Ok(());
         }
     };
@@ -89,8 +96,8 @@ async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), Serve
         }
     };
     tokio::select! {
-        () = finish => tracing::info!("stopped"),
-        name = signals.next() => tracing::warn!(signal = name, "stopped at once"),
+        () = finish => tracing::info!(target: LOG_TARGET, "stopped"),
+        signal = signals.next() => tracing::warn!(target: LOG_TARGET, signal, "stopped at once"),
     }
     let RunningServer { bound, mut listeners, .. } = server;
     drop(bound);
@@ -142,10 +149,15 @@ impl RunningServer {
             bound.take_over();
         }
         for at in node.addresses() {
-            tracing::info!(door = at.listener.as_str(), address = at.address, "listening");
+            tracing::info!(
+                target: LOG_TARGET,
+                door = at.listener.as_str(),
+                address = at.address,
+                "listening"
+            );
         }
         if let Some(address) = node.engine().peer_address() {
-            tracing::info!(%address, "listening for peers");
+            tracing::info!(target: LOG_TARGET, %address, "listening for peers");
         }
         if predecessor.is_none() {
             supervisor::announce_ready();
@@ -174,7 +186,10 @@ impl RunningServer {
                 name = signals.next() => return stop_for(name),
                 () = self.listeners.failed() => return Some(Err(ServerError::BoundListener)),
                 () = node.engine().failed() => {
-                    tracing::error!("the replication thread ended unexpectedly");
+                    tracing::error!(
+                        target: LOG_TARGET,
+                        "the replication thread ended unexpectedly"
+                    );
                     return Some(Err(ServerError::Peers));
                 }
                 reply = node.restarts().next() => reply,
@@ -202,7 +217,7 @@ impl RunningServer {
 }
 
 fn stop_for(signal: &str) -> Option<Result<(), ServerError>> {
-    tracing::info!(signal, "stopping");
+    tracing::info!(target: LOG_TARGET, signal, "stopping");
     Some(Ok(()))
 }
 
@@ -214,6 +229,7 @@ async fn release(node: &Node) -> bool {
     let has_left = timeout(LEAVE_TIMEOUT, node.engine().leave()).await.is_ok();
     if !has_left {
         tracing::warn!(
+            target: LOG_TARGET,
             "leaving the cluster timed out; the peers will detect that this node is gone"
         );
     }
@@ -221,14 +237,20 @@ async fn release(node: &Node) -> bool {
         if let Some(audit) = node.audit()
             && timeout(AUDIT_FLUSH_TIMEOUT, audit.finish()).await.is_err()
         {
-            tracing::warn!("the audit timed out before it recorded the last usage");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the audit timed out before it recorded the last usage"
+            );
         }
     };
     let store = async {
         if let Some(storage) = node.storage()
             && timeout(STORAGE_FLUSH_TIMEOUT, storage.finish()).await.is_err()
         {
-            tracing::error!("the disk timed out before the last usage was stored");
+            tracing::error!(
+                target: LOG_TARGET,
+                "the disk timed out before the last usage was stored"
+            );
         }
     };
     tokio::join!(record, store);

@@ -27,6 +27,8 @@ use self::disk::folder_at;
 use crate::node::Node;
 use crate::{clock, environment};
 
+const LOG_TARGET: &str = "rlnode::storage";
+
 const THREAD_NAME: &str = "rlnode-storage";
 /// A crash loses this interval, and the time that one step takes.
 const STEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,7 +101,13 @@ impl StorageStart {
                 let clocks = read_clocks(boot_id());
                 let (journal, loaded) = index.resume(limiter, identity, clocks);
                 let (buckets, of_other_limits) = (limiter.usage().entries, loaded.counts.unknown);
-                tracing::info!(dir = %self.path.display(), buckets, of_other_limits, "loaded usage");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    dir = %self.path.display(),
+                    buckets,
+                    of_other_limits,
+                    "loaded usage"
+                );
                 restored.age_ns = loaded.age_ns.map(|ns| ns + clock::boot_ns() - clocks.boot_ns);
                 restored.is_unshared = loaded.is_unshared;
                 (status.damaged_files, status.dropped) =
@@ -169,7 +177,7 @@ impl Storage {
         }
         status.saved_at_ms = clock::unix_ms();
         if status.error.take().is_some() {
-            tracing::info!(dir = %self.path.display(), "usage is stored again");
+            tracing::info!(target: LOG_TARGET, dir = %self.path.display(), "usage is stored again");
         }
     }
 }
@@ -195,7 +203,12 @@ fn write(node: &Node, mut journal: JournalWriter, stopped: &mpsc::Receiver<onesh
         }
     };
     if let Err(error) = journal.finish(input()) {
-        tracing::error!(dir = %storage.path.display(), %error, "the last usage was not stored");
+        tracing::error!(
+            target: LOG_TARGET,
+            dir = %storage.path.display(),
+            %error,
+            "the last usage was not stored"
+        );
     }
     drop((journal, done));
 }
@@ -212,7 +225,7 @@ fn record_failure(status: &mut StorageStatus, path: &Path, error: &io::Error) {
     };
     let error = format!("usage cannot be stored in `{}`: {error}; {remedy}", path.display());
     if status.error.as_ref() != Some(&error) {
-        tracing::error!("{error}");
+        tracing::error!(target: LOG_TARGET, "{error}");
     }
     status.failures += 1;
     status.error = Some(error);

@@ -6,7 +6,6 @@ use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
 
-/// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::envoy::refusals";
 
 /// The reporter that all connections of one socket share.

@@ -32,7 +32,6 @@ use crate::metrics;
 use crate::node::{DEFAULT_MAX_WAIT, Node, NodeReadiness, Submission, Undecided};
 use crate::reload::{ReloadError, Reloaded};
 
-/// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 
 /// The longest body, in bytes: the size of the longest frame, rounded up.

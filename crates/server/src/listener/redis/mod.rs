@@ -33,7 +33,6 @@ use command::{AfterReply, Execution};
 use session::RedisSession;
 pub(crate) use session::SavedSession;
 
-/// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::redis";
 
 /// The buffer space reserved for each read.
