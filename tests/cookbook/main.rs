@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use limiter::{Limiter, StoreConfig, WhenFull};
-use server::config;
 
 use recipe::{Recipe, Row, recipes};
 

@@ -6,7 +6,7 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 18] = [
+const MAY_IMPORT: [(&str, &[&str]); 19] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),
@@ -16,6 +16,10 @@ const MAY_IMPORT: [(&str, &[&str]); 18] = [
     ("rlnode-persist", &["rlnode-limiter", "rlnode-wire"]),
     ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
     ("rlnode-tower", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-member"]),
+    (
+        "rlnode-config",
+        &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-cluster", "rlnode-member"],
+    ),
     // The server never imports the simulator, the relay or the laboratory.
     (
         "rlnode-server",
@@ -26,11 +30,20 @@ const MAY_IMPORT: [(&str, &[&str]); 18] = [
             "rlnode-cluster",
             "rlnode-persist",
             "rlnode-member",
+            "rlnode-config",
         ],
     ),
     (
         "rlnode-sim",
-        &["rlnode-rng", "rlnode-limiter", "rlnode-wire", "rlnode-cluster", "rlnode-persist"],
+        // Only its tests import the configuration, to rerun the attacks that `explain` quotes.
+        &[
+            "rlnode-rng",
+            "rlnode-limiter",
+            "rlnode-wire",
+            "rlnode-cluster",
+            "rlnode-persist",
+            "rlnode-config",
+        ],
     ),
     ("rlnode-relay", &["rlnode-rng"]),
     (
@@ -42,6 +55,7 @@ const MAY_IMPORT: [(&str, &[&str]); 18] = [
             "rlnode-client",
             "rlnode-cluster",
             "rlnode-member",
+            "rlnode-config",
             "rlnode-server",
             "rlnode-sim",
             "rlnode-relay",
@@ -57,6 +71,7 @@ const MAY_IMPORT: [(&str, &[&str]); 18] = [
             "rlnode-client",
             "rlnode-member",
             "rlnode-tower",
+            "rlnode-config",
             "rlnode-server",
             "rlnode-sim",
             "rlnode-relay",
@@ -71,6 +86,7 @@ const MAY_IMPORT: [(&str, &[&str]); 18] = [
             "rlnode-limiter",
             "rlnode-wire",
             "rlnode-member",
+            "rlnode-config",
             "rlnode-server",
             "rlnode-sim",
             "rlnode-relay",
@@ -82,7 +98,14 @@ const MAY_IMPORT: [(&str, &[&str]); 18] = [
     ("rlbench-rateguard", &["rlnode-limiter", "rlnode-wire"]),
     (
         "rlnode-fuzz",
-        &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-server", "rlnode-lab"],
+        &[
+            "rlnode-limiter",
+            "rlnode-wire",
+            "rlnode-client",
+            "rlnode-config",
+            "rlnode-server",
+            "rlnode-lab",
+        ],
     ),
 ];
 

@@ -142,7 +142,7 @@ impl WaitOption {
 }
 
 fn parse_limit(text: &str) -> Result<SpelledRate, String> {
-    let rate = server::config::parse_rate(text)?;
+    let rate = config::parse_rate(text)?;
     if rate.count > BURST_MAX {
         return Err(format!("`{text}` has a burst above {BURST_MAX}; write a shorter period"));
     }

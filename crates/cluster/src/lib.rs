@@ -32,7 +32,7 @@
 //! | `membership` | members, their links, and how much of their usage has arrived |
 //! | `greeting` | the validation of a hello |
 //! | `context`, `output` | the time, the limiter and the outbox, which all components use |
-//! | `config`, `timeouts`, `status`, `notes`, [`found`] | plain data |
+//! | `config`, `timeouts`, `status`, `notes` | plain data |
 
 mod clock;
 mod cluster;
@@ -43,7 +43,6 @@ mod deferred;
 mod detect;
 mod flush;
 mod formation;
-pub mod found;
 mod greeting;
 mod handshake;
 mod join;

@@ -7,11 +7,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use config::{Listen, UnixSocket};
 use member::StartError;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::config::{Listen, UnixSocket};
 use crate::holder::{Transport, holder_of};
 use crate::labels::{ListenerAddress, ListenerKind};
 use crate::listener::BoundListener;

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::ops::Range;
 
+use config::display;
 use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::string::Ia5String;
 use rcgen::{
@@ -13,8 +14,6 @@ use rcgen::{
     KeyUsagePurpose, PublicKeyData, SanType,
 };
 use time::{Duration, OffsetDateTime};
-
-use crate::display;
 
 /// Validity of an authority in days. It is long because a renewal touches every host.
 pub const AUTHORITY_DAYS: u32 = 3_650;

@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use limiter::{Plan, RoundTrip, WhenIsolated};
+use config::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait, wait_needed};
+use config::{display, forget_after_warning};
+use limiter::{Plan, RoundTrip};
 use member::FAILURE_TIMEOUT_MAX;
 
-use crate::ceiling::wait_needed;
-use crate::display;
 use crate::engine::MemberStatus;
-use crate::node::DEFAULT_MAX_WAIT;
 
 /// A packet that is lost twice in a row is acknowledged after about this many round trips.
 const TWO_LOSSES_ROUND_TRIPS: u64 = 5;
@@ -19,8 +18,6 @@ const TWO_LOSSES_ROUND_TRIPS: u64 = 5;
 const THREE_LOSSES_ROUND_TRIPS: u64 = 10;
 /// The suggested failure timeout is a multiple of this.
 const TIMEOUT_STEP_NS: u64 = 100_000_000;
-/// A link between regions is rarely repaired sooner.
-const FORGET_AFTER_MIN: Duration = Duration::from_mins(10);
 
 /// Returns the warnings about settings that do not suit the member's distance.
 pub fn setting_warnings(member: &MemberStatus, plan: &Plan) -> Vec<String> {
@@ -51,23 +48,6 @@ pub fn latency_warning(round_trip: RoundTrip, denied: u64) -> Option<String> {
     })
 }
 
-/// Returns a warning if a cluster across regions would soon forget a region that still admits.
-pub(crate) fn forget_after_warning(forget_after: Duration, plan: &Plan) -> Option<String> {
-    let admits_isolated = plan.rules().iter().any(|rule| {
-        let limit = plan.limits().get(rule.at().limit);
-        rule.quota().algorithm().is_some()
-            && limit.is_some_and(|limit| limit.when_isolated == WhenIsolated::Split)
-    });
-    (admits_isolated && forget_after < FORGET_AFTER_MIN).then(|| {
-        format!(
-            "the cluster spans regions, and `forget_after` is only {}: a region that is cut off \
-             for longer keeps its part of each limit while the others use the whole; write \
-             `forget_after = \"1h\"`, or `when_isolated = \"deny\"` in the limits",
-            display::wait(Some(forget_after))
-        )
-    })
-}
-
 /// Returns a warning if a few lost packets would look like a failure, and a longer timeout helps.
 fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<String> {
     let times = |round_trips: u64| round_trip.smoothed_ns.saturating_mul(round_trips);
@@ -86,18 +66,13 @@ fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<Str
     })
 }
 
-/// Returns whether a caller that does not opt in to the needed wait cannot wait for the peers.
-pub fn exceeds_fixed_wait(round_trip: RoundTrip) -> bool {
-    Duration::from_nanos(round_trip.least_ns) >= DEFAULT_MAX_WAIT
-}
-
 fn show(ns: u64) -> String {
     display::wait(Some(Duration::from_nanos(ns)))
 }
 
 #[cfg(test)]
 mod tests {
-    use limiter::{Limit, Rate, Unmatched};
+    use limiter::{Limit, Rate, Unmatched, WhenIsolated};
 
     use super::*;
     use crate::scripted::sample;

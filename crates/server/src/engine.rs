@@ -6,6 +6,8 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::time::Duration;
 
+use config::ClusterConfig;
+use config::ceiling::ClusterProfile;
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Request, RequestError,
     ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, RoundTrip, Settled,
@@ -14,7 +16,6 @@ use limiter::{
 use member::tls::Credentials;
 use member::{ForgetFailure, Member, RenewError, Restored};
 
-use crate::ceiling::ClusterProfile;
 use crate::refusals::{PeerRefusals, TransportRefusals};
 
 /// How long to wait for a fresh status from the replication thread before using its last one.
@@ -93,6 +94,18 @@ pub struct MemberTimes {
     pub sync_interval_ns: u64,
     /// How long a peer may be silent before it is lost, in nanoseconds.
     pub failure_timeout_ns: u64,
+}
+
+impl From<&ClusterConfig> for MemberTimes {
+    fn from(cluster: &ClusterConfig) -> Self {
+        let to_ns = |time: Duration| u64::try_from(time.as_nanos()).expect("a week at most");
+        Self {
+            forget_after_ns: to_ns(cluster.member.forget_after),
+            forget_isolated_after_ns: cluster.forget_isolated_after.map(to_ns),
+            sync_interval_ns: cluster.sync_interval_ns(),
+            failure_timeout_ns: to_ns(cluster.failure_timeout),
+        }
+    }
 }
 
 /// Why a member was not forgotten. Nothing is changed.

@@ -605,7 +605,7 @@ mod tests {
         let frame = frame_of(&vec![check(); 100], false);
         let pending = node.answer_frame(NOW_NS, &frame, &mut Vec::new(), LOCAL);
         let pending = pending.expect("a valid frame").expect("it waits");
-        let reply = tokio::time::timeout(2 * crate::node::DEFAULT_MAX_WAIT, pending).await;
+        let reply = tokio::time::timeout(2 * config::wait::DEFAULT_MAX_WAIT, pending).await;
         let outcomes = outcomes(&reply.expect("one wait, not 95 of them"));
         assert_eq!(outcomes.iter().filter(|it| matches!(it, Ok((true, _)))).count(), 5);
     }

@@ -5,9 +5,10 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use config::LiveSettings;
 use limiter::{Decision, Freshness, Limiter, Wait};
 
 use crate::admin::Admin;
@@ -17,8 +18,6 @@ use crate::counters::ListenerCounters;
 use crate::engine::Engine;
 use crate::handover::Restarts;
 use crate::labels::{ListenerAddress, ListenerKind};
-use crate::listener::envoy::mapping::DescriptorMappings;
-use crate::listener::http::ActiveDialects;
 use crate::log::{ShownKey, Throttle};
 use crate::operation::OperationCounters;
 use crate::parked::{Adoptions, ParkedConnection};
@@ -26,11 +25,10 @@ pub use crate::readiness::NodeReadiness;
 use crate::reload::{Reloader, Reloads};
 use crate::reservation::SettlementCounters;
 use crate::storage::Storage;
-pub use crate::submit::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX, Submission};
+pub use crate::submit::Submission;
 use crate::sweep::ExpiryAlarm;
 pub use crate::undecided::Undecided;
 use crate::waiting::BucketWaiters;
-use wire::path::Paths;
 
 const LOG_TARGET: &str = "rlnode::node";
 
@@ -65,7 +63,7 @@ pub struct Node {
     waiting: BucketWaiters,
     started_ns: u64,
     readiness: AtomicU8,
-    show_keys: AtomicBool,
+    settings: ArcSwap<LiveSettings>,
     audit: Option<AuditHandle>,
     /// `None` means that remote operator commands are disabled.
     admin: ArcSwapOption<Admin>,
@@ -75,10 +73,6 @@ pub struct Node {
     operations: OperationCounters,
     settlements: SettlementCounters,
     expiries: ExpiryAlarm,
-    mappings: ArcSwap<DescriptorMappings>,
-    headers: ActiveDialects,
-    /// Disables the normalisation of paths from gateways.
-    paths_as_sent: AtomicBool,
     refusal_throttle: Throttle,
     reloads: Reloads,
     reloader: Option<Reloader>,
@@ -87,14 +81,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a starting node that will listen at `addresses`. With `show_keys`, the log shows
-    /// keys instead of their hashes.
-    pub fn new(
-        name: String,
-        addresses: Vec<ListenerAddress>,
-        engine: Engine,
-        show_keys: bool,
-    ) -> Self {
+    /// Creates a starting node that will listen at `addresses`.
+    pub fn new(name: String, addresses: Vec<ListenerAddress>, engine: Engine) -> Self {
         let clock = BootClock::new();
         let node = Self {
             name,
@@ -105,7 +93,7 @@ impl Node {
             counters: ListenerCounters::new(),
             waiting: BucketWaiters::default(),
             readiness: AtomicU8::new(NodeReadiness::Starting as u8),
-            show_keys: show_keys.into(),
+            settings: ArcSwap::default(),
             audit: None,
             admin: ArcSwapOption::empty(),
             storage: None,
@@ -114,9 +102,6 @@ impl Node {
             operations: OperationCounters::default(),
             settlements: SettlementCounters::default(),
             expiries: ExpiryAlarm::default(),
-            mappings: ArcSwap::default(),
-            headers: ActiveDialects::default(),
-            paths_as_sent: AtomicBool::new(false),
             refusal_throttle: Throttle::default(),
             reloads: Reloads::default(),
             reloader: None,
@@ -199,19 +184,14 @@ impl Node {
         self.reloader.as_ref()
     }
 
-    /// The rate limit headers that gateways pass on to their clients.
-    pub fn headers(&self) -> &ActiveDialects {
-        &self.headers
+    /// The active settings. Do not keep the result across an `.await`.
+    pub fn settings(&self) -> Guard<Arc<LiveSettings>> {
+        self.settings.load()
     }
 
-    /// How the node treats the paths that a gateway sends.
-    pub fn paths(&self) -> Paths {
-        if self.paths_as_sent.load(Ordering::Relaxed) { Paths::AsSent } else { Paths::Normal }
-    }
-
-    /// Sets how the node treats the paths that a gateway sends.
-    pub fn set_paths(&self, paths: Paths) {
-        self.paths_as_sent.store(paths == Paths::AsSent, Ordering::Relaxed);
+    /// Replaces the active settings.
+    pub fn apply(&self, settings: LiveSettings) {
+        self.settings.store(Arc::new(settings));
     }
 
     /// The throttle for warnings about refused requests.
@@ -222,21 +202,6 @@ impl Node {
     /// The results of configuration reloads.
     pub fn reloads(&self) -> &Reloads {
         &self.reloads
-    }
-
-    /// Sets whether the log shows keys or their hashes.
-    pub(crate) fn set_show_keys(&self, show_keys: bool) {
-        self.show_keys.store(show_keys, Ordering::Relaxed);
-    }
-
-    /// The mappings from Envoy descriptors to checks.
-    pub fn mappings(&self) -> Arc<DescriptorMappings> {
-        self.mappings.load_full()
-    }
-
-    /// Replaces the mappings from Envoy descriptors to checks.
-    pub fn set_mappings(&self, mappings: DescriptorMappings) {
-        self.mappings.store(Arc::new(mappings));
     }
 
     /// The counters of operator commands.
@@ -358,7 +323,7 @@ impl Node {
 
     /// `key` as logs may show it.
     pub(crate) fn shown_key<'k>(&self, key: &'k [u8]) -> ShownKey<'k> {
-        if self.show_keys.load(Ordering::Relaxed) {
+        if self.settings().show_keys {
             ShownKey::Text(key)
         } else {
             ShownKey::Hash(self.key_hasher.hash_one(key))
@@ -370,6 +335,7 @@ impl Node {
 mod tests {
     use std::time::Duration;
 
+    use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
     use limiter::{Reason, Request};
 
     use super::*;
@@ -404,7 +370,7 @@ mod tests {
             };
             let limiter = Limiter::new(plan.expect("a valid limit"), store);
             let engine = Engine::Standalone(Box::new(limiter));
-            Arc::new(Self::new("test".to_owned(), Vec::new(), engine, false))
+            Arc::new(Self::new("test".to_owned(), Vec::new(), engine))
         }
     }
 

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use config::OverrideParameters;
 use limiter::{Operated, Operation, OperationError, Quota, Subject};
 
-use crate::config::OverrideParameters;
 use crate::node::Node;
 
 const LOG_TARGET: &str = "rlnode::operation";

@@ -61,7 +61,7 @@ impl Scripted {
         let scripted =
             Arc::new(Self { limiter, is_ready: AtomicBool::new(true), woken: Notify::new() });
         let engine = Engine::Scripted(Arc::clone(&scripted));
-        let node = Node::new("test".to_owned(), Vec::new(), engine, false);
+        let node = Node::new("test".to_owned(), Vec::new(), engine);
         node.set_readiness(NodeReadiness::Ready);
         (Arc::new(node), scripted)
     }

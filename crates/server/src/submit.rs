@@ -2,18 +2,13 @@
 
 use std::time::Duration;
 
+use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
 use limiter::{Answer, BucketId, Decision, Reason, Request, Ticket, TogetherAnswer};
 
 use crate::engine::DeferredDecision;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{Node, Undecided};
 use crate::waiting::BucketWaiterGuard;
-
-/// The `max_wait` of a request that sets none and does not ask for [`Node::wait_needed`]. Such a
-/// client may time out after 10 ms.
-pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(8);
-/// The upper bound of `max_wait`: half the time that connections get to finish during shutdown.
-pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The result of submitting a request.
 pub enum Submission<'n> {

@@ -46,7 +46,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
         known                       also start from the committed finds
         --as-data date=D commit=C   print a new crates/sim/src/attack/finds.txt
   rlnode-sim found
-      Print crates/cluster/src/found.rs, generated from the committed finds.
+      Print crates/config/src/attack_results.rs, generated from the committed finds.
   rlnode-sim replay SIZE CLASS SEED [--algorithm NAME] [--skew MS]
       Replay a run of the search or a committed find, and print the events of its nodes.
   rlnode-sim replay gateways SEED

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 
+use config::KeySample;
 use limiter::Rate;
 use server::audit::record::LimitRecord;
-use server::audit::recorder::KeySample;
 
 use super::clocks::{Alignment, align};
 use super::reader::FileDamage;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use config::wait::MAX_WAIT_MAX;
 use limiter::bound::{Circumstances, ceiling};
 use limiter::{Accuracy, Rate};
 use serde::Serialize;
-use server::node::MAX_WAIT_MAX;
 
 use super::examine::{AuditFindings, ClusterFindings, LimitFindings, Unrecorded, UsageTotals};
 use super::survey::{RecordedIncarnation, Unjudged};

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use config::{AUDIT_BYTES_MIN, AuditSettings, KeySample};
 use limiter::{
     Limit, Limiter, Op, Plan, Quota, Rate, Request, Spend, SpendKind, StoreConfig, Unmatched,
     WhenFull, Witness,
@@ -18,7 +19,6 @@ use server::audit::record::{
 };
 use server::audit::recorder::{AuditHandle, AuditReceiver, QUEUE_LEN};
 use server::audit::writer::{AuditWriter, Clocks};
-use server::audit::{AuditSettings, KeySample, MAX_BYTES_MIN};
 
 use super::examine::{
     AuditFindings, AuditOptions, ClusterFindings, UsageTotals, examine, examine_within,
@@ -102,7 +102,7 @@ fn finds_exactly_the_units_that_a_limiter_admitted() {
     let temp = tempfile::tempdir().unwrap();
     let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
     let limiter = limiter(10, audit.observer());
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, receiver);
+    let mut writer = writer(temp.path(), "a", AUDIT_BYTES_MIN, receiver);
     let mut admitted = 0;
     for step in 0..400 {
         advance(30_000_000);
@@ -158,7 +158,7 @@ fn reports_totals_of_windows_and_logs_without_judging_them() {
     let settings = AuditSettings {
         dir: temp.path().to_owned(),
         sample: KeySample::one_in(1),
-        max_bytes: MAX_BYTES_MIN,
+        max_bytes: AUDIT_BYTES_MIN,
     };
     let begin = Begin { incarnation: 5, fingerprint: 9, node: "a".to_owned(), ..Begin::default() };
     let clocks = Clocks { now_ns, wall_ns, head_start_ns: 0 };
@@ -208,7 +208,7 @@ fn only_sampled_keys_are_recorded() {
 fn queue_overflow_is_recorded_as_a_gap() {
     let temp = tempfile::tempdir().unwrap();
     let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN << 4, receiver);
+    let mut writer = writer(temp.path(), "a", AUDIT_BYTES_MIN << 4, receiver);
     let witness = audit.observer();
     advance(S / 10);
     (0..QUEUE_LEN as u64 + 7).for_each(|hash| witness.handle_spend(spend(now_ns(), hash, 1)));
@@ -226,7 +226,7 @@ fn a_disk_failure_is_recorded_as_a_gap_after_recovery() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("audit");
     let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
-    let mut writer = writer(&dir, "a", MAX_BYTES_MIN, receiver);
+    let mut writer = writer(&dir, "a", AUDIT_BYTES_MIN, receiver);
     fs::remove_dir(&dir).unwrap();
     let witness = audit.observer();
     for round in 0..5 {
@@ -254,7 +254,7 @@ fn a_disk_failure_is_recorded_as_a_gap_after_recovery() {
 fn a_crash_loses_only_unwritten_records() {
     let temp = tempfile::tempdir().unwrap();
     let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, receiver);
+    let mut writer = writer(temp.path(), "a", AUDIT_BYTES_MIN, receiver);
     let witness = audit.observer();
     for hash in 0..25 {
         advance(S / 10);
@@ -272,7 +272,7 @@ fn a_crash_loses_only_unwritten_records() {
 fn rotation_deletes_and_counts_the_oldest_files() {
     let temp = tempfile::tempdir().unwrap();
     let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, receiver);
+    let mut writer = writer(temp.path(), "a", AUDIT_BYTES_MIN, receiver);
     let witness = audit.observer();
     for _ in 0..120 {
         advance(S);
@@ -281,7 +281,7 @@ fn rotation_deletes_and_counts_the_oldest_files() {
     }
     writer.finish(None);
     let bytes: u64 = files_in(temp.path()).iter().map(|path| path.metadata().unwrap().len()).sum();
-    assert!(bytes <= MAX_BYTES_MIN + 64 * 1024, "{bytes}");
+    assert!(bytes <= AUDIT_BYTES_MIN + 64 * 1024, "{bytes}");
     let findings = examined(temp.path());
     let cluster = only(&findings);
     let incarnation = &cluster.incarnations[0];

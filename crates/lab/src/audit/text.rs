@@ -3,9 +3,8 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use config::display;
 use limiter::Rate;
-use server::config;
-use server::display;
 use time::OffsetDateTime;
 
 use super::report::{

@@ -4,8 +4,8 @@
 
 use std::fmt::Write;
 
+use config::show_rate;
 use limiter::Rate;
-use server::config::show_rate;
 
 use super::picture::picture;
 use super::report::ComparisonReport;

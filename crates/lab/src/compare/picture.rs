@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use server::config::show_rate;
+use config::show_rate;
 
 use super::report::{AlgorithmFigures, ComparisonReport};
 use super::text::{duration_ms, duration_ns};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use config::Config;
 use limiter::{ATTRIBUTE_VALUE_BYTES_MAX, Counts, Plan, Reason, Request, Rule, StoreConfig};
-use server::config::Config;
 use sim::compare::{ExactNode, Series};
 
 use super::trace::{SortedCalls, TraceCall};
@@ -170,7 +170,6 @@ mod tests {
 
     use super::*;
     use crate::compare::trace::calls_of;
-    use server::config;
 
     const FILE: &str = r#"
         unmatched = "deny"

@@ -3,8 +3,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use server::config::show_rate;
-use server::display;
+use config::{display, show_rate};
 use time::OffsetDateTime;
 
 use super::report::{AlgorithmFigures, AlgorithmReport, ComparisonReport};

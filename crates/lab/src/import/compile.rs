@@ -9,10 +9,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use config::descriptor::{MAPPINGS_MAX, PatternIndex, PatternKey, VALUES_BYTES_MAX, ValuePattern};
 use limiter::{NAME_BYTES_MAX, RULES_MAX};
-use server::listener::envoy::index::{PatternIndex, PatternKey};
-use server::listener::envoy::mapping::MAPPINGS_MAX;
-use server::listener::envoy::values::{VALUES_BYTES_MAX, ValuePattern};
 
 use super::finding::{ImportFindings, SourceLocation};
 use super::reference::{Amount, DescriptorLimit, DescriptorNode, Domain};

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use server::listener::envoy::values::ValuePattern;
+use config::descriptor::ValuePattern;
 
 use super::finding::{ImportFindings, SourceLocation};
 use super::yaml::{YamlNode, YamlValue};

@@ -5,11 +5,10 @@ mod sources;
 
 use std::path::Path;
 
+use config::Config;
+use config::descriptor::{Entry, ValuePattern};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use server::config::{self, Config};
-use server::listener::envoy::messages::DescriptorEntry;
-use server::listener::envoy::values::ValuePattern;
 
 use super::finding::ImportFindings;
 use super::reference::{DescriptorNode, Domain};
@@ -27,12 +26,8 @@ fn config(imported: &Imported) -> Config {
         .unwrap_or_else(|errors| panic!("{errors}\n{}", imported.file))
 }
 
-fn entries(pairs: &[(&str, &str)]) -> Vec<DescriptorEntry> {
-    let entry = |(key, value): &(&str, &str)| DescriptorEntry {
-        key: (*key).into(),
-        value: (*value).into(),
-    };
-    pairs.iter().map(entry).collect()
+fn entries<'e>(pairs: &[(&'e str, &'e str)]) -> Vec<Entry<'e>> {
+    pairs.iter().map(|(name, value)| (*name, value.as_bytes())).collect()
 }
 
 fn messages(imported: &Imported) -> Vec<String> {
@@ -40,12 +35,9 @@ fn messages(imported: &Imported) -> Vec<String> {
 }
 
 /// Returns the limit name and the bucket that a descriptor selects, if any.
-fn bucket(
-    config: &Config,
-    domain: &str,
-    entries: &[DescriptorEntry],
-) -> Option<(String, Vec<Vec<u8>>)> {
-    let meant = config.envoy.map_descriptor(config.paths, domain, entries);
+fn bucket(config: &Config, domain: &str, entries: &[Entry<'_>]) -> Option<(String, Vec<Vec<u8>>)> {
+    let meant =
+        config.live.envoy.map_descriptor(config.live.paths, domain, entries.iter().copied());
     let limits = config.plan.limits().iter();
     let limit = limits.filter(|limit| {
         let endpoint = limit.selector.endpoint.as_deref().expect("each has one");
@@ -340,16 +332,16 @@ fn rejects_too_many_mappings() {
 /// Models the service: returns the descriptor and the bucket that `entries` select.
 fn walk<'d>(
     domain: &'d Domain,
-    entries: &[DescriptorEntry],
+    entries: &[Entry<'_>],
 ) -> Option<(&'d DescriptorNode, Vec<String>)> {
     let (mut level, mut bucket) = (&domain.descriptors, Vec::new());
-    for (at, entry) in entries.iter().enumerate() {
-        let value = String::from_utf8(entry.value.clone()).expect("text");
-        let named = || level.iter().filter(|it| it.key == entry.key);
+    for (at, &(name, bytes)) in entries.iter().enumerate() {
+        let value = String::from_utf8(bytes.to_vec()).expect("text");
+        let named = || level.iter().filter(|it| it.key == name);
         let whole = named().find(|it| it.values == ValuePattern::Exactly(value.clone()));
         let like = || {
             named().find(|it| {
-                matches!(it.values, ValuePattern::Wildcard(_)) && it.values.matches(&entry.value)
+                matches!(it.values, ValuePattern::Wildcard(_)) && it.values.matches(bytes)
             })
         };
         let any = || named().find(|it| it.values == ValuePattern::Any);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use server::listener::envoy::values::ValuePattern;
+use config::descriptor::ValuePattern;
 
 use super::compile::{Compiled, LimitTable, MappingTable};
 use super::finding::ImportFinding;

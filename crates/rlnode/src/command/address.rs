@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use client::address::{is_private_folder, private_folder};
 use client::{Address, Addresses, Environment};
+use config::DEFAULT_HTTP;
 use rustix::fs::{Access, access};
-use server::config::DEFAULT_HTTP;
 use server::holder::Transport;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, NO_NODE, OTHER_PORTS};

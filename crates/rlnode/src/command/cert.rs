@@ -6,11 +6,11 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use config::{NODE_NAME_BYTES_MAX, is_node_name};
 use server::certificate::{
     self, ANY_NODE, Authority, CertificateFiles, DEFAULT_NODE_DAYS, SECRET_BYTES,
 };
 use server::clock;
-use server::config::{NODE_NAME_BYTES_MAX, is_node_name};
 
 use super::Console;
 use crate::exit::Exit;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use client::{Answer, blocking};
+use config::display;
 use limiter::{ATTRIBUTES_MAX, Reason, Request};
 use serde::Serialize;
 use serde_json::json;
-use server::display;
 
 use super::Console;
 use super::check_json::{CheckJson, request_json, to_line};

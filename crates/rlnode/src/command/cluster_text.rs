@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use config::display;
 use server::certificate::expiry_warning;
-use server::display;
 use server::listener::http::cluster_status::{ClusterStatusJson, PeerStatusJson};
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.

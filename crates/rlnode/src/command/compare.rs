@@ -12,7 +12,6 @@ use lab::compare::{
 };
 use limiter::Rate;
 use serde::Serialize;
-use server::config;
 use sim::compare::{
     ComparedParameters, ComparisonSetup, NODES_MAX, SimAlgorithm, TrafficPattern, compare,
     run_on_cluster,
@@ -220,7 +219,7 @@ impl CompareArgs {
     fn replay(&self, file: &Path) -> Result<String, (Exit, String)> {
         let node = self.node.clone().unwrap_or_else(|| NODE.to_owned());
         let config = load_config(file, Some(node)).map_err(|why| (Exit::Refused, why))?;
-        let (paths, needs_endpoints) = (config.paths, needs_endpoints(&config));
+        let (paths, needs_endpoints) = (config.live.paths, needs_endpoints(&config));
         let options = TraceOptions { paths, needs_endpoints, ..TraceOptions::default() };
         let (replay, trace) =
             self.traces.run(options, |calls| replay(calls, config)).map_err(setup_error)?;

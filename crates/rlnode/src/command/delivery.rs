@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use client::{Address, Answer, DEFAULT_TIMEOUT, OnSilence, Options, Silence, Source, blocking};
+use config::wait::MAX_WAIT_MAX;
 use server::environment;
-use server::node::MAX_WAIT_MAX;
 
 use super::address::{ADDRESS_HELP, NodeAddress};
 use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure};

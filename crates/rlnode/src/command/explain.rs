@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use server::config::{self, ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, parse_time};
-use server::display;
+use config::{ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, display, parse_time};
 use server::labels::ListenerKind;
 use server::listener::http::status::NodeStatusJson;
 

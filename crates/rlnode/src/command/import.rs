@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use lab::import::{self, ImportSource, Imported};
-use server::config;
 
 use super::Console;
 use super::config_file::write;
@@ -105,7 +104,7 @@ fn read(path: &Path) -> Result<String, String> {
     if u64::try_from(read).is_ok_and(|read| read > FILE_BYTES_MAX) {
         return Err(format!("{}: it is larger than {FILE_BYTES_MAX} bytes", path.display()));
     }
-    server::text::decode(&bytes).map(String::from).map_err(|error| unreadable(path, &error))
+    config::encoding::decode(&bytes).map(String::from).map_err(|error| unreadable(path, &error))
 }
 
 fn unreadable(path: &Path, error: &dyn Error) -> String {

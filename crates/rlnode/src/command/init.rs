@@ -4,7 +4,6 @@ use std::io::{BufRead, IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use server::config;
 
 use super::config_file::{FILE_NAME, already_exists, write};
 use super::starter::{DEFAULT_RATE, StarterFlags, checked_rate};

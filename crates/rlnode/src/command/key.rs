@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use config::display::{self, count};
+use config::parse_time;
 use limiter::ATTRIBUTES_MAX;
 use serde_json::{Map, Value, json};
-use server::config::parse_time;
-use server::display::{self, count};
 
 use super::Console;
 use super::address::ADDRESS_HELP;

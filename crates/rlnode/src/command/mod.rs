@@ -46,7 +46,7 @@ use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use server::config::{self, Config};
+use config::Config;
 use server::environment;
 
 use crate::exit::Exit;

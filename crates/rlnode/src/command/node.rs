@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use server::config::is_node_name;
+use config::is_node_name;
 
 use super::Console;
 use super::address::ADDRESS_HELP;
@@ -62,6 +62,6 @@ impl Forget {
         let path = format!("/v1/nodes/{name}/forget");
         let answer: serde_json::Value = operator.command(&path, &serde_json::Value::Null)?;
         let members = super::number_field(&answer, "members")?;
-        Ok(format!("forgot `{name}`: {}", server::display::count(members, "member")))
+        Ok(format!("forgot `{name}`: {}", config::display::count(members, "member")))
     }
 }

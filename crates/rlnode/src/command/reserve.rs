@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use client::{Answer, blocking};
+use config::{display, parse_time};
 use limiter::{Request, ReserveOptions};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server::config::parse_time;
-use server::display;
 
 use super::check_json::{CheckJson, ms, request_json};
 use super::costs::{self, CostArgs, UnitAmount, parse_amount};

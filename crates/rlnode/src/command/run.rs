@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use server::ConfigSource;
-use server::config::{self, Config};
-use server::environment;
+use config::Config;
 use server::log::{self, LogFormat, Logger};
 use server::reload::watch::Watcher;
+use server::{ConfigSource, environment};
 
 use super::config_file::FILE_HELP;
 use super::starter::StarterFlags;

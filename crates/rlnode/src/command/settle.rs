@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use client::{SettleError, blocking};
+use config::display;
 use limiter::{ReservationId, SettleOutcome, Settled, Settlement};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server::display;
 
 use super::Console;
 use super::check_json::{ms, to_line};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use server::config::{self, DEFAULT_HTTP, DEFAULT_UDP};
+use config::{DEFAULT_HTTP, DEFAULT_UDP};
 
 /// The rate of a configuration that names none.
 pub(super) const DEFAULT_RATE: &str = "100/min";

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::Args;
+use config::display;
 use server::clock;
-use server::display;
 use server::listener::http::status::{
     FileStatus, LimitStatus, ListenerStatus, NodeStatusJson, ReservationStatus,
 };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use server::config::Config;
+use config::Config;
 use server::credentials;
 
 use super::config_file::FILE_HELP;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use config::KeySample;
 use limiter::{Plan, Spend, Witness};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -15,33 +16,6 @@ use super::record::ClusterStateRecord;
 pub const QUEUE_LEN: usize = 65_536;
 /// Capacity of the command queue. If a cluster state does not fit, a later one replaces it.
 const COMMAND_QUEUE_LEN: usize = 64;
-
-/// Selects one key in `one_in` by its bucket hash, so that all nodes of a cluster record the same
-/// keys. A sparser sample is a subset of every denser one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeySample {
-    one_in: u32,
-}
-
-impl KeySample {
-    /// Samples one key in `one_in`. Treats 0 as 1.
-    pub fn one_in(one_in: u32) -> Self {
-        Self { one_in: one_in.max(1) }
-    }
-
-    /// Returns N for a sample of one key in N.
-    pub fn to_one_in(self) -> u32 {
-        self.one_in
-    }
-
-    /// Whether the sample includes the bucket `hash`.
-    pub fn takes(self, hash: u64) -> bool {
-        // Mix the hash first, because its raw bits already select shards and table slots.
-        const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
-        let place = hash.wrapping_mul(SPREAD) >> 32;
-        place.wrapping_mul(u64::from(self.one_in)) >> 32 == 0
-    }
-}
 
 /// The counters of the audit since the node started.
 #[derive(Debug, Default)]

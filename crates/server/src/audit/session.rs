@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::AuditSettings;
+use config::AuditSettings;
+
 use super::record::{Begin, ClusterStateRecord, PeerRecord};
 use super::recorder::AuditReceiver;
 use super::writer::{self, AuditError, Clocks};

@@ -1,17 +1,15 @@
 //! The thread that writes the audit files, so that no other thread waits for the disk.
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, io, thread};
 
+use config::AuditSettings;
 use limiter::{Accuracy, Plan, Quota, Rate, Spend};
 use tokio::sync::oneshot;
 
-use super::AuditSettings;
 use super::block::append_block;
 use super::files::{AuditFileOwner, AuditFileSet};
 use super::record::{

@@ -43,12 +43,13 @@ pub(super) fn to_us(wait: Duration) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
     use limiter::{Reason, Request};
     use wire::{ErrorCode, RequestWriter, ServerFrame, decode_notice, decode_reply};
 
     use super::*;
     use crate::labels::ListenerKind;
-    use crate::node::{DEFAULT_MAX_WAIT, FrameOrigin, MAX_WAIT_MAX, Node};
+    use crate::node::{FrameOrigin, Node};
     use crate::scripted::{NOW_NS, Scripted, virtual_now};
 
     const LOCAL: FrameOrigin = FrameOrigin::known(ListenerKind::Udp);

@@ -1,13 +1,13 @@
 //! The cluster metrics. A standalone node does not export them.
 
 use cluster::PeerState;
+use config::ceiling::ClusterProfile;
 use limiter::{Freshness, Rule};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::{Encoded, counter, counter_family, gauge, gauge_family};
-use crate::ceiling::ClusterProfile;
 use crate::engine::MemberStatus;
 use crate::node::Node;
 

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use limiter::{Counts, Plan, RuleCounts, Usage};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::EncodeMetric;
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text, text};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeMetric, NoLabelSet, prometheus_text, text,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -360,11 +361,12 @@ fn gauge_family<'l, const N: usize>(
 mod tests {
     use std::collections::BTreeSet;
 
+    use config::KeySample;
     use limiter::Request;
     use persist::journal::UsageIdentity;
 
     use super::*;
-    use crate::audit::{AuditHandle, KeySample};
+    use crate::audit::AuditHandle;
     use crate::scripted::{Scripted, sample};
     use crate::storage::StorageStart;
 

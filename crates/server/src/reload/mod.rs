@@ -1,6 +1,5 @@
 //! Reloads the configuration file while the node runs. A reload that fails changes nothing.
 
-mod diff;
 mod renewal;
 mod state;
 pub mod watch;
@@ -9,13 +8,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use config::{Applied, Config, ConfigErrors, SettingValues};
 use limiter::{CARRIED, Plan, ReplaceError, Replaced, Rule};
 use tokio::sync::Mutex;
 
-use self::diff::SettingHashes;
 pub use self::state::{FileState, ReloadFailure, Reloads};
 use self::watch::{FileContent, hash_content};
-use crate::config::{self, Config, ConfigErrors};
 use crate::labels::ListenerKind;
 use crate::node::Node;
 
@@ -26,8 +24,8 @@ const LOG_TARGET: &str = "rlnode::reload";
 pub struct Reloader {
     file: PathBuf,
     host: config::HostContext,
-    /// The settings that the node started with and keeps until a restart.
-    restart_only: SettingHashes,
+    /// The settings that the node started with.
+    started: SettingValues,
     /// Whether an open listener needs the per-request limit.
     has_per_request_limit: bool,
     /// The lock also serialises reloads.
@@ -38,8 +36,8 @@ pub struct Reloader {
 struct LastReload {
     /// The content that was read last, valid or not.
     content: FileContent,
-    /// The active reloadable settings, other than limits.
-    active: SettingHashes,
+    /// The settings of the last file that was activated.
+    active: SettingValues,
 }
 
 /// The outcome of a successful reload.
@@ -48,9 +46,9 @@ pub struct Reloaded {
     /// The counts of limits that were kept, changed, added and removed.
     pub limits: Replaced,
     /// The names of the other settings that changed.
-    pub also_changed: Vec<&'static str>,
+    pub also_changed: Vec<String>,
     /// The names of the settings that differ from the active ones and need a restart.
-    pub needs_restart: Vec<&'static str>,
+    pub needs_restart: Vec<String>,
     /// Why the previous token or certificate stays active, if one does.
     pub not_renewed: Vec<String>,
 }
@@ -113,11 +111,11 @@ impl Reloader {
         config: &Config,
         content: FileContent,
     ) -> Self {
-        let last = LastReload { content, active: SettingHashes::reloadable(config) };
+        let last = LastReload { content, active: config.setting_values() };
         Self {
             file,
             host,
-            restart_only: SettingHashes::restart_only(config),
+            started: config.setting_values(),
             has_per_request_limit: config.plan.rules().iter().any(Rule::is_carried),
             last: Mutex::new(last),
         }
@@ -215,14 +213,14 @@ impl Reloader {
         let task = tokio::task::spawn_blocking(move || {
             activate(&task_node, has_per_request_limit, config)
         });
-        let Activation { limits, restart_only, reloadable, peers } =
+        let Activation { limits, values, peers } =
             task.await.map_err(|_| ReloadError::Stopping)??;
         if let Some(peers) = peers {
             node.engine().set_peers(peers).await;
         }
-        let needs_restart = self.restart_only.differing(&restart_only);
-        let also_changed = last.active.differing(&reloadable);
-        last.active = reloadable;
+        let needs_restart = self.started.differing(&values, Applied::AtRestart);
+        let also_changed = last.active.differing(&values, Applied::AtReload);
+        last.active = values;
         let not_renewed = renewal::renew(node, token_file, tls).await;
         Ok(Reloaded { limits, also_changed, needs_restart, not_renewed })
     }
@@ -231,10 +229,7 @@ impl Reloader {
 /// The result of [`activate`].
 struct Activation {
     limits: Replaced,
-    /// Settings of the file that need a restart.
-    restart_only: SettingHashes,
-    /// Settings of the file, other than limits, that are active now.
-    reloadable: SettingHashes,
+    values: SettingValues,
     /// The new `peers`, which the member does not know yet.
     peers: Option<Vec<String>>,
 }
@@ -245,9 +240,8 @@ fn activate(
     has_per_request_limit: bool,
     config: Config,
 ) -> Result<Activation, ReloadError> {
-    let (restart_only, reloadable) =
-        (SettingHashes::restart_only(&config), SettingHashes::reloadable(&config));
-    let Config { plan, warnings, envoy, show_keys, headers, paths, cluster, memory, .. } = config;
+    let values = config.setting_values();
+    let Config { plan, warnings, live, cluster, memory, .. } = config;
     let plan = if has_per_request_limit { with_per_request_limit(node, plan)? } else { plan };
     let limits = node.limiter().replace(node.clock().now_ns(), plan);
     let limits = limits.map_err(ReloadError::Limits)?;
@@ -255,19 +249,11 @@ fn activate(
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
     node.limiter().set_reservations_max(memory.reservations);
-    node.set_mappings(envoy);
-    node.set_show_keys(show_keys);
-    node.headers().set(headers);
-    node.set_paths(paths);
+    node.apply(live);
     if let Some(audit) = node.audit() {
         audit.handle_limits(node.limiter().plan());
     }
-    Ok(Activation {
-        limits,
-        restart_only,
-        reloadable,
-        peers: cluster.map(|cluster| cluster.member.peers),
-    })
+    Ok(Activation { limits, values, peers: cluster.map(|cluster| cluster.member.peers) })
 }
 
 /// Adds the per-request limit. Its listeners stay open until a restart, even if the new file no

@@ -23,7 +23,7 @@ pub struct FileState {
     /// Why the current file is not active. `None` means that it is.
     pub failure: Option<ReloadFailure>,
     /// The names of the changed settings that need a restart.
-    pub needs_restart: Vec<&'static str>,
+    pub needs_restart: Vec<String>,
     /// Why the previous token or certificate stays active, if one does.
     pub not_renewed: Vec<String>,
 }

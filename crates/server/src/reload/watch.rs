@@ -10,7 +10,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::clock;
-use crate::config;
 
 /// How often the file is polled. A change counts once two polls see the same content. A
 /// half-written file is therefore never loaded, unless its writer pauses for this long.

@@ -5,6 +5,7 @@ use std::net::UdpSocket;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 
+use config::{ClusterConfig, Config};
 use limiter::{Limiter, Plan, StoreConfig, Witness};
 use member::{Member, Restored};
 use persist::journal::UsageIdentity;
@@ -14,8 +15,7 @@ use crate::admin::Admin;
 use crate::audit::{AuditHandle, session};
 use crate::bind::Bound;
 use crate::clock;
-use crate::config::{ClusterConfig, Config};
-use crate::engine::Engine;
+use crate::engine::{Engine, MemberTimes};
 use crate::handover::{Inheritance, check_fitness};
 use crate::labels::ListenerAddress;
 use crate::node::Node;
@@ -99,15 +99,13 @@ fn build(
         session::start(&settings, &name, &engine, sync_interval_ns, receiver)
             .map_err(ServerError::Audit)?;
     }
-    let node = Node::new(name, addresses, engine, config.show_keys).with_audit(audit);
+    let node = Node::new(name, addresses, engine).with_audit(audit);
     if let Some(previous) = inheritance {
         let fitness = check_fitness(&previous, &node, member.as_ref(), storage.as_ref());
         fitness.map_err(|why| ServerError::Handover(io::Error::other(why)))?;
     }
     node.set_admin(admin);
-    node.set_mappings(config.envoy);
-    node.headers().set(config.headers);
-    node.set_paths(config.paths);
+    node.apply(config.live);
 
     let identity = UsageIdentity { folder, fingerprint: node.limiter().fingerprint(), secret };
     let (storage, restored) = storage.map(|it| it.load(node.limiter(), identity)).unzip();
@@ -132,7 +130,7 @@ fn start_engine(
             None => limiter,
         })));
     };
-    let (times, mut options) = (cluster.times(), member::StartOptions::default());
+    let (times, mut options) = (MemberTimes::from(&cluster), member::StartOptions::default());
     options.failure_timeout = cluster.failure_timeout;
     options.forget_isolated_after = cluster.forget_isolated_after;
     options.witness = witness;

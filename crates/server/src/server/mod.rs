@@ -5,14 +5,14 @@ mod listeners;
 mod restart;
 mod upkeep;
 
-use std::fmt;
-use std::io;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::Duration;
+use std::{fmt, io};
 
+use config::Config;
 use member::{Restored, StartError};
 use persist::journal::UsageIdentity;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -25,7 +25,6 @@ use self::upkeep::Upkeep;
 use crate::admin::AdminError;
 use crate::audit::AuditError;
 use crate::bind::{Bound, ListenError};
-use crate::config::{self, Config};
 use crate::handover::{Launcher, Predecessor, supervisor};
 use crate::node::{Node, NodeReadiness};
 use crate::reload::Reloader;

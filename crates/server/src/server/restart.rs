@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::wait::DEFAULT_MAX_WAIT;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::listeners::RunningListeners;
@@ -14,7 +15,6 @@ use super::{LOG_TARGET, RunningServer, Signals, release};
 use crate::bind::ListenError;
 use crate::clock;
 use crate::handover::{RestartReply, Successor, supervisor};
-use crate::node::DEFAULT_MAX_WAIT;
 use crate::parked::{ParkedConnection, Parking};
 use crate::storage::Storage;
 

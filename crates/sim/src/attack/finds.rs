@@ -1,4 +1,4 @@
-//! The *finds*: the worst known runs, which `finds.txt` stores and `cluster::found` summarises.
+//! The *finds*: the worst known runs, which `finds.txt` stores and `config::attack_results` summarises.
 //!
 //! The file identifies a run of the random search by class and seed, and spells out an attack.
 //! `rlnode-sim attack SEEDS --as-data` regenerates the file, and `rlnode-sim found` the code.
@@ -216,7 +216,7 @@ impl AttackFinds {
         Ok(Self { finds, ..self })
     }
 
-    /// Generates the source of `cluster::found`.
+    /// Generates the source of `config::attack_results`.
     ///
     /// # Errors
     /// Fails if a target has no find.
@@ -293,7 +293,7 @@ impl Display for AttackFinds {
     }
 }
 
-/// The code of `cluster::found`, without its figures.
+/// The code of `config::attack_results`, without its figures.
 const CODE: &str = include_str!("found.template");
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 //!
 //! If a change to the code changes the figures, regenerate both files with `rlnode-sim`:
 //! - `attack 4 known --as-data date=D commit=C` prints `crates/sim/src/attack/finds.txt`.
-//! - `found` then prints `crates/cluster/src/found.rs`.
+//! - `found` then prints `crates/config/src/attack_results.rs`.
 
-use cluster::found::{SEARCHED, WORST, Worst};
+use config::attack_results::{SEARCHED, WORST, Worst};
 use limiter::Accuracy;
 use sim::Simulation;
 use sim::attack::finds::{AttackFind, AttackFinds, SIZES};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use limiter::{Limiter, Op, Request, StoreConfig};
 use rlnode_fuzz::fuzz_target;
-use server::config::{self, HostContext};
+use config::HostContext;
 
 fuzz_target!(|bytes: &[u8]| {
     let node = HostContext { name: "edge-1".into(), environment: client::Environment::default() };

@@ -6,11 +6,8 @@ use limiter::{Op, Request};
 use prost::Message;
 use rlnode_fuzz::fuzz_target;
 use server::listener::envoy::descriptor_limit::SuppliedLimit;
-use server::listener::envoy::mapping::{DescriptorMapping, DescriptorMappings, Template};
-use server::listener::envoy::messages::{
-    Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest,
-};
-use server::listener::envoy::values::ValuePattern;
+use config::descriptor::{DescriptorMapping, DescriptorMappings, Template, ValuePattern};
+use server::listener::envoy::messages::{Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest};
 use wire::path::Paths;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -39,14 +36,14 @@ fn assert_valid(domain: &str, descriptors: &[RateLimitDescriptor]) {
     };
     for mappings in [DescriptorMappings::default(), DescriptorMappings::new(vec![mapped])] {
         for descriptor in descriptors {
-            let meant = mappings.map_descriptor(Paths::Normal, domain, &descriptor.entries);
+            let meant = mappings.map_descriptor(Paths::Normal, domain, descriptor.pairs());
             let mut request = Request::check(&meant.endpoint, &meant.key);
             for (name, value) in &meant.attributes {
                 request = request.with_attribute(name, value);
             }
             assert_eq!(request.validate(), Ok(()));
 
-            let identity = mappings.identity(Paths::Normal, domain, &descriptor.entries);
+            let identity = mappings.identity(Paths::Normal, domain, descriptor.pairs());
             let identity = identity.expect("no mapping ignores limits");
             if let Some(limit) = descriptor.limit.and_then(|it| SuppliedLimit::new(it, &identity)) {
                 let request = limit.request(Op::Check, 1);

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use lab::import::{self, ImportSource};
 use rlnode_fuzz::fuzz_target;
-use server::config;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = std::str::from_utf8(bytes) else { return };

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Chain, Cursor, Read};
 use std::mem;
 
-use server::text::{DecodeTextError, TextEncoding};
+use config::encoding::{DecodeTextError, TextEncoding};
 
 /// The lines of one file, with a look-ahead.
 pub(super) struct TraceLines<R> {

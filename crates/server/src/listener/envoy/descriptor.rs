@@ -1,10 +1,10 @@
 //! Turns the descriptors of a call into requests to the limiter, for every method.
 
+use config::descriptor::{MappedRequest, is_kuadrant_limit};
 use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Request};
 use tonic::Status;
 
 use super::descriptor_limit::{SuppliedLimit, multiplier};
-use super::mapping::{MappedRequest, is_limit};
 use super::messages::RateLimitDescriptor;
 use super::response::DescriptorDecision;
 use crate::node::Node;
@@ -35,15 +35,16 @@ impl DescriptorRequest {
         operation: impl Fn(&RateLimitDescriptor, &MappedRequest) -> (Op, u64),
     ) -> Result<Vec<Self>, Status> {
         validate(domain, descriptors.len())?;
-        let (mappings, paths) = (node.mappings(), node.paths());
+        let settings = node.settings();
+        let (mappings, paths) = (&settings.envoy, settings.paths);
         let is_of_kuadrant =
-            descriptors.iter().flat_map(|it| &it.entries).any(|it| is_limit(&it.key));
+            descriptors.iter().flat_map(|it| &it.entries).any(|it| is_kuadrant_limit(&it.key));
         let mut requests = Vec::with_capacity(descriptors.len());
         for (position, descriptor) in descriptors.iter().enumerate() {
             let mapped = if is_of_kuadrant && descriptor.limit.is_none() {
-                mappings.map_merged(paths, domain, &descriptor.entries)
+                mappings.map_merged(paths, domain, descriptor.pairs())
             } else {
-                vec![mappings.map_descriptor(paths, domain, &descriptor.entries)]
+                vec![mappings.map_descriptor(paths, domain, descriptor.pairs())]
             };
             for mapped in mapped {
                 let (op, cost) = operation(descriptor, &mapped);
@@ -51,7 +52,7 @@ impl DescriptorRequest {
                     mapped.unit_multiplier || descriptor.limit.is_some_and(|it| multiplier(it) > 1);
                 let mut request = Self { op, cost, mapped, limit: None, position, has_multiplier };
                 request.limit = descriptor.limit.and_then(|sent| {
-                    let identity = mappings.identity(paths, domain, &descriptor.entries)?;
+                    let identity = mappings.identity(paths, domain, descriptor.pairs())?;
                     SuppliedLimit::new(sent, &identity).filter(|it| request.is_decided_by(node, it))
                 });
                 requests.push(request);

@@ -32,7 +32,7 @@ impl SuppliedLimit {
     /// The bucket depends on the period, so that a limit per minute and one per day do not overwrite
     /// each other. It does not depend on the count, so that usage survives a change of plan.
     ///
-    /// [identity]: super::mapping::DescriptorMappings::identity
+    /// [identity]: config::descriptor::DescriptorMappings::identity
     pub fn new(sent: RateLimitOverride, identity: &[u8]) -> Option<Self> {
         let (unit_ns, multiplier) = (Unit::try_from(sent.unit).ok()?.to_ns()?, multiplier(sent));
         let period_ns = unit_ns.saturating_mul(multiplier.into()).min(PERIOD_NS_MAX);

@@ -43,6 +43,13 @@ pub struct RateLimitDescriptor {
     pub is_negative_hits: bool,
 }
 
+impl RateLimitDescriptor {
+    /// Yields the name and the value of each entry.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.entries.iter().map(|entry| (entry.key.as_str(), entry.value.as_slice()))
+    }
+}
+
 /// `RateLimitDescriptor.Entry`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DescriptorEntry {

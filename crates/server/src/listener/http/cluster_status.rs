@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cluster::PeerState;
+use config::wait::wait_needed;
 use limiter::Plan;
 use serde::{Deserialize, Serialize};
 
-use crate::ceiling::wait_needed;
 use crate::distance::setting_warnings;
 use crate::engine::{MemberStatus, MemberTimes};
 

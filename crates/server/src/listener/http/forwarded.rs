@@ -6,10 +6,10 @@
 use std::borrow::Cow;
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
+use config::descriptor::EMPTY_KEY;
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op};
 
 use super::check::{InvalidHttpRequest, MAX_WAIT_MS_MAX, ParsedCheck, key_of, too_many};
-use crate::listener::envoy::mapping::EMPTY_KEY;
 
 const METHOD: &str = "x-forwarded-method";
 const URI: &str = "x-forwarded-uri";

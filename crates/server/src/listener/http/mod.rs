@@ -7,7 +7,6 @@
 pub mod check;
 pub mod cluster_status;
 mod decision_json;
-mod dialect;
 mod forwarded;
 mod operations;
 mod problem;
@@ -31,15 +30,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use dialect::{ActiveDialects, Dialect, Dialects};
-pub use forwarded::{Forwarded, parse_forwarded};
-
 use super::accept::{Accept, serve_connections};
 use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::parked::ConnectionState;
 use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
+pub use forwarded::{Forwarded, parse_forwarded};
 use routes::ClientRole;
 use turns::{Turn, TurnStream};
 

@@ -10,6 +10,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use config::{OverrideParameters, describe_override};
 use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridden, Subject};
 use serde::Serialize;
 
@@ -20,7 +21,6 @@ use super::check::{
 use super::decision_json::DecisionJson;
 use super::problem::ProblemDetails;
 use super::routes::{self, ClientRole};
-use crate::config::{OverrideParameters, describe_override};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 

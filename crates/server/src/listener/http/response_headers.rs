@@ -5,10 +5,9 @@
 //! `RateLimit` and `RateLimit-Policy`.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use config::{Dialect, Dialects};
 use limiter::{Decision, ServiceLimit, Verdict, Wait};
 use wire::ratelimit::{INTEGER_MAX, RateLimitFields};
-
-use super::dialect::{Dialect, Dialects};
 
 const MS_PER_S: u64 = 1_000;
 

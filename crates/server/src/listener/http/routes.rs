@@ -13,6 +13,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use config::wait::DEFAULT_MAX_WAIT;
 use futures_util::future::join_all;
 use limiter::{Decision, Replaced};
 use member::ForgetFailure;
@@ -29,7 +30,7 @@ use super::{operations, reservations};
 use crate::engine::ForgetMemberError;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::metrics;
-use crate::node::{DEFAULT_MAX_WAIT, Node, NodeReadiness, Submission, Undecided};
+use crate::node::{Node, NodeReadiness, Submission, Undecided};
 use crate::reload::{ReloadError, Reloaded};
 
 const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
@@ -181,7 +182,7 @@ async fn auth(
 }
 
 async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Response {
-    let check = forwarded.check.with_paths(node.paths());
+    let check = forwarded.check.with_paths(node.settings().paths);
     // A gateway may time out after a few milliseconds, unless it sends `max_wait_ms`.
     let submitted = submit(node, now_ns, &check, DEFAULT_MAX_WAIT);
     let (at_ns, decision) = match await_decision(node, submitted).await {
@@ -195,7 +196,7 @@ async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Res
     };
     let reset_at_ms = node.clock().unix_ms(at_ns, decision.verdict.reset_after);
     let limits = || node.limiter().service_limits(at_ns, &check.to_request(), &decision);
-    let headers = rate_limit_headers(node.headers().get(), &decision, reset_at_ms, limits);
+    let headers = rate_limit_headers(node.settings().headers, &decision, reset_at_ms, limits);
     if decision.verdict.allowed {
         (StatusCode::OK, headers).into_response()
     } else if forwarded.denied == StatusCode::FORBIDDEN {
@@ -263,7 +264,7 @@ async fn openapi() -> Response {
 /// Explains the decision that a request would get, without counting or changing anything.
 async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Response {
     let check = match parse_why(query.as_deref().unwrap_or_default()) {
-        Ok(check) => check.with_paths(node.paths()),
+        Ok(check) => check.with_paths(node.settings().paths),
         Err(error) => return refuse_invalid(&node, error),
     };
     match WhyJson::of(&node, &check.to_request()).await {
@@ -311,8 +312,8 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
         changed: usize,
         added: usize,
         removed: usize,
-        also_changed: Vec<&'static str>,
-        needs_restart: Vec<&'static str>,
+        also_changed: Vec<String>,
+        needs_restart: Vec<String>,
         not_renewed: Vec<String>,
     }
 

@@ -136,7 +136,7 @@ impl FileStatus {
             failed_reloads: reloads.failures(),
             failing_since_ms: state.failure.as_ref().map(|failure| failure.since_unix_ms),
             error: state.failure.map(|failure| failure.error),
-            needs_restart: state.needs_restart.into_iter().map(str::to_owned).collect(),
+            needs_restart: state.needs_restart,
             not_renewed: state.not_renewed,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::node::MAX_WAIT_MAX;
+use config::wait::MAX_WAIT_MAX;
 
 /// Since when a connection has had commands that it could not run.
 #[derive(Clone, Copy, Debug, Default)]

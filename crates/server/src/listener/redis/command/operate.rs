@@ -1,11 +1,11 @@
 //! Operator commands: `RL.RESET`, `RL.GRANT`, `RL.BAN`, `RL.UNBAN`, `RL.OVERRIDE` and
 //! `RL.ENDOVERRIDE`.
 
+use config::{OverrideParameters, parse_time};
 use limiter::{ATTRIBUTES_MAX, Network, Operated, Operation, OperationError, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
 use super::{CommandContext, Execution, RedisErrorText, is_word, syntax_error, unsigned};
-use crate::config::{OverrideParameters, parse_time};
 use crate::listener::http::check::ParsedCheck;
 
 /// The arguments of `RL.RESET`.

@@ -1,0 +1,193 @@
+//! Describes for `rlnode explain` what a limit costs its callers at a cluster's size and distance.
+
+use std::time::Duration;
+
+use limiter::{Accuracy, Quota, Rate};
+
+use crate::ceiling::ClusterProfile;
+use crate::display::{self, count};
+use crate::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait};
+use crate::warnings::Capacity;
+
+/// The most units of a `fast` limit that a node admits whatever its share is.
+const FAST_UNITS_MAX: u64 = 8;
+const US_PER_SECOND: u128 = 1_000_000;
+
+/// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
+/// the form for a list of limits. A single member, and a quota that counts nothing, have no lines.
+pub(super) fn describe_cost(
+    profile: &ClusterProfile,
+    accuracy: Accuracy,
+    quota: &Quota,
+    is_short: bool,
+) -> Vec<(&'static str, String)> {
+    let members = profile.members as u64;
+    let Some(Capacity { word, units, .. }) = Capacity::of(quota).filter(|_| members > 1) else {
+        return Vec::new();
+    };
+    let mut lines = vec![("at once", describe_idle(accuracy, units, members))];
+    if accuracy == Accuracy::Fast {
+        let words = "checks are denied for `share` until the peers acknowledge";
+        lines.push(("beyond that", format!("{words}, {}", describe_round_trip(profile))));
+        return lines;
+    }
+    if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
+        let longest = display::wait(Some(profile.wait_needed()));
+        let words = format!("checks are denied for `share`: none may wait longer than {longest}");
+        lines.push(("beyond that", words));
+        return lines;
+    }
+    if units < members && !is_short {
+        let words = "on the others, a first check asks every peer: one message to each";
+        lines.push(("", words.into()));
+    }
+    let (round_trip, needed) = (describe_round_trip(profile), profile.wait_needed());
+    let needed = display::wait(Some(needed));
+    lines.push(("beyond that", format!("a check waits {round_trip}, and at most {needed}")));
+    if exceeds_fixed_wait(profile.round_trip()) {
+        let fixed = display::wait(Some(DEFAULT_MAX_WAIT));
+        let words = format!("callers that do not opt in get {fixed}, and are denied for `share`");
+        lines.push(("", words));
+    }
+    if !is_short {
+        lines.push(("per node", describe_throughput(profile, quota, units)));
+        let advice = format!("raise `{word}`, or write `accuracy = \"fast\"`, which never waits");
+        lines.push(("to wait less", advice));
+    }
+    lines
+}
+
+/// Describes the share of a node while no member has demand.
+fn describe_idle(accuracy: Accuracy, units: u64, members: u64) -> String {
+    let share = match accuracy {
+        Accuracy::Balanced => units / members,
+        Accuracy::Fast => (units / members).max(FAST_UNITS_MAX.min(units / 2)).max(1),
+    };
+    let admitted = match share {
+        0 => format!("{units} of the {members} members can admit 1 unit"),
+        1 => "a member admits 1 unit".into(),
+        _ => format!("a member admits about {share} units"),
+    };
+    format!("{admitted} of an idle key without asking its peers")
+}
+
+fn describe_round_trip(profile: &ClusterProfile) -> String {
+    match profile.round_trip_us {
+        Some(us) if us < 1_000 => format!("about one round trip ({us} us)"),
+        Some(us) => format!("about one round trip ({} ms)", us / 1_000),
+        None => "about one round trip".into(),
+    }
+}
+
+/// A node has at most half of a `balanced` limit in flight.
+fn describe_throughput(profile: &ClusterProfile, quota: &Quota, units: u64) -> String {
+    let half = (units / 2).max(1);
+    let words =
+        format!("at most {} of one key per round trip without waiting", count(half, "unit"));
+    let (Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. }) = *quota else {
+        return words;
+    };
+    let Some(us) = profile.round_trip_us.map(u128::from) else { return words };
+    let Rate { count: refilled, period_ns } = rate;
+    let per_round_trip =
+        (u128::from(refilled) * us).saturating_mul(1_000).div_ceil(period_ns.into());
+    if per_round_trip <= u128::from(half) {
+        return words;
+    }
+    format!(
+        "{words}: {}/s, less than the rate, which needs a burst of {}",
+        u128::from(half) * US_PER_SECOND / us,
+        per_round_trip.saturating_mul(2)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use limiter::{
+        Limit, Limiter, Plan, Request, ShareConfig, StoreConfig, Unmatched, View, ViewMember,
+        member_id,
+    };
+
+    use super::*;
+
+    fn bucket(burst: u64, per_s: u64) -> Quota {
+        Quota::TokenBucket { rate: Rate { count: per_s, period_ns: 1_000_000_000 }, burst }
+    }
+
+    fn render(members: usize, us: Option<u64>, accuracy: Accuracy, quota: &Quota) -> String {
+        let profile = ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us: us };
+        let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
+        describe_cost(&profile, accuracy, quota, false).into_iter().map(line).collect()
+    }
+
+    #[test]
+    fn no_check_waits_for_a_round_trip_above_the_longest_wait() {
+        let text = render(3, Some(2_000_000), Accuracy::Balanced, &bucket(100, 1));
+        assert!(text.ends_with("denied for `share`: none may wait longer than 1 s\n"), "{text}");
+    }
+
+    #[test]
+    fn a_small_limit_across_regions_names_its_wait_and_the_remedy() {
+        let want = format!(
+            "at once       5 of the 6 members can admit 1 unit of an idle key without asking its \
+             peers\n              on the others, a first check asks every peer: one message to each\n\
+             beyond that   a check waits about one round trip (150 ms), and at most 650 ms\n              \
+             callers that do not opt in get {} ms, and are denied for `share`\n\
+             per node      at most 2 units of one key per round trip without waiting\n\
+             to wait less  raise `burst`, or write `accuracy = \"fast\"`, which never waits\n",
+            DEFAULT_MAX_WAIT.as_millis()
+        );
+        assert_eq!(render(6, Some(150_000), Accuracy::Balanced, &bucket(5, 1)), want);
+    }
+
+    #[test]
+    fn a_burst_too_small_for_the_rate_is_named() {
+        let words = |burst| render(6, Some(150_000), Accuracy::Balanced, &bucket(burst, 1_000));
+        let want = "at most 50 units of one key per round trip without waiting: 333/s, less than \
+                    the rate, which needs a burst of 300\n";
+        assert!(words(100).contains(want), "{}", words(100));
+        assert!(!words(300).contains("less than the rate"), "{}", words(300));
+    }
+
+    #[test]
+    fn only_costs_that_apply_are_named() {
+        assert_eq!(render(1, None, Accuracy::Balanced, &bucket(5, 1)), "");
+        assert_eq!(render(3, None, Accuracy::Balanced, &Quota::Unlimited), "");
+        for round_trip_us in [None, Some(0), Some(400)] {
+            let near = render(3, round_trip_us, Accuracy::Balanced, &bucket(100, 100));
+            assert!(!near.contains("opt in") && !near.contains("every peer"), "{near}");
+        }
+        assert!(!render(3, Some(150_000), Accuracy::Fast, &bucket(5, 1)).contains("waits"));
+    }
+
+    /// Returns the units that each member admits of an idle key, while no peer answers.
+    fn admitted_at_once(accuracy: Accuracy, burst: u64, size: u8) -> Vec<usize> {
+        let member = |index| ViewMember { index, id: Some(member_id(&format!("n{index}"))) };
+        let admitted = |me| {
+            let (members, reachable) = ((0..size).map(member).collect(), (0..size).collect());
+            let view = View { members, me, reachable, isolated: false };
+            let limit = Limit { accuracy, ..Limit::new("l", bucket(burst, 1)) };
+            let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
+            let share = ShareConfig { sync_interval_ns: 200_000_000, view };
+            let limiter = Limiter::new_member(plan, StoreConfig::new(16 << 20, [7; 16]), share);
+            let check = || limiter.decide(1, &Request::check(b"", b"k")).expect("a valid request");
+            (0..burst).take_while(|_| check().verdict.allowed).count()
+        };
+        (0..size).map(admitted).collect()
+    }
+
+    #[test]
+    fn the_units_at_once_are_those_that_the_limiter_admits() {
+        for (accuracy, burst, units) in [
+            (Accuracy::Balanced, 120, 20),
+            (Accuracy::Balanced, 6, 1),
+            (Accuracy::Fast, 120, 20),
+            (Accuracy::Fast, 24, 8),
+            (Accuracy::Fast, 5, 2),
+        ] {
+            assert_eq!(admitted_at_once(accuracy, burst, 6), [units; 6], "{accuracy:?} {burst}");
+            assert!(describe_idle(accuracy, burst, 6).contains(&format!(" {units} unit")));
+        }
+        assert_eq!(admitted_at_once(Accuracy::Balanced, 5, 6).iter().sum::<usize>(), 5);
+    }
+}

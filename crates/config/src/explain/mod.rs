@@ -1,0 +1,664 @@
+//! The text of `rlnode explain`: which requests each limit matches, and how much it admits.
+//!
+//! It shows the effective parameters of the file. It knows nothing of live usage.
+
+mod accuracy;
+mod cost;
+mod worst_found;
+
+use std::fmt;
+
+use limiter::{
+    CARRIED, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject, Unmatched,
+    WhenIsolated, Window,
+};
+use wire::path::Paths;
+
+pub use self::accuracy::{ClusterMeasurement, StatedCluster};
+use self::accuracy::{Deployment, describe_mode};
+use self::cost::describe_cost;
+use crate::display::count;
+use crate::file::Config;
+use crate::syntax::error::quoted;
+use crate::syntax::section::nearest;
+use crate::syntax::value::{show_rate, show_time};
+use crate::syntax::window::show_calendar;
+use crate::table::cluster::ClusterConfig;
+use crate::table::region::RegionShare;
+use crate::table::reservations::counts_units;
+use crate::warnings;
+
+/// The most keys to show from one list. The rest are counted.
+const KEYS_SHOWN_MAX: usize = 5;
+/// The most limit names to list when an unknown name resembles none of them.
+const NAMES_SHOWN_MAX: usize = 8;
+/// A sliding log stores one timestamp per unit, and a concurrency limit one per slot.
+const LOG_UNIT_BYTES: u64 = 8;
+
+/// No limit has the requested name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownLimit {
+    name: String,
+    nearest: Option<String>,
+    known: Vec<String>,
+}
+
+impl fmt::Display for UnknownLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no limit is named {}; ", quoted(&self.name))?;
+        match &self.nearest {
+            Some(near) => write!(f, "did you mean `{near}`?"),
+            None => write!(f, "the file has {}", self.known.join(", ")),
+        }
+    }
+}
+
+impl std::error::Error for UnknownLimit {}
+
+/// Describes all limits of `config`, or only the one named `limit` with its overrides. A name of
+/// the form `limit/override`, as in decisions, selects one override.
+///
+/// ```text
+/// limit `search` (line 12)
+///   lets through  20/s sustained, burst 60, one per 50 ms; empty to full in 3 s
+///   matches       endpoint `POST /search`
+///   key           one bucket for each `{ip}`
+///   counts        `requests`
+///   proven:       exact: 60 + 20/s x t in any window of t
+/// ```
+///
+/// # Errors
+/// There is no such limit; the error names the nearest.
+pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLimit> {
+    explain_measured(config, limit, None, StatedCluster::default())
+}
+
+/// Like [`explain`], but computes bounds and costs from the values that a running node `measured`
+/// or the user `stated`.
+///
+/// # Errors
+/// As [`explain`].
+pub fn explain_measured(
+    config: &Config,
+    limit: Option<&str>,
+    measured: Option<&ClusterMeasurement>,
+    stated: StatedCluster,
+) -> Result<String, UnknownLimit> {
+    let deployment = Deployment::new(config.cluster.as_ref(), measured, stated);
+    let is_short = limit.is_none();
+    let explained = |rule| ExplainedRule::new(config, rule, deployment, is_short);
+    let rules: Vec<_> = config.plan.rules().iter().filter_map(explained).collect();
+    let bounds = deployment.describe_assumptions(measured, stated);
+    let Some(name) = limit else {
+        let unmatched = match config.plan.unmatched() {
+            Unmatched::Allow => "allowed",
+            Unmatched::Deny => "denied",
+        };
+        let mut text = config.cluster.as_ref().map_or_else(String::new, describe_cluster);
+        if let Some(share) = config.share() {
+            text.push_str(&format!(
+                "Several clusters divide the limits, and this one has the share `{share}`.\n\n"
+            ));
+        }
+        text.push_str(&format!(
+            "Every limit that matches a request applies; of its overrides, the most specific one \
+             that matches\ndecides in its place. A request that no limit matches is {unmatched}.\n"
+        ));
+        text.push_str(&describe_lists(&config.lists));
+        if !bounds.is_empty() {
+            text.push_str(&format!("\n{bounds}"));
+        }
+        for rule in &rules {
+            text.push('\n');
+            text.push_str(&rule.to_string());
+        }
+        if has_per_request_limit(config) {
+            text.push('\n');
+            text.push_str(&describe_per_request_limit(config));
+        }
+        return Ok(text);
+    };
+    let is_selected = |rule: &&ExplainedRule<'_>| rule.limit.name == name || rule.name == name;
+    let mut selected: Vec<_> = rules.iter().filter(is_selected).map(ToString::to_string).collect();
+    if name == CARRIED && has_per_request_limit(config) {
+        selected.push(describe_per_request_limit(config));
+    }
+    if selected.is_empty() {
+        return Err(UnknownLimit {
+            name: name.into(),
+            nearest: nearest(name, rules.iter().map(|rule| rule.name)).map(Into::into),
+            known: config
+                .plan
+                .limits()
+                .iter()
+                .map(|limit| quoted(&limit.name))
+                .take(NAMES_SHOWN_MAX)
+                .collect(),
+        });
+    }
+    let blank = if bounds.is_empty() { "" } else { "\n" };
+    Ok(format!("{bounds}{blank}{}", selected.join("\n")))
+}
+
+/// Describes the built-in per-request limit, [`limiter::CARRIED`].
+const PER_REQUEST_DESCRIPTION: &str = "\
+limit `cl.throttle` (of the Redis and Envoy listeners)
+  lets through  set per request: a token bucket with the parameters of each call
+  matches       CL.THROTTLE, THROTTLE, and Envoy descriptors with a `limit`
+  key           one bucket for each `{key}`, with the parameters of its last call
+  counts        `requests`
+";
+
+fn describe_per_request_limit(config: &Config) -> String {
+    let share = "  share         all: the parameters of a call apply undivided to this cluster\n";
+    format!("{PER_REQUEST_DESCRIPTION}{}", config.share().map_or("", |_| share))
+}
+
+fn has_per_request_limit(config: &Config) -> bool {
+    config.plan.rules().iter().any(Rule::is_carried)
+}
+
+/// A limit or override, with the context needed to describe it.
+struct ExplainedRule<'c> {
+    name: &'c str,
+    limit: &'c Limit,
+    exception: Option<&'c Override>,
+    line: usize,
+    quota: &'c Quota,
+    on_expiry: OnExpiry,
+    /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
+    share: Option<(RegionShare, Option<&'c Quota>)>,
+    deployment: Deployment<'c>,
+    paths: Paths,
+    is_short: bool,
+}
+
+impl<'c> ExplainedRule<'c> {
+    /// Returns `None` for the per-request limit, which has no entry in the file.
+    fn new(
+        config: &'c Config,
+        rule: &'c Rule,
+        deployment: Deployment<'c>,
+        is_short: bool,
+    ) -> Option<Self> {
+        let at = rule.at();
+        let limit = config.plan.limits().get(at.limit)?;
+        let settings = &config.limit_settings[at.limit];
+        let (exception, line) = match at.override_index {
+            None => (None, settings.line),
+            Some(index) => (Some(&limit.overrides[index]), settings.override_lines[index]),
+        };
+        let (name, quota, on_expiry) = (rule.name(), rule.quota(), rule.on_expiry());
+        let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
+        let share = config.share().map(|share| (share, whole));
+        let paths = config.live.paths;
+        Some(Self {
+            name,
+            limit,
+            exception,
+            line,
+            quota,
+            on_expiry,
+            share,
+            deployment,
+            paths,
+            is_short,
+        })
+    }
+
+    /// Returns the labelled lines about cost and accuracy, and the warnings.
+    fn consequences(&self) -> Vec<(&'static str, String)> {
+        let Self { name, limit, quota, is_short, .. } = *self;
+        let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
+        let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
+        let mut lines = Vec::new();
+        if let Deployment::Cluster(cluster, profile) = &self.deployment {
+            // No check waits for a shadow limit.
+            if !limit.shadow {
+                lines = describe_cost(profile, limit.accuracy, quota, is_short);
+            }
+            warned.extend(warnings::for_rule(name, quota, limit.accuracy, profile));
+            warned.extend(warnings::for_rule_across_regions(
+                name,
+                quota,
+                limit.accuracy,
+                cluster,
+                profile.members,
+            ));
+        }
+        lines.extend(accuracy::describe_accuracy(&self.deployment, limit, quota, is_short));
+        lines.extend(warned.into_iter().map(|words| ("warning:", words)));
+        lines
+    }
+
+    fn key(&self) -> String {
+        let buckets = match self.limit.key.as_str() {
+            "*" => "one bucket for all".into(),
+            template => format!("one bucket for each {}", quoted(template)),
+        };
+        let apart = self.exception.map_or("", |_| ", separate from the limit's");
+        let bits = self.limit.ipv6_prefix;
+        let by_prefix = match self.limit.key.contains("{ip}") {
+            true => format!(", IPv6 addresses by their first {bits} bits"),
+            false => String::new(),
+        };
+        format!("{buckets}{apart}{by_prefix}")
+    }
+}
+
+impl fmt::Display for ExplainedRule<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = self.exception.map_or("limit", |_| "override");
+        writeln!(f, "{kind} {} (line {})", quoted(self.name), self.line)?;
+        let mut row = |what: &str, words: &str| writeln!(f, "  {what:<13} {words}");
+        row("lets through", &describe_quota(self.quota))?;
+        match self.share.filter(|_| self.quota.algorithm().is_some()) {
+            Some((share, Some(whole))) => {
+                row("share", &format!("`{share}` of {}", describe_quota(whole)))?;
+            }
+            Some((_, None)) => row("share", "all: each cluster enforces the whole limit")?,
+            None => {}
+        }
+        let algorithm = describe_algorithm(self.quota);
+        if !algorithm.is_empty() {
+            row("algorithm", &algorithm)?;
+        }
+        match self.exception {
+            None => row("matches", &describe_selector(&self.limit.selector, "every request"))?,
+            Some(exception) => {
+                row("matches", &describe_selector(&exception.selector, "nothing"))?;
+                let limit = describe_selector(&self.limit.selector, "every request");
+                row("of", &format!("what limit {} matches: {limit}", quoted(&self.limit.name)))?;
+            }
+        }
+        row("key", &self.key())?;
+        match self.quota {
+            Quota::Concurrency { .. } => {
+                row("counts", "one slot for each reservation; a plain check takes none")?;
+            }
+            _ => row("counts", &quoted(&self.limit.unit))?,
+        }
+        if self.on_expiry == OnExpiry::Return && counts_units(self.quota) {
+            row("on expiry", "returns the estimate of a reservation that was not settled")?;
+        }
+        if self.limit.missing == Missing::Deny {
+            row("missing", "denies a request that lacks an attribute of the key")?;
+        }
+        if self.limit.shadow {
+            row("shadow", "counted and reported, decides nothing")?;
+        }
+        let is_counted = self.quota.algorithm().is_some();
+        let mode = describe_mode(&self.deployment, self.limit.accuracy);
+        let accuracy = if is_counted { mode } else { "" };
+        let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
+            (None, WhenIsolated::Split) => "",
+            (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
+            (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
+            (Some(_), WhenIsolated::Split) => "continues with the partition quota of its group",
+            (Some(_), WhenIsolated::Allow) => "allows everything, and counts it",
+            (Some(_), WhenIsolated::Deny) => "denies everything",
+        };
+        for (what, words) in [("accuracy", accuracy), ("isolated", isolated)] {
+            if !words.is_empty() {
+                row(what, words)?;
+            }
+        }
+        for (what, words) in self.consequences() {
+            row(what, &words)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns one line for each non-empty list.
+fn describe_lists(lists: &Lists) -> String {
+    let describe_list = |subjects: &[Subject], what: &str| {
+        if subjects.is_empty() {
+            return String::new();
+        }
+        let shown = subjects.iter().take(KEYS_SHOWN_MAX).map(|subject| match subject {
+            Subject::Key(key) => quoted(&String::from_utf8_lossy(key)),
+            Subject::Network(network) => quoted(&network.to_string()),
+        });
+        let shown = shown.collect::<Vec<_>>().join(", ");
+        let more = match subjects.len().saturating_sub(KEYS_SHOWN_MAX) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        format!("{what} ahead of every limit: {shown}{more}.\n")
+    };
+    describe_list(&lists.allow, "Always allowed, and charged nowhere,")
+        + &describe_list(&lists.ban, "Banned, for the reason `banned`,")
+}
+
+/// Returns a paragraph about the cluster, followed by a blank line.
+fn describe_cluster(cluster: &ClusterConfig) -> String {
+    let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
+    let begins = match cluster.expected_members() {
+        Some(members) => format!("begins with {members} members"),
+        None => "begins with as many members as that name resolves to".into(),
+    };
+    let isolated = cluster.forget_isolated_after.map_or_else(
+        || "unless it is isolated itself".to_owned(),
+        |time| format!("or for {} if it is isolated itself", show_time(time.as_nanos(), 1)),
+    );
+    format!(
+        "A member of the cluster {} that peers reach at `{}` and that looks for peers at {}.\nIt \
+         {begins}, sends them its usage every {}, and forgets one that is missing for \
+         {}\n{isolated}.\n\n",
+        quoted(&cluster.member.cluster),
+        cluster.member.listen,
+        peers.join(", "),
+        show_time(cluster.member.sync_interval.as_nanos(), 1),
+        show_time(cluster.member.forget_after.as_nanos(), 1),
+    )
+}
+
+fn describe_quota(quota: &Quota) -> String {
+    match quota {
+        Quota::Deny => "nothing".into(),
+        Quota::Unlimited => "everything".into(),
+        Quota::Carried => "set per request".into(),
+        Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
+            let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
+            let (one, full) =
+                (show_time(period, count), show_time(period * u128::from(*burst), count));
+            let rate = show_rate(*rate);
+            format!("{rate} sustained, burst {burst}, one per {one}; empty to full in {full}")
+        }
+        Quota::FixedWindow { limit, window: Window::Period(ns) } => {
+            format!("{limit} in each window of {}", show_time(u128::from(*ns), 1))
+        }
+        Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => {
+            format!("{limit} in each {}", show_calendar(calendar.span()))
+        }
+        Quota::SlidingWindow { limit, period_ns } => {
+            format!("{limit} in about any {}", show_time(u128::from(*period_ns), 1))
+        }
+        Quota::SlidingLog { limit, period_ns } => {
+            format!("at most {limit} in any {}", show_time(u128::from(*period_ns), 1))
+        }
+        Quota::Concurrency { limit, lease_ns } => {
+            let lease = show_time(u128::from(*lease_ns), 1);
+            format!("{} at a time, each with a lease of {lease}", count(limit, "call"))
+        }
+    }
+}
+
+/// Describes how the algorithm counts. Empty if [`describe_quota`] leaves nothing to add.
+fn describe_algorithm(quota: &Quota) -> String {
+    let how = match quota {
+        Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::TokenBucket { .. } => {
+            return String::new();
+        }
+        Quota::LeakyBucket { queue: false, .. } => {
+            "a meter: a call that fits passes at once, as with a token bucket".into()
+        }
+        Quota::LeakyBucket { rate, burst, queue: true } => {
+            let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
+            let last = show_time(period * u128::from(burst.saturating_sub(1)), count);
+            format!(
+                "a queue: a call that passes gets a time slot (`delay_ms`), one per {}, at most \
+                 {last} ahead",
+                show_time(period, count)
+            )
+        }
+        Quota::FixedWindow { window: Window::Period(ns), .. } => {
+            let time = show_time(u128::from(*ns), 1);
+            format!("each window begins a whole number of {time} after 1970-01-01 00:00 UTC")
+        }
+        Quota::FixedWindow { window: Window::Calendar(calendar), .. } => {
+            format!("each begins at a midnight of {}", quoted(calendar.zone()))
+        }
+        Quota::SlidingWindow { .. } => "counts the current window, plus the previous one \
+                                        weighted by its overlap with the last period"
+            .into(),
+        Quota::SlidingLog { limit, .. } => {
+            let bytes = u128::from(*limit) * u128::from(LOG_UNIT_BYTES);
+            format!(
+                "the time of each unit is kept, {LOG_UNIT_BYTES} B for each: {bytes} B for a \
+                 bucket that is used up, in addition to its entry"
+            )
+        }
+        Quota::Concurrency { limit, .. } => format!(
+            "a slot is free again when its reservation is settled or expires; {} B for a bucket \
+             with all slots taken, in addition to its entry and the reservations",
+            u128::from(*limit) * u128::from(LOG_UNIT_BYTES)
+        ),
+    };
+    let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");
+    format!("{algorithm}: {how}")
+}
+
+fn describe_selector(selector: &Selector, all: &str) -> String {
+    let mut parts = Vec::new();
+    if let Some(endpoint) = &selector.endpoint {
+        let what = match endpoint.ends_with('*') {
+            true => "endpoints that begin like",
+            false if endpoint.contains('{') => "endpoints of the form",
+            false => "endpoint",
+        };
+        parts.push(format!("{what} {}", quoted(endpoint)));
+    }
+    for (name, value) in &selector.attributes {
+        parts.push(format!("attribute {} is {}", quoted(name), quoted(value)));
+    }
+    if !selector.keys.is_empty() {
+        let texts = selector.keys.iter().map(|key| quoted(&String::from_utf8_lossy(key)));
+        let mut keys: Vec<_> = texts.take(KEYS_SHOWN_MAX).collect();
+        match selector.keys.len().saturating_sub(KEYS_SHOWN_MAX) {
+            0 => {}
+            more => keys.push(format!("one of {more} more")),
+        }
+        parts.push(format!("key is {}", keys.join(" or ")));
+    }
+    if parts.is_empty() { all.into() } else { parts.join(", and ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use client::Environment;
+
+    use super::*;
+    use crate::{HostContext, parse};
+
+    const FILE: &str = r#"
+unmatched = "deny"
+[[limit]]
+name = "per-key"
+rate = "100/h"
+
+  [[limit.override]]
+  name = "pro"
+  attributes = { is = "x" }
+  keys = ["a", "b", "c", "d", "e", "f"]
+  rate = "10/3s"
+  burst = 40
+
+  [[limit.override]]
+  endpoint = "/health/*"
+  unlimited = true
+
+[[limit]]
+name = "login"
+endpoint = "POST /users/{id}/login"
+key = "{ip}"
+unit = "tries"
+rate = "5/15m"
+missing = "deny"
+shadow = true
+accuracy = "fast"
+when_isolated = "allow"
+"#;
+
+    fn config() -> Config {
+        let node = HostContext { name: "a".into(), environment: Environment::default() };
+        parse(FILE.as_bytes(), Path::new("c.toml"), &node).unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    #[test]
+    fn a_limit_is_explained_with_its_overrides() {
+        let words = explain(&config(), Some("per-key")).expect("an explanation");
+        let want = "\
+limit `per-key` (line 4)
+  lets through  100/h sustained, burst 100, one per 36 s; empty to full in 1 h
+  matches       every request
+  key           one bucket for each `{key}`
+  counts        `requests`
+  proven:       exact: 100 + 100/h x t in any window of t
+
+override `per-key/pro` (line 7)
+  lets through  10 per 3 s sustained, burst 40, one per 300 ms; empty to full in 12 s
+  matches       attribute `is` is `x`, and key is `a` or `b` or `c` or `d` or `e` or one of 1 more
+  of            what limit `per-key` matches: every request
+  key           one bucket for each `{key}`, separate from the limit's
+  counts        `requests`
+  proven:       exact: 40 + 10 per 3 s x t in any window of t
+
+override `per-key//health/*` (line 14)
+  lets through  everything
+  matches       endpoints that begin like `/health/*`
+  of            what limit `per-key` matches: every request
+  key           one bucket for each `{key}`, separate from the limit's
+  counts        `requests`
+";
+        assert_eq!(words, want);
+    }
+
+    #[test]
+    fn shows_settings_that_differ_from_the_default() {
+        let words = explain(&config(), Some("login")).expect("an explanation");
+        let want = "\
+limit `login` (line 19)
+  lets through  5 per 15 min sustained, burst 5, one per 3 min; empty to full in 15 min
+  matches       endpoints of the form `POST /users/{id}/login`
+  key           one bucket for each `{ip}`, IPv6 addresses by their first 64 bits
+  counts        `tries`
+  missing       denies a request that lacks an attribute of the key
+  shadow        counted and reported, decides nothing
+  accuracy      fast, once in a cluster
+  isolated      allows everything, once in a cluster
+  proven:       exact: 5 + 5 per 15 min x t in any window of t
+";
+        assert_eq!(words, want);
+    }
+
+    #[test]
+    fn every_algorithm_has_its_own_description() {
+        let rate = limiter::Rate { count: 50, period_ns: 1_000_000_000 };
+        let minute = 60_000_000_000;
+        let calendar = |span, zone| {
+            let calendar = limiter::Calendar::new(span, zone).expect("a zone");
+            Quota::FixedWindow { limit: 1_000, window: Window::Calendar(calendar) }
+        };
+        let week = limiter::CalendarSpan::Week(limiter::Weekday::Sunday);
+        let bucket = "50/s sustained, burst 100, one per 20 ms; empty to full in 2 s";
+        let cases = [
+            (Quota::Deny, "nothing", ""),
+            (Quota::TokenBucket { rate, burst: 100 }, bucket, ""),
+            (
+                Quota::LeakyBucket { rate, burst: 100, queue: false },
+                bucket,
+                "leaky-bucket: a meter: a call that fits passes at once, as with a token bucket",
+            ),
+            (
+                Quota::LeakyBucket { rate, burst: 100, queue: true },
+                bucket,
+                "leaky-bucket: a queue: a call that passes gets a time slot (`delay_ms`), one per \
+                 20 ms, at most 1.98 s ahead",
+            ),
+            (
+                Quota::FixedWindow { limit: 100, window: Window::Period(15 * minute) },
+                "100 in each window of 15 min",
+                "fixed-window: each window begins a whole number of 15 min after 1970-01-01 00:00 \
+                 UTC",
+            ),
+            (
+                calendar(limiter::CalendarSpan::Month, "Europe/Berlin"),
+                "1000 in each calendar month",
+                "fixed-window: each begins at a midnight of `Europe/Berlin`",
+            ),
+            (
+                calendar(week, "UTC"),
+                "1000 in each calendar week from sunday on",
+                "fixed-window: each begins at a midnight of `UTC`",
+            ),
+            (
+                Quota::SlidingWindow { limit: 100, period_ns: minute },
+                "100 in about any 1 min",
+                "sliding-window: counts the current window, plus the previous one weighted by \
+                 its overlap with the last period",
+            ),
+            (
+                Quota::SlidingLog { limit: 5, period_ns: 15 * minute },
+                "at most 5 in any 15 min",
+                "sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket \
+                 that is used up, in addition to its entry",
+            ),
+        ];
+        for (quota, passes, how) in cases {
+            assert_eq!(describe_quota(&quota), passes);
+            assert_eq!(describe_algorithm(&quota), how);
+        }
+    }
+
+    #[test]
+    fn describes_how_the_cluster_enforces_the_limits() {
+        let tls = "tls = { ca = \"ca.pem\", cert = \"a.pem\", key = \"a.key\" }";
+        let file = format!(
+            "{FILE}\n[cluster]\nname = \"edge\"\nlisten = \"127.0.0.1:7401\"\n\
+             peers = [\"edge-1:7401\", \"edge-2:7401\"]\n{tls}\n"
+        );
+        let node = HostContext { name: "a".into(), environment: Environment::default() };
+        let config = parse(file.as_bytes(), Path::new("c.toml"), &node);
+        let config = config.unwrap_or_else(|e| panic!("{e}"));
+        let words = explain(&config, None).expect("an explanation");
+        let want = "\
+A member of the cluster `edge` that peers reach at `127.0.0.1:7401` and that looks for peers at \
+`edge-1:7401`, `edge-2:7401`.
+It begins with 2 members, sends them its usage every 200 ms, and forgets one that is \
+missing for 1 min
+unless it is isolated itself.
+
+Every limit that matches";
+        assert!(words.starts_with(want), "{words}");
+        let one = explain(&config, Some("per-key/pro")).expect("an explanation");
+        assert!(one.contains("  accuracy      balanced: each member spends its share"), "{one}");
+        assert!(one.contains("  isolated      continues with the partition quota"), "{one}");
+        let login = explain(&config, Some("login")).expect("an explanation");
+        assert!(login.contains("  isolated      allows everything, and counts it\n"), "{login}");
+
+        let file = file.replace("rate = \"100/h\"", "rate = \"100/h\"\nshadow = true");
+        let config = parse(file.as_bytes(), Path::new("c.toml"), &node).expect("a valid file");
+        let shadow = explain(&config, Some("per-key/pro")).expect("an explanation");
+        assert!(one.contains("a check waits") && !shadow.contains("a check waits"), "{shadow}");
+    }
+
+    #[test]
+    fn without_a_name_everything_is_explained() {
+        let config = config();
+        let words = explain(&config, None).expect("an explanation");
+        assert!(words.contains("A request that no limit matches is denied."), "{words}");
+        for rule in config.plan.rules() {
+            assert!(words.contains(&quoted(rule.name())), "{words}");
+        }
+    }
+
+    #[test]
+    fn selects_an_override_by_its_name_in_decisions() {
+        let words = explain(&config(), Some("per-key/pro")).expect("an explanation");
+        assert!(words.starts_with("override `per-key/pro`") && !words.contains("\n\n"), "{words}");
+    }
+
+    #[test]
+    fn an_unknown_name_is_answered_with_the_nearest() {
+        let error_for = |name| explain(&config(), Some(name)).expect_err(name).to_string();
+        assert_eq!(error_for("per_kye"), "no limit is named `per_kye`; did you mean `per-key`?");
+        assert_eq!(
+            error_for("zzzzzz"),
+            "no limit is named `zzzzzz`; the file has `per-key`, `login`"
+        );
+    }
+}

@@ -1,0 +1,137 @@
+//! Describes the worst overshoot that the simulator's adversarial search found. It is not a proven
+//! bound, but it is the figure to plan with.
+
+use limiter::Accuracy;
+
+use crate::attack_results::{Find, SEARCHED, Searched, Worst, worst_found};
+
+/// From this burst upwards, overshoot is given as a fraction of the burst instead of in units.
+const LARGE_BURST_MIN: u64 = 100;
+
+/// What a limit counts, which decides the wording.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OvershootUnit {
+    /// The units of a token or leaky bucket.
+    Units,
+    /// The slots of a concurrency limit. The search runs only buckets, whose shares are the same.
+    Slots,
+}
+
+impl OvershootUnit {
+    /// The words for the unit, for the capacity, and for the bound of an exact node.
+    fn words(self) -> [&'static str; 3] {
+        match self {
+            Self::Units => ["units", "burst", "burst + rate x t"],
+            Self::Slots => ["slots", "limit", "the limit"],
+        }
+    }
+}
+
+/// Returns the lines that describe the worst overshoot for this burst and cluster size. `is_short`
+/// selects a single line, for a list of limits.
+pub(super) fn describe(
+    accuracy: Accuracy,
+    members: usize,
+    burst: u64,
+    counted: OvershootUnit,
+    is_short: bool,
+) -> Vec<String> {
+    let (undisturbed, disturbed): (FindSelector, FindSelector) = match accuracy {
+        Accuracy::Balanced => (|worst| worst.undisturbed, |worst| worst.disturbed),
+        Accuracy::Fast => (|worst| worst.fast_undisturbed, |worst| worst.fast_disturbed),
+    };
+    let (undisturbed, disturbed) =
+        (ScaledFind::new(undisturbed, members, burst), ScaledFind::new(disturbed, members, burst));
+    let [unit, _, bound] = counted.words();
+    if is_short {
+        return vec![format!(
+            "{} {unit} above {bound}, {} with partitions, crashes, pauses and restarts",
+            undisturbed.units, disturbed.units
+        )];
+    }
+    let Searched { date, commit, runs } = SEARCHED;
+    let mut lines = vec![
+        format!(
+            "{} above {bound} while every member reached all others",
+            undisturbed.describe(counted)
+        ),
+        format!("{} with partitions, crashes, pauses and restarts", disturbed.describe(counted)),
+        format!("by {runs} runs of the simulator over all sizes, {date}, commit {commit}"),
+    ];
+    if counted == OvershootUnit::Slots {
+        lines.push("the search used token buckets, which members share in the same way".into());
+    }
+    lines
+}
+
+/// Selects one scenario from the search results for a cluster size.
+type FindSelector = fn(&Worst) -> Find;
+
+/// A search result, scaled to one burst.
+struct ScaledFind {
+    units: u64,
+    /// The overshoot in thousandths of the burst, for large bursts only.
+    permille: Option<u32>,
+    members: usize,
+    class: &'static str,
+    seed: u64,
+}
+
+impl ScaledFind {
+    fn new(select: FindSelector, members: usize, burst: u64) -> Self {
+        if burst < LARGE_BURST_MIN {
+            let worst = worst_found(members, |worst| select(worst).units);
+            let Find { units, units_class, units_seed, .. } = select(worst);
+            let (units, members) = (units.into(), worst.members);
+            return Self { units, permille: None, members, class: units_class, seed: units_seed };
+        }
+        let worst = worst_found(members, |worst| select(worst).permille);
+        let Find { permille, class, seed, .. } = select(worst);
+        let units = (u128::from(burst) * u128::from(permille)).div_ceil(1_000);
+        let units = u64::try_from(units).unwrap_or(u64::MAX);
+        Self { units, permille: Some(permille), members: worst.members, class, seed }
+    }
+
+    fn describe(&self, counted: OvershootUnit) -> String {
+        let [unit, capacity, _] = counted.words();
+        let part = match self.permille {
+            Some(permille) => format!("{}.{} % of the {capacity}; ", permille / 10, permille % 10),
+            None => String::new(),
+        };
+        let Self { units, members, class, seed, .. } = self;
+        format!("{units} {unit} ({part}{members} members, run `{class}` {seed})")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_the_run_that_reproduces_the_result() {
+        let words = describe(Accuracy::Balanced, 3, 250, OvershootUnit::Units, false);
+        let worst = worst_found(3, |worst| worst.undisturbed.permille);
+        let Find { permille, class, seed, .. } = worst.undisturbed;
+        let units = (250 * u64::from(permille)).div_ceil(1_000);
+        let want = format!(
+            "{units} units ({}.{} % of the burst; {} members, run `{class}` {seed}) above burst \
+             + rate x t while every member reached all others",
+            permille / 10,
+            permille % 10,
+            worst.members
+        );
+        assert_eq!(words[0], want);
+        assert!(words[2].contains("over all sizes"), "{words:?}");
+    }
+
+    #[test]
+    fn small_bursts_and_fast_have_their_own_figures() {
+        let small = describe(Accuracy::Balanced, 2, 99, OvershootUnit::Units, true);
+        let worst = worst_found(2, |worst| worst.undisturbed.units).undisturbed.units;
+        assert!(small[0].starts_with(&format!("{worst} units above")), "{small:?}");
+        let fast = describe(Accuracy::Fast, 10, 20, OvershootUnit::Units, true);
+        let worst = worst_found(10, |worst| worst.fast_undisturbed.units).fast_undisturbed.units;
+        assert!(fast[0].starts_with(&format!("{worst} units above")), "{fast:?}");
+        assert_eq!(describe(Accuracy::Balanced, 3, u64::MAX, OvershootUnit::Units, true).len(), 1);
+    }
+}

@@ -1,0 +1,346 @@
+//! Turns the text of a whole file into a validated [`Config`], or into a list of its errors.
+//!
+//! The text, the file name and the host are arguments. Only `read.rs` does I/O.
+
+mod read;
+
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+
+use limiter::{CARRIED, Lists, OnExpiry, Plan, RULES_MAX, Unmatched};
+use toml::Spanned;
+use toml::de::DeTable;
+use wire::path::Paths;
+
+pub use self::read::{load, read};
+use crate::descriptor::DescriptorMappings;
+use crate::dialect::Dialects;
+use crate::syntax::characters::{string_warnings, syntax_cause};
+use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
+use crate::syntax::schema::{Names, Schema, Setting, SettingValues, hash};
+use crate::syntax::section::ConfigSection;
+use crate::table::admin::{ADMIN, read_admin};
+use crate::table::audit::{AUDIT, AuditSettings, read_audit};
+use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
+use crate::table::envoy::{ENVOY, read_mappings, with_descriptor_limits};
+use crate::table::headers::read_headers;
+use crate::table::limits::{
+    LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits, report_plan_error,
+};
+use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
+use crate::table::lists::{ALLOW, BAN, read_lists};
+use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
+use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
+use crate::table::node_advice::host_name_warning;
+use crate::table::paths::{infer_paths, read_paths};
+use crate::table::region::RegionShare;
+use crate::table::storage::{STORAGE, read_storage};
+use crate::warnings;
+
+pub(crate) const TOP: Schema<Config> = Schema {
+    title: "at the top of the file",
+    settings: &[
+        Setting::reload("unmatched", r#"unmatched = "allow""#, |it| hash(&it.plan.unmatched())),
+        Setting::reload("show_keys", "show_keys = false", |it| hash(&it.live.show_keys)),
+        Setting::reload("headers", r#"headers = ["x-ratelimit", "ratelimit"]"#, |it| {
+            hash(&it.live.headers)
+        }),
+        Setting::reload("paths", r#"paths = "normal""#, |it| hash(&it.live.paths)),
+        Setting::reload("allow", "[allow]", |it| hash(&it.lists.allow)),
+        Setting::reload("ban", "[ban]", |it| hash(&it.lists.ban)),
+        Setting::reload("envoy", "[[envoy]]", |it| hash(&it.live.envoy)),
+        Setting::table("listen", "[listen]", |it| LISTEN.values(&it.listen)),
+        Setting::table("memory", "[memory]", |it| MEMORY.values(&it.memory)),
+        Setting::table("admin", "[admin]", |it| ADMIN.values(&it.admin)),
+        Setting::table("audit", "[audit]", |it| AUDIT.values_if_present(it.audit.as_ref())),
+        Setting::table("storage", "[storage]", |it| STORAGE.values(&it.storage)),
+        Setting::table("cluster", "[cluster]", |it| CLUSTER.values_if_present(it.cluster.as_ref())),
+        Setting::plain("limit", "[[limit]]"),
+        Setting::plain("node", "[node.NAME.listen]"),
+    ],
+    refused: &[],
+};
+
+/// Every table of the file.
+pub(crate) const SCHEMAS: [&dyn Names; 16] = [
+    &TOP,
+    &LISTEN,
+    &MEMORY,
+    &STORAGE,
+    &ADMIN,
+    &ENVOY,
+    &AUDIT,
+    &LIMIT,
+    &OVERRIDE,
+    &CLUSTER,
+    &CLUSTER_TLS,
+    &NODE,
+    &NODE_LISTEN,
+    &NODE_CLUSTER,
+    &ALLOW,
+    &BAN,
+];
+
+/// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::RULES_MAX`]
+/// limits, and stops the node from reading the whole of a log file that was passed by mistake.
+pub const FILE_BYTES_MAX: usize = 64 << 20;
+
+/// The error message for a file without limits.
+const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
+                            [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
+
+/// A fully validated configuration, ready to activate.
+#[derive(Debug)]
+pub struct Config {
+    /// Name of this node.
+    pub node: String,
+    /// The node's listeners.
+    pub listen: Listen,
+    /// The node's cluster. `None` means that the node is standalone.
+    pub cluster: Option<ClusterConfig>,
+    /// The size limits of the bucket tables and of the reservations.
+    pub memory: MemoryConfig,
+    /// The folder in which the node keeps its usage. `None` means that it stores nothing.
+    pub storage: Option<PathBuf>,
+    /// The audit settings. `None` means that the audit is off.
+    pub audit: Option<AuditSettings>,
+    /// The file with the token for remote operator commands. `None` disables those commands.
+    pub admin: Option<PathBuf>,
+    /// The settings that a running node reads as it answers.
+    pub live: LiveSettings,
+    /// The compiled limits, including `lists`.
+    pub plan: Plan,
+    /// The keys and networks that are allowed or banned regardless of the limits.
+    pub lists: Lists,
+    /// The source details of each limit, in the order of the plan.
+    pub limit_settings: Vec<LimitSettings>,
+    /// Warnings for the log, one sentence each.
+    pub warnings: Vec<String>,
+    /// A further warning, which applies only if the node's name defaulted to the host name.
+    pub host_name_warning: Option<String>,
+}
+
+impl Config {
+    /// This cluster's share of every limit. `None` means that the limits are not divided.
+    pub fn share(&self) -> Option<RegionShare> {
+        self.cluster.as_ref()?.share
+    }
+
+    /// The values of all settings but the limits, to compare them with those of another file.
+    pub fn setting_values(&self) -> SettingValues {
+        TOP.values(self)
+    }
+}
+
+/// The settings that a running node reads as it answers. A reload replaces them as a whole.
+#[derive(Clone, Debug, Default)]
+pub struct LiveSettings {
+    /// Whether logs show raw keys instead of hashes.
+    pub show_keys: bool,
+    /// The rate limit headers in responses to gateways.
+    pub headers: Dialects,
+    /// Whether the paths that gateways send are normalised.
+    pub paths: Paths,
+    /// The mappings from Envoy descriptors to checks.
+    pub envoy: DescriptorMappings,
+}
+
+/// Parses and validates the configuration in `bytes` for `node`.
+///
+/// `file` is not opened. Messages name it, and relative paths are resolved against its folder.
+///
+/// # Errors
+/// Returns all errors in the file, up to [`ERRORS_MAX`](crate::ERRORS_MAX). No input causes a
+/// panic.
+pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
+    if bytes.len() > FILE_BYTES_MAX {
+        let message = format!(
+            "the file is larger than {} MiB, the limit for a configuration; name another file, or \
+             shorten this one",
+            FILE_BYTES_MAX >> 20
+        );
+        return Err(ConfigErrors::about_file(file, message));
+    }
+    let text = &*decode(bytes, file)?;
+    let lines = LineIndex::new(text);
+    let mut problems = Problems::default();
+    let config = match DeTable::parse(text) {
+        Ok(root) => read_document(root.get_ref(), file, node, &lines, &mut problems),
+        Err(error) => {
+            report_syntax_error(&error, text, &mut problems);
+            None
+        }
+    };
+    match config {
+        Some(config) if problems.is_empty() => Ok(config),
+        _ => Err(problems.into_errors(&lines, file)),
+    }
+}
+
+/// Decodes the file. TOML rejects a lone carriage return, so this converts a file that has no other
+/// line ends.
+fn decode<'b>(bytes: &'b [u8], file: &Path) -> Result<Cow<'b, str>, ConfigErrors> {
+    match crate::encoding::decode(bytes) {
+        Ok(text) if text.contains('\n') => Ok(text),
+        Ok(text) => Ok(text.replace('\r', "\n").into()),
+        Err(error) => Err(ConfigErrors::about_file(file, error.to_string())),
+    }
+}
+
+fn report_syntax_error(error: &toml::de::Error, text: &str, problems: &mut Problems) {
+    let span = error.span().unwrap_or(0..0);
+    if let Some((span, message)) = syntax_cause(text, &span) {
+        return problems.add(&span, message);
+    }
+    let message = match error.message() {
+        "duplicate key" => {
+            let name = quoted(text.get(span.clone()).unwrap_or_default());
+            format!("{name} is written twice; drop one")
+        }
+        other => format!("this is not toml: {other}"),
+    };
+    problems.add(&span, message);
+}
+
+/// Reads the whole document. Returns `None` only after reporting a problem.
+fn read_document(
+    root: &DeTable<'_>,
+    file: &Path,
+    node: &HostContext,
+    lines: &LineIndex<'_>,
+    problems: &mut Problems,
+) -> Option<Config> {
+    let mut top = ConfigSection::top(&TOP, &SCHEMAS, root);
+    check_node_name(&node.name, None, problems);
+    let unmatched_words = [("allow", Ok(Unmatched::Allow)), ("deny", Ok(Unmatched::Deny))];
+    let unmatched = top.take_word("unmatched", &unmatched_words, problems);
+    let show_keys = top.take_bool("show_keys", problems).is_some_and(Spanned::into_inner);
+    let headers = read_headers(&mut top, problems);
+    let paths = read_paths(&mut top, problems);
+    let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
+    let memory = match top.take_section("memory", &MEMORY, problems) {
+        Some(section) => read_memory(section, problems),
+        None => MemoryConfig::default(),
+    };
+    let folder = file.parent().unwrap_or(Path::new(""));
+    let storage = top.take_section("storage", &STORAGE, problems);
+    let storage = storage.and_then(|section| read_storage(section, folder, &node.name, problems));
+    let audit = top.take_section("audit", &AUDIT, problems);
+    let audit = audit.map(|section| read_audit(section, folder, &node.name, problems));
+    let admin = top.take_section("admin", &ADMIN, problems);
+    let admin = admin.and_then(|section| read_admin(section, folder, &node.name, problems));
+    let mappings = top.take_sections("envoy", &ENVOY, problems).unwrap_or_default();
+    let envoy = read_mappings(mappings, problems);
+    let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
+    let has_limits = !sections.is_empty();
+    let mut limits = read_limits(sections, problems);
+    let lists = read_lists(&mut top, problems);
+    top.finish(problems);
+    if !problems.is_empty() {
+        return None;
+    }
+    if !has_limits {
+        problems.add_about_file(MINIMAL_FILE);
+        return None;
+    }
+    if let Some(share) = cluster.as_ref().and_then(|cluster| cluster.share) {
+        limits.iter_mut().for_each(|limit| limit.divide(share, problems));
+        if !problems.is_empty() {
+            return None;
+        }
+    }
+    let plan = compile(&limits, unmatched.unwrap_or(Unmatched::Allow), problems)?;
+    let plan = match listen.redis.unix || !listen.redis.tcp.is_empty() {
+        true => with_per_request_limit(plan, &limits, problems)?,
+        false => plan,
+    };
+    let (plan, envoy_warning) = match listen.envoy.unix || !listen.envoy.tcp.is_empty() {
+        true => with_descriptor_limits(plan),
+        false => (plan, None),
+    };
+    // `read_lists` has already reported, with both lines, any subject that is in both lists.
+    let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
+    let (paths, path_warnings) = choose_paths(paths, &plan, &envoy);
+    let mut warnings = listen.warnings();
+    warnings.extend(envoy_warning);
+    warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
+    warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
+    warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
+    Some(Config {
+        node: node.name.clone(),
+        warnings,
+        host_name_warning: host_name_warning(root, &node.name),
+        listen,
+        cluster,
+        memory,
+        storage,
+        audit,
+        admin,
+        live: LiveSettings { show_keys, headers, paths, envoy },
+        plan,
+        lists,
+        limit_settings: limits.iter().map(|read| settings(read, lines)).collect(),
+    })
+}
+
+/// Returns the mode that is `written`, or else infers one, with the warnings about it.
+fn choose_paths(
+    written: Option<Paths>,
+    plan: &Plan,
+    envoy: &DescriptorMappings,
+) -> (Paths, Vec<String>) {
+    match written {
+        Some(paths) => (paths, warnings::for_paths(paths, plan, envoy)),
+        None => {
+            let (paths, warning) = infer_paths(plan, envoy);
+            (paths, warning.into_iter().collect())
+        }
+    }
+}
+
+fn compile(
+    limits: &[ParsedLimit<'_>],
+    unmatched: Unmatched,
+    problems: &mut Problems,
+) -> Option<Plan> {
+    let list = limits.iter().map(|read| read.limit.clone()).collect();
+    let plan = Plan::compile(list, unmatched);
+    let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
+    let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
+    Some(others.fold(plan, |plan, read| {
+        plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")
+    }))
+}
+
+/// Adds the per-request limit, which the Redis listener needs.
+fn with_per_request_limit(
+    plan: Plan,
+    limits: &[ParsedLimit<'_>],
+    problems: &mut Problems,
+) -> Option<Plan> {
+    if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
+        let message = format!(
+            "`{CARRIED}` is reserved for the per-request limit of `[listen] redis`; rename this \
+             limit"
+        );
+        problems.add(&read.span, message);
+        return None;
+    }
+    let plan = plan.with_carried();
+    if !plan.rules().iter().any(limiter::Rule::is_carried) {
+        problems.add_about_file(format!(
+            "there are {RULES_MAX} limits and overrides, and `[listen] redis` needs one more for \
+             its per-request limit; remove one"
+        ));
+        return None;
+    }
+    Some(plan)
+}
+
+fn settings(read: &ParsedLimit<'_>, lines: &LineIndex<'_>) -> LimitSettings {
+    LimitSettings {
+        line: lines.line_at(read.span.start),
+        override_lines: read.override_spans.iter().map(|span| lines.line_at(span.start)).collect(),
+        undivided_quotas: read.undivided_quotas.clone(),
+    }
+}

@@ -1,0 +1,53 @@
+//! Reads, validates and compiles the configuration file, and reports errors with line and caret.
+#![doc = include_str!("../README.md")]
+//!
+//! Nothing here opens a socket or reads a clock or the environment. Only [`read`] touches the disk.
+//!
+//! Each module imports only those below it:
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `explain` | the text of `rlnode explain` |
+//! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
+//! | `warnings` | warnings about a valid file |
+//! | `table` | one module for each table of the file. **A new setting goes here.** |
+//! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
+//! | `syntax` | what all tables share: schemas, typed values and error messages |
+//! | [`descriptor`], `dialect` | how Envoy's descriptors map to checks; the conventions for rate limit headers |
+//! | [`attack_results`], [`wait`], [`display`], [`encoding`] | measured overshoots; the bounds of `max_wait`; text for people; text from editors |
+
+pub mod attack_results;
+pub mod ceiling;
+pub mod descriptor;
+mod dialect;
+pub mod display;
+pub mod encoding;
+mod explain;
+mod file;
+mod syntax;
+mod table;
+#[cfg(test)]
+mod tests;
+pub mod wait;
+mod warnings;
+
+pub use dialect::{Dialect, Dialects};
+pub use explain::{ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured};
+pub use file::{Config, FILE_BYTES_MAX, LiveSettings, load, parse, read};
+pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
+pub use syntax::schema::{Applied, SettingValues};
+pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
+pub use table::audit::{AUDIT_BYTES_MAX, AUDIT_BYTES_MIN, AuditSettings, KeySample};
+pub use table::cluster::{ClusterConfig, MEMBERS_MAX};
+pub use table::key_override::{OverrideParameters, describe_override, parse_time};
+pub use table::limits::LimitSettings;
+pub use table::listen::{
+    ADDRESSES_MAX, DEFAULT_HTTP, DEFAULT_UDP, DEFAULT_UNIX_MODE, HostContext, Listen,
+    OptionalListener, UnixSocket,
+};
+pub use table::memory::{
+    DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
+    RESERVATIONS_MAX,
+};
+pub use table::region::{PARTS_MAX, RegionShare};
+pub use warnings::forget_after_warning;

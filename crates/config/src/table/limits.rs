@@ -1,0 +1,318 @@
+//! Reads `[[limit]]` and `[[limit.override]]` into the limits that the limiter compiles.
+//!
+//! The limiter validates names, patterns, key templates and ties. This module only adds
+//! positions to those errors.
+
+use limiter::{
+    Accuracy, Limit, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, Selector, WhenIsolated,
+};
+use toml::Spanned;
+use toml::de::DeTable;
+
+use super::locate::{RefusedRule, value_span};
+use super::quota::{AlgorithmOptions, read_quota};
+use super::region::{DivideError, RegionShare};
+use super::reservations::ReservationSettings;
+use crate::syntax::error::{Problems, SourceSpan, printable, quoted};
+use crate::syntax::schema::{Schema, Setting};
+use crate::syntax::section::ConfigSection;
+
+pub(crate) const LIMIT: Schema<()> = Schema {
+    title: "in [[limit]]",
+    settings: &[
+        Setting::plain("name", r#"name = "per-key""#),
+        Setting::plain("endpoint", r#"endpoint = "POST /search""#),
+        Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
+        Setting::plain("keys", r#"keys = ["vip-1", "vip-2"]"#),
+        Setting::plain("key", r#"key = "{key}""#),
+        Setting::plain("unit", r#"unit = "requests""#),
+        Setting::plain("algorithm", r#"algorithm = "token-bucket""#),
+        Setting::plain("rate", r#"rate = "10/s""#),
+        Setting::plain("burst", "burst = 100"),
+        Setting::plain("queue", "queue = true"),
+        Setting::plain("limit", r#"limit = "5 per 15m""#),
+        Setting::plain("time_zone", r#"time_zone = "Europe/Berlin""#),
+        Setting::plain("week_start", r#"week_start = "monday""#),
+        Setting::plain("concurrency", "concurrency = 10"),
+        Setting::plain("lease", r#"lease = "2m""#),
+        Setting::plain("deny", "deny = true"),
+        Setting::plain("unlimited", "unlimited = true"),
+        Setting::plain("on_expiry", r#"on_expiry = "charge""#),
+        Setting::plain("accuracy", r#"accuracy = "balanced""#),
+        Setting::plain("when_isolated", r#"when_isolated = "split""#),
+        Setting::plain("missing", r#"missing = "skip""#),
+        Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
+        Setting::plain("shadow", "shadow = true"),
+        Setting::plain("share", r#"share = "all""#),
+        Setting::plain("override", "[[limit.override]]"),
+    ],
+    refused: QUOTA_REFUSED,
+};
+
+pub(crate) const OVERRIDE: Schema<()> = Schema {
+    title: "in [[limit.override]]",
+    settings: &[
+        Setting::plain("name", r#"name = "pro""#),
+        Setting::plain("endpoint", r#"endpoint = "POST /search""#),
+        Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
+        Setting::plain("keys", r#"keys = ["vip-1", "vip-2"]"#),
+        Setting::plain("algorithm", r#"algorithm = "token-bucket""#),
+        Setting::plain("rate", r#"rate = "10/s""#),
+        Setting::plain("burst", "burst = 100"),
+        Setting::plain("queue", "queue = true"),
+        Setting::plain("limit", r#"limit = "5 per 15m""#),
+        Setting::plain("time_zone", r#"time_zone = "Europe/Berlin""#),
+        Setting::plain("week_start", r#"week_start = "monday""#),
+        Setting::plain("concurrency", "concurrency = 10"),
+        Setting::plain("lease", r#"lease = "2m""#),
+        Setting::plain("deny", "deny = true"),
+        Setting::plain("unlimited", "unlimited = true"),
+    ],
+    refused: QUOTA_REFUSED,
+};
+
+/// Quota settings that users may know from other programs.
+const QUOTA_REFUSED: &[(&str, &str)] = &[
+    (
+        "period",
+        "`period` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
+         window `limit = \"1000 per calendar-month\"`",
+    ),
+    (
+        "window",
+        "`window` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
+         window `limit = \"1000 per calendar-month\"`",
+    ),
+    (
+        "log_max",
+        "`log_max`, the most that a sliding log may allow, is 10000 and cannot be changed; leave \
+         it out",
+    ),
+];
+
+/// Bounds the limiter's messages, which quote the file. The longest endpoint and the proposal for
+/// it still fit.
+const PLAN_MESSAGE_CHARS_MAX: usize = 2_500;
+
+/// The default key template: one bucket for each key.
+const DEFAULT_KEY: &str = "{key}";
+
+/// Details of a limit in the file, which `explain` needs and the limiter does not.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LimitSettings {
+    /// Line of the limit's name, from 1.
+    pub line: usize,
+    /// Lines of its overrides, in the order of the file.
+    pub override_lines: Vec<usize>,
+    /// The quotas of the limit and then of its overrides, before `share` divided them. Empty if
+    /// this cluster enforces the whole limit.
+    pub undivided_quotas: Vec<Quota>,
+}
+
+/// A limit with its positions in the file.
+pub(crate) struct ParsedLimit<'v> {
+    pub(crate) limit: Limit,
+    pub(crate) on_expiry: OnExpiry,
+    pub(crate) span: SourceSpan,
+    pub(crate) override_spans: Vec<SourceSpan>,
+    /// The tables of the limit and then of its overrides.
+    tables: Vec<&'v DeTable<'v>>,
+    /// Set by `share = "all"`: each cluster enforces the whole limit.
+    is_undivided: bool,
+    /// See [`LimitSettings::undivided_quotas`].
+    pub(crate) undivided_quotas: Vec<Quota>,
+}
+
+impl ParsedLimit<'_> {
+    /// Reduces the quotas of the limit and its overrides to `share`.
+    pub(crate) fn divide(&mut self, share: RegionShare, problems: &mut Problems) {
+        if self.is_undivided {
+            return;
+        }
+        let name = quoted(&self.limit.name);
+        let overrides = self.limit.overrides.iter_mut().map(|it| &mut it.quota);
+        let quotas = std::iter::once(&mut self.limit.quota).chain(overrides);
+        for (at, (quota, table)) in quotas.zip(&self.tables).enumerate() {
+            let what = if at == 0 { "the limit" } else { "this override of the limit" };
+            let part = match share.divide(quota) {
+                Ok(part) => part,
+                Err(error) => {
+                    let why = match error {
+                        DivideError::NoUnits(units) => format!(
+                            "would deny everything here: the share `{share}` of {units} rounds \
+                             to zero; raise it to at least {}",
+                            share.units_min()
+                        ),
+                        DivideError::Rate => format!(
+                            "has a rate of which `{share}` cannot be counted exactly; write a \
+                             rounder one"
+                        ),
+                    };
+                    let instead = "or write `share = \"all\"` in the limit";
+                    let span = match error {
+                        DivideError::NoUnits(_) => {
+                            value_span(table, &["burst", "rate", "limit", "concurrency"])
+                        }
+                        DivideError::Rate => value_span(table, &["rate"]),
+                    };
+                    let span = span.expect("only a quota that counts is divided");
+                    problems.add(&span, format!("{what} {name} {why}, {instead}"));
+                    continue;
+                }
+            };
+            self.undivided_quotas.push(std::mem::replace(quota, part));
+        }
+    }
+}
+
+/// Reads every limit. Invalid ones are reported and left out.
+pub(crate) fn read_limits<'v>(
+    sections: Vec<ConfigSection<'v, '_>>,
+    problems: &mut Problems,
+) -> Vec<ParsedLimit<'v>> {
+    sections.into_iter().filter_map(|section| read_limit(section, problems)).collect()
+}
+
+/// Reports the limiter's error at its position in the file.
+pub(crate) fn report_plan_error(
+    error: &PlanError,
+    limits: &[ParsedLimit<'_>],
+    problems: &mut Problems,
+) {
+    let table = |at: RuleAt| limits[at.limit].tables[at.override_index.map_or(0, |it| it + 1)];
+    let start = |at: RuleAt| {
+        let limit = &limits[at.limit];
+        at.override_index.map_or(&limit.span, |index| &limit.override_spans[index])
+    };
+    let message = printable(&error.message, PLAN_MESSAGE_CHARS_MAX);
+    let Some(with) = error.with else {
+        let limit = &limits[error.at.limit].limit;
+        let value = RefusedRule { error, limit, table: table(error.at) }.faulty_value();
+        return problems.add(value.as_ref().unwrap_or(start(error.at)), message);
+    };
+    match [error.at, with].map(|at| table(at).get("name")) {
+        [Some(one), Some(other)] if one.get_ref().as_str() == other.get_ref().as_str() => {
+            problems.add_pair(&one.span(), &other.span(), message);
+        }
+        _ => problems.add_pair(start(error.at), start(with), message),
+    }
+}
+
+fn read_limit<'v>(
+    mut section: ConfigSection<'v, '_>,
+    problems: &mut Problems,
+) -> Option<ParsedLimit<'v>> {
+    let name = section.take_string("name", problems);
+    if !section.has("name") {
+        problems.add(section.span(), "this limit has no name; write `name = \"per-key\"`");
+    }
+    let selector = read_selector(&mut section, problems);
+    let key = section.take_string("key", problems).map(Spanned::into_inner);
+    let unit = section.take_string("unit", problems).map(Spanned::into_inner);
+    let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
+    let reservations = ReservationSettings::read(&mut section, problems);
+    let accuracy = read_accuracy(&mut section, problems);
+    let when_isolated = read_when_isolated(&mut section, problems);
+    let missing_words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
+    let missing = section.take_word("missing", &missing_words, problems);
+    let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
+    let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
+    let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
+    let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
+    check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), problems);
+    let tables = std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
+    section.finish(problems);
+    let spans = sections.iter().map(|section| section.span().clone()).collect();
+    let overrides: Vec<_> =
+        sections.into_iter().map(|section| read_override(section, &options, problems)).collect();
+
+    let (name, overrides) = (name?, overrides.into_iter().collect::<Option<_>>()?);
+    let default = Limit::new(*name.get_ref(), quota?);
+    let bits = ipv6_prefix.map(|bits| u8::try_from(bits.into_inner()).expect("at most 128"));
+    let limit = Limit {
+        selector,
+        key: key.unwrap_or(DEFAULT_KEY).into(),
+        unit: unit.map_or(default.unit, Into::into),
+        missing: missing.unwrap_or(default.missing),
+        ipv6_prefix: bits.unwrap_or(default.ipv6_prefix),
+        shadow,
+        accuracy,
+        when_isolated,
+        overrides,
+        ..default
+    };
+    reservations.check(&limit, problems);
+    Some(ParsedLimit {
+        limit,
+        on_expiry: reservations.on_expiry,
+        span: name.span(),
+        override_spans: spans,
+        tables,
+        is_undivided,
+        undivided_quotas: Vec::new(),
+    })
+}
+
+fn read_override<'v>(
+    mut section: ConfigSection<'v, '_>,
+    inherited: &AlgorithmOptions<'v>,
+    problems: &mut Problems,
+) -> Option<Override> {
+    let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
+    let selector = read_selector(&mut section, problems);
+    let (_, quota) = read_quota(&mut section, inherited, problems);
+    section.finish(problems);
+    Some(Override { name, selector, quota: quota? })
+}
+
+fn read_selector(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Selector {
+    let endpoint = section.take_string("endpoint", problems);
+    let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
+    let keys = section.take_strings("keys", problems).unwrap_or_default();
+    let owned = |text: Spanned<&str>| text.into_inner().to_owned();
+    Selector {
+        endpoint: endpoint.map(owned),
+        attributes: attributes.into_iter().map(|(n, v)| (owned(n), owned(v))).collect(),
+        keys: keys.into_iter().map(|key| key.into_inner().as_bytes().to_vec()).collect(),
+    }
+}
+
+fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Accuracy {
+    let words = [
+        ("balanced", Ok(Accuracy::Balanced)),
+        ("fast", Ok(Accuracy::Fast)),
+        ("exact", Err("no mode is exact in a cluster; write `balanced`")),
+        ("strict", Err("there is no such mode any more; write `balanced`")),
+    ];
+    section.take_word("accuracy", &words, problems).unwrap_or(Accuracy::Balanced)
+}
+
+fn read_when_isolated(
+    section: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> WhenIsolated {
+    let words = [
+        ("split", Ok(WhenIsolated::Split)),
+        ("allow", Ok(WhenIsolated::Allow)),
+        ("deny", Ok(WhenIsolated::Deny)),
+    ];
+    section.take_word("when_isolated", &words, problems).unwrap_or(WhenIsolated::Split)
+}
+
+/// Rejects settings that refer to placeholders which the key template lacks.
+fn check_key_settings(section: &ConfigSection<'_, '_>, key: &str, problems: &mut Problems) {
+    let mut parts = key.split('{').skip(1).filter_map(|rest| rest.split('}').next());
+    let key = quoted(key);
+    if let Some(span) = section.name_span("ipv6_prefix")
+        && !parts.clone().any(|part| part == "ip")
+    {
+        let message = format!("`ipv6_prefix` has no effect: the key {key} has no `{{ip}}`");
+        problems.add(&span, format!("{message}; write `key = \"{{ip}}\"`, or drop it"));
+    }
+    if let Some(span) = section.name_span("missing")
+        && !parts.any(|part| part != "key" && part != "endpoint")
+    {
+        let message = format!("`missing` has no effect: the key {key} names no attribute");
+        problems.add(&span, format!("{message}; drop it"));
+    }
+}

@@ -1,0 +1,203 @@
+//! `[allow]` and `[ban]`: the keys and networks that are decided before any limit applies.
+
+use std::collections::HashMap;
+
+use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
+use toml::Spanned;
+
+use crate::syntax::error::{Problems, SourceSpan, quoted};
+use crate::syntax::schema::{Schema, Setting};
+use crate::syntax::section::ConfigSection;
+
+/// The settings of both `[allow]` and `[ban]`.
+const LISTED: &[Setting<()>] = &[
+    Setting::plain("keys", r#"keys = ["monitor"]"#),
+    Setting::plain("ips", r#"ips = ["10.0.0.0/8", "2001:db8::/32", "192.0.2.7"]"#),
+];
+
+pub(crate) const ALLOW: Schema<()> = Schema { title: "in [allow]", settings: LISTED, refused: &[] };
+pub(crate) const BAN: Schema<()> = Schema { title: "in [ban]", settings: LISTED, refused: &[] };
+
+pub(crate) fn read_lists(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Lists {
+    let allow = read_list(top, "allow", &ALLOW, problems);
+    let ban = read_list(top, "ban", &BAN, problems);
+    for (subject, at) in &ban {
+        if let Some(other) = allow.get(subject) {
+            let message =
+                format!("{} is both allowed and banned; take it out of one list", shown(subject));
+            problems.add_pair(at, other, message);
+        }
+    }
+    Lists { allow: in_order(allow), ban: in_order(ban) }
+}
+
+type SubjectSpans = HashMap<Subject, SourceSpan>;
+
+fn read_list(
+    top: &mut ConfigSection<'_, '_>,
+    name: &'static str,
+    schema: &'static Schema<()>,
+    problems: &mut Problems,
+) -> SubjectSpans {
+    let mut listed = SubjectSpans::new();
+    let Some(mut section) = top.take_section(name, schema, problems) else { return listed };
+    if !section.has("keys") && !section.has("ips") {
+        let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
+        problems.add(section.span(), message);
+    }
+    let keys = section.take_strings("keys", problems).unwrap_or_default();
+    let ips = section.take_strings("ips", problems).unwrap_or_default();
+    section.finish(problems);
+    for (written, parse) in [(keys, parse_key as fn(&str) -> _), (ips, parse_network)] {
+        for text in written {
+            match parse(text.get_ref()) {
+                Ok(subject) => add(&mut listed, Spanned::new(text.span(), subject), name, problems),
+                Err(message) => problems.add(&text.span(), message),
+            }
+        }
+    }
+    listed
+}
+
+fn add(listed: &mut SubjectSpans, subject: Spanned<Subject>, name: &str, problems: &mut Problems) {
+    let at = subject.span();
+    let subject = subject.into_inner();
+    if let Some(other) = listed.get(&subject) {
+        let message = format!("`[{name}]` has {} twice; drop one", shown(&subject));
+        problems.add_pair(&at, other, message);
+        return;
+    }
+    listed.insert(subject, at);
+}
+
+fn parse_key(text: &str) -> Result<Subject, String> {
+    match text.len() {
+        1..=KEY_BYTES_MAX => Ok(Subject::Key(text.as_bytes().to_vec())),
+        _ => Err(format!("the key {} is not 1 to {KEY_BYTES_MAX} bytes long", quoted(text))),
+    }
+}
+
+fn parse_network(text: &str) -> Result<Subject, String> {
+    text.parse::<Network>().map(Subject::Network)
+}
+
+fn shown(subject: &Subject) -> String {
+    match subject {
+        Subject::Key(key) => format!("the key {}", quoted(&String::from_utf8_lossy(key))),
+        Subject::Network(network) => format!("`{network}`"),
+    }
+}
+
+/// Sorts into file order, so that the same file always gives the same lists.
+fn in_order(listed: SubjectSpans) -> Vec<Subject> {
+    let mut listed: Vec<_> = listed.into_iter().collect();
+    listed.sort_unstable_by_key(|(_, at)| at.start);
+    listed.into_iter().map(|(subject, _)| subject).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use client::Environment;
+
+    use crate::{Config, ConfigErrors, HostContext, explain, parse};
+
+    const LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
+
+    fn read(lists: &str) -> Result<Config, ConfigErrors> {
+        let node = HostContext { name: "edge-1".to_owned(), environment: Environment::default() };
+        parse(format!("{lists}{LIMIT}").as_bytes(), Path::new("f.toml"), &node)
+    }
+
+    /// Returns the line, the conflicting line and the message of the only error.
+    fn only_error(lists: &str) -> (Option<usize>, Option<usize>, String) {
+        let errors = read(lists).expect_err(lists);
+        let [error] = errors.errors() else { panic!("{errors}") };
+        (error.line(), error.other_line(), error.message().to_owned())
+    }
+
+    #[test]
+    fn accepts_lists_and_single_strings() {
+        for lists in [
+            "[allow]\nkeys = [\"monitor\", \"a:b\"]\nips = [\"10.0.0.0/8\", \"2001:db8::/32\", \
+             \"192.0.2.7\"]\n",
+            "[ban]\nips = \"203.0.113.0/24\"\n",
+            "[allow]\nkeys = \"10.0.0.1\"\n[ban]\nips = \"10.0.0.1\"\n",
+            "[allow]\nips = \"10.0.0.0/8\"\n[ban]\nips = \"10.0.0.0/9\"\n",
+        ] {
+            assert!(read(lists).is_ok(), "{lists}");
+        }
+    }
+
+    #[test]
+    fn explain_shows_both_lists() {
+        let many: Vec<_> = (0..7).map(|it| format!("\"k{it}\"")).collect();
+        let lists = format!("[allow]\nips = \"10.0.0.0/8\"\n[ban]\nkeys = [{}]\n", many.join(", "));
+        let config = read(&lists).expect("a valid file");
+        let text = explain(&config, None).expect("an explanation");
+        for line in [
+            "Always allowed, and charged nowhere, ahead of every limit: `10.0.0.0/8`.\n",
+            "Banned, for the reason `banned`, ahead of every limit: `k0`, `k1`, `k2`, `k3`, `k4` \
+             and 2 more.\n",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
+        let text = explain(&read("").expect("a valid file"), None).expect("an explanation");
+        assert!(!text.contains("ahead of every limit"), "{text}");
+    }
+
+    #[test]
+    fn rejects_invalid_networks_with_a_hint() {
+        let refused = |ip: &str| only_error(&format!("[ban]\nips = [\"192.0.2.1\",\n\"{ip}\"]\n"));
+        for (ip, why) in [
+            ("10.1.2.3/8", "has host bits set; write `10.0.0.0/8`"),
+            ("2001:db8::1/32", "write `2001:db8::/32`"),
+            ("10.0.0.0/33", "0 to 32 bits"),
+            ("10.0.0.0/+8", "0 to 32 bits"),
+            ("10.0.0", "is not an address or a network"),
+            ("example.com", "is not an address or a network"),
+            ("", "is not an address or a network"),
+            ("::ffff:0.0.0.0/95", "is wider than the IPv4 addresses"),
+        ] {
+            let (line, _, message) = refused(ip);
+            assert!(line == Some(3) && message.contains(why), "{ip}: {line:?} {message}");
+        }
+    }
+
+    #[test]
+    fn rejects_duplicates_and_names_both_lines() {
+        for (lists, lines, why) in [
+            ("[ban]\nkeys = [\"a\",\n\"b\",\n\"a\"]\n", (4, 2), "`[ban]` has the key `a` twice"),
+            ("[allow]\nips = [\"10.0.0.7\",\n\"10.0.0.7/32\"]\n", (3, 2), "has `10.0.0.7` twice"),
+            (
+                "[allow]\nips = [\"10.0.0.0/8\",\n\"::ffff:10.0.0.0/104\"]\n",
+                (3, 2),
+                "has `10.0.0.0/8` twice",
+            ),
+            ("[allow]\nkeys = \"a\"\n[ban]\nkeys = \"a\"\n", (4, 2), "both allowed and banned"),
+            ("[ban]\nips = \"::1\"\n[allow]\nips = \"::1\"\n", (2, 4), "both allowed and banned"),
+        ] {
+            let (line, other, message) = only_error(lists);
+            assert_eq!((line, other), (Some(lines.0), Some(lines.1)), "{message}");
+            assert!(message.contains(why), "{message}");
+        }
+    }
+
+    #[test]
+    fn rejects_empty_lists_and_invalid_keys() {
+        let bytes_max = limiter::KEY_BYTES_MAX;
+        let bounds = format!("is not 1 to {bytes_max} bytes long");
+        for (lists, why) in [
+            ("[ban]\n", "`[ban]` is empty"),
+            ("[allow]\nkeys = []\n", "`keys` is empty; leave it out"),
+            ("[allow]\nkeys = \"\"\n", &*bounds),
+            ("[allow]\nips = [7]\n", "takes a list of strings"),
+        ] {
+            assert!(only_error(lists).2.contains(why), "{lists}");
+        }
+        let longest = "k".repeat(bytes_max);
+        assert!(read(&format!("[ban]\nkeys = \"{longest}\"\n")).is_ok());
+        assert!(only_error(&format!("[ban]\nkeys = \"{longest}k\"\n")).2.contains(&bounds));
+    }
+}

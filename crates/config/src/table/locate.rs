@@ -1,0 +1,104 @@
+//! Finds the value in the file that an error of the limiter is about.
+//!
+//! A [`PlanError`] names only the rule. This module compiles each value of that rule on its own,
+//! until one gives the same error. It thus repeats none of the limiter's checks, and costs a valid
+//! file nothing.
+
+use limiter::{Limit, Override, Plan, PlanError, Quota, Selector, Unmatched};
+use toml::de::DeTable;
+
+use crate::syntax::error::SourceSpan;
+
+/// A valid name for the rules that are compiled on trial.
+const TRIAL: &str = "trial";
+
+/// A rule that the limiter has refused.
+pub(crate) struct RefusedRule<'r> {
+    pub(crate) error: &'r PlanError,
+    /// The rule itself, or the limit that it overrides.
+    pub(crate) limit: &'r Limit,
+    /// The rule's table in the file.
+    pub(crate) table: &'r DeTable<'r>,
+}
+
+impl RefusedRule<'_> {
+    /// The span of the value at fault. `None` means that no single value causes the error.
+    pub(crate) fn faulty_value(&self) -> Option<SourceSpan> {
+        let limit = self.limit;
+        let (name, selector, quota) = match self.error.at.override_index {
+            Some(index) => {
+                let Override { name, selector, quota } = &limit.overrides[index];
+                (name.as_deref().unwrap_or(TRIAL), selector, quota)
+            }
+            None => (limit.name.as_str(), &limit.selector, &limit.quota),
+        };
+        let valid = || Limit::new(TRIAL, Quota::Unlimited);
+        let endpoint = Selector { endpoint: selector.endpoint.clone(), ..Selector::default() };
+        let trials = [
+            (&["name"][..], Limit { name: name.into(), ..valid() }),
+            (&["unit"], Limit { unit: limit.unit.clone(), ..valid() }),
+            (&["key"], Limit { key: limit.key.clone(), ..valid() }),
+            (&["endpoint"], self.selecting(endpoint)),
+            (&["rate", "limit"], Limit { quota: with_smallest_burst(quota), ..valid() }),
+            (&["burst", "rate"], Limit { quota: quota.clone(), ..valid() }),
+        ];
+        trials
+            .into_iter()
+            .find_map(|(names, trial)| value_span(self.table, names).filter(|_| self.recurs(trial)))
+            .or_else(|| self.faulty_attribute(&selector.attributes))
+            .or_else(|| self.faulty_key(&selector.keys))
+    }
+
+    fn faulty_attribute(&self, attributes: &[(String, String)]) -> Option<SourceSpan> {
+        let select = |attributes| Selector { attributes, ..Selector::default() };
+        let (name, _) = &attributes[self.faulty_index(attributes, select)?];
+        let written = self.table.get("attributes")?.get_ref().as_table()?;
+        let (name, value) = written.get_key_value(name.as_str())?;
+        Some(name.span().start..value.span().end)
+    }
+
+    fn faulty_key(&self, keys: &[Vec<u8>]) -> Option<SourceSpan> {
+        let index = self.faulty_index(keys, |keys| Selector { keys, ..Selector::default() })?;
+        let written = self.table.get("keys")?;
+        Some(written.get_ref().as_array().map_or(written, |list| &list[index]).span())
+    }
+
+    /// Bisects for the shortest start of `items` that gives the error, and returns its last index.
+    fn faulty_index<T: Clone>(&self, items: &[T], select: fn(Vec<T>) -> Selector) -> Option<usize> {
+        let starts: Vec<_> = (1..=items.len()).map(|len| &items[..len]).collect();
+        let index = starts.partition_point(|it| !self.recurs(self.selecting(select(it.to_vec()))));
+        (index < items.len()).then_some(index)
+    }
+
+    /// A limit that has `selector` in the place of the rule's own.
+    fn selecting(&self, selector: Selector) -> Limit {
+        let (selector, overrides) = match self.error.at.override_index {
+            Some(_) => {
+                let only = Override { name: None, selector, quota: Quota::Unlimited };
+                (self.limit.selector.clone(), vec![only])
+            }
+            None => (selector, Vec::new()),
+        };
+        let (key, ipv6_prefix) = (self.limit.key.clone(), self.limit.ipv6_prefix);
+        Limit { selector, overrides, key, ipv6_prefix, ..Limit::new(TRIAL, Quota::Unlimited) }
+    }
+
+    /// Whether compiling `trial` gives the rule's error.
+    fn recurs(&self, trial: Limit) -> bool {
+        let plan = Plan::compile(vec![trial], Unmatched::Allow);
+        plan.is_err_and(|error| error.message == self.error.message)
+    }
+}
+
+/// The span of the value of the first of `names` that `table` has.
+pub(crate) fn value_span(table: &DeTable<'_>, names: &[&str]) -> Option<SourceSpan> {
+    names.iter().find_map(|name| Some(table.get(*name)?.span()))
+}
+
+fn with_smallest_burst(quota: &Quota) -> Quota {
+    let mut quota = quota.clone();
+    if let Quota::TokenBucket { burst, .. } | Quota::LeakyBucket { burst, .. } = &mut quota {
+        *burst = 1;
+    }
+    quota
+}

@@ -1,0 +1,21 @@
+//! One module for each table of the file. It declares the table's settings in a schema, and reads
+//! them into a struct.
+
+pub(crate) mod admin;
+pub(crate) mod audit;
+pub(crate) mod cluster;
+pub(crate) mod envoy;
+pub(crate) mod headers;
+pub(crate) mod key_override;
+pub(crate) mod limits;
+pub(crate) mod listen;
+pub(crate) mod lists;
+mod locate;
+pub(crate) mod memory;
+pub(crate) mod node;
+pub(crate) mod node_advice;
+pub(crate) mod paths;
+mod quota;
+pub(crate) mod region;
+pub(crate) mod reservations;
+pub(crate) mod storage;
