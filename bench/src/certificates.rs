@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use member::tls::TlsFiles;
-use server::certificate::{Authority, DEFAULT_NODE_DAYS, new_authority};
+use server::host::certificate::{Authority, DEFAULT_NODE_DAYS, new_authority};
 
 use crate::error::BenchError;
 use crate::process::Folder;
@@ -36,7 +36,7 @@ fn key(name: &str) -> String {
 /// Fails if one cannot be written.
 pub(crate) fn issue(folder: &Folder, names: &[String]) -> Result<(), BenchError> {
     let failed = |error| BenchError::because("cannot create certificates", error);
-    let now_s = server::clock::unix_s();
+    let now_s = server::host::clock::unix_s();
     let ca = new_authority(now_s, SECRET).map_err(failed)?;
     let authority = Authority::read(&ca.certificate, &ca.key).map_err(failed)?;
     folder.write(CA, &ca.certificate)?;

@@ -1,4 +1,4 @@
-//! The limiter's top-level modules import one way, in the order of the table in its `lib.rs`.
+//! The top-level modules of a crate import one way, in the order of the table in its `lib.rs`.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +6,27 @@ use crate::sources::{before_tests, is_test_file};
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-const ROOT: &str = "crates/limiter/src/";
-const LIB: &str = "crates/limiter/src/lib.rs";
+/// The source folders of the crates that have such a table.
+const ROOTS: [&str; 3] = ["crates/limiter/src/", "crates/config/src/", "crates/server/src/"];
+
+fn layers_hold(tree: &Tree) -> Findings {
+    ROOTS.iter().flat_map(|root| modules_import_downwards(tree, root)).collect()
+}
 
 /// A module uses only itself and the modules in lower rows. It must name them as `crate::module`,
 /// because a re-export, `crate::{..}` or `super` would hide the direction.
-fn modules_import_downwards(tree: &Tree) -> Findings {
-    let rows = rows(tree.text(LIB).expect("the limiter has a lib.rs"));
+fn modules_import_downwards(tree: &Tree, root: &str) -> Findings {
+    let lib = format!("{root}lib.rs");
+    let rows = rows(tree.text(&lib).unwrap_or_default());
     let mut findings = Findings::new();
     for (path, text) in tree.ending_in(&[".rs"]) {
-        let Some(file) = path.strip_prefix(ROOT).filter(|_| path != LIB && !is_test_file(path))
+        let Some(file) = path.strip_prefix(root).filter(|_| path != lib && !is_test_file(path))
         else {
             continue;
         };
         let module = first_name(file);
         let Some(row) = rows.get(module) else {
-            findings.push(format!("{path}: add `{module}` to the table in {LIB}"));
+            findings.push(format!("{path}: add `{module}` to the table in {lib}"));
             continue;
         };
         let to_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').count());
@@ -54,17 +59,17 @@ fn first_name(text: &str) -> &str {
 }
 
 #[test]
-fn the_limiters_modules_import_one_way() {
-    assert_holds(modules_import_downwards);
+fn modules_import_one_way() {
+    assert_holds(layers_hold);
 }
 
 #[test]
 fn finds_upward_sideways_and_hidden_imports() {
     let good = "use crate::a::X;\nuse crate::c::X;\nuse super::X;\n/// See [`crate::b`].\n";
     assert_finds(
-        modules_import_downwards,
+        layers_hold,
         &[
-            (LIB, "//! | `a`, `b` | x |\n//! | `c` | not `d` |\n"),
+            ("crates/limiter/src/lib.rs", "//! | `a`, `b` | x |\n//! | `c` | not `d` |\n"),
             ("crates/limiter/src/a/good.rs", good),
             ("crates/limiter/src/b/mod.rs", "use crate::a::X;\nuse super::a::X;\n"),
             ("crates/limiter/src/c.rs", "crate::b::f();\nuse crate::X;\nuse crate::{a, b};\n"),

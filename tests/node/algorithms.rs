@@ -10,7 +10,7 @@ use limiter::{
     WhenFull,
 };
 use rng::Rng;
-use server::clock::{boot_ns, unix_ns};
+use server::host::clock::{boot_ns, unix_ns};
 
 use crate::support::algorithm::Algorithm;
 use crate::support::http::percent_encoded;

@@ -3,7 +3,7 @@
 use std::net::UdpSocket;
 
 use rng::Rng;
-use server::certificate::Authority;
+use server::host::certificate::Authority;
 
 use crate::support::fleet::{
     HUNDRED_PER_HOUR, await_all_reachable, await_left, await_reachable, drain, left, spend,

@@ -7,7 +7,7 @@ mod exit;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if server::handover::detach_if_asked() {
+    if server::daemon::handover::detach_if_asked() {
         return ExitCode::SUCCESS;
     }
     // A rejected setting only costs memory, and there is no log yet to report it to.

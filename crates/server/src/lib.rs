@@ -1,58 +1,25 @@
-//! The server: the configuration, listeners, metrics and audit recorder around the limiter.
+//! The server: a node, the listeners that serve it, and the daemon that runs them.
 #![doc = include_str!("../README.md")]
 //!
-//! A [`listener`] parses a request and submits it to the [`node`], whose [`engine`] decides it with
-//! a standalone limiter or a cluster member. Binary frames, as on UDP, pass through [`frame`].
+//! A listener parses a request and submits it to the node. The node decides it with a standalone
+//! limiter or a cluster member. The crate `config` reads the settings.
 //!
-//! | topic | modules |
+//! Each module imports only those below it:
+//!
+//! | module | responsibility |
 //! |---|---|
-//! | start and stop | [`server`], [`shutdown`] |
-//! | restarts | [`storage`] keeps the usage on disk, [`handover`] passes it to the next process |
-//! | settings | [`config`] declares and validates them, [`reload`] applies changes |
-//! | sockets | [`bind`], [`socket_file`], [`holder`] |
-//! | checks | [`listener`], [`frame`], [`node`], [`batch`], [`reservation`], [`engine`], [`waiting`] |
-//! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
-//! | expiry | [`sweep`] |
-//! | cluster | [`certificate`], [`ceiling`], [`distance`], [`refusals`] |
-//! | metrics | [`metrics`], [`counters`], [`histogram`], [`labels`] |
-//! | other output | [`log`], [`audit`], [`display`] |
-//! | the host | [`clock`], [`environment`], the encodings of its files in [`text`] |
+//! | [`daemon`] | the life of the process: start, reload, restart and stop |
+//! | [`listener`] | one module for each client protocol, with its routes or commands |
+//! | [`report`] | what the node tells about itself: status, metrics and explanations |
+//! | [`node`] | checks, reservations and operator commands, whichever listener brings them |
+//! | [`disk`] | the files that the node writes: stored usage and audit records |
+//! | [`host`] | the machine: clock, environment, log, socket files and certificates |
 
-pub mod admin;
-pub mod audit;
-pub mod batch;
-pub mod bind;
-pub mod certificate;
-pub mod clock;
-pub mod counters;
-pub mod credentials;
-pub mod distance;
-pub mod engine;
-pub mod environment;
-pub mod frame;
-pub mod handover;
-pub mod histogram;
-pub mod holder;
-pub mod labels;
+pub mod daemon;
+pub mod disk;
+pub mod host;
 pub mod listener;
-pub mod log;
-pub mod metrics;
 pub mod node;
-pub mod operation;
-mod parked;
-mod readiness;
-pub mod refusals;
-pub mod reload;
-pub mod reservation;
-#[cfg(test)]
-mod scripted;
-pub mod server;
-pub mod shutdown;
-pub mod socket_file;
-pub mod storage;
-mod submit;
-pub mod sweep;
-mod undecided;
-pub mod waiting;
+pub mod report;
 
-pub use server::{ConfigSource, run};
+pub use daemon::{ConfigSource, run};

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use config::KeySample;
 use limiter::Rate;
-use server::audit::record::LimitRecord;
+use server::disk::audit::record::LimitRecord;
 
 use super::clocks::{Alignment, align};
 use super::reader::FileDamage;

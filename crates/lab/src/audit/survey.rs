@@ -8,7 +8,7 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use limiter::SpendKind;
-use server::audit::record::{
+use server::disk::audit::record::{
     AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, PeerRecord, Records,
     Removed, SpanRecord,
 };

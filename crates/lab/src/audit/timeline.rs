@@ -9,7 +9,7 @@ use std::io::BufReader;
 use std::path::PathBuf;
 
 use limiter::{Spend, SpendKind};
-use server::audit::record::AuditRecord;
+use server::disk::audit::record::AuditRecord;
 
 use super::clocks::Alignment;
 use super::reader::BlockReader;

@@ -192,7 +192,7 @@ mod tests {
     fn run(trace: &str) -> Replay {
         let node = config::HostContext {
             name: "compare".to_owned(),
-            environment: server::environment::of_process(),
+            environment: server::host::environment::of_process(),
         };
         let config = config::parse(FILE.as_bytes(), Path::new("t.toml"), &node).expect("a file");
         replay(&mut calls_of(trace), config).expect("calls")

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use member::tls::TlsFiles;
-use server::certificate::{Authority, CertificateFiles, SECRET_BYTES, new_authority};
-use server::{clock, environment};
+use server::host::certificate::{Authority, CertificateFiles, SECRET_BYTES, new_authority};
+use server::host::{clock, environment};
 
 use super::DemoError;
 use super::format::node_name;

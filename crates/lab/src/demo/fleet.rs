@@ -8,7 +8,7 @@ use std::time::Duration;
 use limiter::{StoreConfig, WhenFull};
 use member::{Clock, Member, Settings, StartError};
 use relay::Relay;
-use server::clock;
+use server::host::clock;
 
 use super::certificates::DemoCertificates;
 use super::format::node_name;

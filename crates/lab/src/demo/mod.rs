@@ -33,25 +33,25 @@ mod tally;
 mod traffic;
 mod view;
 
-use std::fmt;
-use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs};
+
+use limiter::{Limit, Plan, PlanError, Quota, Rate, Unmatched};
+use member::StartError;
+use parking_lot::{Condvar, Mutex};
+use server::host::certificate::CertificateError;
 
 use chart::Palette;
 use fleet::DemoFleet;
 use format::node_name;
-use limiter::{Limit, Plan, PlanError, Quota, Rate, Unmatched};
-use member::StartError;
 use node::DemoState;
-use parking_lot::{Condvar, Mutex};
 use plain::LineReporter;
 use runner::{DemoOutput, DemoRunner};
 use screen::Screen;
 use script::{Script, ScriptError};
-use server::certificate::CertificateError;
 
 /// The fewest nodes in a demo. A single node would share nothing.
 pub const MEMBERS_MIN: usize = 2;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use server::clock;
+use server::host::clock;
 
 use super::chart::Palette;
 use super::dashboard::{Dashboard, DashboardStyle};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Plan, Request, RequestError,
-    StoreConfig, Ticket, TogetherAnswer, TogetherTicket, Witness,
+    StoreConfig, Ticket, TogetherTicket, Witness,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -253,7 +253,7 @@ impl Member {
         let now_ns = (self.0.shared.clock.now_ns)();
         match self.check(now_ns, request, self.may_defer(max_wait)).map_err(CheckError::Request)? {
             Answer::Decided(decision) => Ok(decision),
-            Answer::Held(ticket) => Ok(self.settle(ticket, max_wait).await),
+            Answer::Held(ticket) => Ok(self.await_decision(ticket, max_wait).await),
         }
     }
 
@@ -302,23 +302,14 @@ impl Member {
         decisions
     }
 
-    /// Like [`Member::check_together`], but defers the checks if `may_defer` is set and the peers
-    /// must acknowledge first.
-    ///
-    /// # Errors
-    /// Fails without changing anything if a request violates a bound.
-    pub fn begin_together(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-        may_defer: bool,
-    ) -> Result<TogetherAnswer<'_>, RequestError> {
-        let answer = self.limiter().check_together(now_ns, requests, may_defer);
+    /// Starts an early flush if a decision has called for one. Only a program that decides with
+    /// [`Member::limiter`] needs this, after each call.
+    #[inline]
+    pub fn flush_if_wanted(&self) {
         self.0.shared.wake_if_wanted();
-        answer
     }
 
-    /// Like [`Member::settle`], for checks that were deferred together.
+    /// Like [`Member::await_decision`], for checks that [`Limiter::check_together`] has deferred.
     pub fn await_together(
         &self,
         ticket: TogetherTicket,
@@ -331,12 +322,22 @@ impl Member {
     ///
     /// Requires a tokio runtime with timers. Dropping the future cancels the check, even if the
     /// future was never polled.
-    pub fn settle(
+    pub fn await_decision(
         &self,
         ticket: Ticket,
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
         self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
+    }
+
+    /// The released name of [`Member::await_decision`].
+    #[doc(hidden)]
+    pub fn settle(
+        &self,
+        ticket: Ticket,
+        max_wait: Duration,
+    ) -> impl Future<Output = Decision<'_>> + Send {
+        self.await_decision(ticket, max_wait)
     }
 
     /// Returns whether the node is ready for checks.

@@ -47,7 +47,7 @@ impl Member {
         answer
     }
 
-    /// Like [`Member::settle`], for a deferred reservation.
+    /// Like [`Member::await_decision`], for a deferred reservation.
     pub fn await_reserve(
         &self,
         ticket: ReserveTicket,

@@ -11,7 +11,7 @@ use client::address::{is_private_folder, private_folder};
 use client::{Address, Addresses, Environment};
 use config::DEFAULT_HTTP;
 use rustix::fs::{Access, access};
-use server::holder::Transport;
+use server::host::port_owner::Transport;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, NO_NODE, OTHER_PORTS};
 use super::local_node::{PortOwner, owner_of};

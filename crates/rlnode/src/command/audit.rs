@@ -7,7 +7,7 @@ use clap::Args;
 use lab::audit::examine::{AuditOptions, examine};
 use lab::audit::report::AuditReport;
 use lab::audit::text::to_text;
-use server::audit::files::EXTENSION;
+use server::disk::audit::files::EXTENSION;
 
 use super::Console;
 use crate::exit::Exit;

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use config::{NODE_NAME_BYTES_MAX, is_node_name};
-use server::certificate::{
+use server::host::certificate::{
     self, ANY_NODE, Authority, CertificateFiles, DEFAULT_NODE_DAYS, SECRET_BYTES,
 };
-use server::clock;
+use server::host::clock;
 
 use super::Console;
 use crate::exit::Exit;

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::Console;
-use super::check_json::{CheckJson, request_json, to_line};
+use super::check_json::{request_json, to_answer, to_decision, to_line};
 use super::costs::CostArgs;
 use super::delivery::{Deliverable, DeliveryArgs, Undelivered, from_node, max_wait_ms};
 use super::http_client::{Operator, RequestFailure};
@@ -95,7 +95,7 @@ impl CheckArgs {
         let Some(options) = self.reserve.to_options(&self.costs)? else {
             let answer = self.delivery.send(&OutgoingCheck { op: self.op, request })?;
             let text = if self.json {
-                to_line(&CheckJson::new(&answer, self.details))
+                to_line(&to_decision(&answer, self.details))
             } else {
                 format_decision(&answer)
             };
@@ -103,10 +103,9 @@ impl CheckArgs {
         };
         let (answer, reservation) = self.delivery.send(&OutgoingReserve { request, options })?;
         let text = match reservation {
-            _ if self.json => to_line(&ReserveJson {
-                decision: CheckJson::new(&answer, self.details),
-                reservation,
-            }),
+            _ if self.json => {
+                to_line(&ReserveJson { decision: to_decision(&answer, self.details), reservation })
+            }
             Some(reservation) => format!("{}\n{reservation}", format_decision(&answer)),
             None => format_decision(&answer),
         };
@@ -153,7 +152,7 @@ impl Deliverable for OutgoingCheck<'_> {
         let mut body = request_json(&self.request);
         body["op"] = json!(self.op);
         body["max_wait_ms"] = json!(max_wait_ms(timeout));
-        node.post("/v1/check", &body, timeout).map(CheckJson::into_answer)
+        node.post("/v1/check", &body, timeout).map(to_answer)
     }
 
     fn consequence(&self, may_have_applied: bool) -> &'static str {
@@ -360,7 +359,7 @@ mod tests {
         };
         let at_ms = |reset_after| {
             let answer = Answer { details: vec![detail(reset_after)], ..answer() };
-            json!(CheckJson::new(&answer, true))["details"][0]["reset_at_ms"].as_u64()
+            json!(to_decision(&answer, true))["details"][0]["reset_at_ms"].as_u64()
         };
         assert_eq!(at_ms(answer().reset_after), Some(7_000));
         assert_eq!(at_ms(Some(Duration::from_secs(2))), Some(8_900));

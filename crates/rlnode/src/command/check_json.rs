@@ -5,120 +5,78 @@ use std::time::{Duration, SystemTime};
 
 use client::{Answer, Detail, Source};
 use limiter::{Freshness, Reason, Request, Wait};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
-use server::clock::BootClock;
+use server::host::clock::BootClock;
+use server::report::decision::{DecisionJson, VerdictDetailJson, VerdictJson};
 
 use super::costs;
 
-/// A decision. Infinite waits and absent numbers are null.
-#[derive(Serialize, Deserialize)]
-pub(super) struct CheckJson {
-    allowed: bool,
-    limit_name: String,
-    limit: Option<u64>,
-    remaining: Option<u64>,
-    reset_after_ms: Option<u64>,
-    reset_at_ms: Option<u64>,
-    retry_after_ms: Option<u64>,
-    delay_ms: Option<u64>,
-    reason: Option<String>,
-    freshness: Option<String>,
-    stale_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    details: Option<Vec<CheckDetailJson>>,
-}
-
-impl CheckJson {
-    pub(super) fn new(answer: &Answer, has_details: bool) -> Self {
-        let decided_at = decided_at(answer);
-        Self {
+/// Converts a client's answer to the JSON of the HTTP listener.
+pub(super) fn to_decision(answer: &Answer, has_details: bool) -> DecisionJson<'static> {
+    let decided_at = decided_at(answer);
+    let detail = |it: &Detail| VerdictDetailJson {
+        verdict: VerdictJson {
+            allowed: it.allowed,
+            limit_name: it.limit_name.clone().into(),
+            limit: it.limit,
+            remaining: it.remaining,
+            reset_after_ms: ms(it.reset_after),
+            reset_at_ms: it.reset_after.and_then(|after| unix_ms(decided_at.checked_add(after)?)),
+            retry_after_ms: ms(it.retry_after),
+            delay_ms: ms(it.delay),
+            reason: it.reason.map(|reason| reason.as_str().into()),
+        },
+        shadow: it.shadow,
+    };
+    DecisionJson {
+        verdict: VerdictJson {
             allowed: answer.allowed,
-            limit_name: answer.limit_name.clone(),
+            limit_name: answer.limit_name.clone().into(),
             limit: answer.limit,
             remaining: answer.remaining,
             reset_after_ms: ms(answer.reset_after),
             reset_at_ms: answer.reset_at.and_then(unix_ms),
             retry_after_ms: ms(answer.retry_after),
             delay_ms: ms(answer.delay),
-            reason: answer.reason.map(|reason| reason.as_str().to_owned()),
-            freshness: answer.freshness.map(|freshness| freshness.as_str().to_owned()),
-            stale_ms: ms(Some(answer.stale)),
-            details: has_details.then(|| {
-                answer
-                    .details
-                    .iter()
-                    .map(|detail| CheckDetailJson::new(detail, decided_at))
-                    .collect()
-            }),
-        }
-    }
-
-    pub(super) fn into_answer(self) -> Answer {
-        let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
-        let freshness = self.freshness.as_deref();
-        Answer {
-            source: Source::Node,
-            allowed: self.allowed,
-            limit_name: self.limit_name,
-            limit: self.limit,
-            remaining: self.remaining,
-            reset_after: self.reset_after_ms.map(Duration::from_millis),
-            reset_at: self.reset_at_ms.and_then(at),
-            retry_after: self.retry_after_ms.map(Duration::from_millis),
-            delay: self.delay_ms.map(Duration::from_millis),
-            reason: self.reason.as_deref().and_then(parse_reason),
-            freshness: Freshness::ALL.into_iter().find(|it| Some(it.as_str()) == freshness),
-            stale: self.stale_ms.map_or(Duration::MAX, Duration::from_millis),
-            details: self.details.into_iter().flatten().map(CheckDetailJson::into_detail).collect(),
-            details_cut: false,
-        }
+            reason: answer.reason.map(|reason| reason.as_str().into()),
+        },
+        freshness: answer.freshness.map(|freshness| freshness.as_str().into()),
+        stale_ms: ms(Some(answer.stale)),
+        details: has_details.then(|| answer.details.iter().map(detail).collect()),
     }
 }
 
-#[derive(Serialize, Deserialize)]
-struct CheckDetailJson {
-    allowed: bool,
-    limit_name: String,
-    limit: Option<u64>,
-    remaining: Option<u64>,
-    reset_after_ms: Option<u64>,
-    reset_at_ms: Option<u64>,
-    retry_after_ms: Option<u64>,
-    delay_ms: Option<u64>,
-    reason: Option<String>,
-    shadow: bool,
-}
-
-impl CheckDetailJson {
-    fn new(detail: &Detail, decided_at: SystemTime) -> Self {
-        let reset_at = detail.reset_after.and_then(|after| decided_at.checked_add(after));
-        Self {
-            allowed: detail.allowed,
-            limit_name: detail.limit_name.clone(),
-            limit: detail.limit,
-            remaining: detail.remaining,
-            reset_after_ms: ms(detail.reset_after),
-            reset_at_ms: reset_at.and_then(unix_ms),
-            retry_after_ms: ms(detail.retry_after),
-            delay_ms: ms(detail.delay),
-            reason: detail.reason.map(|reason| reason.as_str().to_owned()),
-            shadow: detail.shadow,
-        }
-    }
-
-    fn into_detail(self) -> Detail {
-        Detail {
-            limit_name: self.limit_name,
-            allowed: self.allowed,
-            reason: self.reason.as_deref().and_then(parse_reason),
-            shadow: self.shadow,
-            limit: self.limit,
-            remaining: self.remaining,
-            reset_after: self.reset_after_ms.map(Duration::from_millis),
-            retry_after: self.retry_after_ms.map(Duration::from_millis),
-            delay: self.delay_ms.map(Duration::from_millis),
-        }
+/// The inverse of [`to_decision`].
+pub(super) fn to_answer(decision: DecisionJson<'_>) -> Answer {
+    let DecisionJson { verdict, freshness, stale_ms, details } = decision;
+    let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
+    let detail = |VerdictDetailJson { verdict, shadow }| Detail {
+        limit_name: verdict.limit_name.into(),
+        allowed: verdict.allowed,
+        reason: verdict.reason.as_deref().and_then(parse_reason),
+        shadow,
+        limit: verdict.limit,
+        remaining: verdict.remaining,
+        reset_after: verdict.reset_after_ms.map(Duration::from_millis),
+        retry_after: verdict.retry_after_ms.map(Duration::from_millis),
+        delay: verdict.delay_ms.map(Duration::from_millis),
+    };
+    Answer {
+        source: Source::Node,
+        allowed: verdict.allowed,
+        limit_name: verdict.limit_name.into(),
+        limit: verdict.limit,
+        remaining: verdict.remaining,
+        reset_after: verdict.reset_after_ms.map(Duration::from_millis),
+        reset_at: verdict.reset_at_ms.and_then(at),
+        retry_after: verdict.retry_after_ms.map(Duration::from_millis),
+        delay: verdict.delay_ms.map(Duration::from_millis),
+        reason: verdict.reason.as_deref().and_then(parse_reason),
+        freshness: Freshness::ALL.into_iter().find(|it| Some(it.as_str()) == freshness.as_deref()),
+        stale: stale_ms.map_or(Duration::MAX, Duration::from_millis),
+        details: details.into_iter().flatten().map(detail).collect(),
+        details_cut: false,
     }
 }
 

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use config::display;
-use server::certificate::expiry_warning;
-use server::listener::http::cluster_status::{ClusterStatusJson, PeerStatusJson};
+use server::host::certificate::expiry_warning;
+use server::report::cluster_status::{ClusterStatusJson, PeerStatusJson};
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];

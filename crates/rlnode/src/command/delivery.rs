@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use client::{Address, Answer, DEFAULT_TIMEOUT, OnSilence, Options, Silence, Source, blocking};
 use config::wait::MAX_WAIT_MAX;
-use server::environment;
+use server::host::environment;
 
 use super::address::{ADDRESS_HELP, NodeAddress};
 use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use config::{ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, display, parse_time};
-use server::labels::ListenerKind;
-use server::listener::http::status::NodeStatusJson;
+use server::node::labels::ListenerKind;
+use server::report::status::NodeStatusJson;
 
 use super::config_file::FILE_HELP;
 use super::local_node::listens_at;

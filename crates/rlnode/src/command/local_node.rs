@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::net::sockopt::socket_peercred;
-use server::holder::{HostProcess, Transport, bound_ports};
-use server::labels::ListenerKind;
-use server::listener::http::status::NodeStatusJson;
+use server::host::port_owner::{HostProcess, Transport, bound_ports};
+use server::node::labels::ListenerKind;
+use server::report::status::NodeStatusJson;
 
 use super::http_client::{HTTP_EXTENSION, HttpTarget, Operator};
 

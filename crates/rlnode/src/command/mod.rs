@@ -47,7 +47,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use config::Config;
-use server::environment;
+use server::host::environment;
 
 use crate::exit::Exit;
 

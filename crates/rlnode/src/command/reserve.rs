@@ -10,8 +10,9 @@ use config::{display, parse_time};
 use limiter::{Request, ReserveOptions};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use server::report::decision::DecisionJson;
 
-use super::check_json::{CheckJson, ms, request_json};
+use super::check_json::{ms, request_json, to_answer};
 use super::costs::{self, CostArgs, UnitAmount, parse_amount};
 use super::delivery::{Deliverable, Undelivered, from_node, max_wait_ms};
 use super::http_client::{Operator, RequestFailure};
@@ -76,7 +77,7 @@ impl Deliverable for OutgoingReserve<'_> {
         body["ttl_ms"] = json!(ms(self.options.ttl));
         body["max_wait_ms"] = json!(max_wait_ms(timeout));
         let ReserveJson { decision, reservation } = node.post("/v1/reserve", &body, timeout)?;
-        Ok((decision.into_answer(), reservation))
+        Ok((to_answer(decision), reservation))
     }
 
     fn consequence(&self, may_have_applied: bool) -> &'static str {
@@ -92,7 +93,7 @@ impl Deliverable for OutgoingReserve<'_> {
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReserveJson {
     #[serde(flatten)]
-    pub decision: CheckJson,
+    pub decision: DecisionJson<'static>,
     pub reservation: Option<PrintedReservation>,
 }
 

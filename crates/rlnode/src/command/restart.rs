@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::Value;
-use server::clock;
-use server::listener::http::status::NodeStatusJson;
+use server::host::clock;
+use server::report::status::NodeStatusJson;
 
 use super::Console;
 use super::address::ADDRESS_HELP;

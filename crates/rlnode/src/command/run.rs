@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use config::Config;
-use server::log::{self, LogFormat, Logger};
-use server::reload::watch::Watcher;
-use server::{ConfigSource, environment};
+use server::ConfigSource;
+use server::daemon::reload::watch::Watcher;
+use server::host::environment;
+use server::host::log::{self, LogFormat, Logger};
 
 use super::config_file::FILE_HELP;
 use super::starter::StarterFlags;
@@ -67,7 +68,7 @@ impl RunArgs {
         let exit = self.serve(&log, &mut Console { out: output.out, err: &mut reason });
         if !reason.is_empty() {
             let text = String::from_utf8_lossy(&reason);
-            server::handover::report_failure(text.trim().trim_start_matches("rlnode: "));
+            server::daemon::handover::report_failure(text.trim().trim_start_matches("rlnode: "));
             log.write(reason);
         }
         exit

@@ -1,6 +1,6 @@
 //! Status documents for the tests of the commands.
 
-use server::listener::http::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatusJson};
+use server::report::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatusJson};
 
 /// A reachable peer `a` that has the same limits.
 pub(super) fn peer() -> PeerStatusJson {

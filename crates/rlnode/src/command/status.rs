@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use config::display;
-use server::clock;
-use server::listener::http::status::{
+use server::disk::storage::StorageStatus;
+use server::host::clock;
+use server::report::status::{
     FileStatus, LimitStatus, ListenerStatus, NodeStatusJson, ReservationStatus,
 };
-use server::storage::StorageStatus;
 
 use super::Console;
 use super::address::ADDRESS_HELP;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use config::Config;
-use server::credentials;
+use server::host::credentials;
 
 use super::config_file::FILE_HELP;
 use super::run::warn_of_host_name;

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use limiter::ATTRIBUTES_MAX;
-use server::clock;
-use server::listener::http::why::WhyJson;
+use server::host::clock;
+use server::report::why::WhyJson;
 
 use super::Console;
 use super::address::ADDRESS_HELP;

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 use std::time::Duration;
 
 use config::display;
-use server::listener::http::why::{
+use server::report::why::{
     AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, WhyJson,
 };
 

@@ -12,12 +12,12 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::CONNECTIONS_MAX;
-use crate::labels::{ListenerFault, ListenerKind};
-use crate::log::Throttle;
+use super::transfer::{ConnectionState, ParkedConnection};
+use super::{CONNECTIONS_MAX, ListenerContext};
+use crate::host::log::Throttle;
+use crate::host::shutdown::{FINISH, Shutdown, ShutdownPhase};
 use crate::node::Node;
-use crate::parked::{ConnectionState, ParkedConnection};
-use crate::shutdown::{FINISH, Shutdown, ShutdownPhase};
+use crate::node::labels::{ListenerFault, ListenerKind};
 
 const LOG_TARGET: &str = "rlnode::endpoint::accept";
 
@@ -88,18 +88,19 @@ impl Accept for TcpListener {
     }
 }
 
-/// Accepts or adopts connections and runs `serve` for each, until the shutdown reaches [`ShutdownPhase::Closing`].
-/// Then waits at most [`FINISH`] for them to end.
+/// Accepts or adopts connections and runs `serve` for each, until the shutdown reaches
+/// [`ShutdownPhase::Closing`]. Then waits at most [`FINISH`] for them to end. In a handover, `serve`
+/// returns its connection.
 pub(super) async fn serve_connections<L, F>(
     socket: L,
     kind: ListenerKind,
-    node: Arc<Node>,
-    mut shutdown: Shutdown,
+    context: ListenerContext,
     serve: impl Fn(L::Connection, ConnectionState, Arc<Node>, Shutdown) -> F,
 ) where
     L: Accept,
-    F: Future<Output = ()> + Send + 'static,
+    F: Future<Output = Option<ParkedConnection>> + Send + 'static,
 {
+    let ListenerContext { node, mut shutdown, transfers } = context;
     let mut connections = JoinSet::new();
     let throttle = Throttle::default();
     let own_shutdown = shutdown.clone();
@@ -110,10 +111,12 @@ pub(super) async fn serve_connections<L, F>(
             return;
         }
         let served = serve(connection, state, Arc::clone(&node), own_shutdown.clone());
-        let node = Arc::clone(&node);
+        let (node, transfers) = (Arc::clone(&node), Arc::clone(&transfers));
         connections.spawn(async move {
             let _open = node.counters().open_connection(kind);
-            served.await;
+            if let Some(parked) = served.await {
+                transfers.park(parked);
+            }
         });
     };
     loop {
@@ -123,7 +126,7 @@ pub(super) async fn serve_connections<L, F>(
                 Ok(connection) => open(&mut connections, connection, ConnectionState::default()),
                 Err(error) => recover(error, kind, &node, &throttle).await,
             },
-            ParkedConnection { socket, state, .. } = node.adoptions().next(kind, L::IS_UNIX) => {
+            ParkedConnection { socket, state, .. } = transfers.next_adopted(kind, L::IS_UNIX) => {
                 match L::attach(socket) {
                     Ok(connection) => open(&mut connections, connection, state),
                     Err(error) => recover(error, kind, &node, &throttle).await,
@@ -134,7 +137,7 @@ pub(super) async fn serve_connections<L, F>(
     }
     // Clients in the accept queue are already connected. Closing the socket would reset them. In a
     // restart it stays open, and the next listener accepts them.
-    let queued_max = if shutdown.parking().is_some() { 0 } else { CONNECTIONS_MAX };
+    let queued_max = if shutdown.is_handover() { 0 } else { CONNECTIONS_MAX };
     for _ in 0..queued_max {
         match timeout(Duration::ZERO, socket.accept()).await {
             Ok(Ok(connection)) => open(&mut connections, connection, ConnectionState::default()),
@@ -211,7 +214,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::shutdown::Stop;
+    use crate::host::shutdown::Stop;
 
     /// Returns `result(n)` from the nth accept, and blocks once that is `None`.
     struct Scripted<F> {
@@ -249,6 +252,11 @@ mod tests {
         }
     }
 
+    fn context(node: &Arc<Node>, shutdown: Shutdown) -> ListenerContext {
+        let transfers = Arc::new(crate::listener::transfer::Transfers::new(&[]));
+        ListenerContext { node: Arc::clone(node), shutdown, transfers }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn connections_beyond_the_limit_are_closed_and_counted() {
         let node = Node::with_burst(1);
@@ -260,9 +268,10 @@ mod tests {
         };
         let serve = |(), _, _node, mut shutdown: Shutdown| async move {
             shutdown.reached(ShutdownPhase::Closing).await;
+            None
         };
         let served =
-            serve_connections(socket, ListenerKind::Stream, Arc::clone(&node), shutdown, serve);
+            serve_connections(socket, ListenerKind::Stream, context(&node, shutdown), serve);
         let stopped = async {
             while accepted.load(Ordering::Relaxed) < CONNECTIONS_MAX + 3 {
                 tokio::task::yield_now().await;
@@ -295,10 +304,10 @@ mod tests {
         let served = serve_connections(
             socket,
             ListenerKind::Stream,
-            Arc::clone(&node),
-            shutdown,
+            context(&node, shutdown),
             |(), _, node: Arc<Node>, _| async move {
                 assert_eq!(node.counters().connections_open(ListenerKind::Stream), 1);
+                None
             },
         );
         let task = tokio::spawn(async move {
@@ -331,8 +340,7 @@ mod tests {
         let served = serve_connections(
             socket,
             ListenerKind::Http,
-            Arc::clone(&node),
-            shutdown,
+            context(&node, shutdown),
             |(), _, _, _| std::future::pending(),
         );
         let stopped = async {

@@ -2,7 +2,7 @@
 //!
 //! | module | protocol | where a request becomes a decision |
 //! |---|---|---|
-//! | [`udp`], [`stream`], [`seqpacket`] | binary frames | [`Node::answer_frame`] in `../frame.rs` |
+//! | `binary` | frames over UDP, a unix stream or seqpacket | `binary/frame/mod.rs` |
 //! | [`http`] | HTTP/1.1 | `http/routes.rs` |
 //! | [`envoy`] | Envoy's rate limit service | `envoy/service.rs` |
 //! | [`redis`] | RESP2 and RESP3 | `redis/pipeline.rs` |
@@ -10,17 +10,17 @@
 //! `http/response_headers.rs` builds the rate limit headers of HTTP responses, and
 //! `envoy/response.rs` builds the headers for Envoy.
 //!
-//! Every module has the entry point `serve(socket, node, shutdown)`. No listener binds its own
-//! socket, so a test can pass in any socket.
+//! Every protocol has the entry point `serve`. [`bind`] opens the sockets, so a test
+//! can pass in any. `accept` is the loop that all protocols with connections share.
 
 mod accept;
+mod binary;
+pub mod bind;
 pub mod envoy;
 pub mod http;
 pub mod redis;
-pub mod seqpacket;
-pub mod stream;
 mod timeouts;
-pub mod udp;
+pub(crate) mod transfer;
 mod write_timeout;
 
 use std::io;
@@ -30,13 +30,23 @@ use socket2::Socket;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, UdpSocket, UnixListener, UnixStream};
 
-use crate::labels::ListenerKind;
+use self::binary::{seqpacket, stream, udp};
+use self::transfer::Transfers;
+use crate::host::shutdown::Shutdown;
 use crate::node::Node;
-use crate::shutdown::Shutdown;
+use crate::node::labels::ListenerKind;
 
 /// The maximum number of connections per listening socket. Ten thousand idle connections must not
 /// lock out active clients. Each idle connection costs a few KiB (see docs/internals/figures.md).
 pub const CONNECTIONS_MAX: usize = 16_384;
+
+/// What a listener gets besides its socket.
+#[derive(Clone, Debug)]
+pub(crate) struct ListenerContext {
+    pub(crate) node: Arc<Node>,
+    pub(crate) shutdown: Shutdown,
+    pub(crate) transfers: Arc<Transfers>,
+}
 
 /// A bound socket, tagged with the protocol that it serves.
 #[derive(Debug)]
@@ -92,19 +102,19 @@ impl BoundListener {
     }
 
     /// Serves the socket until the shutdown closes it and all received requests are answered.
-    pub async fn serve(self, node: Arc<Node>, shutdown: Shutdown) {
+    pub(crate) async fn serve(self, context: ListenerContext) {
         match self {
             Self::Udp { socket, is_exposed } => {
-                udp::serve(socket, is_exposed, node, shutdown).await;
+                udp::serve(socket, is_exposed, context.node, context.shutdown).await;
             }
-            Self::Stream(socket) => stream::serve(socket, node, shutdown).await,
-            Self::Seqpacket(socket) => seqpacket::serve(socket, node, shutdown).await,
-            Self::Http(socket) => http::serve(socket, node, shutdown).await,
-            Self::HttpUnix(socket) => http::serve(socket, node, shutdown).await,
-            Self::Redis(socket) => redis::serve(socket, node, shutdown).await,
-            Self::RedisUnix(socket) => redis::serve(socket, node, shutdown).await,
-            Self::Envoy(socket) => envoy::serve(socket, node, shutdown).await,
-            Self::EnvoyUnix(socket) => envoy::serve(socket, node, shutdown).await,
+            Self::Stream(socket) => stream::serve(socket, context).await,
+            Self::Seqpacket(socket) => seqpacket::serve(socket, context).await,
+            Self::Http(socket) => http::serve(socket, context).await,
+            Self::HttpUnix(socket) => http::serve(socket, context).await,
+            Self::Redis(socket) => redis::serve(socket, context).await,
+            Self::RedisUnix(socket) => redis::serve(socket, context).await,
+            Self::Envoy(socket) => envoy::serve(socket, context).await,
+            Self::EnvoyUnix(socket) => envoy::serve(socket, context).await,
         }
     }
 }

@@ -10,8 +10,8 @@ use tonic::Status;
 use super::calls::OpenCall;
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::{KUADRANT_SERVICE, RATE_LIMIT_SERVICE};
+use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::{Node, NodeReadiness};
-use crate::shutdown::{Shutdown, ShutdownPhase};
 
 /// The name under which Envoy's reference service reports its health. Existing probes ask for it.
 const REFERENCE_SERVICE: &str = "ratelimit";

@@ -14,7 +14,7 @@ use super::messages::{
 };
 use super::response::{DescriptorDecision, response};
 use super::service::submit_each;
-use crate::labels::ListenerKind;
+use crate::node::labels::ListenerKind;
 use crate::node::{Node, Undecided};
 
 /// `CheckRateLimit`: tests whether the costs fit, and spends nothing. It asks for at least one unit,
@@ -91,7 +91,7 @@ pub(super) fn commit(
 fn claim(node: &Node, now_ns: u64, id: &str) -> Result<bool, Undecided> {
     // A starting node would refuse the debit, and then take the client's retry for a repetition.
     node.ensure_started(ListenerKind::Envoy)?;
-    Ok(id.is_empty() || node.remember_once(now_ns, id.as_bytes()))
+    Ok(id.is_empty() || node.limiter().remember_once(now_ns, id.as_bytes()))
 }
 
 /// `amount` in each unit of `descriptors`.
@@ -119,9 +119,9 @@ fn decide_each<'n>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::labels::CheckOutcome;
     use crate::listener::envoy::messages::RateLimitDescriptor;
-    use crate::scripted::Scripted;
+    use crate::node::labels::CheckOutcome;
+    use crate::node::scripted::Scripted;
 
     #[test]
     fn a_commit_that_a_starting_node_refused_can_be_sent_again() {

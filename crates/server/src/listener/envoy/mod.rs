@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::wait::DEFAULT_MAX_WAIT;
+use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::header::HeaderMap;
 use hyper::server::conn::http2;
@@ -37,11 +38,12 @@ use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
+use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::write_timeout::{WriteTimeout, is_stalled};
-use crate::labels::{ListenerFault, ListenerKind};
+use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
-use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
+use crate::node::labels::{ListenerFault, ListenerKind};
 use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongMessagePermits};
 use calls::{CallTracker, OpenCall};
 use frames::Http2Filter;
@@ -68,14 +70,15 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Serves connections until the shutdown closes them and all received calls are answered.
-pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
+pub(super) async fn serve<L>(socket: L, context: ListenerContext)
 where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
-    let refusals = RefusalReporter::new(Arc::clone(&node));
-    serve_connections(socket, ListenerKind::Envoy, node, shutdown, |io, _, node, shutdown| {
-        serve_connection(io, node, refusals.clone(), shutdown)
+    let refusals = RefusalReporter::new(Arc::clone(&context.node));
+    serve_connections(socket, ListenerKind::Envoy, context, |io, _, node, shutdown| {
+        // HTTP/2 has too much state to park. Its client reconnects instead.
+        serve_connection(io, node, refusals.clone(), shutdown).map(|()| None)
     })
     .await;
 }
@@ -123,7 +126,7 @@ async fn serve_connection(
         () = shutdown.reached(ShutdownPhase::Closing) => {
             // An unread call may already be in the socket. In a restart the client must move to the
             // next process at once, and the two steps of GOAWAY lose no call.
-            let last_read = if shutdown.parking().is_some() { Duration::ZERO } else { FINAL_READ };
+            let last_read = if shutdown.is_handover() { Duration::ZERO } else { FINAL_READ };
             match tokio::time::timeout(last_read, connection.as_mut()).await {
                 Ok(ended) => ended,
                 Err(_) => {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::labels::{ListenerFault, ListenerKind};
-use crate::log::Throttle;
+use crate::host::log::Throttle;
 use crate::node::Node;
+use crate::node::labels::{ListenerFault, ListenerKind};
 
 const LOG_TARGET: &str = "rlnode::endpoint::envoy::refusals";
 

@@ -10,7 +10,7 @@ use tonic::Status;
 use super::descriptor::DescriptorRequest;
 use super::messages::{RateLimitRequest, RateLimitResponse};
 use super::response::{DescriptorDecision, response};
-use crate::labels::ListenerKind;
+use crate::node::labels::ListenerKind;
 use crate::node::{Node, Submission, Undecided};
 
 /// Answers one call, which the node may defer for `max_wait`.
@@ -50,10 +50,9 @@ async fn decide_all<'n>(
             let peeks: Vec<_> = checks.iter().map(|it| it.clone().with_op(Op::Peek)).collect();
             submit_each(node, now_ns, &peeks)?
         }
-        [check] => match node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
-            Submission::Decided(decision) => vec![decision],
-            Submission::Deferred(deferred) => vec![deferred.await],
-        },
+        [check] => {
+            vec![node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))?.decided().await]
+        }
         checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy, max_wait).await?,
     };
     let applied = submit_each(node, now_ns, &requests_of(&[Op::Debit, Op::Refund]))?;
@@ -81,7 +80,7 @@ pub(super) fn submit_each<'n>(
     let (mut decisions, mut failure) = (Vec::with_capacity(requests.len()), None);
     let no_wait = |_| Some(Duration::ZERO);
     node.submit_batch(now_ns, requests, ListenerKind::Envoy, no_wait, |_, submitted| {
-        match submitted.map(Submission::from) {
+        match submitted.map(Submission::cloned) {
             Ok(Submission::Decided(decision)) => decisions.push(decision),
             Ok(Submission::Deferred(_)) => unreachable!("a `max_wait` of 0 defers nothing"),
             Err(undecided) => failure = Some(undecided),

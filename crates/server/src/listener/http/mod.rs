@@ -5,8 +5,6 @@
 //! has the handlers and bounds the body. `response_headers.rs` builds the rate limit headers.
 
 pub mod check;
-pub mod cluster_status;
-mod decision_json;
 mod forwarded;
 mod operations;
 mod problem;
@@ -14,9 +12,7 @@ pub mod reservation_body;
 mod reservations;
 mod response_headers;
 mod routes;
-pub mod status;
 mod turns;
-pub mod why;
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -30,12 +26,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
+use super::transfer::{ConnectionState, ParkedConnection};
 use super::write_timeout::{WriteTimeout, is_stalled};
-use crate::labels::{ListenerFault, ListenerKind};
+use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
-use crate::parked::ConnectionState;
-use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
+use crate::node::labels::{ListenerFault, ListenerKind};
 pub use forwarded::{Forwarded, parse_forwarded};
 use routes::ClientRole;
 use turns::{Turn, TurnStream};
@@ -49,7 +46,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
 /// Serves connections until the shutdown closes them and all received requests are answered.
-pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
+pub(super) async fn serve<L>(socket: L, context: ListenerContext)
 where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
@@ -57,7 +54,7 @@ where
     // A client's role is known when it connects, so one router per role saves work on each request.
     // The first client of a role builds its router, which keeps that work out of the node's start.
     let (for_operators, for_others) = (OnceLock::new(), OnceLock::new());
-    serve_connections(socket, ListenerKind::Http, node, shutdown, |io, state, node, shutdown| {
+    serve_connections(socket, ListenerKind::Http, context, |io, state, node, shutdown| {
         let role = role_of::<L>(&io);
         let router = match role {
             ClientRole::Operator => &for_operators,
@@ -87,7 +84,7 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
     service: TowerToHyperService<axum::Router>,
     node: Arc<Node>,
     mut shutdown: Shutdown,
-) {
+) -> Option<ParkedConnection> {
     let turn = Turn::default();
     let io = TurnStream { io: WriteTimeout::new(io), unread: state.input, turn: &turn };
     let mut connection = http1::Builder::new()
@@ -99,8 +96,8 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
         ended = &mut connection => Some(ended),
         () = shutdown.reached(ShutdownPhase::Closing) => None,
     };
-    let parking = shutdown.parking();
-    if ended.is_none() && parking.is_none() {
+    let is_handover = shutdown.is_handover();
+    if ended.is_none() && !is_handover {
         // An unread request may already be in the socket. Its response ends the connection.
         ended = tokio::time::timeout(FINAL_READ, &mut connection).await.ok();
     } else if ended.is_none() && !turn.park() {
@@ -118,28 +115,33 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
             (&mut connection).await
         }
     };
-    if let Some(parking) = parking.filter(|_| ended.is_ok() && turn.is_parked()) {
+    if is_handover && ended.is_ok() && turn.is_parked() {
         let parts = connection.into_parts();
         let TurnStream { io, unread, .. } = parts.io.into_inner();
         let input = [&parts.read_buf[..], &unread].concat();
         let state = ConnectionState { input, ..ConnectionState::default() };
-        return parking.park(ListenerKind::Http, L::detach(io.into_inner()), state);
+        return ParkedConnection::new(ListenerKind::Http, L::detach(io.into_inner()), state);
     }
     if let Err(error) = ended {
-        let fault = if error.is_timeout() || is_stalled(&error) {
-            ListenerFault::Timeout
-        } else if error.is_parse_too_large() {
-            ListenerFault::TooLarge
-        } else if error.is_parse() {
-            ListenerFault::Malformed
-        } else {
-            // The client disconnected during a request, which is not a fault.
-            return;
-        };
-        node.counters().count_fault(ListenerKind::Http, fault);
-        if fault != ListenerFault::Timeout {
-            routes::warn_of_refusal(&node, &error);
-        }
+        count_failure(&node, &error);
+    }
+    None
+}
+
+fn count_failure(node: &Node, error: &hyper::Error) {
+    let fault = if error.is_timeout() || is_stalled(error) {
+        ListenerFault::Timeout
+    } else if error.is_parse_too_large() {
+        ListenerFault::TooLarge
+    } else if error.is_parse() {
+        ListenerFault::Malformed
+    } else {
+        // The client disconnected during a request, which is not a fault.
+        return;
+    };
+    node.counters().count_fault(ListenerKind::Http, fault);
+    if fault != ListenerFault::Timeout {
+        routes::warn_of_refusal(node, error);
     }
 }
 

@@ -18,11 +18,11 @@ use super::check::{
     CheckBody, InvalidHttpRequest, JsonObject, JsonU64, Pairs, ParsedCheck, key_of, parse_body,
     parse_json, to_base64,
 };
-use super::decision_json::DecisionJson;
 use super::problem::ProblemDetails;
 use super::routes::{self, ClientRole};
-use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
+use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::report::decision::DecisionJson;
 
 /// The prefix of the admin token in the `Authorization` header.
 const BEARER: &[u8] = b"Bearer ";

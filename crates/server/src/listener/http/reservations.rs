@@ -13,12 +13,12 @@ use limiter::{Reservation, Reserved, Settled};
 use serde::{Serialize, Serializer};
 
 use super::check::{InvalidHttpRequest, OwnedCosts};
-use super::decision_json::DecisionJson;
 use super::reservation_body::{ParsedReserve, ParsedSettlement};
 use super::routes::{measured, read_body, refuse_invalid, refuse_undecided};
-use crate::labels::ListenerKind;
-use crate::node::Node;
-use crate::reservation::{ReserveSubmission, unknown_units};
+use crate::node::labels::ListenerKind;
+use crate::node::reservation::unknown_units;
+use crate::node::{Node, Submission};
+use crate::report::decision::DecisionJson;
 
 type SettlementParser = fn(&[u8]) -> Result<ParsedSettlement, InvalidHttpRequest>;
 
@@ -51,8 +51,8 @@ async fn answer_reserve(node: &Node, now_ns: u64, reserve: &ParsedReserve) -> Re
     let submitted =
         node.reserve(now_ns, &[check.to_request()], &options, ListenerKind::Http, max_wait);
     let (Reserved { decision, reservation }, at_ns) = match submitted {
-        Ok(ReserveSubmission::Decided(reserved)) => (reserved, now_ns),
-        Ok(ReserveSubmission::Deferred(deferred)) => (deferred.await, node.clock().now_ns()),
+        Ok(Submission::Decided(reserved)) => (reserved, now_ns),
+        Ok(Submission::Deferred(deferred)) => (deferred.await, node.clock().now_ns()),
         Err(undecided) => return refuse_undecided(undecided),
     };
     Json(ReservedJson {
@@ -142,7 +142,7 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
-    use crate::scripted::Scripted;
+    use crate::node::scripted::Scripted;
 
     async fn send(node: Arc<Node>, path: &str, body: Value) -> (StatusCode, Value) {
         let request = Request::post(path).body(Body::from(body.to_string())).expect("a request");

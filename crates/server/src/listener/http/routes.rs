@@ -20,18 +20,18 @@ use member::ForgetFailure;
 use serde::Serialize;
 
 use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse_body};
-use super::decision_json::DecisionJson;
 use super::forwarded::{Forwarded, parse_forwarded, parse_why};
 use super::problem::ProblemDetails;
 use super::response_headers::rate_limit_headers;
-use super::status::NodeStatusJson;
-use super::why::WhyJson;
 use super::{operations, reservations};
-use crate::engine::ForgetMemberError;
-use crate::labels::{ListenerFault, ListenerKind};
-use crate::metrics;
+use crate::host::log::Throttle;
+use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::node::reloads::Reloaded;
 use crate::node::{Node, NodeReadiness, Submission, Undecided};
-use crate::reload::{ReloadError, Reloaded};
+use crate::report::decision::DecisionJson;
+use crate::report::metrics;
+use crate::report::status::NodeStatusJson;
+use crate::report::why::WhyJson;
 
 const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 
@@ -210,7 +210,7 @@ async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Res
     }
 }
 
-pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n>, Undecided>);
+pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n, Decision<'n>>, Undecided>);
 
 /// Submits `check`, which may wait for `default_wait` unless it sets its own `max_wait_ms`.
 pub(super) fn submit<'n>(
@@ -229,7 +229,7 @@ fn submit_all<'n>(node: &'n Node, now_ns: u64, checks: &[ParsedCheck]) -> Vec<Su
     let max_wait = |index: usize| Some(checks[index].max_wait_or(needed));
     let mut all = Vec::with_capacity(checks.len());
     node.submit_batch(now_ns, &requests, ListenerKind::Http, max_wait, |_, submitted| {
-        all.push((now_ns, submitted.map(Submission::from)));
+        all.push((now_ns, submitted.map(Submission::cloned)));
         ControlFlow::Continue(())
     });
     all
@@ -284,24 +284,22 @@ async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Resp
         members: usize,
     }
 
-    match node.engine().forget(&name).await {
-        Ok(members) => {
-            tracing::warn!(target: LOG_TARGET, name, members, "member removed by an operator");
-            Json(Forgotten { forgotten: name, members }).into_response()
-        }
-        Err(error) => {
-            let status = match error {
-                ForgetMemberError::Refused(ForgetFailure::Refused(
-                    cluster::ForgetError::Unknown,
-                )) => StatusCode::NOT_FOUND,
-                ForgetMemberError::Standalone | ForgetMemberError::Refused(_) => {
-                    StatusCode::CONFLICT
-                }
-            };
-            ProblemDetails::new(status, format!("`{}`: {error}", name.escape_debug()))
-                .into_response()
-        }
+    let refuse = |status, why: &dyn Display| {
+        ProblemDetails::new(status, format!("`{}`: {why}", name.escape_debug())).into_response()
+    };
+    let Some(member) = node.member() else {
+        return refuse(StatusCode::CONFLICT, &"this node is in no cluster");
+    };
+    if let Err(error) = member.forget(&name).await {
+        let is_unknown = error == ForgetFailure::Refused(cluster::ForgetError::Unknown);
+        return refuse(
+            if is_unknown { StatusCode::NOT_FOUND } else { StatusCode::CONFLICT },
+            &error,
+        );
     }
+    let members = member.status_now().await.cluster.members;
+    tracing::warn!(target: LOG_TARGET, name, members, "member removed by an operator");
+    Json(Forgotten { forgotten: name, members }).into_response()
 }
 
 /// Reloads the configuration file.
@@ -317,9 +315,7 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
         not_renewed: Vec<String>,
     }
 
-    // Use a separate task, so that a client that disconnects cannot leave the file half applied.
-    let reload = tokio::spawn(async move { node.reload().await });
-    match reload.await.unwrap_or(Err(ReloadError::Stopping)) {
+    match node.reloads().request().await {
         Ok(Reloaded { limits, also_changed, needs_restart, not_renewed }) => {
             let Replaced { kept, changed, added, removed } = limits;
             Json(Done { kept, changed, added, removed, also_changed, needs_restart, not_renewed })
@@ -353,7 +349,7 @@ async fn readyz(State(node): State<Arc<Node>>) -> (StatusCode, String) {
 async fn show_metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     let format = metrics::MetricsFormat::accepted_by(accept.unwrap_or_default());
-    let member = node.engine().member_status().await;
+    let member = node.member_report().await;
     let text = metrics::encode(&node, member, format);
     ([(header::CONTENT_TYPE, format.content_type())], text).into_response()
 }
@@ -412,7 +408,8 @@ pub(super) async fn read_body(
 
 /// Logs a refused request, at most once per minute.
 pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
-    if let Some(held_back) = node.refusal_throttle().pass(node.clock().now_ns()) {
+    static THROTTLE: Throttle = Throttle::new();
+    if let Some(held_back) = THROTTLE.pass(node.clock().now_ns()) {
         tracing::warn!(
             target: LOG_TARGET,
             held_back,
@@ -459,7 +456,7 @@ mod tests {
     use tower::ServiceExt;
 
     use super::*;
-    use crate::scripted::Scripted;
+    use crate::node::scripted::Scripted;
 
     struct Answer {
         status: StatusCode,

@@ -11,9 +11,9 @@ use tower::ServiceExt;
 
 use super::reservation_body::{ParsedReserve, ParsedSettlement};
 use super::{check, parse_forwarded, routes};
-use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::Node;
-use crate::scripted::Scripted;
+use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::node::scripted::Scripted;
 
 const MANUAL: &str = include_str!("../../../../../docs/reference/http.md");
 
@@ -189,7 +189,8 @@ async fn every_field_of_the_cluster_is_documented_and_no_other() {
 
 #[test]
 fn every_field_of_the_storage_is_documented_and_no_other() {
-    let status = serde_json::to_value(crate::storage::StorageStatus::default()).expect("JSON");
+    let status =
+        serde_json::to_value(crate::disk::storage::StorageStatus::default()).expect("JSON");
     let mut given = BTreeSet::new();
     members(&status, "storage.", true, &mut given);
     assert_eq!(documented("### Storage fields"), given);

@@ -3,11 +3,11 @@
 //! This file handles connections: one read may bring many commands, and their replies go out in
 //! order in one write. `command/` implements the commands, and `pipeline.rs` submits the checks.
 
-mod backlog;
 mod command;
 mod cross_protocol;
 mod pipeline;
 mod session;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -21,14 +21,15 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use wire::resp::{Parsed, RespError, RespWriter, parse};
 
+use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::timeouts::ConnectionTimeouts;
+use super::transfer::{ConnectionState, ParkedConnection};
 use super::write_timeout::WriteTimeout;
-use crate::labels::{ListenerFault, ListenerKind};
-use crate::log::Throttle;
+use crate::host::log::Throttle;
+use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
-use crate::parked::{ConnectionState, Parking};
-use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
+use crate::node::labels::{ListenerFault, ListenerKind};
 use command::{AfterReply, Execution};
 use session::RedisSession;
 pub(crate) use session::SavedSession;
@@ -43,13 +44,13 @@ const WRITE_BYTES: usize = 64 * 1024;
 const PENDING_REPLIES_MAX: usize = 256;
 
 /// Serves connections until the shutdown closes them and all received commands are answered.
-pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
+pub(super) async fn serve<L>(socket: L, context: ListenerContext)
 where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     let warnings = Arc::new(Throttle::default());
-    serve_connections(socket, ListenerKind::Redis, node, shutdown, |io, state, node, shutdown| {
+    serve_connections(socket, ListenerKind::Redis, context, |io, state, node, shutdown| {
         let user = L::peer_uid(&io);
         let own = rustix::process::geteuid().as_raw();
         let is_operator = user.is_some_and(|user| user == 0 || user == own);
@@ -59,11 +60,12 @@ where
             let mut connection = RedisConnection::new(io, &node, is_operator, &warnings);
             connection.input = state.input;
             state.redis.into_iter().for_each(|saved| connection.session.restore(saved));
-            if let Some(parking) = connection.run(shutdown).await {
-                let RedisConnection { io, session, input, .. } = connection;
-                let state = ConnectionState { input, redis: Some(session.save()) };
-                parking.park(ListenerKind::Redis, L::detach(io.into_inner()), state);
+            if !connection.run(shutdown).await {
+                return None;
             }
+            let RedisConnection { io, session, input, .. } = connection;
+            let state = ConnectionState { input, redis: Some(session.save()) };
+            ParkedConnection::new(ListenerKind::Redis, L::detach(io.into_inner()), state)
         }
     })
     .await;
@@ -124,23 +126,23 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         }
     }
 
-    /// Serves the client. Returns where to park the connection, if it outlives this listener.
-    async fn run(&mut self, mut shutdown: Shutdown) -> Option<Parking> {
+    /// Serves the client. Returns whether the connection outlives this listener.
+    async fn run(&mut self, mut shutdown: Shutdown) -> bool {
         let ended = tokio::select! {
             ended = self.serve() => ended,
-            () = shutdown.reached(ShutdownPhase::Closing) => match shutdown.parking() {
-                Some(parking) => match self.answer().await {
-                    Ok(()) => return Some(parking),
+            () = shutdown.reached(ShutdownPhase::Closing) => match shutdown.is_handover() {
+                true => match self.answer().await {
+                    Ok(()) => return true,
                     Err(end) => end,
                 },
-                None => self.finish().await,
+                false => self.finish().await,
             },
         };
         if matches!(ended, RedisCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Timeout);
         }
         self.finish_transaction().await;
-        None
+        false
     }
 
     /// Reads and answers commands until the connection ends. This method is cancel safe.
@@ -194,8 +196,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                     _ => return Ok(()),
                 },
                 // This runs only if the socket is drained too.
-                () = std::future::ready(()), if self.session.backlog.has_begun() => {
-                    self.session.backlog.end();
+                () = std::future::ready(()), if self.session.stall.has_begun() => {
+                    self.session.stall.end();
                 }
                 () = self.timeouts.next_poll() => {
                     if self.timeouts.is_expired(self.node.clock().now_ns()) {
@@ -226,7 +228,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                 break;
             }
             if !self.pending.is_empty() {
-                self.session.backlog.begin(self.node.clock().now_ns());
+                self.session.stall.begin(self.node.clock().now_ns());
             }
         }
         self.write_ready().await?;

@@ -11,9 +11,8 @@ use wire::resp::{Arguments, Parsed, RespWriter, parse};
 
 use super::command::{CheckParser, RedisCheck, RedisErrorText, check_parser, undecided_text};
 use super::{RedisConnection, other_protocol};
-use crate::batch::SubmissionRef;
-use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::Undecided;
+use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::node::{BatchSubmission, Submission, Undecided};
 
 impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     /// Answers the check that takes the first `length` bytes of `input`, and the checks that follow
@@ -47,8 +46,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         }
 
         let (now_ns, mut taken) = (self.node.clock().now_ns(), 0);
-        let (node, backlog) = (self.node, self.session.backlog);
-        let max_wait = |index: usize| checks[index].0.max_wait.to_max_wait(node, backlog, now_ns);
+        let (node, stall) = (self.node, self.session.stall);
+        let max_wait = |index: usize| checks[index].0.max_wait.to_max_wait(node, stall, now_ns);
         self.node.submit_batch(
             now_ns,
             &requests,
@@ -69,19 +68,19 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         &mut self,
         now_ns: u64,
         check: RedisCheck,
-        answer: Result<SubmissionRef<'n, '_>, Undecided>,
+        answer: Result<BatchSubmission<'n, '_>, Undecided>,
     ) {
         let (node, version) = (self.node, self.session.version);
         let is_sampled = node.counters().count_frame(ListenerKind::Redis);
         match answer {
-            Ok(SubmissionRef::Decided(decision)) => {
+            Ok(Submission::Decided(decision)) => {
                 (check.write)(&mut self.reply(), node, now_ns, decision);
                 if is_sampled {
                     let took_ns = node.clock().now_ns().saturating_sub(now_ns);
                     node.counters().record_duration(ListenerKind::Redis, took_ns);
                 }
             }
-            Ok(SubmissionRef::Deferred(deferred)) => self.push_pending(Box::pin(async move {
+            Ok(Submission::Deferred(deferred)) => self.push_pending(Box::pin(async move {
                 let decision = deferred.await;
                 let mut out = Vec::new();
                 let at_ns = node.clock().now_ns();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 use wire::resp::RespVersion;
 
-use super::backlog::CommandBacklog;
+use super::stall::Stall;
 use super::transaction::Transaction;
 
 /// Longest name that a client may give itself, in bytes.
@@ -23,7 +23,7 @@ pub(super) struct RedisSession {
     /// The initial value of `is_operator`, which `RESET` restores.
     was_operator: bool,
     pub(super) transaction: Transaction,
-    pub(super) backlog: CommandBacklog,
+    pub(super) stall: Stall,
 }
 
 /// The part of a session that survives a restart.
@@ -44,7 +44,7 @@ impl RedisSession {
             is_operator,
             was_operator: is_operator,
             transaction: Transaction::Closed,
-            backlog: CommandBacklog::default(),
+            stall: Stall::default(),
         }
     }
 

@@ -5,8 +5,8 @@ use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::scripted::{Scripted, virtual_now};
-use crate::shutdown::Stop;
+use crate::host::shutdown::Stop;
+use crate::node::scripted::{Scripted, virtual_now};
 
 struct Served {
     client: UnixStream,

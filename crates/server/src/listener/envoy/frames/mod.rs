@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::refusals::RefusalReporter;
-use crate::labels::ListenerFault;
+use crate::node::labels::ListenerFault;
 use received::InboundFrames;
 use sent::{Http2Refusal, OutboundFrames};
 

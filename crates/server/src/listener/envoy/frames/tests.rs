@@ -13,13 +13,13 @@ use super::head::{self, Http2Header};
 use super::hpack::tests::{Form, authority};
 use super::received::{InboundFrames, NoPreface, PREFACE};
 use super::*;
-use crate::labels::ListenerKind;
+use crate::host::shutdown::Stop;
 use crate::listener::envoy::messages::{
     DescriptorEntry, HealthCheckRequest, RateLimitDescriptor, RateLimitRequest,
 };
 use crate::listener::envoy::serve_connection;
 use crate::node::Node;
-use crate::shutdown::Stop;
+use crate::node::labels::ListenerKind;
 
 const RATE_LIMIT: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 const WATCH: &str = "/grpc.health.v1.Health/Watch";

@@ -1,9 +1,10 @@
 //! Connection commands: `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`, `AUTH`, `HELLO` and `CLIENT`.
 
+use wire::resp::RespVersion;
+
 use super::super::session::NAME_BYTES_MAX;
 use super::{AfterReply, CommandContext, Execution, is_v3, is_word};
-use crate::labels::{ListenerFault, ListenerKind};
-use wire::resp::RespVersion;
+use crate::node::labels::{ListenerFault, ListenerKind};
 
 /// The Redis version that the node reports. Clients choose their commands by it.
 pub(super) const VERSION: &str = "7.4.0";

@@ -17,9 +17,9 @@ use std::time::Duration;
 use limiter::{Decision, Request};
 use wire::resp::{Arguments, RespVersion, RespWriter};
 
-use super::backlog::CommandBacklog;
 use super::session::RedisSession;
-use crate::labels::{ListenerFault, ListenerKind};
+use super::stall::Stall;
+use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::{Node, Undecided};
 use table::{RedisCommand, RedisCommandKind, RedisHandler};
 
@@ -73,16 +73,11 @@ pub(super) enum RedisWait {
 
 impl RedisWait {
     /// Returns the `max_wait` of a command that runs at `now_ns`.
-    pub(super) fn to_max_wait(
-        self,
-        node: &Node,
-        backlog: CommandBacklog,
-        now_ns: u64,
-    ) -> Option<Duration> {
+    pub(super) fn to_max_wait(self, node: &Node, stall: Stall, now_ns: u64) -> Option<Duration> {
         match self {
             Self::Default => None,
             Self::Given(wait) => Some(wait),
-            Self::Needed => Some(node.wait_needed().min(backlog.wait_left(now_ns))),
+            Self::Needed => Some(node.wait_needed().min(stall.wait_left(now_ns))),
         }
     }
 }

@@ -13,9 +13,9 @@ use super::{
     AfterReply, CommandContext, Execution, RedisErrorText, RedisWait, is_word, syntax_error,
     undecided_text, unsigned,
 };
-use crate::labels::ListenerKind;
-use crate::node::Node;
-use crate::reservation::{ReserveSubmission, unknown_units};
+use crate::node::labels::ListenerKind;
+use crate::node::reservation::unknown_units;
+use crate::node::{Node, Submission};
 
 /// The arguments of `RL.RESERVE`.
 pub(super) const RESERVE_USAGE: &str = "<key> <endpoint> [COST <n> [MIN <n>]] [UNIT <name> <n> \
@@ -38,12 +38,12 @@ pub(super) fn reserve<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let requests = std::slice::from_ref(&request);
     let units = request.costs.iter().map(|(unit, _)| *unit);
     measured(node, |now_ns| {
-        let max_wait = max_wait.to_max_wait(node, call.session.backlog, now_ns);
+        let max_wait = max_wait.to_max_wait(node, call.session.stall, now_ns);
         match node.reserve(now_ns, requests, &options, ListenerKind::Redis, max_wait) {
-            Ok(ReserveSubmission::Decided(reserved)) => {
+            Ok(Submission::Decided(reserved)) => {
                 write_reserved(&mut call.reply(), node, now_ns, &reserved, units);
             }
-            Ok(ReserveSubmission::Deferred(deferred)) => {
+            Ok(Submission::Deferred(deferred)) => {
                 // The reply outlives the connection's input, from which the units borrow.
                 let units: Vec<_> = units.map(<[u8]>::to_vec).collect();
                 return Execution::Deferred(Box::pin(async move {

@@ -1,0 +1,150 @@
+//! Builds a node from its configuration, with the usage that it has stored.
+
+use std::io;
+use std::net::UdpSocket;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
+use config::{ClusterConfig, Config};
+use limiter::{Limiter, Plan, StoreConfig, Witness};
+use member::{Member, Restored};
+use persist::journal::UsageIdentity;
+
+use super::handover::{Inheritance, check_fitness};
+use super::{ServerError, audit};
+use crate::disk::audit::AuditHandle;
+use crate::disk::storage::StorageStart;
+use crate::host::clock;
+use crate::listener::bind::Bound;
+use crate::node::Node;
+use crate::node::admin::Admin;
+use crate::node::engine::Engine;
+use crate::node::labels::ListenerAddress;
+use crate::node::member_report::MemberTimes;
+
+/// A node whose member and journal have not started yet.
+pub(super) struct Assembled {
+    pub(super) node: Node,
+    pub(super) identity: UsageIdentity,
+    pub(super) restored: Restored,
+}
+
+/// Builds the node, on another thread if that reads any file. A hung disk must not keep the process
+/// from stopping.
+pub(super) async fn assemble(
+    mut config: Config,
+    bound: &mut Bound,
+    inheritance: Option<Inheritance>,
+) -> Result<Assembled, ServerError> {
+    let mut cluster = None;
+    if let Some(mut settings) = config.cluster.take() {
+        // The clients of the previous process must not notice that this one has yet to join.
+        if let Some(previous) = inheritance.as_ref().filter(|it| it.is_ready) {
+            settings.member.ready_early = true;
+            settings.member.expect = previous.members.or(settings.member.expect);
+        }
+        let socket = bound.bind_peers(settings.member.listen).map_err(ServerError::Member)?;
+        cluster = Some((settings, socket));
+    }
+    let reads_files = cluster.is_some()
+        || config.admin.is_some()
+        || config.audit.is_some()
+        || config.storage.is_some();
+    let addresses = bound.addresses.clone();
+    let build = move || build(config, cluster, addresses, inheritance);
+    if !reads_files {
+        return build();
+    }
+    let built = tokio::task::spawn_blocking(build).await;
+    built.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))
+}
+
+/// A member resolves its peers first, which can block for a few seconds.
+fn build(
+    config: Config,
+    cluster: Option<(ClusterConfig, UdpSocket)>,
+    addresses: Vec<ListenerAddress>,
+    inheritance: Option<Inheritance>,
+) -> Result<Assembled, ServerError> {
+    let Config { node: name, memory, plan, .. } = config;
+    let admin = config.admin.map(|it| Admin::load(&it)).transpose().map_err(ServerError::Admin)?;
+    let storage = config.storage.map(|dir| match inheritance {
+        Some(_) => Ok(StorageStart::inherit(dir)),
+        None => StorageStart::read(dir.clone()).map_err(|_| ServerError::Storage(dir)),
+    });
+    let storage = storage.transpose()?;
+    let (folder, secret) = match (&inheritance, storage.as_ref().and_then(StorageStart::identity)) {
+        (&Some(Inheritance { folder, secret, .. }), _)
+        | (None, Some(UsageIdentity { folder, secret, .. })) => (folder, secret),
+        (None, None) => (0, None),
+    };
+    let folder = match (&storage, folder) {
+        (None, _) => 0,
+        (Some(_), 0) => u64::from_le_bytes(random()?).max(1),
+        (Some(_), folder) => folder,
+    };
+    let store = StoreConfig {
+        memory_bytes: memory.max_bytes,
+        entries_max: memory.max_entries,
+        when_full: memory.when_full,
+        secret: secret.map_or_else(random, Ok)?,
+    };
+    let secret = cluster.is_none().then_some(store.secret);
+
+    let (audit, receiver) = config.audit.as_ref().map(|it| AuditHandle::new(it.sample)).unzip();
+    let sync_interval_ns = cluster.as_ref().map_or(0, |(cluster, _)| cluster.sync_interval_ns());
+    let member = cluster.as_ref().map(|(cluster, _)| cluster.member.clone());
+    let engine = start_engine(cluster, plan, store, audit.as_ref().map(AuditHandle::observer))?;
+    engine.limiter().set_reservations_max(memory.reservations);
+    if let (Some(settings), Some(receiver)) = (config.audit, receiver) {
+        audit::start(&settings, &name, &engine, sync_interval_ns, receiver)
+            .map_err(ServerError::Audit)?;
+    }
+    let node = Node::new(name, addresses, engine).with_audit(audit);
+    if let Some(previous) = inheritance {
+        let fitness = check_fitness(&previous, &node, member.as_ref(), storage.as_ref());
+        fitness.map_err(|why| ServerError::Handover(io::Error::other(why)))?;
+    }
+    node.set_admin(admin);
+    node.apply(config.live);
+
+    let identity = UsageIdentity { folder, fingerprint: node.limiter().fingerprint(), secret };
+    let (storage, restored) = storage.map(|it| it.load(node.limiter(), identity)).unzip();
+    node.adopt_reservations();
+    Ok(Assembled {
+        node: node.with_storage(storage),
+        identity,
+        restored: restored.unwrap_or_default(),
+    })
+}
+
+fn start_engine(
+    cluster: Option<(ClusterConfig, UdpSocket)>,
+    plan: Plan,
+    store: StoreConfig,
+    witness: Option<Arc<dyn Witness>>,
+) -> Result<Engine, ServerError> {
+    let Some((cluster, socket)) = cluster else {
+        let limiter = Limiter::new(plan, store);
+        return Ok(Engine::Standalone(Box::new(match witness {
+            Some(witness) => limiter.with_witness(witness),
+            None => limiter,
+        })));
+    };
+    let (times, mut options) = (MemberTimes::from(&cluster), member::StartOptions::default());
+    options.failure_timeout = cluster.failure_timeout;
+    options.forget_isolated_after = cluster.forget_isolated_after;
+    options.witness = witness;
+    options.paused_on = Some(socket);
+    let clock = member::Clock { now_ns: clock::node_ns, unix_ns: clock::unix_ns };
+    let member = Member::start_with_options(cluster.member, plan, store, clock, options);
+    let member = member.map_err(ServerError::Member)?;
+    Ok(Engine::Member(member, times))
+}
+
+fn random<const N: usize>() -> Result<[u8; N], ServerError> {
+    let mut bytes = [0; N];
+    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
+        .map_err(|error| ServerError::System(error.into()))?;
+    Ok(bytes)
+}

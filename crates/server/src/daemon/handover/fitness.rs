@@ -1,0 +1,73 @@
+//! Keeps a process from taking over if it could not store its usage, or join the cluster of the
+//! previous one.
+//!
+//! It cannot try to join, because the previous process still has the peer port. So it compares what the
+//! peers will.
+
+use member::Settings;
+use member::tls::{Credentials, TlsTrust};
+use serde::{Deserialize, Serialize};
+
+use super::Inheritance;
+use crate::disk::storage::StorageStart;
+use crate::host::credentials;
+use crate::node::Node;
+
+const REMEDY: &str = "if you mean that, stop and start the node";
+
+/// What the peers of the previous process have accepted.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct AcceptedMember {
+    cluster: String,
+    authorities: Vec<Vec<u8>>,
+    chain: Vec<Vec<u8>>,
+}
+
+impl AcceptedMember {
+    /// Returns `None` if `node` reaches no peer. A restart may then be what repairs it.
+    pub(super) fn of(node: &Node, status: &cluster::Status) -> Option<Self> {
+        let TlsTrust { authorities, chain } = node.member()?.trust();
+        (status.reached > 1).then(|| Self { cluster: status.cluster.clone(), authorities, chain })
+    }
+}
+
+/// Fails if `node`, with its settings as a `member` and its `storage`, is worse than `previous`.
+pub(crate) fn check_fitness(
+    previous: &Inheritance,
+    node: &Node,
+    member: Option<&Settings>,
+    storage: Option<&StorageStart>,
+) -> Result<(), String> {
+    if let Some(storage) = storage.filter(|_| previous.has_storage_fault == Some(false)) {
+        storage.check_access()?;
+    }
+    match member {
+        Some(settings) => check_member(previous, node, settings),
+        None if previous.accepted.is_some() => {
+            Err(format!("it would leave its cluster, because the file lacks [cluster]; {REMEDY}"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Fails if the peers of the `previous` process would refuse `node`.
+fn check_member(previous: &Inheritance, node: &Node, settings: &Settings) -> Result<(), String> {
+    let credentials = Credentials::load(&settings.tls).map_err(|error| error.to_string())?;
+    if previous.members.is_some_and(|members| members > 1) {
+        credentials::check(settings, &credentials)?;
+    }
+    let Some(AcceptedMember { cluster, authorities, chain }) = &previous.accepted else {
+        return Ok(());
+    };
+    let accepted = TlsTrust { authorities: authorities.clone(), chain: chain.clone() };
+    let why = if *cluster != settings.cluster {
+        format!("its cluster is `{}`, and theirs is `{cluster}`", settings.cluster)
+    } else if !accepted.is_mutual(credentials.trust()) {
+        format!("`{}` has another authority than theirs", settings.tls.ca.display())
+    } else if previous.fingerprint != node.limiter().fingerprint() {
+        "it has another cluster secret".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(format!("the peers would refuse it, because {why}; {REMEDY}"))
+}

@@ -1,0 +1,362 @@
+//! Starts a node, runs its listeners and background tasks, and restarts or stops it gracefully.
+
+mod assembly;
+mod audit;
+pub mod handover;
+mod listeners;
+pub mod reload;
+mod restart;
+mod upkeep;
+
+use std::num::NonZero;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::Duration;
+use std::{fmt, io};
+
+use config::Config;
+use futures_util::future::OptionFuture;
+use member::{Member, Restored, StartError};
+use persist::journal::UsageIdentity;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use self::assembly::{Assembled, assemble};
+use self::handover::{Launcher, Predecessor, supervisor};
+use self::listeners::{RunningListeners, raise_open_files};
+pub use self::reload::ConfigSource;
+use self::reload::Reloader;
+use self::restart::RestartOutcome;
+use self::upkeep::Upkeep;
+use crate::disk::audit::AuditError;
+use crate::disk::storage::Storage;
+use crate::host::shutdown::{DRAIN, ShutdownPhase};
+use crate::listener::bind::{Bound, ListenError};
+use crate::listener::transfer::Transfers;
+use crate::node::admin::AdminError;
+use crate::node::reloads::ReloadReply;
+use crate::node::{Node, NodeReadiness};
+
+const LOG_TARGET: &str = "rlnode::server";
+
+/// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
+/// than five seconds.
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_300);
+/// Time for the audit to flush, which covers one second of usage at most.
+const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
+/// Time for the last write of the journal. It takes milliseconds, unless the disk hangs or the
+/// first copy of a large store is incomplete.
+const STORAGE_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the node until it receives SIGTERM or SIGINT, or another process has replaced it. Without a `source`, it never reloads.
+///
+/// # Errors
+/// Fails if the node cannot start, in which case no socket stays bound, or if a listener or the
+/// replication thread fails later.
+pub fn run(config: Config, source: Option<ConfigSource>) -> Result<(), ServerError> {
+    // By default, tokio starts one worker per available CPU.
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.map_err(ServerError::System)?;
+    let ended = runtime.block_on(start(config, source));
+    // All tasks have ended, but a read of the configuration may still hang on an unresponsive disk.
+    // It must not block the exit.
+    runtime.shutdown_background();
+    ended
+}
+
+async fn start(config: Config, source: Option<ConfigSource>) -> Result<(), ServerError> {
+    let mut signals = Signals::new().map_err(ServerError::System)?;
+    let hang_up = signal(SignalKind::hangup()).map_err(ServerError::System)?;
+    if let Some(source) = &source {
+        tracing::info!(
+            target: LOG_TARGET,
+            file = %source.file.display(),
+            "using the configuration"
+        );
+    }
+    for warning in &config.warnings {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
+    let reloader = source.map(|source| Reloader::new(source, &config));
+    let (mut server, predecessor) = tokio::select! {
+        prepared = RunningServer::prepare(config, reloader.is_some()) => prepared?,
+        name = signals.next() => {
+            tracing::info!(
+                target: LOG_TARGET,
+                signal = name,
+                "stopped before the node had started"
+            );
+            return Ok(());
+        }
+    };
+    let mut upkeep = Upkeep::start(&server.node);
+    if let Some((reloader, requests)) = reloader.zip(server.reloads.take()) {
+        let node = Arc::clone(&server.node);
+        upkeep.spawn(|shutdown| reloader.run(node, requests, hang_up, shutdown));
+    }
+    let stopping = server.serve(predecessor, &mut signals).await;
+    let finish = async {
+        if stopping.is_some() {
+            server.stop(&mut upkeep).await;
+        }
+    };
+    tokio::select! {
+        () = finish => tracing::info!(target: LOG_TARGET, "stopped"),
+        signal = signals.next() => tracing::warn!(target: LOG_TARGET, signal, "stopped at once"),
+    }
+    let RunningServer { bound, mut listeners, .. } = server;
+    drop(bound);
+    listeners.abort().await;
+    upkeep.abort().await;
+    stopping.unwrap_or(Ok(()))
+}
+
+/// A node whose listeners run.
+struct RunningServer {
+    node: Arc<Node>,
+    bound: Bound,
+    listeners: RunningListeners,
+    transfers: Arc<Transfers>,
+    /// The requests for a reload, until the reloader takes them.
+    reloads: Option<mpsc::Receiver<ReloadReply>>,
+    identity: UsageIdentity,
+    /// What the start has loaded.
+    restored: Restored,
+    launcher: Launcher,
+}
+
+impl RunningServer {
+    /// Binds the sockets, builds the node, gets its usage and starts the listeners.
+    async fn prepare(
+        config: Config,
+        has_file: bool,
+    ) -> Result<(Self, Option<Predecessor>), ServerError> {
+        let (mut predecessor, inheritance, inherited) =
+            match Predecessor::meet().await.map_err(ServerError::Handover)? {
+                Some((predecessor, offer, sockets)) => (Some(predecessor), Some(offer), sockets),
+                None => (None, None, Vec::new()),
+            };
+        let is_service =
+            inheritance.as_ref().map_or_else(supervisor::is_service, |it| it.is_service);
+        let launcher = Launcher::new(is_service);
+        let workers = available_parallelism().map_or(1, NonZero::get);
+        let mut bound =
+            Bound::bind(&config.listen, workers, inherited).map_err(ServerError::Bind)?;
+        raise_open_files(&bound.addresses);
+        let Assembled { node, identity, restored } =
+            assemble(config, &mut bound, inheritance).await?;
+        let (node, transfers) = (Arc::new(node), Arc::new(Transfers::new(&bound.addresses)));
+        let reloads = has_file.then(|| node.reloads().requests());
+        if let Some(predecessor) = &mut predecessor {
+            node.restarts().begin();
+            predecessor.catch_up(&node, &transfers).await.map_err(ServerError::Handover)?;
+        }
+        node.set_readiness(NodeReadiness::Ready);
+        let listeners =
+            RunningListeners::start(&node, &bound, &transfers).map_err(ServerError::Bind)?;
+        if let Some(predecessor) = &mut predecessor {
+            predecessor.confirm().await.map_err(ServerError::Handover)?;
+            bound.take_over();
+        }
+        for at in node.addresses() {
+            tracing::info!(
+                target: LOG_TARGET,
+                door = at.listener.as_str(),
+                address = at.address,
+                "listening"
+            );
+        }
+        if let Some(address) = node.member().map(|member| member.status().listen) {
+            tracing::info!(target: LOG_TARGET, %address, "listening for peers");
+        }
+        if predecessor.is_none() {
+            supervisor::announce_ready();
+        }
+        Ok((
+            Self { node, bound, listeners, transfers, reloads, identity, restored, launcher },
+            predecessor,
+        ))
+    }
+
+    /// Serves until the node must stop, and returns the outcome. `None` means that another process
+    /// has taken over, and nothing is left to do.
+    async fn serve(
+        &mut self,
+        predecessor: Option<Predecessor>,
+        signals: &mut Signals,
+    ) -> Option<Result<(), ServerError>> {
+        let node = Arc::clone(&self.node);
+        // The previous process is done within seconds, and a signal waits that long.
+        if let Some(predecessor) = predecessor {
+            self.restored = predecessor.outlive(&node, &self.transfers, self.restored).await;
+        }
+        if let Some(member) = node.member() {
+            member.resume(self.restored);
+        }
+        if let Err(error) = start_storage(&node) {
+            return Some(Err(ServerError::System(error)));
+        }
+        loop {
+            let reply = tokio::select! {
+                name = signals.next() => return stop_for(name),
+                () = self.listeners.failed() => return Some(Err(ServerError::BoundListener)),
+                Some(()) = OptionFuture::from(node.member().map(Member::stopped)) => {
+                    tracing::error!(
+                        target: LOG_TARGET,
+                        "the replication thread ended unexpectedly"
+                    );
+                    return Some(Err(ServerError::Peers));
+                }
+                reply = node.restarts().next() => reply,
+            };
+            match self.restart(reply, signals).await {
+                RestartOutcome::Replaced => return None,
+                RestartOutcome::Failed => {}
+                RestartOutcome::Signal(name) => return stop_for(name),
+                RestartOutcome::Broken(error) => return Some(Err(ServerError::Bind(error))),
+            }
+        }
+    }
+
+    /// Drains and closes the listeners and joins every task, with a timeout for each step.
+    async fn stop(&mut self, upkeep: &mut Upkeep) {
+        self.node.set_readiness(NodeReadiness::Stopping);
+        upkeep.stop.advance(ShutdownPhase::Draining);
+        tokio::time::sleep(DRAIN).await;
+        // The listeners have the only copies now, so each socket closes with its listener.
+        self.bound.sockets.clear();
+        self.listeners.stop.advance(ShutdownPhase::Closing);
+        tokio::join!(self.listeners.join(), upkeep.join());
+        release(&self.node).await;
+    }
+}
+
+/// Starts the thread that writes the usage of `node`, if the node has storage. [`release`] waits for
+/// its last word instead of joining it, because a disk can hang.
+fn start_storage(node: &Arc<Node>) -> io::Result<()> {
+    let Some(writer) = node.storage().and_then(Storage::take_writer) else { return Ok(()) };
+    let node = Arc::clone(node);
+    let write = move || {
+        let storage = node.storage().expect("the writer came from the storage");
+        writer.run(storage, node.limiter(), node.member());
+    };
+    std::thread::Builder::new().name("rlnode-storage".to_owned()).spawn(write).map(drop)
+}
+
+fn stop_for(signal: &str) -> Option<Result<(), ServerError>> {
+    tracing::info!(target: LOG_TARGET, signal, "stopping");
+    Some(Ok(()))
+}
+
+/// Leaves the cluster, and closes the journal and the audit. This comes after the last check, so
+/// that they all get its usage. The journal also needs the usage that peers send until the node has
+/// left, because they may be stopping too.
+/// Returns whether replication has stopped in time.
+async fn release(node: &Node) -> bool {
+    let has_left =
+        timeout(LEAVE_TIMEOUT, OptionFuture::from(node.member().map(Member::leave))).await.is_ok();
+    if !has_left {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "leaving the cluster timed out; the peers will detect that this node is gone"
+        );
+    }
+    let record = async {
+        if let Some(audit) = node.audit()
+            && timeout(AUDIT_FLUSH_TIMEOUT, audit.finish()).await.is_err()
+        {
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the audit timed out before it recorded the last usage"
+            );
+        }
+    };
+    let store = async {
+        if let Some(storage) = node.storage()
+            && timeout(STORAGE_FLUSH_TIMEOUT, storage.finish()).await.is_err()
+        {
+            tracing::error!(
+                target: LOG_TARGET,
+                "the disk timed out before the last usage was stored"
+            );
+        }
+    };
+    tokio::join!(record, store);
+    has_left
+}
+
+/// The reason why the node did not start, or stopped unexpectedly.
+#[derive(Debug)]
+pub enum ServerError {
+    /// A listener could not be bound.
+    Bind(ListenError),
+    /// The cluster member could not start.
+    Member(StartError),
+    /// The audit recorder could not start.
+    Audit(AuditError),
+    /// The admin token could not be loaded.
+    Admin(AdminError),
+    /// Another process uses this storage folder.
+    Storage(PathBuf),
+    /// This process could not take over from the previous one.
+    Handover(io::Error),
+    /// The operating system refused threads, a signal handler or random bytes.
+    System(io::Error),
+    /// A listener failed, so the node stopped.
+    BoundListener,
+    /// The replication thread failed. The node stopped rather than act as if it were standalone.
+    Peers,
+}
+
+impl fmt::Display for ServerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bind(error) => error.fmt(f),
+            Self::Member(error) => error.fmt(f),
+            Self::Audit(error) => error.fmt(f),
+            Self::Admin(error) => error.fmt(f),
+            Self::Storage(dir) => write!(
+                f,
+                "another process uses the storage folder `{}`; stop it, or set `dir` in [storage] \
+                 to another folder",
+                dir.display()
+            ),
+            Self::Handover(error) => {
+                write!(f, "cannot take over from the previous process: {error}")
+            }
+            Self::System(error) => write!(f, "the system refused to start the node: {error}"),
+            Self::BoundListener => write!(f, "a listener failed; the log says why"),
+            Self::Peers => write!(f, "the replication thread failed; the log says why"),
+        }
+    }
+}
+
+impl std::error::Error for ServerError {}
+
+/// The signals that stop the node.
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        // By default, SIGXFSZ kills the process when the log reaches the file size limit. With a
+        // handler, only the write fails.
+        let _ = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Waits for the next signal and returns its name.
+    async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+}

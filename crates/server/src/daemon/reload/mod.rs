@@ -1,0 +1,204 @@
+//! Reloads the configuration file while the node runs. A reload that fails changes nothing.
+
+mod renewal;
+pub mod watch;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use config::{Applied, Config, ConfigErrors, HostContext, SettingValues};
+use limiter::{CARRIED, Plan, Replaced, Rule};
+use tokio::signal::unix::Signal;
+use tokio::sync::mpsc;
+
+use self::watch::{FileContent, POLL_INTERVAL, Watcher, hash_content};
+use crate::host::clock;
+use crate::host::shutdown::{Shutdown, ShutdownPhase};
+use crate::node::Node;
+use crate::node::labels::ListenerKind;
+use crate::node::reloads::{ReloadError, ReloadReply, Reloaded};
+
+const LOG_TARGET: &str = "rlnode::reload";
+
+/// Where the configuration of a node came from.
+#[derive(Debug)]
+pub struct ConfigSource {
+    /// The path of the configuration file.
+    pub file: PathBuf,
+    /// The node for which the file is parsed.
+    pub host: HostContext,
+    /// Detects changes. Create it before reading the file, so that it misses none.
+    pub watcher: Watcher,
+}
+
+/// Reloads the configuration file of a node, one reload at a time.
+#[derive(Debug)]
+pub(super) struct Reloader {
+    source: ConfigSource,
+    /// The content that was read last, valid or not.
+    content: FileContent,
+    /// The settings that the node started with.
+    started: SettingValues,
+    /// The settings of the last file that was activated.
+    active: SettingValues,
+    /// Whether an open listener needs the per-request limit.
+    has_per_request_limit: bool,
+}
+
+impl Reloader {
+    /// Creates the reloader for a node that starts with `config`.
+    pub(super) fn new(source: ConfigSource, config: &Config) -> Self {
+        Self {
+            content: source.watcher.last(),
+            source,
+            started: config.setting_values(),
+            active: config.setting_values(),
+            has_per_request_limit: config.plan.rules().iter().any(Rule::is_carried),
+        }
+    }
+
+    /// Reloads on a request, on `hang_up` and when the file changes, until the listeners close.
+    pub(super) async fn run(
+        mut self,
+        node: Arc<Node>,
+        mut requests: mpsc::Receiver<ReloadReply>,
+        mut hang_up: Signal,
+        mut shutdown: Shutdown,
+    ) {
+        loop {
+            // Every outcome is logged and recorded, so it does not matter if nobody reads it here.
+            tokio::select! {
+                Some(reply) = requests.recv() => drop(reply.send(self.reload(&node).await)),
+                Some(()) = hang_up.recv() => drop(self.reload(&node).await),
+                // Unlike an interval, a sleep keeps two polls a full period apart even if one was slow.
+                () = tokio::time::sleep(POLL_INTERVAL) => self.reload_if_changed(&node).await,
+                () = shutdown.reached(ShutdownPhase::Closing) => return,
+            }
+        }
+    }
+
+    async fn reload(&mut self, node: &Arc<Node>) -> Result<Reloaded, ReloadError> {
+        let (content, config) = self.read().await?;
+        self.finish(node, content, config).await
+    }
+
+    /// Reloads if the file has settled on new content.
+    async fn reload_if_changed(&mut self, node: &Arc<Node>) {
+        let (file, mut watcher) = (self.source.file.clone(), self.source.watcher.clone());
+        // Polling reads the file, and the worker threads must not block on a disk.
+        let poll = tokio::task::spawn_blocking(move || (watcher.poll(&file), watcher));
+        let Ok((settled, watcher)) = poll.await else { return };
+        self.source.watcher = watcher;
+        // If the file has changed again, the watcher reports it once it has settled.
+        if let Some(settled) = settled.filter(|it| *it != self.content)
+            && let Ok((content, config)) = self.read().await
+            && content == settled
+        {
+            drop(self.finish(node, content, config).await);
+        }
+    }
+
+    /// Reads and parses the file off the worker threads: the disk may be slow and the file large.
+    async fn read(&self) -> Result<(FileContent, Result<Config, ConfigErrors>), ReloadError> {
+        let (file, host) = (self.source.file.clone(), self.source.host.clone());
+        let read = tokio::task::spawn_blocking(move || {
+            let bytes = config::read(&file);
+            let config = bytes.as_ref().map_err(Clone::clone);
+            let config = config.and_then(|bytes| config::parse(bytes, &file, &host));
+            (hash_content(bytes.ok().as_deref()), config)
+        });
+        read.await.map_err(|_| ReloadError::Stopping)
+    }
+
+    /// Activates a valid file, and logs and records the outcome.
+    async fn finish(
+        &mut self,
+        node: &Arc<Node>,
+        content: FileContent,
+        config: Result<Config, ConfigErrors>,
+    ) -> Result<Reloaded, ReloadError> {
+        self.content = content;
+        let outcome = match config {
+            Ok(config) => self.activate(node, config).await,
+            Err(errors) => Err(ReloadError::Config(errors)),
+        };
+        node.reloads().record(node.clock().now_ns(), clock::unix_ms(), &outcome);
+        match &outcome {
+            Ok(reloaded) => tracing::info!(
+                target: LOG_TARGET,
+                kept = reloaded.limits.kept,
+                changed = reloaded.limits.changed,
+                added = reloaded.limits.added,
+                removed = reloaded.limits.removed,
+                also_changed = reloaded.also_changed.join(", "),
+                needs_restart = reloaded.needs_restart.join(", "),
+                "configuration reloaded"
+            ),
+            Err(error) => tracing::error!(
+                target: LOG_TARGET,
+                "reload failed, keeping the previous limits: {error}"
+            ),
+        }
+        outcome
+    }
+
+    async fn activate(
+        &mut self,
+        node: &Arc<Node>,
+        mut config: Config,
+    ) -> Result<Reloaded, ReloadError> {
+        let token_file = config.admin.clone();
+        let member = config.cluster.as_ref().map(|cluster| cluster.member.clone());
+        let (has_per_request_limit, task_node) = (self.has_per_request_limit, Arc::clone(node));
+        // Tens of thousands of limits take long to activate, and would block a worker thread's
+        // checks.
+        let task = tokio::task::spawn_blocking(move || {
+            let values = config.setting_values();
+            if has_per_request_limit {
+                config.plan = with_per_request_limit(&task_node, config.plan)?;
+            }
+            Ok((activate(&task_node, config)?, values))
+        });
+        let (limits, values) = task.await.map_err(|_| ReloadError::Stopping)??;
+        let (peers, tls) = member.map(|it| (it.peers, it.tls)).unzip();
+        if let (Some(member), Some(peers)) = (node.member(), peers) {
+            // A member that has left needs no peers.
+            let _is_member = member.set_peers(peers).await;
+        }
+        let needs_restart = self.started.differing(&values, Applied::AtRestart);
+        let also_changed = self.active.differing(&values, Applied::AtReload);
+        self.active = values;
+        let not_renewed = renewal::renew(node, token_file, tls).await;
+        Ok(Reloaded { limits, also_changed, needs_restart, not_renewed })
+    }
+}
+
+/// Activates the file, except for its peers and credentials.
+fn activate(node: &Node, config: Config) -> Result<Replaced, ReloadError> {
+    let limits = node.limiter().replace(node.clock().now_ns(), config.plan);
+    let limits = limits.map_err(ReloadError::Limits)?;
+    for warning in &config.warnings {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
+    node.limiter().set_reservations_max(config.memory.reservations);
+    node.apply(config.live);
+    if let Some(audit) = node.audit() {
+        audit.handle_limits(node.limiter().plan());
+    }
+    Ok(limits)
+}
+
+/// Adds the per-request limit. Its listeners stay open until a restart, even if the new file no
+/// longer enables them. Only the Redis listener cannot work without it.
+fn with_per_request_limit(node: &Node, plan: Plan) -> Result<Plan, ReloadError> {
+    if plan.rules().iter().any(Rule::is_carried) {
+        return Ok(plan);
+    }
+    let is_taken = plan.limits().iter().any(|limit| limit.name == CARRIED);
+    let plan = if is_taken { plan } else { plan.with_carried_on_demand() };
+    let is_required = node.addresses().iter().any(|it| it.listener == ListenerKind::Redis);
+    match !is_required || plan.rules().iter().any(Rule::is_carried) {
+        true => Ok(plan),
+        false => Err(ReloadError::PerRequestLimit),
+    }
+}

@@ -1,0 +1,50 @@
+//! Judges a member's certificate files without starting it.
+
+use member::Settings;
+use member::tls::{Credentials, Fault};
+
+use super::certificate::expiry_warning;
+use super::clock::unix_s;
+
+/// Loads the credentials of `settings`, and returns warnings about them.
+///
+/// A file that cannot be read, or another node's name, is only a warning: the configuration may be
+/// meant for another host.
+///
+/// # Errors
+/// No node could join a cluster with these files. The message says why.
+pub fn validate(settings: &Settings) -> Result<Vec<String>, String> {
+    let credentials = match Credentials::load(&settings.tls) {
+        Ok(credentials) => credentials,
+        Err(error) if matches!(error.fault(), Fault::Read(_)) => {
+            return Ok(vec![format!("the certificates were not checked: {error}")]);
+        }
+        Err(error) => return Err(error.to_string()),
+    };
+    check(settings, &credentials)?;
+    let (file, node) = (settings.tls.cert.display(), &settings.node);
+    let mut warnings = credentials.warnings().to_vec();
+    warnings.extend(expiry_warning(credentials.expiry().unix_s, unix_s()));
+    if !credentials.identity().permits(node) {
+        warnings.push(format!("`{file}` belongs to another node; `{node}` cannot start with it"));
+    }
+    Ok(warnings)
+}
+
+/// Fails if even a node with the same files would refuse `credentials`.
+pub(crate) fn check(settings: &Settings, credentials: &Credentials) -> Result<(), String> {
+    let (ca, cert) = (settings.tls.ca.display(), settings.tls.cert.display());
+    if credentials.has_untrusted_issuer() {
+        Err(format!(
+            "no authority in `{ca}` has signed `{cert}`; install files that belong together"
+        ))
+    } else if credentials.expiry().unix_s < unix_s() {
+        Err(format!("`{cert}` has expired; run `rlnode cert renew`"))
+    } else if let Some(why) = credentials.trust().refusal(unix_s().cast_unsigned()) {
+        Err(format!(
+            "peers would refuse `{cert}` ({why}); it must be valid now, for servers and for clients"
+        ))
+    } else {
+        Ok(())
+    }
+}

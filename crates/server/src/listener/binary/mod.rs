@@ -1,0 +1,6 @@
+//! The binary protocol. Each kind of socket has a module, and `frame` answers for all of them.
+
+mod frame;
+pub(super) mod seqpacket;
+pub(super) mod stream;
+pub(super) mod udp;

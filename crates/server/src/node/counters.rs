@@ -1,0 +1,189 @@
+//! Per-listener counters, cheap enough to update on every check.
+//!
+//! The module `metrics` exports them.
+
+use std::num::NonZero;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::thread::available_parallelism;
+
+use crossbeam_utils::CachePadded;
+
+use super::histogram::Histogram;
+use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
+
+/// One frame in this many has its duration measured, which costs a second clock read.
+pub const SAMPLE_EVERY: u64 = 16;
+
+/// The counters of all listeners, sharded by thread so that threads do not share cache lines.
+#[derive(Debug)]
+pub struct ListenerCounters {
+    shards: Box<[CachePadded<CounterShard>]>,
+    listeners: [ListenerGauges; ListenerKind::ALL.len()],
+}
+
+#[derive(Debug, Default)]
+struct CounterShard {
+    frames: [AtomicU64; ListenerKind::ALL.len()],
+    checks: [[AtomicU64; CheckOutcome::ALL.len()]; ListenerKind::ALL.len()],
+    faults: [[AtomicU64; ListenerFault::ALL.len()]; ListenerKind::ALL.len()],
+    short_waits: [AtomicU64; ListenerKind::ALL.len()],
+}
+
+#[derive(Debug, Default)]
+struct ListenerGauges {
+    connections_open: AtomicU64,
+    connections_total: AtomicU64,
+    durations: Histogram,
+}
+
+impl ListenerCounters {
+    /// Creates zeroed counters.
+    pub fn new() -> Self {
+        let shards = available_parallelism().map_or(1, NonZero::get);
+        Self {
+            shards: (0..shards).map(|_| CachePadded::default()).collect(),
+            listeners: Default::default(),
+        }
+    }
+
+    /// Counts one frame or HTTP request. Returns true if the caller should measure its duration.
+    pub fn count_frame(&self, listener: ListenerKind) -> bool {
+        let before = self.shard().frames[listener as usize].fetch_add(1, Ordering::Relaxed);
+        before.is_multiple_of(SAMPLE_EVERY)
+    }
+
+    /// Counts one check.
+    pub fn count_check(&self, listener: ListenerKind, outcome: CheckOutcome) {
+        self.shard().checks[listener as usize][outcome as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts the checks of a batch. `checks` has their number for each outcome.
+    pub fn count_checks(&self, listener: ListenerKind, checks: [u64; CheckOutcome::ALL.len()]) {
+        let counters = self.shard().checks[listener as usize].iter();
+        for (counter, count) in counters.zip(checks).filter(|(_, count)| *count > 0) {
+            counter.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts one fault.
+    pub fn count_fault(&self, listener: ListenerKind, fault: ListenerFault) {
+        self.shard().faults[listener as usize][fault as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a denial for `share` of a check whose wait was too short for the cluster.
+    pub fn count_short_wait(&self, listener: ListenerKind) {
+        self.shard().short_waits[listener as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Adds the duration of a sampled frame.
+    pub fn record_duration(&self, listener: ListenerKind, ns: u64) {
+        self.listeners[listener as usize].durations.record(ns);
+    }
+
+    /// Counts a connection for as long as the guard lives.
+    pub fn open_connection(&self, listener: ListenerKind) -> ConnectionGuard<'_> {
+        let gauges = &self.listeners[listener as usize];
+        gauges.connections_open.fetch_add(1, Ordering::Relaxed);
+        gauges.connections_total.fetch_add(1, Ordering::Relaxed);
+        ConnectionGuard(gauges)
+    }
+
+    /// Frames or HTTP requests at `listener` since the start.
+    pub fn frames(&self, listener: ListenerKind) -> u64 {
+        self.sum(|shard| &shard.frames[listener as usize])
+    }
+
+    /// Checks at `listener` that ended as `outcome` since the start.
+    pub fn checks(&self, listener: ListenerKind, outcome: CheckOutcome) -> u64 {
+        self.sum(|shard| &shard.checks[listener as usize][outcome as usize])
+    }
+
+    /// Faults of one kind at `listener` since the start.
+    pub fn faults(&self, listener: ListenerKind, fault: ListenerFault) -> u64 {
+        self.sum(|shard| &shard.faults[listener as usize][fault as usize])
+    }
+
+    /// The denials of [`Self::count_short_wait`] at `listener` since the start.
+    pub fn short_waits(&self, listener: ListenerKind) -> u64 {
+        self.sum(|shard| &shard.short_waits[listener as usize])
+    }
+
+    /// Connections that are open at `listener`.
+    pub fn connections_open(&self, listener: ListenerKind) -> u64 {
+        self.listeners[listener as usize].connections_open.load(Ordering::Relaxed)
+    }
+
+    /// Connections that `listener` has served or is serving.
+    pub fn connections_total(&self, listener: ListenerKind) -> u64 {
+        self.listeners[listener as usize].connections_total.load(Ordering::Relaxed)
+    }
+
+    /// Durations of the sampled frames at `listener`.
+    pub fn durations(&self, listener: ListenerKind) -> &Histogram {
+        &self.listeners[listener as usize].durations
+    }
+
+    fn sum(&self, counter: impl Fn(&CounterShard) -> &AtomicU64) -> u64 {
+        self.shards.iter().map(|shard| counter(shard).load(Ordering::Relaxed)).sum()
+    }
+
+    fn shard(&self) -> &CounterShard {
+        static NEXT: AtomicUsize = AtomicUsize::new(0);
+        thread_local! {
+            static THREAD: usize = NEXT.fetch_add(1, Ordering::Relaxed);
+        }
+        &self.shards[THREAD.with(|thread| *thread) % self.shards.len()]
+    }
+}
+
+impl Default for ListenerCounters {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// An open connection, counted until it is dropped.
+#[derive(Debug)]
+pub struct ConnectionGuard<'c>(&'c ListenerGauges);
+
+impl Drop for ConnectionGuard<'_> {
+    fn drop(&mut self) {
+        self.0.connections_open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_of_all_threads_are_summed() {
+        let counters = ListenerCounters::new();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| counters.count_check(ListenerKind::Udp, CheckOutcome::Denied));
+            }
+        });
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 8);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Allowed), 0);
+        assert_eq!(counters.checks(ListenerKind::Stream, CheckOutcome::Denied), 0);
+    }
+
+    #[test]
+    fn one_frame_in_sixteen_is_sampled() {
+        let counters = ListenerCounters::new();
+        let sampled = (0..64).filter(|_| counters.count_frame(ListenerKind::Stream)).count();
+        assert_eq!(sampled, 4);
+        assert_eq!(counters.frames(ListenerKind::Stream), 64);
+    }
+
+    #[test]
+    fn a_connection_is_open_while_its_guard_lives() {
+        let counters = ListenerCounters::new();
+        let guard = counters.open_connection(ListenerKind::Http);
+        assert_eq!(counters.connections_open(ListenerKind::Http), 1);
+        drop(guard);
+        assert_eq!(counters.connections_open(ListenerKind::Http), 0);
+        assert_eq!(counters.connections_total(ListenerKind::Http), 1);
+    }
+}

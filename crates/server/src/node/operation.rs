@@ -1,0 +1,107 @@
+//! Executes, counts and logs operator commands for all listeners.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use config::OverrideParameters;
+use limiter::{Operated, Operation, OperationError, Quota, Subject};
+
+use super::Node;
+
+const LOG_TARGET: &str = "rlnode::operation";
+
+/// The names of the operations in metrics and logs, indexed by [`kind_of`].
+const KINDS: [&str; 6] = ["reset", "grant", "ban", "unban", "override", "end_override"];
+
+/// The number of executed operator commands, by kind.
+#[derive(Debug, Default)]
+pub struct OperationCounters([AtomicU64; KINDS.len()]);
+
+impl OperationCounters {
+    fn count(&self, kind: usize) {
+        self.0[kind].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Each kind with its count.
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        KINDS.into_iter().zip(self.0.iter().map(|count| count.load(Ordering::Relaxed)))
+    }
+}
+
+fn kind_of(operation: &Operation<'_>) -> usize {
+    match operation {
+        Operation::Reset { .. } => 0,
+        Operation::Grant { .. } => 1,
+        Operation::Ban { .. } => 2,
+        Operation::Unban { .. } => 3,
+        Operation::Override { .. } => 4,
+        Operation::EndOverride { .. } => 5,
+    }
+}
+
+/// Returns the key that `operation` targets, or `None` if it targets a network.
+fn key_of<'o>(operation: &'o Operation<'_>) -> Option<&'o [u8]> {
+    match operation {
+        Operation::Reset { request, .. }
+        | Operation::Grant { request, .. }
+        | Operation::Override { request, .. }
+        | Operation::EndOverride { request, .. } => Some(request.key),
+        Operation::Ban { subject, .. } | Operation::Unban { subject } => match subject {
+            Subject::Key(key) => Some(key),
+            Subject::Network(_) => None,
+        },
+    }
+}
+
+impl Node {
+    /// Executes `operation` and replicates it to the peers. The caller must have authenticated the
+    /// operator.
+    ///
+    /// # Errors
+    /// See [`OperationError`]; nothing is changed.
+    pub async fn operate(&self, operation: &Operation<'_>) -> Result<Operated, OperationError> {
+        if !self.engine.is_ready() {
+            return Err(OperationError::Starting);
+        }
+        let now_ns = self.clock().now_ns();
+        let operated = match self.member() {
+            Some(member) => member.operate(now_ns, operation).await?,
+            None => self.limiter().operate(now_ns, operation)?,
+        };
+        self.expiries().handle_change(self.limiter());
+        let kind = kind_of(operation);
+        self.operations().count(kind);
+        let name = KINDS[kind];
+        match key_of(operation) {
+            Some(key) => tracing::info!(
+                target: LOG_TARGET,
+                operation = name,
+                key = %self.shown_key(key),
+                changed = operated.changed,
+                units = operated.units,
+                "operator command applied to a key"
+            ),
+            None => tracing::info!(
+                target: LOG_TARGET,
+                operation = name,
+                changed = operated.changed,
+                "operator command applied to a network"
+            ),
+        }
+        Ok(operated)
+    }
+
+    /// Returns the quota that results from overriding the limit `name` with `exception`.
+    ///
+    /// # Errors
+    /// There is no such limit, or the override is incompatible with it.
+    pub fn exception(
+        &self,
+        name: &str,
+        exception: &OverrideParameters<'_>,
+    ) -> Result<Quota, OperationError> {
+        let plan = self.limiter().plan();
+        let limit = plan.limits().iter().find(|limit| limit.name == name);
+        let limit = limit.ok_or(OperationError::NoLimit)?;
+        exception.quota(&limit.quota).map_err(OperationError::Quota)
+    }
+}

@@ -1,0 +1,168 @@
+//! Passes an operator's request for a reload to the daemon, and records the outcomes.
+
+use std::fmt;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use config::ConfigErrors;
+use limiter::{CARRIED, ReplaceError, Replaced};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+/// Receives the outcome of a reload.
+pub(crate) type ReloadReply = oneshot::Sender<Result<Reloaded, ReloadError>>;
+
+/// The reloads of a node.
+#[derive(Debug, Default)]
+pub struct Reloads {
+    /// Absent if the node has no file.
+    daemon: OnceLock<mpsc::Sender<ReloadReply>>,
+    successes: AtomicU64,
+    failures: AtomicU64,
+    activated_ns: AtomicU64,
+    state: Mutex<FileState>,
+}
+
+/// How the configuration file relates to the active configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileState {
+    /// When the file was last activated, in milliseconds of Unix time.
+    pub activated_unix_ms: u64,
+    /// Why the current file is not active. `None` means that it is.
+    pub failure: Option<ReloadFailure>,
+    /// The names of the changed settings that need a restart.
+    pub needs_restart: Vec<String>,
+    /// Why the previous token or certificate stays active, if one does.
+    pub not_renewed: Vec<String>,
+}
+
+/// One or more consecutive failed reloads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReloadFailure {
+    /// When the first one failed, in milliseconds of Unix time.
+    pub since_unix_ms: u64,
+    /// The latest error.
+    pub error: String,
+}
+
+impl Reloads {
+    /// The state of a node that starts now.
+    pub(super) fn new(now_ns: u64, unix_ms: u64) -> Self {
+        let state = Mutex::new(FileState { activated_unix_ms: unix_ms, ..FileState::default() });
+        Self { activated_ns: now_ns.into(), state, ..Self::default() }
+    }
+
+    /// Reloads the configuration file. Dropping the future never leaves the file half applied.
+    ///
+    /// # Errors
+    /// See [`ReloadError`]; nothing is changed.
+    pub async fn request(&self) -> Result<Reloaded, ReloadError> {
+        let daemon = self.daemon.get().ok_or(ReloadError::NoFile)?;
+        let (reply, outcome) = oneshot::channel();
+        daemon.send(reply).await.map_err(|_| ReloadError::Stopping)?;
+        outcome.await.unwrap_or(Err(ReloadError::Stopping))
+    }
+
+    /// Returns the requests, for the one task that serves them.
+    pub(crate) fn requests(&self) -> mpsc::Receiver<ReloadReply> {
+        let (sender, receiver) = mpsc::channel(1);
+        self.daemon.set(sender).expect("a node has one reloader");
+        receiver
+    }
+
+    pub(crate) fn record(
+        &self,
+        now_ns: u64,
+        unix_ms: u64,
+        outcome: &Result<Reloaded, ReloadError>,
+    ) {
+        let mut state = self.state.lock();
+        match outcome {
+            Ok(reloaded) => {
+                self.successes.fetch_add(1, Ordering::Relaxed);
+                self.activated_ns.store(now_ns, Ordering::Relaxed);
+                *state = FileState {
+                    activated_unix_ms: unix_ms,
+                    failure: None,
+                    needs_restart: reloaded.needs_restart.clone(),
+                    not_renewed: reloaded.not_renewed.clone(),
+                };
+            }
+            Err(error) => {
+                self.failures.fetch_add(1, Ordering::Relaxed);
+                let since_unix_ms =
+                    state.failure.as_ref().map_or(unix_ms, |failure| failure.since_unix_ms);
+                state.failure = Some(ReloadFailure { since_unix_ms, error: error.to_string() });
+            }
+        }
+    }
+
+    /// The number of successful reloads.
+    pub fn successes(&self) -> u64 {
+        self.successes.load(Ordering::Relaxed)
+    }
+
+    /// When the file was last activated, by the node's clock.
+    pub fn activated_ns(&self) -> u64 {
+        self.activated_ns.load(Ordering::Relaxed)
+    }
+
+    /// The number of failed reloads.
+    pub fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Returns a copy of the current state.
+    pub fn state(&self) -> FileState {
+        self.state.lock().clone()
+    }
+}
+
+/// The outcome of a successful reload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reloaded {
+    /// The counts of limits that were kept, changed, added and removed.
+    pub limits: Replaced,
+    /// The names of the other settings that changed.
+    pub also_changed: Vec<String>,
+    /// The names of the settings that differ from the active ones and need a restart.
+    pub needs_restart: Vec<String>,
+    /// Why the previous token or certificate stays active, if one does.
+    pub not_renewed: Vec<String>,
+}
+
+/// The reason why a reload failed. The previous configuration stays active.
+#[derive(Debug)]
+pub enum ReloadError {
+    /// The file is invalid or unreadable.
+    Config(ConfigErrors),
+    /// The new limits cannot replace the active ones while the node runs.
+    Limits(ReplaceError),
+    /// The open Redis listener needs the per-request limit, but the file takes its name or has too
+    /// many limits.
+    PerRequestLimit,
+    /// The node was not started from a file.
+    NoFile,
+    /// The node is stopping.
+    Stopping,
+}
+
+impl fmt::Display for ReloadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Config(errors) => errors.fmt(f),
+            Self::Limits(error) => error.fmt(f),
+            Self::PerRequestLimit => write!(
+                f,
+                "the Redis listener stays open until a restart, and needs the limit `{CARRIED}`; \
+                 rename the limit of that name, or remove a limit if there are too many"
+            ),
+            Self::NoFile => {
+                f.write_str("the node has no configuration file; write one with `rlnode init`")
+            }
+            Self::Stopping => f.write_str("the node is stopping"),
+        }
+    }
+}
+
+impl std::error::Error for ReloadError {}

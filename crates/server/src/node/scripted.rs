@@ -1,0 +1,228 @@
+//! A fake member for listener tests. Its limiter is real, and the test decides when its only peer
+//! acknowledges.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cluster::PeerState;
+use limiter::{
+    Answer, Decision, Freshness, Limit, Limiter, Members, Plan, Quota, Rate, Request, RoundTrip,
+    ShareConfig, ShareCounts, StoreConfig, Ticket, Unmatched, View, ViewMember, WhenFull,
+    member_id,
+};
+use tokio::sync::Notify;
+use wire::RequestWriter;
+
+use super::engine::Engine;
+use super::member_report::{MemberReport, MemberTimes};
+use super::{Node, NodeReadiness};
+
+/// The fixed time at which these tests run.
+pub(crate) const NOW_NS: u64 = 1_000_000_000_000;
+
+/// The time of a runtime whose clock is paused.
+#[expect(clippy::disallowed_methods, reason = "the virtual time of a test")]
+pub(crate) fn virtual_now() -> tokio::time::Instant {
+    tokio::time::Instant::now()
+}
+
+/// One of two members that reach each other.
+#[derive(Debug)]
+pub struct Scripted {
+    limiter: Limiter,
+    is_ready: AtomicBool,
+    woken: Notify,
+}
+
+impl Scripted {
+    /// Builds a node with one limit, `per-key`. An idle key may spend half of `burst` without
+    /// waiting.
+    pub(crate) fn node(burst: u64) -> (Arc<Node>, Arc<Self>) {
+        let rate = Rate { count: 1, period_ns: 3_600 * 1_000_000_000 };
+        let limit = Limit::new("per-key", Quota::TokenBucket { rate, burst });
+        let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
+        let store = StoreConfig {
+            memory_bytes: 1 << 20,
+            entries_max: None,
+            when_full: WhenFull::Overflow,
+            secret: [7; 16],
+        };
+        let member = |index, name| ViewMember { index, id: Some(member_id(name)) };
+        let view = View {
+            members: vec![member(0, "a"), member(1, "b")],
+            me: 0,
+            reachable: Members::only(0).with(1),
+            isolated: false,
+        };
+        let share = ShareConfig { sync_interval_ns: 200_000_000, view };
+        let limiter = Limiter::new_member(plan, store, share);
+        limiter.sync_state().set_alive_until(u64::MAX);
+        let scripted =
+            Arc::new(Self { limiter, is_ready: AtomicBool::new(true), woken: Notify::new() });
+        let engine = Engine::Scripted(Arc::clone(&scripted));
+        let node = Node::new("test".to_owned(), Vec::new(), engine);
+        node.set_readiness(NodeReadiness::Ready);
+        (Arc::new(node), scripted)
+    }
+
+    pub(crate) fn limiter(&self) -> &Limiter {
+        &self.limiter
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_ready(&self, is_ready: bool) {
+        self.is_ready.store(is_ready, Ordering::Relaxed);
+    }
+
+    /// Moves the peer `ms` milliseconds away. This delays no acknowledgement.
+    pub(crate) fn set_round_trip_ms(&self, ms: u64) {
+        let ns = ms * 1_000_000;
+        self.limiter.sync_state().set_round_trip(RoundTrip { least_ns: ns, smoothed_ns: ns });
+    }
+
+    /// Spends the share of the idle `key`, so that its next checks are deferred.
+    pub(crate) fn spend_share(&self, now_ns: u64, key: &[u8]) {
+        let decide =
+            |request| self.limiter.decide(now_ns, &request).expect("a valid check").verdict;
+        let check = || Request::check(b"", key);
+        let burst = decide(check().with_cost(0)).limit.expect("the limit counts");
+        assert!(decide(check().with_cost(burst / 2)).allowed);
+    }
+
+    /// Makes the peer acknowledge all usage in flight.
+    pub(crate) fn acknowledge(&self) {
+        let mut deltas = Vec::new();
+        self.limiter.replica().collect_early(NOW_NS, &mut deltas);
+        self.limiter.replica().acknowledged(NOW_NS, &deltas);
+        self.woken.notify_waiters();
+    }
+
+    pub(crate) fn await_decision(
+        &self,
+        ticket: Ticket,
+        max_wait: Duration,
+    ) -> impl Future<Output = Decision<'_>> {
+        let mut guard = AbandonOnDrop { limiter: &self.limiter, ticket: Some(ticket) };
+        async move {
+            let deadline = tokio::time::sleep(max_wait);
+            let mut deadline = std::pin::pin!(deadline);
+            loop {
+                let is_last = tokio::select! {
+                    () = self.woken.notified() => false,
+                    () = deadline.as_mut() => true,
+                };
+                let ticket = guard.ticket.take().expect("an undecided check has a ticket");
+                if is_last {
+                    return self.limiter.give_up(NOW_NS, ticket);
+                }
+                match self.limiter.retry(NOW_NS, ticket, false) {
+                    Answer::Decided(decision) => return decision,
+                    Answer::Held(again) => guard.ticket = Some(again),
+                }
+            }
+        }
+    }
+}
+
+/// Abandons a deferred check when its future is dropped.
+struct AbandonOnDrop<'l> {
+    limiter: &'l Limiter,
+    ticket: Option<Ticket>,
+}
+
+impl Drop for AbandonOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            self.limiter.abandon(NOW_NS, ticket);
+        }
+    }
+}
+
+/// A peer, missing for 20 s if it is not linked.
+pub(crate) fn peer(name: Option<&str>, state: PeerState) -> cluster::PeerStatus {
+    let is_linked = matches!(state, PeerState::Linked | PeerState::Counted);
+    cluster::PeerStatus {
+        name: name.map(ToOwned::to_owned),
+        region: "eu".into(),
+        state,
+        life: 5,
+        synced: true,
+        heard_ms: is_linked.then_some(12),
+        missing_ms: (!is_linked).then_some(20_000),
+        unacknowledged: 1,
+        lag_ms: 3,
+        rtt_us: Some(400),
+        skew_ms: Some(-7),
+        linked_skew_ms: Some(-8),
+        clock_off: false,
+        drift: vec!["per-key".into()],
+        unknown_there: vec!["login".into()],
+        unknown_here: 1,
+        owed: false,
+        flapping: false,
+    }
+}
+
+/// The status of node `b` in a cluster of three: `a` is reachable and `c` is missing.
+pub(crate) fn sample() -> MemberReport {
+    let cluster = cluster::Status {
+        node: "b".into(),
+        cluster: "edge".into(),
+        region: String::new(),
+        life: 0xab,
+        members: 3,
+        reached: 2,
+        isolated: false,
+        readiness: cluster::Readiness::Ready,
+        freshness: Freshness::Split,
+        stale_ms: 0,
+        peers: vec![peer(Some("a"), PeerState::Counted), peer(Some("c"), PeerState::Missing)],
+        held: 2,
+        log_batches: 0,
+        log_bytes: 0,
+        handshakes: 0,
+        tail_bytes: 0,
+        holds_tail: false,
+        counts: cluster::Counts { splits: 1, holds_refused: 3, ..cluster::Counts::default() },
+        shares: ShareCounts::default(),
+    };
+    let status = member::Status {
+        cluster,
+        listen: ([127, 0, 0, 1], 7401).into(),
+        certificate_expiry: member::tls::Expiry { unix_s: 1_800_000_000 },
+        transport: member::transport::Snapshot { authority: 3, ..Default::default() },
+        addresses: Vec::new(),
+        unresolved: vec![("edge-9:7401".into(), "no such name".into())],
+        gossip: Vec::new(),
+        gossip_refused: 0,
+        holds_refused: 4,
+        kept_out: None,
+    };
+    MemberReport {
+        status,
+        times: MemberTimes {
+            forget_after_ns: 60_000_000_000,
+            forget_isolated_after_ns: None,
+            sync_interval_ns: 200_000_000,
+            failure_timeout_ns: 500_000_000,
+        },
+        round_trip: RoundTrip { least_ns: 300_000, smoothed_ns: 400_000 },
+    }
+}
+
+/// Builds a frame of `checks` checks of `key`, each with a `max_wait` of one second. A
+/// [`Scripted::node`] with a burst of ten admits five at once and defers the sixth.
+pub(crate) fn deferrable_frame(id: u64, key: &str, checks: usize) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let mut writer = RequestWriter::new(&mut frame, id);
+    for _ in 0..checks {
+        let check = Request::check(b"GET /", key.as_bytes());
+        writer.check(&check, Some(1_000_000)).expect("the checks fit in a frame");
+    }
+    writer.finish();
+    frame
+}

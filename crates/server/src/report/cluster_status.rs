@@ -1,0 +1,291 @@
+//! The part of `GET /v1/status` about the node's cluster.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use cluster::PeerState;
+use config::wait::wait_needed;
+use limiter::Plan;
+use serde::{Deserialize, Serialize};
+
+use super::distance::setting_warnings;
+use crate::node::member_report::{MemberReport, MemberTimes};
+
+/// A node's cluster as the node sees it. Fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterStatusJson {
+    /// Name of the cluster.
+    pub name: String,
+    /// The region of this node, or empty if none is configured.
+    pub region: String,
+    /// The incarnation of this node, in hexadecimal.
+    pub life: String,
+    /// Members, this node included.
+    pub members: u64,
+    /// Reachable members, this node included.
+    pub reached: u64,
+    /// Whether the node reaches too few members to take over the quota of missing members
+    /// automatically.
+    pub isolated: bool,
+    /// When the certificate of this node expires, in Unix seconds.
+    pub certificate_ends_s: i64,
+    /// Entries of `peers` that do not resolve, each with the reason.
+    pub unresolved: BTreeMap<String, String>,
+    /// How the cluster recovers and what the operator can do. `None` means that no member is
+    /// missing.
+    pub advice: Option<String>,
+    /// The smoothed round trip to the slowest reachable peer in microseconds, if there is one.
+    pub round_trip_us: Option<u64>,
+    /// The `max_wait` that a deferred check needs at that round trip, in milliseconds. It is 0 in
+    /// the status of an earlier release.
+    #[serde(default)]
+    pub wait_needed_ms: u64,
+    /// The settings that do not suit the distance to the peers, each with a remedy.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The other members, sorted by name. Members that never connected come last.
+    pub peers: Vec<PeerStatusJson>,
+    /// The counters and gauges.
+    #[serde(flatten)]
+    pub counts: ClusterCounts,
+    /// Connections that this node refused, by reason. Zero counts are omitted.
+    pub refused: BTreeMap<Cow<'static, str>, u64>,
+    /// Connections of this node that peers refused, by reason. Zero counts are omitted.
+    pub refused_by_peers: BTreeMap<Cow<'static, str>, u64>,
+}
+
+/// Cluster counters since the node started, and current gauges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterCounts {
+    /// Times that one or more peers became unreachable.
+    pub splits: u64,
+    /// Times that one or more peers became reachable again.
+    pub heals: u64,
+    /// Members that were forgotten without having left.
+    pub forgotten: u64,
+    /// Times that this node discarded its usage and took a new snapshot.
+    pub joins: u64,
+    /// Batches sent.
+    pub batches_sent: u64,
+    /// Batches received.
+    pub batches_received: u64,
+    /// Bytes sent to peers.
+    pub bytes_sent: u64,
+    /// Bytes received from peers.
+    pub bytes_received: u64,
+    /// Checks that are deferred now.
+    pub held: u64,
+    /// Checks deferred in total.
+    pub held_total: u64,
+    /// Checks that could not be deferred because too many were waiting.
+    pub holds_refused: u64,
+    /// Checks denied because the node's share was exhausted, although the bucket had units left.
+    pub share_denied: u64,
+    /// Hot buckets.
+    pub motions: u64,
+    /// Buckets with unreplicated usage.
+    pub charges: u64,
+    /// The maximum number of hot buckets, and of buckets with unreplicated usage.
+    pub rows_max: u64,
+    /// Buckets that could not be tracked because `rows_max` was reached.
+    pub rows_full: u64,
+    /// Deepest debt seen in any bucket, in thousandths of its capacity.
+    pub debt_permille: u64,
+    /// Buckets that peers reported for a limit that this node does not have.
+    pub unknown_limits: u64,
+}
+
+/// The state of a peer as this node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatusJson {
+    /// The peer's name. `None` means that it is expected but has never connected.
+    pub name: Option<String>,
+    /// The peer's region.
+    pub region: String,
+    /// `counted`, `linked`, `missing` or `unmet`.
+    pub state: Cow<'static, str>,
+    /// Milliseconds since the peer's last message, if it is connected.
+    pub heard_ms: Option<u64>,
+    /// Milliseconds since the peer went missing, if it is missing.
+    pub missing_ms: Option<u64>,
+    /// Batches of this node that the peer has not acknowledged.
+    #[serde(default)]
+    pub unacknowledged: u64,
+    /// The replication lag from this node to the peer, in milliseconds.
+    pub lag_ms: u64,
+    /// Microseconds from a batch to its acknowledgement, once measured.
+    pub rtt_us: Option<u64>,
+    /// The peer's wall clock minus this node's, in milliseconds, measured within the last few
+    /// seconds. `None` means that the peer is not connected.
+    pub skew_ms: Option<i64>,
+    /// Whether the clock skew is large enough for a warning.
+    #[serde(default)]
+    pub clock_off: bool,
+    /// Limits whose parameters differ on the peer.
+    pub drift: Vec<String>,
+    /// Limits of this node that the peer does not have.
+    pub unknown_there: Vec<String>,
+    /// The number of the peer's limits that this node does not have.
+    pub unknown_here: u64,
+    /// Whether the peer keeps reconnecting. It does not count as reachable until its link is
+    /// stable.
+    pub flapping: bool,
+}
+
+impl ClusterStatusJson {
+    /// Converts the status of a member that enforces `plan` to its JSON form.
+    pub fn new(member: &MemberReport, plan: &Plan) -> Self {
+        let (status, times) = (&member.status.cluster, &member.times);
+        let (counts, shares) = (&status.counts, &status.shares);
+        Self {
+            name: status.cluster.clone(),
+            region: status.region.clone(),
+            life: format!("{:016x}", status.life),
+            members: status.members as u64,
+            reached: status.reached as u64,
+            isolated: status.isolated,
+            certificate_ends_s: member.status.certificate_expiry.unix_s,
+            unresolved: member.status.unresolved.iter().cloned().collect(),
+            advice: member.status.kept_out.clone().or_else(|| advice(status, *times)),
+            round_trip_us: member.cluster_profile().round_trip_us,
+            wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
+                .expect("a wait is a second at most"),
+            warnings: setting_warnings(member, plan),
+            peers: status.peers.iter().map(PeerStatusJson::new).collect(),
+            counts: ClusterCounts {
+                splits: counts.splits,
+                heals: counts.heals,
+                forgotten: counts.forgotten,
+                joins: counts.joins,
+                batches_sent: counts.batches_sent,
+                batches_received: counts.batches_received,
+                bytes_sent: counts.bytes_sent,
+                bytes_received: counts.bytes_received,
+                held: status.held as u64,
+                held_total: shares.held,
+                holds_refused: member.deferrals_refused(),
+                share_denied: shares.share_denied,
+                motions: shares.motions,
+                charges: shares.charges,
+                rows_max: shares.rows_max,
+                rows_full: shares.rows_full,
+                debt_permille: shares.debt_permille,
+                unknown_limits: counts.unknown_limits,
+            },
+            refused: non_zero(member.refused()),
+            refused_by_peers: non_zero(member.refused_by_peers()),
+        }
+    }
+}
+
+impl PeerStatusJson {
+    pub(super) fn new(peer: &cluster::PeerStatus) -> Self {
+        Self {
+            name: peer.name.clone(),
+            region: peer.region.clone(),
+            state: peer.state.as_str().into(),
+            heard_ms: peer.heard_ms,
+            missing_ms: peer.missing_ms,
+            unacknowledged: peer.unacknowledged,
+            lag_ms: peer.lag_ms,
+            rtt_us: peer.rtt_us,
+            skew_ms: peer.skew_ms,
+            clock_off: peer.clock_off,
+            drift: peer.drift.clone(),
+            unknown_there: peer.unknown_there.clone(),
+            unknown_here: peer.unknown_here,
+            flapping: peer.flapping,
+        }
+    }
+}
+
+fn non_zero(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'static, str>, u64> {
+    counts.filter(|(_, n)| *n > 0).map(|(reason, n)| (reason.into(), n)).collect()
+}
+
+/// Explains whether this group recovers automatically, and what the operator can do.
+fn advice(status: &cluster::Status, times: MemberTimes) -> Option<String> {
+    let is_missing = |state| matches!(state, PeerState::Missing | PeerState::Unmet);
+    let missing: Vec<_> = status.peers.iter().filter(|peer| is_missing(peer.state)).collect();
+    let first = missing.first()?;
+    let named = |peer: &cluster::PeerStatus| match &peer.name {
+        Some(name) => format!("`{name}`"),
+        None => "a member that never connected".to_owned(),
+    };
+    let names = missing.iter().map(|peer| named(peer)).collect::<Vec<_>>().join(", ");
+    let forget = first.name.as_deref().unwrap_or("NAME");
+    let (reached, members) = (status.reached, status.members);
+    let missing_ms = missing.iter().filter_map(|peer| peer.missing_ms);
+    if let Some(after_ns) = times.forget_isolated_after_ns.filter(|_| status.isolated) {
+        let left_s =
+            (after_ns / 1_000_000).saturating_sub(missing_ms.min().unwrap_or(0)).div_ceil(1_000);
+        return Some(format!(
+            "isolated: this node stays at {reached}/{members} of every limit without {names}; \
+             missing members are forgotten in about {left_s} s, or now by `rlnode node forget {forget}`"
+        ));
+    }
+    if status.isolated {
+        return Some(format!(
+            "isolated: this node stays at {reached}/{members} of every limit until it reaches \
+             {names}; for a member that will not return, run on this node: \
+             `rlnode node forget {forget}`"
+        ));
+    }
+    let left_s = (times.forget_after_ns / 1_000_000)
+        .saturating_sub(missing_ms.max().unwrap_or(0))
+        .div_ceil(1_000);
+    Some(format!(
+        "{reached}/{members} of every limit without {names}; missing members are forgotten in \
+         {left_s} s, or now by `rlnode node forget {forget}`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::scripted::{peer, sample};
+
+    fn status_of(cluster: &cluster::Status) -> ClusterStatusJson {
+        let mut member = sample();
+        member.status.cluster = cluster.clone();
+        let plan = Plan::compile(Vec::new(), limiter::Unmatched::Allow).expect("an empty plan");
+        ClusterStatusJson::new(&member, &plan)
+    }
+
+    #[test]
+    fn the_side_that_is_not_isolated_recovers_by_itself() {
+        let status = status_of(&sample().status.cluster);
+        assert_eq!((status.members, status.reached, &*status.life), (3, 2, "00000000000000ab"));
+        assert_eq!(
+            status.advice.as_deref(),
+            Some(
+                "2/3 of every limit without `c`; missing members are forgotten in 40 s, or now by \
+                 `rlnode node forget c`"
+            )
+        );
+    }
+
+    #[test]
+    fn the_advice_of_an_isolated_node_names_the_member_to_remove() {
+        let mut sample = sample().status.cluster;
+        sample.isolated = true;
+        sample.peers = vec![peer(Some("a"), PeerState::Missing)];
+        (sample.members, sample.reached) = (2, 1);
+        let advice = status_of(&sample).advice.expect("a member is missing");
+        let want = "isolated: this node stays at 1/2 of every limit until it reaches `a`;";
+        assert!(advice.starts_with(want), "{advice}");
+        assert!(advice.ends_with("`rlnode node forget a`"), "{advice}");
+        sample.peers = vec![peer(None, PeerState::Unmet)];
+        let advice = status_of(&sample).advice.expect("a member is missing");
+        assert!(advice.contains("a member that never connected"), "{advice}");
+        sample.peers = vec![peer(Some("a"), PeerState::Counted)];
+        assert_eq!(status_of(&sample).advice, None);
+    }
+
+    #[test]
+    fn the_json_round_trips() {
+        let status = status_of(&sample().status.cluster);
+        let text = serde_json::to_string(&status).expect("JSON");
+        assert_eq!(serde_json::from_str::<ClusterStatusJson>(&text).expect("the same"), status);
+    }
+}

@@ -1,0 +1,339 @@
+//! The response of `GET /v1/why`, which explains a decision. `rlnode why` also reads it.
+
+use limiter::{
+    Applied, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request,
+    RequestError, Selector, Wait,
+};
+use serde::{Deserialize, Serialize};
+
+use super::cluster_status::PeerStatusJson;
+use crate::node::member_report::MemberReport;
+use crate::node::{Node, NodeReadiness};
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// An explanation of the decision that a request would get. Fields may be added.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WhyJson {
+    /// Name of the node.
+    pub node: String,
+    /// `starting`, `ready` or `stopping`.
+    pub readiness: String,
+    /// How current the node's view of the cluster's usage is, as in a decision.
+    pub freshness: String,
+    /// The age of the oldest update from a peer, in milliseconds, if the freshness is `stale`.
+    pub stale_ms: u32,
+    /// When the configuration was last applied, in Unix seconds.
+    pub configuration_read_s: u64,
+    /// Milliseconds since then.
+    pub configuration_age_ms: u64,
+    /// The node's wall clock, in milliseconds of Unix time.
+    pub now_ms: Option<u64>,
+    /// The decision that the check would get. `None` means that the node is still starting.
+    pub next: Option<NextWhy>,
+    /// The limits that apply, and those that name the endpoint or the key but do not apply, in file
+    /// order.
+    pub limits: Vec<LimitOfWhy>,
+    /// The number of limits that are not listed.
+    pub other_limits: u64,
+    /// The node's cluster, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterWhy>,
+}
+
+/// The decision that a check would get without being deferred.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NextWhy {
+    /// Whether the check would be allowed.
+    pub allowed: bool,
+    /// The deciding limit, or empty if no limit matches.
+    pub limit_name: String,
+    /// The reason, as in a decision.
+    pub reason: String,
+    /// Milliseconds until the check would be allowed. `None` means never.
+    pub retry_after_ms: Option<u64>,
+    /// Milliseconds that the caller would have to wait before it proceeds, although the check is
+    /// allowed.
+    #[serde(default)]
+    pub delay_ms: Option<u64>,
+    /// Whether the check would be denied now but might be allowed if it were deferred.
+    pub may_wait: bool,
+}
+
+/// A limit that applies, or that names the endpoint or the key but does not apply.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitOfWhy {
+    /// The name of the limit.
+    pub name: String,
+    /// The overrides, most specific first, then the limit itself. A limit that does not apply lists
+    /// only itself.
+    pub rules: Vec<RuleWhy>,
+    /// Overrides that do not match and were left out.
+    pub left_out: u64,
+    /// The deciding rule and its bucket, if the limit applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied: Option<AppliedWhy>,
+}
+
+/// A limit or override that was matched against the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleWhy {
+    /// `name` or `name/override`.
+    pub name: String,
+    /// `decides`, `less_specific` (it matches, and a more specific one decides) or `lacks`.
+    pub fit: String,
+    /// The reasons why the rule does not match, as sentences.
+    pub lacks: Vec<String>,
+}
+
+/// The rule that decides for its limit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedWhy {
+    /// `name` or `name/override`.
+    pub limit_name: String,
+    /// The key template, as written in the configuration.
+    pub key: String,
+    /// The unit that the rule counts.
+    pub unit: String,
+    /// The cost of the request in that unit.
+    pub cost: u64,
+    /// The algorithm, as named in the configuration. `None` means that the rule counts nothing.
+    #[serde(default)]
+    pub algorithm: Option<String>,
+    /// The lease of a slot in milliseconds. `None` means that this is no concurrency limit.
+    #[serde(default)]
+    pub lease_ms: Option<u64>,
+    /// Whether the estimate of an expired reservation is returned, as `on_expiry` says.
+    #[serde(default)]
+    pub returns_on_expiry: bool,
+    /// Whether this is a shadow limit, which counts and reports but never denies.
+    pub shadow: bool,
+    /// Whether the rule would allow the check. `None` means that the rule is skipped.
+    pub allowed: Option<bool>,
+    /// The reason, as in a decision. `None` means that the rule is skipped.
+    pub reason: Option<String>,
+    /// Milliseconds until the rule would allow the check. `None` means never, or that the rule is
+    /// skipped.
+    pub retry_after_ms: Option<u64>,
+    /// Milliseconds until the bucket is full. `None` means never, or that the rule is skipped.
+    pub reset_after_ms: Option<u64>,
+    /// The capacity, in units. `None` means that the rule counts nothing.
+    pub limit: Option<u64>,
+    /// Where the request is counted: `bucket`, `overflow` (the bucket shared by keys that do not
+    /// fit into the store), `no_room` (`when_full` decides), `nothing` (the rule denies or allows
+    /// everything) or `missing_attribute`.
+    pub counted: String,
+    /// Identity of the bucket, in hexadecimal digits: the same on every node of the cluster.
+    pub hash: Option<String>,
+    /// The state of the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<BucketWhy>,
+}
+
+/// The node's view of a bucket. Amounts are in the limit's unit and rounded down, unless stated
+/// otherwise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketWhy {
+    /// Whether the store has an entry for the bucket. A bucket without an entry is full.
+    pub has_entry: bool,
+    /// The level that all nodes should agree on; negative in debt.
+    pub level: i64,
+    /// The partition quota: the part of the capacity that belongs to this node's group.
+    pub part: u64,
+    /// The units that the group may still admit.
+    pub remaining: u64,
+    /// This node's share: the units that it may have in flight.
+    pub allowance: i64,
+    /// The usage in flight: `unpublished` plus `unacknowledged`, excluding units that peers know as
+    /// reserved and refunds in batches.
+    pub in_flight: i64,
+    /// Local usage that is not in a batch yet. A refund can make it negative.
+    pub unpublished: i64,
+    /// Usage in batches that some reachable peer has not acknowledged.
+    pub unacknowledged: i64,
+    /// Units reserved for a deferred check, or for a client that is expected to retry.
+    pub reserved: u64,
+    /// Batches with a delta of this bucket that some peer has not acknowledged.
+    pub open_batches: u16,
+    /// Unreplicated usage, rounded up.
+    pub charge: i64,
+    /// Demand of this node in the last second or so, as its peers know it.
+    pub demand: u64,
+    /// The demand that the peers reported for the same period.
+    pub demand_of_peers: u64,
+    /// Deferred checks that wait for this bucket.
+    pub held: u64,
+}
+
+/// The cluster state that affects a decision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterWhy {
+    /// Name of the cluster.
+    pub name: String,
+    /// Members, this node included.
+    pub members: u64,
+    /// Reachable members, this node included.
+    pub reached: u64,
+    /// Whether the node reaches too few members to take over the quota of missing members
+    /// automatically.
+    pub isolated: bool,
+    /// The other members, sorted by name. Members that never connected come last.
+    pub peers: Vec<PeerStatusJson>,
+}
+
+impl WhyJson {
+    /// Explains the decision that `request` would get, without counting or changing anything.
+    ///
+    /// # Errors
+    /// The request exceeds a bound.
+    pub async fn of(node: &Node, request: &Request<'_>) -> Result<Self, RequestError> {
+        let member = node.member_report().await;
+        let (limiter, now_ns, readiness) =
+            (node.limiter(), node.clock().now_ns(), node.readiness());
+        let why = limiter.why(now_ns, request)?;
+        let verdict = &why.next.verdict;
+        let next = NextWhy {
+            allowed: verdict.allowed,
+            limit_name: verdict.limit_name.to_owned(),
+            reason: verdict.reason.as_str().to_owned(),
+            retry_after_ms: verdict.retry_after.to_ms(),
+            delay_ms: verdict.delay.to_ms(),
+            may_wait: why.may_wait,
+        };
+        let (age_ns, read_s) = node.limits_since();
+        Ok(Self {
+            node: node.name().to_owned(),
+            readiness: readiness.as_str().to_owned(),
+            freshness: why.next.freshness.as_str().to_owned(),
+            stale_ms: why.next.stale_ms,
+            configuration_read_s: read_s,
+            configuration_age_ms: age_ns / NS_PER_MS,
+            now_ms: node.clock().unix_ms(now_ns, Wait::ZERO),
+            next: (readiness != NodeReadiness::Starting).then_some(next),
+            limits: why.limits.iter().map(|limit| limit_of(node, &why.plan, limit)).collect(),
+            other_limits: why.others as u64,
+            cluster: member.as_ref().map(ClusterWhy::new),
+        })
+    }
+}
+
+impl ClusterWhy {
+    fn new(member: &MemberReport) -> Self {
+        let status = &member.status.cluster;
+        Self {
+            name: status.cluster.clone(),
+            members: status.members as u64,
+            reached: status.reached as u64,
+            isolated: status.isolated,
+            peers: status.peers.iter().map(PeerStatusJson::new).collect(),
+        }
+    }
+}
+
+fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
+    let rules = limit.rules.iter().map(|rule| {
+        let compiled = &plan.rules()[usize::from(rule.index)];
+        let (fit, lacks) = match &rule.fit {
+            Fit::Decides => ("decides", &[][..]),
+            Fit::LessSpecific => ("less_specific", &[][..]),
+            Fit::Lacks(lacks) => ("lacks", lacks.as_slice()),
+        };
+        let describe = |lack| describe_mismatch(plan, compiled, lack);
+        let lacks = lacks.iter().map(describe).collect();
+        RuleWhy { name: compiled.name().to_owned(), fit: fit.to_owned(), lacks }
+    });
+    let rules: Vec<_> = rules.collect();
+    LimitOfWhy {
+        name: rules.last().expect("the limit itself is the last of its rules").name.clone(),
+        rules,
+        left_out: limit.left_out as u64,
+        applied: limit.applied.as_ref().map(|applied| applied_of(node, plan, applied)),
+    }
+}
+
+/// Describes a condition of `rule` that the request does not meet.
+fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
+    let at = rule.at();
+    let limit = plan.limits().get(at.limit);
+    let own = at
+        .override_index
+        .and_then(|index| Some(&limit?.overrides.get(index)?.selector))
+        .or(limit.map(|limit| &limit.selector));
+    // An override inherits the conditions that it does not set from its limit.
+    let selectors: [Option<&Selector>; 2] = [own, limit.map(|limit| &limit.selector)];
+    let mut selectors = selectors.into_iter().flatten();
+    match lack {
+        Lack::Endpoint => {
+            let wanted = selectors.find_map(|selector| selector.endpoint.as_deref());
+            debug_assert!(wanted.is_some(), "an unmet condition comes from a selector");
+            format!("the endpoint is not `{}`", wanted.unwrap_or_default().escape_debug())
+        }
+        Lack::Attribute(name) => {
+            let wanted = selectors
+                .flat_map(|selector| &selector.attributes)
+                .find(|(known, _)| known == name)
+                .map_or("", |(_, value)| value);
+            let (name, wanted) = (name.escape_debug(), wanted.escape_debug());
+            format!("the attribute `{name}` is not `{wanted}`")
+        }
+        Lack::Key => "the key is not one of those that it lists".to_owned(),
+    }
+}
+
+fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
+    let rule = &plan.rules()[usize::from(applied.index)];
+    // The rule for per-request limits has no entry among the configured limits.
+    let limit = plan.limits().get(rule.at().limit);
+    let verdict = applied.verdict.as_ref();
+    let (counted, bucket, state) = match applied.counted {
+        Counted::Bucket(bucket, state) => ("bucket", Some(bucket), Some(state)),
+        Counted::Overflow(bucket) => ("overflow", Some(bucket), None),
+        Counted::NoRoom(bucket) => ("no_room", Some(bucket), None),
+        Counted::Nothing => ("nothing", None, None),
+        Counted::MissingAttribute => ("missing_attribute", None, None),
+    };
+    let held = bucket.map_or(0, |bucket| node.waiting().count(bucket));
+    AppliedWhy {
+        limit_name: rule.name().to_owned(),
+        key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
+        unit: limit.map(|limit| limit.unit.clone()).unwrap_or_default(),
+        cost: applied.cost,
+        algorithm: rule.quota().algorithm().map(str::to_owned),
+        lease_ms: match rule.quota() {
+            Quota::Concurrency { lease_ns, .. } => Some(lease_ns / NS_PER_MS),
+            _ => None,
+        },
+        returns_on_expiry: rule.on_expiry() == OnExpiry::Return,
+        shadow: limit.is_some_and(|limit| limit.shadow),
+        allowed: verdict.map(|verdict| verdict.allowed),
+        reason: verdict.map(|verdict| verdict.reason.as_str().to_owned()),
+        retry_after_ms: verdict.and_then(|verdict| verdict.retry_after.to_ms()),
+        reset_after_ms: verdict.and_then(|verdict| verdict.reset_after.to_ms()),
+        limit: verdict.and_then(|verdict| verdict.limit),
+        counted: counted.to_owned(),
+        hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
+        bucket: state.map(|state| bucket_of(&state, held)),
+    }
+}
+
+fn bucket_of(state: &BucketState, held: usize) -> BucketWhy {
+    let per_unit = i128::from(state.per_unit.max(1));
+    let saturate =
+        |units: i128| i64::try_from(units).unwrap_or(if units < 0 { i64::MIN } else { i64::MAX });
+    BucketWhy {
+        has_entry: state.has_entry,
+        level: saturate(state.level.div_euclid(per_unit)),
+        part: state.part,
+        remaining: state.remaining,
+        allowance: state.allowance,
+        in_flight: state.flying,
+        unpublished: state.unpublished,
+        unacknowledged: state.in_flight,
+        reserved: state.reserved,
+        open_batches: state.open_batches,
+        charge: saturate(-(-i128::from(state.charge)).div_euclid(per_unit)),
+        demand: state.demand,
+        demand_of_peers: state.demand_of_peers,
+        held: held as u64,
+    }
+}
