@@ -141,16 +141,19 @@ claim "a unit of the operator's own may wait for readiness, and stops cleanly af
 printf 'listen = { udp = false, http = false, unix = "/run/own.sock" }\nlimit = [{ name = "l", rate = "1/s" }]\n' >/etc/own.toml
 printf '[Service]\nType=notify\nExecStart=/usr/bin/rlnode --config /etc/own.toml\n' >/etc/systemd/system/own.service
 printf '[Service]\nExecStart=/bin/sh -c "/usr/bin/rlnode --config /etc/own.toml; true"\n' >/etc/systemd/system/wrapped.service
+sed 's|-c "|-c "env -i |' /etc/systemd/system/wrapped.service >/etc/systemd/system/cleared.service
 host systemctl start own
 prints '^restarted' host rlnode restart --addr /run/own.http
 host systemctl stop own
 prints '^success$' host systemctl show --property Result --value own
 
 claim "under a wrapper script, a restart is refused and the node keeps running"
-host systemctl start wrapped
-eventually prints 'exec' host rlnode restart --addr /run/own.http
-prints '^active$' host systemctl is-active wrapped
-host systemctl stop wrapped
+for unit in wrapped cleared; do
+    host systemctl start "$unit"
+    eventually prints 'exec' host rlnode restart --addr /run/own.http
+    prints '^active$' host systemctl is-active "$unit"
+    host systemctl stop "$unit"
+done
 
 claim "an upgrade that cannot start leaves the node running"
 pid=$(main_pid)

@@ -183,6 +183,18 @@ fn hand_over_standalone() -> (Node, Vec<(Value, UnixStream)>) {
     hand_over(&folder, "n1", &recording(&text("handover/messages.txt")))
 }
 
+/// systemd waits at a stop only for its own child, and release 0.2.0 starts its successor itself.
+#[test]
+fn a_service_of_0_2_0_is_followed_by_a_second_restart() {
+    for is_service in [false, true] {
+        let folder = folder_with(&text("storage/0.2.0/cluster.toml"));
+        let field = format!("\"is_service\":{is_service}");
+        let messages = text("handover/messages.txt").replace("\"is_service\":false", &field);
+        let (node, _clients) = hand_over(&folder, "n1", &recording(&messages));
+        assert_eq!(node.status()["process"]["restart_again"], is_service);
+    }
+}
+
 #[test]
 fn a_process_of_0_2_0_hands_over_to_this_one() {
     let mut promises = Promises::new(LOSS);

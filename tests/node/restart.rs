@@ -339,3 +339,14 @@ fn a_member_does_not_become_standalone_by_a_restart() {
     let ended = nodes[0].try_restart();
     assert!(ended.code == Some(1) && ended.stderr.contains("lacks [cluster]"), "{ended:?}");
 }
+
+/// No peer would refuse the new process, but its buckets would have other identities.
+#[test]
+fn an_only_member_does_not_lose_its_usage_to_another_secret() {
+    let fleet = Fleet::new(&["a"], &limits());
+    let mut nodes = fleet.start();
+    fleet.run_cert(&["cert", "init", "--force", "--dir", "."]);
+    fleet.run_cert(&["cert", "issue", "--force", "--dir", ".", "--node", "a"]);
+    let ended = nodes[0].try_restart();
+    assert!(ended.code == Some(1) && ended.stderr.contains("usage would be lost"), "{ended:?}");
+}

@@ -77,15 +77,18 @@ function routerView(config: FastifyInstance["initialConfig"]): {
   const ignoresCase = places.some((place) => place.caseSensitive === false);
   const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;].*/s : /[?#].*/s;
   const targetOf = (url: string) => {
-    const path = url.replace(delimiter, "").split("%25").map(decodeIfValid).join("%25");
+    // The router drops the scheme and the host first, whatever delimiters the host contains.
+    const relative = url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
+    const path = relative.replace(delimiter, "").split("%25").map(decodeIfValid).join("%25");
     return ignoresCase ? path.toLowerCase() : path;
   };
   return { targetOf, ignoresCase };
 }
 
-/** The router takes an empty segment for a parameter, but the normal form would drop it. */
+/** The router takes empty segments for a parameter, but the normal form would drop them. */
 function withEmptyParameters(target: string, params: unknown): string[] {
-  const isFilled = target !== "/" && Object.values(params ?? {}).includes("");
+  const isEmpty = (value: unknown) => typeof value === "string" && /^\/*$/.test(value);
+  const isFilled = target !== "/" && Object.values(params ?? {}).some(isEmpty);
   const inner = target.replace(/(?<!^https?:)\/(?=\/)/gi, "/-");
   // A trailing slash may end the route, or precede its last parameter.
   const readings = new Set([inner, inner.replace(/\/$/, "/-")]);

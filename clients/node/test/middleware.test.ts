@@ -310,7 +310,7 @@ const SPELLINGS: [name: string, serve: Serve, endpoint: string, paths: string[]]
     "lenient fastify",
     onFastify({ routerOptions: lenient }),
     "GET /api/login",
-    ["/API/%4Cogin", "//api//login/", "/api/login;a"],
+    ["/API/%4Cogin", "//api//login/", "/api/login;a", "http://host;/api/login"],
   ],
 ];
 
@@ -325,6 +325,25 @@ for (const [name, serve, endpoint, paths] of SPELLINGS) {
     }
   });
 }
+
+test("fastify: a wildcard of nothing but slashes still meets its limit", async (t) => {
+  const node = await FakeNode.start(t);
+  const app = Fastify();
+  t.after(() => app.close());
+  await app.register(forFastify.rateLimit, {
+    client: new Client({ address: node.address, timeoutMs: 30_000 }),
+  });
+  app.get("/files/*", () => "ran");
+  for (const url of ["/files/", "/files//", "/files///"]) {
+    node.frames.length = 0;
+    assert.equal((await app.inject({ url })).body, "ran");
+    const endpoints = node.frames.flatMap(({ checks }) => checks.map((it) => it.endpoint));
+    assert.ok(
+      endpoints.some((it) => it.startsWith("GET /files/")),
+      url,
+    );
+  }
+});
 
 test("fastify: keeps case by default, and can check after it has read the body", async (t) => {
   const node = await FakeNode.start(t);

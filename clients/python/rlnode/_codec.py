@@ -52,7 +52,7 @@ _RESERVE = 5
 _HAS_GRANT, _IS_SETTLED = 4, 8
 _ALL_ONES = 2**64 - 1
 _TTL_MS_MAX = 2**32 - 1
-_ATTRIBUTES_MAX, _COSTS_MAX, _NAME_BYTES_MAX = 16, 4, 64
+ATTRIBUTES_MAX, _COSTS_MAX, _NAME_BYTES_MAX = 16, 4, 64
 
 _CHECK = struct.Struct("<HBBIBBHH")
 _ATTRIBUTE = struct.Struct("<BH")
@@ -175,8 +175,8 @@ def to_bytes(value: str | bytes) -> bytes:
 
 
 def _encode_attributes(attributes: Attributes) -> list[bytes]:
-    if len(attributes) > _ATTRIBUTES_MAX:
-        raise InvalidCheckError(f"the check has more than {_ATTRIBUTES_MAX} attributes")
+    if len(attributes) > ATTRIBUTES_MAX:
+        raise InvalidCheckError(f"the check has more than {ATTRIBUTES_MAX} attributes")
     encoded = []
     for label, content in attributes.items():
         name, value = to_bytes(label), to_bytes(content)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ._address import parse_ip
+from ._codec import ATTRIBUTES_MAX
 from ._core import log
 from ._cors import CrossOriginCall, PreflightMemory
 from ._model import Answer, Check, Error, UnfitRequestError
@@ -52,7 +53,7 @@ class HttpRequest:
         call = CrossOriginCall(origin, header("host"), path, asked or method, headers)
         return cls(method, paths, ip, call, bool(asked))
 
-    def to_checks(self, given: dict[str, Any]) -> list[Check]:
+    def to_checks(self, given: dict[str, Any], *, ignores_slash: bool = False) -> list[Check]:
         """Returns a check for each reading. `given` has the results of the user's functions."""
         key = given.get("key")
         if not key and self.ip and ("key" not in given or self.is_preflight):
@@ -65,6 +66,8 @@ class HttpRequest:
             # A line break alone can also be the value of a parameter.
             lone = [it for it in self.paths if it.endswith(b"/\n")]
             endpoints += [routed_endpoint(self.method, path) + "%0A" for path in lone]
+            if ignores_slash and len(attributes) < ATTRIBUTES_MAX:
+                attributes.setdefault("path-ignores", "slash")
         cost = given.get("cost", 1)
         return [
             Check(

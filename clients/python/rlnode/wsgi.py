@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Callable, Iterable
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from ._blocking import Client
@@ -63,7 +63,8 @@ class RateLimitMiddleware:
             return self.app(environ, start_response)
         request = _read(environ, self._prefix)
         try:
-            checks = request.to_checks({name: it(environ) for name, it in self._functions.items()})
+            given = {name: it(environ) for name, it in self._functions.items()}
+            checks = request.to_checks(given, ignores_slash=self._ignores_slash)
             answer = None if is_counted(environ, self.client, checks) else self._ask(checks)
         except Error as error:
             return _refuse(request, start_response, self._responder.refuse_error(request, error))
@@ -83,6 +84,13 @@ class RateLimitMiddleware:
 
         with counted(environ, self.client, checks):
             return self.app(environ, start_with_headers)
+
+    @cached_property
+    def _ignores_slash(self) -> bool:
+        """Whether Flask has a route with `strict_slashes=False`. It adds none once it serves."""
+        routes = getattr(getattr(self.app, "__self__", self.app), "url_map", None)
+        rules = routes.iter_rules() if routes and hasattr(routes, "iter_rules") else ()
+        return any(not rule.strict_slashes for rule in rules)
 
     def _ask(self, checks: list[Check]) -> Answer:
         if len(checks) > 1:

@@ -293,6 +293,20 @@ def test_wsgi_reads_the_first_of_joined_headers(node: FakeNode) -> None:
     assert node.records[0].key == b"first"
 
 
+@pytest.mark.parametrize("is_strict", [True, False])
+def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: FakeNode, is_strict: bool) -> None:
+    flask = importlib.import_module("flask").Flask("shop")
+    client = Client(timeout_s=PATIENCE_S)
+    app = wsgi.RateLimitMiddleware(flask.wsgi_app, client)
+    flask.add_url_rule("/login", "login", lambda: "ran", strict_slashes=is_strict)
+    environ = {"PATH_INFO": "/login/"}
+    setup_testing_defaults(environ)
+    body = b"".join(app(environ, lambda *_: lambda _: None))
+    client.close()
+    assert (body == b"ran") != is_strict
+    assert (b"path-ignores" in node.records[0].attributes) != is_strict
+
+
 def test_busy_client_gets_the_policy(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_core, "FRAMES_IN_FLIGHT_MAX", 0)
     client = AsyncClient(on_silence="deny")

@@ -33,7 +33,11 @@ pub(crate) struct RestartArgs {
 impl RestartArgs {
     /// Requests the restart, and waits until the next node of the cluster may follow.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        match self.restart() {
+        let restarted = self.restart().and_then(|status| match status.process.restart_again {
+            true => self.restart(),
+            false => Ok(status),
+        });
+        match restarted {
             Ok(NodeStatusJson { node, version, process, freshness, .. }) => {
                 let id = process.id;
                 output.print_line(&format_args!(
@@ -48,7 +52,7 @@ impl RestartArgs {
         }
     }
 
-    fn restart(self) -> Result<NodeStatusJson, String> {
+    fn restart(&self) -> Result<NodeStatusJson, String> {
         let operator = Operator::new(self.addr.as_deref(), self.token_file.as_deref())?;
         let id = super::number_field(&operator.command("/v1/restart", &Value::Null)?, "process")?;
         let (started_ns, mut joined_ns) = (clock::boot_ns(), None);

@@ -85,6 +85,14 @@ pub(crate) struct Inheritance {
     pub(crate) is_service: bool,
 }
 
+impl Inheritance {
+    /// Whether the old process is a service that has started the new one as its own child, as
+    /// release 0.2.0 does. systemd then kills the new one at a stop, instead of waiting for it.
+    pub(crate) fn hides_successor(&self) -> bool {
+        self.is_service && self.has_storage_fault.is_none()
+    }
+}
+
 impl std::fmt::Debug for Inheritance {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Inheritance").field("version", &self.version).finish_non_exhaustive()

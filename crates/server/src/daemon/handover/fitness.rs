@@ -56,6 +56,10 @@ fn check_member(previous: &Inheritance, node: &Node, settings: &Settings) -> Res
     if previous.members.is_some_and(|members| members > 1) {
         credentials::check(settings, &credentials)?;
     }
+    let has_same_secret = previous.fingerprint == node.limiter().fingerprint();
+    if previous.is_ready && previous.members == Some(1) && !has_same_secret {
+        return Err(format!("it has another cluster secret, so all usage would be lost; {REMEDY}"));
+    }
     let Some(AcceptedMember { cluster, authorities, chain }) = &previous.accepted else {
         return Ok(());
     };
@@ -64,7 +68,7 @@ fn check_member(previous: &Inheritance, node: &Node, settings: &Settings) -> Res
         format!("its cluster is `{}`, and theirs is `{cluster}`", settings.cluster)
     } else if !accepted.is_mutual(credentials.trust()) {
         format!("`{}` has another authority than theirs", settings.tls.ca.display())
-    } else if previous.fingerprint != node.limiter().fingerprint() {
+    } else if !has_same_secret {
         "it has another cluster secret".to_owned()
     } else {
         return Ok(());

@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, getppid, test_kill_process};
+use rustix::process::{Pid, getpid, getppid, getsid, test_kill_process};
 
 use crate::host::environment;
 
@@ -41,32 +41,56 @@ pub(crate) fn check_supervisor(is_service: bool) -> io::Result<()> {
 /// Whether systemd has started a wrapper, so that the service ends with this process. The wrapper
 /// either waits for this process, or has exited and left its id in a PID file.
 fn is_wrapped() -> bool {
-    let main = environment::text(environment::SERVICE_PROCESS).and_then(|id| id.parse().ok());
     // A service may also be a terminal, whose shell outlives its commands.
-    let Some(main) = main.and_then(Pid::from_raw).filter(|_| File::open("/dev/tty").is_err())
-    else {
+    if File::open("/dev/tty").is_ok() {
         return false;
-    };
+    }
     let mut ancestors = std::iter::successors(getppid(), |id| parent_of_wrapper(*id));
+    let main = environment::text(environment::SERVICE_PROCESS).and_then(|id| id.parse().ok());
+    // `sudo`, `su -` and `env -i` clear the environment.
+    let Some(main) = main.and_then(Pid::from_raw) else { return ancestors.any(is_service_script) };
     let has_forked = environment::text(environment::SERVICE_PID_FILE).is_some()
         && test_kill_process(main) == Err(Errno::SRCH);
     has_forked || ancestors.any(|id| id == main)
 }
 
-/// Returns `None` unless the process `id` is a shell, or has only one child, as `flock` and `su` do.
-fn parent_of_wrapper(id: Pid) -> Option<Pid> {
-    let read =
-        |name: &str| fs::read_to_string(format!("/proc/{}/{name}", id.as_raw_nonzero())).ok();
-    let status = read("status")?;
-    let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-    let children = read(&format!("task/{}/children", id.as_raw_nonzero())).unwrap_or_default();
-    let only_waits = field("Threads:")? == "1" && children.split_whitespace().count() <= 1;
-    Pid::from_raw(field("PPid:")?.parse().ok()?).filter(|_| only_waits || is_shell(id))
+/// Whether the process `id` is a shell that systemd has started as the service of this process.
+/// systemd gives each service its own session.
+fn is_service_script(id: Pid) -> bool {
+    let name_of_parent = parent_of(id).and_then(|parent| status_field(parent, "Name:"));
+    let group = read_proc(id, "cgroup").filter(|it| it.trim_end().ends_with(".service"));
+    is_shell(id)
+        && name_of_parent.as_deref() == Some("systemd")
+        && getsid(Some(id)) == Ok(id)
+        && group.is_some_and(|group| read_proc(getpid(), "cgroup") == Some(group))
 }
 
+/// Returns `None` unless the process `id` is a shell, or has only one child, as `flock` and `su` do.
+fn parent_of_wrapper(id: Pid) -> Option<Pid> {
+    let children = read_proc(id, &format!("task/{}/children", id.as_raw_nonzero()));
+    let only_waits = status_field(id, "Threads:")? == "1"
+        && children.unwrap_or_default().split_whitespace().count() <= 1;
+    parent_of(id).filter(|_| only_waits || is_shell(id))
+}
+
+fn parent_of(id: Pid) -> Option<Pid> {
+    Pid::from_raw(status_field(id, "PPid:")?.parse().ok()?)
+}
+
+/// Unlike the link to the program, the command line is readable for another user's process.
 fn is_shell(id: Pid) -> bool {
-    let program = fs::read_link(format!("/proc/{}/exe", id.as_raw_nonzero()));
-    program.is_ok_and(|it| it.to_string_lossy().ends_with("sh"))
+    let command = read_proc(id, "cmdline").unwrap_or_default();
+    command.split('\0').next().is_some_and(|program| program.ends_with("sh"))
+}
+
+fn status_field(id: Pid, name: &str) -> Option<String> {
+    let status = read_proc(id, "status")?;
+    status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
+}
+
+fn read_proc(id: Pid, file: &str) -> Option<String> {
+    let bytes = fs::read(format!("/proc/{}/{file}", id.as_raw_nonzero())).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Tells systemd that the node listens, which a unit of `Type=notify` waits for.
