@@ -130,7 +130,7 @@ impl Process {
     }
 
     /// Kills the process with SIGKILL, to simulate a crash.
-    pub(crate) fn kill(mut self) {
+    pub(crate) fn kill(&mut self) {
         // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -147,14 +147,14 @@ impl Process {
     }
 
     /// Sends SIGTERM and waits for a clean exit.
-    pub(crate) fn stop(self) -> Result<(), BenchError> {
+    pub(crate) fn stop(&mut self) -> Result<(), BenchError> {
         self.terminate()?;
         self.wait_for_exit()
     }
 
     /// Stops several processes. It signals them all first, so that their shutdowns overlap.
-    pub(crate) fn stop_all(processes: Vec<Self>) -> Result<(), BenchError> {
-        processes.iter().try_for_each(Self::terminate)?;
+    pub(crate) fn stop_all(processes: Vec<&mut Self>) -> Result<(), BenchError> {
+        processes.iter().try_for_each(|process| process.terminate())?;
         processes.into_iter().try_for_each(Self::wait_for_exit)
     }
 
@@ -164,7 +164,7 @@ impl Process {
         self.signal(Signal::TERM)
     }
 
-    fn wait_for_exit(mut self) -> Result<(), BenchError> {
+    fn wait_for_exit(&mut self) -> Result<(), BenchError> {
         if !self.has_ended_within(STOP_TIMEOUT) {
             let seconds = STOP_TIMEOUT.as_secs();
             return Err(self.failed(&format!("did not stop within {seconds} s")));
@@ -180,9 +180,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.kill();
     }
 }
 
@@ -309,7 +307,7 @@ mod tests {
         let folder = Folder::new().unwrap();
         let mut command = Command::new("sleep");
         command.arg("60");
-        let process = Process::start("server", &mut command, &folder, None).unwrap();
+        let mut process = Process::start("server", &mut command, &folder, None).unwrap();
         process.pause().unwrap();
         let failure = process.stop().unwrap_err().to_string();
         assert!(failure.contains("stopped with signal: 15"), "{failure}");

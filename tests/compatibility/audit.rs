@@ -1,8 +1,8 @@
 //! Records that nodes of the first release wrote (`audit/records`, format 1), read as they were.
 
 use serde_json::Value;
+use testkit::run_in;
 
-use crate::node::run;
 use crate::pattern;
 use crate::promise::{Promises, folder, text};
 
@@ -13,7 +13,7 @@ fn records_of_the_first_release_are_read_with_the_same_numbers() {
     let mut promises =
         Promises::new("the record of what a fleet let through, which nobody can make again");
     let report = |arguments: &[&str]| {
-        let ended = run(place.path(), &[&["audit", &records], arguments].concat());
+        let ended = run_in(place.path(), &[&["audit", &records], arguments].concat());
         assert_eq!(ended.code, Some(0), "`rlnode audit`: {ended:?}");
         ended.stdout
     };

@@ -1,14 +1,14 @@
 //! Two nodes of one cluster: what they tell of each other, and how they name the bucket of a key.
 
-use std::net::UdpSocket;
-
 use serde_json::Value;
+use testkit::address::on_loopback;
+use testkit::time::PATIENCE;
+use testkit::{run_in, wait_until};
 
 use crate::metrics;
-use crate::node::{Node, folder_with, run, write_private};
+use crate::node::{folder_with, spawn, write_private};
 use crate::pattern;
 use crate::promise::{Promises, text};
-use crate::support::{PATIENCE, wait_until};
 
 const LOSS: &str =
     "operators who watch a cluster, and fleets that are updated one node after another";
@@ -23,10 +23,9 @@ pub(crate) fn file_of(at: &[String; 2]) -> String {
     text("cluster/cluster.toml").replace("{a}", a).replace("{b}", b)
 }
 
-/// An address that was free a moment ago.
+/// A peer address that no other test uses.
 pub(crate) fn free_address() -> String {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    socket.local_addr().expect("an address").to_string()
+    on_loopback(1)[0].to_string()
 }
 
 #[track_caller]
@@ -41,17 +40,14 @@ fn members_tell_of_each_other_as_they_did() {
     let folder = folder_with(&file_of(&[free_address(), free_address()]));
     write_private(&folder.path().join("secret.pem"), SECRET);
     for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a", "--node", "b"]] {
-        assert_eq!(run(folder.path(), arguments).code, Some(0), "{arguments:?}");
+        assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
     }
-    let mut a = Node::spawn(&folder, "a");
-    let mut b = Node::spawn(&folder, "b");
-    a.await_ready();
-    b.await_ready();
+    let [a, b] = ["a", "b"].map(|name| spawn(&folder, name)).map(testkit::Node::await_ready);
     let are_linked = || [&a, &b].iter().all(|node| node.status()["cluster"]["reached"] == 2);
     wait_until("the nodes reach each other", PATIENCE, are_linked);
     let body = b"{\"key\":\"alice\",\"cost\":10}";
-    assert_eq!(a.http().request("POST", "/v1/check", &[], body).json()["allowed"], true);
-    let why = || b.http().get("/v1/why?key=alice").json();
+    assert_eq!(a.connection().request("POST", "/v1/check", &[], body).json()["allowed"], true);
+    let why = || b.connection().get("/v1/why?key=alice").json();
     let level = |why: &Value| why["limits"][0]["applied"]["bucket"]["level"].as_i64();
     wait_until("`b` knows what `a` let through", PATIENCE, || level(&why()) == Some(90));
 
@@ -65,17 +61,17 @@ fn members_tell_of_each_other_as_they_did() {
     // The round trip is there when `b` has acknowledged what `a` told it.
     let round_trip = || a.status()["cluster"]["peers"][0]["rtt_us"].is_number();
     wait_until("`b` acknowledges", PATIENCE, round_trip);
-    metrics::assert_kept("metrics/member.txt", &a.metrics());
+    metrics::assert_kept("metrics/member.txt", a.metrics().text());
 
     drop(b);
     wait_until("`a` misses `b`", PATIENCE, || a.status()["cluster"]["reached"] == 1);
     let missing = a.status()["cluster"]["peers"][0]["state"].clone();
     promises
         .check("a member that is gone is `missing`", &pattern::faults(&"missing".into(), &missing));
-    let forgotten = a.http().request("POST", "/v1/nodes/b/forget", &[], b"").json();
+    let forgotten = a.connection().request("POST", "/v1/nodes/b/forget", &[], b"").json();
     let expected = serde_json::json!({ "forgotten": "b", "members": 1 });
     promises.check("`POST /v1/nodes/b/forget`", &pattern::faults(&expected, &forgotten));
-    let unknown = a.http().request("POST", "/v1/nodes/b/forget", &[], b"").status;
+    let unknown = a.connection().request("POST", "/v1/nodes/b/forget", &[], b"").status;
     promises
         .check("a member that is not there is 404", &pattern::faults(&404.into(), &unknown.into()));
     promises.assert_kept();

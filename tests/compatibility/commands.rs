@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
+use testkit::process::{finish, rlnode_in};
+use testkit::run_in;
 
 use crate::issued::Issued;
-use crate::node::{Node, command, run, write_private};
+use crate::node::{start_beside, write_private};
 use crate::pattern;
 use crate::promise::{Promises, data, text};
-use crate::support::finish;
 
 /// A file of `commands/`.
 #[derive(Debug, Deserialize)]
@@ -48,9 +49,9 @@ struct Line {
 fn assert_run(file: &str) {
     let Lines { loss, file, beside, commands } = data(file);
     let mut promises = Promises::new(&loss);
-    let node = file.map(|file| Node::start_beside(&file, &beside));
+    let node = file.map(|file| start_beside(&file, &beside));
     let own = tempfile::tempdir().expect("a folder");
-    let folder = node.as_ref().map_or(own.path(), Node::folder);
+    let folder = node.as_ref().map_or(own.path(), |node| node.fixture().folder());
     for (name, text) in &beside {
         write_private(&folder.join(name), text);
     }
@@ -58,7 +59,7 @@ fn assert_run(file: &str) {
     let mut issued = Issued::default();
     for line in commands {
         let words: Vec<_> = line.line.iter().map(|word| issued.fill_in(&fill_in(word))).collect();
-        let mut command = command(folder, &words.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut command = rlnode_in(folder, &words.iter().map(String::as_str).collect::<Vec<_>>());
         command.envs(line.environment.iter().map(|(name, value)| (name, fill_in(value))));
         let ended = finish(command);
         issued.note_text(&ended.stdout);
@@ -109,7 +110,7 @@ fn help_manual_and_completions_have_all_that_they_had() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut promises =
         Promises::new("people who look for a command or an option, and their shells");
-    let printed = |arguments: &[&str]| run(folder.path(), arguments).stdout;
+    let printed = |arguments: &[&str]| run_in(folder.path(), arguments).stdout;
     let manual = printed(&["man"]).replace("\\-", "-");
     let scripts: Vec<_> = ["bash", "elvish", "fish", "powershell", "zsh"]
         .iter()

@@ -5,12 +5,13 @@ use http::HeaderMap;
 use prost::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use testkit::Node;
+use testkit::time::PATIENCE;
 
 use crate::issued::Issued;
-use crate::node::Node;
+use crate::node::start;
 use crate::pattern;
 use crate::promise::{Promises, data};
-use crate::support::PATIENCE;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -285,7 +286,7 @@ fn kuadrant_and_limits_in_descriptors_are_answered_as_they_were() {
 #[track_caller]
 fn assert_answered(file: &str) {
     let Calls { loss, file, calls } = data(file);
-    let node = Node::start(&file);
+    let node = start(&file);
     let mut promises = Promises::new(&loss);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -8,13 +8,14 @@ use std::os::unix::net::UnixStream;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
+use testkit::Node;
+use testkit::time::PATIENCE;
 
 use crate::issued::Issued;
-use crate::node::Node;
+use crate::node::start;
 use crate::pattern;
 use crate::peers::reader::Fields;
 use crate::promise::{Promises, data};
-use crate::support::PATIENCE;
 
 /// Longest frame.
 const FRAME_BYTES_MAX: usize = 65_507;
@@ -188,7 +189,7 @@ fn assert_answered_over(listener: Listener) {
 fn assert_answered(file: &str, listener: Listener) {
     let Frames { loss, file, frames } = data(file);
     let mut issued = Issued::default();
-    let node = Node::start(&file);
+    let node = start(&file);
     let mut promises = Promises::new(&loss);
     for Frame { promise, ask, answer } in frames {
         let expected = serde_json::from_str(&answer).expect("a pattern of JSON");

@@ -23,15 +23,17 @@ use rustix::time::ClockId;
 use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tempfile::TempDir;
+use testkit::process::rlnode;
+use testkit::time::PATIENCE;
+use testkit::{HttpConnection, Node, run_in, wait_until};
 
 use crate::cluster::{SECRET, file_of, free_address};
 use crate::frames::bytes_of;
-use crate::node::{Node, folder_with, run, write_private};
+use crate::node::{folder_with, spawn_by, write_private};
 use crate::pattern;
 use crate::promise::{Promises, text};
 use crate::saved::Records;
 use crate::storage;
-use crate::support::{HttpConnection, PATIENCE, rlnode, wait_until};
 
 const LOSS: &str = "upgrades and rollbacks by `rlnode restart`: they fail, or lose usage";
 /// The kind of a message that is a step, in JSON.
@@ -135,7 +137,7 @@ fn hand_over(
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let mut command = rlnode(&[]);
     command.arg0(folder.path().join("successor")).env("RLNODE_HANDOVER", "1");
-    let mut node = Node::spawn_with_input(command, OwnedFd::from(theirs).into(), folder, name);
+    let node = spawn_by(command, OwnedFd::from(theirs).into(), folder, name);
     let (channel, mut clients, mut addresses) = (Channel::new(ours), Vec::new(), Vec::new());
     let mut roles = BTreeSet::new();
     for line in recording {
@@ -165,11 +167,16 @@ fn hand_over(
             Recorded::Reply(expected) => {
                 let (kind, reply, _) = channel.receive();
                 let reply = String::from_utf8_lossy(&reply);
-                assert_eq!((kind, &*reply), (STEP, &*expected.to_string()), "{}", node.log());
+                assert_eq!(
+                    (kind, &*reply),
+                    (STEP, &*expected.to_string()),
+                    "{}",
+                    node.log().text()
+                );
             }
         }
     }
-    node.await_ready();
+    let node = node.await_ready();
     let listeners = node.status()["doors"].to_string();
     for address in addresses {
         assert!(listeners.contains(&address), "{address} is not in use: {listeners}");
@@ -224,7 +231,7 @@ fn a_process_of_0_2_0_hands_over_to_this_one() {
 
 /// Requests a restart. Returns the socket that the new process gets, and one that keeps it running.
 fn begin_restart(node: &Node, operator: &mut HttpConnection) -> (Channel, UnixStream) {
-    let (script, this) = (node.folder().join("successor"), std::env::current_exe());
+    let (script, this) = (node.fixture().folder().join("successor"), std::env::current_exe());
     let test = "--ignored --exact handover::the_new_process_passes_its_input_to_the_test";
     // Another process writes the script. One that is forked here could keep it open, and busy.
     let line = format!("#!/bin/sh\nexec '{}' {test}\n", this.expect("a path").display());
@@ -233,7 +240,8 @@ fn begin_restart(node: &Node, operator: &mut HttpConnection) -> (Channel, UnixSt
     assert!(copy.arg(script.with_extension("txt")).arg(&script).status().expect("cp").success());
     fs::set_permissions(script, fs::Permissions::from_mode(0o700)).expect("it is ours");
 
-    let meeting = UnixListener::bind(node.folder().join(MEETING_SOCKET)).expect("a socket");
+    let meeting =
+        UnixListener::bind(node.fixture().folder().join(MEETING_SOCKET)).expect("a socket");
     meeting.set_nonblocking(true).expect("a socket");
     operator.send(b"POST /v1/restart HTTP/1.1\r\nHost: a\r\n\r\n").expect("the node listens");
     let mut process = None;
@@ -292,13 +300,16 @@ fn take_over(channel: &Channel) -> (Vec<Value>, Records) {
 
 /// Restarts `node`, which must send the steps and the usage of `recording` that it got.
 fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut Promises) {
-    let mut operator = node.http();
+    let mut operator = node.connection();
     let (channel, _process) = begin_restart(node, &mut operator);
     let (steps, records) = take_over(&channel);
     let response = operator.receive().expect("a response").json();
     let expected = json!({ "process": "<number>" });
     promises.check("`POST /v1/restart`", &pattern::faults(&expected, &response));
-    promises.check("the old process exits", &pattern::faults(&json!(0), &json!(node.wait())));
+    promises.check(
+        "the old process exits",
+        &pattern::faults(&json!(0), &json!(node.wait(PATIENCE).code())),
+    );
 
     let mut given = Records::default();
     for line in recording {
@@ -324,7 +335,8 @@ fn this_process_hands_over_to_one_of_0_2_0() {
     let mut promises = Promises::new(LOSS);
     let (mut node, _clients) = hand_over_standalone();
     wait_until("the node serves the connections", PATIENCE, || {
-        let (metrics, counts) = (node.metrics(), [("stream", 1), ("redis", 1), ("http", 2)]);
+        let (metrics, counts) =
+            (node.metrics().text().to_owned(), [("stream", 1), ("redis", 1), ("http", 2)]);
         let line = |(listener, count)| format!("rlnode_connections{{door=\"{listener}\"}} {count}");
         counts.map(line).iter().all(|line| metrics.contains(line))
     });
@@ -340,11 +352,11 @@ fn a_member_takes_over_from_one_of_0_2_0_and_hands_back() {
     let folder = folder_with(&file_of(&at));
     write_private(&folder.path().join("secret.pem"), SECRET);
     for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a"]] {
-        assert_eq!(run(folder.path(), arguments).code, Some(0), "{arguments:?}");
+        assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
     }
     let recording = recording(&text("handover/member.txt").replace("{a}", &at[0]));
     let (mut node, _) = hand_over(&folder, "a", &recording);
-    let why = node.http().get("/v1/why?key=alice").json();
+    let why = node.connection().get("/v1/why?key=alice").json();
     let limit = json!({ "applied": { "bucket": { "level": 90 } } });
     let expected = json!({ "cluster": { "members": 2 }, "limits": [limit] });
     promises.check("the member has the usage", &pattern::faults(&expected, &why));
@@ -359,7 +371,7 @@ fn a_new_process_says_why_it_cannot_start() {
     let mut command = rlnode(&[]);
     command.env("RLNODE_HANDOVER", "1");
     let input = OwnedFd::from(theirs).into();
-    let _node = Node::spawn_with_input(command, input, &folder_with("no TOML"), "n1");
+    let _node = spawn_by(command, input, &folder_with("no TOML"), "n1");
     let found = String::from_utf8(Channel::new(ours).receive().1).expect("text");
     let faults = pattern::faults_of_text(r#"{"failed": {"error": "<text>"}}"#, &found);
     promises.check("the step `failed`", &faults);

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
+use testkit::{HttpConnection, Node, Response};
 
 use crate::issued::Issued;
-use crate::node::Node;
+use crate::node::{start, start_beside};
 use crate::pattern;
 use crate::promise::{Promises, data, text};
-use crate::support::{HttpConnection, Response};
 
 /// A file of `http/`.
 #[derive(Debug, Deserialize)]
@@ -72,7 +72,7 @@ impl Exchange {
         let headers: Vec<_> = self.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         let mut connection = match self.over_tcp {
             true => HttpConnection::tcp(node.address("http")).expect("the node listens"),
-            false => node.http(),
+            false => node.connection(),
         };
         let body = issued.fill_in(&self.body);
         let answer = connection.request(method, target, &headers, body.as_bytes());
@@ -113,7 +113,7 @@ fn assert_answered(file: &str) {
     let Exchanges { loss, nodes } = data(file);
     let mut promises = Promises::new(&loss);
     for OneNode { file, beside, exchanges } in nodes {
-        let node = Node::start_beside(&file, &beside);
+        let node = start_beside(&file, &beside);
         Exchange::check_all(&exchanges, &node, &mut promises);
     }
     promises.assert_kept();
@@ -152,8 +152,8 @@ fn paths_and_addresses_are_read_as_they_were() {
 /// Clients that were made from the description find all that it had.
 #[test]
 fn the_description_has_all_that_it_had() {
-    let node = Node::start("{listen}\n[[limit]]\nname = \"a\"\nrate = \"1/s\"\n");
-    let found = lines_of(&node.http().get("/v1/openapi.json").json());
+    let node = start("{listen}\n[[limit]]\nname = \"a\"\nrate = \"1/s\"\n");
+    let found = lines_of(&node.connection().get("/v1/openapi.json").json());
     let mut promises = Promises::new("clients that were made from openapi.json");
     for line in text("http/openapi.txt").lines() {
         let is_gone = !found.contains(line);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::Node;
+use crate::node::start;
 use crate::promise::{Promises, text};
 
 const LOSS: &str = "dashboards and alerts that read a metric by its name, type and labels";
@@ -96,9 +96,9 @@ pub(crate) fn assert_kept(file: &str, scraped: &str) {
 /// Everything is there from the start, at 0.
 #[test]
 fn every_metric_of_a_node_is_there() {
-    let node = Node::start(
+    let node = start(
         "[listen]\nudp = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nunix = \"{node}.sock\"\n\
          redis = true\nenvoy = true\n[audit]\n[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n",
     );
-    assert_kept("metrics/node.txt", &node.metrics());
+    assert_kept("metrics/node.txt", node.metrics().text());
 }

@@ -5,14 +5,14 @@
 mod old_node;
 pub(crate) mod reader;
 
-use old_node::{ACK, BATCH, HELLO, OldNode, RESERVATIONS, SNAPSHOT_CHUNK, STORED, number, written};
-use reader::{Hello, additions, missing, spent};
+use testkit::time::PATIENCE;
+use testkit::{Node, wait_until};
 
 use crate::frames::bytes_of;
-use crate::node::Node;
 use crate::promise::{Promises, text};
 use crate::saved::Records;
-use crate::support::{PATIENCE, wait_until};
+use old_node::{ACK, BATCH, HELLO, OldNode, RESERVATIONS, SNAPSHOT_CHUNK, STORED, number, written};
+use reader::{Hello, additions, missing, spent};
 
 const LOSS: &str =
     "fleets that are updated one node after another: their nodes refuse each other, or count apart";
@@ -26,7 +26,7 @@ const UNIT: i64 = 36_000_000_000;
 
 /// Units that `node` says are left to `alice`.
 fn level(node: &Node) -> Option<i64> {
-    let why = node.http().get("/v1/why?key=alice").json();
+    let why = node.connection().get("/v1/why?key=alice").json();
     why["limits"][0]["applied"]["bucket"]["level"].as_i64()
 }
 
@@ -55,7 +55,7 @@ fn old_and_new_nodes_tell_each_other_what_they_let_through() {
     wait_until("the new node acknowledges it", PATIENCE, is_acknowledged);
 
     let body = b"{\"key\":\"alice\",\"cost\":5}";
-    assert_eq!(new.http().request("POST", "/v1/check", &[], body).json()["allowed"], true);
+    assert_eq!(new.connection().request("POST", "/v1/check", &[], body).json()["allowed"], true);
     wait_until("the new node tells what it let through", PATIENCE, || {
         old.heard(BATCH).iter().map(|batch| spent(batch, ALICE, 0b111)).sum::<i64>() == 5
     });
@@ -106,7 +106,7 @@ fn a_node_of_0_2_0_shares_stored_usage_and_reservations() {
     });
 
     let body = br#"{"key": "alice", "cost": 5, "max_wait_ms": 1000}"#;
-    let answer = new.http().request("POST", "/v1/reserve", &[], body).json();
+    let answer = new.connection().request("POST", "/v1/reserve", &[], body).json();
     let id = answer["reservation"]["id"].as_str().unwrap_or_else(|| panic!("denied: {answer}"));
     let told = || {
         let mut records = Records::default();

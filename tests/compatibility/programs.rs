@@ -16,7 +16,9 @@ mod member_paused;
 mod member_reservations;
 mod tower_layer;
 
-use crate::node::Node;
+use testkit::Node;
+
+use crate::node::start;
 
 /// The file of the node that the programs ask.
 const FILE: &str = r#"
@@ -54,5 +56,5 @@ queue = true
 /// A node for one program.
 #[track_caller]
 fn node() -> Node {
-    Node::start(FILE)
+    start(FILE)
 }

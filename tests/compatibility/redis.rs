@@ -6,12 +6,13 @@ use std::os::unix::net::UnixStream;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use testkit::Node;
+use testkit::time::PATIENCE;
 
 use crate::issued::Issued;
-use crate::node::Node;
+use crate::node::start;
 use crate::pattern;
 use crate::promise::{Promises, data};
-use crate::support::PATIENCE;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -144,7 +145,7 @@ fn the_needed_wait_is_asked_for_as_it_was() {
 #[track_caller]
 fn assert_answered(file: &str) {
     let Connections { loss, file, connections } = data(file);
-    let node = Node::start(&file);
+    let node = start(&file);
     let mut promises = Promises::new(&loss);
     for connection in connections {
         connection.check(&node, &mut promises);

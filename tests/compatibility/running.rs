@@ -9,12 +9,14 @@ use std::process::Stdio;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use testkit::process::{rlnode, rlnode_in};
+use testkit::time::PATIENCE;
+use testkit::{Fixture, HttpConnection, Node, run_in, wait_until};
 
 use crate::cluster::{SECRET, file_of, free_address};
-use crate::node::{Node, folder_with, run, write_file, write_private};
+use crate::node::{folder_with, spawn, spawn_by, write_file, write_private};
 use crate::pattern;
 use crate::promise::{Promises, data};
-use crate::support::{HttpConnection, PATIENCE, rlnode, wait_until};
 
 /// A file with one limit of so many calls an hour.
 fn file(rate: u32) -> String {
@@ -25,11 +27,12 @@ fn file(rate: u32) -> String {
 fn signals_and_an_edited_file_do_what_they_did() {
     let mut promises = Promises::new("service managers, and programs that read the log");
     let folder = folder_with(&file(5));
-    let mut node = Node::spawn_by(rlnode(&["--log-format", "json"]), &folder, "n1");
-    node.await_ready();
+    let mut node =
+        spawn_by(rlnode(&["--log-format", "json"]), Stdio::null(), &folder, "n1").await_ready();
     let reloads = || node.status()["file"]["reloads"].as_u64();
-    let limit =
-        || node.http().get("/v1/why?key=alice").json()["limits"][0]["applied"]["limit"].clone();
+    let limit = || {
+        node.connection().get("/v1/why?key=alice").json()["limits"][0]["applied"]["limit"].clone()
+    };
 
     write_file(folder.path(), &file(7));
     wait_until("an edited file is active without a signal", PATIENCE, || limit() == 7);
@@ -38,9 +41,9 @@ fn signals_and_an_edited_file_do_what_they_did() {
     wait_until("SIGHUP reads the file again", PATIENCE, || reloads() > before);
 
     node.signal(Signal::TERM);
-    let code = json!(node.wait());
+    let code = json!(node.wait(PATIENCE).code());
     promises.check("SIGTERM ends with exit code 0", &pattern::faults(&json!(0), &code));
-    let log = node.log();
+    let log = node.log().whole_text();
     let lines: Result<Vec<Value>, _> = log.lines().map(serde_json::from_str).collect();
     let lines = lines.unwrap_or_else(|error| panic!("a line is no JSON ({error}):\n{log}"));
     let text = "<text>";
@@ -59,12 +62,12 @@ fn a_node_starts_from_flags_or_from_the_file_that_it_finds() {
     let flags = "--limit 5/h --burst 7 --unix n1.sock --udp 127.0.0.1:0 --http 127.0.0.1:0 \
                  --redis 127.0.0.1:0 --envoy 127.0.0.1:0";
     for (flags, listeners, limit) in [(flags, &["redis", "envoy"][..], 7), ("", &[], 5)] {
-        let mut command = rlnode(&["--node", "n1"]);
+        let folder = folder_with(&file(5));
+        let mut command = rlnode_in(folder.path(), &["--node", "n1"]);
         command.args(flags.split_whitespace());
-        let mut node = Node::spawn_as_given(command, Stdio::null(), &folder_with(&file(5)), "n1");
-        node.await_ready();
+        let node = Node::spawn(Fixture::shared(&folder, "n1"), command);
         assert!(listeners.iter().all(|listener| node.address(listener).port() != 0));
-        let found = node.http().request("POST", "/v1/check", &[], br#"{"key": "a"}"#).json();
+        let found = node.connection().request("POST", "/v1/check", &[], br#"{"key": "a"}"#).json();
         let expected =
             json!({ "limit_name": "per-key", "limit": limit, "reset_after_ms": 720_000 });
         promises.check(&format!("`rlnode {flags}`"), &pattern::faults(&expected, &found));
@@ -89,14 +92,13 @@ fn the_log_has_the_targets_and_fields_that_it_had() {
     let mut promises = Promises::new(&loss);
     let folder = folder_with(&file);
     let command = rlnode(&["--log-format", "json", "--log", "info,rlnode::node=debug"]);
-    let mut node = Node::spawn_by(command, &folder, "n1");
-    node.await_ready();
+    let mut node = spawn_by(command, Stdio::null(), &folder, "n1").await_ready();
     for command in commands {
         let words: Vec<_> = command.split(' ').chain(["--addr", "./n1.sock"]).collect();
-        assert_ne!(run(folder.path(), &words).code, Some(2), "{command}");
+        assert_ne!(run_in(folder.path(), &words).code, Some(2), "{command}");
     }
     // The node logs the requests that it refuses.
-    node.http().get("/v1/auth?unknown=1");
+    node.connection().get("/v1/auth?unknown=1");
     for listener in ["redis", "envoy"] {
         HttpConnection::unix(&node.path(listener))
             .and_then(|mut stranger| {
@@ -105,15 +107,15 @@ fn the_log_has_the_targets_and_fields_that_it_had() {
             })
             .expect_err("the listener does not speak HTTP/1.1");
     }
-    let restart = run(folder.path(), &["restart", "--addr", "./n1.sock"]);
+    let restart = run_in(folder.path(), &["restart", "--addr", "./n1.sock"]);
     assert_eq!(restart.code, Some(0), "{restart:?}");
     let successor = node.status()["process"]["id"].as_i64().and_then(|id| id.try_into().ok());
     let successor = successor.and_then(Pid::from_raw).expect("the id of a process");
-    let code = node.wait();
+    let code = node.wait(PATIENCE).code();
     kill_process(successor, Signal::KILL).expect("the node started it");
     promises.check("a replaced process exits with 0", &pattern::faults(&json!(0), &json!(code)));
 
-    let log = node.log();
+    let log = node.log().whole_text();
     let found: Vec<Value> = log.lines().filter_map(|it| serde_json::from_str(it).ok()).collect();
     for line in lines {
         let expected = serde_json::from_str(&line).expect("a pattern of JSON");
@@ -155,20 +157,19 @@ fn every_log_target_is_listed_and_still_in_use() {
 fn a_member_that_waits_for_its_peers_is_not_ready() {
     let mut promises = Promises::new("load balancers that would send calls to a node too early");
     let at = [free_address(), free_address()];
-    let spawn = |name: &str| {
+    let stranger = |name: &str| {
         let folder = folder_with(&file_of(&at));
         write_private(&folder.path().join("secret.pem"), SECRET);
         for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", name]] {
-            assert_eq!(run(folder.path(), arguments).code, Some(0), "{arguments:?}");
+            assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
         }
-        Node::spawn(&folder, name)
+        spawn(&folder, name)
     };
-    let mut a = spawn("a");
-    a.await_ready();
-    let b = spawn("b");
+    let _a = stranger("a").await_ready();
+    let b = stranger("b");
     let path = b.path("http");
     wait_until("`b` listens", PATIENCE, || HttpConnection::unix(&path).is_ok());
-    let answer = b.http().get("/readyz");
+    let answer = b.connection().get("/readyz");
     let found = json!([answer.status, answer.text()]);
     let expected = json!([503, "starting\n"]);
     promises.check("`GET /readyz`", &pattern::faults(&expected, &found));

@@ -3,16 +3,18 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Stdio;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use testkit::network::{Network, command_on};
+use testkit::process::rlnode_path;
+use testkit::{Ended, run_in};
 
 use crate::cluster::SECRET;
-use crate::node::{Node, folder_with, run, write_file, write_private};
+use crate::node::{folder_with, spawn_by, start, write_file, write_private};
 use crate::pattern;
 use crate::promise::{Promises, data, folder, text};
-use crate::support::network::{Network, command_on};
-use crate::support::{Ended, RLNODE};
 
 /// The node that reads the files.
 const NAME: &str = "a";
@@ -25,7 +27,7 @@ fn faults_of(ended: &Ended) -> Vec<String> {
 
 fn validate(folder: &Path, file: &Path) -> Vec<String> {
     let file = file.to_str().expect("text");
-    faults_of(&run(folder, &["validate", file, "--node", NAME]))
+    faults_of(&run_in(folder, &["validate", file, "--node", NAME]))
 }
 
 #[derive(Debug, Deserialize)]
@@ -80,9 +82,9 @@ fn every_spelling_of_a_value_means_what_it_meant() {
         format!("[[limit]]\nname = \"{index}\"\n{}\n", spelling.lines)
     };
     let tables: String = limits.iter().enumerate().map(named).collect();
-    let node = Node::start(&format!("{{listen}}\n{tables}"));
+    let node = start(&format!("{{listen}}\n{tables}"));
     let question = b"{\"key\":\"alice\",\"details\":true}";
-    let answer = node.http().request("POST", "/v1/check", &[], question).json();
+    let answer = node.connection().request("POST", "/v1/check", &[], question).json();
     for (index, Spelling { lines, limit, full_after_ms }) in limits.iter().enumerate() {
         let expected = json!({ "limit": limit, "reset_after_ms": full_after_ms });
         promises.check(lines, &pattern::faults(&expected, &answer["details"][index]));
@@ -91,7 +93,7 @@ fn every_spelling_of_a_value_means_what_it_meant() {
     let entries_max = |size: &String| {
         let memory =
             format!("[memory]\nmax = \"{size}\"\n[[limit]]\nname = \"l\"\nrate = \"1/s\"\n");
-        Node::start(&format!("{{listen}}\n{memory}")).status()["entries_max"].as_u64()
+        start(&format!("{{listen}}\n{memory}")).status()["entries_max"].as_u64()
     };
     let mut before = None;
     for same in sizes {
@@ -133,12 +135,11 @@ fn assert_defaults(file: &str) {
     let folder = folder_with(&left_out);
     write_private(&folder.path().join("secret.pem"), SECRET);
     for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", SOCKET]] {
-        assert_eq!(run(folder.path(), arguments).code, Some(0), "{arguments:?}");
+        assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
     }
-    let mut command = command_on(network.host_process(0), RLNODE);
+    let mut command = command_on(network.host_process(0), rlnode_path());
     command.env("RUNTIME_DIRECTORY", folder.path());
-    let mut node = Node::spawn_by(command, &folder, SOCKET);
-    node.await_ready();
+    let node = spawn_by(command, Stdio::null(), &folder, SOCKET).await_ready();
     let found = json!({ "udp": node.address("udp"), "http": node.address("http") });
     let expected = json!({ "udp": "127.0.0.1:7400", "http": "127.0.0.1:7480" });
     promises.check("the default addresses", &pattern::faults(&expected, &found));
@@ -150,7 +151,7 @@ fn assert_defaults(file: &str) {
     }
 
     write_file(folder.path(), &written);
-    let answer = node.http().request("POST", "/v1/reload", &[], b"").json();
+    let answer = node.connection().request("POST", "/v1/reload", &[], b"").json();
     let unchanged = json!({
         "kept": 3, "changed": 0, "added": 0, "removed": 0, "also_changed": [], "needs_restart": [],
     });
@@ -191,7 +192,7 @@ fn every_limit_is_explained_and_matches_as_it_did() {
         let path = folder().join("settings/files").join(&file).display().to_string();
         for (limit, facts) in limits {
             let arguments = ["explain", &limit, "--config", &path, "--node", NAME];
-            let ended = run(place.path(), &arguments);
+            let ended = run_in(place.path(), &arguments);
             let missing = facts.iter().filter(|fact| !ended.stdout.contains(fact.as_str()));
             let missing =
                 missing.map(|fact| format!("it does not say `{fact}`:\n{}", ended.stdout));
@@ -200,12 +201,13 @@ fn every_limit_is_explained_and_matches_as_it_did() {
         }
     }
     for Decided { file, asks } in decided {
-        let node = Node::start(&format!("{{listen}}\n{}", text(&format!("settings/files/{file}"))));
+        let node = start(&format!("{{listen}}\n{}", text(&format!("settings/files/{file}"))));
         for mut ask in asks {
             let expected = json!({ "limit": ask.remove("limit") });
             ask.entry("key").or_insert("alice".into());
             let body = Value::from(ask).to_string();
-            let answer = node.http().request("POST", "/v1/check", &[], body.as_bytes()).json();
+            let answer =
+                node.connection().request("POST", "/v1/check", &[], body.as_bytes()).json();
             promises.check(&format!("{file}: {body}"), &pattern::faults(&expected, &answer));
         }
     }
@@ -217,7 +219,7 @@ fn replay(place: &Path, config: &Path) -> Result<Value, Vec<String>> {
     let calls = folder().join("settings/calls.jsonl").display().to_string();
     let config = config.to_str().expect("text");
     let file = ["compare", "--config", config, "--node", NAME];
-    let ended = run(place, &[&file[..], &["--trace", &calls, "--format", "json"]].concat());
+    let ended = run_in(place, &[&file[..], &["--trace", &calls, "--format", "json"]].concat());
     let faults = faults_of(&ended);
     if faults.is_empty() {
         serde_json::from_str(&ended.stdout).map_err(|error| vec![format!("{error}: {ended:?}")])

@@ -4,11 +4,12 @@ use std::fs;
 
 use serde::Deserialize;
 use serde_json::Value;
+use testkit::time::unix_ms;
+use testkit::{Node, run_in};
 
 use crate::http::Exchange;
-use crate::node::{Node, folder_with, run};
+use crate::node::{folder_with, spawn};
 use crate::promise::{Promises, data, folder, text};
-use crate::support::time::unix_ms;
 use crate::{metrics, redis};
 
 /// The bytes of a frame before its payload.
@@ -22,8 +23,7 @@ fn a_journal_of_format_1_is_read_completely() {
         let file = file.expect("a file");
         fs::copy(file.path(), place.path().join("usage").join(file.file_name())).expect("a copy");
     }
-    let mut node = Node::spawn(&place, "n1");
-    node.await_ready();
+    let node = spawn(&place, "n1").await_ready();
 
     let mut promises = Promises::new("the quotas that callers have used, and their bans");
     for (endpoint, key, field, expected) in [
@@ -34,7 +34,7 @@ fn a_journal_of_format_1_is_read_completely() {
         ("bucket", "mallory", "reason", "banned".into()),
     ] {
         let peek = ["check", endpoint, key, "--op", "peek", "--json", "--addr", "./n1.sock"];
-        let answer = run(place.path(), &peek).stdout;
+        let answer = run_in(place.path(), &peek).stdout;
         let is_right = serde_json::from_str::<Value>(&answer).is_ok_and(|it| it[field] == expected);
         let faults = if is_right { Vec::new() } else { vec![format!("it answers {answer}")] };
         promises.check(&format!("`{field}` of `{key}` in `{endpoint}` is {expected}"), &faults);
@@ -66,11 +66,10 @@ fn every_kind_of_record_of_0_2_0_is_read() {
     journal.extend(idle_frame(&journal));
     fs::create_dir(place.path().join("usage")).expect("a folder");
     fs::write(place.path().join(FILE), journal).expect("a copy");
-    let mut node = Node::spawn(&place, "n1");
-    node.await_ready();
+    let node = spawn(&place, "n1").await_ready();
     check_usage(&node, &mut promises);
     promises.assert_kept();
-    metrics::assert_kept("metrics/storage.txt", &node.metrics());
+    metrics::assert_kept("metrics/storage.txt", node.metrics().text());
 }
 
 /// A frame without records that dates the end of `journal` to now. Reservations last for a day at

@@ -5,8 +5,11 @@ use toml::{Table, Value};
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
+/// Only tests import it.
+const TESTKIT: &str = "rlnode-testkit";
+
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 19] = [
+const MAY_IMPORT: [(&str, &[&str]); 20] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),
@@ -14,7 +17,7 @@ const MAY_IMPORT: [(&str, &[&str]); 19] = [
     ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-cluster", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-persist", &["rlnode-limiter", "rlnode-wire"]),
-    ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
+    ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster", TESTKIT]),
     ("rlnode-tower", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-member"]),
     (
         "rlnode-config",
@@ -47,6 +50,10 @@ const MAY_IMPORT: [(&str, &[&str]); 19] = [
     ),
     ("rlnode-relay", &["rlnode-rng"]),
     (
+        TESTKIT,
+        &["rlnode-limiter", "rlnode-wire", "rlnode-cluster", "rlnode-member", "rlnode-relay"],
+    ),
+    (
         "rlnode-lab",
         &[
             "rlnode-rng",
@@ -71,6 +78,7 @@ const MAY_IMPORT: [(&str, &[&str]); 19] = [
             "rlnode-client",
             "rlnode-member",
             "rlnode-tower",
+            TESTKIT,
             "rlnode-config",
             "rlnode-server",
             "rlnode-sim",
@@ -123,6 +131,7 @@ const CONFINED: [(&str, &[&str]); 11] = [
             "rlnode-tower",
             "rlnode-server",
             "rlnode-lab",
+            TESTKIT,
             "rlnode",
             "rlbench",
             "rlbench-core",

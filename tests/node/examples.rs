@@ -6,13 +6,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-
-use crate::support::fleet::{self, on_loopback};
-use crate::support::process::{self, Background, RLNODE, finish};
-use crate::support::time::PATIENCE;
-use crate::support::{
-    Fixture, HttpConnection, Node, Response, Stopwatch, free_port, run_in, wait_until,
-};
+use testkit::address::on_loopback;
+use testkit::fleet::{self};
+use testkit::process::{self, Background, finish, rlnode_path};
+use testkit::time::PATIENCE;
+use testkit::{Fixture, HttpConnection, Node, Response, Stopwatch, free_port, run_in, wait_until};
 
 /// A running web application that allows each API key 100 requests a minute.
 pub(crate) struct WebExample {
@@ -121,7 +119,7 @@ pub(crate) fn node() -> Node {
 
 /// Returns the command for an example, which `cargo test --workspace` has built.
 pub(crate) fn example(name: &str) -> Option<Command> {
-    let program = Path::new(RLNODE).with_file_name("examples").join(name);
+    let program = Path::new(rlnode_path()).with_file_name("examples").join(name);
     if !program.exists() {
         process::skip(&format!("the example `{name}` is not built; run cargo test --workspace"));
         return None;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
+use testkit::log::Log;
+use testkit::process::Background;
+use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, process, wait_until};
 
-use crate::paths::LOGIN;
-use crate::support::log::Log;
-use crate::support::process::Background;
-use crate::support::{Config, Fixture, HttpConnection, Node, Stopwatch, process, wait_until};
+use crate::limits::paths::LOGIN;
 
 const RECIPE: &str = include_str!("../../docs/connect/recipes/nginx.md");
 /// The usual install locations.

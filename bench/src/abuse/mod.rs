@@ -13,10 +13,9 @@ mod node;
 mod options;
 mod report;
 
-use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{panic, thread};
 
 use crate::clock;
 use crate::driver::{Driver, LoadTally, Shape};
@@ -55,13 +54,13 @@ pub(crate) fn run(options: &AbuseOptions) -> Result<AbuseReport, BenchError> {
     for (number, &listener) in (0..).zip(options.listeners()) {
         let cpus = options.pin.as_ref().map(|pins| &pins.server);
         // Fresh nodes keep the previous listener's abuse out of these figures.
-        let node = AbusedNode::start(options.rlnode.as_deref(), cpus)?;
-        let control = AbusedNode::start(options.rlnode.as_deref(), cpus)?;
+        let mut node = AbusedNode::start(options.rlnode.as_deref(), cpus)?;
+        let mut control = AbusedNode::start(options.rlnode.as_deref(), cpus)?;
         abuse.push(
             ListenerTest { node: &node, control: &control, options, listener }.measure(number)?,
         );
-        control.stop()?;
-        node.stop()?;
+        control.0.stop()?;
+        node.0.stop()?;
     }
     Ok(abuse)
 }
@@ -143,13 +142,13 @@ impl ListenerTest<'_> {
     /// Runs the client for one phase.
     fn phase(&self, client: &mut Driver) -> Result<AbusePhase, BenchError> {
         let started_ns = clock::now_ns();
-        let (node_ns, bench_ns) = (self.node.cpu_ns()?, clock::process_cpu_ns());
+        let (node_ns, bench_ns) = (self.node.0.cpu_ns()?, clock::process_cpu_ns());
         let machine = MachineTime::now()?;
         let tally = client.run_for(self.options.phase)?;
         Ok(AbusePhase {
             tally,
             elapsed_ns: clock::now_ns().saturating_sub(started_ns),
-            node_ns: self.node.cpu_ns()?.saturating_sub(node_ns),
+            node_ns: self.node.0.cpu_ns()?.saturating_sub(node_ns),
             bench_ns: clock::process_cpu_ns().saturating_sub(bench_ns),
             machine: MachineTime::now()?.since(machine),
         })

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use serde::Serialize;
 
+use super::{envoy, nginx};
 use crate::cli::AddedOptions;
 use crate::driver::codec::{Codec, PageCodec};
 use crate::driver::{LoadTarget, ServerAddress};
@@ -14,8 +15,6 @@ use crate::error::BenchError;
 use crate::process::{Folder, Process};
 use crate::procfs;
 use crate::server::LocalNode;
-
-use super::{envoy, nginx};
 
 /// The page that the gateway serves without a check.
 pub(super) const PLAIN: &str = "plain";
@@ -130,7 +129,7 @@ impl GatewayProcess {
     ///
     /// # Errors
     /// Fails if it does not exit cleanly in time.
-    pub(super) fn stop(self) -> Result<(), BenchError> {
+    pub(super) fn stop(mut self) -> Result<(), BenchError> {
         self.process.stop()
     }
 }

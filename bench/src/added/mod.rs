@@ -19,7 +19,7 @@ use crate::convert::to_usize;
 use crate::driver::{Driver, Shape};
 use crate::error::BenchError;
 use crate::keys::Keys;
-use crate::server::{LocalCluster, LocalClusterConfig, LocalNode};
+use crate::server::{LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
 use figures::CpuTimes;
 pub(crate) use gateway::GatewayKind;
 use gateway::GatewayProcess;
@@ -51,7 +51,8 @@ pub(crate) fn run(options: &AddedOptions) -> Result<AddedReport, BenchError> {
         pins: None,
         program: options.rlnode.as_deref(),
         nodes: NODES,
-        round_trip: Duration::ZERO,
+        relay: None,
+        optional: &[OptionalListener::Envoy],
         memory_mib: MEMORY_MIB,
         cluster: CLUSTER,
         limits: &stage::limits(),

@@ -57,7 +57,7 @@ impl ClusterReading {
         Ok(Self {
             at_ns: clock::now_ns(),
             machine: MachineTime::now()?,
-            datagrams: cluster.datagrams(),
+            datagrams: cluster.relayed().map(|(datagrams, _)| datagrams),
             nodes: cluster.nodes().iter().map(NodeReading::of).collect::<Result<_, _>>()?,
         })
     }

@@ -12,17 +12,18 @@ mod traffic;
 
 use std::path::Path;
 
-pub(crate) use options::FleetBenchOptions;
-pub(crate) use report::FleetBenchReport;
-
 use crate::clock::{self, NS_PER_MS};
 use crate::error::BenchError;
 use crate::load::turns;
 use crate::playback::{self, NodeConnection, RequestNames};
-use crate::server::{self, DEFAULT_MEMORY_MIB, LoadListener, LocalCluster, LocalClusterConfig};
+use crate::server::{
+    self, DEFAULT_MEMORY_MIB, LoadListener, LocalCluster, LocalClusterConfig, OptionalListener,
+};
 use cost::ClusterReading;
 use judge::ClientFigures;
 use options::FleetBenchCase;
+pub(crate) use options::FleetBenchOptions;
+pub(crate) use report::FleetBenchReport;
 use report::{FleetBenchRun, ProgramRuns};
 use traffic::TrafficSchedule;
 
@@ -62,7 +63,8 @@ fn measure(
         program: Some(program),
         pins: None,
         nodes: case.traffic.members,
-        round_trip: case.round_trip,
+        relay: server::delaying_relay(case.round_trip),
+        optional: &[OptionalListener::Envoy],
         memory_mib: DEFAULT_MEMORY_MIB,
         cluster: "",
         limits: &format!("[[limit]]\nname = 'fleet'\nrate = '{}'\n", case.limit.text),

@@ -136,7 +136,7 @@ impl Contender {
     /// Fails if they do not in time.
     pub(super) fn settle(&self) -> Result<(), BenchError> {
         match self {
-            Self::Cluster(fleet) | Self::Static(fleet) => fleet.wait_until_formed(),
+            Self::Cluster(fleet) | Self::Static(fleet) => fleet.nodes.wait_until_formed(),
             Self::Given(_) | Self::Redis(..) | Self::Rateguard(_) => Ok(()),
         }
     }
@@ -173,7 +173,7 @@ impl Contender {
     /// Fails if one does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), BenchError> {
         match self {
-            Self::Cluster(fleet) | Self::Static(fleet) => fleet.stop(),
+            Self::Cluster(fleet) | Self::Static(fleet) => fleet.nodes.stop(),
             Self::Redis(server, _) => server.stop(),
             // Given nodes keep running. Dropping rateguard's nodes kills them.
             Self::Given(_) | Self::Rateguard(_) => Ok(()),

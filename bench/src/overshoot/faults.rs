@@ -7,6 +7,7 @@ pub(super) use relay::LinkProfile;
 
 use crate::cli::parse_duration;
 use crate::clock::NS_PER_MS;
+use crate::server::node_name;
 
 /// 100 % in parts per million.
 const ALL_PPM: u32 = 1_000_000;
@@ -25,7 +26,7 @@ pub(crate) struct NodeOutage {
 impl NodeOutage {
     /// Name of the node.
     pub(super) fn name(&self) -> String {
-        name(self.node)
+        node_name(self.node)
     }
 }
 
@@ -34,12 +35,6 @@ impl fmt::Display for NodeOutage {
         let (from_ms, to_ms) = (self.from_ns / NS_PER_MS, self.to_ns / NS_PER_MS);
         write!(f, "{}@{from_ms}ms..{to_ms}ms", self.name())
     }
-}
-
-/// Name of the node of this index: `a` for 0.
-pub(super) fn name(node: usize) -> String {
-    let letter = u32::try_from(node).ok().and_then(|node| char::from_digit(node + 10, 36));
-    letter.map_or_else(|| format!("n{node}"), String::from)
 }
 
 /// Parses an outage such as `b@2s..4s`.

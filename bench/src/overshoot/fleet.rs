@@ -2,32 +2,23 @@
 //! them.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
-use relay::Relay;
 use serde::{Deserialize, Serialize};
 use sim::SimAlgorithm;
 
-use super::faults::{FaultAction, FaultStep, InjectedFaults, name};
+use super::faults::{FaultAction, FaultStep, InjectedFaults};
 use super::schedule::LimitParameters;
-use crate::certificates;
-use crate::clock::{self, NS_PER_S};
-use crate::driver::codec::Codec;
-use crate::driver::{LoadTarget, ServerAddress};
+use crate::clock;
+use crate::driver::LoadTarget;
 use crate::error::BenchError;
-use crate::http::http_get;
-use crate::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
-use crate::server;
+use crate::server::{LoadListener, LocalCluster, LocalClusterConfig, NodeSpec};
 
 /// Memory of each node for its tables, in MiB: far more than the keys of a run take.
 const MEMORY_MIB: u64 = 64;
-/// How long all nodes may take until each reaches all others.
-const FORMATION_TIMEOUT_NS: u64 = 20 * NS_PER_S;
-const POLL_INTERVAL_NS: u64 = NS_PER_S / 50;
 const MS_PER_S: u64 = 1000;
-const FILE: &str = "cluster.toml";
+const LIMIT: &str = "[[limit]]\nname = 'overshoot'\n";
 
 /// The configuration of the nodes.
 #[derive(Clone, Copy, Debug)]
@@ -53,22 +44,12 @@ pub(super) struct NodesConfig<'o> {
 pub(super) struct OvershootNodes {
     /// Version of the program.
     pub(super) version: String,
-    program: PathBuf,
-    nodes: Vec<OvershootNode>,
-    is_cluster: bool,
-    relay: Option<Relay>,
-    folder: Folder,
+    pub(super) nodes: LocalCluster,
 }
 
-#[derive(Debug)]
-struct OvershootNode {
-    name: String,
-    udp: SocketAddr,
-    http: SocketAddr,
-    /// The configuration file.
-    file: PathBuf,
-    /// `None` while the node is not running.
-    process: Option<Process>,
+#[derive(Deserialize)]
+struct StatusBody {
+    cluster: Option<ClusterCounters>,
 }
 
 /// The fields of `cluster` in `/v1/status` that this benchmark reads.
@@ -76,8 +57,6 @@ struct OvershootNode {
 pub(super) struct ClusterCounters {
     #[serde(rename = "life")]
     incarnation: String,
-    members: usize,
-    reached: usize,
     splits: u64,
     #[serde(rename = "heals")]
     resyncs: u64,
@@ -121,22 +100,16 @@ impl OvershootNodes {
     /// # Errors
     /// Fails if the cluster does not form.
     pub(super) fn cluster(config: &NodesConfig<'_>) -> Result<Self, BenchError> {
-        let folder = Folder::new()?;
-        let peers = loopback(&ports(config.members, free_udp_port)?);
-        let relay = config
-            .faults
-            .needs_relay()
-            .then(|| server::start_relay(config.seed, &peers, config.faults.link))
-            .transpose()?;
-        let fronts: Vec<_> = (0..config.members)
-            .map(|node| relay.as_ref().map_or(peers[node], |relay| relay.front(node)))
-            .collect();
-        let names: Vec<_> = (0..config.members).map(name).collect();
-        certificates::issue(&folder, &names)?;
-        let listeners = listeners(config.members)?;
-        let file = folder.write(FILE, &cluster_text(config, &fronts, &peers, &listeners))?;
-        let nodes = nodes(listeners, |_| Ok(file.clone()))?;
-        Self::start(config.program, nodes, true, relay, folder)
+        Self::new(LocalCluster::start(&LocalClusterConfig {
+            program: config.program,
+            pins: None,
+            nodes: config.members,
+            relay: config.faults.needs_relay().then_some((config.seed, config.faults.link)),
+            memory_mib: MEMORY_MIB,
+            optional: &[],
+            cluster: &format!("sync_interval = '{}ms'\n", config.interval.as_millis()),
+            limits: &format!("{LIMIT}{}", quota_text(config.algorithm, config.limit)),
+        })?)
     }
 
     /// Starts independent nodes that split the limit evenly.
@@ -144,83 +117,26 @@ impl OvershootNodes {
     /// # Errors
     /// Fails if a node does not start.
     pub(super) fn split(config: &NodesConfig<'_>) -> Result<Self, BenchError> {
-        let folder = Folder::new()?;
-        let listeners = listeners(config.members)?;
-        let nodes = nodes(listeners.clone(), |node| {
-            let text = standalone_text(config, node, listeners[node]);
-            folder.write(&format!("{}.toml", name(node)), &text)
-        })?;
-        Self::start(config.program, nodes, false, None, folder)
+        let (program, memory_mib) = (config.program, MEMORY_MIB);
+        let limits: Vec<_> =
+            (0..config.members).map(|node| standalone_text(config, node)).collect();
+        let specs = limits.iter().map(|tables| NodeSpec {
+            program,
+            cpus: None,
+            memory_mib,
+            optional: &[],
+            tables,
+        });
+        Self::new(LocalCluster::independent(&specs.collect::<Vec<_>>())?)
     }
 
-    fn start(
-        program: Option<&Path>,
-        nodes: Vec<OvershootNode>,
-        is_cluster: bool,
-        relay: Option<Relay>,
-        folder: Folder,
-    ) -> Result<Self, BenchError> {
-        let program = server::program(program)?;
-        let version = String::new();
-        let mut fleet = Self { version, program, nodes, is_cluster, relay, folder };
-        for node in 0..fleet.nodes.len() {
-            fleet.start_node(node)?;
-        }
-        fleet.wait_until_formed()?;
-        fleet.version = version_of(fleet.nodes[0].http)?;
-        Ok(fleet)
-    }
-
-    fn start_node(&mut self, node: usize) -> Result<(), BenchError> {
-        let Self { program, nodes, folder, is_cluster, .. } = self;
-        let node = &mut nodes[node];
-        let mut command = Command::new(program);
-        command.arg("--config").arg(&node.file);
-        if *is_cluster {
-            command.args(["--node", &node.name]);
-        }
-        let log = format!("rlnode-{}", node.name);
-        node.process = Some(Process::start(&log, &mut command, folder, None)?);
-        Ok(())
-    }
-
-    /// Waits until every node is ready and reaches every other.
-    ///
-    /// # Errors
-    /// Fails if they do not in time, or one exits.
-    pub(super) fn wait_until_formed(&self) -> Result<(), BenchError> {
-        let deadline_ns = clock::now_ns() + FORMATION_TIMEOUT_NS;
-        while !self.nodes.iter().all(|node| self.has_formed(node)) {
-            for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
-                if process.has_ended_within(Duration::ZERO) {
-                    return Err(process.failed("ended before it was ready"));
-                }
-            }
-            if clock::now_ns() > deadline_ns {
-                let seconds = FORMATION_TIMEOUT_NS / NS_PER_S;
-                return Err(BenchError::new(format!("the nodes do not link within {seconds} s")));
-            }
-            clock::wait_until(clock::now_ns() + POLL_INTERVAL_NS);
-        }
-        Ok(())
-    }
-
-    fn has_formed(&self, node: &OvershootNode) -> bool {
-        let is_ready = http_get(node.http, "/readyz").is_ok_and(|(code, _)| code == 200);
-        is_ready
-            && (!self.is_cluster
-                || cluster_status(node.http).is_ok_and(|status| {
-                    (status.members, status.reached) == (self.nodes.len(), self.nodes.len())
-                }))
+    fn new(nodes: LocalCluster) -> Result<Self, BenchError> {
+        Ok(Self { version: nodes.nodes()[0].status()?.version, nodes })
     }
 
     /// The UDP listener of each node.
     pub(super) fn targets(&self) -> Vec<LoadTarget> {
-        let target = |node: &OvershootNode| LoadTarget {
-            address: ServerAddress::Udp(node.udp),
-            codec: Codec::Frame { is_padded: false },
-        };
-        self.nodes.iter().map(target).collect()
+        self.nodes.nodes().iter().map(|node| node.target(LoadListener::Udp)).collect()
     }
 
     /// Performs each step at its time after `started_ns`.
@@ -240,28 +156,21 @@ impl OvershootNodes {
     }
 
     fn perform_one(&mut self, step: &FaultStep) -> Result<(), BenchError> {
-        let process = &mut self.nodes[step.node].process;
-        match (step.action, process.as_ref(), &self.relay) {
-            (FaultAction::Kill, Some(_), _) => {
-                if let Some(process) = process.take() {
-                    process.kill();
-                }
-                Ok(())
-            }
-            (FaultAction::Start, None, _) => self.start_node(step.node),
-            (FaultAction::Pause, Some(process), _) => process.pause(),
-            (FaultAction::Resume, Some(process), _) => process.resume(),
-            (FaultAction::Isolate, _, Some(relay)) => {
-                relay.isolate(step.node);
-                Ok(())
-            }
-            (FaultAction::Rejoin, _, Some(relay)) => {
-                relay.rejoin(step.node);
-                Ok(())
-            }
-            // Faults may overlap, so a step can find its node already dead or restarted.
-            _ => Ok(()),
+        match (step.action, self.nodes.relay()) {
+            (FaultAction::Isolate, Some(relay)) => relay.isolate(step.node),
+            (FaultAction::Rejoin, Some(relay)) => relay.rejoin(step.node),
+            _ => {}
         }
+        let node = self.nodes.node_mut(step.node);
+        match (step.action, node.is_killed()) {
+            (FaultAction::Kill, false) => node.kill(),
+            (FaultAction::Start, true) => node.start_again()?,
+            (FaultAction::Pause, false) => node.pause()?,
+            (FaultAction::Resume, false) => node.resume()?,
+            // Faults may overlap, so a step can find its node already dead or restarted.
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Reads the current counters.
@@ -269,30 +178,12 @@ impl OvershootNodes {
     /// # Errors
     /// Fails if a node does not report its status.
     pub(super) fn snapshot(&self) -> Result<CounterSnapshot, BenchError> {
-        let nodes = match self.is_cluster {
-            true => self.nodes.iter().map(|node| cluster_status(node.http)).collect(),
-            false => Ok(Vec::new()),
-        };
-        let count = self.nodes.len();
-        let pairs = || (0..count).flat_map(move |a| (0..count).map(move |b| (a, b)));
-        let relayed = self.relay.as_ref().map(|relay| {
-            pairs().filter(|(from, to)| from != to).fold(
-                (0, 0),
-                |(datagrams, bytes), (from, to)| {
-                    let counts = relay.counts(from, to);
-                    (datagrams + counts.forwarded, bytes + counts.bytes)
-                },
-            )
-        });
-        Ok(CounterSnapshot { nodes: nodes?, relayed })
-    }
-
-    /// Stops every node.
-    ///
-    /// # Errors
-    /// Fails if a node does not exit cleanly in time.
-    pub(super) fn stop(self) -> Result<(), BenchError> {
-        Process::stop_all(self.nodes.into_iter().filter_map(|node| node.process).collect())
+        let statuses = self.nodes.nodes().iter().map(|node| node.status_as::<StatusBody>());
+        let nodes = statuses.filter_map(|status| status.map(|it| it.cluster).transpose());
+        Ok(CounterSnapshot {
+            nodes: nodes.collect::<Result<_, _>>()?,
+            relayed: self.nodes.relayed(),
+        })
     }
 }
 
@@ -323,54 +214,6 @@ pub(super) fn loopback(ports: &[u16]) -> Vec<SocketAddr> {
     ports.iter().map(|&port| SocketAddr::from(([127, 0, 0, 1], port))).collect()
 }
 
-/// Picks free UDP and HTTP addresses for each node.
-fn listeners(members: usize) -> Result<Vec<(SocketAddr, SocketAddr)>, BenchError> {
-    let udp = loopback(&ports(members, free_udp_port)?);
-    let http = loopback(&ports(members, free_tcp_port)?);
-    Ok(udp.into_iter().zip(http).collect())
-}
-
-fn nodes(
-    listeners: Vec<(SocketAddr, SocketAddr)>,
-    file: impl Fn(usize) -> Result<PathBuf, BenchError>,
-) -> Result<Vec<OvershootNode>, BenchError> {
-    let node = |(node, (udp, http))| {
-        Ok(OvershootNode { name: name(node), udp, http, file: file(node)?, process: None })
-    };
-    listeners.into_iter().enumerate().map(node).collect()
-}
-
-/// The configuration that all nodes share. Node i listens at `peers[i]` but advertises `fronts[i]`,
-/// so that no peer bypasses the relay.
-fn cluster_text(
-    config: &NodesConfig<'_>,
-    fronts: &[SocketAddr],
-    peers: &[SocketAddr],
-    listeners: &[(SocketAddr, SocketAddr)],
-) -> String {
-    let list: Vec<_> = fronts.iter().map(|front| format!("'{front}'")).collect();
-    let mut text = format!(
-        "[listen]\nunix = '{{node}}.sock'\n\n[memory]\nmax = '{MEMORY_MIB}MiB'\n\n\
-         [cluster]\nname = 'overshoot'\npeers = [{}]\nsync_interval = '{}ms'\n\
-         tls = {{ ca = 'ca.pem', cert = '{{node}}.pem', key = '{{node}}.key' }}\n",
-        list.join(", "),
-        config.interval.as_millis()
-    );
-    for (node, ((udp, http), (peer, front))) in
-        listeners.iter().zip(peers.iter().zip(fronts)).enumerate()
-    {
-        let name = name(node);
-        text += &format!(
-            "\n[node.{name}.listen]\nudp = '{udp}'\nhttp = '{http}'\n\
-             [node.{name}.cluster]\nlisten = '{peer}'\nadvertise = '{front}'\n"
-        );
-    }
-    text + &format!(
-        "\n[[limit]]\nname = 'overshoot'\n{}",
-        quota_text(config.algorithm, config.limit)
-    )
-}
-
 /// The algorithm and parameters of the limit, as TOML.
 fn quota_text(
     algorithm: SimAlgorithm,
@@ -389,13 +232,9 @@ fn quota_text(
     }
 }
 
-/// The configuration of an independent node, with 1/N of the rate and of the burst. The first nodes
+/// The limit of an independent node, with 1/N of the rate and of the burst. The first nodes
 /// get the remainder of the burst.
-fn standalone_text(
-    config: &NodesConfig<'_>,
-    node: usize,
-    (udp, http): (SocketAddr, SocketAddr),
-) -> String {
+fn standalone_text(config: &NodesConfig<'_>, node: usize) -> String {
     let (place, members) = (node as u64, config.members as u64);
     let LimitParameters { per_s, burst } = config.limit;
     let part = burst / members + u64::from(place < burst % members);
@@ -403,34 +242,7 @@ fn standalone_text(
         0 => "deny = true".to_owned(),
         _ => format!("rate = '{per_s}/{members}s'\nburst = {part}"),
     };
-    format!(
-        "[listen]\nunix = '{name}.sock'\nudp = '{udp}'\nhttp = '{http}'\n\n\
-         [memory]\nmax = '{MEMORY_MIB}MiB'\n\n[[limit]]\nname = 'overshoot'\n{quota}\n",
-        name = name(node)
-    )
-}
-
-#[derive(Deserialize)]
-struct StatusBody {
-    version: String,
-    cluster: Option<ClusterCounters>,
-}
-
-fn status(http: SocketAddr) -> Result<StatusBody, BenchError> {
-    let fail = |cause: String| BenchError::because("cannot read a node's status", cause);
-    let (code, body) = http_get(http, "/v1/status").map_err(|error| fail(error.to_string()))?;
-    if code != 200 {
-        return Err(fail(format!("HTTP status {code}")));
-    }
-    serde_json::from_str(&body).map_err(|error| fail(error.to_string()))
-}
-
-fn version_of(http: SocketAddr) -> Result<String, BenchError> {
-    status(http).map(|status| status.version)
-}
-
-fn cluster_status(http: SocketAddr) -> Result<ClusterCounters, BenchError> {
-    status(http)?.cluster.ok_or_else(|| BenchError::new("a node has no cluster"))
+    format!("{LIMIT}{quota}\n")
 }
 
 #[cfg(test)]
@@ -452,30 +264,13 @@ mod tests {
     #[test]
     fn parts_of_a_split_limit_sum_to_it() {
         let faults = InjectedFaults::default();
-        let listener = (loopback(&[1])[0], loopback(&[2])[0]);
-        let text = |members, node| {
-            standalone_text(&NodesConfig { members, ..config(&faults) }, node, listener)
-        };
+        let text =
+            |members, node| standalone_text(&NodesConfig { members, ..config(&faults) }, node);
         for (node, burst) in [(0, 2), (1, 2), (2, 1)] {
             assert!(text(3, node).ends_with(&format!("rate = '1000/3s'\nburst = {burst}\n")));
         }
         assert!(text(10, 4).ends_with("burst = 1\n"));
         assert!(text(10, 5).ends_with("name = 'overshoot'\ndeny = true\n"));
-    }
-
-    #[test]
-    fn peers_dial_the_relay_instead_of_the_node() {
-        let faults = InjectedFaults::default();
-        let (fronts, peers) = (loopback(&[1, 2, 3]), loopback(&[11, 12, 13]));
-        let listeners: Vec<_> =
-            loopback(&[21, 22, 23]).into_iter().zip(loopback(&[31, 32, 33])).collect();
-        let text = cluster_text(&config(&faults), &fronts, &peers, &listeners);
-        assert!(text.contains("peers = ['127.0.0.1:1', '127.0.0.1:2', '127.0.0.1:3']\n"));
-        assert!(text.contains(
-            "[node.b.listen]\nudp = '127.0.0.1:22'\nhttp = '127.0.0.1:32'\n\
-             [node.b.cluster]\nlisten = '127.0.0.1:12'\nadvertise = '127.0.0.1:2'\n"
-        ));
-        assert!(text.ends_with("rate = '1000/s'\nburst = 5\n"));
     }
 
     #[test]

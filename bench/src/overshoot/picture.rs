@@ -85,7 +85,7 @@ impl Picture<'_> {
             self.spec.seconds
         );
         Text { fill: PALE_INK, ..Text::at(20.0, 55.0) }.push(svg, &subtitle);
-        let names: Vec<_> = (0..members).map(super::faults::name).collect();
+        let names: Vec<_> = (0..members).map(crate::server::node_name).collect();
         let styles = names.iter().enumerate().map(|(node, name)| (name.as_str(), color(node)));
         draw_legend(svg, 20.0, 70.0, styles);
     }
@@ -210,13 +210,14 @@ fn line(panel: &Panel, points: &[u64]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use sim::SimAlgorithm;
+
     use super::super::measure::RunFigures;
     use super::super::report::RunData;
     use super::super::schedule::draw;
     use super::super::workload::Workload;
     use super::*;
     use crate::playback::{CheckOutcomes, FrameRecord};
-    use sim::SimAlgorithm;
 
     fn spec() -> WorkloadSpec {
         let limit = LimitParameters { per_s: 50, burst: 10 };

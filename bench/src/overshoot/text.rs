@@ -262,7 +262,7 @@ fn nodes(side: &ContenderRuns) -> ReportTable {
         let (allowed, denied) = (sum(|node| node.allowed), sum(|node| node.denied));
         let percent = allowed as f64 * 100.0 / (allowed + denied).max(1) as f64;
         table.row(vec![
-            super::faults::name(node),
+            crate::server::node_name(node),
             sum(|node| node.asked).to_string(),
             allowed.to_string(),
             denied.to_string(),

@@ -1,25 +1,27 @@
 //! Starts, watches and stops the servers under load. rlnode and Redis share one interface.
 
 mod fleet;
+mod local_node;
 mod node;
 mod pair;
 mod redis;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
 
-pub(crate) use fleet::{LocalCluster, LocalClusterConfig, LocalNode, start_relay};
-pub(crate) use node::{ClusterExcerpt, GivenNode, NodeConfig, StatusExcerpt, program};
-pub(crate) use pair::NodePair;
-
 use crate::driver::LoadTarget;
 use crate::error::BenchError;
 use crate::process::{Folder, Process};
 use crate::procfs;
+pub(crate) use fleet::{LocalCluster, LocalClusterConfig, delaying_relay, node_name};
+pub(crate) use local_node::{LocalNode, NodeSpec, OptionalListener};
+pub(crate) use node::{ClusterExcerpt, GivenNode, NodeConfig, StatusExcerpt, program};
+pub(crate) use pair::NodePair;
 
 /// A node's default memory cap.
 pub(crate) const DEFAULT_MEMORY_MIB: u64 = 1024;
@@ -108,7 +110,7 @@ pub(crate) struct Server {
 #[derive(Debug)]
 enum Running {
     /// A process that the bench started, and its working directory.
-    Started { process: Process, _folder: Folder },
+    Started { process: Process, _folder: Arc<Folder> },
     /// An external process, with its id if the user gave one.
     Given(Option<Pid>),
 }
@@ -208,7 +210,7 @@ impl Server {
     /// Fails if it does not exit cleanly in time.
     pub(crate) fn stop(self) -> Result<(), BenchError> {
         match self.process {
-            Running::Started { process, .. } => process.stop(),
+            Running::Started { mut process, .. } => process.stop(),
             Running::Given(_) => Ok(()),
         }
     }

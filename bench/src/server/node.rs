@@ -1,22 +1,22 @@
-//! An rlnode under load: either started with a generated configuration, or already running.
+//! An rlnode under load: its listeners and its status, whether the bench has started it or not.
 
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::str::FromStr;
 use std::time::Duration;
 
 use rustix::process::Pid;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-use super::{LoadLimit, LoadListener, Running, Server, ServerListeners};
+use super::{LoadLimit, LoadListener, LocalNode, Running, Server, ServerListeners};
 use crate::driver::codec::Codec;
 use crate::driver::{LoadTarget, ServerAddress};
 use crate::error::BenchError;
 use crate::http::http_get;
 use crate::keys::Keys;
 use crate::pin::CpuList;
-use crate::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
+use crate::process::{Process, free_tcp_port, free_udp_port, ports};
 
 /// The daemon's file name.
 pub(super) const PROGRAM: &str = "rlnode";
@@ -60,6 +60,8 @@ pub(crate) struct StatusExcerpt {
 /// The fields of `cluster` in `/v1/status` that the bench reads.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct ClusterExcerpt {
+    /// Members, including the node itself.
+    pub(crate) members: usize,
     /// Reachable members, including the node itself.
     pub(crate) reached: usize,
     /// Partitions that the node detected.
@@ -85,6 +87,15 @@ impl MetricsText {
         sample(&self.0, series)
             .ok_or_else(|| BenchError::new(format!("the node's metrics have no `{series}`")))
     }
+
+    /// The sum of the series of the metric `name` that have `label`, such as `door="udp"`.
+    pub(crate) fn sum(&self, name: &str, label: &str) -> u64 {
+        let series = self.0.lines().filter(|line| {
+            line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'))
+                && line.contains(label)
+        });
+        series.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+    }
 }
 
 /// The listeners of a node that the bench started.
@@ -92,21 +103,23 @@ impl MetricsText {
 pub(super) struct NodeListeners {
     pub(super) udp: SocketAddr,
     pub(super) http: SocketAddr,
-    /// Only the nodes of a cluster enable this listener.
+    /// This listener and the next are off, unless the node's [`super::NodeSpec`] names them.
     pub(super) envoy: SocketAddr,
+    pub(super) redis: SocketAddr,
     pub(super) unix: PathBuf,
 }
 
 impl NodeListeners {
     /// Picks free ports, and unix sockets named `name` in `folder`.
     pub(super) fn free(folder: &Path, name: &str) -> Result<Self, BenchError> {
-        let [http, envoy] = *ports(2, free_tcp_port)? else {
+        let [http, envoy, redis] = *ports(3, free_tcp_port)? else {
             unreachable!("`ports` returns the requested number of ports");
         };
         Ok(Self {
             udp: SocketAddr::from(([127, 0, 0, 1], free_udp_port()?)),
             http: SocketAddr::from(([127, 0, 0, 1], http)),
             envoy: SocketAddr::from(([127, 0, 0, 1], envoy)),
+            redis: SocketAddr::from(([127, 0, 0, 1], redis)),
             unix: folder.join(format!("{name}.sock")),
         })
     }
@@ -129,7 +142,7 @@ impl NodeListeners {
         LoadTarget { address, codec }
     }
 
-    pub(super) fn status(&self) -> Result<StatusExcerpt, BenchError> {
+    pub(super) fn status<T: DeserializeOwned>(&self) -> Result<T, BenchError> {
         let fail = |cause: String| BenchError::because("cannot read the node's status", cause);
         let (code, body) = http_get(self.http, "/v1/status").map_err(|e| fail(e.to_string()))?;
         if code != 200 {
@@ -169,10 +182,10 @@ impl Server {
     /// # Errors
     /// Fails if it does not start.
     pub(crate) fn start_node(config: &NodeConfig<'_>) -> Result<Self, BenchError> {
-        let folder = Folder::new()?;
-        let (process, listeners) = spawn(config, &folder)?;
-        process.wait_until(|| listeners.is_ready())?;
-        let version = listeners.status()?.version;
+        let node = LocalNode::spawn_alone(config)?;
+        node.wait_until_ready()?;
+        let version = node.status()?.version;
+        let LocalNode { process, listeners, folder, .. } = node;
         Ok(Self {
             name: PROGRAM,
             version,
@@ -190,32 +203,6 @@ impl Server {
             targets: ServerListeners::Given(node),
         }
     }
-}
-
-/// Starts a standalone node in `folder`, and does not wait for it.
-pub(super) fn spawn(
-    config: &NodeConfig<'_>,
-    folder: &Folder,
-) -> Result<(Process, NodeListeners), BenchError> {
-    let listeners = NodeListeners::free(folder.path(), PROGRAM)?;
-    let file = folder.write("bench.toml", &file_text(config, &listeners))?;
-    let mut command = Command::new(program(config.program)?);
-    command.arg("--config").arg(file);
-    Ok((Process::start(PROGRAM, &mut command, folder, config.cpus)?, listeners))
-}
-
-/// The configuration file of a node under load.
-fn file_text(config: &NodeConfig<'_>, listeners: &NodeListeners) -> String {
-    // Single quotes make TOML literal strings. The generated paths contain no quote.
-    format!(
-        "[listen]\nudp = '{}'\nhttp = '{}'\nunix = '{}'\n\n[memory]\nmax = '{}MiB'\n\n{}{}",
-        listeners.udp,
-        listeners.http,
-        listeners.unix.display(),
-        config.memory_mib,
-        config.limit.to_toml(),
-        config.overrides,
-    )
 }
 
 /// Returns the path of rlnode: `named`, or else the one next to this program.
@@ -327,29 +314,6 @@ mod tests {
         assert!(!padded("udp://127.0.0.1:7400"));
         assert!(padded("udp://192.0.2.1:7400"));
         assert!(!padded("unix:///run/rlnode.sock"));
-    }
-
-    #[test]
-    fn the_file_names_every_listener_and_the_limit() {
-        let listeners = NodeListeners {
-            udp: SocketAddr::from(([127, 0, 0, 1], 1)),
-            http: SocketAddr::from(([127, 0, 0, 1], 2)),
-            envoy: SocketAddr::from(([127, 0, 0, 1], 3)),
-            unix: "/tmp/x/rlnode.sock".into(),
-        };
-        let config = NodeConfig {
-            program: None,
-            cpus: None,
-            limit: LoadLimit { period_ms: 10_000, burst: 5 },
-            memory_mib: 256,
-            overrides: "",
-        };
-        assert_eq!(
-            file_text(&config, &listeners),
-            "[listen]\nudp = '127.0.0.1:1'\nhttp = '127.0.0.1:2'\nunix = '/tmp/x/rlnode.sock'\n\n\
-             [memory]\nmax = '256MiB'\n\n\
-             [[limit]]\nname = 'per-key'\nrate = '1/10000ms'\nburst = 5\n"
-        );
     }
 
     #[test]

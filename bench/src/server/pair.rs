@@ -1,15 +1,13 @@
 //! Runs a standalone node next to a cluster, to compare it with one of the members.
 
 use std::path::Path;
-use std::time::Duration;
 
 use super::{
     ClusterExcerpt, DEFAULT_MEMORY_MIB, LoadLimit, LocalCluster, LocalClusterConfig, LocalNode,
-    NodeConfig,
+    NodeConfig, OptionalListener,
 };
 use crate::error::BenchError;
 use crate::pin::Pins;
-use crate::process::Folder;
 
 const MEMBERS: usize = 3;
 
@@ -22,7 +20,6 @@ pub(crate) struct NodePair<'c> {
     cluster: LocalCluster,
     /// The partitions that each member saw while the cluster formed.
     initial_splits: Vec<u64>,
-    _folder: Folder,
 }
 
 impl<'c> NodePair<'c> {
@@ -46,21 +43,21 @@ impl<'c> NodePair<'c> {
         let (limit, memory_mib) = (LoadLimit::DEFAULT, DEFAULT_MEMORY_MIB);
         let cpus = pins.map(|pins| &pins.server);
         let config = NodeConfig { program, cpus, limit, memory_mib, overrides: limits };
-        let folder = Folder::new()?;
-        let alone = LocalNode::spawn_alone(&config, &folder)?;
+        let alone = LocalNode::spawn_alone(&config)?;
         alone.wait_until_ready()?;
         let cluster = LocalCluster::start(&LocalClusterConfig {
             program,
             pins,
             nodes: MEMBERS,
-            round_trip: Duration::ZERO,
+            relay: None,
+            optional: &[OptionalListener::Envoy],
             memory_mib,
             cluster: "",
             limits: &(limit.to_toml() + limits),
         })?;
         let splits = cluster.nodes().iter().map(|member| Ok(member.cluster()?.splits));
         let initial_splits = splits.collect::<Result<_, BenchError>>()?;
-        Ok(Self { config, alone, cluster, initial_splits, _folder: folder })
+        Ok(Self { config, alone, cluster, initial_splits })
     }
 
     /// Both nodes.
@@ -98,9 +95,11 @@ impl<'c> NodePair<'c> {
     /// Fails if a node does not answer.
     pub(crate) fn time_starts(&mut self) -> Result<[u64; 2], BenchError> {
         self.cluster.wait_until_formed()?;
-        let folder = Folder::new()?;
-        let alone_ns = LocalNode::spawn_alone(&self.config, &folder)?.time_first_answer()?;
-        Ok([alone_ns, self.cluster.restart_last()?.time_first_answer()?])
+        let alone_ns = LocalNode::spawn_alone(&self.config)?.time_first_answer()?;
+        let peer = self.cluster.node_mut(MEMBERS - 1);
+        peer.stop()?;
+        peer.start_again()?;
+        Ok([alone_ns, peer.time_first_answer()?])
     }
 }
 
@@ -121,8 +120,14 @@ mod tests {
 
     #[test]
     fn a_run_does_not_count_after_a_lost_peer_or_without_room() {
-        let sound =
-            ClusterExcerpt { reached: 3, splits: 1, held_total: 0, motions: 9, rows_full: 0 };
+        let sound = ClusterExcerpt {
+            members: 3,
+            reached: 3,
+            splits: 1,
+            held_total: 0,
+            motions: 9,
+            rows_full: 0,
+        };
         verify_member(sound, 1).unwrap();
         for (member, fault) in [
             (ClusterExcerpt { reached: 2, ..sound }, "lost a peer"),

@@ -92,7 +92,7 @@ impl Server {
         Ok(Self {
             name: "redis",
             version,
-            process: Running::Started { process, _folder: folder },
+            process: Running::Started { process, _folder: folder.into() },
             targets: ServerListeners::Redis(RedisSockets { tcp, unix, bucket }),
         })
     }

@@ -10,11 +10,12 @@ use member::transport::{
     CONNECTIONS_MAX, Channel, EVENTS_MAX, Endpoint, EndpointConfig, Event, Link,
 };
 use tempfile::TempDir;
+use testkit::{Node, run_in};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use crate::cluster::{SECRET, file_of, free_address};
-use crate::node::{Node, folder_with, run, write_file, write_private};
+use crate::node::{folder_with, spawn, write_file, write_private};
 use crate::promise::text;
 
 /// Types of frames.
@@ -71,7 +72,7 @@ impl OldNode {
         let folder = folder_with("");
         write_private(&folder.path().join("secret.pem"), SECRET);
         for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a", "--node", "b"]] {
-            assert_eq!(run(folder.path(), arguments).code, Some(0), "{arguments:?}");
+            assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
         }
         let file = |name: &str| folder.path().join(name);
         let (ca, cert, key) = (file("ca.pem"), file("b.pem"), file("b.key"));
@@ -96,9 +97,7 @@ impl OldNode {
     pub(super) fn start_new_node(&self) -> Node {
         let file = file_of(&[free_address(), self.endpoint.local().to_string()]);
         write_file(self.folder.path(), &file);
-        let mut node = Node::spawn(&self.folder, "a");
-        node.await_ready();
-        node
+        spawn(&self.folder, "a").await_ready()
     }
 
     /// Says what is written down in `file`.

@@ -16,11 +16,11 @@ use std::net::SocketAddr;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-
-use crate::support::distant::{DistantCluster, large_check};
-use crate::support::fleet::{await_left, left, on_loopback};
-use crate::support::time::PATIENCE;
-use crate::support::{Config, Listener, Node, wait_until};
+use testkit::address::on_loopback;
+use testkit::distant::{DistantCluster, large_check};
+use testkit::fleet::{await_left, left};
+use testkit::time::PATIENCE;
+use testkit::{Config, Listener, Node, wait_until};
 
 /// One open client.
 pub(crate) trait Adapter {
@@ -61,7 +61,7 @@ impl Contract<'_> {
     /// Runs every scenario on every transport.
     pub(crate) fn verify(&self) {
         for &transport in self.transports {
-            crate::support::process::report(&format!("transport: {transport:?}"));
+            testkit::process::report(&format!("transport: {transport:?}"));
             let node = start(LIMITS);
             let client = &mut *self.client(&[address(&node, transport)], LONG_MS, json!("deny"));
             operations_change_the_level(client);

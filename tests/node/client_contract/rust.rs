@@ -5,10 +5,10 @@ use std::time::Duration;
 use client::limiter::Op;
 use client::{Addresses, Answer, Client, Error, OnSilence, Options, Rate, Reason, Request, Source};
 use serde_json::{Value, json};
+use testkit::Listener;
 use tokio::runtime::Runtime;
 
 use super::{Adapter, Contract};
-use crate::support::Listener;
 
 const TRANSPORTS: [Listener; 3] = [Listener::Udp, Listener::Stream, Listener::Seqpacket];
 

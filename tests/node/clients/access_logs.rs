@@ -8,10 +8,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
+use testkit::{run_in, wait_until};
 
 use super::proxy::{Proxy, installed};
 use super::{envoy, free_port, traefik};
-use crate::support::{run_in, wait_until};
 
 const LIMITS: &str = "[[limit]]\nname = \"cart\"\nendpoint = \"DELETE /cart\"\nkey = \"{ip}\"\n\
                       rate = \"1/h\"\n";

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
+use testkit::{Config, Node};
+
 use super::proxy::{
     LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
     distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, free_port};
-use crate::support::{Config, Node};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::downloaded;
-use crate::operations::{TOKEN, node_with_token};
+use crate::commands::operations::{TOKEN, node_with_token};
 
 /// A schemathesis command that uses the settings in `http/` and writes its artefacts to `folder`.
 fn schemathesis(program: &Path, url: &str, folder: &Path) -> Command {

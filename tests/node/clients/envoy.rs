@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
+use testkit::distant::DistantCluster;
+use testkit::http::request_bytes;
+use testkit::log::Log;
+use testkit::process::Background;
+use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
 use super::{Application, downloaded, flood, free_port};
-use crate::support::distant::DistantCluster;
-use crate::support::http::request_bytes;
-use crate::support::log::Log;
-use crate::support::process::Background;
-use crate::support::{Config, Fixture, HttpConnection, Node, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/connect/envoy.md");
 

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
+use testkit::time::PATIENCE;
+use testkit::{Config, Node};
+
 use super::proxy::{
     LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
     distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, free_port};
-use crate::support::time::PATIENCE;
-use crate::support::{Config, Node};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/haproxy.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20

@@ -9,19 +9,19 @@ use std::time::Duration;
 use limiter::Op;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use testkit::fleet::await_left;
+use testkit::http::request_bytes;
+use testkit::network::command_on;
+use testkit::process::{self, Background};
+use testkit::time::PATIENCE;
+use testkit::{
+    Config, Fixture, Fleet, HttpConnection, Listener, Network, Node, Response, check, pause,
+    wait_until,
+};
 
 use super::downloaded;
 use crate::client_contract::{Adapter, Contract, assert_has, one};
 use crate::examples::{WebExample, node};
-use crate::support::fleet::await_left;
-use crate::support::http::request_bytes;
-use crate::support::network::command_on;
-use crate::support::process::{self, Background};
-use crate::support::time::PATIENCE;
-use crate::support::{
-    Config, Fixture, Fleet, HttpConnection, Listener, Network, Node, Response, check, pause,
-    wait_until,
-};
 
 /// A program that takes its settings as an argument, and answers each line of JSON with one.
 struct AdapterProgram {

@@ -24,13 +24,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use limiter::Op;
+use testkit::http::request_bytes;
+use testkit::time::PATIENCE;
+use testkit::{Config, HttpConnection, Listener, Node, Response, check, pause, wait_until};
 
 use super::downloaded;
 use super::languages::{is_node_client_built, source, with_package};
 use crate::examples::{WebExample, example};
-use crate::support::http::request_bytes;
-use crate::support::time::PATIENCE;
-use crate::support::{Config, HttpConnection, Listener, Node, Response, check, pause, wait_until};
 
 /// Each limited route: its pattern, the usual request, and other spellings of that. A framework may
 /// serve, redirect or refuse a spelling, but it must not serve one beyond the limit.

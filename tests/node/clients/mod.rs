@@ -22,11 +22,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use crate::support::{HttpConnection, Response, free_port, process};
+use testkit::{HttpConnection, Response, free_port, process};
 
 /// The directory under `target` where `scripts/clients` installs its downloads.
 fn folder() -> PathBuf {
-    let built = PathBuf::from(process::RLNODE);
+    let built = PathBuf::from(process::rlnode_path());
     built.ancestors().nth(2).expect("the target folder").join("clients")
 }
 

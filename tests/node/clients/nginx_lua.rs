@@ -7,6 +7,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use limiter::Request;
+use testkit::process::skip;
+use testkit::{Config, Fixture};
 use wire::RequestWriter;
 
 use super::proxy::{
@@ -14,9 +16,7 @@ use super::proxy::{
     distant_cluster, installed, replaced,
 };
 use super::{Application, free_port};
-use crate::paths::LOGIN;
-use crate::support::process::skip;
-use crate::support::{Config, Fixture};
+use crate::limits::paths::LOGIN;
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/nginx-lua.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
@@ -183,7 +183,7 @@ fn invalid_options_are_refused_at_startup() {
         std::fs::write(folder.path().join("nginx.conf"), conf).expect("a writable folder");
         let mut command = Command::new(&program);
         command.arg("-p").arg(folder.path()).args(["-e", "stderr", "-c", "nginx.conf"]);
-        let ended = crate::support::process::finish(command);
+        let ended = testkit::process::finish(command);
         assert_ne!(ended.code, Some(0));
         assert!(ended.stderr.contains(output), "{output}: {}", ended.stderr);
     }

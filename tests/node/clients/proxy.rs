@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use testkit::distant::DistantCluster;
+use testkit::fleet::HUNDRED_PER_HOUR;
+use testkit::log::Log;
+use testkit::process::{Background, skip};
+use testkit::time::{PATIENCE, pause};
+use testkit::{Config, Fixture, HttpConnection, Node, Response, Stopwatch, wait_until};
 
 use super::{Application, flood, free_port};
-use crate::support::distant::DistantCluster;
-use crate::support::fleet::HUNDRED_PER_HOUR;
-use crate::support::log::Log;
-use crate::support::process::{Background, skip};
-use crate::support::time::{PATIENCE, pause};
-use crate::support::{Config, Fixture, HttpConnection, Node, Response, Stopwatch, wait_until};
 
 /// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");

@@ -4,9 +4,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use testkit::resp::redis_address;
+use testkit::{Config, Node, process};
+
 use super::{downloaded, folder};
-use crate::support::resp::redis_address;
-use crate::support::{Config, Node, process};
 
 const LIMITS: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n";
 

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use testkit::{Config, HttpConnection, Node, wait_until};
+
 use super::proxy::{
     LARGE_COST, Proxy, assert_deferred_request_passes, assert_outage, assert_search_override,
     block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, folder, free_port};
-use crate::support::{Config, HttpConnection, Node, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20

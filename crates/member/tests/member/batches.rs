@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use limiter::{Answer, Reason, Request, RequestError};
 use member::CheckError;
-
-use crate::fleet::{Fleet, left, now_ns, until};
+use testkit::members::{MemberFleet, left, now_ns, until};
 
 #[tokio::test]
 async fn a_batch_is_decided_in_order_and_replicated() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let requests = ["k", "", "k"].map(|key| Request::check(b"", key.as_bytes()));
     let mut remaining = Vec::new();
@@ -22,7 +21,7 @@ async fn a_batch_is_decided_in_order_and_replicated() {
 
 #[tokio::test]
 async fn a_starting_member_refuses_each_request_of_a_batch() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let (member, mut results) = (fleet.start("a"), Vec::new());
     member.decide_batch(&vec![Request::check(b"", b"k"); 2], |it| results.push(it));
     assert_eq!(results, vec![Err(CheckError::Starting); 2]);
@@ -30,7 +29,7 @@ async fn a_starting_member_refuses_each_request_of_a_batch() {
 
 #[tokio::test]
 async fn a_batch_defers_only_the_checks_that_may_wait() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let requests = [b"k", b"l"].map(|key| Request::check(b"", key).with_cost(80));
     let (mut answers, may_defer) = (Vec::new(), |index| index == 1);

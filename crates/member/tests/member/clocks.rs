@@ -1,10 +1,10 @@
 //! A member whose wall clock is wrong.
 
-use crate::fleet::{CLOCK, CLOCK_AHEAD, Fleet, reaches_all, start_with, until};
+use testkit::members::{CLOCK, CLOCK_AHEAD, MemberFleet, reaches_all, start_with, until};
 
 #[tokio::test]
 async fn a_wall_clock_that_is_ahead_is_shown_and_warned_of_on_both_sides() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let a = start_with(fleet.settings("a"), CLOCK).unwrap();
     let b = start_with(fleet.settings("b"), CLOCK_AHEAD).unwrap();
     for member in [&a, &b] {

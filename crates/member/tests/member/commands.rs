@@ -1,12 +1,11 @@
 //! Operator commands on members whose embedding program never sweeps.
 
 use limiter::{Operation, Quota, Rate, Request};
-
-use crate::fleet::{Fleet, left, now_ns, until};
+use testkit::members::{MemberFleet, left, now_ns, until};
 
 #[tokio::test]
 async fn a_key_override_expires_on_every_member_without_a_sweep() {
-    let members = Fleet::new(&["a", "b"]).start_all().await;
+    let members = MemberFleet::new(&["a", "b"]).start_all().await;
     let rate = Rate { count: 6, period_ns: 3_600_000_000_000 };
     let operation = Operation::Override {
         request: Request::check(b"", b"k"),

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use limiter::{Reason, Request};
-
-use crate::fleet::{Fleet, acquire, left, now_ns, until};
+use testkit::members::{MemberFleet, acquire, left, now_ns, until};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[tokio::test]
 async fn a_first_burst_is_let_through_as_soon_as_the_peers_know() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let denied = (0..100)
         .map(|_| members[0].allow(b"at-once", b"").unwrap())
@@ -27,7 +26,7 @@ async fn a_first_burst_is_let_through_as_soon_as_the_peers_know() {
 
 #[tokio::test]
 async fn concurrent_deferred_checks_are_all_decided() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let tasks: Vec<_> = (0..150)
         .map(|_| {
@@ -47,7 +46,7 @@ async fn concurrent_deferred_checks_are_all_decided() {
 
 #[tokio::test]
 async fn a_cost_above_the_share_is_reserved_and_passes() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let request = Request::check(b"", b"k").with_cost(80);
     let decision = members[1].acquire(&request, TIMEOUT).await.unwrap();
@@ -59,7 +58,7 @@ async fn a_cost_above_the_share_is_reserved_and_passes() {
 
 #[tokio::test]
 async fn a_cancelled_check_spends_nothing() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
     for key in &keys {
@@ -81,7 +80,7 @@ async fn a_cancelled_check_spends_nothing() {
 
 #[tokio::test]
 async fn a_deferred_check_returns_by_its_deadline() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let request = Request::check(b"", b"k").with_cost(80);
     let begun_ns = now_ns();

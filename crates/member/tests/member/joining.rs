@@ -2,12 +2,11 @@
 
 use cluster::Readiness;
 use member::{CheckError, Member, Settings};
-
-use crate::fleet::{Fleet, left, reaches_all, spend, spend_all, start, until};
+use testkit::members::{MemberFleet, left, reaches_all, spend, spend_all, start, until};
 
 #[tokio::test]
 async fn a_restarted_member_loads_a_snapshot() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let mut members = fleet.start_all().await;
     spend(&members[..1], "k", 40).await;
     until("the usage arrives", || left(&members[1], "k") == 60).await;
@@ -24,7 +23,7 @@ async fn a_restarted_member_loads_a_snapshot() {
 
 #[tokio::test]
 async fn a_rolling_restart_hands_out_nothing_twice() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let mut members = fleet.start_all().await;
     spend(&members, "k", 94).await;
     for (index, name) in ["a", "b", "c"].into_iter().enumerate() {
@@ -39,7 +38,7 @@ async fn a_rolling_restart_hands_out_nothing_twice() {
 
 #[tokio::test]
 async fn a_lone_member_serves_its_partition_quota() {
-    let fleet = Fleet::new(&["a", "b", "c", "d"]);
+    let fleet = MemberFleet::new(&["a", "b", "c", "d"]);
     let alone = fleet.start("a");
     assert_eq!(alone.readiness(), Readiness::Starting);
     assert_eq!(alone.ready().await, Readiness::Ready);
@@ -48,7 +47,7 @@ async fn a_lone_member_serves_its_partition_quota() {
 
 #[tokio::test]
 async fn set_peers_adds_and_removes_addresses() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     // Neither looks for the other.
     let start_as_one_of = |name: &str, members| {
         let own = vec![fleet.address(name).to_string()];

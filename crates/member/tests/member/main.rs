@@ -5,7 +5,6 @@ mod batches;
 mod clocks;
 mod commands;
 mod deferred;
-mod fleet;
 mod joining;
 mod membership;
 mod refusals;

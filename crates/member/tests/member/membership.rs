@@ -1,12 +1,11 @@
 //! Tests discovery, membership changes and a limit that all members share.
 
 use limiter::Freshness;
-
-use crate::fleet::{Fleet, is_linked, left, reaches_all, spend, spend_all, until};
+use testkit::members::{MemberFleet, is_linked, left, reaches_all, spend, spend_all, until};
 
 #[tokio::test]
 async fn three_members_share_one_limit() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     spend(&members[..1], "k", 40).await;
     for member in &members {
@@ -17,7 +16,7 @@ async fn three_members_share_one_limit() {
 
 #[tokio::test]
 async fn a_member_says_where_its_peers_are_and_which_address_is_its_own() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let status = || members[0].status();
     let state = |name: &str| {
@@ -34,7 +33,7 @@ async fn a_member_says_where_its_peers_are_and_which_address_is_its_own() {
 
 #[tokio::test]
 async fn a_member_that_no_list_names_is_found_by_gossip() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     // b and c list only a, so they must find each other through its gossip.
     let mut settings = [fleet.settings("a"), fleet.settings("b"), fleet.settings("c")];
     settings[0].peers = vec![fleet.address("a").to_string()];
@@ -44,7 +43,7 @@ async fn a_member_that_no_list_names_is_found_by_gossip() {
         .into_iter()
         .map(|mut settings| {
             settings.expect = Some(3);
-            crate::fleet::start(settings).unwrap()
+            testkit::members::start(settings).unwrap()
         })
         .collect();
     for member in &members {
@@ -54,11 +53,11 @@ async fn a_member_that_no_list_names_is_found_by_gossip() {
 
 #[tokio::test]
 async fn a_member_gossips_its_advertised_address() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let advertised = std::net::SocketAddr::from(([127, 0, 0, 1], 9));
     let mut settings = [fleet.settings("a"), fleet.settings("b")];
     settings[1].advertise = Some(advertised);
-    let members = settings.map(|settings| crate::fleet::start(settings).unwrap());
+    let members = settings.map(|settings| testkit::members::start(settings).unwrap());
     until("a knows where b can be dialled", || {
         let status = members[0].status();
         let is_advertised = |it: &member::AddressStatus| it.address == advertised && !it.configured;
@@ -69,7 +68,7 @@ async fn a_member_gossips_its_advertised_address() {
 
 #[tokio::test]
 async fn a_member_that_leaves_gives_its_quota_to_the_others() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     spend(&members[2..], "k", 10).await;
     members[2].leave().await;
@@ -83,7 +82,7 @@ async fn a_member_that_leaves_gives_its_quota_to_the_others() {
 
 #[tokio::test]
 async fn a_member_that_is_gone_for_good_is_forgotten_by_hand() {
-    let fleet = Fleet::new(&["a", "b", "c"]);
+    let fleet = MemberFleet::new(&["a", "b", "c"]);
     let mut members = fleet.start_all().await;
     assert!(members[0].forget("c").await.is_err(), "it is connected");
     drop(members.pop());

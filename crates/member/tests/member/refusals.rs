@@ -8,10 +8,11 @@ use member::tls::{Credentials, Secret};
 use member::transport::{CONNECTIONS_MAX, Channel, EVENTS_MAX, Endpoint, EndpointConfig, Event};
 use member::{AddressState, Member, StartError};
 use rcgen::SanType;
+use testkit::members::{
+    Authority, MemberFleet, files, left, now_ns, reaches_all, spend, start, until,
+};
 use tokio::sync::mpsc;
 use wire::peer::RefusalReason;
-
-use crate::fleet::{Authority, Fleet, files, left, now_ns, reaches_all, spend, start, until};
 
 /// Returns the reason that `member` reports for its refused dial of `address`.
 fn refused(member: &Member, address: SocketAddr) -> Option<String> {
@@ -40,9 +41,9 @@ async fn assert_healthy(members: &[Member]) {
 
 #[tokio::test]
 async fn another_authority_is_refused() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
-    let other = Authority::new();
+    let other = Authority::default();
     let mut settings = fleet.stranger("x");
     settings.tls = other.issue("x", "x");
     let stranger = start(settings).unwrap();
@@ -54,9 +55,9 @@ async fn another_authority_is_refused() {
 
 #[tokio::test]
 async fn a_certificate_that_our_authority_did_not_sign_is_refused() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
-    let other = Authority::new();
+    let other = Authority::default();
     let mut settings = fleet.stranger("x");
     // The stranger trusts the cluster's authority, but not the other way round.
     settings.tls = other.issue("x", "x");
@@ -70,7 +71,7 @@ async fn a_certificate_that_our_authority_did_not_sign_is_refused() {
 
 #[tokio::test]
 async fn another_cluster_is_refused() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let mut settings = fleet.stranger("x");
     settings.cluster = "other".to_owned();
@@ -83,7 +84,7 @@ async fn another_cluster_is_refused() {
 
 #[tokio::test]
 async fn another_secret_is_refused() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let mut settings = fleet.stranger("x");
     let file = fleet.authority.folder.path().join("other.secret");
@@ -98,7 +99,7 @@ async fn another_secret_is_refused() {
 
 #[tokio::test]
 async fn a_duplicate_node_name_is_refused() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let mut settings = fleet.stranger("b");
     settings.tls = fleet.authority.issue("*", "fleet");
@@ -109,7 +110,7 @@ async fn a_duplicate_node_name_is_refused() {
 
 #[tokio::test]
 async fn a_member_of_the_fleet_names_itself() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let mut settings = fleet.stranger("c");
     settings.tls = fleet.authority.issue("*", "fleet");
@@ -121,7 +122,7 @@ async fn a_member_of_the_fleet_names_itself() {
 
 #[tokio::test]
 async fn a_certificate_of_another_node_is_refused_at_the_start() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let mut settings = fleet.settings("a");
     settings.tls = fleet.authority.issue("b", "b");
     let error = start(settings).unwrap_err();
@@ -131,7 +132,7 @@ async fn a_certificate_of_another_node_is_refused_at_the_start() {
 
 #[tokio::test]
 async fn the_first_dns_name_identifies_the_node() {
-    let fleet = Fleet::new(&["a"]);
+    let fleet = MemberFleet::new(&["a"]);
     let dns = |name: &str| SanType::DnsName(name.try_into().unwrap());
     let mut settings = fleet.settings("a");
     settings.tls = fleet.authority.issue_named(vec![dns("a"), dns("a.example")], "dns");
@@ -141,7 +142,7 @@ async fn the_first_dns_name_identifies_the_node() {
 
 #[tokio::test]
 async fn files_that_cannot_be_used_are_named() {
-    let fleet = Fleet::new(&["a"]);
+    let fleet = MemberFleet::new(&["a"]);
     let folder = fleet.authority.folder.path();
     let fault = |change: &dyn Fn(&mut member::Settings)| {
         let mut settings = fleet.settings("a");
@@ -173,7 +174,7 @@ async fn files_that_cannot_be_used_are_named() {
 
 #[tokio::test]
 async fn a_port_that_is_taken_is_named() {
-    let fleet = Fleet::new(&["a"]);
+    let fleet = MemberFleet::new(&["a"]);
     let _taken = UdpSocket::bind(fleet.address("a")).unwrap();
     let error = start(fleet.settings("a")).unwrap_err();
     assert!(error.to_string().contains(&fleet.address("a").to_string()), "{error}");
@@ -181,7 +182,7 @@ async fn a_port_that_is_taken_is_named() {
 
 #[tokio::test]
 async fn garbage_on_the_port_is_counted_and_harmless() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
     let mut random = 1_u32;
@@ -202,7 +203,7 @@ async fn garbage_on_the_port_is_counted_and_harmless() {
 
 #[tokio::test]
 async fn a_malformed_frame_closes_the_connection() {
-    let fleet = Fleet::new(&["a", "b"]);
+    let fleet = MemberFleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let credentials = Credentials::load(&fleet.authority.issue("x", "x")).unwrap();
     let (sender, mut events) = mpsc::channel(EVENTS_MAX);

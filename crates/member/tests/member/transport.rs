@@ -9,10 +9,9 @@ use member::transport::{
     CONNECTIONS_MAX, Channel, CloseCode, EVENTS_MAX, Endpoint, EndpointConfig, Event, Failure,
     Link, SendError,
 };
+use testkit::members::{Authority, now_ns};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-
-use crate::fleet::{Authority, now_ns};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -91,7 +90,7 @@ async fn pair(authority: &Authority) -> ((Side, Link), (Side, Link)) {
 
 #[tokio::test]
 async fn frames_arrive_whole_and_in_order_in_both_directions() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let ((mut a, from_a), (mut b, from_b)) = pair(&authority).await;
     assert_eq!(from_a.dialed(), Some(b.endpoint.local()));
     assert_eq!((from_b.dialed(), from_b.remote()), (None, a.endpoint.local()));
@@ -108,7 +107,7 @@ async fn frames_arrive_whole_and_in_order_in_both_directions() {
 
 #[tokio::test]
 async fn frames_sent_before_a_close_arrive() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let ((mut a, from_a), (mut b, _)) = pair(&authority).await;
     from_a.send(Channel::Ordered, frame(LONG_FRAME, 1)).unwrap();
     from_a.close(CloseCode { number: 300, word: "refused" });
@@ -120,7 +119,7 @@ async fn frames_sent_before_a_close_arrive() {
 
 #[tokio::test]
 async fn an_owner_that_is_slow_does_not_look_silent() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let ((_a, from_a), (mut b, from_b)) = pair(&authority).await;
     // This overfills b's event queue, so reading pauses until b drains it.
     let frames = 500;
@@ -157,7 +156,7 @@ async fn an_owner_that_is_slow_does_not_look_silent() {
 
 #[tokio::test]
 async fn a_full_send_queue_closes_the_link() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let ((mut a, from_a), _b) = pair(&authority).await;
     let mut sent = 0;
     let error = loop {
@@ -177,7 +176,7 @@ async fn a_full_send_queue_closes_the_link() {
 
 #[tokio::test]
 async fn too_many_small_frames_close_a_link_too() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let ((mut a, from_a), _b) = pair(&authority).await;
     // The loop never yields, so the writer cannot drain the queue.
     let errors = (0..10_000).filter(|_| from_a.send(Channel::Bulk, frame(12, 0)).is_err()).count();
@@ -187,7 +186,7 @@ async fn too_many_small_frames_close_a_link_too() {
 
 #[tokio::test]
 async fn datagrams_arrive_until_the_event_queue_is_full() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let ((_a, from_a), (mut b, _)) = pair(&authority).await;
     assert!(from_a.send_datagram(Bytes::from_static(b"news")));
     match b.next().await {
@@ -204,7 +203,7 @@ async fn datagrams_arrive_until_the_event_queue_is_full() {
 
 #[tokio::test]
 async fn an_unanswered_dial_times_out() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let mut a = Side::new(&authority, "a");
     let silent = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
     let address = silent.local_addr().unwrap();
@@ -219,7 +218,7 @@ async fn an_unanswered_dial_times_out() {
 
 #[tokio::test]
 async fn a_peer_is_refused_only_while_it_is_shunned() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let (mut a, b) = (Side::new(&authority, "a"), Side::new(&authority, "b"));
     let address = b.endpoint.local();
     assert!(b.endpoint.shun([a.endpoint.local()].into()));
@@ -238,7 +237,7 @@ async fn a_peer_is_refused_only_while_it_is_shunned() {
 
 #[tokio::test]
 async fn a_peer_that_comes_while_it_is_dialled_is_reached() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let mut a = Side::new(&authority, "a");
     let socket = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
     let address = socket.local_addr().unwrap();
@@ -259,7 +258,7 @@ async fn a_peer_that_comes_while_it_is_dialled_is_reached() {
 
 #[tokio::test]
 async fn a_full_command_queue_rejects_dials() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let a = Side::new(&authority, "a");
     let taken = (0..400).filter(|_| a.endpoint.dial(a.endpoint.local())).count();
     assert_eq!(taken, 256);
@@ -267,7 +266,7 @@ async fn a_full_command_queue_rejects_dials() {
 
 #[tokio::test]
 async fn connections_above_the_limit_are_refused() {
-    let authority = Authority::new();
+    let authority = Authority::default();
     let victim = Side::bounded(&authority, "victim", 4);
     let mut a = Side::new(&authority, "a");
     for _ in 0..12 {

@@ -1,0 +1,165 @@
+//! Runs commands, inspects processes through `/proc`, and reports skipped tests.
+
+use std::io::{Read, Write};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::thread::JoinHandle;
+
+use crate::time::PATIENCE;
+use crate::wait_until;
+
+/// The path of the program under test. Cargo puts it one folder above the tests' own programs.
+pub fn rlnode_path() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        let test = std::env::current_exe().expect("the path of this test");
+        let folder = test.ancestors().nth(2).expect("the folder of a build profile");
+        folder.join("rlnode").to_str().expect("a path in UTF-8").to_owned()
+    });
+    &PATH
+}
+
+/// The exit code and output of a command.
+#[derive(Clone, Debug)]
+pub struct Ended {
+    /// `None` if a signal killed the process.
+    pub code: Option<i32>,
+    pub stdout: String,
+    pub stderr: String,
+}
+
+/// An `rlnode` command whose environment contains only a fixed `PATH`.
+pub fn rlnode(arguments: &[&str]) -> Command {
+    let mut command = Command::new(rlnode_path());
+    command.args(arguments).env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
+    command
+}
+
+/// Runs `rlnode` to completion.
+#[track_caller]
+pub fn run(arguments: &[&str]) -> Ended {
+    finish(rlnode(arguments))
+}
+
+/// Runs `rlnode` with `folder` as its working and temporary directory.
+#[track_caller]
+pub fn run_in(folder: &Path, arguments: &[&str]) -> Ended {
+    finish(rlnode_in(folder, arguments))
+}
+
+/// Like [`rlnode`], with `folder` as its working and temporary directory.
+pub fn rlnode_in(folder: &Path, arguments: &[&str]) -> Command {
+    let mut command = rlnode(arguments);
+    command.current_dir(folder).env("TMPDIR", folder);
+    command
+}
+
+/// Runs a command to completion, and captures its output.
+#[track_caller]
+pub fn finish(mut command: Command) -> Ended {
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let stdout = read_whole(child.stdout.take().expect("it is piped"));
+    let stderr = read_whole(child.stderr.take().expect("it is piped"));
+    let mut status = None;
+    wait_until(&format!("{command:?} to exit"), PATIENCE, || {
+        status = child.try_wait().expect("a child can be waited for");
+        status.is_some()
+    });
+    let code = status.and_then(|status| status.code());
+    let text = |reader: JoinHandle<String>| reader.join().expect("reading does not panic");
+    Ended { code, stdout: text(stdout), stderr: text(stderr) }
+}
+
+/// Reads `source` in a background thread, so that a full pipe cannot block the child.
+fn read_whole(mut source: impl Read + Send + 'static) -> JoinHandle<String> {
+    std::thread::spawn(move || {
+        let mut text = String::new();
+        source.read_to_string(&mut text).expect("commands print text");
+        text
+    })
+}
+
+/// A child process that is killed on drop.
+#[derive(Debug)]
+pub struct Background(pub Child);
+
+impl Background {
+    pub fn has_ended(&mut self) -> bool {
+        self.0.try_wait().expect("a child can be waited for").is_some()
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // An error means that the process has already exited.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Processor time that the process `id` has used, in milliseconds.
+pub fn cpu_ms(id: u32) -> u64 {
+    /// `USER_HZ`, which does not depend on the kernel's timer frequency.
+    const TICKS_PER_S: u64 = 100;
+    let stat = read_proc(id, "stat");
+    let after_name = stat.rsplit(')').next().expect("a name in parentheses");
+    let mut fields = after_name.split_whitespace().skip(11);
+    let mut next = || fields.next().and_then(|field| field.parse::<u64>().ok()).expect("a number");
+    (next() + next()) * 1_000 / TICKS_PER_S
+}
+
+/// The resident memory of the process `id`, in KiB.
+pub fn memory_kib(id: u32) -> u64 {
+    let status = read_proc(id, "status");
+    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a line of VmRSS");
+    line.split_whitespace().nth(1).and_then(|field| field.parse().ok()).expect("a number")
+}
+
+/// Open files of the process `id`.
+pub fn open_files(id: u32) -> usize {
+    std::fs::read_dir(format!("/proc/{id}/fd")).expect("the process runs").count()
+}
+
+/// Threads of the process `id`.
+pub fn threads(id: u32) -> usize {
+    std::fs::read_dir(format!("/proc/{id}/task")).expect("the process runs").count()
+}
+
+/// Whether every thread of the process `id` is stopped by a signal.
+pub fn is_suspended(id: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{id}/task")).expect("the process runs");
+    threads.map(|thread| thread.expect("an entry").path().join("stat")).all(|stat| {
+        let stat = std::fs::read_to_string(stat).expect("the thread is there");
+        stat.rsplit(')').next().is_some_and(|after_name| after_name.trim_start().starts_with('T'))
+    })
+}
+
+/// Whether all threads of the process have exited, even if its parent has not noticed.
+pub fn has_exited(id: u32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
+    status.is_empty() || (status.contains("State:\tZ") && status.contains("Threads:\t1\n"))
+}
+
+fn read_proc(id: u32, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{id}/{file}")).expect("the process runs")
+}
+
+/// Prints a measurement. It is visible with `--nocapture`, or if the test fails.
+#[expect(clippy::print_stdout, reason = "the test harness captures it")]
+pub fn report(what: &str) {
+    println!("{what}");
+}
+
+/// Reports a skipped test, or part of one. It writes to standard error directly, because the
+/// harness hides the output of passing tests. Our CI would not notice that, so it forbids skips.
+#[track_caller]
+pub fn skip(what: &str) {
+    assert!(!must_run_all(), "RLNODE_TEST_ALL forbids skipping: {what}");
+    let _ = writeln!(std::io::stderr(), "\n*** LEFT OUT *** {what}\n");
+}
+
+#[expect(clippy::disallowed_methods, reason = "the tests read this variable only here")]
+fn must_run_all() -> bool {
+    std::env::var_os("RLNODE_TEST_ALL").is_some_and(|value| !value.is_empty())
+}

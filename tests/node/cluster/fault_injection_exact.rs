@@ -1,0 +1,149 @@
+//! Fault injection with exact counts: partition quotas, resyncs, and usage lost in crashes. The
+//! limit refills nothing during a test.
+
+use relay::Relay;
+use testkit::fleet::{
+    HUNDRED_PER_HOUR, await_all_reachable, await_connected, await_heartbeats, await_left,
+    await_reachable, drain, full_after_ms, left, spend, spend_without_waiting,
+};
+use testkit::{Fleet, Node, process, wait_until};
+
+const CLUSTER: &str = "name = \"test\"";
+const NAMES: [&str; 3] = ["a", "b", "c"];
+/// The refill time of one unit at 100 per hour.
+const UNIT_MS: u64 = 36_000;
+/// One node's share of 100 units when none of three nodes has demand: a third, rounded up.
+const SHARE: usize = 34;
+/// No node has more than half of the burst in flight, whatever share it has earned.
+const IN_FLIGHT_MAX: u64 = 50;
+/// How far drift correction may lower a level after partial replication: 4 % of the burst
+/// (docs/internals/simulation.md). It never raises a level.
+const DRIFT_CORRECTION_MAX: u64 = 4;
+
+/// Starts three nodes behind a relay, and spends 40 of the 100 units of `alice`.
+#[track_caller]
+fn forty_spent(seed: u64) -> (Fleet, Relay, Vec<Node>) {
+    let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, HUNDRED_PER_HOUR, seed);
+    let nodes = fleet.start();
+    assert_eq!(spend(&nodes[0], "alice", 25) + spend(&nodes[2], "alice", 15), 40);
+    for node in &nodes {
+        await_left(node, "alice", 60);
+    }
+    await_heartbeats(&nodes);
+    (fleet, relay, nodes)
+}
+
+/// Asserts that the isolated third node gets 20 of the 60 remaining units, and the others get 40.
+#[track_caller]
+fn assert_quotas(nodes: &[Node]) {
+    await_reachable(&nodes[2], 1);
+    await_reachable(&nodes[0], 2);
+    await_reachable(&nodes[1], 2);
+    assert_eq!([&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, "alice")), [40, 40, 20]);
+    assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 40);
+    assert_eq!(drain(&[&nodes[2]], "alice"), 20);
+}
+
+/// Asserts that all nodes reconnect and agree that no units remain.
+#[track_caller]
+fn assert_resynced_and_empty(nodes: &[Node]) {
+    for node in nodes {
+        await_all_reachable(node, 3);
+        await_left(node, "alice", 0);
+    }
+    assert_eq!(drain(&[&nodes[2], &nodes[1], &nodes[0]], "alice"), 0);
+}
+
+#[test]
+fn both_sides_of_a_partition_spend_exactly_their_quotas() {
+    let (_fleet, relay, nodes) = forty_spent(1);
+    relay.isolate(2);
+    assert_quotas(&nodes);
+    relay.rejoin(2);
+    assert_resynced_and_empty(&nodes);
+}
+
+/// Reachability is mutual, so a node is isolated if either direction fails.
+#[test]
+fn a_one_way_partition_divides_the_limit_like_a_full_one() {
+    for is_unheard in [true, false] {
+        let (_fleet, relay, nodes) = forty_spent(2);
+        let directions = [0, 1].map(|other| if is_unheard { (2, other) } else { (other, 2) });
+        directions.iter().for_each(|(from, to)| relay.block(*from, *to));
+        assert_quotas(&nodes);
+        directions.iter().for_each(|(from, to)| relay.unblock(*from, *to));
+        assert_resynced_and_empty(&nodes);
+    }
+}
+
+/// Two nodes lose each other while the third reaches both. Its quota belongs to both groups, so it
+/// can be spent twice. The overshoot becomes debt on all three nodes.
+#[test]
+fn overlapping_groups_overshoot_by_at_most_the_shared_quota() {
+    let (_fleet, relay, nodes) = forty_spent(3);
+    relay.block(0, 2);
+    for (node, reached) in [(0, 2), (1, 3), (2, 2)] {
+        await_reachable(&nodes[node], reached);
+    }
+    assert_eq!([&nodes[0], &nodes[2]].map(|node| left(node, "alice")), [40, 40]);
+    let passed = drain(&[&nodes[0]], "alice") + drain(&[&nodes[2]], "alice");
+    let passed = passed + drain(&[&nodes[1]], "alice");
+    process::report(&format!("{passed} of 60 units passed in a partial partition"));
+    assert!((60..=60 + 20).contains(&passed), "{passed}");
+    relay.unblock(0, 2);
+    assert_resynced_and_empty(&nodes);
+    let spent = 40 + u64::try_from(passed).expect("few units");
+    for node in &nodes {
+        let full_after_units = full_after_ms(node, "alice").div_ceil(UNIT_MS);
+        let name = node.fixture().node();
+        assert!(
+            (spent..=spent + DRIFT_CORRECTION_MAX).contains(&full_after_units),
+            "`{name}`: {full_after_units}"
+        );
+    }
+}
+
+/// No peer receives the node's last usage, so the crash loses all of it. Acknowledged usage
+/// survives.
+#[test]
+fn a_crash_loses_exactly_the_usage_in_flight() {
+    let (fleet, relay, mut nodes) = forty_spent(4);
+    [0, 1].iter().for_each(|other| relay.block(2, *other));
+    // The node's share is a third for `bob`. For `alice`, it depends on the recent demand.
+    let [bob, alice] = ["bob", "alice"].map(|key| spend_without_waiting(&nodes[2], key, 100));
+    nodes.pop().expect("c").crash();
+    process::report(&format!("a crash forgot {bob} of 100, and {alice} of 60 after a demand"));
+    assert!((1..=SHARE).contains(&bob), "{bob}");
+    assert!((1..60).contains(&alice), "{alice}");
+    [0, 1].iter().for_each(|other| relay.unblock(2, *other));
+    nodes.push(fleet.spawn("c").await_ready());
+    for node in &nodes {
+        await_all_reachable(node, 3);
+        await_left(node, "bob", 100);
+        await_left(node, "alice", 60);
+    }
+}
+
+/// On a healthy network, the peers may have received part of the usage before the crash. If they
+/// acknowledged the node's demand in time, its share has grown.
+#[test]
+fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
+    let fleet = Fleet::new(&NAMES, HUNDRED_PER_HOUR);
+    let mut nodes = fleet.start();
+    // Crash a different node each time, because peers do not count a flapping node at once.
+    for (index, key) in ["k0", "k1", "k2"].into_iter().enumerate() {
+        let node = nodes.remove(index);
+        let passed = spend_without_waiting(&node, key, 100);
+        let again = fleet.spawn_after(node, Node::crash);
+        nodes.insert(index, again.await_ready());
+        await_connected(&nodes);
+        let known = [&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, key));
+        process::report(&format!("{passed} passed; {known:?} of 100 are left after the crash"));
+        let exact = 100 - u64::try_from(passed).expect("few units");
+        let most = (exact + IN_FLIGHT_MAX).min(100);
+        assert!(exact < 100 && known.iter().all(|left| (exact..=most).contains(left)), "{exact}");
+    }
+    wait_until("no check is deferred", testkit::time::PATIENCE, || {
+        nodes.iter().all(|node| node.metrics().sum("rlnode_cluster_holding", &[]) == 0)
+    });
+}

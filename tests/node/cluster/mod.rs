@@ -1,0 +1,19 @@
+//! Clusters of real processes: replication, membership, distance and faults.
+
+mod algorithms;
+mod dialing;
+mod distance;
+mod fault_injection;
+mod fault_injection_exact;
+mod fault_injection_network;
+mod lives;
+mod missing_members;
+mod peers;
+mod quota;
+mod regions;
+mod reload_peers;
+mod renewal;
+mod replication;
+mod tails;
+mod trust;
+mod upgrade;

@@ -1,0 +1,344 @@
+//! A rolling upgrade from a former release to this build, and a rollback, under load.
+//!
+//! The former binary is not in the repository, so an environment variable gives its path.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use limiter::Op;
+use testkit::client::read_frame;
+use testkit::fleet::{await_connected, await_isolated, await_left, spend};
+use testkit::process::rlnode_path;
+use testkit::time::PATIENCE;
+use testkit::{Fleet, Listener, Node, Stopwatch, check, pause, process, wait_until};
+use wire::{RequestWriter, ServerFrame};
+
+use crate::daemon::storage::STORAGE;
+use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, COUNTER_BURST, Load, SHARE};
+
+/// The variable that names the former program.
+const FORMER: &str = "RLNODE_FORMER";
+
+/// How long the mixed cluster runs after each replacement.
+const PHASE: Duration = Duration::from_millis(700);
+
+/// The limit of the fixed window. It lasts until about half of the replacements are done.
+const WINDOW: u64 = 2_500;
+
+/// Refusals that occur in any cluster: two nodes dial each other at once, or one is stopping.
+const ORDINARY: [&str; 2] = ["busy", "leaving"];
+
+/// The limits for [`KeyLoad`]. Neither refills a unit during a test.
+const KEY_LIMITS: &str = "[[limit]]\nname = \"login\"\nendpoint = \"/login\"\nrate = \"5/15m\"\n\
+                          [[limit]]\nname = \"many\"\nendpoint = \"/many\"\nrate = \"100/day\"\n";
+const LOGIN: &str = "POST /login";
+const LOGIN_BURST: u64 = 5;
+/// After a handover, a node admits its partition quota until it has joined again.
+const LOGIN_OVERSHOOT: u64 = 2;
+/// All nodes try the same user for this long.
+const LOGIN_MS: u64 = 100;
+const MANY: &str = "GET /many";
+const MANY_BURST: u64 = 100;
+const MANY_KEYS: u64 = 10_000;
+const MANY_PER_FRAME: u64 = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Program {
+    Former,
+    This,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Replacement {
+    StopAndStart,
+    /// `rlnode restart`.
+    Handover,
+}
+
+const UPGRADE_AND_RETURN: [Program; 2] = [Program::This, Program::Former];
+
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn old_and_new_nodes_hold_a_bucket_together() {
+    hold_a_bucket(Replacement::StopAndStart);
+}
+
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn old_and_new_nodes_hand_over_without_a_gap() {
+    hold_a_bucket(Replacement::Handover);
+}
+
+/// Six replacements stay within the overshoot allowed for one, and all nodes agree on the usage.
+fn hold_a_bucket(replacement: Replacement) {
+    let (fleet, mut nodes) = start_former(&load::limits());
+    let outcome = replace_under_load(&fleet, &mut nodes, &UPGRADE_AND_RETURN, replacement);
+    process::report(&format!("the longest gaps were {:?}", outcome.longest_gaps()));
+    outcome.assert_accuracy(BASE_OVERSHOOT + SHARE);
+    outcome.assert_usage_agrees(&nodes);
+    if replacement == Replacement::Handover {
+        outcome.assert_answered();
+    }
+}
+
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn old_and_new_nodes_hold_a_window_together() {
+    let limits = format!(
+        "[[limit]]\nname = \"hot\"\nendpoint = \"/hot\"\nalgorithm = \"fixed-window\"\n\
+         limit = \"{WINDOW} per day\"\n\
+         [[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {COUNTER_BURST}\n"
+    );
+    let (fleet, mut nodes) = start_former(&limits);
+    let outcome =
+        replace_under_load(&fleet, &mut nodes, &UPGRADE_AND_RETURN, Replacement::StopAndStart);
+    process::report(&format!("{} of {WINDOW} passed", outcome.allowed()));
+    let most = WINDOW + (BASE_OVERSHOOT + SHARE).unsigned_abs();
+    assert!((WINDOW * 9 / 10..=most).contains(&outcome.allowed()), "{outcome}");
+    outcome.assert_usage_agrees(&nodes);
+}
+
+/// A release that cannot hand over its sockets must stop before its successor starts.
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn an_upgrade_by_stopping_leaves_a_gap() {
+    let (fleet, mut nodes) = start_former(&load::limits());
+    let outcome =
+        replace_under_load(&fleet, &mut nodes, &[Program::This], Replacement::StopAndStart);
+    process::report(&format!("the longest gaps were {:?}", outcome.longest_gaps()));
+    outcome.assert_usage_agrees(&nodes);
+}
+
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
+    let replacements = [Replacement::StopAndStart, Replacement::Handover];
+    for (replacement, storage) in replacements.into_iter().flat_map(|it| [(it, ""), (it, STORAGE)])
+    {
+        let (fleet, mut nodes) = start_former(&format!("{storage}{KEY_LIMITS}"));
+        let load = KeyLoad::on(&nodes);
+        replace(&fleet, &mut nodes, &UPGRADE_AND_RETURN, replacement);
+        let tallies = load.stop();
+        let of = |endpoint| tallies.iter().filter(move |(it, _)| it.0 == endpoint).map(|it| it.1);
+        let sum = |endpoint, units: fn(&KeyTally) -> u64| of(endpoint).map(units).sum::<u64>();
+        let (logins, due) =
+            (sum(LOGIN, |it| it.allowed), sum(LOGIN, |it| it.decided.min(LOGIN_BURST)));
+        let most = of(LOGIN).map(|it| it.allowed).max().expect("some logins");
+        let (passed, sent) = (sum(MANY, |it| it.allowed), sum(MANY, |it| it.decided));
+        process::report(&format!(
+            "{replacement:?}: {logins} of {due} due logins passed, at most {most} of one user; \
+             {passed} of {sent} checks on {} keys passed",
+            of(MANY).count()
+        ));
+        assert!(most <= LOGIN_BURST + LOGIN_OVERSHOOT && logins >= due * 95 / 100);
+        assert_eq!(passed, sent);
+        nodes.iter().for_each(|node| await_counted(node, &tallies));
+    }
+}
+
+/// The old member's usage reached the node that was cut off twice: in its backlog, and in a merge
+/// with the other new member.
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn a_partition_of_a_half_upgraded_cluster_counts_nothing_twice() {
+    let (names, programs) = (["a", "b", "c"], [Program::This, Program::Former, Program::This]);
+    let limits = "[[limit]]\nname = \"quota\"\nrate = \"1/day\"\nburst = 1000\n";
+    let (fleet, relay) = Fleet::behind_relay(&names, "name = \"test\"", limits, 1);
+    let nodes: Vec<_> =
+        names.iter().zip(programs).map(|(name, it)| spawn(&fleet, name, it)).collect();
+    let nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
+    await_connected(&nodes);
+    for round in 0..10 {
+        let key = format!("key-{round}");
+        relay.isolate(2);
+        await_isolated(&nodes, 2);
+        let spent: usize =
+            nodes.iter().zip([200, 20, 50]).map(|(node, units)| spend(node, &key, units)).sum();
+        assert_eq!(spent, 270);
+        pause(PHASE);
+        relay.rejoin(2);
+        await_connected(&nodes);
+        pause(PHASE);
+        nodes.iter().for_each(|node| await_left(node, &key, 730));
+    }
+}
+
+/// Starts three nodes of the former release.
+#[track_caller]
+fn start_former(limits: &str) -> (Fleet, Vec<Node>) {
+    let names = ["a", "b", "c"];
+    let fleet = Fleet::new(&names, limits);
+    let nodes: Vec<_> = names.iter().map(|name| spawn(&fleet, name, Program::Former)).collect();
+    let nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
+    await_connected(&nodes);
+    (fleet, nodes)
+}
+
+#[track_caller]
+fn replace_under_load(
+    fleet: &Fleet,
+    nodes: &mut Vec<Node>,
+    programs: &[Program],
+    replacement: Replacement,
+) -> load::Outcome {
+    let load = Load::on(nodes, CHECK_INTERVAL);
+    replace(fleet, nodes, programs, replacement);
+    load.stop()
+}
+
+/// Replaces the nodes one by one by each of `programs`.
+#[track_caller]
+fn replace(fleet: &Fleet, nodes: &mut Vec<Node>, programs: &[Program], replacement: Replacement) {
+    for &program in programs {
+        for index in 0..nodes.len() {
+            pause(PHASE);
+            assert_none_refused(nodes);
+            let name = nodes[index].fixture().node().to_owned();
+            if replacement == Replacement::Handover {
+                install(fleet, &name, program);
+                nodes[index].restart();
+            } else {
+                nodes.remove(index).stop();
+                nodes.insert(index, spawn(fleet, &name, program).await_ready());
+            }
+            let running = fs::read_link(format!("/proc/{}/exe", nodes[index].id()));
+            assert_eq!(running.ok(), Some(path_of(program)));
+            await_connected(nodes);
+        }
+    }
+    pause(PHASE);
+    assert_none_refused(nodes);
+}
+
+fn spawn(fleet: &Fleet, name: &str, program: Program) -> Node {
+    let fixture = fleet.fixture(name);
+    let mut command = Command::new(install(fleet, name, program));
+    command.env_clear().arg("--config").arg(fixture.config_path()).args(["--node", name]);
+    command.current_dir(fixture.folder()).env("TMPDIR", fixture.folder());
+    Node::spawn_unready(fixture, command)
+}
+
+/// Puts `program` at the path from which the node `name` starts and restarts.
+fn install(fleet: &Fleet, name: &str, program: Program) -> PathBuf {
+    let (new, path) = (fleet.folder().join("new"), fleet.folder().join(format!("rlnode-{name}")));
+    std::os::unix::fs::symlink(path_of(program), &new).expect("a link in our own folder");
+    fs::rename(new, &path).expect("a link in our own folder");
+    path
+}
+
+fn path_of(program: Program) -> PathBuf {
+    let path = match program {
+        Program::Former => former(),
+        Program::This => rlnode_path().into(),
+    };
+    fs::canonicalize(path).expect("the program exists")
+}
+
+#[expect(clippy::disallowed_methods, reason = "`scripts/upgrade FILE` sets it")]
+fn former() -> std::ffi::OsString {
+    std::env::var_os(FORMER).expect("`scripts/upgrade FILE` names the former program")
+}
+
+/// Asserts that no node refused a peer as foreign or incompatible.
+#[track_caller]
+fn assert_none_refused(nodes: &[Node]) {
+    for node in nodes {
+        let cluster = node.cluster();
+        for direction in ["refused", "refused_by_peers"] {
+            let refused = cluster[direction].as_object().expect("reasons");
+            let is_ordinary = |reason: &String| ORDINARY.contains(&reason.as_str());
+            assert!(refused.keys().all(is_ordinary), "{direction}: {refused:?}");
+        }
+    }
+}
+
+/// One client per node. Each uses many keys lightly, and all compete for one user's logins.
+struct KeyLoad {
+    should_stop: Arc<AtomicBool>,
+    clients: Vec<JoinHandle<Vec<(KeyCheck, bool)>>>,
+}
+
+/// An endpoint and a key.
+type KeyCheck = (&'static str, String);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct KeyTally {
+    decided: u64,
+    allowed: u64,
+}
+
+impl KeyLoad {
+    fn on(nodes: &[Node]) -> Self {
+        let (should_stop, clock) = (Arc::<AtomicBool>::default(), Stopwatch::start());
+        let spawn = |node: &Node| {
+            let (path, should_stop) = (node.stream_path(), Arc::clone(&should_stop));
+            std::thread::spawn(move || {
+                let mut decided = Vec::new();
+                for frame in (0..).take_while(|_| !should_stop.load(Ordering::SeqCst)) {
+                    let keys = frame * MANY_PER_FRAME..(frame + 1) * MANY_PER_FRAME;
+                    let many = keys.map(|key| (MANY, format!("key-{}", key % MANY_KEYS)));
+                    let login = (LOGIN, format!("user-{}", clock.elapsed_ms() / LOGIN_MS));
+                    // The node may be down.
+                    decided
+                        .extend(decide(&path, many.chain([login]).collect()).unwrap_or_default());
+                    pause(CHECK_INTERVAL);
+                }
+                decided
+            })
+        };
+        let clients = nodes.iter().map(spawn).collect();
+        Self { should_stop, clients }
+    }
+
+    fn stop(self) -> BTreeMap<KeyCheck, KeyTally> {
+        self.should_stop.store(true, Ordering::SeqCst);
+        let mut tallies = BTreeMap::<_, KeyTally>::new();
+        for client in self.clients {
+            for (check, is_allowed) in client.join().expect("no client panics") {
+                let tally = tallies.entry(check).or_default();
+                tally.decided += 1;
+                tally.allowed += u64::from(is_allowed);
+            }
+        }
+        tallies
+    }
+}
+
+/// Sends `checks` on a new connection, and returns those that the node has decided.
+fn decide(socket: &Path, checks: Vec<KeyCheck>) -> io::Result<Vec<(KeyCheck, bool)>> {
+    const MAX_WAIT_US: u32 = 200_000;
+    let mut frame = Vec::new();
+    let mut writer = RequestWriter::new(&mut frame, 1);
+    for (endpoint, key) in &checks {
+        writer.check(&check(endpoint, key), Some(MAX_WAIT_US)).expect("the checks fit in a frame");
+    }
+    writer.finish();
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.write_all(&frame)?;
+    let bytes = read_frame(&mut stream)?;
+    let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(&bytes) else { panic!("{bytes:?}") };
+    let answers = checks.into_iter().zip(reply.answers());
+    Ok(answers.filter_map(|(check, answer)| Some((check, answer.ok()?.allowed))).collect())
+}
+
+/// Waits until `node` has counted the admitted units of every key exactly once.
+#[track_caller]
+fn await_counted(node: &Node, tallies: &BTreeMap<KeyCheck, KeyTally>) {
+    let mut client = node.client(Listener::Stream);
+    for ((endpoint, key), tally) in tallies {
+        let burst = if *endpoint == LOGIN { LOGIN_BURST } else { MANY_BURST };
+        let left = burst.saturating_sub(tally.allowed);
+        wait_until(&format!("{left} left of `{key}`"), PATIENCE, || {
+            client.decide(&check(endpoint, key).with_op(Op::Peek)).remaining == Some(left)
+        });
+    }
+}

@@ -1,0 +1,12 @@
+//! The commands of the binary.
+
+mod any_listener;
+mod audit;
+mod certificates;
+mod command_line;
+mod compare;
+mod demo;
+mod explain;
+mod import;
+pub(crate) mod operations;
+mod validate;

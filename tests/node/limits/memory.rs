@@ -1,0 +1,135 @@
+//! The memory cap: a flood of keys neither exceeds it, resets other keys, nor starves them.
+
+use std::time::Duration;
+
+use testkit::{Answer, Config, Listener, Node, NodeClient, Stopwatch, check, pause, wait_until};
+
+/// The log level of the message about a full table.
+const WARNING: &str = " WARN ";
+
+/// Checks each key once, in as few frames as possible.
+fn check_each(client: &mut NodeClient, keys: &[String]) -> Vec<Answer> {
+    let mut answers = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(wire::CHECKS_MAX) {
+        let checks: Vec<_> = keys.iter().map(|key| check("", key)).collect();
+        answers.extend(client.decide_all(&checks).into_iter().map(|it| it.expect("a decision")));
+    }
+    answers
+}
+
+fn keys(name: &str, count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{name}-{number}")).collect()
+}
+
+fn config(memory: &str, limit: &str) -> Config {
+    Config::new(&format!("[memory]\n{memory}\n[[limit]]\nname = \"per-key\"\n{limit}\n"))
+}
+
+/// ME-01: the node answers throughout the flood, and removes the entries once they are idle.
+#[test]
+fn a_flood_of_keys_stays_within_the_cap_and_is_forgotten() {
+    const ENTRIES_MAX: u64 = 10_000;
+    let node = Node::start(&config("max_entries = 10000", "rate = \"10/s\"\nburst = 1"));
+    let mut client = node.client(Listener::Stream);
+    let mut peak = 0;
+    for round in 0..20 {
+        let answers = check_each(&mut client, &keys(&format!("round {round}"), 5_000));
+        assert_eq!(answers.len(), 5_000);
+        let entries = node.metrics().sum("rlnode_entries", &[]);
+        assert!(entries <= ENTRIES_MAX, "{entries}");
+        peak = peak.max(entries);
+    }
+    assert!(peak > ENTRIES_MAX / 4, "the flood never filled the table: {peak}");
+    // A full sweep takes ten seconds. Half of one proves that it runs in the background.
+    wait_until("half of the entries gone", Duration::from_secs(9), || {
+        node.metrics().sum("rlnode_entries", &[]) < peak / 2
+    });
+}
+
+/// ME-02: the node never evicts a drained key to make space for new ones.
+#[test]
+fn a_flood_of_keys_does_not_free_a_drained_one() {
+    let node = Node::start(&config("max_entries = 1000", "rate = \"1/60s\"\nburst = 10"));
+    let mut client = node.client(Listener::Stream);
+    let drain = |client: &mut NodeClient, victim: &str| {
+        let checks = vec![check("", victim); 10];
+        let allowed = client
+            .decide_all(&checks)
+            .into_iter()
+            .filter(|it| it.as_ref().is_ok_and(|it| it.allowed));
+        allowed.count()
+    };
+    let stopwatch = Stopwatch::start();
+    assert_eq!(drain(&mut client, "before"), 10);
+    for round in 0..20 {
+        check_each(&mut client, &keys(&format!("flood {round}"), 5_000));
+        let victim = client.decide(&check("", "before"));
+        assert!(!victim.allowed, "after {} keys", (round + 1) * 5_000);
+    }
+    let victim = client.decide(&check("", "before"));
+    let wait_ms = victim.retry_after_ms.expect("a finite retry time");
+    let least_ms = 60_000 - stopwatch.elapsed_ms();
+    assert!((least_ms..=60_000).contains(&wait_ms), "{wait_ms} ms");
+    assert!(node.metrics().sum("rlnode_entries", &[]) <= 1_000);
+}
+
+/// ME-03: when no entry is idle, new keys share an overflow bucket. The node counts each such
+/// check, and logs one warning.
+#[test]
+fn new_keys_of_a_full_table_share_one_bucket() {
+    let node = Node::start(&config("max_entries = 1000", "rate = \"2/h\""));
+    let mut client = node.client(Listener::Stream);
+    for _ in 0..2 {
+        check_each(&mut client, &keys("old", 4_000));
+    }
+    let full_before = node.metrics().sum("rlnode_full_total", &[]);
+    let new = keys("new", 500);
+    let passed: usize = (0..3)
+        .map(|_| check_each(&mut client, &new).iter().filter(|answer| answer.allowed).count())
+        .sum();
+    assert_eq!(passed, 0, "earlier keys have drained the overflow bucket");
+    let metrics = node.metrics();
+    assert!(metrics.sum("rlnode_entries", &[]) <= 1_000);
+    assert_eq!(metrics.sum("rlnode_full_total", &[]) - full_before, 1_500);
+    assert!(node.log().wait_for(WARNING, Duration::from_secs(3)), "{}", node.log().text());
+    assert_eq!(node.log().count(WARNING), 1, "{}", node.log().text());
+}
+
+/// ME-03: `when_full` can allow or deny new keys instead.
+#[test]
+fn when_full_decides_what_new_keys_get() {
+    for (when_full, allowed, reason) in [("allow", 500, "ok"), ("deny", 0, "full")] {
+        let memory = format!("max_entries = 1000\nwhen_full = \"{when_full}\"");
+        let node = Node::start(&config(&memory, "rate = \"2/h\""));
+        let mut client = node.client(Listener::Stream);
+        check_each(&mut client, &keys("old", 4_000));
+        let answers = check_each(&mut client, &keys("new", 500));
+        assert_eq!(answers.iter().filter(|it| it.allowed).count(), allowed, "{when_full}");
+        assert!(answers.iter().all(|it| it.reason == reason), "{when_full}: {:?}", answers[0]);
+    }
+}
+
+/// ME-03: new keys replace idle entries, and get their own buckets again.
+#[test]
+fn a_full_table_recovers_as_keys_become_idle() {
+    let node = Node::start(&config("max_entries = 1000", "rate = \"2/s\""));
+    let mut client = node.client(Listener::Stream);
+    check_each(&mut client, &keys("old", 4_000));
+    pause(Duration::from_millis(1_100));
+    let answers = check_each(&mut client, &keys("new", 100));
+    assert!(answers.iter().all(|it| it.remaining == Some(1)), "{answers:?}");
+}
+
+/// Without its allocator options, a node retains freed tables for seconds and exceeds its cap.
+#[test]
+fn a_background_thread_releases_freed_memory() {
+    let node = Node::start(&Config::of_rate("1/s"));
+    let threads = std::fs::read_dir(format!("/proc/{}/task", node.id())).expect("it runs");
+    let names = threads.map(|thread| {
+        let name = thread.expect("a thread").path().join("comm");
+        // The thread may have exited since the directory was listed.
+        std::fs::read_to_string(name).unwrap_or_default()
+    });
+    let names: Vec<_> = names.collect();
+    assert!(names.iter().any(|name| name.starts_with("jemalloc_bg")), "{names:?}");
+}

@@ -1,0 +1,14 @@
+//! What a limit admits: keys, costs, algorithms, time and memory.
+
+mod addresses;
+mod algorithms;
+mod costs;
+mod counting;
+mod keys;
+mod long_values;
+mod memory;
+mod memory_algorithms;
+pub(crate) mod paths;
+mod queues;
+mod suspension;
+mod windows;

@@ -1,0 +1,156 @@
+//! All listeners give the same answers, and a misbehaving client does not affect others.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use testkit::client::{json_of, read_frame};
+use testkit::config::PLENTY;
+use testkit::http::request_bytes;
+use testkit::process::memory_kib;
+use testkit::time::PATIENCE;
+use testkit::{Answer, Config, HttpConnection, Listener, Node, Stopwatch, check, frame_of};
+
+const LIMIT: u64 = 100;
+/// The refill time of one unit at 100 per hour.
+const UNIT_MS: u64 = 36_000;
+
+/// Sends `LIMIT` + 1 sequential checks for a fresh key.
+fn check_until_denied(node: &Node, listener: Listener) -> (Vec<Answer>, Stopwatch) {
+    let mut client = node.client(listener);
+    let stopwatch = Stopwatch::start();
+    let key = format!("{listener:?}");
+    let answers = (0..=LIMIT).map(|_| client.decide(&check("GET /", &key))).collect();
+    (answers, stopwatch)
+}
+
+#[test]
+fn the_101st_of_100_is_denied_identically_at_every_listener() {
+    let node = Node::start(&Config::of_rate("100/h"));
+    for listener in Listener::ALL {
+        let (answers, stopwatch) = check_until_denied(&node, listener);
+        let (denied, allowed) = answers.split_last().expect("answers");
+        for (left, answer) in (0..LIMIT).rev().zip(allowed) {
+            let expected = (true, "per-key", "ok", "alone", Some(LIMIT), Some(left));
+            assert_eq!(answer.without_times(), expected, "{listener:?}");
+            assert_eq!((answer.retry_after_ms, answer.delay_ms), (Some(0), Some(0)));
+        }
+        let expected = (false, "per-key", "limit", "alone", Some(LIMIT), Some(0));
+        assert_eq!(denied.without_times(), expected, "{listener:?}");
+        let wait_ms = denied.retry_after_ms.expect("a finite retry time");
+        let least_ms = UNIT_MS.saturating_sub(stopwatch.elapsed_ms());
+        assert!((least_ms..=UNIT_MS).contains(&wait_ms), "{listener:?}: {wait_ms} ms");
+    }
+}
+
+/// All checks in a frame or body share one timestamp, so the wait is exact to the millisecond.
+#[test]
+fn the_101st_of_100_in_one_batch_waits_exactly_36_seconds() {
+    let node = Node::start(&Config::of_rate("100/h"));
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let checks: Vec<_> = (0..=LIMIT).map(|_| check("GET /", &key)).collect();
+        let answers = node.client(listener).decide_all(&checks);
+        let answers: Vec<_> = answers.into_iter().map(|it| it.expect("a decision")).collect();
+        let remaining: Vec<_> = answers.iter().map(|answer| answer.remaining).collect();
+        let expected: Vec<_> = (0..LIMIT).rev().chain([0]).map(Some).collect();
+        assert_eq!(remaining, expected, "{listener:?}");
+        let denied = answers.last().expect("answers");
+        assert!(!denied.allowed);
+        assert_eq!(denied.retry_after_ms, Some(UNIT_MS), "{listener:?}");
+        assert_eq!(denied.reset_after_ms, Some(3_600_000), "{listener:?}");
+    }
+}
+
+/// `/v1/auth` reports the decision in the status and headers.
+#[test]
+fn auth_answers_200_and_then_429() {
+    let node = Node::start(&Config::of_rate("100/h"));
+    let mut connection = HttpConnection::tcp(node.http()).expect("the node listens");
+    let stopwatch = Stopwatch::start();
+    for left in (0..LIMIT).rev() {
+        let response = connection.get("/v1/auth?key=alice&endpoint=GET%20/");
+        assert_eq!(response.status, 200, "{response:?}");
+        assert_eq!(response.number("X-RateLimit-Limit"), LIMIT);
+        assert_eq!(response.number("X-RateLimit-Remaining"), left);
+        assert_eq!(response.header("Retry-After"), None);
+    }
+    let denied = connection.get("/v1/auth?key=alice&endpoint=GET%20/");
+    assert_eq!(denied.status, 429, "{denied:?}");
+    assert_eq!(denied.number("X-RateLimit-Remaining"), 0);
+    let wait_s = denied.number("Retry-After");
+    let least_s = UNIT_MS.saturating_sub(stopwatch.elapsed_ms()).div_ceil(1_000);
+    assert!((least_s..=36).contains(&wait_s), "{wait_s} s");
+    assert_eq!(denied.header("Content-Type"), Some("application/problem+json"));
+    assert_eq!(denied.json()["limit_name"], "per-key");
+    assert_eq!(connection.get("/v1/auth?key=alice&deny=403").status, 403);
+}
+
+#[test]
+fn aborted_requests_charge_nothing_and_block_no_client() {
+    let node = Node::start(&Config::of_rate("100/h"));
+    let request = check("GET /", "alice");
+    let frame = frame_of(1, std::slice::from_ref(&request));
+    let body = json_of(&request).to_string();
+    let http_request = request_bytes("POST", "/v1/check", &[], body.as_bytes());
+    for cut in [1, 19, 20, 30, frame.len() - 1] {
+        for listener in Listener::FRAMES {
+            node.client(listener).send(&frame[..cut]).expect("it is sent");
+        }
+    }
+    for cut in [1, 20, http_request.len() - body.len(), http_request.len() - 1] {
+        // Close once with FIN, and once with RST like a killed process.
+        let mut stream = TcpStream::connect(node.http()).expect("the node listens");
+        stream.write_all(&http_request[..cut]).expect("it is sent");
+        drop(stream);
+        let mut stream = TcpStream::connect(node.http()).expect("the node listens");
+        stream.write_all(&http_request[..cut]).expect("it is sent");
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("a TCP option");
+        drop(stream);
+        let mut stream = UnixStream::connect(node.http_path()).expect("the node listens");
+        stream.write_all(&http_request[..cut]).expect("it is sent");
+    }
+    for (left, listener) in (0..LIMIT).rev().zip(Listener::ALL) {
+        assert_eq!(node.client(listener).decide(&request).remaining, Some(left), "{listener:?}");
+    }
+}
+
+/// The node stops reading from a client that does not read its replies, which bounds memory.
+#[test]
+fn a_slow_reader_blocks_no_client_and_loses_nothing() {
+    /// The replies are several times larger than the buffers of the sockets and the node.
+    const FRAMES: u64 = 20_000;
+    let node = Node::start(&Config::with_plenty());
+    let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+    let mut writer = stream.try_clone().expect("a second handle");
+    let memory_before_kib = memory_kib(node.id());
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            for id in 0..FRAMES {
+                writer.write_all(&frame_of(id, &[check("GET /", "slow")])).expect("it is sent");
+            }
+        });
+        for listener in Listener::ALL {
+            let mut client = node.client(listener);
+            for _ in 0..20 {
+                assert!(client.decide(&check("GET /", "other")).allowed);
+            }
+        }
+        let grown_kib = memory_kib(node.id()).saturating_sub(memory_before_kib);
+        assert!(grown_kib < 16 * 1024, "{grown_kib} KiB for one slow reader");
+        for id in 0..FRAMES {
+            let frame = read_frame(&mut stream).expect("a frame");
+            match wire::decode_reply(&frame).expect("a reply") {
+                wire::ServerFrame::Reply(reply) => {
+                    assert_eq!(reply.id, id);
+                    let answer = reply.answers().next().expect("an answer").expect("a decision");
+                    assert_eq!(answer.remaining, Some(PLENTY - 1 - id));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    });
+}

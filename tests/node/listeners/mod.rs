@@ -1,0 +1,15 @@
+//! The client protocols, each with a plain client.
+
+pub(crate) mod all_protocols;
+mod datagrams;
+mod envoy;
+mod envoy_connections;
+mod envoy_kuadrant;
+mod envoy_limits;
+pub(crate) mod headers;
+mod http_edges;
+mod isolation;
+mod protocol;
+mod redis;
+mod streams;
+mod transactions;
