@@ -4,9 +4,9 @@
 use relay::Relay;
 use testkit::fleet::{
     HUNDRED_PER_HOUR, await_all_reachable, await_connected, await_heartbeats, await_left,
-    await_reachable, drain, full_after_ms, left, spend, spend_without_waiting,
+    await_reachable, drain, full_after_ms, left, spend, spend_batch, spend_without_waiting,
 };
-use testkit::{Fleet, Node, process, wait_until};
+use testkit::{Fleet, Listener, Node, process, wait_until};
 
 const CLUSTER: &str = "name = \"test\"";
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -114,7 +114,7 @@ fn a_crash_loses_exactly_the_usage_in_flight() {
     nodes.pop().expect("c").crash();
     process::report(&format!("a crash forgot {bob} of 100, and {alice} of 60 after a demand"));
     assert!((1..=SHARE).contains(&bob), "{bob}");
-    assert!((1..60).contains(&alice), "{alice}");
+    assert!((1..=IN_FLIGHT_MAX).contains(&(alice as u64)), "{alice}");
     [0, 1].iter().for_each(|other| relay.unblock(2, *other));
     nodes.push(fleet.spawn("c").await_ready());
     for node in &nodes {
@@ -124,8 +124,8 @@ fn a_crash_loses_exactly_the_usage_in_flight() {
     }
 }
 
-/// On a healthy network, the peers may have received part of the usage before the crash. If they
-/// acknowledged the node's demand in time, its share has grown.
+/// On a healthy network, a node that spends more than its share waits for its peers. They thus have
+/// all but the last share of its usage.
 #[test]
 fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
     let fleet = Fleet::new(&NAMES, HUNDRED_PER_HOUR);
@@ -133,15 +133,16 @@ fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
     // Crash a different node each time, because peers do not count a flapping node at once.
     for (index, key) in ["k0", "k1", "k2"].into_iter().enumerate() {
         let node = nodes.remove(index);
-        let passed = spend_without_waiting(&node, key, 100);
+        let passed = spend_batch(&mut node.client(Listener::Stream), key, 90) as u64;
         let again = fleet.spawn_after(node, Node::crash);
         nodes.insert(index, again.await_ready());
         await_connected(&nodes);
         let known = [&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, key));
         process::report(&format!("{passed} passed; {known:?} of 100 are left after the crash"));
-        let exact = 100 - u64::try_from(passed).expect("few units");
-        let most = (exact + IN_FLIGHT_MAX).min(100);
-        assert!(exact < 100 && known.iter().all(|left| (exact..=most).contains(left)), "{exact}");
+        assert!(passed > IN_FLIGHT_MAX, "so little has passed that the crash may forget all of it");
+        // A unit that was set aside for a denied check may count as used.
+        let allowed = 100 - 90..=100 - passed + IN_FLIGHT_MAX;
+        assert!(known.iter().all(|left| allowed.contains(left)), "{passed} passed, {known:?} left");
     }
     wait_until("no check is deferred", testkit::time::PATIENCE, || {
         nodes.iter().all(|node| node.metrics().sum("rlnode_cluster_holding", &[]) == 0)

@@ -207,7 +207,7 @@ fn six_nodes_that_join_at_once_are_ready_with_all_usage() {
     for node in &joined {
         let log = node.log();
         // On a starved host a new link can time out, and the node then rejoins.
-        let rejoins = log.count("had given up on this node");
+        let rejoins = log.count("has usage that this node has missed");
         assert!(log.count("loaded a snapshot of") <= 1 + rejoins, "{}", log.text());
     }
     drop(joined);

@@ -114,6 +114,7 @@ fn an_upgrade_by_stopping_leaves_a_gap() {
     let outcome =
         replace_under_load(&fleet, &mut nodes, &[Program::This], Replacement::StopAndStart);
     process::report(&format!("the longest gaps were {:?}", outcome.longest_gaps()));
+    assert!(outcome.broken() >= 3, "each stop breaks the connection of its client: {outcome}");
     outcome.assert_usage_agrees(&nodes);
 }
 

@@ -97,6 +97,7 @@ fn plain_output_shows_three_nodes_enforcing_one_limit() {
     assert!(admitted > 200 && sent > admitted, "{text}");
     let central = numbers(&text, "an exact central limiter")[0];
     assert!(central <= allowance && central >= 200, "{text}");
+    assert!(2 * admitted >= central, "{text}");
 }
 
 /// Also covers a cluster size other than the default.

@@ -54,7 +54,9 @@ fn kill_repeatedly(kills: u64, seed: u64, loss_max: Duration) -> Duration {
     let (mut rng, mut longest) = (Rng::new(seed), Duration::ZERO);
     let mut node = fixture.start();
     for kill in 0..kills {
-        let (before, life) = (used(&node, &frames), Duration::from_millis(rng.below(LIFE_MS_MAX)));
+        // Only a life that outlasts the permitted loss shows that anything is stored.
+        let life_ms = if kill == 0 { LIFE_MS_MAX } else { rng.below(LIFE_MS_MAX) };
+        let (before, life) = (used(&node, &frames), Duration::from_millis(life_ms));
         let (clock, mut client) = (Stopwatch::start(), node.client(Listener::Stream));
         // When each check of each probe was answered.
         let mut answered = vec![Vec::new(); frames.len()];

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
-use testkit::{Answer, Config, Listener, Node, Refusal, check, pause};
+use testkit::{Answer, Config, Listener, Node, Refusal, Stopwatch, check, pause};
 
 /// TM-04: two seconds of SIGSTOP refill two seconds' worth of units, and the missed timers do not
 /// all fire at once.
@@ -24,6 +24,7 @@ fn time_passes_for_a_stopped_process_up_to_the_capacity() {
     };
     assert_eq!(allowed(client.decide_all(&eleven)), 10);
     let slow = vec![check("", "bob").with_attribute(b"slow", b"yes"); 11];
+    let stopwatch = Stopwatch::start();
     assert_eq!(allowed(client.decide_all(&slow)), 10);
 
     node.suspend();
@@ -32,5 +33,8 @@ fn time_passes_for_a_stopped_process_up_to_the_capacity() {
 
     assert_eq!(allowed(client.decide_all(&eleven)), 10, "all are back, and not one more");
     let back = allowed(client.decide_all(&slow));
-    assert!((1..=4).contains(&back), "{back} of a unit every two seconds");
+    assert!(
+        (1..=stopwatch.elapsed_ms() / 2_000).contains(&(back as u64)),
+        "{back} of a unit every two seconds"
+    );
 }

@@ -95,7 +95,7 @@ fn windows_are_aligned_to_the_epoch_at_every_listener() {
             return;
         }
         // A window ended between the two.
-        assert!(first.allowed || second.allowed || first.retry_after_ms.is_some());
+        assert!(!first.allowed || second.reset_at_ms > first.reset_at_ms, "{first:?}, {second:?}");
         pause(Duration::from_millis(first.retry_after_ms.unwrap_or(0)));
     }
 }

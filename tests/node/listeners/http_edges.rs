@@ -23,8 +23,9 @@ fn exchange(node: &Node, bytes: &[u8]) -> String {
 
 /// Extracts the status codes from raw responses.
 fn statuses(response: &str) -> Vec<&str> {
-    let lines = response.lines().filter(|line| line.starts_with("HTTP/1."));
-    lines.filter_map(|line| line.split(' ').nth(1)).collect()
+    // A body need not end with a line break, so a status line may begin anywhere.
+    let codes = response.split("HTTP/1.").skip(1).filter_map(|rest| rest.get(2..5));
+    codes.filter(|code| code.bytes().all(|byte| byte.is_ascii_digit())).collect()
 }
 
 /// A raw `POST /v1/check`. `headers` must declare the length of the body.

@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use testkit::client::{json_of, read_frame};
 use testkit::config::PLENTY;
+use testkit::fleet::left;
 use testkit::http::request_bytes;
 use testkit::process::memory_kib;
 use testkit::time::PATIENCE;
-use testkit::{Answer, Config, HttpConnection, Listener, Node, Stopwatch, check, frame_of};
+use testkit::{
+    Answer, Config, HttpConnection, Listener, Node, Stopwatch, check, frame_of, wait_until,
+};
 
 const LIMIT: u64 = 100;
 /// The refill time of one unit at 100 per hour.
@@ -126,7 +129,6 @@ fn a_slow_reader_blocks_no_client_and_loses_nothing() {
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
     let mut writer = stream.try_clone().expect("a second handle");
-    let memory_before_kib = memory_kib(node.id());
     std::thread::scope(|scope| {
         scope.spawn(move || {
             for id in 0..FRAMES {
@@ -139,8 +141,16 @@ fn a_slow_reader_blocks_no_client_and_loses_nothing() {
                 assert!(client.decide(&check("GET /", "other")).allowed);
             }
         }
-        let grown_kib = memory_kib(node.id()).saturating_sub(memory_before_kib);
-        assert!(grown_kib < 16 * 1024, "{grown_kib} KiB for one slow reader");
+        // The node stops reading once the buffers are full of replies.
+        let mut decided = 0;
+        wait_until("the node to stop deciding", PATIENCE, || {
+            let before = std::mem::replace(&mut decided, PLENTY - left(&node, "slow"));
+            before == decided && decided > 0
+        });
+        assert!(
+            decided < FRAMES / 2,
+            "{decided} frames were decided for a client that reads nothing"
+        );
         for id in 0..FRAMES {
             let frame = read_frame(&mut stream).expect("a frame");
             match wire::decode_reply(&frame).expect("a reply") {

@@ -76,9 +76,11 @@ fn cl_throttle_counts_rates_above_a_unit_per_millisecond() {
     let passed = replies.iter().filter(|reply| integers(reply)[0] == 0).count();
     assert!((6_000..=6_009).contains(&passed), "{passed}");
     assert_eq!(integers(&replies[0])[1], 6_000);
-    let fast = "CL.THROTTLE f 5999 6000 1 1\r\n";
-    let replies = client.pipeline(fast.repeat(6_001).as_bytes(), 6_001);
-    assert!(replies.iter().filter(|reply| integers(reply)[0] == 0).count() >= 6_000);
+    // 57,000 units at 6,000 a second refill in 9.5 s. At one per millisecond, they would take 57 s.
+    assert_eq!(
+        integers(&client.line("CL.THROTTLE f 59999 6000 1 57000")),
+        [0, 60_000, 3_000, -1, 10]
+    );
 }
 
 /// AR-06, CO-05: a huge or negative cost neither charges nor refunds.
