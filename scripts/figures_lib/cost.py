@@ -15,17 +15,15 @@ NODES = {"alone": "standalone", "member": "member of three"}
 LIMIT_CASES = ("limits", "matching")
 
 
-def with_goals(report: Json, *tables: str) -> str:
-    goals = table(
-        {
-            "goal": goal["what"],
-            "measured": goal["measured"],
-            "at most": f"{goal['goal']:g}",
-            "result": "met" if goal["is_met"] else "**missed**",
-        }
+def with_ratios(report: Json, *tables: str) -> str:
+    """Appends the ratios that rlbench reports, which the tables do not determine."""
+    # rlbench lists them among its goals. The other goals repeat a cell of the tables.
+    ratios = [
+        {"ratio": goal["what"], "measured": goal["measured"]}
         for goal in report["goals"]
-    )
-    return "\n\n".join([*tables, goals])
+        if " / " in goal["what"]
+    ]
+    return "\n\n".join([*tables, table(ratios)] if ratios else tables)
 
 
 def times(report: Json) -> str:
@@ -47,11 +45,11 @@ def times(report: Json) -> str:
         for row in case["variants"]
         if case["case"] in LIMIT_CASES and row["variant"] != "single"
     )
-    return with_goals(report, by_keys, by_limits)
+    return with_ratios(report, by_keys, by_limits)
 
 
 def instructions(report: Json) -> str:
-    counts = table(
+    return table(
         {
             "variant": row["variant"],
             "instructions per check": row["check"],
@@ -59,7 +57,6 @@ def instructions(report: Json) -> str:
         }
         for row in report["variants"]
     )
-    return with_goals(report, counts)
 
 
 def core(reader: Reader) -> Iterator[str]:
@@ -84,11 +81,11 @@ def member(report: Json) -> str:
     costs += f"\n\nA peer takes {peer_us} µs of CPU for each delta that it receives."
     if hot := report["hot_buckets_left"]:
         costs += f"\n\nThe member had not settled: {hot:,} buckets were still hot."
-    return with_goals(report, costs)
+    return with_ratios(report, costs)
 
 
 def idle(report: Json) -> str:
-    costs = table(
+    return table(
         {
             "node": label,
             "start to first answer, ms": report[node]["first_answer_ms"],
@@ -98,7 +95,6 @@ def idle(report: Json) -> str:
         }
         for node, label in NODES.items()
     )
-    return with_goals(report, costs)
 
 
 def storage(report: Json) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from .cost import with_goals
+from .cost import with_ratios
 from .page import Json, Reader, Section, table
 
 LAN = "--members 3,8"
@@ -49,9 +49,7 @@ def row(run: Json) -> Json:
 
 def runs(report: Json) -> str:
     program = report["programs"][0]
-    rows = table(map(row, program["runs"]))
-    # Only runs that count are judged.
-    return with_goals(program, rows) if program["goals"] else rows
+    return with_ratios(program, table(map(row, program["runs"])))
 
 
 def fleet(reader: Reader) -> Iterator[str]:

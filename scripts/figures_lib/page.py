@@ -40,16 +40,9 @@ class Reader:
     def report(self, command: str, render: Callable[[Json], str]) -> str:
         return self.text(command, lambda output: render(json.loads(output)))
 
-    def block(
-        self, command: str, render: Callable[[Json], str], target: str = ""
-    ) -> str:
-        """Renders a command, its figures, and rlbench's verdict on the target."""
-        parts = [shell(command), self.report(command, render)]
-        result = self.store.load(command)
-        if target and result and command not in self.gaps:
-            verdict = "met" if result.status == 0 else "**missed**"
-            parts.append(f"Target: {target}. This run {verdict} it.")
-        return "\n\n".join(parts)
+    def block(self, command: str, render: Callable[[Json], str]) -> str:
+        """Renders a command and its figures."""
+        return f"{shell(command)}\n\n{self.report(command, render)}"
 
 
 @dataclass(frozen=True)

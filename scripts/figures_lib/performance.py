@@ -20,14 +20,25 @@ ENVOY = "rlbench added --front envoy --rate 1500 --stage whole,one-paused --pair
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
 SYNC = "rlbench sync --peers 2,9 --keys 10000 --interval 200ms --duration 4s"
 
-REDIS_RATIO_MIN = 25
-
 STAGES = {
     "whole": "three nodes",
     "one-paused": "one node paused",
     "bursts": "bursts on new keys",
     "bursts-one-paused": "bursts, one node paused",
     "denied": "every request denied",
+}
+
+# rlbench words each figure of a flood as a target. The page names what it measures.
+FLOOD_LABELS = {
+    "memory stays within the cap plus the fixed overhead": "peak memory",
+    "a drained key stays denied, during the flood and after": (
+        "a drained key, during the flood and after"
+    ),
+    "the node answers every check": "answers",
+    "entries go within twice the time that a bucket needs to become idle": (
+        "entries after the flood"
+    ),
+    "memory falls by at least half": "memory after the flood",
 }
 
 
@@ -61,10 +72,8 @@ def speed(report: Json) -> str:
 def throughput(report: Json) -> str:
     (case,) = report["cells"]
     ratio = case["node_to_redis"]["checks_per_s"]
-    verdict = "met" if ratio >= REDIS_RATIO_MIN else "**missed**"
     return (
-        f"{speed(report)}\n\nTarget: {REDIS_RATIO_MIN} times the checks/s of Redis."
-        f" This run {verdict} it, with {cell(ratio)}."
+        f"{speed(report)}\n\nThe node does {cell(ratio)} times the checks/s of Redis."
     )
 
 
@@ -105,11 +114,11 @@ def growth(report: Json) -> str:
 
 
 def flood(report: Json) -> str:
+    heading = f"a flood of {cell(report['checks_per_s'])} new keys/s"
     return table(
         {
-            f"a flood of {cell(report['checks_per_s'])} new keys/s": claim["what"],
+            heading: FLOOD_LABELS.get(claim["what"], claim["what"]),
             "measured": claim["measured"],
-            "target": "met" if claim["holds"] else "**missed**",
         }
         for claim in report["claims"]
     )
@@ -118,7 +127,7 @@ def flood(report: Json) -> str:
 def memory(reader: Reader) -> Iterator[str]:
     yield reader.report(LOAD, server_memory)
     yield reader.block(MEMORY, algorithm_memory)
-    yield reader.block(GROWTH, growth, "no check takes more than 1 ms of CPU time")
+    yield reader.block(GROWTH, growth)
     yield reader.block(FLOOD, flood)
 
 
@@ -143,10 +152,9 @@ def gateway(report: Json) -> str:
 
 
 def gateways(reader: Reader) -> Iterator[str]:
-    target = "the check adds less than 5 ms to p99 in every stage"
-    yield reader.block(NGINX, gateway, target)
+    yield reader.block(NGINX, gateway)
     if reader.store.load(ENVOY):
-        yield reader.block(ENVOY, gateway, target)
+        yield reader.block(ENVOY, gateway)
     else:
         yield f"Envoy: {NOT_MEASURED}. Run `scripts/figures gateways --envoy PATH`."
 
@@ -168,10 +176,7 @@ def listeners_under_abuse(report: Json) -> str:
 
 
 def abuse(reader: Reader) -> Iterator[str]:
-    target = (
-        "on every listener, abuse causes no error and at most doubles the quiet p99"
-    )
-    yield reader.block(ABUSE, listeners_under_abuse, target)
+    yield reader.block(ABUSE, listeners_under_abuse)
 
 
 def replication(report: Json) -> str:
