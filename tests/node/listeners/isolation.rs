@@ -9,7 +9,6 @@ use testkit::client::{json_of, read_frame};
 use testkit::config::PLENTY;
 use testkit::fleet::left;
 use testkit::http::request_bytes;
-use testkit::process::memory_kib;
 use testkit::time::PATIENCE;
 use testkit::{
     Answer, Config, HttpConnection, Listener, Node, Stopwatch, check, frame_of, wait_until,
