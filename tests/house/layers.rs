@@ -7,7 +7,8 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// The source folders of the crates that have such a table.
-const ROOTS: [&str; 3] = ["crates/limiter/src/", "crates/config/src/", "crates/server/src/"];
+const ROOTS: [&str; 4] =
+    ["crates/limiter/src/", "crates/cluster/src/", "crates/config/src/", "crates/server/src/"];
 
 fn layers_hold(tree: &Tree) -> Findings {
     ROOTS.iter().flat_map(|root| modules_import_downwards(tree, root)).collect()

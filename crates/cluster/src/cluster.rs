@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use limiter::{Bucket, Limiter, Operated, Operation, OperationError, View};
 
-use crate::deferred::WaiterQueue;
-use crate::membership::Membership;
+use crate::config::{Identity, LinkId, NodeSettings};
+use crate::link::membership::{ForgetError, Membership};
 use crate::node::ClusterNode;
 use crate::output::{Effect, Output};
-use crate::{ForgetError, Identity, LinkId, Mismatch, NodeSettings, Readiness, Restored, Status};
+use crate::repair::formation::Mismatch;
+use crate::repair::legacy::Restored;
+use crate::status::{Readiness, Status};
+use crate::usage::deferred::WaiterQueue;
 
 /// The state machine of one cluster node.
 ///
@@ -86,7 +89,7 @@ impl<W> Cluster<W> {
     }
 
     /// Returns the counters of [`Self::status`], which is much slower.
-    pub fn counts(&self) -> &crate::Counts {
+    pub fn counts(&self) -> &crate::status::Counts {
         self.node.counts()
     }
 

@@ -5,9 +5,9 @@
 use limiter::{Act, Members};
 use wire::peer::write_acts;
 
-use crate::Channel;
 use crate::context::NodeContext;
-use crate::membership::{Membership, PerLink};
+use crate::link::membership::{Membership, PerLink};
+use crate::output::Channel;
 
 /// The maximum number of commands per frame, so that one frame cannot delay a batch for long.
 const FRAME_COMMANDS_MAX: usize = 256;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use limiter::Limiter;
 
+use crate::config::NodeSettings;
 use crate::output::Outbox;
+use crate::status::Counts;
 use crate::timeouts::PeerTimeouts;
-use crate::{Counts, NodeSettings};
 
 #[derive(Debug)]
 pub(crate) struct NodeContext {

@@ -7,74 +7,54 @@
 //! exactly once.
 //!
 //! Behind [`Cluster`], `node` routes frames and timers to components. Each component owns its
-//! state, takes the other components as arguments, and imports only those below it in this table.
-//! A component never calls back: it returns a result such as "these peers have failed", and `node`
-//! passes that on.
+//! state and takes the others as arguments. It never calls back: it returns a result such as "these
+//! peers have failed", and `node` passes that on.
+//!
+//! The components are grouped by the questions of `docs/internals/replication.md`. Each module
+//! imports only those below it:
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `cluster`, `deferred` | the public API, and deferred checks |
+//! | `cluster` | the public API |
 //! | `node` | routing, and the order of the steps that span components |
 //! | `lifecycle` | readiness, freshness and leaving |
-//! | `detect` | failure detection |
-//! | `retention` | how long the tail keeps batches |
-//! | `join`, `formation` | joining a cluster, or forming one |
-//! | `resync` | the progress of a peer from linked to reachable |
-//! | `legacy` | peers and stored usage of the releases before 0.3.0 |
-//! | `merge` | the repair of any usage that this node lacks |
-//! | `flush` | the schedule of sync rounds and early flushes |
-//! | `replication` | batches and acknowledgements |
-//! | `preamble` | frames that belong to a later frame |
-//! | `handshake` | new and duplicate connections |
-//! | `reservations` | the exchange of reservations, and who keeps them |
-//! | `vectors` | the reports of version vectors |
-//! | `limits`, `commands`, `clock` | the peers' limits; bans and key overrides; wall clock skew |
-//! | `membership` | members, their links, and how much of their usage has arrived |
-//! | `greeting` | the validation of a hello |
-//! | `context`, `output` | the time, the limiter and the outbox, which all components use |
-//! | `config`, `timeouts`, `status`, `notes` | plain data |
+//! | `partition`, `repair` | What may a group use in a partition? How do nodes repair a difference? |
+//! | `usage` | **The normal path.** How much may a node spend unseen? How does usage arrive once? |
+//! | `ledger`, `commands` | Who settles a reservation? Which bans and key overrides apply? |
+//! | `link` | Who are the peers, and what has each told this node? |
+//! | `context` | the time, the limiter and the outbox, which all components use |
+//! | `output` | the actions that the node requests from its owner |
+//! | `event`, `status`, `timeouts` | plain data |
+//! | `config` | the settings |
 
-mod clock;
 mod cluster;
 mod commands;
 mod config;
 mod context;
-mod deferred;
-mod detect;
-mod flush;
-mod formation;
-mod greeting;
-mod handshake;
-mod join;
-mod legacy;
+mod event;
+mod ledger;
 mod lifecycle;
-mod limits;
-mod membership;
-mod merge;
+mod link;
 mod node;
-mod notes;
 mod output;
-mod preamble;
-mod replication;
-mod reservations;
-mod resync;
-mod retention;
+mod partition;
+mod repair;
 mod status;
 #[cfg(test)]
 mod tests;
 mod timeouts;
-mod vectors;
+mod usage;
 
-pub use clock::SKEW_MAX_MS;
 pub use cluster::Cluster;
 pub use config::{DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings};
-pub use deferred::DEFERRED_CHECKS_MAX;
-pub use flush::ack_delay_max_ns;
-pub use formation::Mismatch;
-pub use greeting::is_name_byte;
-pub use legacy::Restored;
-pub use membership::ForgetError;
-pub use notes::{Cause, Note};
+pub use event::{Cause, Note};
+pub use link::clock::SKEW_MAX_MS;
+pub use link::hello::is_name_byte;
+pub use link::membership::ForgetError;
 pub use output::{Channel, Output};
+pub use repair::formation::Mismatch;
+pub use repair::legacy::Restored;
 pub use status::{Counts, PeerState, PeerStatus, Readiness, Refusals, Status};
 pub use timeouts::{DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX};
+pub use usage::deferred::DEFERRED_CHECKS_MAX;
+pub use usage::flush::ack_delay_max_ns;

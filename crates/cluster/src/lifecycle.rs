@@ -3,14 +3,14 @@
 use limiter::{Freshness, RoundTrip};
 use wire::peer::write_leave;
 
-use crate::Readiness;
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
-use crate::join::Joining;
-use crate::membership::{Membership, forget};
+use crate::link::membership::{Membership, forget};
 use crate::output::{Effect, encode};
-use crate::replication::BatchSender;
-use crate::resync::Resyncs;
+use crate::partition::resync::Resyncs;
+use crate::repair::join::Joining;
+use crate::status::Readiness;
+use crate::usage::replication::BatchSender;
 
 /// How long a leaving node tries to replicate its remaining usage.
 const LEAVE_TIMEOUT_NS: u64 = SECOND;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use limiter::Bucket;
 use wire::peer::RefusalReason;
 
-use crate::{LinkId, Note};
+use crate::config::LinkId;
+use crate::event::Note;
 
 /// Which stream of a connection carries a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,11 +6,14 @@ use wire::peer::{
 };
 
 use super::ClusterNode;
+use crate::commands;
+use crate::config::{Identity, LinkId};
 use crate::context::NodeContext;
-use crate::handshake::{Handshakes, OwnState};
-use crate::membership::forget;
+use crate::event::{Cause, Note};
+use crate::link::handshake::{Handshakes, OwnState};
+use crate::link::membership::forget;
 use crate::output::LinkRefusal;
-use crate::{Cause, Identity, LinkId, Note, commands, legacy};
+use crate::repair::legacy;
 
 impl ClusterNode {
     pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, identity: Identity) {
@@ -201,7 +204,8 @@ impl ClusterNode {
         let own = OwnState {
             members: &self.members,
             limits: &self.limits,
-            stored: &self.stored,
+            folder: self.stored.folder(),
+            has_stored: self.stored.has_offer(),
             is_synced: self.joining.is_synced(),
             formed_ns: self.joining.formed_ns(),
             has_formed_alone: self.joining.has_formed_alone(),

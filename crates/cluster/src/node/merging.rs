@@ -4,9 +4,9 @@ use limiter::{ChunkScope, MergeBase, MergeChunk};
 use wire::peer::{MergeFrame, MergeStep, SnapshotChunk};
 
 use super::ClusterNode;
-use crate::greeting::is_name;
+use crate::link::hello::is_name;
+use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
-use crate::vectors::send_step;
 
 impl ClusterNode {
     pub(super) fn poll_merges(&mut self) {

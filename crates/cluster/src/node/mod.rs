@@ -14,28 +14,29 @@ use std::sync::Arc;
 use limiter::{Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
-use crate::clock::SkewMonitor;
 use crate::commands::CommandFeed;
-use crate::config::MS;
+use crate::config::{MS, NodeSettings};
 use crate::context::NodeContext;
-use crate::detect::{FailureDetector, silent_peers};
-use crate::flush::{FlushSchedule, collect_urgent};
-use crate::formation::{Formation, StartingGroup};
-use crate::handshake::Handshakes;
-use crate::join::Joining;
-use crate::legacy::{OldPeers, Restored, SnapshotServer, StoredUsage};
+use crate::event::Cause;
+use crate::ledger::LedgerExchange;
 use crate::lifecycle::Lifecycle;
-use crate::limits::LimitTables;
-use crate::membership::{Membership, Peer, forget};
-use crate::merge::{MergeUploads, Merges};
+use crate::link::clock::SkewMonitor;
+use crate::link::handshake::Handshakes;
+use crate::link::limits::LimitTables;
+use crate::link::membership::{ForgetError, Membership, Peer, forget};
 use crate::output::{Effect, Outbox};
-use crate::preamble::Preambles;
-use crate::replication::Replication;
-use crate::reservations::LedgerExchange;
-use crate::resync::Resyncs;
-use crate::retention::TailRetention;
+use crate::partition::detect::{FailureDetector, silent_peers};
+use crate::partition::resync::Resyncs;
+use crate::repair::formation::{Formation, StartingGroup};
+use crate::repair::join::Joining;
+use crate::repair::legacy::{OldPeers, Restored, SnapshotServer, StoredUsage};
+use crate::repair::merge::{MergeUploads, Merges};
+use crate::repair::preamble::Preambles;
+use crate::repair::retention::TailRetention;
+use crate::status::{Counts, PeerState, PeerStatus, Readiness, Status};
 use crate::timeouts::PeerTimeouts;
-use crate::{Cause, Counts, ForgetError, NodeSettings, PeerState, PeerStatus, Readiness, Status};
+use crate::usage::flush::{FlushSchedule, collect_urgent};
+use crate::usage::replication::Replication;
 
 /// A node without its deferred checks.
 #[derive(Debug)]

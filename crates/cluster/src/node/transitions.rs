@@ -13,8 +13,9 @@ use limiter::Members;
 use wire::peer::{Cursor, Done, write_done};
 
 use super::ClusterNode;
-use crate::handshake::NewLink;
-use crate::{Cause, LinkId};
+use crate::config::LinkId;
+use crate::event::Cause;
+use crate::link::handshake::NewLink;
 
 impl ClusterNode {
     /// Links a peer that has received this node's usage up to `received`.

@@ -4,8 +4,8 @@ use wire::peer::{Hello, PeerDecoded, PeerFrame, RefusalReason, decode_peer, writ
 
 use super::network::{Network, START_NS, TestNode, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::greeting::digest;
-use crate::handshake::HANDSHAKES_MAX;
+use crate::link::handshake::HANDSHAKES_MAX;
+use crate::link::hello::digest;
 use crate::{Identity, LinkId, NodeSettings, Note, Output, PeerState};
 
 const HELLO: u8 = 0x80;

@@ -1,0 +1,171 @@
+//! Exchanges the tables of limits with the peers, whose configurations may differ and be reloaded.
+
+mod translate;
+
+use limiter::{Bucket, Limiter, Members, Standing, Sum};
+use wire::peer::{LIMITS_PART_MAX, LimitNumbers, LimitsFrame, write_limits, write_terms};
+
+use self::translate::OwnLimits;
+pub(crate) use self::translate::SlotMap;
+use super::membership::{Membership, PerLink};
+use crate::config::LinkId;
+use crate::context::NodeContext;
+use crate::event::Note;
+use crate::output::{Channel, LinkRefusal};
+
+/// The limits of this node and of each linked peer.
+#[derive(Debug)]
+pub(crate) struct LimitTables {
+    /// The generation of the plan that `own` describes.
+    plan_number: u64,
+    own: OwnLimits,
+    peers: PerLink<PeerLimits>,
+}
+
+#[derive(Debug)]
+struct PeerLimits {
+    active: Vec<LimitNumbers>,
+    slots: SlotMap,
+    /// The received parts of a table that will replace `active`.
+    incoming: Vec<LimitNumbers>,
+}
+
+impl LimitTables {
+    pub(crate) fn new(limiter: &Limiter) -> Self {
+        let plan_number = limiter.plan_number();
+        Self { plan_number, own: OwnLimits::of(&limiter.plan()), peers: PerLink::default() }
+    }
+
+    pub(crate) fn plan_number(&self) -> u64 {
+        self.plan_number
+    }
+
+    /// Returns this node's limits, by slot.
+    pub(crate) fn own(&self) -> &[LimitNumbers] {
+        &self.own.parameters
+    }
+
+    pub(crate) fn slots(&self, peer: u8) -> &SlotMap {
+        &self.peers[peer].slots
+    }
+
+    pub(crate) fn add_link(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {
+        let active = members.link(peer).greeting.limits.clone();
+        let slots = SlotMap::new(&self.own, &active);
+        self.peers.insert(peer, PeerLimits { active, slots, incoming: Vec::new() });
+        self.report_differences(cx, members, peer);
+    }
+
+    pub(crate) fn remove_links(&mut self, peers: Members) {
+        self.peers.remove(peers);
+    }
+
+    /// Sends this node's limits to every linked peer if they were reloaded. This must precede all
+    /// other frames, because those use the new slots.
+    pub(crate) fn refresh(&mut self, cx: &mut NodeContext, members: &Membership) {
+        cx.limiter.replica().expire_larger_parameters(cx.now_ns);
+        let plan_number = cx.limiter.plan_number();
+        if plan_number == self.plan_number {
+            return;
+        }
+        self.plan_number = plan_number;
+        self.own = OwnLimits::of(&cx.limiter.plan());
+        for (peer, limits) in self.peers.iter_mut() {
+            limits.slots = SlotMap::new(&self.own, &limits.active);
+            send_table(cx, members.link(peer).id, &self.own.parameters);
+        }
+        self.update_limiter(cx);
+    }
+
+    /// Handles a part of a peer's reloaded limits. The last part activates them.
+    pub(crate) fn handle_frame(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+        frame: LimitsFrame,
+    ) -> Result<(), LinkRefusal> {
+        let limits = &mut self.peers[peer];
+        if usize::from(frame.first) != limits.incoming.len() {
+            return Err(LinkRefusal::malformed("a part of the limits is missing"));
+        }
+        limits.incoming.extend(frame.limits);
+        if frame.is_last {
+            limits.active = std::mem::take(&mut limits.incoming);
+            limits.slots = SlotMap::new(&self.own, &limits.active);
+            self.report_differences(cx, members, peer);
+        }
+        Ok(())
+    }
+
+    /// Translates a peer's backlog to local slots and ticks, and drops unknown limits.
+    pub(crate) fn to_local_sums(
+        &self,
+        cx: &mut NodeContext,
+        peer: u8,
+        sums: impl Iterator<Item = Sum>,
+    ) -> Vec<Sum> {
+        let slots = self.slots(peer);
+        let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
+        collect_known(sums.map(|sum| slots.sum(sum, has_own)), &mut cx.counts.unknown_limits)
+    }
+
+    /// Translates a peer's snapshot entries to local slots and ticks, and drops unknown limits.
+    pub(crate) fn to_local_entries(
+        &self,
+        cx: &mut NodeContext,
+        peer: u8,
+        entries: impl Iterator<Item = Standing>,
+    ) -> Vec<Standing> {
+        let slots = self.slots(peer);
+        let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
+        let entries = entries.map(|entry| slots.snapshot_entry(entry, has_own));
+        collect_known(entries, &mut cx.counts.unknown_limits)
+    }
+
+    fn report_differences(&self, cx: &mut NodeContext, members: &Membership, peer: u8) {
+        self.update_limiter(cx);
+        let limits = self.slots(peer).drift.clone();
+        if !limits.is_empty() {
+            cx.outbox.note(Note::Drift { peer: members.name(peer), limits });
+        }
+    }
+
+    /// Passes the peers' differing parameters to the limiter, because they bound the peers' usage.
+    fn update_limiter(&self, cx: &NodeContext) {
+        let differing = self.peers.iter().flat_map(|(_, limits)| &limits.slots.differing);
+        cx.limiter
+            .replica()
+            .set_peer_parameters(cx.now_ns, &differing.copied().collect::<Vec<_>>());
+    }
+}
+
+/// Sends the parameters of those `buckets` that belong to the per-request limit. They must precede
+/// the usage of these buckets.
+pub(crate) fn send_parameters(
+    cx: &mut NodeContext,
+    links: impl IntoIterator<Item = LinkId>,
+    channel: Channel,
+    buckets: impl Iterator<Item = Bucket>,
+) {
+    let mut parameters = cx.limiter.replica().request_parameters(cx.now_ns, buckets);
+    // The entries of one bucket are adjacent.
+    parameters.dedup();
+    for link in links {
+        cx.outbox.send_list(link, channel, &parameters, write_terms);
+    }
+}
+
+fn send_table(cx: &mut NodeContext, link: LinkId, limits: &[LimitNumbers]) {
+    // An empty table takes one frame too.
+    for start in (0..limits.len().max(1)).step_by(LIMITS_PART_MAX) {
+        let end = limits.len().min(start + LIMITS_PART_MAX);
+        let first = u16::try_from(start).expect("a slot has 16 bits");
+        cx.outbox
+            .send(link, |out| write_limits(out, first, end == limits.len(), &limits[start..end]));
+    }
+}
+
+fn collect_known<T>(entries: impl Iterator<Item = Option<T>>, unknown: &mut u64) -> Vec<T> {
+    entries.inspect(|entry| *unknown += u64::from(entry.is_none())).flatten().collect()
+}

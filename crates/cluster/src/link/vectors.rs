@@ -1,0 +1,205 @@
+//! Reports this node's version vector to the peers, and sends chunks relative to those reports.
+
+use std::sync::Arc;
+
+use limiter::{BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector, member_id};
+use wire::peer::{MergeStep, OriginVersions, write_merge, write_merge_rows, write_timed_standings};
+
+use super::limits::send_parameters;
+use super::membership::{Membership, PerLink};
+use crate::config::LinkId;
+use crate::context::NodeContext;
+use crate::output::{Channel, LinkRefusal, encode};
+
+/// The vectors of this node and of the linked peers that can merge.
+#[derive(Debug, Default)]
+pub(crate) struct VectorExchange {
+    /// What this node has reported. Every link has the same reports.
+    reported: VersionVector,
+    reported_hold_ns: u64,
+    reported_links: Vec<u64>,
+    peers: PerLink<PeerVector>,
+}
+
+/// What a peer has reported.
+#[derive(Debug, Default)]
+pub(crate) struct PeerVector {
+    pub(crate) vector: VersionVector,
+    pub(crate) hold_until_ns: u64,
+    /// The peer's own position after the frames that have arrived. `None` before its first report.
+    pub(crate) position: Option<u64>,
+    /// The member ids of the nodes with which it has a link.
+    links: Vec<u64>,
+}
+
+impl VectorExchange {
+    /// Returns the linked peers that can merge.
+    pub(crate) fn merging(&self) -> Members {
+        self.peers.members()
+    }
+
+    pub(crate) fn of(&self, peer: u8) -> &PeerVector {
+        &self.peers[peer]
+    }
+
+    /// Returns the origin and the [position](PeerVector::position) of each peer.
+    pub(crate) fn delivered(&self, members: &Membership) -> Vec<(u64, u64)> {
+        let origin = |peer| members.link(peer).greeting.incarnation;
+        self.peers.iter().filter_map(|(peer, it)| Some((origin(peer), it.position?))).collect()
+    }
+
+    /// Returns the member ids of the nodes that have a link with a peer, but none with this node.
+    pub(crate) fn indirect(&self, cx: &NodeContext, members: &Membership) -> Vec<u64> {
+        let (me, direct) = (member_id(&cx.config.node), linked_ids(members));
+        let all = self.peers.iter().flat_map(|(_, peer)| peer.links.iter().copied());
+        let mut ids: Vec<_> =
+            all.filter(|id| *id != me && direct.binary_search(id).is_err()).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    /// Returns what all of `peers` have seen, or this node's own vector if there are none.
+    pub(crate) fn least(&self, peers: Members) -> VersionVector {
+        let mut least = self.reported.clone();
+        for (_, peer) in self.peers.iter().filter(|(index, _)| peers.contains(*index)) {
+            least
+                .0
+                .iter_mut()
+                .for_each(|(origin, it)| it.seen = it.seen.min(peer.vector.of(*origin).seen));
+        }
+        least
+    }
+
+    /// Begins the link with a full report, which precedes this node's batches.
+    pub(crate) fn add_link(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+        hold_until_ns: u64,
+    ) {
+        self.report(cx, members, hold_until_ns);
+        let changes = self.reported.changes(&VersionVector::default());
+        send_step(cx, members.link(peer).id, &MergeStep::Report { changes, hold_until_ns });
+        send_step(cx, members.link(peer).id, &MergeStep::Links(self.reported_links.clone()));
+        self.peers.insert(peer, PeerVector { hold_until_ns: u64::MAX, ..PeerVector::default() });
+    }
+
+    pub(crate) fn remove_links(&mut self, peers: Members) {
+        self.peers.remove(peers);
+    }
+
+    /// Reports what has changed since the last report, if anything.
+    pub(crate) fn report(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        hold_until_ns: u64,
+    ) {
+        let vector = cx.limiter.replica().vector();
+        let changes = vector.changes(&self.reported);
+        self.reported = vector;
+        let is_same_hold =
+            std::mem::replace(&mut self.reported_hold_ns, hold_until_ns) == hold_until_ns;
+        if !(changes.is_empty() && is_same_hold) {
+            self.broadcast(cx, members, &MergeStep::Report { changes, hold_until_ns });
+        }
+        let links = linked_ids(members);
+        if links != self.reported_links {
+            self.reported_links.clone_from(&links);
+            self.broadcast(cx, members, &MergeStep::Links(links));
+        }
+    }
+
+    fn broadcast(&self, cx: &mut NodeContext, members: &Membership, step: &MergeStep) {
+        let frame = encode(|out| write_merge(out, cx.now_ns, step));
+        for peer in self.merging().iter() {
+            cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, Arc::clone(&frame));
+        }
+    }
+
+    pub(crate) fn handle_links(&mut self, peer: u8, links: Vec<u64>) {
+        self.peers[peer].links = links;
+    }
+
+    /// Like [`Self::report`], without any change of the hold.
+    pub(crate) fn report_vector(&mut self, cx: &mut NodeContext, members: &Membership) {
+        self.report(cx, members, self.reported_hold_ns);
+    }
+
+    pub(crate) fn handle_report(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        peer: u8,
+        (changes, hold_until_ns): (OriginVersions, u64),
+    ) -> Result<(), LinkRefusal> {
+        let (state, origin) = (&mut self.peers[peer], members.link(peer).greeting.incarnation);
+        state.vector.0.extend(changes);
+        state.hold_until_ns = hold_until_ns;
+        if state.vector.0.len() > ORIGINS_MAX {
+            let since_ns = cx.limiter.replica().horizon_ns(cx.now_ns);
+            state.vector.0.retain(|_, it| it.active_ns >= since_ns);
+        }
+        if state.vector.0.len() > ORIGINS_MAX {
+            return Err(LinkRefusal::malformed("too many origins"));
+        }
+        // A peer that closes a segment skips positions, like a batch without usage.
+        let position = state.vector.of(origin).seen;
+        if let Some(previous) = state.position.filter(|previous| *previous < position) {
+            let place = BatchPlace { origin, previous, positions: previous..position };
+            cx.limiter.replica().record(cx.now_ns, &place, &[]);
+        }
+        state.position = state.position.max(Some(position));
+        Ok(())
+    }
+
+    /// Returns the place of the batch `seq` of `peer`, which is its next frame.
+    pub(crate) fn place_batch(
+        &mut self,
+        (peer, origin): (u8, u64),
+        seq: u64,
+    ) -> Result<BatchPlace, LinkRefusal> {
+        let (position, end) = (&mut self.peers[peer].position, seq.saturating_add(1));
+        let previous = position
+            .replace(end)
+            .ok_or_else(|| LinkRefusal::malformed("a batch before the report"))?;
+        Ok(BatchPlace { origin, previous, positions: seq..end })
+    }
+
+    /// Sends `chunk` on the ordered stream, so that the peer can apply every batch that follows it.
+    pub(crate) fn send_chunk(
+        &self,
+        cx: &mut NodeContext,
+        link: LinkId,
+        chunk: &MergeChunk,
+        is_requested: bool,
+    ) {
+        let (now_ns, first) = (cx.now_ns, chunk.parts.start.into());
+        let buckets =
+            chunk.states.iter().map(|it| it.bucket).chain(chunk.rows.iter().map(|it| it.bucket));
+        send_parameters(cx, [link], Channel::Ordered, buckets);
+        cx.outbox.send_list(link, Channel::Ordered, &chunk.states, |out, states| {
+            write_timed_standings(out, first, now_ns, states)
+        });
+        cx.outbox.send_list(link, Channel::Ordered, &chunk.rows, |out, rows| {
+            write_merge_rows(out, now_ns, rows)
+        });
+        cx.counts.sums_sent += chunk.rows.len() as u64;
+        let (parts, changes) = (chunk.parts.clone(), chunk.vector.changes(&self.reported));
+        send_step(cx, link, &MergeStep::Chunk { parts, changes, scope: chunk.scope, is_requested });
+    }
+}
+
+/// Returns the sorted member ids of the linked peers.
+fn linked_ids(members: &Membership) -> Vec<u64> {
+    let mut ids: Vec<_> = members.links().map(|(_, it)| member_id(&it.greeting.node)).collect();
+    ids.sort_unstable();
+    ids
+}
+
+pub(crate) fn send_step(cx: &mut NodeContext, link: LinkId, step: &MergeStep) {
+    let now_ns = cx.now_ns;
+    cx.outbox.send(link, |out| write_merge(out, now_ns, step));
+}

@@ -1,0 +1,127 @@
+//! Loads a snapshot from an old peer, as if its chunks were those of a merge without any rows.
+
+use limiter::{
+    ChunkScope, MergeBase, MergeChunk, OriginVersion, PARTS, Standing, VersionVector, part_of,
+    segment_end,
+};
+use wire::peer::{SnapshotHead, SnapshotRequest, write_snapshot_request};
+
+use super::position_of;
+use crate::config::MS;
+use crate::context::NodeContext;
+use crate::event::Note;
+use crate::link::limits::SlotMap;
+use crate::link::membership::Membership;
+use crate::repair::merge::count_buckets;
+
+/// A busy server ignores a request.
+const REQUEST_EVERY_NS: u64 = 20 * MS;
+
+#[derive(Debug)]
+pub(crate) struct OldSnapshot {
+    pub(crate) server: u8,
+    /// The snapshot must have the server's batches before this position.
+    required: u64,
+    base: MergeBase,
+    request_at_ns: u64,
+    /// Where the next chunk starts, as a rotated hash.
+    next_first: u64,
+    /// A chunk may end within a part. These are the part's entries so far, and their vector.
+    unfinished: Option<(Vec<Standing>, VersionVector)>,
+    buckets: u64,
+    pub(crate) progress_ns: u64,
+}
+
+impl OldSnapshot {
+    pub(super) fn new(server: u8, required: u64, base: MergeBase) -> Self {
+        Self {
+            server,
+            required,
+            base,
+            request_at_ns: 0,
+            next_first: 0,
+            unfinished: None,
+            buckets: 0,
+            progress_ns: 0,
+        }
+    }
+
+    /// Repeats the request until the first chunk arrives.
+    pub(super) fn poll(&mut self, cx: &mut NodeContext, members: &Membership) {
+        if self.due_ns().is_some_and(|due_ns| due_ns <= cx.now_ns) {
+            self.request_at_ns = cx.now_ns + REQUEST_EVERY_NS;
+            cx.outbox.send(members.link(self.server).id, |out| {
+                write_snapshot_request(out, &SnapshotRequest::default()).expect("it has no names");
+            });
+        }
+    }
+
+    pub(crate) fn due_ns(&self) -> Option<u64> {
+        (self.next_first == 0).then_some(self.request_at_ns)
+    }
+
+    /// Returns whether a chunk from `peer` continues the snapshot.
+    pub(crate) fn expects(&self, peer: u8, head: &SnapshotHead) -> bool {
+        (peer, head.first) == (self.server, self.next_first)
+            && position_of(head.own_next) >= self.required
+    }
+
+    /// Merges an expected chunk, and returns whether it was the last.
+    pub(crate) fn load(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        slots: &SlotMap,
+        (head, entries): (&SnapshotHead, Vec<Standing>),
+    ) -> bool {
+        let (next_first, shared) = (head.last.checked_add(1), slots.shared());
+        let part = |rotated: u64| part_of(rotated.rotate_right(32));
+        let (mut start, end) = (part(head.first), next_first.map_or(PARTS, part));
+        self.buckets += count_buckets(&entries);
+        let vector = vector_of(cx, members.link(self.server).greeting.incarnation, head);
+        let (mut states, first_vector) =
+            self.unfinished.take().unwrap_or_else(|| (Vec::new(), vector.clone()));
+        states.extend(entries);
+        // With the earlier vector, a batch between two chunks counts twice in one part. None is lost.
+        for (vector, end) in [(&first_vector, end.min(start + 1)), (&vector, end)] {
+            let (parts, scope) = (start..end.max(start), ChunkScope::All);
+            let states =
+                states.extract_if(.., |it| parts.contains(&part_of(it.bucket.hash))).collect();
+            start = parts.end;
+            let chunk =
+                MergeChunk { parts, vector: vector.clone(), scope, states, rows: Vec::new() };
+            cx.limiter.replica().merge(
+                cx.now_ns,
+                chunk,
+                |slot| shared.contains(&slot),
+                |_| Some(self.base),
+            );
+        }
+        self.progress_ns = cx.now_ns;
+        let Some(next_first) = next_first else {
+            cx.counts.buckets_taken += self.buckets;
+            cx.outbox.note(Note::Joined { from: members.name(self.server), buckets: self.buckets });
+            return true;
+        };
+        self.unfinished =
+            Some((states, if end == part(head.first) { first_vector } else { vector }));
+        self.next_first = next_first;
+        false
+    }
+}
+
+/// Returns what a chunk of the peer `server` contains. It names only the latest process of each
+/// member, and presumably has all that this node has of the earlier ones.
+fn vector_of(cx: &NodeContext, server: u64, head: &SnapshotHead) -> VersionVector {
+    let mut vector = cx.limiter.replica().vector();
+    let sent = vector.0.remove(&cx.incarnation).map_or(0, |own| own.seen);
+    let cursors = head.cursors.iter().map(|it| (it.incarnation, it.next));
+    for (origin, next) in cursors.chain([(server, head.own_next)]) {
+        let seen = if origin == cx.incarnation { next.min(sent) } else { position_of(next) };
+        vector.0.insert(
+            origin,
+            OriginVersion { seen, dropped: segment_end(seen), active_ns: cx.now_ns },
+        );
+    }
+    vector
+}

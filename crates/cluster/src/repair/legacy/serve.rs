@@ -1,0 +1,224 @@
+//! Serves snapshots to old peers, one chunk at a time.
+
+use std::ops::RangeInclusive;
+
+use limiter::{Bucket, ChunkScope, Members, PARTS, Standing, When};
+use wire::peer::{
+    Cursor, Position, SNAPSHOT_STANDINGS_MAX, SnapshotHead, write_snapshot_chunk,
+    write_timed_standings,
+};
+
+use crate::config::{LinkId, MS};
+use crate::context::NodeContext;
+use crate::link::limits::send_parameters;
+use crate::link::membership::Membership;
+use crate::output::Channel;
+use crate::repair::merge::count_buckets;
+use crate::usage::replication::Replication;
+
+/// The maximum number of concurrent snapshots. Each takes bandwidth and locks the store's shards.
+const UPLOADS_MAX: usize = 2;
+/// The pause between chunks, which leaves time for batches.
+const CHUNK_EVERY_NS: u64 = MS;
+/// A chunk ends after this many entries. That is about 200 kB, or a few milliseconds on a link.
+const CHUNK_ENTRIES: usize = 8_192;
+
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotServer {
+    uploads: Vec<SnapshotUpload>,
+}
+
+#[derive(Debug)]
+struct SnapshotUpload {
+    peer: u8,
+    /// Where the next chunk starts. `None` means that all chunks are sent.
+    from: Option<u16>,
+    due_ns: u64,
+    /// The usage that the peer required the snapshot to include.
+    required: Vec<Position>,
+}
+
+impl SnapshotServer {
+    /// Starts a snapshot if this node has the `required` usage. Otherwise the peer will retry.
+    pub(crate) fn handle_request(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &Replication,
+        has_all_usage: bool,
+        peer: u8,
+        required: Vec<Position>,
+    ) {
+        // A finished upload stays for a while, because a repeated request may cross its chunks.
+        self.uploads.retain(|it| {
+            let round_trip_ns = replication.sender().round_trip(it.peer).smoothed_ns;
+            it.from.is_some() || cx.elapsed_ns(it.due_ns) < cx.timeouts.chunk_ns(round_trip_ns)
+        });
+        if self.uploads.iter().any(|upload| upload.peer == peer && upload.required == required) {
+            return;
+        }
+        // Different positions mean that the peer has a new link and has started again.
+        self.remove_links(Members::only(peer));
+        let own = Cursor { incarnation: cx.incarnation, next: replication.sender().next_seq() };
+        let has_reached = |position: &Position| {
+            let cursor = match members.is_me(&position.name) {
+                true => Some(own),
+                false => members.by_name(&position.name).map(|peer| peer.cursor),
+            };
+            cursor.is_some_and(|at| {
+                at.incarnation == position.incarnation && at.next >= position.next
+            })
+        };
+        if has_all_usage && required.iter().all(has_reached) && self.active().count() < UPLOADS_MAX
+        {
+            cx.counts.snapshots_served += 1;
+            let from = Some(0);
+            self.uploads.push(SnapshotUpload { peer, from, due_ns: cx.now_ns, required });
+        } else {
+            cx.counts.snapshots_deferred += 1;
+        }
+    }
+
+    pub(crate) fn remove_links(&mut self, peers: Members) {
+        self.uploads.retain(|upload| !peers.contains(upload.peer));
+    }
+
+    /// Sends the next part of every snapshot that is due.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &Replication,
+    ) {
+        for upload in &mut self.uploads {
+            let Some(from) = upload.from.filter(|_| cx.now_ns >= upload.due_ns) else { continue };
+            let replica = cx.limiter.replica();
+            let chunk = replica.read_chunk(
+                cx.now_ns,
+                (from..PARTS, CHUNK_ENTRIES),
+                &replica.vector(),
+                ChunkScope::All,
+            );
+            drop(replica);
+            let mut entries = chunk.states;
+            upload.from = Some(chunk.parts.end).filter(|end| *end < PARTS);
+            upload.due_ns = cx.now_ns + CHUNK_EVERY_NS;
+            cx.counts.buckets_given += count_buckets(&entries);
+            let link = members.link(upload.peer).id;
+            let range = (first_key(from), upload.from.map_or(u64::MAX, |end| first_key(end) - 1));
+            for_each_chunk(range, &mut entries, |range, entries| {
+                send_chunk(cx, members, replication, link, range, entries);
+            });
+        }
+    }
+
+    pub(crate) fn due_ns(&self) -> Option<u64> {
+        self.active().map(|upload| upload.due_ns).min()
+    }
+
+    fn active(&self) -> impl Iterator<Item = &SnapshotUpload> {
+        self.uploads.iter().filter(|upload| upload.from.is_some())
+    }
+}
+
+/// Divides a range of keys and its entries into chunks that fit in a frame.
+fn for_each_chunk(
+    (mut first, last): (u64, u64),
+    entries: &mut [Standing],
+    mut send: impl FnMut(RangeInclusive<u64>, &[Standing]),
+) {
+    let key = |entry: &Standing| snapshot_key(entry.bucket);
+    if entries.len() > SNAPSHOT_STANDINGS_MAX {
+        // The sort is stable, so the entries of one bucket keep their order.
+        entries.sort_by_key(|entry| (key(entry), entry.bucket.slot));
+    }
+    let mut rest = &*entries;
+    while let Some(boundary) = rest.get(SNAPSHOT_STANDINGS_MAX).map(key) {
+        // The entries of one key stay together. If they exceed a chunk, they go alone.
+        let len = match rest.partition_point(|entry| key(entry) < boundary) {
+            0 => rest.partition_point(|entry| key(entry) <= boundary),
+            len => len,
+        };
+        let Some(next_first) = rest.get(len).map(key) else { break };
+        send(first..=next_first - 1, &rest[..len]);
+        (first, rest) = (next_first, &rest[len..]);
+    }
+    send(first..=last, rest);
+}
+
+fn send_chunk(
+    cx: &mut NodeContext,
+    members: &Membership,
+    replication: &Replication,
+    link: LinkId,
+    range: RangeInclusive<u64>,
+    entries: &[Standing],
+) {
+    let head = SnapshotHead {
+        first: *range.start(),
+        last: *range.end(),
+        end: *range.end() == u64::MAX,
+        own_next: replication.sender().next_seq(),
+        cursors: members.positions(),
+        size: members.wire_size(),
+        members: members.names(),
+    };
+    let (untimed, timed) = split_timed(entries);
+    send_parameters(cx, [link], Channel::Bulk, untimed.iter().map(|entry| entry.bucket));
+    cx.outbox.send_list(link, Channel::Bulk, &timed, |out, entries| {
+        write_timed_standings(out, head.first, cx.now_ns, entries)
+    });
+    let mut bytes = Vec::new();
+    match write_snapshot_chunk(&mut bytes, &head, &untimed) {
+        Ok(_) => cx.outbox.send_frame(link, Channel::Bulk, bytes.into()),
+        Err(error) => debug_assert!(false, "a chunk is within the bounds of its frame: {error}"),
+    }
+}
+
+/// Separates untimed buckets from windows and logs. A bucket's entries stay together and in order.
+fn split_timed(entries: &[Standing]) -> (Vec<Standing>, Vec<Standing>) {
+    let (mut untimed, mut timed) = (Vec::new(), Vec::new());
+    for bucket in entries.chunk_by(|a, b| a.bucket == b.bucket) {
+        let is_untimed = bucket.iter().all(|entry| entry.when == When::Untimed);
+        if is_untimed { &mut untimed } else { &mut timed }.extend_from_slice(bucket);
+    }
+    (untimed, timed)
+}
+
+/// Returns a bucket's place in a snapshot.
+fn snapshot_key(bucket: Bucket) -> u64 {
+    bucket.hash.rotate_left(32)
+}
+
+fn first_key(part: u16) -> u64 {
+    u64::from(part) * (u64::MAX / u64::from(PARTS) + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_entries_of_a_bucket_are_all_timed_or_all_untimed() {
+        let entry = |hash: u64, when: When| Standing {
+            bucket: Bucket { slot: 0, hash },
+            missing: 1,
+            charge: 0,
+            others: 0,
+            shift: 0,
+            when,
+        };
+        let at = |ns: u64| When::At { ns };
+        let all = [
+            entry(1, When::Untimed),
+            entry(2, at(1)),
+            entry(2, When::Untimed),
+            entry(3, When::Untimed),
+            entry(4, at(1)),
+        ];
+        let (levels, timed) = split_timed(&all);
+        assert_eq!(levels, [all[0], all[3]]);
+        assert_eq!(timed, [all[1], all[2], all[4]]);
+        assert_eq!(count_buckets(&all), 4);
+    }
+}

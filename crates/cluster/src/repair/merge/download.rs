@@ -1,0 +1,134 @@
+//! Receives the chunks of one peer, and merges them into the limiter.
+
+use limiter::{ChunkScope, MergeBase, MergeChunk, TailRow};
+use wire::peer::MergeStep;
+
+use super::upload::count_buckets;
+use crate::config::LinkId;
+use crate::context::NodeContext;
+use crate::event::Note;
+use crate::link::limits::SlotMap;
+use crate::link::membership::Membership;
+use crate::link::vectors::send_step;
+use crate::output::LinkRefusal;
+use crate::repair::preamble::CHUNK_ENTRIES_MAX;
+
+#[derive(Debug, Default)]
+pub(crate) struct MergeDownload {
+    /// The rows of the next chunk.
+    rows: Vec<TailRow>,
+    request: Option<MergeRequest>,
+}
+
+#[derive(Debug)]
+struct MergeRequest {
+    scope: ChunkScope,
+    base: Option<MergeBase>,
+    since_ns: u64,
+    buckets: u64,
+    has_forked: bool,
+}
+
+/// A merge whose last chunk has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FinishedMerge {
+    pub(crate) scope: ChunkScope,
+}
+
+impl MergeDownload {
+    /// Returns the scope of the open request, if any.
+    pub(super) fn scope(&self) -> Option<ChunkScope> {
+        self.request.as_ref().map(|request| request.scope)
+    }
+
+    /// Returns the scope and the start of the open request, unless that is a comparison.
+    pub(super) fn urgent(&self) -> Option<(ChunkScope, u64)> {
+        let request = self.request.as_ref().filter(|it| it.scope != ChunkScope::Lasting)?;
+        Some((request.scope, request.since_ns))
+    }
+
+    /// Sends a request, which replaces any open one.
+    pub(super) fn request(
+        &mut self,
+        cx: &mut NodeContext,
+        link: LinkId,
+        scope: ChunkScope,
+        base: Option<MergeBase>,
+    ) {
+        send_step(cx, link, &MergeStep::Request(scope));
+        self.request =
+            Some(MergeRequest { scope, base, since_ns: cx.now_ns, buckets: 0, has_forked: false });
+    }
+
+    pub(crate) fn add_rows(
+        &mut self,
+        cx: &mut NodeContext,
+        slots: &SlotMap,
+        rows: &[TailRow],
+    ) -> Result<(), LinkRefusal> {
+        if self.rows.len() + rows.len() > CHUNK_ENTRIES_MAX {
+            return Err(LinkRefusal::malformed("too many rows in a chunk"));
+        }
+        cx.counts.sums_received += rows.len() as u64;
+        self.rows.extend(
+            rows.iter()
+                .filter_map(|row| Some(TailRow { bucket: slots.bucket(row.bucket)?, ..*row })),
+        );
+        Ok(())
+    }
+
+    /// Merges `chunk` with the rows that preceded it.
+    pub(crate) fn merge(
+        &mut self,
+        cx: &NodeContext,
+        slots: &SlotMap,
+        mut chunk: MergeChunk,
+        is_requested: bool,
+    ) {
+        chunk.rows = std::mem::take(&mut self.rows);
+        // No peer can know more of this node's batches than it has sent.
+        let sent = cx.limiter.replica().version(cx.incarnation).seen;
+        chunk.vector.0.entry(cx.incarnation).and_modify(|it| it.seen = it.seen.min(sent));
+        let is_urgent = |it: &&mut MergeRequest| is_requested && it.scope != ChunkScope::Lasting;
+        let (mut request, shared) = (self.request.as_mut().filter(is_urgent), slots.shared());
+        if let Some(request) = &mut request {
+            request.buckets += count_buckets(&chunk.states);
+        }
+        cx.limiter.replica().merge(
+            cx.now_ns,
+            chunk,
+            |slot| shared.contains(&slot),
+            |base| match &mut request {
+                Some(request) => {
+                    let base = request.base.unwrap_or(base);
+                    request.has_forked |= base == MergeBase::Fork;
+                    Some(base)
+                }
+                // A fork loses usage, and the missing batches may be on their way.
+                None if is_requested => Some(base).filter(|base| *base != MergeBase::Fork),
+                // A starting node has yet to decide what becomes of its stored usage.
+                None => Some(base).filter(|base| !base.needs_snapshot()),
+            },
+        );
+    }
+
+    /// Returns `None` if the end belongs to a request that a later one has replaced.
+    pub(super) fn finish(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+    ) -> Option<FinishedMerge> {
+        let MergeRequest { scope, buckets, has_forked, .. } = self.request.take()?;
+        cx.counts.merges += u64::from(scope != ChunkScope::Lasting);
+        if has_forked {
+            cx.counts.forks += 1;
+            cx.outbox.note(Note::Forked { peer: members.name(peer) });
+        }
+        if scope == ChunkScope::All {
+            cx.counts.buckets_taken += buckets;
+            cx.outbox.note(Note::Joined { from: members.name(peer), buckets });
+        }
+        Some(FinishedMerge { scope })
+    }
+}

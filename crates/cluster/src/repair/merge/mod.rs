@@ -1,0 +1,259 @@
+//! The one repair: a node that lacks batches of any origin merges the state of a peer that has them.
+//!
+//! That covers joining, the end of a partition, stored usage, a handover, and the last batches of a
+//! crashed node. `limiter` merges the buckets. This module decides when, and with which peer.
+//!
+//! - A new link needs a merge, unless the peer's report shows nothing new.
+//! - A node merges again if it stays behind a peer's reports.
+//! - After each change of the membership, it compares its buckets with each peer's in turn. That
+//!   evens out what a merge can only estimate, such as refill.
+
+mod download;
+mod upload;
+
+use limiter::{ChunkScope, Members, MergeBase, VersionVector};
+
+pub(crate) use self::download::{FinishedMerge, MergeDownload};
+pub(crate) use self::upload::{MergeUploads, count_buckets};
+use crate::context::NodeContext;
+use crate::event::Note;
+use crate::link::membership::{Membership, PerLink};
+use crate::link::vectors::VectorExchange;
+use crate::output::LinkRefusal;
+
+/// The merges that this node asks for.
+#[derive(Debug, Default)]
+pub(crate) struct Merges {
+    links: PerLink<MergeLink>,
+    /// The peers that may have usage which this node has lacked since their link began.
+    behind: Members,
+    /// The peers with which a merge is due for another reason.
+    wanted: Members,
+    to_compare: Members,
+    /// The change of the membership that caused the comparison.
+    compared_ns: u64,
+    /// When any merge other than a comparison last advanced.
+    progress_ns: u64,
+}
+
+#[derive(Debug, Default)]
+struct MergeLink {
+    download: MergeDownload,
+    has_merged: bool,
+    /// What the peer had at some time, and this node still lacks.
+    lag: Option<(u64, VersionVector)>,
+}
+
+impl Merges {
+    pub(crate) fn add_link(&mut self, peer: u8) {
+        self.links.insert(peer, MergeLink::default());
+        self.behind = self.behind.with(peer);
+    }
+
+    pub(crate) fn remove_links(&mut self, peers: Members) {
+        self.links.remove(peers);
+        for set in [&mut self.behind, &mut self.wanted, &mut self.to_compare] {
+            *set = set.minus(peers);
+        }
+    }
+
+    /// Returns the linked peers whose usage this node may lack.
+    pub(crate) fn behind(&self) -> Members {
+        self.behind
+    }
+
+    /// Looks at the reports of `peer` again, which has loaded usage since its link began.
+    pub(crate) fn recheck(&mut self, peer: u8) {
+        if self.links.members().contains(peer) {
+            (self.behind, self.links[peer].has_merged) = (self.behind.with(peer), false);
+        }
+    }
+
+    /// Returns the peers from which a merge other than a comparison is arriving.
+    pub(crate) fn busy(&self) -> Members {
+        self.links.select(|link| link.download.urgent().is_some())
+    }
+
+    pub(crate) fn progress_ns(&self) -> u64 {
+        self.progress_ns
+    }
+
+    /// Returns the download from `peer`, for one of its frames.
+    pub(crate) fn download(
+        &mut self,
+        now_ns: u64,
+        peer: u8,
+    ) -> Result<&mut MergeDownload, LinkRefusal> {
+        if !self.links.members().contains(peer) {
+            return Err(LinkRefusal::malformed("a merge without the capability"));
+        }
+        let download = &mut self.links[peer].download;
+        if download.urgent().is_some() {
+            self.progress_ns = now_ns;
+        }
+        Ok(download)
+    }
+
+    /// Handles the end of the download from `peer`.
+    pub(crate) fn finish(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+    ) -> Option<FinishedMerge> {
+        let link = &mut self.links[peer];
+        let finished = link.download.finish(cx, members, peer)?;
+        link.has_merged |= finished.scope != ChunkScope::Lasting;
+        Some(finished)
+    }
+
+    /// Asks a peer for a starting node's first snapshot, unless one is arriving. With `base`, that
+    /// side wins whatever the vectors say.
+    pub(crate) fn join(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        vectors: &mut VectorExchange,
+        (peer, base): (u8, Option<MergeBase>),
+    ) {
+        self.request(cx, members, vectors, (peer, ChunkScope::All), base);
+    }
+
+    /// Starts the merges that are due with `sources`.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        vectors: &mut VectorExchange,
+        sources: Members,
+    ) {
+        let is_source = |peer: &u8| sources.contains(*peer) && vectors.of(*peer).position.is_some();
+        let pending: Vec<_> = self.behind.union(self.wanted).iter().filter(is_source).collect();
+        // A merge that is under way brings most of what the other peers would.
+        let is_blocking = |link: &MergeLink| {
+            let urgent = link.download.urgent();
+            urgent.is_some_and(|(scope, ns)| {
+                scope == ChunkScope::All || cx.elapsed_ns(ns) < cx.timeouts.failure_ns()
+            })
+        };
+        if pending.is_empty() || !self.links.select(is_blocking).is_empty() {
+            return;
+        }
+        let (own, since_ns) =
+            (cx.limiter.replica().vector(), cx.limiter.replica().horizon_ns(cx.now_ns));
+        let base = |vectors: &VectorExchange, peer| {
+            MergeBase::of(&own, &vectors.of(peer).vector, since_ns)
+        };
+        let (mut needs_snapshot, mut has_requested) = (Vec::new(), false);
+        for peer in pending
+            .into_iter()
+            .filter(|peer| self.links[*peer].download.urgent().is_none())
+            .collect::<Vec<_>>()
+        {
+            let (theirs, origin) = (vectors.of(peer), members.link(peer).greeting.incarnation);
+            let is_following = Some(own.of(origin).seen) >= theirs.position;
+            let lacks_nothing = own.lacking(&theirs.vector, since_ns).next().is_none();
+            if is_following
+                && (lacks_nothing || (self.links[peer].has_merged && !self.wanted.contains(peer)))
+            {
+                (self.behind, self.wanted) = (self.behind.without(peer), self.wanted.without(peer));
+            } else if base(vectors, peer).needs_snapshot() {
+                needs_snapshot.push(peer);
+            } else {
+                self.request(cx, members, vectors, (peer, ChunkScope::Lacking), None);
+                has_requested = true;
+            }
+        }
+        let Some(&peer) =
+            needs_snapshot.iter().min_by_key(|peer| base(vectors, **peer) == MergeBase::Fork)
+        else {
+            return;
+        };
+        // The tail of another peer may have the batches that this one has dropped.
+        let theirs = &vectors.of(peer).vector;
+        let is_bridge = |other: &u8| {
+            let between = &vectors.of(*other).vector;
+            own.can_catch_up(between, since_ns) && between.can_catch_up(theirs, since_ns)
+        };
+        let bridge = vectors.merging().iter().filter(|it| sources.contains(*it)).find(is_bridge);
+        // A third node may be about to report that it bridges a fork.
+        let is_early = cx.elapsed_ns(members.link(peer).since_ns) < cx.timeouts.fork_ns();
+        let may_bridge =
+            base(vectors, peer) == MergeBase::Fork && is_early && !members.reachable().is_empty();
+        match bridge {
+            _ if has_requested => {}
+            Some(bridge) => self.request(cx, members, vectors, (bridge, ChunkScope::Lacking), None),
+            None if may_bridge => {}
+            None => {
+                cx.counts.joins += 1;
+                cx.outbox.note(Note::Rejoins { peer: members.name(peer) });
+                self.request(cx, members, vectors, (peer, ChunkScope::All), None);
+            }
+        }
+    }
+
+    /// Finds the peers behind which this node has stayed, and starts the next comparison. Call this
+    /// once per report.
+    pub(crate) fn review(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        vectors: &mut VectorExchange,
+        is_stable: bool,
+    ) {
+        let (own, since_ns) =
+            (cx.limiter.replica().vector(), cx.limiter.replica().horizon_ns(cx.now_ns));
+        for (peer, link) in self.links.iter_mut().filter(|(peer, _)| !self.behind.contains(*peer)) {
+            link.lag.take_if(|(_, lag)| own.lacking(lag, since_ns).next().is_none());
+            match &link.lag {
+                Some((at_ns, _)) if cx.elapsed_ns(*at_ns) >= cx.timeouts.failure_ns() => {
+                    (self.wanted, link.lag) = (self.wanted.with(peer), None);
+                }
+                Some(_) => {}
+                None => {
+                    let lag =
+                        VersionVector(own.lacking(&vectors.of(peer).vector, since_ns).collect());
+                    link.lag = (!lag.0.is_empty()).then_some((cx.now_ns, lag));
+                }
+            }
+        }
+        if is_stable && members.is_whole() && self.compared_ns != members.changed_ns() {
+            (self.compared_ns, self.to_compare) = (members.changed_ns(), vectors.merging());
+        }
+        self.compare_next(cx, members, vectors);
+    }
+
+    /// Starts the next comparison, unless any merge is under way.
+    pub(crate) fn compare_next(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        vectors: &mut VectorExchange,
+    ) {
+        let is_idle = self.links.select(|link| link.download.scope().is_some()).is_empty();
+        if let Some(peer) = self.to_compare.iter().next().filter(|_| is_idle && members.is_whole())
+        {
+            self.to_compare = self.to_compare.without(peer);
+            self.request(cx, members, vectors, (peer, ChunkScope::Lasting), None);
+        }
+    }
+
+    fn request(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        vectors: &mut VectorExchange,
+        (peer, scope): (u8, ChunkScope),
+        base: Option<MergeBase>,
+    ) {
+        let download = &mut self.links[peer].download;
+        if download.scope() == Some(ChunkScope::Lasting) {
+            self.to_compare = self.to_compare.with(peer);
+        }
+        if scope != ChunkScope::Lasting {
+            (self.wanted, self.progress_ns) = (self.wanted.without(peer), cx.now_ns);
+        }
+        vectors.report_vector(cx, members);
+        download.request(cx, members.link(peer).id, scope, base);
+    }
+}

@@ -1,0 +1,18 @@
+//! How do nodes repair a difference? Nothing here runs for a batch that arrives normally. A new
+//! repair between peers belongs here, and `node` routes its frames and timers.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | [`retention`] | how long the tail keeps the batches that a merge may need |
+//! | [`join`] | the first merge, by which a node gets the usage of its cluster |
+//! | [`formation`] | a start that finds no cluster to join |
+//! | [`legacy`] | peers and stored usage of the releases before 0.3.0 |
+//! | [`merge`] | the repair of any usage that this node lacks |
+//! | [`preamble`] | frames that belong to a later chunk |
+
+pub(crate) mod formation;
+pub(crate) mod join;
+pub(crate) mod legacy;
+pub(crate) mod merge;
+pub(crate) mod preamble;
+pub(crate) mod retention;

@@ -1,0 +1,199 @@
+//! Decides when this node closes its segments, and when it drops those of all origins.
+//!
+//! A merge is exact if one of the two sides has kept all that the other lacks. So a node drops a
+//! segment only while it reaches all members, and once they have all seen it. Nor does it drop any
+//! while it *holds*, because a cluster that it has yet to meet may have dropped its own.
+
+use limiter::segment_start;
+
+use super::join::Joining;
+use crate::config::{MS, SECOND};
+use crate::context::NodeContext;
+use crate::event::Note;
+use crate::link::membership::Membership;
+use crate::usage::replication::Replication;
+
+/// The time between two reports. In a healthy cluster, the tail has the batches of up to three.
+const REPORT_EVERY_NS: u64 = 500 * MS;
+/// A busy node reports sooner, so that its tail stays at a few megabytes.
+const REPORT_EVERY_DELTAS: u64 = 1 << 15;
+/// Any older cluster that knows an address of a new one dials it many times within this time.
+const FIRST_HOLD_NS: u64 = 10 * SECOND;
+/// An idle node closes a segment this often, so that its peers do not forget it as an origin.
+const IDLE_NS_MAX: u64 = 3_600 * SECOND;
+
+#[derive(Debug)]
+pub(crate) struct TailRetention {
+    /// A process holds from its start, and whenever it [must](Self::must_hold).
+    hold_until_ns: u64,
+    /// When the process started, until [`Self::end_first_hold`] has decided.
+    started_ns: Option<u64>,
+    /// The most members that it has counted. Fewer may be one side of a split.
+    size_max: usize,
+    /// Since when each report has found a node that only the peers are linked with.
+    indirect_since_ns: Option<u64>,
+    report_at_ns: u64,
+    report_at_deltas: u64,
+    /// Whether the limiter publishes usage even as the sole member.
+    publishes_alone: bool,
+    /// Whether usage bypasses the history, because this node is the sole member and does not hold.
+    is_unrecorded: bool,
+    /// Whether the history says so.
+    has_noted_unrecorded: bool,
+}
+
+impl TailRetention {
+    pub(crate) fn new(cx: &NodeContext) -> Self {
+        cx.limiter.replica().publish_alone(cx.now_ns, true);
+        Self {
+            hold_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
+            started_ns: Some(cx.now_ns),
+            size_max: 0,
+            indirect_since_ns: None,
+            report_at_ns: cx.now_ns,
+            report_at_deltas: 0,
+            publishes_alone: true,
+            is_unrecorded: false,
+            has_noted_unrecorded: false,
+        }
+    }
+
+    pub(crate) fn hold_until_ns(&self) -> u64 {
+        self.hold_until_ns
+    }
+
+    /// Ends the hold of a cluster that has formed since this process started, if nothing points to an
+    /// older one. A sole member waits longer, because it may be the first of many replacements.
+    pub(crate) fn end_first_hold(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        joining: &Joining,
+    ) {
+        let wait_ns = if members.size() == 1 { cx.config.forget_after_ns } else { FIRST_HOLD_NS };
+        let Some(formed_ns) = joining.formed_ns().filter(|ns| cx.elapsed_ns(*ns) >= wait_ns) else {
+            return;
+        };
+        let is_new = self.started_ns.take().is_some_and(|started_ns| started_ns <= formed_ns);
+        if is_new
+            && members.reached() >= self.size_max.max(members.size())
+            && !joining.has_silent_seeds()
+        {
+            self.hold_until_ns = 0;
+        }
+    }
+
+    /// Follows a change of the membership. Call this before any report or removal of members.
+    pub(crate) fn update(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        replication: &mut Replication,
+    ) {
+        self.size_max = self.size_max.max(members.size());
+        if self.must_hold(cx, members) {
+            self.hold_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
+        }
+        let holds = cx.now_ns < self.hold_until_ns;
+        if std::mem::replace(&mut self.publishes_alone, holds) != holds {
+            cx.limiter.replica().publish_alone(cx.now_ns, holds);
+        }
+        let is_unrecorded = members.size() == 1 && !holds;
+        if std::mem::replace(&mut self.is_unrecorded, is_unrecorded) != is_unrecorded {
+            self.note_unrecorded(cx, replication);
+        }
+    }
+
+    /// Reports and drops when that is due, and returns whether it was.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &mut Replication,
+    ) -> bool {
+        self.update(cx, members, replication);
+        let deltas = cx.counts.deltas_sent + cx.counts.deltas_received;
+        if cx.now_ns < self.report_at_ns && deltas < self.report_at_deltas {
+            return false;
+        }
+        (self.report_at_ns, self.report_at_deltas) =
+            (cx.now_ns + REPORT_EVERY_NS, deltas + REPORT_EVERY_DELTAS);
+        if self.is_unrecorded && !self.has_noted_unrecorded {
+            self.note_unrecorded(cx, replication);
+        }
+        let has_indirect = !replication.vectors.indirect(cx, members).is_empty();
+        self.indirect_since_ns = has_indirect.then(|| self.indirect_since_ns.unwrap_or(cx.now_ns));
+        if !self.must_hold(cx, members) {
+            let hold_of = |peer| match replication.vectors.merging().contains(peer) {
+                true => replication.vectors.of(peer).hold_until_ns,
+                // A release that cannot merge has no tail to offer.
+                false => 0,
+            };
+            self.hold_until_ns =
+                members.reachable().iter().map(hold_of).fold(self.hold_until_ns, u64::min);
+        }
+        let may_drop = members.is_whole() && cx.now_ns >= self.hold_until_ns;
+        if may_drop {
+            drop_seen(cx, members, replication);
+        }
+        if cx.limiter.replica().tidy_history(cx.now_ns) {
+            cx.counts.tail_overflows += 1;
+            cx.outbox.note(Note::TailFull);
+        }
+        close_segment_if_due(cx, replication, may_drop);
+        // A hold that has ended is no news.
+        let hold_until_ns = if cx.now_ns < self.hold_until_ns { self.hold_until_ns } else { 0 };
+        replication.report(cx, members, hold_until_ns);
+        true
+    }
+
+    /// Whether another group may forget this one, and drop its tails. Any group that this one does not
+    /// outnumber may: after a recent join, it need not know of the first member. So may a node that
+    /// shares a peer with this one, because it counts that peer for its own side.
+    fn must_hold(&self, cx: &NodeContext, members: &Membership) -> bool {
+        let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
+        members.is_isolated()
+            || (members.reached() * 2 == members.size() && lasts(members.changed_ns()))
+            || self.indirect_since_ns.is_some_and(lasts)
+    }
+
+    /// Adds a dropped segment, so that every other node must take this node's buckets.
+    fn note_unrecorded(&mut self, cx: &NodeContext, replication: &mut Replication) {
+        let is_empty =
+            cx.limiter.replica().vector().0.is_empty() && cx.limiter.usage().entries == 0;
+        self.has_noted_unrecorded = !is_empty;
+        if !is_empty {
+            replication.skip_segment(cx);
+            cx.limiter
+                .replica()
+                .drop_tail(|origin, it| if origin == cx.incarnation { it.seen } else { 0 });
+        }
+    }
+}
+
+/// Drops the segments that all members have seen. The last one of a crashed process stays until its
+/// rows expire, because that process may return with more of it.
+fn drop_seen(cx: &NodeContext, members: &Membership, replication: &Replication) {
+    let least = replication.vectors.least(members.reachable());
+    let acknowledged =
+        replication.sender().acknowledged_by(members.linked().minus(replication.vectors.merging()));
+    cx.limiter.replica().drop_tail(|origin, own| {
+        let seen = least.of(origin).seen.min(own.seen);
+        if origin == cx.incarnation { seen.min(acknowledged) } else { seen }
+    });
+}
+
+/// While the tail cannot shrink, the segment stays open. It then grows with the keys, not with time.
+fn close_segment_if_due(cx: &NodeContext, replication: &mut Replication, may_drop: bool) {
+    let own = cx.limiter.replica().version(cx.incarnation);
+    let vectors = &replication.vectors;
+    let dropped =
+        vectors.merging().iter().map(|peer| vectors.of(peer).vector.of(cx.incarnation).dropped);
+    // A node that has dropped the open segment keeps no further rows of it.
+    let is_cut = dropped.fold(own.dropped, u64::max) > segment_start(own.seen);
+    if own.seen > 0 && cx.elapsed_ns(own.active_ns) >= IDLE_NS_MAX {
+        replication.skip_segment(cx);
+    } else if may_drop || is_cut {
+        replication.close_segment(cx);
+    }
+}

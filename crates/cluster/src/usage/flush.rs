@@ -1,0 +1,314 @@
+//! Decides when to publish local usage: in each sync round, and in early flushes.
+//!
+//! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
+//! two milliseconds. Any other waits for the budget.
+
+use limiter::{Bucket, Delta, LedgerReader, StorePart};
+use wire::peer::LedgerStep;
+
+use super::replication::Replication;
+use crate::config::MS;
+use crate::context::NodeContext;
+use crate::ledger;
+use crate::link::membership::Membership;
+
+/// How long an early flush waits for further buckets.
+const COALESCE_NS: u64 = MS / 2;
+/// The minimum time between early flushes that are not awaited.
+const APART_NS: u64 = MS;
+/// The flushes that may follow each other without a gap.
+const BURST: u64 = 4;
+/// The budget regains one flush per *gap*, which is at least this long.
+const GAP_NS: u64 = 10 * MS;
+/// Large clusters have a longer gap, because their traffic grows with the square of their size.
+const GAP_PER_MEMBER_NS: u64 = MS / 2;
+/// The gap of awaited flushes. A deferred check may meet it here and at a peer, and must still fit
+/// into the 8 ms that every caller waits.
+const AWAITED_GAP_NS: u64 = 2 * MS;
+/// A step of a sync round ends after this many deltas, which take about 25 kB.
+const STEP_DELTAS: usize = 1_024;
+
+#[derive(Debug)]
+pub(crate) struct FlushSchedule {
+    pace: FlushPace,
+    /// Where the sync round resumes, if one is in progress.
+    round_from: Option<StorePart>,
+    /// The number of deltas in the last step, which predicts that of the next.
+    last_step_len: usize,
+}
+
+impl FlushSchedule {
+    pub(crate) fn new(cx: &NodeContext) -> Self {
+        let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
+        cx.limiter.sync_state().set_exchange(pace.next_round_ns);
+        Self { pace, round_from: None, last_step_len: 0 }
+    }
+
+    /// Returns whether a sync interval has ended. If so, a round begins.
+    pub(crate) fn advance(&mut self, cx: &NodeContext) -> bool {
+        let is_due = self.pace.take_round(cx.now_ns);
+        if is_due {
+            cx.limiter.sync_state().set_exchange(self.pace.next_round_ns);
+            // An unfinished round continues as the new one.
+            self.round_from.get_or_insert(StorePart::START);
+        }
+        is_due
+    }
+
+    /// Publishes the next step of the sync round and the early flush, if they are due.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &mut Replication,
+    ) {
+        let now_ns = cx.now_ns;
+        self.pace.budget.gap_ns = budget_gap_ns(members.size());
+        cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
+        // A round goes in steps, so that other work does not wait for all of it.
+        if let Some(from) = self.round_from {
+            self.step_round(cx, members, replication, (from, STEP_DELTAS));
+        }
+        let is_awaited = self.plan_early(cx, replication);
+        if self.pace.take_early(now_ns, is_awaited) {
+            if flush_early(cx, members, replication) {
+                self.pace.spend_early(now_ns);
+                cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(false));
+            }
+            // Some buckets could not go yet, or requested a flush in the meantime.
+            self.plan_early(cx, replication);
+        }
+    }
+
+    /// Runs a whole sync round now.
+    pub(crate) fn flush_all(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &mut Replication,
+    ) {
+        self.step_round(cx, members, replication, (StorePart::START, usize::MAX));
+    }
+
+    pub(crate) fn due_ns(&self) -> u64 {
+        match (self.round_from, self.pace.early_ns) {
+            (Some(_), _) => 0,
+            (None, Some(early_ns)) => early_ns.min(self.pace.next_round_ns),
+            (None, None) => self.pace.next_round_ns,
+        }
+    }
+
+    /// Plans the early flush, if one is needed. Returns whether it is awaited.
+    fn plan_early(&mut self, cx: &NodeContext, replication: &Replication) -> bool {
+        let (sync, is_forced) = (cx.limiter.sync_state(), replication.acks.is_withholding());
+        let is_awaited = replication.acks.is_awaited() || sync.is_early_awaited();
+        if is_forced {
+            // The peer has coalesced its checks already.
+            self.pace.request_early(cx.now_ns, is_awaited);
+        } else if sync.has_early() {
+            self.pace.request_early(cx.now_ns + COALESCE_NS, is_awaited);
+        }
+        is_awaited
+    }
+
+    fn step_round(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &mut Replication,
+        step: (StorePart, usize),
+    ) {
+        flush_ledger(cx, members, replication);
+        let is_stable = replication.is_stable(cx, members);
+        let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
+        self.round_from = cx.limiter.replica().collect_due(cx.now_ns, is_stable, step, &mut deltas);
+        self.last_step_len = deltas.len();
+        replication.publish(cx, members, deltas);
+    }
+}
+
+/// Returns the longest time for which one of `members` withholds an acknowledgement, in
+/// nanoseconds. Its next flush is one gap of the budget away. A second gap allows for a late timer.
+pub fn ack_delay_max_ns(members: usize) -> u64 {
+    2 * budget_gap_ns(members)
+}
+
+fn budget_gap_ns(members: usize) -> u64 {
+    GAP_NS.max(GAP_PER_MEMBER_NS * members as u64)
+}
+
+/// Publishes everything that should not wait for the sync round, and frees the withheld
+/// acknowledgements. Returns whether there was anything.
+fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
+    let has_sent = flush_ledger(cx, members, replication);
+    let mut deltas = collect_urgent(cx, &replication.acks.take_urgent());
+    cx.counts.forced += u64::from(!deltas.is_empty());
+    cx.limiter.replica().collect_early(cx.now_ns, &mut deltas);
+    replication.publish(cx, members, deltas) || has_sent
+}
+
+/// Sends the ledger's changes together with the usage of their buckets, in the order that
+/// [`limiter::LedgerHandle`] requires. Returns whether there were any.
+fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
+    cx.limiter.sync_state().serve_ledger();
+    let ledger = cx.limiter.ledger();
+    if !ledger.has_changes_for_peers() {
+        return false;
+    }
+    let new = ledger.take_new(LedgerReader::Peers);
+    let deltas = collect_urgent(cx, &ledger.take_buckets());
+    let [before, after] = match deltas.is_empty() || members.has_old_peers() {
+        true => [LedgerStep::Changes; 2],
+        false => [LedgerStep::BeforeUsage, LedgerStep::AfterUsage],
+    };
+    ledger::send_changed(cx, members, before);
+    replication.publish(cx, members, deltas);
+    ledger::broadcast(cx, members, after, &new);
+    true
+}
+
+/// Collects the usage of `buckets` outside the schedule, even if they have batches in flight.
+pub(crate) fn collect_urgent(cx: &NodeContext, buckets: &[Bucket]) -> Vec<Delta> {
+    let mut deltas = Vec::new();
+    cx.limiter.replica().collect_forced(cx.now_ns, buckets, &mut deltas);
+    deltas
+}
+
+/// The timing of flushes.
+#[derive(Debug)]
+struct FlushPace {
+    interval_ns: u64,
+    next_round_ns: u64,
+    /// When the next early flush is planned, if any.
+    early_ns: Option<u64>,
+    last_early_ns: Option<u64>,
+    budget: FlushBucket,
+    /// Bounds all early flushes together.
+    bound: FlushBucket,
+}
+
+impl FlushPace {
+    /// The rounds have a random phase, so that nodes that start together do not send together.
+    fn new(interval_ns: u64, seed: u64, now_ns: u64) -> Self {
+        let interval_ns = interval_ns.max(1);
+        let next_round_ns = now_ns.saturating_add(rng::Rng::new(seed).below(interval_ns));
+        Self {
+            interval_ns,
+            next_round_ns,
+            early_ns: None,
+            last_early_ns: None,
+            budget: FlushBucket { gap_ns: GAP_NS, full_ns: 0 },
+            bound: FlushBucket { gap_ns: AWAITED_GAP_NS, full_ns: 0 },
+        }
+    }
+
+    /// Returns whether a round is due, and plans the next one. Missed rounds are skipped.
+    fn take_round(&mut self, now_ns: u64) -> bool {
+        let Some(late_ns) = now_ns.checked_sub(self.next_round_ns) else { return false };
+        let rounds = late_ns / self.interval_ns + 1;
+        self.next_round_ns =
+            self.next_round_ns.saturating_add(rounds.saturating_mul(self.interval_ns));
+        true
+    }
+
+    /// Plans an early flush from `wanted_ns` on, unless an earlier one is planned.
+    fn request_early(&mut self, wanted_ns: u64, is_awaited: bool) {
+        let at_ns = wanted_ns.max(self.early_from_ns(is_awaited));
+        self.early_ns = Some(self.early_ns.map_or(at_ns, |planned_ns| planned_ns.min(at_ns)));
+    }
+
+    /// Returns whether an early flush is due and allowed.
+    fn take_early(&mut self, now_ns: u64, is_awaited: bool) -> bool {
+        if self.early_ns.is_none_or(|at_ns| now_ns < at_ns) {
+            return false;
+        }
+        let from_ns = self.early_from_ns(is_awaited);
+        self.early_ns = (from_ns > now_ns).then_some(from_ns);
+        self.early_ns.is_none()
+    }
+
+    /// Returns the earliest time of the next early flush.
+    fn early_from_ns(&self, is_awaited: bool) -> u64 {
+        if is_awaited {
+            return self.bound.free_ns();
+        }
+        let apart_ns = self.last_early_ns.map_or(0, |last_ns| last_ns + APART_NS);
+        apart_ns.max(self.budget.free_ns()).max(self.bound.free_ns())
+    }
+
+    /// Accounts for an early flush. An awaited one leaves an empty budget without debt.
+    fn spend_early(&mut self, now_ns: u64) {
+        self.last_early_ns = Some(now_ns);
+        self.bound.spend(now_ns);
+        if self.budget.free_ns() <= now_ns {
+            self.budget.spend(now_ns);
+        }
+    }
+}
+
+/// A token bucket of [`BURST`] flushes that regains one per gap.
+#[derive(Debug)]
+struct FlushBucket {
+    gap_ns: u64,
+    full_ns: u64,
+}
+
+impl FlushBucket {
+    /// Returns when the bucket allows the next flush.
+    fn free_ns(&self) -> u64 {
+        self.full_ns.saturating_sub((BURST - 1) * self.gap_ns)
+    }
+
+    fn spend(&mut self, now_ns: u64) {
+        self.full_ns = self.full_ns.max(now_ns) + self.gap_ns;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::SECOND;
+
+    #[test]
+    fn sync_rounds_have_a_fixed_interval_and_a_random_phase() {
+        let mut pace = FlushPace::new(200 * MS, 1, SECOND);
+        let first_ns = pace.next_round_ns;
+        assert!((SECOND..SECOND + 200 * MS).contains(&first_ns));
+        assert_ne!(first_ns, FlushPace::new(200 * MS, 2, SECOND).next_round_ns);
+        assert!(!pace.take_round(first_ns - 1));
+        assert!(pace.take_round(first_ns));
+        assert!(!pace.take_round(first_ns));
+        // Two rounds are missed; the phase stays.
+        assert!(pace.take_round(first_ns + 650 * MS));
+        assert_eq!(pace.next_round_ns, first_ns + 800 * MS);
+    }
+
+    /// Requests early flushes for two seconds, and returns their times in tenths of a millisecond.
+    fn early_flushes(is_awaited: bool) -> Vec<u64> {
+        let mut pace = FlushPace::new(SECOND, 1, 0);
+        let is_sent = |step: &u64| {
+            let now_ns = SECOND + step * MS / 10;
+            pace.request_early(now_ns + COALESCE_NS, is_awaited);
+            let is_due = pace.take_early(now_ns, is_awaited);
+            if is_due {
+                pace.spend_early(now_ns);
+            }
+            is_due
+        };
+        (0..20_000).filter(is_sent).collect()
+    }
+
+    #[test]
+    fn early_flushes_coalesce_and_keep_within_the_budget() {
+        let sent = early_flushes(false);
+        assert_eq!(sent[..5], [5, 15, 25, 35, 105]);
+        assert!(sent[5..].windows(2).all(|pair| pair[1] - pair[0] == 100));
+    }
+
+    #[test]
+    fn awaited_flushes_never_wait_for_the_budget_and_are_bounded() {
+        let sent = early_flushes(true);
+        assert!(sent.windows(2).all(|pair| pair[1] - pair[0] <= 20));
+        assert_eq!(sent.iter().filter(|step| **step >= 10_000).count(), 500);
+    }
+}

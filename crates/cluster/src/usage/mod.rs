@@ -1,0 +1,13 @@
+//! How much may a node spend unseen, and how does usage arrive once? This is the normal path.
+//!
+//! The limiter computes each share. A share is free again once the peers have acknowledged its batch.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | [`flush`] | the schedule of sync rounds and early flushes |
+//! | [`replication`] | batches and acknowledgements |
+//! | [`deferred`] | the checks that wait for an acknowledgement |
+
+pub(crate) mod deferred;
+pub(crate) mod flush;
+pub(crate) mod replication;

@@ -1,0 +1,282 @@
+//! Moves usage between the limiter and the linked peers, as numbered and acknowledged batches.
+//!
+//! Every batch enters the history. A peer that misses one gets it in a merge. `flush` decides when
+//! to send.
+
+mod acks;
+mod missed;
+mod prepaid;
+mod received;
+mod returns;
+mod sender;
+mod sent;
+
+use limiter::{BatchPlace, Bucket, Delta, Loss, Members, PartSet, Sender, segment_start};
+use wire::peer::{BatchFrame, LedgerStep, write_ack};
+
+use self::acks::PendingAcks;
+use self::missed::{LossEvidence, MissedUsage, mark_replicated};
+use self::received::ReceivedLog;
+use self::returns::ReturnOrder;
+pub(crate) use self::sender::{BatchSender, FIRST_POSITION};
+use crate::context::NodeContext;
+use crate::event::Cause;
+use crate::ledger;
+use crate::link::limits::SlotMap;
+use crate::link::membership::{LostPeers, Membership};
+use crate::link::vectors::VectorExchange;
+use crate::timeouts::PeerTimeouts;
+
+#[derive(Debug, Default)]
+pub(crate) struct Replication {
+    sender: BatchSender,
+    received: ReceivedLog,
+    returns: ReturnOrder,
+    pub(crate) vectors: VectorExchange,
+    pub(crate) acks: PendingAcks,
+    /// The members that have missed usage of this node.
+    missed_by: Members,
+}
+
+/// A peer's new batch, translated to local buckets.
+#[derive(Debug)]
+pub(crate) struct IncomingBatch {
+    pub(crate) peer: u8,
+    pub(crate) place: BatchPlace,
+    pub(crate) deltas: Vec<Delta>,
+}
+
+impl Replication {
+    pub(crate) fn new(timeouts: PeerTimeouts) -> Self {
+        Self { received: ReceivedLog::new(timeouts), ..Self::default() }
+    }
+
+    pub(crate) fn sender(&self) -> &BatchSender {
+        &self.sender
+    }
+
+    pub(crate) fn received(&self) -> &ReceivedLog {
+        &self.received
+    }
+
+    /// Returns whether `peer` has missed usage of this node.
+    pub(crate) fn is_missed_by(&self, peer: u8) -> bool {
+        self.missed_by.contains(peer)
+    }
+
+    /// Returns whether this node's levels are comparable with those of its peers.
+    pub(crate) fn is_stable(&self, cx: &NodeContext, members: &Membership) -> bool {
+        cx.elapsed_ns(members.changed_ns()) > cx.timeouts.stable_ns()
+    }
+
+    /// Sends local usage to every linked peer. Returns whether there was any.
+    pub(crate) fn publish(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        deltas: Vec<Delta>,
+    ) -> bool {
+        if deltas.is_empty() {
+            return false;
+        }
+        if deltas.iter().any(|delta| delta.spent != 0) {
+            self.missed_by = self.missed_by.union(members.unlinked());
+        }
+        ledger::send_changed(cx, members, LedgerStep::Changes);
+        let seqs = self.sender.record(cx, members, &deltas);
+        self.returns.send_causes(cx, members, &self.vectors, &deltas);
+        self.sender.send(cx, members, &seqs, deltas);
+        true
+    }
+
+    /// Closes this node's segment, if that has any batch.
+    pub(crate) fn close_segment(&mut self, cx: &NodeContext) {
+        let position = cx.limiter.replica().version(cx.incarnation).seen;
+        if position > segment_start(position) {
+            self.sender.skip_segment(cx);
+        }
+    }
+
+    /// Closes this node's segment, even if that is empty.
+    pub(crate) fn skip_segment(&mut self, cx: &NodeContext) {
+        self.sender.skip_segment(cx);
+    }
+
+    /// Reports this node's vector, and takes in the latest reports of the peers.
+    pub(crate) fn report(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        hold_until_ns: u64,
+    ) {
+        self.vectors.report(cx, members, hold_until_ns);
+        self.returns.refresh(&self.vectors);
+        self.returns.send_comparisons(cx, members, &self.vectors);
+    }
+
+    /// Returns the number for a resync frame, and the number after the last batch.
+    pub(crate) fn number_resync(&mut self) -> (u64, u64) {
+        self.sender.number_resync()
+    }
+
+    pub(crate) fn handle_ack(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+        next: u64,
+    ) {
+        self.sender.handle_ack(cx, members, peer, next);
+    }
+
+    /// Decodes a peer's batch and schedules its acknowledgement. Returns `None` for a duplicate.
+    pub(crate) fn accept_batch(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &mut Membership,
+        slots: &SlotMap,
+        (peer, place): (u8, BatchPlace),
+        frame: BatchFrame<'_>,
+    ) -> Option<IncomingBatch> {
+        self.acks.add(peer);
+        cx.counts.batches_received += 1;
+        cx.counts.sections_skipped += u64::from(frame.skipped);
+        if !members.advance_cursor(peer, frame.seq) {
+            cx.counts.duplicates += 1;
+            return None;
+        }
+        let theirs = frame.deltas(cx.now_ns);
+        let len = theirs.len();
+        let mut deltas = Vec::with_capacity(len);
+        deltas.extend(theirs.filter_map(|delta| slots.delta(delta)));
+        cx.counts.deltas_received += len as u64;
+        cx.counts.unknown_limits += (len - deltas.len()) as u64;
+        let replica = cx.limiter.replica();
+        // A return needs no bound, because it can at most fill its bucket.
+        deltas
+            .iter_mut()
+            .filter(|it| it.spent > 0)
+            .for_each(|delta| *delta = replica.bounded(*delta));
+        Some(IncomingBatch { peer, place, deltas })
+    }
+
+    /// Applies a peer's batch. Returns the buckets whose local usage must be published before the
+    /// acknowledgement, because both nodes could otherwise use the same share.
+    pub(crate) fn apply_batch(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        batch: IncomingBatch,
+    ) -> Vec<Bucket> {
+        let IncomingBatch { peer, place, mut deltas } = batch;
+        // A deferred check may be waiting for the end of a peer's reservation.
+        let reserved = deltas.iter().filter(|delta| delta.reserved.is_some());
+        cx.outbox.wake(reserved.map(|delta| delta.bucket).collect());
+
+        let (replica, mut urgent) = (cx.limiter.replica(), Vec::new());
+        let sender = Sender { index: peer, is_calm: self.is_stable(cx, members), adds_usage: true };
+        let parts = replica.record(cx.now_ns, &place, &deltas);
+        if parts != PartSet::ALL {
+            // The peer relies on its claims and reservations, wherever the usage comes from.
+            let others: Vec<_> = deltas.extract_if(.., |delta| !parts.has(delta.bucket)).collect();
+            replica.receive(
+                cx.now_ns,
+                &others,
+                Sender { adds_usage: false, ..sender },
+                &mut urgent,
+            );
+        }
+        replica.receive(cx.now_ns, &deltas, sender, &mut urgent);
+        self.received.push(cx.now_ns, peer, &deltas, !members.is_whole());
+        urgent
+    }
+
+    /// Sends one acknowledgement to each peer whose batches have arrived, unless it is withheld.
+    pub(crate) fn send_acks(&mut self, cx: &mut NodeContext, members: &Membership) {
+        for peer in self.acks.take_free().iter() {
+            let next = members.peer(peer).cursor.next;
+            cx.outbox.send(members.link(peer).id, |out| write_ack(out, next));
+        }
+    }
+
+    pub(crate) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
+        self.sender.add_link(members, peer, handshake_rtt_ns);
+        self.returns.add_link();
+    }
+
+    /// Switches to the larger group after peers have become reachable.
+    pub(crate) fn handle_reachable(&mut self, cx: &mut NodeContext, members: &Membership) {
+        cx.limiter.replica().regain(cx.now_ns, &members.view());
+        self.missed_by = self.missed_by.minus(members.reachable());
+        self.returns.refresh(&self.vectors);
+        self.settle(cx, members);
+    }
+
+    /// Begins a partition: the usage that the `lost` peers may lack leaves the common level.
+    pub(crate) fn handle_lost(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        lost: LostPeers,
+    ) {
+        cx.limiter.replica().strand_reservations(cx.now_ns, lost.peers);
+        // A peer that closes the link may have timed out on this whole group, and missed its
+        // batches for that long. If it did receive them, the doubt only costs a little refill.
+        let doubt_ns = if lost.cause == Cause::Closed { cx.timeouts.failure_ns() } else { 0 };
+        let evidence = LossEvidence {
+            lost: &self.sender.acked_by(lost.peers).collect::<Vec<_>>(),
+            since_ns: lost.heard_ns.saturating_sub(doubt_ns),
+        };
+        let missed = MissedUsage::collect(self.sender.log_mut(), &mut self.received, &evidence);
+        let is_behind = |peer: &u8| self.sender.unacknowledged(*peer).0 > 0;
+        self.missed_by = self.missed_by.union(lost.peers.iter().filter(is_behind).collect());
+        let loss = Loss {
+            view: &members.view(),
+            age_ns_max: cx.elapsed_ns(evidence.since_ns).saturating_add(cx.timeouts.failure_ns()),
+            fold: &missed.fold,
+            unknown: if lost.was_whole { &[] } else { &missed.all },
+        };
+        cx.limiter.replica().lose(cx.now_ns, &loss);
+        // The lost peers may drop their part of the open segment before they return.
+        self.close_segment(cx);
+        self.remove_links(lost.peers);
+        self.settle(cx, members);
+    }
+
+    /// Switches to the smaller cluster.
+    pub(crate) fn handle_removed(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        removed: Members,
+    ) {
+        self.remove_links(removed);
+        self.missed_by = self.missed_by.minus(removed);
+        cx.limiter.replica().spend_stranded(cx.now_ns, removed);
+        cx.limiter.replica().forget(cx.now_ns, &members.view());
+        self.settle(cx, members);
+    }
+
+    pub(crate) fn expire_received(&mut self, now_ns: u64) {
+        self.received.expire(now_ns);
+    }
+
+    fn remove_links(&mut self, peers: Members) {
+        self.sender.remove_links(peers);
+        self.acks.remove(peers);
+        self.vectors.remove_links(peers);
+    }
+
+    /// Updates the logs after a change of the group.
+    fn settle(&mut self, cx: &mut NodeContext, members: &Membership) {
+        if members.is_whole() {
+            mark_replicated(self.sender.log_mut(), &mut self.received);
+        }
+        self.sender.settle(cx, members);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn bound_log(&mut self, bytes_max: usize) {
+        self.sender.log_mut().set_bytes_max(bytes_max);
+    }
+}

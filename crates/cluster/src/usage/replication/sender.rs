@@ -1,0 +1,245 @@
+//! Numbers and sends this node's batches, and tracks their acknowledgement.
+
+use std::sync::Arc;
+
+use limiter::{BatchPlace, Delta, Members, RoundTrip, segment_end};
+use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
+
+use super::prepaid::Prepaid;
+use super::sent::SentLog;
+use crate::context::NodeContext;
+use crate::link::limits::send_parameters;
+use crate::link::membership::{Membership, PerLink};
+use crate::output::{Channel, encode};
+
+/// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
+/// reach this one.
+pub(crate) const FIRST_POSITION: u64 = 1 << 40;
+
+#[derive(Debug)]
+pub(crate) struct BatchSender {
+    /// The number of the next batch or resync frame.
+    next_seq: u64,
+    /// The number after that of the last batch, or 0.
+    batches_end: u64,
+    log: SentLog,
+    peers: PerLink<PeerAcks>,
+}
+
+impl Default for BatchSender {
+    fn default() -> Self {
+        Self {
+            next_seq: FIRST_POSITION,
+            batches_end: 0,
+            log: SentLog::default(),
+            peers: PerLink::default(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct PeerAcks {
+    /// The peer has acknowledged every batch below this number.
+    acked: u64,
+    /// The smoothed time from a batch to its acknowledgement, once measured.
+    rtt_ns: Option<u64>,
+    /// The shortest such time, or that of the handshake.
+    least_rtt_ns: u64,
+    /// Present if the peer cannot decode reservations.
+    prepaid: Option<Prepaid>,
+}
+
+impl BatchSender {
+    pub(crate) fn next_seq(&self) -> u64 {
+        self.next_seq
+    }
+
+    pub(crate) fn log(&self) -> &SentLog {
+        &self.log
+    }
+
+    pub(super) fn log_mut(&mut self) -> &mut SentLog {
+        &mut self.log
+    }
+
+    /// Returns how many batches `peer` has not acknowledged, and when the oldest was sent.
+    pub(crate) fn unacknowledged(&self, peer: u8) -> (usize, Option<u64>) {
+        self.log.unacknowledged(self.peers[peer].acked)
+    }
+
+    /// Returns the smoothed time from a batch to its acknowledgement, once measured.
+    pub(crate) fn rtt_ns(&self, peer: u8) -> Option<u64> {
+        self.peers[peer].rtt_ns
+    }
+
+    /// Returns the round trip to `peer`. Until a batch is acknowledged, the handshake gives an
+    /// estimate but no lower bound, because nodes are busy when they start.
+    pub(crate) fn round_trip(&self, peer: u8) -> RoundTrip {
+        let PeerAcks { rtt_ns, least_rtt_ns, .. } = self.peers[peer];
+        match rtt_ns {
+            Some(smoothed_ns) => RoundTrip { least_ns: least_rtt_ns, smoothed_ns },
+            None => RoundTrip { least_ns: 0, smoothed_ns: least_rtt_ns },
+        }
+    }
+
+    /// Returns the slowest peer if the log exceeds its bound.
+    pub(crate) fn overflowing_peer(&self) -> Option<u8> {
+        if !self.log.is_full() {
+            return None;
+        }
+        self.peers.iter().min_by_key(|(_, acks)| acks.acked).map(|(peer, _)| peer)
+    }
+
+    /// Returns each of `peers` with its last acknowledgement.
+    pub(super) fn acked_by(&self, peers: Members) -> impl Iterator<Item = (u8, u64)> {
+        let selected = self.peers.iter().filter(move |(peer, _)| peers.contains(*peer));
+        selected.map(|(peer, acks)| (peer, acks.acked))
+    }
+
+    pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
+        let prepaid = (!members.link(peer).greeting.reads_reservations).then(Prepaid::default);
+        let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
+        let acks = PeerAcks { acked, rtt_ns: None, least_rtt_ns, prepaid };
+        self.peers.insert(peer, acks);
+    }
+
+    pub(super) fn remove_links(&mut self, peers: Members) {
+        self.peers.remove(peers);
+    }
+
+    /// Returns the number of the first batch that one of `peers` has not acknowledged, if any.
+    pub(crate) fn acknowledged_by(&self, peers: Members) -> u64 {
+        let open = self.acked_by(peers).map(|(_, acked)| acked).filter(|it| *it < self.batches_end);
+        open.fold(u64::MAX, u64::min)
+    }
+
+    /// Divides `deltas` into batches, records those in the history, and returns their numbers.
+    pub(super) fn record(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        deltas: &[Delta],
+    ) -> Vec<u64> {
+        // The backlog of an old peer may begin at any batch, so none may share its rows with another.
+        let is_apart = members.has_old_peers();
+        let record = |batch| {
+            let seq = if is_apart { segment_end(self.next_seq) } else { self.next_seq };
+            (self.next_seq, self.batches_end) = (seq + 1, seq + 1);
+            let place = BatchPlace { origin: cx.incarnation, previous: 0, positions: seq..seq + 1 };
+            cx.limiter.replica().record(cx.now_ns, &place, batch);
+            seq
+        };
+        deltas.chunks(BATCH_DELTAS_MAX).map(record).collect()
+    }
+
+    /// Sends the recorded batches to every linked peer, and logs them until all have acknowledged.
+    pub(super) fn send(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        seqs: &[u64],
+        deltas: Vec<Delta>,
+    ) {
+        for (seq, batch) in seqs.iter().zip(deltas.chunks(BATCH_DELTAS_MAX)) {
+            self.send_batch(cx, members, *seq, batch);
+        }
+        cx.counts.deltas_sent += deltas.len() as u64;
+        let is_unreplicated = !members.is_whole();
+        if let [seq] = seqs {
+            // The usual case needs no copy.
+            self.log.push(*seq, deltas, cx.now_ns, is_unreplicated);
+        } else {
+            for (seq, batch) in seqs.iter().zip(deltas.chunks(BATCH_DELTAS_MAX)) {
+                self.log.push(*seq, batch.to_vec(), cx.now_ns, is_unreplicated);
+            }
+        }
+        self.settle(cx, members);
+    }
+
+    /// Moves on to the next segment.
+    pub(super) fn skip_segment(&mut self, cx: &NodeContext) {
+        let positions = self.next_seq..segment_end(self.next_seq + 1);
+        self.next_seq = positions.end;
+        cx.limiter.replica().record(
+            cx.now_ns,
+            &BatchPlace { origin: cx.incarnation, previous: 0, positions },
+            &[],
+        );
+    }
+
+    /// Returns the number for a resync frame, and the number after the last batch.
+    pub(super) fn number_resync(&mut self) -> (u64, u64) {
+        self.next_seq += 1;
+        (self.next_seq - 1, self.batches_end)
+    }
+
+    pub(super) fn handle_ack(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+        next: u64,
+    ) {
+        // A peer cannot acknowledge a batch that was never sent.
+        let next = next.min(self.next_seq);
+        let acks = &mut self.peers[peer];
+        if next <= acks.acked {
+            return;
+        }
+        acks.acked = next;
+        let linked_ns = members.link(peer).since_ns;
+        if let Some(sent_ns) = self.log.sent_ns(next).filter(|sent_ns| *sent_ns >= linked_ns) {
+            let sample_ns = cx.elapsed_ns(sent_ns);
+            // Each sample weighs one eighth, as in TCP.
+            let smoothed = |old_ns: u64| old_ns - old_ns / 8 + sample_ns / 8;
+            acks.rtt_ns = Some(acks.rtt_ns.map_or(sample_ns, smoothed));
+            acks.least_rtt_ns = acks.least_rtt_ns.min(sample_ns);
+        }
+        self.settle(cx, members);
+    }
+
+    /// Frees the shares of the batches that every reachable peer has acknowledged, and drops those
+    /// that every linked peer has acknowledged. Without such peers, that is every batch.
+    pub(super) fn settle(&mut self, cx: &mut NodeContext, members: &Membership) {
+        let lowest = |peers| self.acked_by(peers).map(|(_, acked)| acked).fold(u64::MAX, u64::min);
+        let (by_reachable, by_linked) = (lowest(members.reachable()), lowest(members.linked()));
+        self.log.settle(by_reachable, |deltas| {
+            cx.limiter.replica().acknowledged(cx.now_ns, deltas);
+            cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
+        });
+        self.log.drop_below(by_linked);
+    }
+
+    /// Sends a batch with its parameters to every linked peer.
+    fn send_batch(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        seq: u64,
+        deltas: &[Delta],
+    ) {
+        let now_ns = cx.now_ns;
+        let links = members.links().map(|(_, link)| link.id);
+        send_parameters(cx, links, Channel::Ordered, deltas.iter().map(|delta| delta.bucket));
+        let mut shared = None;
+        for (peer, acks) in self.peers.iter_mut() {
+            let frame = match &mut acks.prepaid {
+                Some(prepaid) if deltas.iter().any(|delta| delta.reserved.is_some()) => {
+                    let deltas: Vec<_> = deltas.iter().map(|it| prepaid.translate(*it)).collect();
+                    encode_batch(seq, now_ns, &deltas)
+                }
+                _ => Arc::clone(shared.get_or_insert_with(|| encode_batch(seq, now_ns, deltas))),
+            };
+            cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, frame);
+        }
+        cx.counts.batches_sent += 1;
+    }
+}
+
+fn encode_batch(seq: u64, now_ns: u64, deltas: &[Delta]) -> Arc<[u8]> {
+    encode(|out| {
+        let mut writer = BatchWriter::new(out, seq, now_ns);
+        assert_eq!(writer.spends(deltas), deltas.len(), "`BATCH_DELTAS_MAX` deltas always fit");
+        writer.finish();
+    })
+}
