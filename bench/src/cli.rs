@@ -8,8 +8,8 @@ use clap::{Args, Parser, Subcommand};
 use sim::SimAlgorithm;
 
 use crate::abuse::AbuseOptions;
-use crate::added::{GatewayKind, RequestRate, Stage};
 use crate::fleet::FleetBenchOptions;
+use crate::gateway_latency::{GatewayKind, RequestRate, Stage};
 use crate::idle::IdleOptions;
 use crate::in_process::InProcessOptions;
 use crate::keys::KEYS_MAX;

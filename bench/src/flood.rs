@@ -2,11 +2,10 @@
 //! stays bounded, a drained key stays denied, every check is answered, and the node releases the
 //! memory afterwards.
 
-use std::fmt;
-use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
+use std::{fmt, panic};
 
 use serde::Serialize;
 
@@ -105,7 +104,7 @@ pub(crate) fn run(options: &FloodOptions) -> Result<FloodReport, BenchError> {
     let stop = AtomicBool::new(false);
     let (probes, flooded) = thread::scope(|scope| {
         let probing = scope.spawn(|| probe(&server, &stop));
-        let flooded = flood_and_settle(&server, options);
+        let flooded = flood_and_wait(&server, options);
         stop.store(true, Ordering::Relaxed);
         (join(probing), flooded)
     });
@@ -197,7 +196,7 @@ struct Flooded {
 }
 
 /// Floods the node, then watches it until it has recovered or the deadline has passed.
-fn flood_and_settle(server: &Server, options: &FloodOptions) -> Result<Flooded, BenchError> {
+fn flood_and_wait(server: &Server, options: &FloodOptions) -> Result<Flooded, BenchError> {
     let checks = BATCH.min(options.keys);
     let shape =
         Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };

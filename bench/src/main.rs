@@ -3,7 +3,6 @@
 #![expect(clippy::float_arithmetic, reason = "floats only report figures and decide no request")]
 
 mod abuse;
-mod added;
 mod certificates;
 mod cli;
 mod clock;
@@ -12,6 +11,7 @@ mod driver;
 mod error;
 mod fleet;
 mod flood;
+mod gateway_latency;
 mod growth;
 mod http;
 mod idle;
@@ -129,7 +129,7 @@ fn run(command: Command) -> Result<BenchOutcome, BenchError> {
             Ok(BenchOutcome { text, holds: sync.holds() })
         }
         Command::Added(options) => {
-            let added = added::run(&options)?;
+            let added = gateway_latency::run(&options)?;
             let text = if options.json { added.to_json()? } else { added.to_string() };
             Ok(BenchOutcome { text, holds: added.holds() })
         }

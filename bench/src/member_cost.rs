@@ -53,7 +53,8 @@ pub(crate) struct MemberCostOptions {
     /// The longest wait after the runs until the member has no hot bucket
     #[arg(long, default_value = "40s", value_name = "TIME", value_parser = parse_duration)]
     settle: Duration,
-    /// CPUs of the measured nodes, and of this program and the peers, such as `0:1` [default: anywhere]
+    /// CPUs of the measured nodes, and of this program and the peers, such as `0:1` [default:
+    /// anywhere]
     #[arg(long, value_name = "SERVER:CLIENT")]
     pin: Option<Pins>,
     /// Path of rlnode [default: next to this program]
@@ -129,7 +130,7 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         runs.push(costs);
     }
     let hot_buckets_left = settle(member, options.settle)?;
-    let settled_bytes = pair.measure(|node| procfs::rss_bytes(node.pid()))?;
+    let steady_bytes = pair.measure(|node| procfs::rss_bytes(node.pid()))?;
     let highest_bytes = pair.measure(|node| procfs::peak_rss_bytes(node.pid()))?;
     pair.verify()?;
     let entries = pair.measure(|node| Ok(node.status()?.entries))?;
@@ -146,7 +147,7 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         filling_bytes_per_key: filled[node].worst_bytes_per_key,
         filled_bytes_per_key: filled[node].bytes_per_key,
         highest_bytes_per_key: per_key(filled[node].rss_before_bytes, highest_bytes[node], keys),
-        settled_bytes_per_key: per_key(filled[node].rss_before_bytes, settled_bytes[node], keys),
+        settled_bytes_per_key: per_key(filled[node].rss_before_bytes, steady_bytes[node], keys),
     });
     let cpu_ratio = of_runs(&|[alone, member]| member.cpu_us_per_check / alone.cpu_us_per_check);
     let peer_cpu_ratio =
@@ -206,12 +207,12 @@ fn run_load(
     })
 }
 
-/// Waits up to `timeout` until `member` has no hot bucket and has released their memory. Returns how
-/// many hot buckets are left.
+/// Waits up to `timeout` until `member` has no hot bucket and has released their memory. Returns
+/// how many hot buckets are left.
 fn settle(member: &LocalNode, timeout: Duration) -> Result<u64, BenchError> {
     let deadline_ns = clock::now_ns() + to_ns(timeout);
     loop {
-        let hot_buckets = member.cluster()?.motions;
+        let hot_buckets = member.cluster()?.hot_buckets;
         let left = Duration::from_nanos(deadline_ns.saturating_sub(clock::now_ns()));
         member.watch_for(
             PAUSE + if hot_buckets == 0 { SWEEP_ROUND.min(left) } else { Duration::ZERO },

@@ -38,7 +38,7 @@ const KEYS: u64 = 10_000;
 /// Unmeasured time at the start, and before each phase with abuse.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// How long a node may take to notice opened or closed connections.
-const SETTLE_TIMEOUT_NS: u64 = 20 * clock::NS_PER_S;
+const RECOVERY_TIMEOUT_NS: u64 = 20 * clock::NS_PER_S;
 const POLL_INTERVAL_NS: u64 = 20 * clock::NS_PER_MS;
 
 /// Runs the benchmark.
@@ -192,7 +192,7 @@ impl ListenerTest<'_> {
         node: &AbusedNode,
         is_as_expected: impl Fn(&ScrapedCounters) -> bool,
     ) -> Result<(), BenchError> {
-        let deadline_ns = clock::now_ns() + SETTLE_TIMEOUT_NS;
+        let deadline_ns = clock::now_ns() + RECOVERY_TIMEOUT_NS;
         loop {
             let counts = node.counts(self.listener)?;
             // The metrics request is itself an HTTP connection.

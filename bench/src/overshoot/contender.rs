@@ -134,7 +134,7 @@ impl Contender {
     ///
     /// # Errors
     /// Fails if they do not in time.
-    pub(super) fn settle(&self) -> Result<(), BenchError> {
+    pub(super) fn wait_until_steady(&self) -> Result<(), BenchError> {
         match self {
             Self::Cluster(fleet) | Self::Static(fleet) => fleet.nodes.wait_until_formed(),
             Self::Given(_) | Self::Redis(..) | Self::Rateguard(_) => Ok(()),

@@ -63,8 +63,10 @@ pub(super) struct ClusterCounters {
     joins: u64,
     batches_sent: u64,
     bytes_sent: u64,
-    held_total: u64,
-    holds_refused: u64,
+    #[serde(rename = "held_total")]
+    deferred_total: u64,
+    #[serde(rename = "holds_refused")]
+    deferrals_refused: u64,
 }
 
 /// The counters of all nodes and the relay between two snapshots.
@@ -78,7 +80,8 @@ pub(super) struct ReplicationCounters {
     #[serde(rename = "held")]
     pub(super) deferred: u64,
     /// Checks that were not deferred because too many were waiting.
-    pub(super) holds_refused: u64,
+    #[serde(rename = "holds_refused")]
+    pub(super) deferrals_refused: u64,
     /// Partitions, resyncs and joins.
     pub(super) splits: u64,
     /// Datagrams that the relay forwarded, if there is a relay.
@@ -196,8 +199,9 @@ impl CounterSnapshot {
             let before = if before.incarnation == after.incarnation { before } else { &none };
             sum.batches += after.batches_sent.saturating_sub(before.batches_sent);
             sum.bytes += after.bytes_sent.saturating_sub(before.bytes_sent);
-            sum.deferred += after.held_total.saturating_sub(before.held_total);
-            sum.holds_refused += after.holds_refused.saturating_sub(before.holds_refused);
+            sum.deferred += after.deferred_total.saturating_sub(before.deferred_total);
+            sum.deferrals_refused +=
+                after.deferrals_refused.saturating_sub(before.deferrals_refused);
             let steps = |status: &ClusterCounters| status.splits + status.resyncs + status.joins;
             sum.splits += steps(after).saturating_sub(steps(before));
         }

@@ -16,12 +16,7 @@ mod schedule;
 mod text;
 mod workload;
 
-use std::fs;
-use std::panic;
-use std::thread;
-
-pub(crate) use options::OvershootOptions;
-pub(crate) use report::OvershootReport;
+use std::{fs, panic, thread};
 
 use crate::clock::{self, NS_PER_MS};
 use crate::error::BenchError;
@@ -30,7 +25,9 @@ use contender::{Contender, exchange};
 use faults::InjectedFaults;
 use fleet::NodesConfig;
 use measure::RunFigures;
+pub(crate) use options::OvershootOptions;
 use picture::Picture;
+pub(crate) use report::OvershootReport;
 use report::{ContenderRuns, OvershootMethod, OvershootRun, RunData, Skipped};
 use schedule::{WorkloadSpec, draw};
 
@@ -107,7 +104,7 @@ impl Bench<'_> {
         seed: u64,
         frames: &[ScheduledFrame],
     ) -> Result<OvershootRun, BenchError> {
-        contender.settle()?;
+        contender.wait_until_steady()?;
         let naming = self.naming(contender, number);
         let targets = contender.targets();
         let mut connections: Vec<_> =
@@ -124,7 +121,7 @@ impl Bench<'_> {
         });
         performed?;
         let seen = seen?;
-        contender.settle()?;
+        contender.wait_until_steady()?;
         let after = contender.snapshot()?;
         Ok(OvershootRun::new(RunData {
             seed,

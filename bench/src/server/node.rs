@@ -67,9 +67,11 @@ pub(crate) struct ClusterExcerpt {
     /// Partitions that the node detected.
     pub(crate) splits: u64,
     /// Deferred checks.
-    pub(crate) held_total: u64,
+    #[serde(rename = "held_total")]
+    pub(crate) deferred_total: u64,
     /// Hot buckets.
-    pub(crate) motions: u64,
+    #[serde(rename = "motions")]
+    pub(crate) hot_buckets: u64,
     /// Buckets that found no room for their replication state.
     pub(crate) rows_full: u64,
 }

@@ -23,7 +23,8 @@ pub(crate) struct NodePair<'c> {
 }
 
 impl<'c> NodePair<'c> {
-    /// Starts all nodes and waits until they are ready. The member's peers run on the client's CPUs.
+    /// Starts all nodes and waits until they are ready. The member's peers run on the client's
+    /// CPUs.
     ///
     /// # Errors
     /// Fails if a node does not start, or the cluster does not form.
@@ -124,8 +125,8 @@ mod tests {
             members: 3,
             reached: 3,
             splits: 1,
-            held_total: 0,
-            motions: 9,
+            deferred_total: 0,
+            hot_buckets: 9,
             rows_full: 0,
         };
         verify_member(sound, 1).unwrap();

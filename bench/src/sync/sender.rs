@@ -1,9 +1,8 @@
 //! The sender's process. It generates the load and measures the cost and delay of replicating it.
 
-use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::Duration;
+use std::{panic, thread};
 
 use limiter::{Answer, Request};
 use member::Member;
@@ -25,9 +24,9 @@ use crate::procfs;
 const SYNC_THREAD: &str = "rlnode-sync";
 /// Unmeasured load at the start. Members begin to exchange levels in the third second.
 pub(super) const WARM_UP: Duration = Duration::from_secs(3);
-/// The length of the baseline without load, which begins after `SETTLE`.
+/// The length of the baseline without load, which begins after `QUIET_TIME`.
 pub(super) const IDLE: Duration = Duration::from_secs(3);
-const SETTLE: Duration = Duration::from_secs(1);
+const QUIET_TIME: Duration = Duration::from_secs(1);
 /// How often the load thread performs the checks that are due.
 const SPEND_EVERY: Duration = Duration::from_millis(1);
 /// The gap between early markers, long enough to stay within the flush budget.
@@ -82,7 +81,7 @@ impl SyncSender<'_> {
         keys: u64,
         duration: Duration,
     ) -> Result<SyncCase, BenchError> {
-        self.pause(SETTLE)?;
+        self.pause(QUIET_TIME)?;
         let before = self.sample()?;
         self.pause(IDLE)?;
         let idle = self.sample()?.since(&before);

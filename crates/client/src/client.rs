@@ -8,19 +8,19 @@ use tokio::task::JoinHandle;
 use wire::ratelimit::RateLimitFields;
 
 use crate::answer::{Answer, Silence, Source};
-use crate::backlog::{BacklogHandle, SettlementBacklog};
 use crate::clock;
 use crate::fallback::Fallback;
 use crate::nodes::AsyncNodes;
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, answer_unsent, request_as};
 use crate::reservation::{read_reserved, valid_costs};
+use crate::settlement_queue::{QueueHandle, SettlementQueue};
 use crate::{
     Address, Addresses, Backoff, Counts, Error, Options, OptionsError, ReservationGuard,
     SettleError,
 };
 
-/// A client for tokio. Clones share one socket per node, and any number of tasks may call it concurrently,
-/// with up to 1,024 frames in flight.
+/// A client for tokio. Clones share one socket per node, and any number of tasks may call it
+/// concurrently, with up to 1,024 frames in flight.
 ///
 /// Dropping a call cancels it if it has not been sent. Otherwise the client ignores the answer, and
 /// the node may have spent the cost. Dropping the last clone and the last guard closes the socket,
@@ -33,8 +33,8 @@ pub struct Client {
 #[derive(Debug)]
 struct ClientShared {
     nodes: Arc<AsyncNodes>,
-    backlog: SettlementBacklog,
-    /// Ends by itself after `backlog` is dropped. Aborting it would lose the last guard's release.
+    settlement_queue: SettlementQueue,
+    /// Ends by itself after `queue` is dropped. Aborting it would lose the last guard's release.
     task: JoinHandle<()>,
     fallback: Fallback,
     retry: Backoff,
@@ -62,9 +62,9 @@ impl Client {
     /// # Panics
     /// Panics outside a tokio runtime with I/O and timers enabled.
     pub fn with_failover(addresses: Addresses, options: Options) -> Result<Self, OptionsError> {
-        let (nodes, backlog, task) = AsyncNodes::start(&addresses, &options)?;
+        let (nodes, settlement_queue, task) = AsyncNodes::start(&addresses, &options)?;
         let fallback = Fallback::new(options.on_silence, options.reconnect.max());
-        let inner = ClientShared { nodes, backlog, task, fallback, retry: options.retry };
+        let inner = ClientShared { nodes, settlement_queue, task, fallback, retry: options.retry };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -256,7 +256,7 @@ impl Client {
     /// Returns how many settlements of dropped guards and late reserves had no outcome.
     /// Their reservations may stay open until they expire.
     pub fn lost_settlements(&self) -> u64 {
-        self.backlog().lost()
+        self.settlement_queue().lost()
     }
 
     /// Returns the failure counters since the client was created.
@@ -273,15 +273,15 @@ impl Client {
         &self.inner.nodes
     }
 
-    pub(crate) fn backlog(&self) -> &BacklogHandle {
-        self.inner.backlog.handle()
+    pub(crate) fn settlement_queue(&self) -> &QueueHandle {
+        self.inner.settlement_queue.handle()
     }
 
     /// Drops this clone. If it is the last one and no guard is left, waits until the settlements of
     /// dropped guards are sent and the socket is closed.
     pub async fn close(self) {
-        if let Some(ClientShared { backlog, task, .. }) = Arc::into_inner(self.inner) {
-            drop(backlog);
+        if let Some(ClientShared { settlement_queue, task, .. }) = Arc::into_inner(self.inner) {
+            drop(settlement_queue);
             // The task returns nothing, and the runtime has already reported any panic.
             let _ = task.await;
         }

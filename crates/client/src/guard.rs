@@ -108,7 +108,7 @@ impl ReservationGuard {
 impl Drop for ReservationGuard {
     fn drop(&mut self) {
         if let Some((id, settlement)) = self.state.take_due() {
-            self.client.backlog().push(id, settlement);
+            self.client.settlement_queue().push(id, settlement);
         }
     }
 }

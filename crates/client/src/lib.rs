@@ -9,7 +9,6 @@
 pub mod address;
 mod addresses;
 mod answer;
-mod backlog;
 mod backoff;
 pub mod blocking;
 mod client;
@@ -29,7 +28,14 @@ mod packing;
 mod pending;
 mod reconnect;
 mod reservation;
+mod settlement_queue;
 mod transport;
+
+pub use limiter::{
+    self, Freshness, Rate, Reason, Request, ReservationId, ReserveOptions, SettleOutcome, Settled,
+};
+pub use wire::ratelimit::RateLimitFields;
+pub use wire::{ErrorCode, Status, WriteError};
 
 pub use address::{Address, AddressError, Environment};
 pub use addresses::{ADDRESS_VARIABLE, ADDRESSES_MAX, Addresses, AddressesError};
@@ -39,12 +45,7 @@ pub use client::Client;
 pub use counts::Counts;
 pub use error::Error;
 pub use guard::ReservationGuard;
-pub use limiter::{
-    self, Freshness, Rate, Reason, Request, ReservationId, ReserveOptions, SettleOutcome, Settled,
-};
 pub use options::{DEFAULT_TIMEOUT, NODE_MAX_WAIT, OnSilence, Options, OptionsError, TIMEOUT_MAX};
 pub use pacer::{AcquireError, DENIED_MAX, Pacer, PacerError};
 pub use pending::FRAMES_IN_FLIGHT_MAX;
 pub use reservation::{SETTLE_ATTEMPTS_MAX, SettleError};
-pub use wire::ratelimit::RateLimitFields;
-pub use wire::{ErrorCode, Status, WriteError};

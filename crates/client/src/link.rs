@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::answer::Silence;
-use crate::backlog::BacklogHandle;
 use crate::driver::{ClientDriver, QueuedFrame};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::pending::{FRAMES_IN_FLIGHT_MAX, PendingFrames};
+use crate::settlement_queue::QueueHandle;
 use crate::{Address, Backoff, Counts, Error, clock};
 
 /// A timer of tokio is this late at most, unless the process stalls.
@@ -31,9 +31,9 @@ impl AsyncLink {
     pub(crate) fn new(
         address: Address,
         reconnect: Backoff,
-        backlog: BacklogHandle,
+        settlement_queue: QueueHandle,
     ) -> (Self, ClientDriver) {
-        let pending = Arc::new(Mutex::new(PendingFrames::new(backlog)));
+        let pending = Arc::new(Mutex::new(PendingFrames::new(settlement_queue)));
         let (commands, receiver) = mpsc::channel(FRAMES_IN_FLIGHT_MAX);
         let pads_requests = AtomicBool::new(address.pads_requests());
         let driver = ClientDriver::new(address, Arc::clone(&pending), receiver, reconnect);
@@ -127,7 +127,8 @@ impl<'c> PendingGuard<'c> {
     async fn outcome_within(&mut self, timeout: Duration) -> Option<FrameOutcome> {
         let started_ns = clock::now_ns();
         let mut outcome = tokio::time::timeout(timeout, &mut self.outcome).await;
-        // A late timer means that this process stalled. The reply may then be waiting in the socket.
+        // A late timer means that this process stalled. The reply may then be waiting in the
+        // socket.
         if outcome.is_err() {
             let late = Duration::from_nanos(clock::now_ns() - started_ns).saturating_sub(timeout);
             if late > TIMER_PRECISION {

@@ -8,11 +8,11 @@ use limiter::{ReservationId, Settled, Settlement};
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::backlog::SettlementBacklog;
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::link::AsyncLink;
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::reservation::{OwnedSettlement, pause_after, read_settled};
+use crate::settlement_queue::SettlementQueue;
 use crate::{
     Address, Addresses, Backoff, Counts, Error, Options, OptionsError, SettleError, clock,
 };
@@ -27,16 +27,17 @@ pub(crate) struct AsyncNodes {
 }
 
 impl AsyncNodes {
-    /// Starts the client's task, which owns the drivers of the links and sends the backlog. Once
-    /// the backlog is dropped, the task sends what is left of it, closes the sockets and ends.
+    /// Starts the client's task, which owns the drivers of the links and sends the queue. Once
+    /// the queue is dropped, the task sends what is left of it, closes the sockets and ends.
     pub(crate) fn start(
         addresses: &Addresses,
         options: &Options,
-    ) -> Result<(Arc<Self>, SettlementBacklog, JoinHandle<()>), OptionsError> {
+    ) -> Result<(Arc<Self>, SettlementQueue, JoinHandle<()>), OptionsError> {
         let style = options.to_frame_style()?;
         let &Options { timeout, reconnect, .. } = options;
-        let (backlog, worker) = SettlementBacklog::new();
-        let link = |it: &Address| AsyncLink::new(it.clone(), reconnect, backlog.handle().clone());
+        let (settlement_queue, worker) = SettlementQueue::new();
+        let link =
+            |it: &Address| AsyncLink::new(it.clone(), reconnect, settlement_queue.handle().clone());
         let (links, drivers): (Vec<_>, Vec<_>) = addresses.as_slice().iter().map(link).unzip();
         let mut drivers: JoinSet<()> = drivers.into_iter().map(|driver| driver.run()).collect();
         let failover = Failover::new(links.len(), reconnect).map(Mutex::new);
@@ -46,7 +47,7 @@ impl AsyncNodes {
             worker.run(move |id, due| Arc::clone(&own).settle_unawaited(id, due)).await;
             drivers.shutdown().await;
         });
-        Ok((nodes, backlog, task))
+        Ok((nodes, settlement_queue, task))
     }
 
     pub(crate) fn counts(&self) -> impl Iterator<Item = Counts> {

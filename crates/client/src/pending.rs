@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use wire::FrameError;
 
 use crate::answer::Silence;
-use crate::backlog::BacklogHandle;
 use crate::counts::Counts;
 use crate::packing::FrameOutcome;
 use crate::reservation::OwnedSettlement;
+use crate::settlement_queue::QueueHandle;
 
 /// The maximum number of unanswered frames per client. It bounds memory and how far a client can
 /// get ahead of its node. Use batches to send more checks.
@@ -77,7 +77,7 @@ pub(crate) struct PendingFrames {
     ids: FrameIds,
     waiting: HashMap<u64, PendingFrame>,
     abandoned: AbandonedFrames,
-    backlog: BacklogHandle,
+    settlement_queue: QueueHandle,
     counts: Counts,
 }
 
@@ -91,12 +91,12 @@ struct PendingFrame {
 }
 
 impl PendingFrames {
-    pub(crate) fn new(backlog: BacklogHandle) -> Self {
+    pub(crate) fn new(settlement_queue: QueueHandle) -> Self {
         Self {
             ids: FrameIds::new(),
             waiting: HashMap::new(),
             abandoned: AbandonedFrames::default(),
-            backlog,
+            settlement_queue,
             counts: Counts::default(),
         }
     }
@@ -123,7 +123,7 @@ impl PendingFrames {
     /// Releases the reservation in an outcome that no caller will read, if it has one.
     pub(crate) fn release_unread(&self, outcome: &FrameOutcome) {
         if let Some(id) = outcome.granted_id() {
-            self.backlog.push(id, OwnedSettlement::Release);
+            self.settlement_queue.push(id, OwnedSettlement::Release);
         }
     }
 
@@ -201,12 +201,13 @@ impl PendingFrames {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::backlog::SettlementBacklog;
     use std::io::ErrorKind;
 
+    use super::*;
+    use crate::settlement_queue::SettlementQueue;
+
     fn pending() -> PendingFrames {
-        PendingFrames::new(SettlementBacklog::new().0.handle().clone())
+        PendingFrames::new(SettlementQueue::new().0.handle().clone())
     }
 
     #[test]

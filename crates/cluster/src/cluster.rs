@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use limiter::{Bucket, Limiter, Operated, Operation, OperationError, View};
+use limiter::{BucketId, Limiter, Operated, Operation, OperationError, View};
 
 use crate::config::{Identity, LinkId, NodeSettings};
 use crate::link::membership::{ForgetError, Membership};
@@ -93,8 +93,8 @@ impl<W> Cluster<W> {
         self.node.counts()
     }
 
-    /// Sets whether some host in `peers` has yet to answer. A newcomer waits for it. If it then forms
-    /// a cluster, its decisions are stale until that host answers, or for `forget_after`.
+    /// Sets whether some host in `peers` has yet to answer. A newcomer waits for it. If it then
+    /// forms a cluster, its decisions are stale until that host answers, or for `forget_after`.
     pub fn set_silent_seeds(&mut self, has_any: bool) {
         self.node.set_silent_seeds(has_any);
     }
@@ -158,7 +158,7 @@ impl<W> Cluster<W> {
     /// # Errors
     /// Returns `waiter` if [`crate::DEFERRED_CHECKS_MAX`] checks are already deferred. The caller
     /// must deny the check.
-    pub fn defer(&mut self, bucket: Bucket, waiter: W) -> Result<(), W> {
+    pub fn defer(&mut self, bucket: BucketId, waiter: W) -> Result<(), W> {
         self.waiters.push(bucket, waiter).inspect_err(|_| self.node.count_refused_deferral())
     }
 
@@ -209,7 +209,7 @@ impl<W> Cluster<W> {
                 Effect::Close { link, refusal } => Output::Close { link, refusal },
                 Effect::Ready => Output::Ready,
                 Effect::Left => Output::Left,
-                Effect::Note(note) => Output::Note(note),
+                Effect::Event(event) => Output::Event(event),
             });
         }
     }

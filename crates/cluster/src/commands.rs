@@ -2,8 +2,8 @@
 //!
 //! Resets and grants travel as negative usage instead; see `replication::credit`.
 
-use limiter::{Act, Members};
-use wire::peer::write_acts;
+use limiter::{Members, OperatorCommand};
+use wire::peer::write_commands;
 
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PerLink};
@@ -30,12 +30,18 @@ impl CommandFeed {
     /// Sends each peer the commands that it may lack. They must precede usage, because a key
     /// override determines how the peer counts that key.
     pub(crate) fn send_changes(&mut self, cx: &mut NodeContext, members: &Membership) {
-        let latest = cx.limiter.act_changes();
+        let latest = cx.limiter.command_changes();
         for (peer, sent) in self.sent.iter_mut() {
             while *sent < latest {
-                let (commands, next) = cx.limiter.acts_since(cx.now_ns, *sent, FRAME_COMMANDS_MAX);
-                cx.outbox.send_list(members.link(peer).id, Channel::Ordered, &commands, write_acts);
-                cx.counts.acts_sent += commands.len() as u64;
+                let (commands, next) =
+                    cx.limiter.commands_since(cx.now_ns, *sent, FRAME_COMMANDS_MAX);
+                cx.outbox.send_list(
+                    members.link(peer).id,
+                    Channel::Ordered,
+                    &commands,
+                    write_commands,
+                );
+                cx.counts.commands_sent += commands.len() as u64;
                 *sent = next;
             }
         }
@@ -43,7 +49,7 @@ impl CommandFeed {
 }
 
 /// Applies a peer's commands.
-pub(crate) fn apply(cx: &mut NodeContext, commands: Vec<Act>) {
-    cx.counts.acts_received += commands.len() as u64;
-    cx.counts.acts_dropped += cx.limiter.take_acts(cx.now_ns, commands) as u64;
+pub(crate) fn apply(cx: &mut NodeContext, commands: Vec<OperatorCommand>) {
+    cx.counts.commands_received += commands.len() as u64;
+    cx.counts.commands_dropped += cx.limiter.merge_commands(cx.now_ns, commands) as u64;
 }

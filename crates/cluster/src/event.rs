@@ -45,7 +45,7 @@ impl Cause {
 
 /// An event to log for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
+pub enum ClusterEvent {
     /// The handshake with a peer is done.
     Linked {
         /// The peer's name.
@@ -125,7 +125,7 @@ pub enum Note {
         is_off: bool,
     },
     /// A peer has different parameters for some limits.
-    Drift {
+    LimitsDiffer {
         /// The peer's name.
         peer: String,
         /// The limits' names.
@@ -133,7 +133,7 @@ pub enum Note {
     },
 }
 
-impl fmt::Display for Note {
+impl fmt::Display for ClusterEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Linked { peer } => write!(f, "linked to `{peer}`"),
@@ -189,7 +189,7 @@ impl fmt::Display for Note {
             Self::Clock { peer, skew_ms, is_off: false } => {
                 write!(f, "the wall clock of `{peer}` is near this node's again: {skew_ms} ms off")
             }
-            Self::Drift { peer, limits } => {
+            Self::LimitsDiffer { peer, limits } => {
                 write!(f, "`{peer}` has different parameters for {}", quoted(limits))
             }
         }
@@ -213,12 +213,20 @@ mod tests {
 
     #[test]
     fn a_line_names_a_few_limits_and_counts_the_rest() {
-        let drift = |limits: usize| {
+        let differing_limits = |limits: usize| {
             let limits = (0..limits).map(|number| format!("l{number}")).collect();
-            Note::Drift { peer: "a".to_owned(), limits }.to_string()
+            ClusterEvent::LimitsDiffer { peer: "a".to_owned(), limits }.to_string()
         };
-        assert_eq!(drift(2), "`a` has different parameters for `l0`, `l1`");
-        assert!(drift(NAMES_MAX).ends_with(", `l19`"), "{}", drift(NAMES_MAX));
-        assert!(drift(60_000).ends_with(", `l19` and 59980 more"), "{}", drift(60_000));
+        assert_eq!(differing_limits(2), "`a` has different parameters for `l0`, `l1`");
+        assert!(
+            differing_limits(NAMES_MAX).ends_with(", `l19`"),
+            "{}",
+            differing_limits(NAMES_MAX)
+        );
+        assert!(
+            differing_limits(60_000).ends_with(", `l19` and 59980 more"),
+            "{}",
+            differing_limits(60_000)
+        );
     }
 }

@@ -47,7 +47,7 @@ mod usage;
 
 pub use cluster::Cluster;
 pub use config::{DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings};
-pub use event::{Cause, Note};
+pub use event::{Cause, ClusterEvent};
 pub use link::clock::SKEW_MAX_MS;
 pub use link::hello::is_name_byte;
 pub use link::membership::ForgetError;

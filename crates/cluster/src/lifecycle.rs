@@ -98,7 +98,7 @@ impl Lifecycle {
         joining: &Joining,
     ) {
         let seed_ns = joining.seed_silent_ns(cx);
-        let (mut silent_ns, mut all_read_reservations) = (seed_ns.unwrap_or(0), true);
+        let (mut silent_ns, mut all_read_earmarks) = (seed_ns.unwrap_or(0), true);
         let mut slowest = RoundTrip::default();
         for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer))
         {
@@ -106,9 +106,9 @@ impl Lifecycle {
             let RoundTrip { least_ns, smoothed_ns } = sender.round_trip(peer);
             slowest.least_ns = slowest.least_ns.max(least_ns);
             slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
-            all_read_reservations &= link.greeting.reads_reservations;
+            all_read_earmarks &= link.greeting.reads_earmarks;
         }
-        cx.limiter.sync_state().set_keeps_units(all_read_reservations);
+        cx.limiter.sync_state().set_keeps_units(all_read_earmarks);
         cx.limiter.sync_state().set_round_trip(slowest);
         // Members that are never forgotten may still return, so a client should try again.
         let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
@@ -134,7 +134,7 @@ impl Lifecycle {
 
     pub(crate) fn begin_leaving(&mut self, cx: &NodeContext) {
         self.leaving_since_ns = Some(cx.now_ns);
-        cx.limiter.replica().release_reserved(cx.now_ns);
+        cx.limiter.replica().release_earmarked(cx.now_ns);
     }
 
     /// Returns whether a leaving node may go: once all usage is flushed, or after the timeout.

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use limiter::Bucket;
+use limiter::BucketId;
 use wire::peer::RefusalReason;
 
 use crate::config::LinkId;
-use crate::event::Note;
+use crate::event::ClusterEvent;
 
 /// Which stream of a connection carries a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum Output<W> {
     /// The node has replicated all that it could and has left. This is the last output.
     Left,
     /// Log this event.
-    Note(Note),
+    Event(ClusterEvent),
 }
 
 /// An [`Output`] that does not depend on the type of the waker.
@@ -54,10 +54,10 @@ pub enum Output<W> {
 pub(crate) enum Effect {
     Send { link: LinkId, channel: Channel, frame: Arc<[u8]> },
     Close { link: LinkId, refusal: Option<RefusalReason> },
-    Wake(Vec<Bucket>),
+    Wake(Vec<BucketId>),
     Ready,
     Left,
-    Note(Note),
+    Event(ClusterEvent),
 }
 
 /// The effects that the owner has not taken yet.
@@ -101,14 +101,14 @@ impl Outbox {
     }
 
     /// Wakes the deferred checks of `buckets`.
-    pub(crate) fn wake(&mut self, buckets: Vec<Bucket>) {
+    pub(crate) fn wake(&mut self, buckets: Vec<BucketId>) {
         if !buckets.is_empty() {
             self.push(Effect::Wake(buckets));
         }
     }
 
-    pub(crate) fn note(&mut self, note: Note) {
-        self.push(Effect::Note(note));
+    pub(crate) fn event(&mut self, event: ClusterEvent) {
+        self.push(Effect::Event(event));
     }
 
     pub(crate) fn push(&mut self, effect: Effect) {

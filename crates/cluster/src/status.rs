@@ -63,7 +63,7 @@ pub struct PeerStatus {
     /// The peer's state.
     pub state: PeerState,
     /// The peer's last known incarnation. 0 means that it was never seen.
-    pub life: u64,
+    pub incarnation: u64,
     /// Whether the peer is linked and has the cluster's usage.
     pub synced: bool,
     /// Milliseconds since data last arrived from the peer, if it is linked.
@@ -84,7 +84,7 @@ pub struct PeerStatus {
     /// Whether the skew is large enough for a warning. See [`crate::SKEW_MAX_MS`].
     pub clock_off: bool,
     /// The names of the limits whose parameters differ on the peer.
-    pub drift: Vec<String>,
+    pub differing_limits: Vec<String>,
     /// The names of this node's limits that the peer lacks.
     pub unknown_there: Vec<String>,
     /// The number of the peer's limits that this node lacks.
@@ -101,7 +101,7 @@ impl PeerStatus {
             state: if name.is_some() { PeerState::Missing } else { PeerState::Unmet },
             name,
             region: String::new(),
-            life: incarnation,
+            incarnation,
             synced: false,
             heard_ms: None,
             missing_ms: None,
@@ -111,7 +111,7 @@ impl PeerStatus {
             skew_ms: None,
             linked_skew_ms: None,
             clock_off: false,
-            drift: Vec::new(),
+            differing_limits: Vec::new(),
             unknown_there: Vec::new(),
             unknown_here: 0,
             owed: has_backlog,
@@ -130,7 +130,7 @@ pub struct Status {
     /// The node's region.
     pub region: String,
     /// The random id of this incarnation.
-    pub life: u64,
+    pub incarnation: u64,
     /// The number of members N, including this node.
     pub members: usize,
     /// The number of reachable members n, including this node.
@@ -146,7 +146,7 @@ pub struct Status {
     /// The peers, sorted by name. Peers that were never seen come last.
     pub peers: Vec<PeerStatus>,
     /// The number of deferred checks.
-    pub held: usize,
+    pub deferred: usize,
     /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
     /// The size of the logs of sent and received batches, in bytes.
@@ -156,7 +156,7 @@ pub struct Status {
     /// The memory of the tail: the batches that another node may lack.
     pub tail_bytes: u64,
     /// Whether the node keeps its whole tail, because it may yet meet another cluster.
-    pub holds_tail: bool,
+    pub retains_tail: bool,
     /// The cluster counters since startup.
     pub counts: Counts,
     /// The share counters since startup.
@@ -198,7 +198,7 @@ pub struct Counts {
     /// Peers lost.
     pub peers_lost: u64,
     /// Steps in which peers became reachable.
-    pub heals: u64,
+    pub resyncs: u64,
     /// Buckets of a peer's stored usage for which this node had no room.
     pub stored_dropped: u64,
     /// Members forgotten.
@@ -216,19 +216,19 @@ pub struct Counts {
     /// Batches received again, and not applied.
     pub duplicates: u64,
     /// Resync frames sent.
-    pub heals_sent: u64,
+    pub resyncs_sent: u64,
     /// Rows and backlog entries sent.
-    pub sums_sent: u64,
+    pub entries_sent: u64,
     /// Resync frames received.
-    pub heals_received: u64,
+    pub resyncs_received: u64,
     /// Rows and backlog entries received.
-    pub sums_received: u64,
+    pub entries_received: u64,
     /// Bans and key overrides sent.
-    pub acts_sent: u64,
+    pub commands_sent: u64,
     /// Bans and key overrides received.
-    pub acts_received: u64,
+    pub commands_received: u64,
     /// Received bans and key overrides that were dropped because the table was full.
-    pub acts_dropped: u64,
+    pub commands_dropped: u64,
     /// Bytes of frames sent, to all peers.
     pub bytes_sent: u64,
     /// Bytes of frames received.
@@ -246,7 +246,7 @@ pub struct Counts {
     /// Overflows of the batch log.
     pub log_overflows: u64,
     /// Checks that could not be deferred because too many were waiting.
-    pub holds_refused: u64,
+    pub deferrals_refused: u64,
     /// Snapshots that this node needed after its first.
     pub joins: u64,
     /// Links to an old peer that ended because too many batches arrived during its snapshot.
@@ -263,7 +263,8 @@ pub struct Counts {
     pub snapshots_deferred: u64,
     /// Buckets sent in snapshots.
     pub buckets_given: u64,
-    /// Returns of units that went ahead of the usage that they cancel, because too many came at once.
+    /// Returns of units that went ahead of the usage that they cancel, because too many came at
+    /// once.
     pub credits_dropped: u64,
     /// Merges that brought this node up to date with a peer.
     pub merges: u64,

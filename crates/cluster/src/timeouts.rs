@@ -11,7 +11,7 @@ use crate::config::{MS, SECOND};
 /// The default failure timeout, which is also the shortest. Pings arrive every 100 ms. A busy
 /// machine responds sooner, and a partition goes unnoticed for a fraction of a second's usage.
 pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
-/// The longest failure timeout. A share reservation of a peer lasts only a little longer.
+/// The longest failure timeout. An earmark of a peer lasts only a little longer.
 pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
 /// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.

@@ -49,5 +49,5 @@ pub use table::memory::{
     DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
     RESERVATIONS_MAX,
 };
-pub use table::region::{PARTS_MAX, RegionShare};
+pub use table::region::{PARTS_MAX, RegionPart};
 pub use warnings::forget_after_warning;

@@ -10,8 +10,8 @@
 //!
 //! # Reading the source
 //!
-//! Start with `check/stages.rs`, which follows one request. `check/lane.rs` passes each stage to a
-//! bucket: to `bucket/local.rs` on a standalone node, and to `bucket/replicated/` on a member.
+//! Start with `check/stages.rs`, which follows one request. `check/rule_check.rs` passes each stage
+//! to a bucket: to `bucket/local.rs` on a standalone node, and to `bucket/replicated/` on a member.
 //!
 //! Each module imports only those below it:
 //!
@@ -43,6 +43,8 @@ mod saver;
 mod state;
 mod store;
 
+pub use jiff::civil::Weekday;
+
 pub use bucket::{SyncState, bound};
 pub use check::batch::BATCH_MAX;
 pub use check::service_limits::ServiceLimit;
@@ -50,11 +52,12 @@ pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, RuleCounts};
 pub use history::HistoryGuard;
-pub use jiff::civil::Weekday;
 pub use keeper::{LedgerHandle, SlotRestoration};
 pub use limiter::{Limiter, Usage};
 pub use model::*;
-pub use operator::{About, Act, Banned, Given, Holds, Overridden};
+pub use operator::{
+    Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
+};
 pub use plan::{
     CONSIDERED_MAX, Consideration, Considered, Fit, Lack, OVERRIDES_MAX, Plan, PlanError,
     ReplaceError, Replaced, Rule, RuleAt, endpoint_elsewhere,

@@ -99,7 +99,7 @@ impl<'l> Saver<'l> {
                     counts.unknown += u64::from(saved.usage != SavedUsage::Nothing);
                     continue;
                 };
-                let id = BucketId { slot: rule.slot, hash: saved.hash };
+                let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
                 let terms = saved.terms.filter(|terms| rule.is_carried() && terms.make_a_bucket());
                 let is_loaded = shard.with(id, |shard, bucket| {
                     let own = bucket.terms();
@@ -143,9 +143,9 @@ impl Saver<'_> {
                     let is_in = |it: Option<&Parameters>| it.is_none_or(|it| it.is_in(scope));
                     let is_saved = match has_own {
                         true => is_in(self.plan.lock(0, id.hash).parameters_of(id)),
-                        false => is_in(self.plan.parameters(id.slot)),
+                        false => is_in(self.plan.parameters(id.rule_number)),
                     };
-                    self.plan.rule(id.slot).filter(|_| is_saved).map(|rule| rule.id)
+                    self.plan.rule(id.rule_number).filter(|_| is_saved).map(|rule| rule.id)
                 };
                 history.save_part((part, is_incremental), rule_of, out);
             }
@@ -176,7 +176,7 @@ impl Saver<'_> {
                             self.plan.rule_by_id(*rule).zip(history.origins.index(row.origin));
                         if let Some((rule, index)) = place {
                             let row = TailRow {
-                                bucket: BucketId { slot: rule.slot, ..row.bucket },
+                                bucket: BucketId { rule_number: rule.rule_number, ..row.bucket },
                                 ..*row
                             };
                             push_row(&self.plan, history, now_ns, (index, &row));

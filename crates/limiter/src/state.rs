@@ -131,7 +131,7 @@ impl LimiterState {
         let (new, replaced) = old.next(plan, space, &self.names)?;
         if let Some(sync) = &self.sync {
             let kept = old.rules().iter().filter_map(|rule| {
-                Some((rule.slot, rule.parameters()?, new.parameters(rule.slot)?))
+                Some((rule.rule_number, rule.parameters()?, new.parameters(rule.rule_number)?))
             });
             sync.larger.handle_reload(now_ns, kept);
         }

@@ -9,7 +9,7 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `member.rs`, `settle.rs` | the public handle, and deferred checks |
+//! | `member.rs`, `deferred.rs` | the public handle, and deferred checks |
 //! | `settings.rs`, `status.rs` | a member's settings and status |
 //! | `tls/` | credentials: certificates, keys and the cluster secret |
 //! | `transport/` | connections between peers, without cluster logic |
@@ -17,9 +17,9 @@
 //! | `alarm.rs` | a precise timer |
 
 mod alarm;
+mod deferred;
 mod member;
 mod settings;
-mod settle;
 mod status;
 mod sync;
 pub mod tls;
@@ -27,6 +27,7 @@ pub mod transport;
 
 pub use cluster::Restored;
 pub use limiter;
+
 pub use member::{CheckError, ForgetFailure, Member};
 pub use settings::{
     Clock, DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL,

@@ -26,7 +26,7 @@ pub struct Status {
     /// Gossip datagrams that were malformed or arrived while the node table was full.
     pub gossip_refused: u64,
     /// Checks that could not be deferred because the queue was full.
-    pub holds_refused: u64,
+    pub deferrals_refused: u64,
     /// Why the node is still not ready after its startup wait, and how to fix it. `None` means that
     /// nothing blocks it.
     pub kept_out: Option<String>,

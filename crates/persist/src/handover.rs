@@ -6,10 +6,11 @@
 use std::fmt;
 
 use limiter::{
-    About, LedgerReader, Limiter, LoadMode, ReservationRecord, SaveScope, SavedHistory, StorePart,
+    CommandTarget, LedgerReader, Limiter, LoadMode, ReservationRecord, SaveScope, SavedHistory,
+    StorePart,
 };
 use wire::history::{read_history, write_history};
-use wire::peer::{write_acts, write_reservations};
+use wire::peer::{write_commands, write_reservations};
 use wire::saved::{read_saved, write_saved};
 
 use crate::clocks::node_ns;
@@ -75,9 +76,9 @@ impl UsageSender {
     ) -> Option<usize> {
         let (now_ns, ledger) = (node_ns(boot_ns), limiter.ledger());
         let mut pass = self.pass.take().unwrap_or_else(|| {
-            if self.commands != limiter.act_changes() {
-                let (commands, cursor) = limiter.acts_since(now_ns, self.commands, usize::MAX);
-                add_lists(out, (COMMANDS, boot_ns), &commands, write_acts);
+            if self.commands != limiter.command_changes() {
+                let (commands, cursor) = limiter.commands_since(now_ns, self.commands, usize::MAX);
+                add_lists(out, (COMMANDS, boot_ns), &commands, write_commands);
                 self.commands = cursor;
             }
             let new_records = ledger.take_new(LedgerReader::Successor);
@@ -199,8 +200,8 @@ impl UsageReceiver {
         match list.kind {
             COMMANDS => {
                 let mut commands = read_commands(bytes, age_ns).ok_or(MalformedList)?;
-                commands.retain(|it| has_same_secret || matches!(it.about, About::Ban(_)));
-                limiter.take_acts(now_ns, commands);
+                commands.retain(|it| has_same_secret || matches!(it.target, CommandTarget::Ban(_)));
+                limiter.merge_commands(now_ns, commands);
             }
             BUCKETS | RESERVATIONS | HISTORY if !has_same_secret => {}
             BUCKETS => {

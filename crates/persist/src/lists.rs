@@ -1,17 +1,17 @@
 //! Decodes the saved lists that have the form of peer frames.
 
-use limiter::{Act, ReservationRecord};
+use limiter::{OperatorCommand, ReservationRecord};
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
 /// Decodes bans and key overrides that were saved `age_ns` ago.
-pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<Act>> {
-    let Ok(PeerDecoded::Frame(PeerFrame::Acts(mut commands))) = decode_peer(bytes) else {
+pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<OperatorCommand>> {
+    let Ok(PeerDecoded::Frame(PeerFrame::Commands(mut commands))) = decode_peer(bytes) else {
         return None;
     };
     for command in &mut commands {
         // An expired command must still replace the older ones for its target.
-        command.holds.take_if(|holds| holds.for_ns.is_some_and(|for_ns| for_ns <= age_ns));
-        if let Some(for_ns) = command.holds.as_mut().and_then(|holds| holds.for_ns.as_mut()) {
+        command.effect.take_if(|effect| effect.for_ns.is_some_and(|for_ns| for_ns <= age_ns));
+        if let Some(for_ns) = command.effect.as_mut().and_then(|effect| effect.for_ns.as_mut()) {
             *for_ns -= age_ns;
         }
     }

@@ -50,7 +50,7 @@ fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &LimitSpec) -> C
         burst: spec.burst,
         sync_interval_ns: scenario.sync_interval_ns,
         acknowledged_within_ns: record.acknowledged_ns,
-        held_ns: spec.max_wait_ns,
+        deferred_ns: spec.max_wait_ns,
     }
 }
 
@@ -59,7 +59,7 @@ fn drift_units(scenario: &Scenario, spec: &LimitSpec) -> u64 {
     let fastest = scenario.clocks.iter().map(|clock| clock.rate_ppm).max().unwrap_or(0);
     // A slow clock refills nothing extra.
     let fastest = u128::try_from(fastest).unwrap_or(0);
-    let run_ns = u128::from(scenario.warm_up_ns + scenario.last_ns() + scenario.settle_ns);
+    let run_ns = u128::from(scenario.warm_up_ns + scenario.last_ns() + scenario.quiet_ns);
     let units = run_ns * u128::from(spec.rate.count) * fastest;
     let units = units.div_ceil(u128::from(spec.rate.period_ns.max(1)) * 1_000_000);
     u64::try_from(units).unwrap_or(u64::MAX)

@@ -87,7 +87,7 @@ impl Simulation {
     }
 
     /// How much longer a wait may be than that of an exact limiter: one sync round until the peers
-    /// know the demand, one until they release their reservations, and two round trips of slack.
+    /// know the demand, one until they release their earmarks, and two round trips of slack.
     fn exchange_ns(&self) -> u64 {
         2 * self.scenario.sync_interval_ns + 4 * self.inspector.transit_ns()
     }

@@ -60,7 +60,7 @@ impl Simulation {
     /// Defers `request` until an acknowledgement arrives, for at most `max_wait_ns`.
     pub(crate) fn defer(&mut self, node: usize, request: DeferredRequest, max_wait_ns: u64) {
         let (index, bucket) = request.index_and_bucket();
-        self.fingerprint.note(&[4, self.now_ns, node as u64, index as u64]);
+        self.fingerprint.add(&[4, self.now_ns, node as u64, index as u64]);
         let process = self.nodes[node].process.as_mut().expect("a running node deferred it");
         let waiter = process.waiters;
         process.waiters += 1;
@@ -109,7 +109,7 @@ impl Simulation {
     pub(crate) fn finish(&mut self, node: usize, index: usize, outcome: SimOutcome) {
         let arrival = self.scenario.arrivals[index];
         let allowed = u64::from(outcome.allowed);
-        self.fingerprint.note(&[5, self.now_ns, node as u64, index as u64, allowed]);
+        self.fingerprint.add(&[5, self.now_ns, node as u64, index as u64, allowed]);
         self.record.decided(node, index, arrival.at_ns, outcome);
         if outcome.allowed {
             let ahead_ns = self.scenario.walls[node].ahead_ns(self.now_ns);
@@ -190,8 +190,8 @@ impl Simulation {
                 self.record.ready(node, self.now_ns);
             }
             Output::Left => self.stop(node, true),
-            Output::Note(note) => {
-                self.record.note(self.now_ns, node, &note);
+            Output::Event(event) => {
+                self.record.event(self.now_ns, node, &event);
             }
         }
     }

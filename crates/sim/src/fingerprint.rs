@@ -11,7 +11,7 @@ pub struct RunFingerprint {
 
 impl RunFingerprint {
     /// Adds the event that `words` identify.
-    pub fn note(&mut self, words: &[u64]) {
+    pub fn add(&mut self, words: &[u64]) {
         self.events += 1;
         for word in words {
             self.hash = mix(self.hash.wrapping_mul(0x100_0000_01b3) ^ word);
@@ -44,7 +44,7 @@ mod tests {
     fn the_order_of_events_matters() {
         let traced = |events: &[u64]| {
             let mut fingerprint = RunFingerprint::default();
-            events.iter().for_each(|event| fingerprint.note(&[*event]));
+            events.iter().for_each(|event| fingerprint.add(&[*event]));
             fingerprint
         };
         assert_eq!(traced(&[1, 2, 3]), traced(&[1, 2, 3]));

@@ -5,7 +5,7 @@
 
 mod agreement;
 
-use limiter::{Bucket, BucketState};
+use limiter::{BucketId, BucketState};
 
 use crate::clock::{MS, SECOND, Wall};
 use crate::exact::Exact;
@@ -34,7 +34,7 @@ const UNNOTICED_NS: u64 = 700 * MS;
 
 #[derive(Clone, Debug)]
 struct KeyTruth {
-    bucket: Bucket,
+    bucket: BucketId,
     /// All usage, in the windows of the node that admitted it.
     truth: Exact,
     /// All usage, in the windows of the true wall clock. `None` means that it equals `truth`.
@@ -44,7 +44,7 @@ struct KeyTruth {
     lost: i128,
     /// When `lost` last grew.
     lost_ns: u64,
-    /// Ticks that nodes had reserved when they exited. Their peers count them as used.
+    /// Ticks that nodes had earmarked when they exited. Their peers count them as used.
     presumed: i128,
     /// The time of the last admission.
     admitted_ns: u64,
@@ -99,8 +99,8 @@ pub(crate) struct Inspector {
 }
 
 impl Inspector {
-    pub(crate) fn new(scenario: &Scenario, buckets: Vec<Bucket>) -> Self {
-        let key = |(limit, bucket): (&usize, Bucket)| {
+    pub(crate) fn new(scenario: &Scenario, buckets: Vec<BucketId>) -> Self {
+        let key = |(limit, bucket): (&usize, BucketId)| {
             let spec = &scenario.truth[*limit];
             let truth = spec.exact(scenario.unix_ns);
             let is_skewed = scenario.walls.iter().any(|wall| *wall != Wall::default());
@@ -207,7 +207,7 @@ impl Inspector {
             let reading = ObservedBucket::of(process, key.bucket, local_ns);
             let in_flight = u64::try_from(reading.unacknowledged).unwrap_or(0);
             key.lose(now_ns, key.truth.ticks(in_flight) + reading.unreplicated.max(0));
-            key.presumed += key.truth.ticks(reading.reserved.unsigned_abs());
+            key.presumed += key.truth.ticks(reading.earmarked.unsigned_abs());
         }
         self.degraded_at_ns = now_ns;
     }
@@ -236,8 +236,8 @@ impl Simulation {
         self.inspector.inspected_ns = now_ns;
         for key in 0..self.inspector.keys.len() {
             let readings = self.readings(key);
-            if readings.iter().any(|(_, reading)| reading.reserved > 0) {
-                // A reservation causes another batch later, when the node uses or releases it.
+            if readings.iter().any(|(_, reading)| reading.earmarked > 0) {
+                // An earmark causes another batch later, when the node uses or releases it.
                 self.inspector.requested(now_ns, key);
             }
             self.check_debts(key, &readings);
@@ -359,7 +359,7 @@ impl Simulation {
         let drift_ns =
             forgets_ns.map_or(since_full_ns, |ns| ns.min(since_full_ns)) / 1_000_000 * drift_ppm;
         let degraded_ns = all_degraded_ns - *degraded_ns;
-        // Drift correction also lowers a level for a third node's usage that only one side has
+        // Level correction also lowers a level for a third node's usage that only one side has
         // received.
         let band = truth.ticks(2 + truth.capacity() / 100);
         let correction = if has_third_node { 2 * band + truth.full() / 50 } else { 0 };

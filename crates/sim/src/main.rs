@@ -113,7 +113,7 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
             Ok(0)
         }
         "replay" if let Some(text) = words.iter().find(|word| word.contains(' ')) => {
-            replay(Attack::parse(text)?.settling_scenario().by(options.algorithm), emit)
+            replay(Attack::parse(text)?.scenario_with_quiet_end().by(options.algorithm), emit)
         }
         "replay"
             if let [class, number] = &rest[..]
@@ -271,11 +271,11 @@ fn replay(mut scenario: Scenario, emit: &mut impl FnMut(&str)) -> Result<u64, St
         let at_ms = probe.at_ns / 1_000_000;
         emit(&format!("{at_ms} ms: {} left, nodes have {levels:?}", probe.truth / per_unit));
         for (node, state) in probe.states.iter().enumerate().filter(|(_, it)| it.has_entry) {
-            let BucketState { flying, allowance, unpublished, in_flight, reserved, .. } = state;
+            let BucketState { flying, allowance, unpublished, in_flight, earmarked, .. } = state;
             let (own, others) = (state.demand, state.demand_of_peers);
             emit(&format!(
                 "  node {node}: {flying} of {allowance} in flight ({unpublished} unpublished, \
-                 {in_flight} unacknowledged, {reserved} reserved), demand {own}, of peers {others}"
+                 {in_flight} unacknowledged, {earmarked} reserved), demand {own}, of peers {others}"
             ));
         }
     }
@@ -300,9 +300,9 @@ fn emit_notes(scenario: &Scenario, record: &RunRecord, emit: &mut impl FnMut(&st
     emit(&format!("{:?}", scenario.truth));
     emit(&format!("{:?}", scenario.script));
     emit(&format!("{:?}", scenario.links));
-    for (at_ns, node, note) in &record.notes {
+    for (at_ns, node, event) in &record.notes {
         let at_ms = record.scenario_ns(*at_ns) / (SECOND.cast_signed() / 1000);
-        emit(&format!("{at_ms} ms node {node}: {note}"));
+        emit(&format!("{at_ms} ms node {node}: {event}"));
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster::{Cluster, LinkId, NodeSettings};
 use limiter::{
-    Bucket, Counted, Limiter, Plan, Request, ReserveOptions, ReserveTicket, ShareConfig,
+    BucketId, Counted, Limiter, Plan, Request, ReserveOptions, ReserveTicket, ShareConfig,
     StoreConfig, Ticket, WhenFull,
 };
 
@@ -34,7 +34,7 @@ pub(crate) enum DeferredRequest {
 
 impl DeferredRequest {
     /// Its index in the scenario, and the bucket that it waits for.
-    pub(crate) fn index_and_bucket(&self) -> (usize, Bucket) {
+    pub(crate) fn index_and_bucket(&self) -> (usize, BucketId) {
         match self {
             Self::Check { arrival, ticket } => (*arrival, ticket.bucket()),
             Self::Reserve { call, ticket } => (*call, ticket.bucket()),
@@ -176,7 +176,7 @@ impl KeyRequest {
     }
 
     /// Finds the bucket of this key, by asking a scratch `limiter` to explain a check.
-    pub(crate) fn bucket(&self, limiter: &Limiter) -> Option<Bucket> {
+    pub(crate) fn bucket(&self, limiter: &Limiter) -> Option<BucketId> {
         let why = limiter.why(1, &self.costing(1)).ok()?;
         why.limits.iter().find_map(|limit| match limit.applied.as_ref()?.counted {
             Counted::Bucket(bucket, _) => Some(bucket),
@@ -185,7 +185,7 @@ impl KeyRequest {
     }
 
     /// Finds the buckets of this key's units and slots, by reserving on a scratch limiter.
-    pub(crate) fn reserved_buckets(&self, plan: Plan) -> [Bucket; 2] {
+    pub(crate) fn reserved_buckets(&self, plan: Plan) -> [BucketId; 2] {
         let limiter = scratch_member(plan);
         let reserved = limiter.reserve(1, &[self.costing(1)], &ReserveOptions::default());
         reserved.expect("the request is valid");

@@ -1,6 +1,6 @@
 //! The state of one key on one node, read between two events.
 
-use limiter::{Bucket, BucketState};
+use limiter::{BucketId, BucketState};
 
 use crate::process::SimProcess;
 
@@ -17,39 +17,39 @@ pub(crate) struct ObservedBucket {
     /// The units in flight that count against the share. A refund lowers them until it is in a
     /// batch.
     pub(crate) flying: i64,
-    /// The units, used or not, that peers may regard as reserved by this node.
-    pub(crate) reserved: i64,
+    /// The units, used or not, that peers may regard as earmarked by this node.
+    pub(crate) earmarked: i64,
     /// Batches that are not acknowledged by all.
     pub(crate) open_batches: u16,
-    /// The node's share: the units that may be in flight, excluding reservations.
+    /// The node's share: the units that may be in flight, excluding earmarks.
     pub(crate) allowance: i64,
-    /// Whether the node recently used reserved units, which need no share.
-    has_spent_reserved: bool,
+    /// Whether the node recently used earmarked units, which need no share.
+    has_spent_earmarked: bool,
 }
 
 impl ObservedBucket {
     /// Reads `bucket` on `process` at its own time `local_ns`.
-    pub(crate) fn of(process: &SimProcess, bucket: Bucket, local_ns: u64) -> Self {
+    pub(crate) fn of(process: &SimProcess, bucket: BucketId, local_ns: u64) -> Self {
         let state: BucketState = process.limiter.bucket_state(local_ns, bucket).unwrap_or_default();
         let in_flight = state.in_flight.saturating_add(state.returned);
-        let of_reservations = state.unpublished + in_flight - state.flying;
+        let of_earmarks = state.unpublished + in_flight - state.flying;
         Self {
             level: state.level,
-            unreplicated: i128::from(state.charge),
+            unreplicated: i128::from(state.unreplicated),
             unknown: state.unpublished.saturating_add(state.in_flight),
             unacknowledged: state.unpublished.max(0).saturating_add(in_flight),
             flying: state.flying,
-            reserved: of_reservations.saturating_add_unsigned(state.reserved),
+            earmarked: of_earmarks.saturating_add_unsigned(state.earmarked),
             open_batches: state.open_batches,
             allowance: state.allowance,
-            has_spent_reserved: of_reservations > 0,
+            has_spent_earmarked: of_earmarks > 0,
         }
     }
 
     /// Describes the violation if the units in flight exceed the share.
     pub(crate) fn beyond_allowance(&self) -> Option<String> {
         let flying = self.flying;
-        (flying > self.allowance && !self.has_spent_reserved)
+        (flying > self.allowance && !self.has_spent_earmarked)
             .then(|| format!("has {flying} units in flight, but its share is {}", self.allowance))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::Note;
+use cluster::ClusterEvent;
 use limiter::BucketState;
 
 use crate::clock::SECOND;
@@ -100,7 +100,8 @@ pub struct RunRecord {
     pub probes: Vec<Probe>,
     /// When each node became ready, in true ns of the run: node, time.
     pub ready_ns: Vec<(usize, u64)>,
-    /// The true time, node and text of each cluster note and gateway event, if the scenario keeps notes.
+    /// The true time, node and text of each cluster note and gateway event, if the scenario keeps
+    /// notes.
     pub notes: Vec<(u64, usize, String)>,
     /// The overshoot of each key.
     pub overshoot: Vec<KeyOvershoot>,
@@ -194,10 +195,10 @@ impl RunRecord {
         self.acknowledged_ns = self.acknowledged_ns.max(within_ns);
     }
 
-    pub(crate) fn note(&mut self, now_ns: u64, node: usize, note: &Note) {
-        let is_change = matches!(note, Note::Lost { .. } | Note::Counted { .. });
+    pub(crate) fn event(&mut self, now_ns: u64, node: usize, event: &ClusterEvent) {
+        let is_change = matches!(event, ClusterEvent::Lost { .. } | ClusterEvent::Counted { .. });
         self.changes += u64::from(now_ns >= self.warm_up_ns && is_change);
-        self.narrate(now_ns, node, || format!("{note:?}"));
+        self.narrate(now_ns, node, || format!("{event:?}"));
     }
 
     /// Adds `text` to the notes, if the scenario keeps them.

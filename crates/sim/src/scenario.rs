@@ -214,7 +214,7 @@ pub struct Scenario {
     /// The earliest start of the final quiet time, in ns.
     pub end_ns: u64,
     /// The length of the final quiet time, in ns.
-    pub settle_ns: u64,
+    pub quiet_ns: u64,
     /// Time between two inspections of all nodes, in ns.
     pub inspect_every_ns: u64,
     /// Time that the cluster has for forming before the run begins, in ns.
@@ -235,7 +235,8 @@ impl Scenario {
             sync_interval_ns: 200 * MS,
             forget_after_ns: 60 * SECOND,
             forget_isolated_after_ns: None,
-            // This ends within the warm-up, so that a run meets a cluster that has long been running.
+            // This ends within the warm-up, so that a run meets a cluster that has long been
+            // running.
             keep_for_ns: 2 * SECOND,
             links: LinkMatrix::even(nodes, MS),
             clocks: (0..nodes).map(|node| clock_of(node, 0)).collect(),
@@ -248,7 +249,7 @@ impl Scenario {
             probes: Vec::new(),
             extra_dials_ppm: 0,
             end_ns: 0,
-            settle_ns: 3 * SECOND,
+            quiet_ns: 3 * SECOND,
             inspect_every_ns: 20 * MS,
             warm_up_ns: 6 * SECOND,
             keep_notes: false,

@@ -157,7 +157,7 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     scenario.end_ns = end_ns.max(scenario.last_ns() + SECOND);
     // A flapping peer becomes reachable only after its link has been stable for ten seconds.
     let counted_ns = if class == Class::Faults { 14 * SECOND } else { 4 * SECOND };
-    scenario.settle_ns = counted_ns + (2 * spec.window_ns()).min(10 * SECOND);
+    scenario.quiet_ns = counted_ns + (2 * spec.window_ns()).min(10 * SECOND);
     scenario
 }
 

@@ -143,7 +143,7 @@ impl Simulation {
     }
 
     pub(crate) fn run_to_end(mut self) -> RunRecord {
-        self.run_to(self.scenario.last_ns() + self.scenario.settle_ns);
+        self.run_to(self.scenario.last_ns() + self.scenario.quiet_ns);
         self.inspect();
         self.close_accounts();
         let stuck = self.stuck();
@@ -204,7 +204,7 @@ impl Simulation {
                     && process.poll_at_ns == now_ns
                 {
                     process.poll_at_ns = u64::MAX;
-                    self.fingerprint.note(&[1, now_ns, id.node as u64]);
+                    self.fingerprint.add(&[1, now_ns, id.node as u64]);
                     self.settle(id.node);
                 }
             }
@@ -296,7 +296,7 @@ impl Simulation {
                 2
             }
         };
-        self.fingerprint.note(&[2, self.now_ns, node as u64, link.0, digested]);
+        self.fingerprint.add(&[2, self.now_ns, node as u64, link.0, digested]);
         self.settle(node);
     }
 
@@ -372,7 +372,7 @@ impl Simulation {
 
     fn run_action(&mut self, index: usize) {
         let (_, action) = self.scenario.script[index];
-        self.fingerprint.note(&[3, self.now_ns, index as u64]);
+        self.fingerprint.add(&[3, self.now_ns, index as u64]);
         match action {
             ScriptAction::Crash(node) => self.stop(node, false),
             ScriptAction::Pause(node, until_ns) => self.nodes[node].paused_until_ns = until_ns,
@@ -398,7 +398,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Builds the next process of a node, with one version of the limits. See [`SimProcess::start`].
+    /// Builds the next process of a node, with one version of the limits. See
+    /// [`SimProcess::start`].
     pub(crate) fn prepare(
         &mut self,
         (node, version): (usize, usize),

@@ -96,7 +96,7 @@ impl HistoryWriter {
         Self { now_ns, numbers: HashMap::new() }
     }
 
-    /// Appends `row` with `limit` in place of its slot.
+    /// Appends `row` with `limit` in place of its rule number.
     pub(crate) fn append_row(&mut self, out: &mut Vec<u8>, limit: u64, row: &TailRow) {
         let (kind, at_ns) = match row.when {
             When::Untimed => (LEVEL_ROW, row.at_ns),
@@ -137,13 +137,14 @@ impl HistoryReader {
         Self { now_ns, ids: Vec::new() }
     }
 
-    /// Reads the rest of a row of this `kind`, and returns it with its limit. Its slot is 0.
+    /// Reads the rest of a row of this `kind`, and returns it with its limit. Its rule number is 0.
     pub(crate) fn read_row(
         &mut self,
         cursor: &mut ByteReader<'_>,
         kind: u8,
     ) -> Option<(u64, TailRow)> {
-        let (limit, bucket) = (self.read_id(cursor)?, BucketId { slot: 0, hash: cursor.u64()? });
+        let (limit, bucket) =
+            (self.read_id(cursor)?, BucketId { rule_number: 0, hash: cursor.u64()? });
         let (origin, position) = (self.read_id(cursor)?, varint::read(cursor)?);
         let (units, at_ns) = (varint::read_signed(cursor)?, read_age(cursor, self.now_ns)?);
         let when = match kind {
@@ -201,7 +202,14 @@ pub(crate) mod tests {
                 let when =
                     [When::Untimed, When::At { ns: at_ns }, When::Window { start_ms, length_ms }]
                         [kind];
-                TailRow { origin, position, bucket: BucketId { slot: 0, hash }, units, when, at_ns }
+                TailRow {
+                    origin,
+                    position,
+                    bucket: BucketId { rule_number: 0, hash },
+                    units,
+                    when,
+                    at_ns,
+                }
             },
         )
     }

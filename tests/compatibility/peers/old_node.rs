@@ -25,8 +25,8 @@ pub(super) const HELLO: u8 = 0x80;
 const DONE: u8 = 0x82;
 pub(super) const BATCH: u8 = 0x84;
 pub(super) const ACK: u8 = 0x85;
-const HEAL: u8 = 0x86;
-const HEAL_ACK: u8 = 0x87;
+const RESYNC: u8 = 0x86;
+const RESYNC_ACK: u8 = 0x87;
 const SNAPSHOT_REQUEST: u8 = 0x88;
 pub(super) const SNAPSHOT_CHUNK: u8 = 0x89;
 
@@ -145,7 +145,7 @@ async fn play(
                 let reply = match bytes[0] {
                     HELLO => Some((Channel::Ordered, written(answer))),
                     DONE => Some((Channel::Ordered, written("peers/heal.hex"))),
-                    HEAL => Some((Channel::Ordered, of_number(HEAL_ACK, number(&bytes)))),
+                    RESYNC => Some((Channel::Ordered, of_number(RESYNC_ACK, number(&bytes)))),
                     BATCH => Some((Channel::Ordered, of_number(ACK, number(&bytes) + 1))),
                     SNAPSHOT_REQUEST => Some((Channel::Bulk, written(chunk))),
                     _ => None,

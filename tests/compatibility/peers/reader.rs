@@ -103,8 +103,8 @@ impl Hello {
     }
 }
 
-/// What release 0.2.0 reads in a hello besides: whether the sender reads reserved units, its storage
-/// folder, and whether it has stored usage. `None` if the tag of the last two is missing.
+/// What release 0.2.0 reads in a hello besides: whether the sender reads reserved units, its
+/// storage folder, and whether it has stored usage. `None` if the tag of the last two is missing.
 pub(super) fn additions(hello: &[u8]) -> Option<(bool, u64, bool)> {
     let mut fields = Fields::of(hello, 8);
     let (_versions, capabilities) = ((fields.packed(), fields.packed()), fields.packed());
@@ -155,10 +155,10 @@ pub(super) fn missing(chunk: &[u8], hash: u64) -> Option<i64> {
     let mut fields = Fields::of(chunk, 8);
     let length = fields.fixed(4);
     let _head = fields.part(length);
-    let mut standings = (0..fields.varint()).map(|_| {
+    let mut snapshot_entries = (0..fields.varint()).map(|_| {
         let (_slot, bucket, missing) = (fields.fixed(2), fields.fixed(8), fields.signed());
         let _others = (fields.signed(), fields.varint(), fields.fixed(1));
         (bucket, missing)
     });
-    standings.find(|it| it.0 == hash).map(|it| it.1)
+    snapshot_entries.find(|it| it.0 == hash).map(|it| it.1)
 }

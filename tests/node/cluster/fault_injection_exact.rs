@@ -16,9 +16,9 @@ const UNIT_MS: u64 = 36_000;
 const SHARE: usize = 34;
 /// No node has more than half of the burst in flight, whatever share it has earned.
 const IN_FLIGHT_MAX: u64 = 50;
-/// How far drift correction may lower a level after partial replication: 4 % of the burst
+/// How far level correction may lower a level after partial replication: 4 % of the burst
 /// (docs/internals/simulation.md). It never raises a level.
-const DRIFT_CORRECTION_MAX: u64 = 4;
+const LEVEL_CORRECTION_MAX: u64 = 4;
 
 /// Starts three nodes behind a relay, and spends 40 of the 100 units of `alice`.
 #[track_caller]
@@ -97,7 +97,7 @@ fn overlapping_groups_overshoot_by_at_most_the_shared_quota() {
         let full_after_units = full_after_ms(node, "alice").div_ceil(UNIT_MS);
         let name = node.fixture().node();
         assert!(
-            (spent..=spent + DRIFT_CORRECTION_MAX).contains(&full_after_units),
+            (spent..=spent + LEVEL_CORRECTION_MAX).contains(&full_after_units),
             "`{name}`: {full_after_units}"
         );
     }

@@ -11,7 +11,7 @@ use super::hello::skew_ms;
 use super::membership::{Membership, PerLink};
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
-use crate::event::Note;
+use crate::event::ClusterEvent;
 
 /// The wall clock skew above which a node warns, in milliseconds. At this skew, two nodes count
 /// usage in different windows for a quarter of a second at each boundary.
@@ -79,7 +79,7 @@ impl SkewMonitor {
                 && let Some(is_off) = skew.update_warning(rtt_ns)
             {
                 cx.counts.clock_alarms += u64::from(is_off);
-                cx.outbox.note(Note::Clock { peer: members.name(peer), skew_ms, is_off });
+                cx.outbox.event(ClusterEvent::Clock { peer: members.name(peer), skew_ms, is_off });
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The handshake: hello, answer, done. The dialler is linked at the answer, its peer at done.
 //!
-//! Each side reports how much it has received from the other, so that a backlog for an old
-//! peer is sent exactly once. Those statements must still be true when the link begins. Otherwise the node closes the
-//! connection, and the dialler tries again.
+//! Each side reports how much it has received from the other, so that a backlog for an old peer is
+//! sent exactly once. Those statements must still be true when the link begins. Otherwise the node
+//! closes the connection, and the dialler tries again.
 //!
 //! If two nodes dial each other, both keep the connection that the smaller name dialled.
 
@@ -13,7 +13,7 @@ use wire::peer::{
     write_answer, write_hello,
 };
 
-use super::hello::{self, FORMED_ALONE, Greeting, MERGES, READS_RESERVATIONS};
+use super::hello::{self, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS};
 use super::limits::LimitTables;
 use super::membership::Membership;
 use crate::config::{Identity, LinkId, MS, SECOND};
@@ -272,7 +272,7 @@ impl OwnState<'_> {
         Hello {
             protocol_min: PEER_VERSION_MIN,
             protocol_max: PEER_VERSION_MAX,
-            capabilities: READS_RESERVATIONS
+            capabilities: READS_EARMARKS
                 | MERGES
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

@@ -4,7 +4,7 @@ use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher24};
 use wire::peer::{
-    Hello, HelloOrigin, LimitNumbers, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason,
+    Hello, HelloOrigin, LimitParameters, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason,
 };
 
 use crate::config::{Identity, MS, NodeSettings};
@@ -16,8 +16,8 @@ const DIGEST_DOMAIN: &[u8] = b"rlnode peer 1";
 
 /// The capability bit for [`Greeting::has_formed_alone`].
 pub(crate) const FORMED_ALONE: u64 = 1;
-/// The capability bit for [`Greeting::reads_reservations`].
-pub(crate) const READS_RESERVATIONS: u64 = 1 << 1;
+/// The capability bit for [`Greeting::reads_earmarks`].
+pub(crate) const READS_EARMARKS: u64 = 1 << 1;
 /// The capability bit for [`Greeting::merges`].
 pub(crate) const MERGES: u64 = 1 << 2;
 
@@ -31,14 +31,14 @@ pub(crate) struct Greeting {
     pub(crate) is_synced: bool,
     /// Whether the peer formed a cluster while members were missing, and so may lack their usage.
     pub(crate) has_formed_alone: bool,
-    /// Whether the peer can decode the reserved units of a delta.
-    pub(crate) reads_reservations: bool,
+    /// Whether the peer can decode the earmarked units of a delta.
+    pub(crate) reads_earmarks: bool,
     /// Whether the peer reports its version vector and merges. Releases before 0.3.0 do not.
     pub(crate) merges: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by slot.
-    pub(crate) limits: Vec<LimitNumbers>,
+    pub(crate) limits: Vec<LimitParameters>,
     /// The peer's wall clock minus this node's in milliseconds, if both are known.
     pub(crate) skew_ms: Option<i64>,
     /// `None` means that the peer's version knows no stored usage.
@@ -58,7 +58,7 @@ impl Greeting {
             incarnation: hello.incarnation,
             is_synced: hello.synced,
             has_formed_alone: hello.capabilities & FORMED_ALONE != 0,
-            reads_reservations: hello.capabilities & READS_RESERVATIONS != 0,
+            reads_earmarks: hello.capabilities & READS_EARMARKS != 0,
             merges: hello.capabilities & MERGES != 0,
             members: hello.members,
             limits: hello.limits,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limiter::{BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector, member_id};
-use wire::peer::{MergeStep, OriginVersions, write_merge, write_merge_rows, write_timed_standings};
+use wire::peer::{MergeStep, OriginVersions, write_merge, write_merge_rows, write_timed_snapshot};
 
 use super::limits::send_parameters;
 use super::membership::{Membership, PerLink};
@@ -16,7 +16,7 @@ use crate::output::{Channel, LinkRefusal, encode};
 pub(crate) struct VectorExchange {
     /// What this node has reported. Every link has the same reports.
     reported: VersionVector,
-    reported_hold_ns: u64,
+    reported_retention_ns: u64,
     reported_links: Vec<u64>,
     peers: PerLink<PeerVector>,
 }
@@ -25,7 +25,7 @@ pub(crate) struct VectorExchange {
 #[derive(Debug, Default)]
 pub(crate) struct PeerVector {
     pub(crate) vector: VersionVector,
-    pub(crate) hold_until_ns: u64,
+    pub(crate) retain_until_ns: u64,
     /// The peer's own position after the frames that have arrived. `None` before its first report.
     pub(crate) position: Option<u64>,
     /// The member ids of the nodes with which it has a link.
@@ -77,13 +77,13 @@ impl VectorExchange {
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
-        hold_until_ns: u64,
+        retain_until_ns: u64,
     ) {
-        self.report(cx, members, hold_until_ns);
+        self.report(cx, members, retain_until_ns);
         let changes = self.reported.changes(&VersionVector::default());
-        send_step(cx, members.link(peer).id, &MergeStep::Report { changes, hold_until_ns });
+        send_step(cx, members.link(peer).id, &MergeStep::Report { changes, retain_until_ns });
         send_step(cx, members.link(peer).id, &MergeStep::Links(self.reported_links.clone()));
-        self.peers.insert(peer, PeerVector { hold_until_ns: u64::MAX, ..PeerVector::default() });
+        self.peers.insert(peer, PeerVector { retain_until_ns: u64::MAX, ..PeerVector::default() });
     }
 
     pub(crate) fn remove_links(&mut self, peers: Members) {
@@ -95,15 +95,15 @@ impl VectorExchange {
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        hold_until_ns: u64,
+        retain_until_ns: u64,
     ) {
         let vector = cx.limiter.replica().vector();
         let changes = vector.changes(&self.reported);
         self.reported = vector;
-        let is_same_hold =
-            std::mem::replace(&mut self.reported_hold_ns, hold_until_ns) == hold_until_ns;
-        if !(changes.is_empty() && is_same_hold) {
-            self.broadcast(cx, members, &MergeStep::Report { changes, hold_until_ns });
+        let is_same_retention =
+            std::mem::replace(&mut self.reported_retention_ns, retain_until_ns) == retain_until_ns;
+        if !(changes.is_empty() && is_same_retention) {
+            self.broadcast(cx, members, &MergeStep::Report { changes, retain_until_ns });
         }
         let links = linked_ids(members);
         if links != self.reported_links {
@@ -123,9 +123,9 @@ impl VectorExchange {
         self.peers[peer].links = links;
     }
 
-    /// Like [`Self::report`], without any change of the hold.
+    /// Like [`Self::report`], without any change of the retention.
     pub(crate) fn report_vector(&mut self, cx: &mut NodeContext, members: &Membership) {
-        self.report(cx, members, self.reported_hold_ns);
+        self.report(cx, members, self.reported_retention_ns);
     }
 
     pub(crate) fn handle_report(
@@ -133,11 +133,11 @@ impl VectorExchange {
         cx: &NodeContext,
         members: &Membership,
         peer: u8,
-        (changes, hold_until_ns): (OriginVersions, u64),
+        (changes, retain_until_ns): (OriginVersions, u64),
     ) -> Result<(), LinkRefusal> {
         let (state, origin) = (&mut self.peers[peer], members.link(peer).greeting.incarnation);
         state.vector.0.extend(changes);
-        state.hold_until_ns = hold_until_ns;
+        state.retain_until_ns = retain_until_ns;
         if state.vector.0.len() > ORIGINS_MAX {
             let since_ns = cx.limiter.replica().horizon_ns(cx.now_ns);
             state.vector.0.retain(|_, it| it.active_ns >= since_ns);
@@ -181,12 +181,12 @@ impl VectorExchange {
             chunk.states.iter().map(|it| it.bucket).chain(chunk.rows.iter().map(|it| it.bucket));
         send_parameters(cx, [link], Channel::Ordered, buckets);
         cx.outbox.send_list(link, Channel::Ordered, &chunk.states, |out, states| {
-            write_timed_standings(out, first, now_ns, states)
+            write_timed_snapshot(out, first, now_ns, states)
         });
         cx.outbox.send_list(link, Channel::Ordered, &chunk.rows, |out, rows| {
             write_merge_rows(out, now_ns, rows)
         });
-        cx.counts.sums_sent += chunk.rows.len() as u64;
+        cx.counts.entries_sent += chunk.rows.len() as u64;
         let (parts, changes) = (chunk.parts.clone(), chunk.vector.changes(&self.reported));
         send_step(cx, link, &MergeStep::Chunk { parts, changes, scope: chunk.scope, is_requested });
     }

@@ -9,7 +9,7 @@ use super::ClusterNode;
 use crate::commands;
 use crate::config::{Identity, LinkId};
 use crate::context::NodeContext;
-use crate::event::{Cause, Note};
+use crate::event::{Cause, ClusterEvent};
 use crate::link::handshake::{Handshakes, OwnState};
 use crate::link::membership::forget;
 use crate::output::LinkRefusal;
@@ -84,8 +84,8 @@ impl ClusterNode {
             }
             PeerFrame::SnapshotChunk(chunk) => self.handle_old_chunk(peer, chunk)?,
             PeerFrame::Merge(frame) => self.handle_merge(peer, frame)?,
-            PeerFrame::TimedSums(frame) => preambles.add_sums(cx.now_ns, peer, frame)?,
-            PeerFrame::TimedStandings(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
+            PeerFrame::TimedBacklog(frame) => preambles.add_backlog(cx.now_ns, peer, frame)?,
+            PeerFrame::TimedSnapshot(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
             // An old peer's reset counts like any return of units.
             PeerFrame::Credits(_) => {}
             PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
@@ -98,7 +98,7 @@ impl ClusterNode {
                     self.begin_resyncs();
                 }
             }
-            PeerFrame::Acts(commands) => commands::apply(cx, commands),
+            PeerFrame::Commands(commands) => commands::apply(cx, commands),
             PeerFrame::Reservations(frame) => {
                 self.ledgers.handle_frame(cx, members, peer, frame)?;
             }
@@ -130,7 +130,7 @@ impl ClusterNode {
         let batch = match replication.accept_batch(
             cx,
             members,
-            self.limits.slots(peer),
+            self.limits.rule_map(peer),
             (peer, place),
             frame,
         ) {
@@ -138,8 +138,8 @@ impl ClusterNode {
             batch => batch,
         };
         let Some(batch) = batch else { return Ok(()) };
-        // Every deferred check makes a reservation, or objects to one.
-        let is_awaited = batch.deltas.iter().any(|delta| delta.reserved.is_some());
+        // Every deferred check makes an earmark, or objects to one.
+        let is_awaited = batch.deltas.iter().any(|delta| delta.earmarked.is_some());
         let urgent = replication.apply_batch(cx, members, batch);
         replication.acks.withhold(peer, &urgent, is_awaited);
         self.lose_slow_peers();
@@ -148,14 +148,15 @@ impl ClusterNode {
 
     fn handle_resync(&mut self, peer: u8, frame: ResyncFrame<'_>) -> Result<(), LinkRefusal> {
         let Self { cx, members, .. } = self;
-        let timed = self.preambles.take_sums(peer, frame.seq)?;
+        let timed = self.preambles.take_backlog(peer, frame.seq)?;
         if members.advance_cursor(peer, frame.seq) && !members.link(peer).greeting.merges {
-            let sums = self.limits.to_local_sums(cx, peer, frame.sums().chain(timed));
+            let backlog_entries =
+                self.limits.to_local_backlog(cx, peer, frame.backlog_entries().chain(timed));
             self.old_peers.handle_resync(
                 cx,
                 (peer, members.link(peer).greeting.incarnation),
                 &frame,
-                &sums,
+                &backlog_entries,
             );
         }
         if self.resyncs.handle_frame(cx, members, peer, &frame) {
@@ -221,7 +222,7 @@ impl ClusterNode {
         self.cx.counts.refused.count(reason);
         self.cx.outbox.send(link, |out| write_refused(out, reason, &text));
         self.cx.outbox.close(link, Some(reason));
-        self.cx.outbox.note(Note::Refused { peer, refusal: reason, text, by_peer: false });
+        self.cx.outbox.event(ClusterEvent::Refused { peer, refusal: reason, text, by_peer: false });
         self.lose_link(link, Cause::Malformed);
     }
 
@@ -231,7 +232,7 @@ impl ClusterNode {
         self.formation.record_refusal(self.cx.now_ns, refusal, group);
         self.cx.counts.refused_by_peers.count(refusal);
         self.cx.outbox.close(link, Some(refusal));
-        self.cx.outbox.note(Note::Refused { peer, refusal, text, by_peer: true });
+        self.cx.outbox.event(ClusterEvent::Refused { peer, refusal, text, by_peer: true });
         self.lose_link(link, Cause::Closed);
     }
 

@@ -13,7 +13,7 @@ impl ClusterNode {
         let Self { cx, members, replication, merges, .. } = self;
         self.stored.poll(cx, members);
         let is_synced = self.joining.is_synced();
-        self.retention.end_first_hold(cx, members, &self.joining);
+        self.retention.end_first_retention(cx, members, &self.joining);
         if self.retention.poll(cx, members, replication)
             && is_synced
             && !self.lifecycle.is_leaving()
@@ -95,20 +95,20 @@ impl ClusterNode {
         let (download, vectors) =
             (self.merges.download(cx.now_ns, peer)?, &mut replication.vectors);
         match frame.step(cx.now_ns) {
-            MergeStep::Report { changes, hold_until_ns } => {
-                vectors.handle_report(cx, members, peer, (changes, hold_until_ns))?;
+            MergeStep::Report { changes, retain_until_ns } => {
+                vectors.handle_report(cx, members, peer, (changes, retain_until_ns))?;
             }
             MergeStep::Links(links) => vectors.handle_links(peer, links),
             MergeStep::Request(scope) => self.uploads.handle_request(cx, peer, scope),
             MergeStep::Taken => self.uploads.handle_taken(cx.now_ns, peer),
-            MergeStep::Rows(rows) => download.add_rows(cx, limits.slots(peer), &rows)?,
+            MergeStep::Rows(rows) => download.add_rows(cx, limits.rule_map(peer), &rows)?,
             MergeStep::Chunk { parts, changes, scope, is_requested } => {
                 let states = self.preambles.take_entries(peer, parts.start.into())?;
                 let states = limits.to_local_entries(cx, peer, states.into_iter());
                 let mut vector = vectors.of(peer).vector.clone();
                 vector.0.extend(changes);
                 let chunk = MergeChunk { parts, vector, scope, states, rows: Vec::new() };
-                download.merge(cx, limits.slots(peer), chunk, is_requested);
+                download.merge(cx, limits.rule_map(peer), chunk, is_requested);
                 if is_requested {
                     send_step(cx, members.link(peer).id, &MergeStep::Taken);
                 }
@@ -144,8 +144,8 @@ impl ClusterNode {
             cx.counts.chunks_ignored += 1;
             return Ok(());
         };
-        let entries = limits.to_local_entries(cx, peer, chunk.standings().chain(timed));
-        if snapshot.load(cx, members, limits.slots(peer), (head, entries)) {
+        let entries = limits.to_local_entries(cx, peer, chunk.snapshot_entries().chain(timed));
+        if snapshot.load(cx, members, limits.rule_map(peer), (head, entries)) {
             self.old_peers.snapshot = None;
             self.finish_merge(peer, true, (head.size as usize, &head.members));
         }

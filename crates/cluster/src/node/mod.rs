@@ -272,7 +272,7 @@ impl ClusterNode {
     }
 
     pub(crate) fn count_refused_deferral(&mut self) {
-        self.cx.counts.holds_refused += 1;
+        self.cx.counts.deferrals_refused += 1;
     }
 
     pub(crate) fn counts(&self) -> &Counts {
@@ -308,7 +308,7 @@ impl ClusterNode {
             node: cx.config.node.clone(),
             cluster: cx.config.cluster.clone(),
             region: cx.config.region.clone(),
-            life: cx.incarnation,
+            incarnation: cx.incarnation,
             members: members.size(),
             reached: members.reached(),
             isolated: members.is_isolated(),
@@ -316,12 +316,12 @@ impl ClusterNode {
             freshness,
             stale_ms,
             peers,
-            held: deferred,
+            deferred,
             log_batches: sent.len() as u64,
             log_bytes: (sent.bytes() + replication.received().bytes()) as u64,
             handshakes: self.handshakes.len(),
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
-            holds_tail: now_ns < self.retention.hold_until_ns(),
+            retains_tail: now_ns < self.retention.retain_until_ns(),
             counts: Counts { bytes_sent, ..cx.counts },
             shares: cx.limiter.share_counts(),
         }
@@ -336,7 +336,7 @@ impl ClusterNode {
         };
         let (unacknowledged, oldest_ns) = self.replication.sender().unacknowledged(index);
         let rtt_ns = self.replication.sender().rtt_ns(index);
-        let (skew, slots) = (self.clocks.skew(index), self.limits.slots(index));
+        let (skew, rule_map) = (self.clocks.skew(index), self.limits.rule_map(index));
         let is_reachable = self.members.reachable().contains(index);
         PeerStatus {
             region: link.greeting.region.clone(),
@@ -349,9 +349,9 @@ impl ClusterNode {
             skew_ms: skew.ms(rtt_ns),
             linked_skew_ms: link.greeting.skew_ms,
             clock_off: skew.is_off(),
-            drift: slots.drift.clone(),
-            unknown_there: slots.unknown_there.clone(),
-            unknown_here: slots.unknown_here as u64,
+            differing_limits: rule_map.differing_limits.clone(),
+            unknown_there: rule_map.unknown_there.clone(),
+            unknown_here: rule_map.unknown_here as u64,
             flapping: link.probation_until_ns > now_ns,
             ..unlinked
         }

@@ -46,7 +46,7 @@ impl ClusterNode {
         self.stored.version(cx, members);
         self.retention.update(cx, members, replication);
         if members.link(peer).greeting.merges {
-            replication.vectors.add_link(cx, members, peer, self.retention.hold_until_ns());
+            replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
             self.merges.add_link(peer);
         } else {
             self.stored.add_link(cx, members, peer);
@@ -57,7 +57,8 @@ impl ClusterNode {
         }
     }
 
-    /// Tells the linked peers that this node is synced. An old peer must have its stored usage first.
+    /// Tells the linked peers that this node is synced. An old peer must have its stored usage
+    /// first.
     pub(super) fn begin_resyncs(&mut self) {
         self.replication.vectors.report_vector(&mut self.cx, &self.members);
         for peer in self.resyncs.unsent().minus(self.stored.sending()).iter() {
@@ -121,7 +122,7 @@ impl ClusterNode {
     /// Removes `peers` from the cluster. `left` means that they announced their own departure.
     pub(super) fn remove_members(&mut self, peers: Members, left: bool) {
         if !peers.is_empty() {
-            // An isolated node holds, even if it is whole without these members.
+            // An isolated node retains its tail, even if it is whole without these members.
             self.retention.update(&self.cx, &self.members, &mut self.replication);
             self.members.forget(&mut self.cx, peers, left);
             self.drop_member_state(peers);

@@ -26,7 +26,8 @@ struct ResyncProgress {
     /// The number of this node's last resync frame, once it is sent.
     sent_seq: Option<u64>,
     is_acknowledged: bool,
-    /// The acknowledgement to send once this node has the peer's usage, and its probation has ended.
+    /// The acknowledgement to send once this node has the peer's usage, and its probation has
+    /// ended.
     withheld_ack: Option<u64>,
 }
 
@@ -66,7 +67,7 @@ impl Resyncs {
     ) {
         let (seq, upto) = replication.number_resync();
         cx.outbox.send(members.link(peer).id, |out| _ = write_resync(out, (seq, upto), true, &[]));
-        cx.counts.heals_sent += 1;
+        cx.counts.resyncs_sent += 1;
         self.peers[peer].sent_seq = Some(seq);
     }
 
@@ -78,7 +79,7 @@ impl Resyncs {
         peer: u8,
         frame: &ResyncFrame<'_>,
     ) -> bool {
-        cx.counts.heals_received += 1;
+        cx.counts.resyncs_received += 1;
         if !frame.last {
             cx.outbox.send(members.link(peer).id, |out| write_resync_ack(out, frame.seq));
             return false;

@@ -7,7 +7,7 @@ use limiter::Members;
 
 use super::formation::StartingGroup;
 use crate::context::NodeContext;
-use crate::event::Note;
+use crate::event::ClusterEvent;
 use crate::link::membership::Membership;
 
 #[derive(Debug)]
@@ -137,7 +137,7 @@ impl Joining {
         let linked = members.linked().len();
         self.has_formed_alone = linked + 1 < members.size();
         (self.is_synced, self.since_ns, self.formed_ns) = (true, cx.now_ns, cx.now_ns);
-        cx.outbox.note(Note::Formed { linked });
+        cx.outbox.event(ClusterEvent::Formed { linked });
     }
 
     /// Makes the node synced, after a snapshot from `server`.

@@ -1,7 +1,7 @@
 //! Buffers *preambles*: frames that belong to the next chunk or resync frame on the same stream.
 
-use limiter::{Members, Standing, Sum};
-use wire::peer::{RESYNC_SUMS_MAX, TimedStandings, TimedSums};
+use limiter::{BacklogEntry, Members, SnapshotEntry};
+use wire::peer::{RESYNC_ENTRIES_MAX, TimedBacklog, TimedSnapshot};
 
 use crate::link::membership::PerLink;
 use crate::output::LinkRefusal;
@@ -15,8 +15,8 @@ pub(crate) struct Preambles(PerLink<LinkPreambles>);
 
 #[derive(Debug)]
 struct LinkPreambles {
-    sums: TimedBuffer<Sum, RESYNC_SUMS_MAX>,
-    entries: TimedBuffer<Standing, CHUNK_ENTRIES_MAX>,
+    backlog_entries: TimedBuffer<BacklogEntry, RESYNC_ENTRIES_MAX>,
+    entries: TimedBuffer<SnapshotEntry, CHUNK_ENTRIES_MAX>,
 }
 
 /// A preamble exceeds its bound, or another frame than its own follows it.
@@ -31,35 +31,41 @@ impl From<BadPreamble> for LinkRefusal {
 
 impl Preambles {
     pub(crate) fn add_link(&mut self, peer: u8) {
-        self.0
-            .insert(peer, LinkPreambles { sums: TimedBuffer::new(), entries: TimedBuffer::new() });
+        self.0.insert(
+            peer,
+            LinkPreambles { backlog_entries: TimedBuffer::new(), entries: TimedBuffer::new() },
+        );
     }
 
     pub(crate) fn remove_links(&mut self, peers: Members) {
         self.0.remove(peers);
     }
 
-    pub(crate) fn add_sums(
+    pub(crate) fn add_backlog(
         &mut self,
         now_ns: u64,
         peer: u8,
-        frame: TimedSums<'_>,
+        frame: TimedBacklog<'_>,
     ) -> Result<(), BadPreamble> {
-        self.0[peer].sums.add(frame.seq, frame.sums(now_ns), frame.len())
+        self.0[peer].backlog_entries.add(frame.seq, frame.backlog_entries(now_ns), frame.len())
     }
 
-    /// Takes the sums of the resync frame `seq`.
-    pub(crate) fn take_sums(&mut self, peer: u8, seq: u64) -> Result<Vec<Sum>, BadPreamble> {
-        self.0[peer].sums.take(seq)
+    /// Takes the entries of the resync frame `seq`.
+    pub(crate) fn take_backlog(
+        &mut self,
+        peer: u8,
+        seq: u64,
+    ) -> Result<Vec<BacklogEntry>, BadPreamble> {
+        self.0[peer].backlog_entries.take(seq)
     }
 
     pub(crate) fn add_entries(
         &mut self,
         now_ns: u64,
         peer: u8,
-        frame: TimedStandings<'_>,
+        frame: TimedSnapshot<'_>,
     ) -> Result<(), BadPreamble> {
-        self.0[peer].entries.add(frame.first, frame.standings(now_ns), frame.len())
+        self.0[peer].entries.add(frame.first, frame.snapshot_entries(now_ns), frame.len())
     }
 
     /// Takes the states of the chunk that starts at `first`.
@@ -67,7 +73,7 @@ impl Preambles {
         &mut self,
         peer: u8,
         first: u64,
-    ) -> Result<Vec<Standing>, BadPreamble> {
+    ) -> Result<Vec<SnapshotEntry>, BadPreamble> {
         self.0[peer].entries.take(first)
     }
 }

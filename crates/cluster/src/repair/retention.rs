@@ -2,14 +2,14 @@
 //!
 //! A merge is exact if one of the two sides has kept all that the other lacks. So a node drops a
 //! segment only while it reaches all members, and once they have all seen it. Nor does it drop any
-//! while it *holds*, because a cluster that it has yet to meet may have dropped its own.
+//! while it *retains*, because a cluster that it has yet to meet may have dropped its own.
 
 use limiter::segment_start;
 
 use super::join::Joining;
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
-use crate::event::Note;
+use crate::event::ClusterEvent;
 use crate::link::membership::Membership;
 use crate::usage::replication::Replication;
 
@@ -18,15 +18,15 @@ const REPORT_EVERY_NS: u64 = 500 * MS;
 /// A busy node reports sooner, so that its tail stays at a few megabytes.
 const REPORT_EVERY_DELTAS: u64 = 1 << 15;
 /// Any older cluster that knows an address of a new one dials it many times within this time.
-const FIRST_HOLD_NS: u64 = 10 * SECOND;
+const FIRST_RETENTION_NS: u64 = 10 * SECOND;
 /// An idle node closes a segment this often, so that its peers do not forget it as an origin.
 const IDLE_NS_MAX: u64 = 3_600 * SECOND;
 
 #[derive(Debug)]
 pub(crate) struct TailRetention {
-    /// A process holds from its start, and whenever it [must](Self::must_hold).
-    hold_until_ns: u64,
-    /// When the process started, until [`Self::end_first_hold`] has decided.
+    /// A process retains from its start, and whenever it [must](Self::must_retain).
+    retain_until_ns: u64,
+    /// When the process started, until [`Self::end_first_retention`] has decided.
     started_ns: Option<u64>,
     /// The most members that it has counted. Fewer may be one side of a split.
     size_max: usize,
@@ -36,7 +36,8 @@ pub(crate) struct TailRetention {
     report_at_deltas: u64,
     /// Whether the limiter publishes usage even as the sole member.
     publishes_alone: bool,
-    /// Whether usage bypasses the history, because this node is the sole member and does not hold.
+    /// Whether usage bypasses the history, because this node is the sole member and does not
+    /// retain.
     is_unrecorded: bool,
     /// Whether the history says so.
     has_noted_unrecorded: bool,
@@ -46,7 +47,7 @@ impl TailRetention {
     pub(crate) fn new(cx: &NodeContext) -> Self {
         cx.limiter.replica().publish_alone(cx.now_ns, true);
         Self {
-            hold_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
+            retain_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
             started_ns: Some(cx.now_ns),
             size_max: 0,
             indirect_since_ns: None,
@@ -58,19 +59,21 @@ impl TailRetention {
         }
     }
 
-    pub(crate) fn hold_until_ns(&self) -> u64 {
-        self.hold_until_ns
+    pub(crate) fn retain_until_ns(&self) -> u64 {
+        self.retain_until_ns
     }
 
-    /// Ends the hold of a cluster that has formed since this process started, if nothing points to an
-    /// older one. A sole member waits longer, because it may be the first of many replacements.
-    pub(crate) fn end_first_hold(
+    /// Ends the retention of a cluster that has formed since this process started, if nothing
+    /// points to an older one. A sole member waits longer, because it may be the first of many
+    /// replacements.
+    pub(crate) fn end_first_retention(
         &mut self,
         cx: &NodeContext,
         members: &Membership,
         joining: &Joining,
     ) {
-        let wait_ns = if members.size() == 1 { cx.config.forget_after_ns } else { FIRST_HOLD_NS };
+        let wait_ns =
+            if members.size() == 1 { cx.config.forget_after_ns } else { FIRST_RETENTION_NS };
         let Some(formed_ns) = joining.formed_ns().filter(|ns| cx.elapsed_ns(*ns) >= wait_ns) else {
             return;
         };
@@ -79,7 +82,7 @@ impl TailRetention {
             && members.reached() >= self.size_max.max(members.size())
             && !joining.has_silent_seeds()
         {
-            self.hold_until_ns = 0;
+            self.retain_until_ns = 0;
         }
     }
 
@@ -91,14 +94,14 @@ impl TailRetention {
         replication: &mut Replication,
     ) {
         self.size_max = self.size_max.max(members.size());
-        if self.must_hold(cx, members) {
-            self.hold_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
+        if self.must_retain(cx, members) {
+            self.retain_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
         }
-        let holds = cx.now_ns < self.hold_until_ns;
-        if std::mem::replace(&mut self.publishes_alone, holds) != holds {
-            cx.limiter.replica().publish_alone(cx.now_ns, holds);
+        let is_retaining = cx.now_ns < self.retain_until_ns;
+        if std::mem::replace(&mut self.publishes_alone, is_retaining) != is_retaining {
+            cx.limiter.replica().publish_alone(cx.now_ns, is_retaining);
         }
-        let is_unrecorded = members.size() == 1 && !holds;
+        let is_unrecorded = members.size() == 1 && !is_retaining;
         if std::mem::replace(&mut self.is_unrecorded, is_unrecorded) != is_unrecorded {
             self.note_unrecorded(cx, replication);
         }
@@ -123,34 +126,35 @@ impl TailRetention {
         }
         let has_indirect = !replication.vectors.indirect(cx, members).is_empty();
         self.indirect_since_ns = has_indirect.then(|| self.indirect_since_ns.unwrap_or(cx.now_ns));
-        if !self.must_hold(cx, members) {
-            let hold_of = |peer| match replication.vectors.merging().contains(peer) {
-                true => replication.vectors.of(peer).hold_until_ns,
+        if !self.must_retain(cx, members) {
+            let retention_of = |peer| match replication.vectors.merging().contains(peer) {
+                true => replication.vectors.of(peer).retain_until_ns,
                 // A release that cannot merge has no tail to offer.
                 false => 0,
             };
-            self.hold_until_ns =
-                members.reachable().iter().map(hold_of).fold(self.hold_until_ns, u64::min);
+            self.retain_until_ns =
+                members.reachable().iter().map(retention_of).fold(self.retain_until_ns, u64::min);
         }
-        let may_drop = members.is_whole() && cx.now_ns >= self.hold_until_ns;
+        let may_drop = members.is_whole() && cx.now_ns >= self.retain_until_ns;
         if may_drop {
             drop_seen(cx, members, replication);
         }
         if cx.limiter.replica().tidy_history(cx.now_ns) {
             cx.counts.tail_overflows += 1;
-            cx.outbox.note(Note::TailFull);
+            cx.outbox.event(ClusterEvent::TailFull);
         }
         close_segment_if_due(cx, replication, may_drop);
-        // A hold that has ended is no news.
-        let hold_until_ns = if cx.now_ns < self.hold_until_ns { self.hold_until_ns } else { 0 };
-        replication.report(cx, members, hold_until_ns);
+        // A retention that has ended is no news.
+        let retain_until_ns =
+            if cx.now_ns < self.retain_until_ns { self.retain_until_ns } else { 0 };
+        replication.report(cx, members, retain_until_ns);
         true
     }
 
-    /// Whether another group may forget this one, and drop its tails. Any group that this one does not
-    /// outnumber may: after a recent join, it need not know of the first member. So may a node that
-    /// shares a peer with this one, because it counts that peer for its own side.
-    fn must_hold(&self, cx: &NodeContext, members: &Membership) -> bool {
+    /// Whether another group may forget this one, and drop its tails. Any group that this one does
+    /// not outnumber may: after a recent join, it need not know of the first member. So may a node
+    /// that shares a peer with this one, because it counts that peer for its own side.
+    fn must_retain(&self, cx: &NodeContext, members: &Membership) -> bool {
         let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
         members.is_isolated()
             || (members.reached() * 2 == members.size() && lasts(members.changed_ns()))
@@ -183,7 +187,8 @@ fn drop_seen(cx: &NodeContext, members: &Membership, replication: &Replication) 
     });
 }
 
-/// While the tail cannot shrink, the segment stays open. It then grows with the keys, not with time.
+/// While the tail cannot shrink, the segment stays open. It then grows with the keys, not with
+/// time.
 fn close_segment_if_due(cx: &NodeContext, replication: &mut Replication, may_drop: bool) {
     let own = cx.limiter.replica().version(cx.incarnation);
     let vectors = &replication.vectors;

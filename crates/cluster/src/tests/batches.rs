@@ -39,7 +39,7 @@ fn a_deferred_check_is_retried_after_the_acknowledgement() {
     net.run(5 * MS);
     let decided = net.node("a").decided.clone();
     assert!(decided.len() > at_once && decided.iter().all(|allowed| *allowed), "{decided:?}");
-    assert_eq!(net.status("a").held, 60 - decided.len());
+    assert_eq!(net.status("a").deferred, 60 - decided.len());
 }
 
 #[test]
@@ -75,7 +75,10 @@ fn nodes_with_different_configurations_share_usage() {
     net.run(SECOND);
     assert_eq!(net.members("a"), (2, 2));
     let (a, b) = (net.peer("a", "b"), net.peer("b", "a"));
-    assert_eq!((a.drift, b.drift), (vec!["l".to_owned()], vec!["l".to_owned()]));
+    assert_eq!(
+        (a.differing_limits, b.differing_limits),
+        (vec!["l".to_owned()], vec!["l".to_owned()])
+    );
     assert_eq!((a.unknown_there, a.unknown_here), (vec!["only-a".to_owned()], 1));
     assert_eq!((b.unknown_there, b.unknown_here), (vec!["only-b".to_owned()], 1));
     net.spend_all("a", 20);

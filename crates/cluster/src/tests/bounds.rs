@@ -5,7 +5,7 @@ use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Cause, DEFERRED_CHECKS_MAX, Note};
+use crate::{Cause, ClusterEvent, DEFERRED_CHECKS_MAX};
 
 #[test]
 fn deferred_checks_above_the_bound_are_refused() {
@@ -29,9 +29,9 @@ fn deferred_checks_above_the_bound_are_refused() {
         }
     }
     assert_eq!((deferred, refused), (DEFERRED_CHECKS_MAX, 1));
-    assert_eq!(net.counts("a").holds_refused, 1);
+    assert_eq!(net.counts("a").deferrals_refused, 1);
     net.run(50 * MS);
-    assert!(net.status("a").held < DEFERRED_CHECKS_MAX);
+    assert!(net.status("a").deferred < DEFERRED_CHECKS_MAX);
 }
 
 #[test]
@@ -44,8 +44,8 @@ fn the_slowest_peer_is_lost_when_the_log_is_full() {
         // Enough for an early flush each.
         net.spend_key("a", &[key], 40);
         net.run(10 * MS);
-        lost = net.node("a").notes.iter().find_map(|note| match note {
-            Note::Lost { peers, cause, .. } => Some((peers.clone(), *cause)),
+        lost = net.node("a").events.iter().find_map(|event| match event {
+            ClusterEvent::Lost { peers, cause, .. } => Some((peers.clone(), *cause)),
             _ => None,
         });
         if lost.is_some() {
@@ -93,10 +93,10 @@ fn a_merge_of_many_keys_sends_each_row_once() {
         assert_eq!(net.spend_key("a", &key.to_le_bytes(), 1), 1);
     }
     net.run(300 * MS);
-    let before = net.counts("a").sums_sent;
+    let before = net.counts("a").entries_sent;
     net.reconnect();
     net.run(SECOND);
-    assert_eq!(net.counts("a").sums_sent - before, 150_000);
+    assert_eq!(net.counts("a").entries_sent - before, 150_000);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
     for key in (0..150_000u32).step_by(101) {
         assert_eq!(net.remaining_key("b", &key.to_le_bytes()), 99);

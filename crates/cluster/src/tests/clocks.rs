@@ -2,7 +2,7 @@
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Counts, Note};
+use crate::{ClusterEvent, Counts};
 
 /// The type of a clock frame.
 const CLOCK: u8 = 0x04;
@@ -24,12 +24,12 @@ fn three(off_ms: i64) -> Network {
 }
 
 /// Returns the clock notes of `name`: the peer, its skew, and whether the warning is active.
-fn clock_notes(net: &mut Network, name: &str) -> Vec<(String, i64, bool)> {
-    let notes = net.node(name).notes.iter().filter_map(|note| match note {
-        Note::Clock { peer, skew_ms, is_off } => Some((peer.clone(), *skew_ms, *is_off)),
+fn clock_events(net: &mut Network, name: &str) -> Vec<(String, i64, bool)> {
+    let events = net.node(name).events.iter().filter_map(|event| match event {
+        ClusterEvent::Clock { peer, skew_ms, is_off } => Some((peer.clone(), *skew_ms, *is_off)),
         _ => None,
     });
-    notes.collect()
+    events.collect()
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn a_correct_clock_shows_no_skew() {
     for (name, peer) in [("a", "b"), ("b", "c"), ("c", "a")] {
         let status = net.peer(name, peer);
         assert_eq!((status.skew_ms, status.clock_off), (Some(0), false), "{name}: {peer}");
-        assert!(clock_notes(&mut net, name).is_empty());
+        assert!(clock_events(&mut net, name).is_empty());
     }
     // Each node sends a reading to both peers every second.
     let sent = net.arrived.iter().filter(|(to, frame)| (*to, *frame) == ("a", CLOCK)).count();
@@ -67,21 +67,21 @@ fn a_clock_that_steps_is_warned_of_while_it_is_off() {
     for (name, peer, skew_ms) in [("a", "b", 5_000), ("c", "b", 5_000)] {
         let status = net.peer(name, peer);
         assert_eq!((status.skew_ms, status.clock_off), (Some(skew_ms), true), "{name}");
-        assert_eq!(clock_notes(&mut net, name), [("b".to_owned(), skew_ms, true)]);
+        assert_eq!(clock_events(&mut net, name), [("b".to_owned(), skew_ms, true)]);
         assert_eq!(net.counts(name).clock_alarms, 1);
     }
     assert!(!net.peer("a", "c").clock_off);
     // A clock that seems behind may be a delayed frame, so that warning takes several readings.
     net.run(4 * SECOND);
-    let mut of_b = clock_notes(&mut net, "b");
+    let mut of_b = clock_events(&mut net, "b");
     of_b.sort();
     assert_eq!(of_b, [("a".to_owned(), -5_000, true), ("c".to_owned(), -5_000, true)]);
 
     net.walls.insert("b", 100);
     net.run(6 * SECOND);
     assert_eq!(net.peer("a", "b").skew_ms, Some(100));
-    assert_eq!(clock_notes(&mut net, "a").last(), Some(&("b".to_owned(), 100, false)));
-    assert_eq!((clock_notes(&mut net, "a").len(), clock_notes(&mut net, "b").len()), (2, 4));
+    assert_eq!(clock_events(&mut net, "a").last(), Some(&("b".to_owned(), 100, false)));
+    assert_eq!((clock_events(&mut net, "a").len(), clock_events(&mut net, "b").len()), (2, 4));
     assert!(!net.peer("b", "a").clock_off);
     assert_eq!(net.counts("a").clock_alarms, 1);
 }
@@ -117,8 +117,8 @@ fn clocks_that_differ_by_a_day_change_no_decision() {
         net.reconnect();
         net.run(2 * SECOND);
         let left = ["a", "b", "c"].map(|name| net.remaining(name));
-        let Counts { batches_sent, heals_sent, .. } = net.counts("a");
-        (spent, left, batches_sent, heals_sent)
+        let Counts { batches_sent, resyncs_sent, .. } = net.counts("a");
+        (spent, left, batches_sent, resyncs_sent)
     };
     assert_eq!(decided(0), decided(86_400_000));
 }

@@ -1,8 +1,8 @@
 //! Bans and key overrides converge on all nodes, in whatever order they arrive.
 
 use limiter::{
-    About, Act, Banned, Holds, OPERATIONS_MAX, Operation, OperationError, Quota, Rate, Reason,
-    Request, Subject,
+    Banned, CommandEffect, CommandTarget, OPERATIONS_MAX, Operation, OperationError,
+    OperatorCommand, Quota, Rate, Reason, Request, Subject,
 };
 
 use super::network::{Network, config, hourly, three};
@@ -106,12 +106,12 @@ fn a_full_table_refuses_local_commands_and_counts_those_of_peers() {
     operate(&mut net, "c", &Operation::Ban { subject: key("other"), for_ns: None });
     let now_ns = net.now_ns;
     // The bans arrive as if from a peer.
-    let many = (1..=OPERATIONS_MAX).map(|at| Act {
-        about: About::Ban(Subject::Key(format!("{at:05}").into_bytes())),
+    let many = (1..=OPERATIONS_MAX).map(|at| OperatorCommand {
+        target: CommandTarget::Ban(Subject::Key(format!("{at:05}").into_bytes())),
         version: at as u64,
-        holds: Some(Holds { for_ns: None, given: None }),
+        effect: Some(CommandEffect { for_ns: None, parameters: None }),
     });
-    assert_eq!(net.node("a").limiter.take_acts(now_ns, many.collect()), 0);
+    assert_eq!(net.node("a").limiter.merge_commands(now_ns, many.collect()), 0);
     let more = Operation::Ban { subject: key("more"), for_ns: None };
     assert_eq!(net.node("a").limiter.operate(now_ns, &more), Err(OperationError::Full));
     net.run(SECOND);
@@ -120,6 +120,6 @@ fn a_full_table_refuses_local_commands_and_counts_those_of_peers() {
     net.run(5 * SECOND);
     for name in ["a", "b", "c"] {
         assert_eq!(bans(&mut net, name).len(), OPERATIONS_MAX, "{name}");
-        assert!(net.counts(name).acts_dropped >= 1, "{name}");
+        assert!(net.counts(name).commands_dropped >= 1, "{name}");
     }
 }

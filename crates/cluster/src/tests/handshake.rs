@@ -6,7 +6,7 @@ use super::network::{Network, START_NS, TestNode, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::link::handshake::HANDSHAKES_MAX;
 use crate::link::hello::digest;
-use crate::{Identity, LinkId, NodeSettings, Note, Output, PeerState};
+use crate::{ClusterEvent, Identity, LinkId, NodeSettings, Output, PeerState};
 
 const HELLO: u8 = 0x80;
 const ANSWER: u8 = 0x81;
@@ -29,9 +29,10 @@ fn refusal(b: NodeSettings, identity: Identity) -> (RefusalReason, String) {
     net.identities.insert("b", identity);
     net.dial("b", "a");
     net.run(5 * MS);
-    let [Note::Refused { refusal, text, by_peer: false, .. }] = net.node("a").notes.as_slice()
+    let [ClusterEvent::Refused { refusal, text, by_peer: false, .. }] =
+        net.node("a").events.as_slice()
     else {
-        panic!("{:?}", net.node("a").notes)
+        panic!("{:?}", net.node("a").events)
     };
     let found = (*refusal, text.clone());
     assert_eq!(net.node("b").refusals, [found.0]);
@@ -61,7 +62,7 @@ fn the_handshake_is_hello_answer_done_and_then_resyncs() {
     assert_eq!(resyncs, [("a", RESYNC), ("a", RESYNC_ACK), ("b", RESYNC), ("b", RESYNC_ACK)]);
     assert_eq!(net.state("a", "b"), PeerState::Counted);
     assert_eq!(net.state("b", "a"), PeerState::Counted);
-    assert_eq!(net.node("a").notes[0], Note::Linked { peer: "b".into() });
+    assert_eq!(net.node("a").events[0], ClusterEvent::Linked { peer: "b".into() });
     assert_eq!((net.node("a").ready, net.node("b").ready), (1, 1));
 }
 
@@ -135,7 +136,7 @@ fn garbage_and_frames_out_of_turn_are_refused() {
         node.cluster.connected(START_NS, LinkId(1), false, Identity::Fleet);
         node.cluster.received(START_NS, LinkId(1), bytes);
         let outputs: Vec<_> = std::iter::from_fn(|| node.cluster.output()).collect();
-        let [Output::Send { frame, .. }, Output::Close { refusal, .. }, Output::Note(_)] =
+        let [Output::Send { frame, .. }, Output::Close { refusal, .. }, Output::Event(_)] =
             outputs.as_slice()
         else {
             panic!("{outputs:?}")
@@ -239,7 +240,7 @@ fn a_second_process_of_a_name_is_refused_until_the_first_is_silent() {
     net.crash("b");
     net.run(2 * SECOND);
     assert_eq!(net.members("a"), (2, 2));
-    assert_eq!(net.peer("a", "b").life, net.status("c").life);
+    assert_eq!(net.peer("a", "b").incarnation, net.status("c").incarnation);
 }
 
 #[test]

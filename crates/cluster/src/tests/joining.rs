@@ -4,7 +4,7 @@ use limiter::Freshness;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{NodeSettings, Note, PeerState, Readiness};
+use crate::{ClusterEvent, NodeSettings, PeerState, Readiness};
 
 #[test]
 fn nodes_that_start_together_begin_at_once() {
@@ -83,7 +83,7 @@ fn a_restarted_node_loads_a_snapshot() {
     assert_eq!(net.status("c").readiness, Readiness::Ready);
     assert_eq!(["a", "b", "c"].map(|name| net.remaining(name)), [60; 3]);
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
-    assert!(net.node("c").notes.iter().any(|note| matches!(note, Note::Joined { .. })));
+    assert!(net.node("c").events.iter().any(|event| matches!(event, ClusterEvent::Joined { .. })));
     assert_eq!(net.counts("c").buckets_taken, 1);
     assert_eq!(served(&net).iter().sum::<u64>(), before + 1);
 }

@@ -4,7 +4,7 @@ use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{ForgetError, Note, PeerState, Readiness};
+use crate::{ClusterEvent, ForgetError, PeerState, Readiness};
 
 #[test]
 fn leaving_makes_the_cluster_smaller_at_once() {
@@ -17,8 +17,8 @@ fn leaving_makes_the_cluster_smaller_at_once() {
     assert_eq!((net.node("c").left, net.status("c").readiness), (1, Readiness::Left));
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
     assert_eq!(net.remaining("a"), 100 - spent as u64);
-    let left = Note::Forgotten { peer: Some("c".into()), left: true, members: 2 };
-    assert!(net.node("a").notes.contains(&left));
+    let left = ClusterEvent::Forgotten { peer: Some("c".into()), left: true, members: 2 };
+    assert!(net.node("a").events.contains(&left));
     // A node that has left accepts no link, and the cluster is whole without it.
     net.run(SECOND);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
@@ -137,7 +137,7 @@ fn a_forgotten_node_rejoins_and_delivers_its_backlog() {
     net.run(300 * MS);
     net.reconnect();
     net.run(2 * SECOND);
-    assert!(net.node("c").notes.iter().any(|note| matches!(note, Note::Rejoins { .. })));
+    assert!(net.node("c").events.iter().any(|event| matches!(event, ClusterEvent::Rejoins { .. })));
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
     // The nodes spent 51 units, and two refilled in 64 seconds.
     let left = ["a", "b", "c"].map(|name| net.remaining(name));

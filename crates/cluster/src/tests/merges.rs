@@ -5,7 +5,7 @@ use limiter::{Freshness, Limit, Operation, Quota, Request};
 use super::disk::{Disk, quotas};
 use super::network::{Network, config};
 use crate::config::{MS, SECOND};
-use crate::{NodeSettings, Note, Readiness};
+use crate::{ClusterEvent, NodeSettings, Readiness};
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -182,10 +182,10 @@ fn a_batch_that_arrives_on_the_old_link_during_a_handshake_counts_once() {
     }
 }
 
-/// Only one peer counts the reservation as spent. The others left their own newest usage out of the
+/// Only one peer counts the earmark as spent. The others left their own newest usage out of the
 /// comparison, and stayed behind by that.
 #[test]
-fn all_nodes_count_the_share_reservation_of_a_crashed_peer_under_load() {
+fn all_nodes_count_the_earmark_of_a_crashed_peer_under_load() {
     for mut fleet in Fleet::with(3, config("", 3)) {
         fleet.net.partition("b", "c");
         let (now_ns, large) = (fleet.net.now_ns, Request::check(b"", b"alice").with_cost(120));
@@ -212,7 +212,7 @@ fn a_tail_that_overflows_on_both_sides_keeps_the_larger_usage() {
         for (name, units) in [("a", 20), ("b", 5)] {
             fleet.net.node(name).limiter.replica().bound_tail(0);
             fleet.spend(name, units);
-            assert!(fleet.net.node(name).notes.contains(&Note::TailFull));
+            assert!(fleet.net.node(name).events.contains(&ClusterEvent::TailFull));
             assert_eq!(fleet.net.status(name).tail_bytes, 0);
         }
         fleet.assert_used(30);
@@ -255,7 +255,7 @@ fn a_new_cluster_holds_its_tail_for_long_only_if_a_seed_is_silent() {
         assert!(fleet.net.status("b").tail_bytes > 0);
         fleet.net.run(10 * SECOND);
         let status = fleet.net.status("b");
-        assert_eq!((status.holds_tail, status.tail_bytes > 0), (is_silent, is_silent));
+        assert_eq!((status.retains_tail, status.tail_bytes > 0), (is_silent, is_silent));
     }
 }
 
@@ -362,7 +362,7 @@ fn a_member_that_leaves_or_joins_begins_no_hold() {
         fleet.start_empty(name);
         fleet.net.run(2 * SECOND);
     }
-    assert!(fleet.names.iter().all(|name| !fleet.net.status(name).holds_tail));
+    assert!(fleet.names.iter().all(|name| !fleet.net.status(name).retains_tail));
 }
 
 /// `c` adds its new usage before the two resets, and the others add it after them.

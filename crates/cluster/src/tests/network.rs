@@ -14,8 +14,8 @@ use wire::peer::RefusalReason;
 
 use crate::config::{MS, SECOND};
 use crate::{
-    Channel, Cluster, Counts, Identity, LinkId, Mismatch, NodeSettings, Note, Output, PeerState,
-    PeerStatus, Readiness, Status,
+    Channel, Cluster, ClusterEvent, Counts, Identity, LinkId, Mismatch, NodeSettings, Output,
+    PeerState, PeerStatus, Readiness, Status,
 };
 
 /// The transit time of a frame.
@@ -68,7 +68,7 @@ pub(super) fn bucket(name: &str, burst: u64, count: u64) -> Limit {
 pub(super) struct TestNode {
     pub(super) cluster: Cluster<Ticket>,
     pub(super) limiter: Arc<Limiter>,
-    pub(super) notes: Vec<Note>,
+    pub(super) events: Vec<ClusterEvent>,
     /// Whether each check of [`Network::check_deferring`] was admitted.
     pub(super) decided: Vec<bool>,
     pub(super) refusals: Vec<RefusalReason>,
@@ -106,7 +106,7 @@ impl TestNode {
         Self {
             cluster,
             limiter,
-            notes: Vec::new(),
+            events: Vec::new(),
             decided: Vec::new(),
             refusals: Vec::new(),
             ready: 0,
@@ -603,12 +603,12 @@ impl Network {
                 },
                 Output::Ready => node.ready += 1,
                 Output::Left => node.left += 1,
-                Output::Note(note) => {
-                    if let Note::Linked { peer } = &note {
+                Output::Event(event) => {
+                    if let ClusterEvent::Linked { peer } = &event {
                         let is_stranger = |address| address != address_of(peer);
                         node.cluster.retain_strangers(self.now_ns, is_stranger);
                     }
-                    node.notes.push(note);
+                    node.events.push(event);
                 }
             }
         }

@@ -4,13 +4,13 @@ use limiter::Freshness;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Cause, Note, PeerState};
+use crate::{Cause, ClusterEvent, PeerState};
 
 const RESYNC_ACK: u8 = 0x87;
 
 fn last_loss(net: &mut Network, name: &str) -> (Vec<String>, Cause) {
-    let losses = net.node(name).notes.iter().rev().find_map(|note| match note {
-        Note::Lost { peers, cause, .. } => Some((peers.clone(), *cause)),
+    let losses = net.node(name).events.iter().rev().find_map(|event| match event {
+        ClusterEvent::Lost { peers, cause, .. } => Some((peers.clone(), *cause)),
         _ => None,
     });
     losses.unwrap()
@@ -72,7 +72,7 @@ fn usage_in_a_partition_reaches_all_nodes_within_a_second_of_its_end() {
     }
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
     assert_eq!(["a", "b", "c"].map(|name| net.remaining(name)), [51; 3]);
-    assert!(net.counts("c").sums_received >= 3);
+    assert!(net.counts("c").entries_received >= 3);
     assert!(!net.peer("a", "c").owed);
 }
 
@@ -173,8 +173,8 @@ fn returning_peers_become_reachable_together() {
     net.reconnect();
     net.run(SECOND);
     assert_eq!(net.members("a"), (4, 4));
-    let counted = net.node("a").notes.iter().rev().find_map(|note| match note {
-        Note::Counted { peers, .. } => Some(peers.clone()),
+    let counted = net.node("a").events.iter().rev().find_map(|event| match event {
+        ClusterEvent::Counted { peers, .. } => Some(peers.clone()),
         _ => None,
     });
     assert_eq!(counted.unwrap(), ["b", "c", "d"]);

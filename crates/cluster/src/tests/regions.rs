@@ -2,7 +2,7 @@
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
-use crate::{DEFAULT_FAILURE_TIMEOUT_NS, NodeSettings, Note, Readiness};
+use crate::{ClusterEvent, DEFAULT_FAILURE_TIMEOUT_NS, NodeSettings, Readiness};
 
 /// A name begins with its region.
 const SIX: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
@@ -39,11 +39,11 @@ fn load(net: &mut Network, seconds: u64) -> u64 {
 }
 
 fn snapshot_servers(net: &mut Network, name: &str) -> Vec<String> {
-    let from = |note: &Note| match note {
-        Note::Joined { from, .. } => Some(from.clone()),
+    let from = |event: &ClusterEvent| match event {
+        ClusterEvent::Joined { from, .. } => Some(from.clone()),
         _ => None,
     };
-    net.node(name).notes.iter().filter_map(from).collect()
+    net.node(name).events.iter().filter_map(from).collect()
 }
 
 fn restart(net: &mut Network, name: &'static str) {

@@ -50,7 +50,10 @@ fn a_limit_added_by_a_reload_is_shared() {
     net.run(SECOND);
     for name in ["a", "b", "c"] {
         assert_eq!(left(&mut net, name, "l"), left(&mut net, "a", "l"), "{name}");
-        assert!(net.status(name).peers.iter().all(|peer| peer.drift.is_empty()), "{name}");
+        assert!(
+            net.status(name).peers.iter().all(|peer| peer.differing_limits.is_empty()),
+            "{name}"
+        );
     }
     // The peers lack the usage of the new limit from before their reload, until they next merge.
     assert_eq!(left(&mut net, "a", "new"), Some(40));

@@ -169,13 +169,14 @@ fn split_keeper(quota: &Quota, cost: u64, at: &[&str]) -> Network {
     net
 }
 
-/// Runs `heal` after each kind of [`split_keeper`]. The nodes that it returns must count the commit.
-fn assert_counts_once(heal: impl Fn(&mut Network, &Quota) -> &'static [&'static str]) {
+/// Runs `resync` after each kind of [`split_keeper`]. The nodes that it returns must count the
+/// commit.
+fn assert_counts_once(resync: impl Fn(&mut Network, &Quota) -> &'static [&'static str]) {
     let cases: [(u64, &[&str]); 6] =
         [(0, &[]), (6, &["c"]), (6, &["a"]), (6, &["a", "c"]), (15, &["c"]), (15, &["a", "c"])];
     for (quota, (cost, at)) in quotas().iter().flat_map(|it| cases.map(|case| (it, case))) {
         let mut net = split_keeper(quota, cost, at);
-        let names = heal(&mut net, quota);
+        let names = resync(&mut net, quota);
         net.reconnect();
         net.run(6 * SECOND);
         for name in names {
@@ -232,7 +233,8 @@ fn a_link_that_flaps_makes_no_correction_count_twice() {
     });
 }
 
-/// The old keeper's record arrives before the transfer of the majority's ledger has reached its copy.
+/// The old keeper's record arrives before the transfer of the majority's ledger has reached its
+/// copy.
 #[test]
 fn a_busy_majority_refunds_no_commit() {
     let mut net = split_keeper(&quotas()[0], 6, &["c"]);

@@ -1,9 +1,10 @@
 //! Restarts during a partition do not lose the usage of the previous incarnation.
 
+use wire::peer::RefusalReason;
+
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::{NodeSettings, Readiness};
-use wire::peer::RefusalReason;
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 const THREE: [&str; 3] = ["a", "b", "c"];
@@ -170,7 +171,7 @@ fn forgetting_one_name_on_two_nodes_removes_one_member() {
 }
 
 /// Returns the bucket of the default key.
-fn bucket_of_alice(net: &mut Network) -> limiter::Bucket {
+fn bucket_of_alice(net: &mut Network) -> limiter::BucketId {
     let (now_ns, nothing) = (net.now_ns, limiter::VersionVector::default());
     let (parts, scope) = ((0..limiter::PARTS, usize::MAX), limiter::ChunkScope::All);
     net.node("a").limiter.replica().read_chunk(now_ns, parts, &nothing, scope).states[0].bucket
@@ -189,7 +190,7 @@ fn an_impossible_delta_does_not_block_a_key_for_long() {
             spent,
             demand: 0,
             shift: 0,
-            reserved: None,
+            earmarked: None,
             level: None,
             when: limiter::When::Untimed,
         };

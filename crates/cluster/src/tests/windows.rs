@@ -322,7 +322,7 @@ fn nodes_with_different_window_parameters_share_usage() {
     }
     net.run(1_500 * MS);
     assert_eq!(
-        (net.peer("a", "b").drift, net.peer("b", "a").drift),
+        (net.peer("a", "b").differing_limits, net.peer("b", "a").differing_limits),
         (vec!["l".into()], vec!["l".into()])
     );
     net.spend_all("a", 20);
@@ -338,14 +338,14 @@ fn nodes_with_different_window_parameters_share_usage() {
 
 #[test]
 fn a_preamble_without_its_frame_ends_the_link() {
-    let sum = limiter::Sum {
-        bucket: limiter::Bucket { slot: 0, hash: 1 },
+    let entry = limiter::BacklogEntry {
+        bucket: limiter::BucketId { rule_number: 0, hash: 1 },
         ticks: 1,
         when: limiter::When::At { ns: 0 },
     };
-    let sums_of = |seq: u64| {
+    let backlog_of = |seq: u64| {
         let mut bytes = Vec::new();
-        assert_eq!(wire::peer::write_timed_sums(&mut bytes, seq, 0, &[sum]), 1);
+        assert_eq!(wire::peer::write_timed_backlog(&mut bytes, seq, 0, &[entry]), 1);
         bytes
     };
     let resync_of = |seq: u64| {
@@ -354,9 +354,9 @@ fn a_preamble_without_its_frame_ends_the_link() {
         bytes
     };
     for (frames, is_valid) in [
-        ([sums_of(1 << 40), sums_of(1 << 40), resync_of(1 << 40)], true),
-        ([sums_of(1 << 40), sums_of(1 << 41), resync_of(1 << 41)], false),
-        ([sums_of(1 << 40), sums_of(1 << 40), resync_of(1 << 41)], false),
+        ([backlog_of(1 << 40), backlog_of(1 << 40), resync_of(1 << 40)], true),
+        ([backlog_of(1 << 40), backlog_of(1 << 41), resync_of(1 << 41)], false),
+        ([backlog_of(1 << 40), backlog_of(1 << 40), resync_of(1 << 41)], false),
     ] {
         let mut net = three(&log(60, 3_600 * SECOND), [0; 3]);
         let link = net.link_of("a", "b");

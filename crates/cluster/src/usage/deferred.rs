@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::vec;
 
-use limiter::Bucket;
+use limiter::BucketId;
 
 /// The maximum number of deferred checks. Each waits for milliseconds, and further ones are denied.
 pub const DEFERRED_CHECKS_MAX: usize = 1_024;
@@ -12,10 +12,10 @@ pub const DEFERRED_CHECKS_MAX: usize = 1_024;
 #[derive(Debug)]
 pub(crate) struct WaiterQueue<W> {
     /// The map is small and most lookups miss, so comparing is cheaper than hashing.
-    by_bucket: BTreeMap<Bucket, Vec<W>>,
+    by_bucket: BTreeMap<BucketId, Vec<W>>,
     waiting: usize,
     /// The buckets whose waiters are woken next.
-    signalled: vec::IntoIter<Bucket>,
+    signalled: vec::IntoIter<BucketId>,
     woken: VecDeque<W>,
 }
 
@@ -26,7 +26,7 @@ impl<W> WaiterQueue<W> {
     }
 
     /// Keeps `waiter` until its bucket is woken, or returns it if the queue is full.
-    pub(crate) fn push(&mut self, bucket: Bucket, waiter: W) -> Result<(), W> {
+    pub(crate) fn push(&mut self, bucket: BucketId, waiter: W) -> Result<(), W> {
         if self.waiting >= DEFERRED_CHECKS_MAX {
             return Err(waiter);
         }
@@ -36,7 +36,7 @@ impl<W> WaiterQueue<W> {
     }
 
     /// Wakes the waiters of `buckets`. This costs nothing per bucket if no check waits.
-    pub(crate) fn wake(&mut self, buckets: Vec<Bucket>) {
+    pub(crate) fn wake(&mut self, buckets: Vec<BucketId>) {
         debug_assert!(self.signalled.len() == 0, "the caller drains `next_woken` first");
         self.signalled = buckets.into_iter();
         self.advance();
@@ -71,8 +71,8 @@ impl<W> WaiterQueue<W> {
 mod tests {
     use super::*;
 
-    const A: Bucket = Bucket { slot: 0, hash: 1 };
-    const B: Bucket = Bucket { slot: 0, hash: 2 };
+    const A: BucketId = BucketId { rule_number: 0, hash: 1 };
+    const B: BucketId = BucketId { rule_number: 0, hash: 2 };
 
     #[test]
     fn wakes_first_in_first_out_and_only_the_bucket() {

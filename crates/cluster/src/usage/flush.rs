@@ -3,7 +3,7 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 
-use limiter::{Bucket, Delta, LedgerReader, StorePart};
+use limiter::{BucketId, Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
 use super::replication::Replication;
@@ -168,7 +168,7 @@ fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Re
 }
 
 /// Collects the usage of `buckets` outside the schedule, even if they have batches in flight.
-pub(crate) fn collect_urgent(cx: &NodeContext, buckets: &[Bucket]) -> Vec<Delta> {
+pub(crate) fn collect_urgent(cx: &NodeContext, buckets: &[BucketId]) -> Vec<Delta> {
     let mut deltas = Vec::new();
     cx.limiter.replica().collect_forced(cx.now_ns, buckets, &mut deltas);
     deltas

@@ -24,7 +24,7 @@ use crate::syntax::section::nearest;
 use crate::syntax::value::{show_rate, show_time};
 use crate::syntax::window::show_calendar;
 use crate::table::cluster::ClusterConfig;
-use crate::table::region::RegionShare;
+use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
 use crate::warnings;
 
@@ -167,7 +167,7 @@ struct ExplainedRule<'c> {
     quota: &'c Quota,
     on_expiry: OnExpiry,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
-    share: Option<(RegionShare, Option<&'c Quota>)>,
+    share: Option<(RegionPart, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
     paths: Paths,
     is_short: bool,

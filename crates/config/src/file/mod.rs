@@ -33,7 +33,7 @@ use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
 use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
-use crate::table::region::RegionShare;
+use crate::table::region::RegionPart;
 use crate::table::storage::{STORAGE, read_storage};
 use crate::warnings;
 
@@ -122,7 +122,7 @@ pub struct Config {
 
 impl Config {
     /// This cluster's share of every limit. `None` means that the limits are not divided.
-    pub fn share(&self) -> Option<RegionShare> {
+    pub fn share(&self) -> Option<RegionPart> {
         self.cluster.as_ref()?.share
     }
 

@@ -17,7 +17,7 @@ use toml::Spanned;
 
 use super::listen::{parse_address, replace_node};
 use super::node_advice::suggest_node;
-use super::region::RegionShare;
+use super::region::RegionPart;
 use crate::syntax::error::{Problems, quoted};
 use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
@@ -111,7 +111,7 @@ pub struct ClusterConfig {
     /// literal, so it cannot grow: new settings become fields of `ClusterConfig`.
     pub member: Settings,
     /// This cluster's share of every limit. `None` means that it enforces the whole limits.
-    pub share: Option<RegionShare>,
+    pub share: Option<RegionPart>,
     /// How long a peer may be silent before it is lost.
     pub failure_timeout: Duration,
     /// How long an isolated group waits before it forgets the missing members, if it ever does.
@@ -210,7 +210,7 @@ pub(crate) struct HostOverrides {
     has_listen: bool,
     advertise: Option<SocketAddr>,
     region: Option<String>,
-    share: Option<RegionShare>,
+    share: Option<RegionPart>,
 }
 
 impl HostOverrides {
@@ -284,8 +284,8 @@ fn read_region(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> 
     region.map(Spanned::into_inner)
 }
 
-fn read_share(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<RegionShare> {
-    section.take_parsed("share", RegionShare::parse, problems).map(Spanned::into_inner)
+fn read_share(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<RegionPart> {
+    section.take_parsed("share", RegionPart::parse, problems).map(Spanned::into_inner)
 }
 
 fn read_peers(

@@ -11,7 +11,7 @@ use toml::de::DeTable;
 
 use super::locate::{RefusedRule, value_span};
 use super::quota::{AlgorithmOptions, read_quota};
-use super::region::{DivideError, RegionShare};
+use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
 use crate::syntax::error::{Problems, SourceSpan, printable, quoted};
 use crate::syntax::schema::{Schema, Setting};
@@ -125,7 +125,7 @@ pub(crate) struct ParsedLimit<'v> {
 
 impl ParsedLimit<'_> {
     /// Reduces the quotas of the limit and its overrides to `share`.
-    pub(crate) fn divide(&mut self, share: RegionShare, problems: &mut Problems) {
+    pub(crate) fn divide(&mut self, share: RegionPart, problems: &mut Problems) {
         if self.is_undivided {
             return;
         }

@@ -13,7 +13,7 @@ pub const PARTS_MAX: u64 = 1_000;
 
 /// A consecutive range of the equal parts of a limit, such as `1-3 of 6`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RegionShare {
+pub struct RegionPart {
     /// From 1.
     first: u64,
     /// At least `first`.
@@ -22,7 +22,7 @@ pub struct RegionShare {
     of: u64,
 }
 
-impl fmt::Display for RegionShare {
+impl fmt::Display for RegionPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { first, last, of } = self;
         match first == last {
@@ -32,7 +32,7 @@ impl fmt::Display for RegionShare {
     }
 }
 
-impl RegionShare {
+impl RegionPart {
     /// Parses `1 of 3`, or a range such as `1-3 of 6`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let refuse = |why: &str| {
@@ -156,8 +156,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn share(text: &str) -> RegionShare {
-        RegionShare::parse(text).expect(text)
+    fn share(text: &str) -> RegionPart {
+        RegionPart::parse(text).expect(text)
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
             ("1  of 3", "write it like `1 of 3`"),
             ("1 of 99999999999999999999", "write it like `1 of 3`"),
         ] {
-            let message = RegionShare::parse(text).expect_err(text);
+            let message = RegionPart::parse(text).expect_err(text);
             assert!(message.starts_with(&format!("the share `{text}` ")), "{message}");
             assert!(message.ends_with(want) || message.contains(want), "{text}: {message}");
         }
@@ -241,8 +241,8 @@ mod tests {
             ends.push(of);
             let (mut first, mut sum, mut parts) = (1, 0_u64, 0);
             for last in ends {
-                let share = RegionShare { first, last, of };
-                prop_assert_eq!(RegionShare::parse(&share.to_string()), Ok(share));
+                let share = RegionPart { first, last, of };
+                prop_assert_eq!(RegionPart::parse(&share.to_string()), Ok(share));
                 sum += share.units(whole);
                 parts += share.parts();
                 first = last + 1;
@@ -255,7 +255,7 @@ mod tests {
             (count, period_ns, of) in (1..1_000_000_u64, 1..u64::MAX >> 20, 1..=PARTS_MAX),
             last in 1..=PARTS_MAX,
         ) {
-            let share = RegionShare { first: 1, last: last.min(of), of };
+            let share = RegionPart { first: 1, last: last.min(of), of };
             if let Some(part) = share.rate(Rate { count, period_ns }) {
                 let cross = |a: u64, b: u64, c: u64| u128::from(a) * u128::from(b) * u128::from(c);
                 prop_assert_eq!(
@@ -269,7 +269,7 @@ mod tests {
         fn no_text_makes_the_reader_panic(
             text in "\\PC{0,12}|[0-9]{0,21}-?[0-9]{0,3}( of |/)[0-9]{0,21}",
         ) {
-            if let Ok(share) = RegionShare::parse(&text) {
+            if let Ok(share) = RegionPart::parse(&text) {
                 prop_assert!(share.first >= 1 && share.last <= share.of);
                 prop_assert!(share.first <= share.last);
             }

@@ -57,7 +57,10 @@ fn of_share(share: &str, limits: &str) -> String {
 /// The capacity of every limit and override.
 fn units(text: &str) -> Vec<u64> {
     let plan = accepted(text).plan;
-    plan.rules().iter().map(|rule| rule.numbers().map_or(0, |numbers| numbers.burst)).collect()
+    plan.rules()
+        .iter()
+        .map(|rule| rule.tick_parameters().map_or(0, |numbers| numbers.burst))
+        .collect()
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn a_host_may_be_in_the_cluster_of_another_share() {
     let burst_on = |name: &str| {
         let config = parse(text.as_bytes(), std::path::Path::new("c.toml"), &node(name));
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
-        config.plan.rules()[0].numbers().expect("it counts").burst
+        config.plan.rules()[0].tick_parameters().expect("it counts").burst
     };
     assert_eq!([burst_on("eu-1"), burst_on("us-1")], [3, 7]);
 }

@@ -83,14 +83,14 @@ pub fn align(incarnations: &[&RecordedIncarnation]) -> Alignment {
         .max_by_key(|index| (incarnations[*index].spends, usize::MAX - index));
     let reference = reference.expect("a cluster has an incarnation");
     let mut offsets: Vec<Option<ClockOffset>> = vec![None; incarnations.len()];
-    let mut is_settled = vec![false; incarnations.len()];
+    let mut is_placed = vec![false; incarnations.len()];
     offsets[reference] = Some(ClockOffset { ahead_ns: 0, error_ns: Some(0) });
     // Dijkstra's shortest paths, where the length of a path is the sum of its errors.
     loop {
-        let reached = (0..incarnations.len()).filter(|at| !is_settled[*at]);
+        let reached = (0..incarnations.len()).filter(|at| !is_placed[*at]);
         let nearest = reached.filter_map(|at| Some((offsets[at]?.error_ns?, at))).min();
         let Some((error_ns, at)) = nearest else { break };
-        is_settled[at] = true;
+        is_placed[at] = true;
         let ahead_ns = offsets[at].expect("the nearest clock has an offset").ahead_ns;
         for edge in edges.iter().filter(|edge| edge.from == at) {
             let error_ns = error_ns.saturating_add(edge.error_ns);

@@ -191,7 +191,7 @@ impl Survey {
     fn read(&mut self, incarnation: &mut RecordedIncarnation) {
         let mut cursor = SurveyCursor::default();
         for file in incarnation.files.clone() {
-            // Slot numbers are local to a file.
+            // Rule numbers are local to a file.
             cursor.others.clear();
             let read = for_each_block(&file.path, |records| {
                 for record in records {
@@ -222,14 +222,14 @@ impl Survey {
             AuditRecord::Span(span) => incarnation.handle_span(cursor, *span),
             AuditRecord::Limit(limit) => self.handle_limit(limit),
             AuditRecord::Other(other) => {
-                cursor.others.insert(other.slot, other.id);
+                cursor.others.insert(other.rule_number, other.id);
                 let OtherRecord { name, algorithm, .. } = other.clone();
                 let unjudged = Unjudged { name, algorithm, ..Unjudged::default() };
                 incarnation.unjudged.entry(other.id).or_insert(unjudged);
             }
             AuditRecord::Spend(spend) => {
                 incarnation.spends += 1;
-                let other = cursor.others.get(&spend.slot);
+                let other = cursor.others.get(&spend.rule_number);
                 if let Some(unjudged) = other.and_then(|id| incarnation.unjudged.get_mut(id)) {
                     unjudged.spends += 1;
                     let is_check = spend.kind == SpendKind::Check;
@@ -269,7 +269,7 @@ impl Survey {
 struct SurveyCursor {
     wall_offset_ns: Option<i64>,
     state: Option<ClusterStateRecord>,
-    /// The identities of the current file's unjudged limits, by slot.
+    /// The identities of the current file's unjudged limits, by rule number.
     others: HashMap<u16, u64>,
 }
 

@@ -94,7 +94,7 @@ fn only(findings: &AuditFindings) -> &ClusterFindings {
 }
 
 fn spend(at_ns: u64, hash: u64, units: u64) -> Spend {
-    Spend { at_ns, slot: 0, hash, kind: SpendKind::Check, units }
+    Spend { at_ns, rule_number: 0, hash, kind: SpendKind::Check, units }
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn rotation_deletes_and_counts_the_oldest_files() {
         incarnation.removed > 5 && incarnation.files[0].number == incarnation.removed + 1,
         "{incarnation:?}"
     );
-    // Each file defines its own slots, so the remaining files are complete.
+    // Each file defines its own rule numbers, so the remaining files are complete.
     assert_eq!(cluster.limits[0].totals().spends, incarnation.spends);
     assert_eq!(audit.counts().dropped.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
@@ -324,7 +324,7 @@ fn file(
 
 fn limit_record() -> LimitRecord {
     LimitRecord {
-        slot: 0,
+        rule_number: 0,
         id: LIMIT_ID,
         count: 10,
         period_ns: S,
@@ -571,7 +571,8 @@ fn a_file_of_another_version_is_refused_by_its_number() {
 #[test]
 fn the_bytes_of_a_spend_are_frozen() {
     let mut bytes = Vec::new();
-    let spend = Spend { at_ns: 3, slot: 0x0102, hash: 0x55, kind: SpendKind::Check, units: 7 };
+    let spend =
+        Spend { at_ns: 3, rule_number: 0x0102, hash: 0x55, kind: SpendKind::Check, units: 7 };
     AuditRecord::Spend(spend).append(&mut bytes);
     let expected: [&[u8]; 6] = [
         &[26, 0, 4],
@@ -605,8 +606,8 @@ fn any_record() -> impl Strategy<Value = AuditRecord> {
     let time = || 0..=TIME_MAX_NS;
     let kind = prop_oneof![Just(SpendKind::Check), Just(SpendKind::Debit), Just(SpendKind::Refund)];
     let spend = (time(), any::<u16>(), any::<u64>(), kind, any::<u64>()).prop_map(
-        |(at_ns, slot, hash, kind, units)| {
-            AuditRecord::Spend(Spend { at_ns, slot, hash, kind, units })
+        |(at_ns, rule_number, hash, kind, units)| {
+            AuditRecord::Spend(Spend { at_ns, rule_number, hash, kind, units })
         },
     );
     let limit = (
@@ -616,9 +617,9 @@ fn any_record() -> impl Strategy<Value = AuditRecord> {
         any::<u64>(),
         "[a-zä/]{0,80}",
     )
-        .prop_map(|((slot, id, shadow, fast), count, period_ns, burst, name)| {
+        .prop_map(|((rule_number, id, shadow, fast), count, period_ns, burst, name)| {
             AuditRecord::Limit(LimitRecord {
-                slot,
+                rule_number,
                 id,
                 count,
                 period_ns,
@@ -629,8 +630,8 @@ fn any_record() -> impl Strategy<Value = AuditRecord> {
             })
         });
     let other = (any::<(u16, u64, bool, bool)>(), "[a-z-]{0,20}", "[a-zä/]{0,80}").prop_map(
-        |((slot, id, shadow, fast), algorithm, name)| {
-            AuditRecord::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
+        |((rule_number, id, shadow, fast), algorithm, name)| {
+            AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
         },
     );
     let peer = (any::<(u64, bool, Option<i64>, Option<u64>)>(), "[a-z]{0,9}").prop_map(

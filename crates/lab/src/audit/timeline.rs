@@ -120,7 +120,7 @@ impl PartialOrd for BufferedUsage {
 struct UsageStream {
     files: VecDeque<PathBuf>,
     reader: Option<BlockReader<BufReader<File>>>,
-    /// The identities of the current file's limits, by slot.
+    /// The identities of the current file's limits, by rule number.
     limits: HashMap<u16, u64>,
     waiting: BinaryHeap<BufferedUsage>,
     read_until_ns: u64,
@@ -138,13 +138,13 @@ impl UsageStream {
     }
 
     fn next(&mut self) -> Option<(u64, Spend)> {
-        let is_settled = |stream: &Self| {
+        let is_complete = |stream: &Self| {
             stream.waiting.len() >= WAITING_MAX
                 || stream.waiting.peek().is_some_and(|first| {
                     first.spend.at_ns.saturating_add(LATE_NS) < stream.read_until_ns
                 })
         };
-        while !is_settled(self) && self.read_block() {}
+        while !is_complete(self) && self.read_block() {}
         self.waiting.pop().map(|waiting| (waiting.limit, waiting.spend))
     }
 
@@ -169,9 +169,9 @@ impl UsageStream {
     fn handle_record(&mut self, record: AuditRecord) {
         match record {
             AuditRecord::Span(span) => self.read_until_ns = self.read_until_ns.max(span.until_ns),
-            AuditRecord::Limit(limit) => drop(self.limits.insert(limit.slot, limit.id)),
+            AuditRecord::Limit(limit) => drop(self.limits.insert(limit.rule_number, limit.id)),
             AuditRecord::Spend(spend) => {
-                if let Some(limit) = self.limits.get(&spend.slot) {
+                if let Some(limit) = self.limits.get(&spend.rule_number) {
                     self.waiting.push(BufferedUsage { limit: *limit, spend });
                 }
             }

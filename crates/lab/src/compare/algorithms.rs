@@ -8,8 +8,8 @@ use sim::compare::{
 
 use super::trace::SortedCalls;
 
-/// The initial slot width of a series. Most logs have a resolution of one second.
-const SLOT_NS: u64 = 1_000_000_000;
+/// The initial bin width of a series. Most logs have a resolution of one second.
+const BIN_NS: u64 = 1_000_000_000;
 
 /// Runs `trace` through each algorithm, on one exact node that starts at the first call.
 ///
@@ -23,7 +23,7 @@ pub fn run_trace(
     let first = trace.first_call()?;
     let start_unix_ns = first.unix_ns;
     let lane = |algorithm: &SimAlgorithm| {
-        (*algorithm, AlgorithmRun::new(*algorithm, parameters, start_unix_ns, SLOT_NS))
+        (*algorithm, AlgorithmRun::new(*algorithm, parameters, start_unix_ns, BIN_NS))
     };
     let mut lanes: Vec<_> = algorithms.iter().map(lane).collect();
     let (mut calls, mut last_unix_ns) = (0, start_unix_ns);

@@ -61,8 +61,8 @@ pub fn picture(report: &ComparisonReport) -> String {
 
 /// Maps times and counts to coordinates.
 struct ChartScale {
-    slots: u64,
-    slot_ns: u64,
+    bins: u64,
+    bin_ns: u64,
     /// Count at the top of a chart; above 0.
     most: u64,
 }
@@ -70,18 +70,18 @@ struct ChartScale {
 impl ChartScale {
     fn of(report: &ComparisonReport) -> Self {
         let figures = || report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
-        let slot_ns = figures().map(|it| it.slot_ns).max().unwrap_or(1).max(1);
+        let bin_ns = figures().map(|it| it.bin_ns).max().unwrap_or(1).max(1);
         let lengths = figures().flat_map(|it| [it.asked.len(), it.passed.len()]);
         // The chart includes idle time at the end.
-        let by_time = (report.duration_ms.saturating_mul(1_000_000)).div_ceil(slot_ns);
-        let slots = lengths.map(|len| len as u64).max().unwrap_or(0);
-        let slots = slots.max(by_time.min(sim::compare::SLOTS_MAX as u64)).max(1);
+        let by_time = (report.duration_ms.saturating_mul(1_000_000)).div_ceil(bin_ns);
+        let bins = lengths.map(|len| len as u64).max().unwrap_or(0);
+        let bins = bins.max(by_time.min(sim::compare::BINS_MAX as u64)).max(1);
         let counts = figures().flat_map(|it| it.asked.iter().chain(&it.passed));
-        Self { slots, slot_ns, most: counts.copied().max().unwrap_or(0).max(1) }
+        Self { bins, bin_ns, most: counts.copied().max().unwrap_or(0).max(1) }
     }
 
-    fn x(&self, slot: u64) -> u64 {
-        LEFT + (RIGHT - LEFT) * slot.min(self.slots) / self.slots
+    fn x(&self, bin: u64) -> u64 {
+        LEFT + (RIGHT - LEFT) * bin.min(self.bins) / self.bins
     }
 
     fn height(&self, count: u64) -> u64 {
@@ -94,10 +94,10 @@ impl ChartScale {
     fn outline(&self, counts: &[u64], base: u64) -> String {
         let mut path = format!("M{LEFT} {base}");
         let mut before = 0;
-        for (slot, count) in (0..).zip(counts) {
+        for (bin, count) in (0..).zip(counts) {
             let height = self.height(*count);
             if height != before {
-                let _ = write!(path, "H{}V{}", self.x(slot), base - height);
+                let _ = write!(path, "H{}V{}", self.x(bin), base - height);
                 before = height;
             }
         }
@@ -118,7 +118,7 @@ fn draw_head(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale) {
     text(svg, 160, 290, 160, INK, &head);
     let legend = format!(
         "units in each {}, {} at the top; requested in grey, admitted in colour",
-        duration_ns(scale.slot_ns),
+        duration_ns(scale.bin_ns),
         grouped(scale.most)
     );
     text(svg, 160, 500, 110, PALE_INK, &legend);
@@ -127,7 +127,7 @@ fn draw_head(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale) {
 /// Draws the period boundaries, labelled with the time since the traffic started.
 fn draw_periods(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale, bottom: u64) {
     let (length_ns, period_ns) =
-        (u128::from(scale.slots) * u128::from(scale.slot_ns), u128::from(report.period_ns.max(1)));
+        (u128::from(scale.bins) * u128::from(scale.bin_ns), u128::from(report.period_ns.max(1)));
     let periods = u64::try_from(length_ns / period_ns).unwrap_or(u64::MAX);
     if periods > PERIODS_MAX || report.trace.is_some() {
         text(svg, LEFT, bottom + 150, 110, PALE_INK, "0");
@@ -182,9 +182,9 @@ mod tests {
 
     #[test]
     fn an_outline_goes_up_and_down_and_comes_back() {
-        let scale = ChartScale { slots: 7, slot_ns: 1, most: 10 };
+        let scale = ChartScale { bins: 7, bin_ns: 1, most: 10 };
         let path = scale.outline(&[0, 10, 10, 5, 0, 1], 1_000);
-        // Each of the seven slots is 1,100 wide, and a count of ten is 680 high.
+        // Each of the seven bins is 1,100 wide, and a count of ten is 680 high.
         let want = "M1700 1000H2800V320H5000V660H6100V1000H7200V932H8300V1000z";
         assert_eq!(path, want);
         assert_eq!(scale.height(1), 68);

@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(of("per-key", "alice"), (2_000_000_000, (2, 2_000_000_000)));
         assert_eq!(of("login", "192.0.2.1"), (5_000_000_000, (1, 5_000_000_000)));
         let by_hour: Vec<_> =
-            replay.hours.slots().iter().map(|it| (it.requested, it.admitted)).collect();
+            replay.hours.bins().iter().map(|it| (it.requested, it.admitted)).collect();
         assert_eq!(by_hour, [(7, 3), (2, 1)]);
     }
 
@@ -236,6 +236,6 @@ mod tests {
         let counts = replay.counts.rules[2];
         assert_eq!((counts.allowed, counts.denied, counts.shadow_denied), (3, 0, 1));
         assert_eq!(replay.denials["all"].keys[&b"d"[..]], (1, 1_000_000_000));
-        assert_eq!(replay.shadow_hours.slots()[0].admitted, 1);
+        assert_eq!(replay.shadow_hours.bins()[0].admitted, 1);
     }
 }

@@ -172,19 +172,19 @@ impl ReplayLimitReport {
 }
 
 fn hours(replay: &Replay) -> Vec<HourReport> {
-    // Both series saw the same times, so their slots line up.
-    let length_ns = replay.hours.slot_ns();
+    // Both series saw the same times, so their bins line up.
+    let length_ns = replay.hours.bin_ns();
     let from_ns = replay.hours.start_ns();
-    let slots = replay.hours.slots().iter().zip(replay.shadow_hours.slots());
+    let bins = replay.hours.bins().iter().zip(replay.shadow_hours.bins());
     let hour =
-        |(index, (slot, shadow)): (u64, (&sim::compare::SeriesSlot, &sim::compare::SeriesSlot))| {
+        |(index, (bin, shadow)): (u64, (&sim::compare::SeriesBin, &sim::compare::SeriesBin))| {
             HourReport {
                 from_unix_ms: from_ns.saturating_add(index.saturating_mul(length_ns)) / NS_PER_MS,
                 length_ms: length_ns / NS_PER_MS,
-                calls: slot.requested,
-                denied: slot.requested - slot.admitted,
+                calls: bin.requested,
+                denied: bin.requested - bin.admitted,
                 shadow_denied: shadow.admitted,
             }
         };
-    (0..).zip(slots).map(hour).filter(|hour| hour.calls > 0).collect()
+    (0..).zip(bins).map(hour).filter(|hour| hour.calls > 0).collect()
 }

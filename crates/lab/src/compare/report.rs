@@ -89,11 +89,12 @@ pub struct AlgorithmFigures {
     pub overflowed: u64,
     /// Calls omitted from the windows and denial times, because too many keys were active.
     pub unmeasured: u64,
-    /// Width of a slot of the two series.
-    pub slot_ns: u64,
-    /// Requested units, by slot.
+    /// Width of a bin of the two series.
+    #[serde(rename = "slot_ns")]
+    pub bin_ns: u64,
+    /// Requested units, by bin.
     pub asked: Vec<u64>,
-    /// Admitted units, by slot. Queued units count when they leave the queue.
+    /// Admitted units, by bin. Queued units count when they leave the queue.
     pub passed: Vec<u64>,
 }
 
@@ -121,9 +122,9 @@ impl ComparisonReport {
         parameters: &ComparedParameters,
         found: &AlgorithmComparison,
     ) -> Self {
-        // A longer series may have wider slots. The report uses the widest for all.
+        // A longer series may have wider bins. The report uses the widest for all.
         let judged = || found.lanes.iter().filter_map(|(_, lane)| lane.as_ref().ok());
-        let slot_ns = judged().map(|it| it.series.slot_ns()).max().unwrap_or(1);
+        let bin_ns = judged().map(|it| it.series.bin_ns()).max().unwrap_or(1);
         let algorithm =
             |(algorithm, lane): &(SimAlgorithm, Result<AlgorithmMeasurements, String>)| {
                 AlgorithmReport {
@@ -132,7 +133,7 @@ impl ComparisonReport {
                     alone: lane
                         .as_ref()
                         .ok()
-                        .map(|judgement| AlgorithmFigures::new(judgement, slot_ns)),
+                        .map(|judgement| AlgorithmFigures::new(judgement, bin_ns)),
                     cluster: None,
                 }
             };
@@ -162,10 +163,10 @@ impl ComparisonReport {
 }
 
 impl AlgorithmFigures {
-    fn new(judgement: &AlgorithmMeasurements, slot_ns: u64) -> Self {
+    fn new(judgement: &AlgorithmMeasurements, bin_ns: u64) -> Self {
         let delays = &judgement.delays;
         let mean_delay_ns = delays.total_ns / u128::from(delays.delayed.max(1));
-        let series = judgement.series.clone().widened(slot_ns);
+        let series = judgement.series.clone().widened(bin_ns);
         Self {
             allowed: judgement.allowed,
             denied: judgement.denied,
@@ -187,9 +188,9 @@ impl AlgorithmFigures {
             keys: judgement.memory.keys,
             overflowed: judgement.memory.overflowed,
             unmeasured: judgement.unmeasured,
-            slot_ns: series.slot_ns(),
-            asked: of(&series, |slot| slot.requested),
-            passed: of(&series, |slot| slot.admitted),
+            bin_ns: series.bin_ns(),
+            asked: of(&series, |bin| bin.requested),
+            passed: of(&series, |bin| bin.admitted),
         }
     }
 }
@@ -216,6 +217,6 @@ fn from_unix_ms(worst: &PeakWindow) -> u64 {
     worst.from_unix_ns / NS_PER_MS
 }
 
-fn of(series: &Series, which: fn(&sim::compare::SeriesSlot) -> u64) -> Vec<u64> {
-    series.slots().iter().map(which).collect()
+fn of(series: &Series, which: fn(&sim::compare::SeriesBin) -> u64) -> Vec<u64> {
+    series.bins().iter().map(which).collect()
 }

@@ -11,11 +11,11 @@ use super::format::{letter, seconds, tenths};
 use super::pen::{Pen, bold, dim, right};
 use super::script::Action;
 use super::table::NodeTable;
-use super::tally::{DemoFigures, SLOT_NS, SLOTS_PER_S};
+use super::tally::{BIN_NS, BINS_PER_S, DemoFigures};
 use super::view::FleetView;
 use crate::number::grouped;
 
-/// From this terminal width on, a chart column is one slot of 100 ms instead of two.
+/// From this terminal width on, a chart column is one bin of 100 ms instead of two.
 const WIDE: u16 = 100;
 /// The dashboard is unreadable below this width.
 const WIDTH_MIN: u16 = 44;
@@ -118,7 +118,7 @@ impl Dashboard<'_> {
     }
 
     fn draw_legend(&self, palette: Palette, area: Rect, buffer: &mut Buffer) {
-        let ms = slots_per_column(area) * SLOT_NS / 1_000_000;
+        let ms = bins_per_column(area) * BIN_NS / 1_000_000;
         let mut pen = Pen::new(area, buffer);
         pen.skip(1).put(&format!("admitted per {ms} ms"), dim()).skip(2);
         for node in 0..self.fleet_view.nodes.len() {
@@ -143,20 +143,20 @@ impl Dashboard<'_> {
             let y = area.bottom() - 1 - row;
             right(Rect { y, height: 1, width: GUTTER - 1, ..area }, &text, style, buffer);
         }
-        let slots = slots_per_column(area);
+        let bins = bins_per_column(area);
         let area = chart_area(area);
-        let columns = self.columns(slots, area.width);
-        Chart { columns: &columns, limit: per_s * slots / SLOTS_PER_S, palette }.draw(area, buffer);
+        let columns = self.columns(bins, area.width);
+        Chart { columns: &columns, limit: per_s * bins / BINS_PER_S, palette }.draw(area, buffer);
     }
 
-    /// Sums the admitted calls into completed columns of `slots` slots each, oldest first.
-    fn columns(&self, slots: u64, width: u16) -> Vec<[u64; MEMBERS_MAX]> {
-        let over = self.figures.number(self.now_ns) / slots;
+    /// Sums the admitted calls into completed columns of `bins` bins each, oldest first.
+    fn columns(&self, bins: u64, width: u16) -> Vec<[u64; MEMBERS_MAX]> {
+        let over = self.figures.number(self.now_ns) / bins;
         let from = over.saturating_sub(u64::from(width));
         let column = |column: u64| {
             let mut sum = [0; MEMBERS_MAX];
-            for number in column * slots..(column + 1) * slots {
-                let admitted = self.figures.slot_at(number).admitted;
+            for number in column * bins..(column + 1) * bins {
+                let admitted = self.figures.bin_at(number).admitted;
                 sum.iter_mut().zip(admitted).for_each(|(sum, units)| *sum += units);
             }
             sum
@@ -166,16 +166,16 @@ impl Dashboard<'_> {
 
     /// Marks each event below the column of its time.
     fn draw_marks(&self, area: Rect, buffer: &mut Buffer) {
-        let slots = slots_per_column(area);
+        let bins = bins_per_column(area);
         let area = chart_area(area);
         for x in area.left()..area.right() {
             buffer.set_string(x, area.y, "─", dim());
         }
-        let over = self.figures.number(self.now_ns) / slots;
+        let over = self.figures.number(self.now_ns) / bins;
         let mut free = area.right();
         for event in self.event_log.events().rev() {
             let Some(mark) = &event.mark else { continue };
-            let column = event.at_ms * 1_000_000 / (SLOT_NS * slots);
+            let column = event.at_ms * 1_000_000 / (BIN_NS * bins);
             let age = over.saturating_sub(column);
             let Some(x) = u16::try_from(age).ok().and_then(|age| area.right().checked_sub(age))
             else {
@@ -257,8 +257,8 @@ fn chart_area(area: Rect) -> Rect {
     Rect { x: area.x + GUTTER, width: area.width - GUTTER - 1, ..area }
 }
 
-/// Slots in a column of the chart, by the width of the whole screen.
-fn slots_per_column(screen: Rect) -> u64 {
+/// Bins in a column of the chart, by the width of the whole screen.
+fn bins_per_column(screen: Rect) -> u64 {
     if screen.width >= WIDE { 1 } else { 2 }
 }
 

@@ -68,8 +68,8 @@ pub(super) struct DemoEventLog {
     events: VecDeque<DemoEvent>,
     /// The number of events so far, including dropped ones.
     count: u64,
-    /// The event after which the cluster has not settled yet, if any.
-    unsettled: Option<u64>,
+    /// The event after which the cluster is not steady yet, if any.
+    unsteady: Option<u64>,
     /// The number of the burst that is not answered yet.
     burst: Option<u64>,
 }
@@ -87,8 +87,8 @@ impl DemoEventLog {
             Action::Lull | Action::Quit => {}
             Action::Burst => self.burst = Some(number),
             Action::Isolate(_) | Action::Reconnect(_) | Action::Kill(_) | Action::Join(_) => {
-                if let Some(earlier) = self.unsettled.replace(number) {
-                    self.settle(earlier, at_ms, "the next event began".to_owned());
+                if let Some(earlier) = self.unsteady.replace(number) {
+                    self.conclude(earlier, at_ms, "the next event began".to_owned());
                 }
             }
         }
@@ -106,9 +106,9 @@ impl DemoEventLog {
 
     /// Records the outcomes that have become visible.
     pub(super) fn observe(&mut self, now_ms: u64, fleet_view: &FleetView<'_>, burst: Burst) {
-        if let Some(number) = self.unsettled.filter(|_| fleet_view.is_settled()) {
-            self.unsettled = None;
-            self.settle(number, now_ms, fleet_view.quotas());
+        if let Some(number) = self.unsteady.filter(|_| fleet_view.is_steady()) {
+            self.unsteady = None;
+            self.conclude(number, now_ms, fleet_view.quotas());
         }
         let began_ms = self.burst.and_then(|number| self.event(number)).map_or(0, |it| it.at_ms);
         let is_over =
@@ -117,7 +117,7 @@ impl DemoEventLog {
             self.burst = None;
             let (admitted, central) = (grouped(burst.admitted), grouped(burst.central));
             let what = format!("{admitted} had passed (central: {central})");
-            self.settle(number, now_ms, what);
+            self.conclude(number, now_ms, what);
         }
     }
 
@@ -128,7 +128,7 @@ impl DemoEventLog {
 
     /// Returns whether any event still awaits its outcome.
     pub(super) fn is_open(&self) -> bool {
-        self.burst.is_some() || self.unsettled.is_some()
+        self.burst.is_some() || self.unsteady.is_some()
     }
 
     /// All events that are kept, the latest last.
@@ -140,7 +140,7 @@ impl DemoEventLog {
         self.events.iter().find(|event| event.number == number)
     }
 
-    fn settle(&mut self, number: u64, now_ms: u64, what: String) {
+    fn conclude(&mut self, number: u64, now_ms: u64, what: String) {
         if let Some(event) = self.events.iter_mut().find(|event| event.number == number) {
             let after_ms = now_ms.saturating_sub(event.at_ms);
             event.outcome = Some(EventOutcome { after_ms, what });
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_event_supersedes_an_unsettled_one() {
+    fn a_new_event_supersedes_an_unsteady_one() {
         let mut event_log = DemoEventLog::default();
         event_log.begin(1_000, Action::Kill(1), "kill B".to_owned());
         event_log.begin(1_200, Action::Join(1), "start B".to_owned());

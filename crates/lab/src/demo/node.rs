@@ -228,7 +228,7 @@ impl NodeWorker {
             Ok(Answer::Held(ticket)) => {
                 let (member, shared) = (self.member.clone(), Arc::clone(&self.shared));
                 deferred.spawn(async move {
-                    let decision = member.settle(ticket, member.wait_needed()).await;
+                    let decision = member.await_decision(ticket, member.wait_needed()).await;
                     shared.record_decision(index, kind, decision.verdict.reason, true);
                 });
             }

@@ -111,7 +111,7 @@ impl<'a> DemoRunner<'a> {
         let fleet_view = FleetView { nodes: &nodes, isolated: self.fleet.isolated() };
         let is_connected =
             |view: &NodeView| view.reached == nodes.len() && view.members == nodes.len();
-        fleet_view.is_settled() && nodes.iter().all(is_connected)
+        fleet_view.is_steady() && nodes.iter().all(is_connected)
     }
 
     /// Runs the traffic and the script until the demo ends.

@@ -10,7 +10,7 @@ use super::chart::Palette;
 use super::dashboard::{Dashboard, DashboardStyle};
 use super::format::{letter, percent};
 use super::pen::{Pen, bold, dim, right};
-use super::tally::SlotCounts;
+use super::tally::BinCounts;
 use super::view::{NodeView, RunState};
 use crate::number::grouped;
 
@@ -121,7 +121,7 @@ impl NodeTable<'_> {
         columns: &RowLayout,
         node: usize,
         view: &NodeView,
-        last_second: &SlotCounts,
+        last_second: &BinCounts,
         buffer: &mut Buffer,
     ) {
         let palette = self.appearance.palette;

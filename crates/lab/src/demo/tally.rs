@@ -1,4 +1,4 @@
-//! The clients' statistics: calls per 100 ms slot, the worst window, and the decisions of an exact
+//! The clients' statistics: calls per 100 ms bin, the worst window, and the decisions of an exact
 //! central limiter for the same calls.
 //!
 //! The clients count decisions as they arrive. No figure relies on the nodes' own counters.
@@ -10,20 +10,20 @@ use limiter::{Limiter, PlanError, Reason, Request, StoreConfig, WhenFull};
 use super::{DemoLimit, ENDPOINT, KEY, MEMBERS_MAX, plan};
 use crate::worst_window::{RateBound, WindowSearch};
 
-/// Length of a slot in nanoseconds.
-pub(super) const SLOT_NS: u64 = 100_000_000;
-/// Slots in a second.
-pub(super) const SLOTS_PER_S: u64 = NS_PER_S / SLOT_NS;
-/// Slots that are kept: half a minute, more than the widest terminal shows.
-pub(super) const SLOTS_MAX: usize = 300;
+/// Length of a bin in nanoseconds.
+pub(super) const BIN_NS: u64 = 100_000_000;
+/// Bins in a second.
+pub(super) const BINS_PER_S: u64 = NS_PER_S / BIN_NS;
+/// Bins that are kept: half a minute, more than the widest terminal shows.
+pub(super) const BINS_MAX: usize = 300;
 const NS_PER_S: u64 = 1_000_000_000;
 const NS_PER_MS: u64 = 1_000_000;
 /// Ample for the central limiter's single bucket.
 const CENTRAL_BYTES: u64 = 1 << 20;
 
-/// The counts of one slot, by node.
+/// The counts of one bin, by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct SlotCounts {
+pub(super) struct BinCounts {
     pub(super) calls: [u64; MEMBERS_MAX],
     pub(super) admitted: [u64; MEMBERS_MAX],
 }
@@ -66,8 +66,8 @@ pub(super) enum CallOrigin {
 pub(super) struct DemoFigures {
     limit: DemoLimit,
     began_ns: u64,
-    slots: VecDeque<SlotCounts>,
-    /// Number of the first slot that is kept.
+    bins: VecDeque<BinCounts>,
+    /// Number of the first bin that is kept.
     first: u64,
     totals: CallTotals,
     bound: RateBound,
@@ -98,7 +98,7 @@ impl CallTally {
         let figures = DemoFigures {
             limit,
             began_ns,
-            slots: VecDeque::with_capacity(SLOTS_MAX),
+            bins: VecDeque::with_capacity(BINS_MAX),
             first: 0,
             totals: CallTotals::default(),
             bound: RateBound::per_second(limit.per_s, limit.burst),
@@ -123,7 +123,7 @@ impl CallTally {
     /// Records a call to `node`.
     pub(super) fn record_call(&mut self, now_ns: u64, node: usize, kind: CallOrigin) {
         self.figures.totals.calls += 1;
-        self.figures.slot(now_ns).calls[node] += 1;
+        self.figures.bin(now_ns).calls[node] += 1;
         let decision = self.central.decide(now_ns, &Request::check(ENDPOINT, KEY));
         if decision.expect("the demo's request is valid").verdict.allowed {
             self.figures.central_admitted += 1;
@@ -145,7 +145,7 @@ impl CallTally {
         match reason {
             Reason::Ok => {
                 self.figures.totals.admitted += 1;
-                self.figures.slot(now_ns).admitted[node] += 1;
+                self.figures.bin(now_ns).admitted[node] += 1;
                 self.figures.windows.record(
                     &self.figures.bound,
                     now_ns.cast_signed(),
@@ -213,62 +213,62 @@ impl DemoFigures {
         u64::try_from(self.bound.milliunits(ticks, true)).expect("a demo admits few units")
     }
 
-    /// Returns the last `count` slots completed at `now_ns`, oldest first.
+    /// Returns the last `count` bins completed at `now_ns`, oldest first.
     pub(super) fn latest(
         &self,
         now_ns: u64,
         count: usize,
-    ) -> impl Iterator<Item = (u64, SlotCounts)> {
+    ) -> impl Iterator<Item = (u64, BinCounts)> {
         let current = self.number(now_ns);
         let from = current.saturating_sub(count as u64);
-        (from..current).map(|number| (number, self.slot_at(number)))
+        (from..current).map(|number| (number, self.bin_at(number)))
     }
 
-    /// Returns slot `number`. Dropped and future slots are empty.
-    pub(super) fn slot_at(&self, number: u64) -> SlotCounts {
+    /// Returns bin `number`. Dropped and future bins are empty.
+    pub(super) fn bin_at(&self, number: u64) -> BinCounts {
         let position =
             number.checked_sub(self.first).and_then(|position| usize::try_from(position).ok());
-        position.and_then(|position| self.slots.get(position)).copied().unwrap_or_default()
+        position.and_then(|position| self.bins.get(position)).copied().unwrap_or_default()
     }
 
-    /// Number of the slot that `now_ns` lies in.
+    /// Number of the bin that `now_ns` lies in.
     pub(super) fn number(&self, now_ns: u64) -> u64 {
-        now_ns.saturating_sub(self.began_ns) / SLOT_NS
+        now_ns.saturating_sub(self.began_ns) / BIN_NS
     }
 
-    /// Sums the completed slots of the last second.
-    pub(super) fn last_second(&self, now_ns: u64) -> SlotCounts {
-        let slots = usize::try_from(SLOTS_PER_S).expect("a small constant");
-        let mut sum = SlotCounts::default();
-        for (_, slot) in self.latest(now_ns, slots) {
+    /// Sums the completed bins of the last second.
+    pub(super) fn last_second(&self, now_ns: u64) -> BinCounts {
+        let bins = usize::try_from(BINS_PER_S).expect("a small constant");
+        let mut sum = BinCounts::default();
+        for (_, bin) in self.latest(now_ns, bins) {
             for node in 0..MEMBERS_MAX {
-                sum.calls[node] += slot.calls[node];
-                sum.admitted[node] += slot.admitted[node];
+                sum.calls[node] += bin.calls[node];
+                sum.admitted[node] += bin.admitted[node];
             }
         }
         sum
     }
 
-    /// Returns the slot of `now_ns`, creating it if needed. If it was already dropped, returns the
-    /// oldest slot.
-    fn slot(&mut self, now_ns: u64) -> &mut SlotCounts {
+    /// Returns the bin of `now_ns`, creating it if needed. If it was already dropped, returns the
+    /// oldest bin.
+    fn bin(&mut self, now_ns: u64) -> &mut BinCounts {
         let number = self.number(now_ns).max(self.first);
         let mut position = usize::try_from(number - self.first).unwrap_or(usize::MAX);
-        if position >= 2 * SLOTS_MAX {
-            // Every stored slot would be dropped anyway.
-            self.slots.clear();
+        if position >= 2 * BINS_MAX {
+            // Every stored bin would be dropped anyway.
+            self.bins.clear();
             self.first = number;
             position = 0;
         }
-        while self.slots.len() <= position {
-            self.slots.push_back(SlotCounts::default());
+        while self.bins.len() <= position {
+            self.bins.push_back(BinCounts::default());
         }
-        while self.slots.len() > SLOTS_MAX {
-            self.slots.pop_front();
+        while self.bins.len() > BINS_MAX {
+            self.bins.pop_front();
             self.first += 1;
             position -= 1;
         }
-        &mut self.slots[position]
+        &mut self.bins[position]
     }
 }
 
@@ -360,13 +360,13 @@ mod tests {
     }
 
     #[test]
-    fn the_last_second_sums_ten_completed_slots_by_node() {
+    fn the_last_second_sums_ten_completed_bins_by_node() {
         let mut tally = tally();
         admit(&mut tally, 0, 0);
         admit(&mut tally, 99, 1);
         admit(&mut tally, 950, 1);
         tally.record_call(at(1_000), 2, CallOrigin::Steady);
-        assert_eq!(tally.figures.slot_at(0).admitted, [1, 1, 0, 0, 0]);
+        assert_eq!(tally.figures.bin_at(0).admitted, [1, 1, 0, 0, 0]);
         assert_eq!(tally.figures.last_second(at(1_000)).admitted, [1, 2, 0, 0, 0]);
         assert_eq!(tally.figures.last_second(at(1_000)).calls[2], 0, "its slot is not over");
         assert_eq!(tally.figures.last_second(at(1_100)).admitted, [0, 1, 0, 0, 0]);
@@ -378,18 +378,18 @@ mod tests {
     }
 
     #[test]
-    fn old_slots_are_dropped_one_by_one_or_all_at_once() {
+    fn old_bins_are_dropped_one_by_one_or_all_at_once() {
         let mut tally = tally();
-        let max = u64::try_from(SLOTS_MAX).expect("few");
+        let max = u64::try_from(BINS_MAX).expect("few");
         admit(&mut tally, 0, 0);
         admit(&mut tally, max * 100, 0);
-        assert_eq!((tally.figures.slots.len(), tally.figures.first), (SLOTS_MAX, 1));
-        assert_eq!(tally.figures.slot_at(max).admitted[0], 1);
+        assert_eq!((tally.figures.bins.len(), tally.figures.first), (BINS_MAX, 1));
+        assert_eq!(tally.figures.bin_at(max).admitted[0], 1);
         admit(&mut tally, max * 500, 1);
-        assert_eq!((tally.figures.slots.len(), tally.figures.first), (1, max * 5));
+        assert_eq!((tally.figures.bins.len(), tally.figures.first), (1, max * 5));
         admit(&mut tally, 0, 2);
-        assert_eq!(tally.figures.slot_at(max * 5).admitted, [0, 1, 1, 0, 0], "recorded late");
-        assert_eq!(tally.figures.slot_at(3), SlotCounts::default());
+        assert_eq!(tally.figures.bin_at(max * 5).admitted, [0, 1, 1, 0, 0], "recorded late");
+        assert_eq!(tally.figures.bin_at(3), BinCounts::default());
     }
 
     #[test]

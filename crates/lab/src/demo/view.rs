@@ -97,7 +97,7 @@ pub(super) struct FleetView<'a> {
 impl FleetView<'_> {
     /// Returns whether every running node has detected the actual partitions, and is synced if it
     /// reaches all members.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_steady(&self) -> bool {
         self.nodes.iter().enumerate().all(|(node, view)| match view.state {
             RunState::Dead => true,
             RunState::Starting => false,
@@ -197,27 +197,27 @@ pub(super) mod tests {
     #[test]
     fn three_that_reach_each_other_hold_one_limit() {
         let fleet_view = FleetView { nodes: &connected(), isolated: &NONE_ISOLATED };
-        assert!(fleet_view.is_settled());
+        assert!(fleet_view.is_steady());
         assert_eq!(fleet_view.quotas(), "A, B and C hold one limit");
         assert_eq!(fleet_view.reach(1), "A B C");
     }
 
     #[test]
-    fn a_partition_is_settled_when_both_sides_detect_it() {
+    fn a_partition_is_steady_when_both_sides_detect_it() {
         let isolated = [false, false, true];
-        assert!(!FleetView { nodes: &connected(), isolated: &isolated }.is_settled());
+        assert!(!FleetView { nodes: &connected(), isolated: &isolated }.is_steady());
         let one_side = [up(3, &[1]), up(3, &[0]), up(3, &[0, 1])];
-        assert!(!FleetView { nodes: &one_side, isolated: &isolated }.is_settled());
+        assert!(!FleetView { nodes: &one_side, isolated: &isolated }.is_steady());
         let nodes = [up(3, &[1]), up(3, &[0]), up(3, &[])];
         let fleet_view = FleetView { nodes: &nodes, isolated: &isolated };
-        assert!(fleet_view.is_settled());
+        assert!(fleet_view.is_steady());
         assert_eq!(fleet_view.quotas(), "A and B hold 2/3, C 1/3");
         assert_eq!(
             (fleet_view.reach(0).as_str(), fleet_view.reach(2).as_str()),
             ("A B ·", "· · C")
         );
         assert!(
-            !FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_settled(),
+            !FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_steady(),
             "not resynced yet"
         );
         let nodes = [up(3, &[]); 3];
@@ -228,14 +228,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn settling_waits_for_starting_nodes_but_not_dead_ones() {
+    fn steadiness_waits_for_starting_nodes_but_not_dead_ones() {
         let mut nodes = [up(3, &[2]), NodeView::dead(), up(3, &[0])];
         let fleet_view = FleetView { nodes: &nodes, isolated: &NONE_ISOLATED };
-        assert!(fleet_view.is_settled());
+        assert!(fleet_view.is_steady());
         assert_eq!(fleet_view.quotas(), "A and C hold 2/3");
         assert_eq!((fleet_view.reach(1).as_str(), nodes[1].state_name()), ("· · ·", "dead"));
         nodes[1] = NodeView::default();
-        assert!(!FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_settled());
+        assert!(!FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_steady());
         assert_eq!(nodes[1].state_name(), "starting");
         let nodes = [NodeView::dead(); 2];
         assert_eq!(
@@ -245,9 +245,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_stale_node_is_not_settled() {
+    fn a_stale_node_is_not_steady() {
         let mut nodes = connected();
         nodes[1].freshness = Freshness::Stale;
-        assert!(!FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_settled());
+        assert!(!FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_steady());
     }
 }

@@ -24,7 +24,7 @@ pub struct Circumstances {
     /// Every member acknowledges a batch within this time, in nanoseconds.
     pub acknowledged_within_ns: u64,
     /// The longest time that a check is deferred, in nanoseconds.
-    pub held_ns: u64,
+    pub deferred_ns: u64,
 }
 
 /// One, in the fixed point of this file.
@@ -60,7 +60,7 @@ const FADED: u128 = 20 * ONE;
 ///     burst: 100,
 ///     sync_interval_ns: 200 * MS,
 ///     acknowledged_within_ns: 20 * MS,
-///     held_ns: 5 * MS,
+///     deferred_ns: 5 * MS,
 /// };
 /// let ten = Circumstances { members: 10, ..three };
 /// assert_eq!((ceiling(&three), ceiling(&ten)), (175, 354));
@@ -78,18 +78,18 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
     let by_each = peers * largest_share(members, burst).max(extra);
     // The maximum age of a peer's usage that this node has not received.
     let unknown_ns = interval + 2 * acknowledged;
-    // A reservation counts when it is made, but is spent or released up to this much later.
-    let reserved_ns = match accuracy {
-        Accuracy::Balanced => u128::from(circumstances.held_ns) + unknown_ns,
+    // An earmark counts when it is made, but is spent or released up to this much later.
+    let earmarked_ns = match accuracy {
+        Accuracy::Balanced => u128::from(circumstances.deferred_ns) + unknown_ns,
         Accuracy::Fast => 0,
     };
     let by_shares = sum_of_shares(members, unknown_ns, acknowledged).map(|shares| {
-        let level = refill(rate, 2 * unknown_ns + reserved_ns).saturating_add(burst.into());
+        let level = refill(rate, 2 * unknown_ns + earmarked_ns).saturating_add(burst.into());
         (level.saturating_mul(shares)).div_ceil(ONE) + peers * extra
     });
     let unknown = by_shares.map_or(by_each, |by_shares| by_shares.min(by_each));
-    let reserved = refill(rate, reserved_ns);
-    u64::try_from(unknown.saturating_add(reserved)).unwrap_or(u64::MAX)
+    let earmarked = refill(rate, earmarked_ns);
+    u64::try_from(unknown.saturating_add(earmarked)).unwrap_or(u64::MAX)
 }
 
 /// The share of `burst` for a node that has all the demand.
@@ -150,13 +150,13 @@ mod tests {
             burst,
             sync_interval_ns: 200 * MS,
             acknowledged_within_ns: 20 * MS,
-            held_ns: 5 * MS,
+            deferred_ns: 5 * MS,
         }
     }
 
     #[test]
     fn two_nodes_may_have_one_share_too_many() {
-        // Nine tenths of the burst, and a quarter of a second of refill for reservations.
+        // Nine tenths of the burst, and a quarter of a second of refill for earmarks.
         assert_eq!(ceiling(&whole(2, 1_000, 1_000)), 900 + 245);
         let fast = Circumstances { accuracy: Accuracy::Fast, ..whole(2, 1_000, 1_000) };
         assert_eq!(ceiling(&fast), 900);
@@ -204,7 +204,7 @@ mod tests {
             burst: u64::MAX,
             sync_interval_ns: u64::MAX,
             acknowledged_within_ns: u64::MAX,
-            held_ns: u64::MAX,
+            deferred_ns: u64::MAX,
         };
         assert_eq!(ceiling(&most), u64::MAX);
         assert_eq!(

@@ -1,15 +1,15 @@
 //! The replication state of a hot bucket: local usage that peers lack, and the nodes' demand.
 //!
 //! Usage and demand take the same path. A check adds to `unpublished` and `attempted`. Publishing
-//! moves them to `in_flight` and `demand_in_flight`. The acknowledgement clears the usage, and moves
-//! the demand to `own_demand`, where it earns a share.
+//! moves them to `in_flight` and `demand_in_flight`. The acknowledgement clears the usage, and
+//! moves the demand to `own_demand`, where it earns a share.
 
 use smallvec::SmallVec;
 
+use super::correction::LowerPeer;
 use super::demand::{Fading, IDLE, ONE, STEPS_PER_SECOND, step_at};
-use super::drift::LowerPeer;
+use super::earmark::Earmarks;
 use super::parameters::Parameters;
-use super::reservation::ShareReservations;
 use crate::algorithm::{Counter, later};
 use crate::model::When;
 
@@ -81,7 +81,7 @@ struct RareState {
     times: SmallVec<[(When, i64); 1]>,
     /// Refunds in flight. Peers may spend them already, so they do not free this node's share.
     returned: i64,
-    reservations: Option<Box<ShareReservations>>,
+    earmarks: Option<Box<Earmarks>>,
     lower_peer: Option<LowerPeer>,
     /// An early flush waits for the open deltas to be acknowledged.
     is_flush_postponed: bool,
@@ -105,11 +105,11 @@ impl HotState {
         }
     }
 
-    /// Fades demand and expires reservations up to `now_ns`. Call this before reading either.
+    /// Fades demand and expires earmarks up to `now_ns`. Call this before reading either.
     #[inline]
     pub(crate) fn fade(&mut self, now_ns: u64) {
         if let Some(rare) = &mut self.rare {
-            rare.reservations.iter_mut().for_each(|it| it.expire(now_ns));
+            rare.earmarks.iter_mut().for_each(|it| it.expire(now_ns));
             rare.lower_peer.take_if(|it| it.is_silent(now_ns));
         }
         let step = step_at(now_ns);
@@ -235,8 +235,8 @@ impl HotState {
         if spent < 0 {
             self.rare.get_or_insert_default().returned = self.returned().saturating_add(spent);
         }
-        if let Some(reservations) = self.reservations_mut() {
-            reservations.acknowledged();
+        if let Some(earmarks) = self.earmarks_mut() {
+            earmarks.acknowledged();
         }
         let known = match self.open_deltas {
             0 => self.demand_in_flight,
@@ -287,7 +287,7 @@ impl HotState {
         self.rare.take_if(|it| {
             it.times.is_empty()
                 && it.returned == 0
-                && it.reservations.is_none()
+                && it.earmarks.is_none()
                 && it.lower_peer.is_none()
         });
         was_postponed
@@ -301,14 +301,14 @@ impl HotState {
         self.peer_demand = convert(self.peer_demand);
     }
 
-    /// The local usage that a peer may know neither as usage nor as a reservation. The share bounds
+    /// The local usage that a peer may know neither as usage nor as an earmark. The share bounds
     /// this value.
     #[inline]
     pub(super) fn unseen(&self) -> i64 {
         let unacknowledged = self.unacknowledged();
         let Some(rare) = &self.rare else { return unacknowledged };
-        let reserved = self.reservations().map_or(0, ShareReservations::spent);
-        unacknowledged.saturating_add(rare.returned).saturating_sub_unsigned(reserved)
+        let earmarked = self.earmarks().map_or(0, Earmarks::spent);
+        unacknowledged.saturating_add(rare.returned).saturating_sub_unsigned(earmarked)
     }
 
     /// The local usage that some reachable peer has not acknowledged.
@@ -324,33 +324,33 @@ impl HotState {
         self.rare.as_ref().map_or(0, |rare| rare.returned)
     }
 
-    pub(crate) fn reservations(&self) -> Option<&ShareReservations> {
-        self.rare.as_ref()?.reservations.as_deref()
+    pub(crate) fn earmarks(&self) -> Option<&Earmarks> {
+        self.rare.as_ref()?.earmarks.as_deref()
     }
 
-    pub(crate) fn reservations_mut(&mut self) -> Option<&mut ShareReservations> {
-        self.rare.as_mut()?.reservations.as_deref_mut()
+    pub(crate) fn earmarks_mut(&mut self) -> Option<&mut Earmarks> {
+        self.rare.as_mut()?.earmarks.as_deref_mut()
     }
 
-    pub(super) fn reservations_or_default(&mut self) -> &mut ShareReservations {
-        self.rare.get_or_insert_default().reservations.get_or_insert_default()
+    pub(super) fn earmarks_or_default(&mut self) -> &mut Earmarks {
+        self.rare.get_or_insert_default().earmarks.get_or_insert_default()
     }
 
-    /// The units that this node has reserved.
-    pub(crate) fn reserved(&self) -> u64 {
-        self.reservations().map_or(0, ShareReservations::own_units)
+    /// The units that this node has earmarked.
+    pub(crate) fn earmarked(&self) -> u64 {
+        self.earmarks().map_or(0, Earmarks::own_units)
     }
 
-    /// Whether the next delta must announce a reservation or an objection.
+    /// Whether the next delta must announce an earmark or an objection.
     pub(super) fn needs_publishing(&self) -> bool {
-        self.reservations().is_some_and(ShareReservations::needs_publishing)
+        self.earmarks().is_some_and(Earmarks::needs_publishing)
     }
 
     /// Whether the bucket can cool, which drops this state.
     pub(crate) fn is_idle(&self) -> bool {
         self.unpublished == 0
             && self.in_flight == 0
-            && self.reservations().is_none_or(ShareReservations::is_empty)
+            && self.earmarks().is_none_or(Earmarks::is_empty)
             && self.rare.as_ref().is_none_or(|rare| rare.lower_peer.is_none())
             && self.attempted == 0
             && self.demand_in_flight == 0
@@ -373,7 +373,7 @@ impl HotState {
         let times = if rare.times.spilled() { rare.times.capacity() } else { 0 };
         size_of::<RareState>()
             + times * size_of::<(When, i64)>()
-            + self.reservations().map_or(0, ShareReservations::bytes)
+            + self.earmarks().map_or(0, Earmarks::bytes)
     }
 }
 

@@ -2,17 +2,19 @@
 //!
 //! Each side has *late* rows, which the other has not seen. One side is the *base*: the result is
 //! its usage plus the late rows of the other. That is exact for windows and logs. A level cannot
-//! tell how much of a late row has refilled, so it takes the base that needs the smaller correction.
+//! tell how much of a late row has refilled, so it takes the base that needs the smaller
+//! correction.
 
 use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
 use crate::algorithm::{Algorithm, Counter, Now};
-use crate::model::{LOG_MAX, MergeBase, Standing, TailRow, When};
+use crate::model::{LOG_MAX, MergeBase, SnapshotEntry, TailRow, When};
 
 /// A peer's usage is older by its transit. Up to this much of its refill is no difference.
 const TRANSIT_NS: u64 = 200_000_000;
-/// A peer dates the units of a log later. Those in this last fraction of the period are no difference.
+/// A peer dates the units of a log later. Those in this last fraction of the period are no
+/// difference.
 const EXPIRING_PART: u64 = 8;
 
 /// Ticks, each with the time of its usage. They are negative for units that were returned.
@@ -22,7 +24,7 @@ pub(crate) type TimedTicks = Vec<(When, i128)>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MergeSide<'a> {
     /// Its published usage.
-    pub(crate) entries: &'a [Standing],
+    pub(crate) entries: &'a [SnapshotEntry],
     /// The rows in its tail that the other node has not seen.
     pub(crate) late: &'a [TailRow],
 }
@@ -46,7 +48,7 @@ pub(crate) struct UsageMath<'a> {
 
 /// A side with its usage added up.
 struct SummedSide<'a> {
-    entries: &'a [Standing],
+    entries: &'a [SnapshotEntry],
     total: Spent,
     late: TimedTicks,
 }
@@ -75,7 +77,8 @@ impl UsageMath<'_> {
         let mut floors = vec![self.plus(Spent::Nothing, &unseen)];
         match base {
             MergeBase::Fork => floors.push(self.plus(second.total.clone(), &first.late)),
-            // One side may have lost usage, such as to a full table. Only returns may lower the other.
+            // One side may have lost usage, such as to a full table. Only returns may lower the
+            // other.
             MergeBase::Either => {
                 let returns: TimedTicks =
                     first.late.iter().copied().filter(|it| it.1 < 0).collect();
@@ -88,14 +91,15 @@ impl UsageMath<'_> {
                 (total, has_changed) = (total.larger(floor, self.parameters, self.now), true);
             }
         }
-        let unreplicated = first.entries.iter().map(|it| (it.when, it.charge.max(0).into()));
+        let unreplicated = first.entries.iter().map(|it| (it.when, it.unreplicated.max(0).into()));
         let apart = unreplicated.chain(second.late.iter().copied()).filter(|it| it.1 != 0);
         has_changed.then(|| PublishedUsage { total, apart: apart.collect() })
     }
 
     fn sum<'e>(self, MergeSide { entries, late }: MergeSide<'e>) -> SummedSide<'e> {
-        let usage =
-            entries.iter().map(|it| (it.when, i128::from(it.missing) + i128::from(it.charge)));
+        let usage = entries
+            .iter()
+            .map(|it| (it.when, i128::from(it.missing) + i128::from(it.unreplicated)));
         let total = self.plus(Spent::Nothing, &usage.collect::<Vec<_>>());
         let refilled = self.refilled_returns(late);
         let mut late: TimedTicks =
@@ -115,8 +119,8 @@ impl UsageMath<'_> {
         SummedSide { entries, total, late }
     }
 
-    /// The whole units, in ticks, that `late` rows have returned to a level, and that the other side
-    /// has refilled since. They must not cancel newer usage too.
+    /// The whole units, in ticks, that `late` rows have returned to a level, and that the other
+    /// side has refilled since. They must not cancel newer usage too.
     fn refilled_returns(self, late: &[TailRow]) -> i128 {
         let parameters = self.parameters;
         let refilled = |row: &TailRow| {

@@ -11,19 +11,19 @@
 //! a unit in which an algorithm is exact.
 
 pub mod bound;
+mod correction;
 mod demand;
-mod drift;
+mod earmark;
 mod footprint;
 mod group;
 mod hot;
-mod larger;
 mod local;
 mod merge;
 mod parameters;
+mod peer_parameters;
 mod peers;
 mod record;
 mod replicated;
-mod reservation;
 mod saved;
 mod share;
 mod spent;
@@ -31,6 +31,7 @@ mod sync_state;
 mod ticks;
 mod unreplicated;
 
+pub(crate) use earmark::{CheckTurn, PlaceId};
 pub(crate) use footprint::{CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Space};
 pub(crate) use group::GroupView;
 pub(crate) use hot::HotState;
@@ -40,7 +41,6 @@ pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
 pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket};
-pub(crate) use reservation::{CheckTurn, PlaceId};
 pub(crate) use saved::UsageParts;
 pub(crate) use share::Share;
 pub(crate) use spent::Spent;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::demand::Scale;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
-use crate::model::{Accuracy, MEMBERS_MAX, Numbers, Quota, Rate, SaveScope, Terms, When};
+use crate::model::{Accuracy, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When};
 
 /// The units that a bucket's first-ranked node may have in flight, however small its share is.
 pub(super) const SLACK: u64 = 1;
@@ -101,12 +101,12 @@ impl Parameters {
     }
 
     /// The parameters in the form that nodes exchange.
-    pub(crate) fn numbers(&self) -> Numbers {
+    pub(crate) fn tick_parameters(&self) -> TickParameters {
         let per_ns = match &self.algorithm {
             Algorithm::Level(bucket) => bucket.per_ns(),
             Algorithm::Count(counter) => counter.length_ms(),
         };
-        Numbers { burst: self.capacity(), per_ns, per_unit: self.per_unit() }
+        TickParameters { burst: self.capacity(), per_ns, per_unit: self.per_unit() }
     }
 
     /// The algorithm, if it is a token or leaky bucket.
@@ -140,8 +140,8 @@ impl Parameters {
         self.per_unit
     }
 
-    /// Whether a difference of `ticks` between two nodes is worth repairing. Slots follow the ledger
-    /// instead.
+    /// Whether a difference of `ticks` between two nodes is worth repairing. Slots follow the
+    /// ledger instead.
     pub(crate) fn would_last(&self, ticks: i128) -> bool {
         /// A difference that refills within this time is not.
         const SOON_NS: u64 = 5_000_000_000;
@@ -245,7 +245,7 @@ impl Parameters {
     }
 
     /// The most units in a legitimate delta, under the largest parameters of any member. It is
-    /// twice the usage that can be in flight, to allow for debits and a reservation.
+    /// twice the usage that can be in flight, to allow for debits and an earmark.
     pub(crate) fn spent_max(&self) -> u64 {
         let units = self.capacity.max(extra_units(self.accuracy, u64::MAX) * MEMBERS_MAX as u64);
         let units = units.max(self.larger.get());
@@ -297,8 +297,8 @@ impl Terms {
     }
 }
 
-/// The units that a member can spend under [larger parameters](super::larger), or 0 if there are
-/// none.
+/// The units that a member can spend under [larger parameters](super::peer_parameters), or 0 if
+/// there are none.
 #[derive(Debug, Default)]
 pub(crate) struct LargerUnits(AtomicU64);
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::earmark::PlaceId;
 use super::group::GroupView;
-use super::reservation::PlaceId;
 use super::sync_state::SyncState;
 use crate::model::BucketId;
 

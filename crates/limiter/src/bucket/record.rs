@@ -76,7 +76,7 @@ impl BucketUsage {
                 unreplicated.drain(now.ns, since_drain.min(since_full), group.reach, group.size);
             }
         }
-        self.drop_settled();
+        self.drop_replicated();
     }
 
     /// Moves the usage across a span of any length. See [`Spent::skip`].
@@ -115,8 +115,8 @@ impl BucketUsage {
     }
 
     #[inline]
-    pub(crate) fn drop_settled(&mut self) {
-        self.unreplicated.take_if(|it| it.is_settled());
+    pub(crate) fn drop_replicated(&mut self) {
+        self.unreplicated.take_if(|it| it.is_replicated());
     }
 
     #[inline]

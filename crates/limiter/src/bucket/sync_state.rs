@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
-use super::larger::LargerParameters;
 use super::parameters::Parameters;
-use crate::model::{BucketId, Freshness, RoundTrip, ShareCounts, Slot, Wait, part_of};
+use super::peer_parameters::LargerParameters;
+use crate::model::{BucketId, Freshness, RoundTrip, RuleNumber, ShareCounts, Wait, part_of};
 
 /// The values that a member's checks and its sync thread exchange.
 #[derive(Debug)]
@@ -22,9 +22,9 @@ pub struct SyncState {
     is_ledger_early: AtomicBool,
     /// The number of shards with dirty buckets. An idle sync round visits no shard.
     pub(crate) dirty_shards: AtomicUsize,
-    /// A deferred check waits for the early flush to publish its reservation.
+    /// A deferred check waits for the early flush to publish its earmark.
     is_awaited: AtomicBool,
-    /// A reservation may outlast its check.
+    /// An earmark may outlast its check.
     keeps_units: AtomicBool,
     /// The time of the next sync round.
     exchange_ns: AtomicU64,
@@ -46,7 +46,7 @@ pub struct SyncState {
     events: [AtomicU64; EVENTS],
     debt_permille: AtomicU64,
     /// The deepest debt in units, for each rule that had any.
-    debts: Mutex<HashMap<Slot, u64>>,
+    debts: Mutex<HashMap<RuleNumber, u64>>,
     /// See [`Self::take_cut_parts`].
     cut_parts: Mutex<BTreeSet<u16>>,
     pub(crate) larger: LargerParameters,
@@ -60,9 +60,9 @@ pub(crate) enum SyncEvent {
     Clipped,
     ShareDenied,
     Deferred,
-    Reserved,
+    Earmarked,
     Released,
-    DriftCorrection,
+    LevelCorrection,
 }
 
 const EVENTS: usize = 8;
@@ -123,7 +123,7 @@ impl SyncState {
         self.is_flush_wanted.store(true, Ordering::Release);
     }
 
-    /// Returns whether a deferred check is waiting for the early flush to publish its reservation.
+    /// Returns whether a deferred check is waiting for the early flush to publish its earmark.
     pub fn is_early_awaited(&self) -> bool {
         self.is_awaited.load(Ordering::Relaxed)
     }
@@ -132,7 +132,7 @@ impl SyncState {
         self.keeps_units.load(Ordering::Relaxed)
     }
 
-    /// Sets whether units may stay reserved for a client whose check was denied. The default is
+    /// Sets whether units may stay earmarked for a client whose check was denied. The default is
     /// `true`.
     pub fn set_keeps_units(&self, keeps: bool) {
         self.keeps_units.store(keeps, Ordering::Relaxed);
@@ -156,7 +156,7 @@ impl SyncState {
         self.plus_round_trip(self.until_sync_round(now_ns) + delay_ns)
     }
 
-    /// Like [`Self::until_acknowledged`], for a reservation. It goes in an early flush, and peers
+    /// Like [`Self::until_acknowledged`], for an earmark. It goes in an early flush, and peers
     /// do not delay its acknowledgement.
     pub(crate) fn until_acknowledged_early(&self, now_ns: u64) -> Wait {
         let early_ns = self.early_from_ns.load(Ordering::Relaxed).saturating_sub(now_ns);
@@ -203,7 +203,7 @@ impl SyncState {
     }
 
     /// Sets the earliest time of the next early flush, which determines `retry_after` for a client
-    /// with reserved units.
+    /// with earmarked units.
     pub fn set_early_from(&self, at_ns: u64) {
         self.early_from_ns.store(at_ns, Ordering::Relaxed);
     }
@@ -269,7 +269,7 @@ impl SyncState {
     }
 
     /// Updates the deepest debts with a bucket's `level`, in ticks.
-    pub(crate) fn note_level(&self, slot: Slot, level: i128, parameters: &Parameters) {
+    pub(crate) fn note_level(&self, rule_number: RuleNumber, level: i128, parameters: &Parameters) {
         let full = parameters.full();
         if level >= 0 || full <= 0 {
             return;
@@ -279,21 +279,21 @@ impl SyncState {
         // Round up, so that the report never understates a debt.
         let units = (-level).unsigned_abs().div_ceil(u128::from(parameters.per_unit()));
         let mut debts = self.debts.lock();
-        let deepest = debts.entry(slot).or_default();
+        let deepest = debts.entry(rule_number).or_default();
         *deepest = (*deepest).max(u64::try_from(units).unwrap_or(u64::MAX));
     }
 
-    /// The deepest debt of each of `slots`, in units rounded up.
-    pub(crate) fn deepest_debts(&self, slots: impl Iterator<Item = Slot>) -> Vec<u64> {
+    /// The deepest debt of each of `rule_numbers`, in units rounded up.
+    pub(crate) fn deepest_debts(&self, rule_numbers: impl Iterator<Item = RuleNumber>) -> Vec<u64> {
         let debts = self.debts.lock();
-        slots.map(|slot| debts.get(&slot).copied().unwrap_or(0)).collect()
+        rule_numbers.map(|rule_number| debts.get(&rule_number).copied().unwrap_or(0)).collect()
     }
 
     /// Forgets removed rules.
-    pub(crate) fn forget_debts(&self, slots: impl Iterator<Item = Slot>) {
+    pub(crate) fn forget_debts(&self, rule_numbers: impl Iterator<Item = RuleNumber>) {
         let mut debts = self.debts.lock();
-        for slot in slots {
-            debts.remove(&slot);
+        for rule_number in rule_numbers {
+            debts.remove(&rule_number);
         }
     }
 
@@ -301,17 +301,17 @@ impl SyncState {
     pub(crate) fn counts(&self) -> ShareCounts {
         let read = |event: SyncEvent| self.events[event as usize].load(Ordering::Relaxed);
         ShareCounts {
-            motions: 0,
-            charges: 0,
+            hot_buckets: 0,
+            unreplicated_buckets: 0,
             rows_max: 0,
             rows_full: read(SyncEvent::RowsFull),
             dropped: read(SyncEvent::Dropped),
             clipped: read(SyncEvent::Clipped),
             share_denied: read(SyncEvent::ShareDenied),
-            held: read(SyncEvent::Deferred),
-            reserved: read(SyncEvent::Reserved),
+            deferred: read(SyncEvent::Deferred),
+            earmarked: read(SyncEvent::Earmarked),
             released: read(SyncEvent::Released),
-            echoes: read(SyncEvent::DriftCorrection),
+            corrections: read(SyncEvent::LevelCorrection),
             debt_permille: self.debt_permille.load(Ordering::Relaxed),
         }
     }

@@ -146,7 +146,7 @@ impl Unreplicated {
     }
 
     /// Whether no usage remains.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_replicated(&self) -> bool {
         // Usage in a window that has not begun here is in `count`, but not yet in `ticks`.
         self.ticks == 0 && self.count.is_none()
     }

@@ -22,20 +22,21 @@ pub(crate) fn retry(
     Stages { state, plan: &plan, now_ns }.decide(&intent, &matches).expect("the plan is pinned")
 }
 
-/// Frees the check's places, and releases its reservations.
+/// Frees the check's places, and releases its earmarks.
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: Ticket) {
     let plan = state.pin();
     for matched in ticket.0.matches.iter().filter(|it| rematch(&plan, it).is_some()) {
-        if let TicketMatch { slot, hash: Some(hash), place: Some(place), .. } = *matched {
-            plan.lock(now_ns, hash).with_replicated(BucketId { slot, hash }, |it| it.leave(place));
+        if let TicketMatch { rule_number, hash: Some(hash), place: Some(place), .. } = *matched {
+            plan.lock(now_ns, hash)
+                .with_replicated(BucketId { rule_number, hash }, |it| it.leave(place));
         }
     }
 }
 
 /// Finds a ticket's rule in `plan`. A rule that a reload has removed no longer applies.
 pub(super) fn rematch<'p>(plan: &'p Plan, matched: &TicketMatch) -> Option<RuleMatch<'p>> {
-    let TicketMatch { slot, rule_id, hash, cost, place } = *matched;
-    let rule = plan.rule(slot).filter(|rule| rule.id == rule_id)?;
+    let TicketMatch { rule_number, rule_id, hash, cost, place } = *matched;
+    let rule = plan.rule(rule_number).filter(|rule| rule.id == rule_id)?;
     let hash = hash.filter(|_| rule.parameters().is_some() || rule.is_carried());
     Some(RuleMatch { rule, hash, cost, place })
 }

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::intent::{KeyFaults, RuleMatch, RuleMatches};
-use super::stages::{RuleLanes, Stages};
+use super::stages::{RuleChecks, Stages};
 use crate::model::{Op, Request, RequestError, Terms};
 use crate::plan::{Listing, Matched};
 use crate::store::{LockedShards, StalePlan};
@@ -68,11 +68,14 @@ impl<'p> GatheredRules<'p> {
     pub(super) fn lock<'l: 'p>(
         &self,
         stages: Stages<'l, 'p>,
-        lanes: &mut RuleLanes<'p>,
+        rule_checks: &mut RuleChecks<'p>,
         shards: &mut LockedShards<'p>,
     ) -> Result<(), StalePlan> {
-        stages.lock(&self.matches, lanes, shards)?;
-        lanes.iter_mut().zip(&self.terms).for_each(|(lane, terms)| lane.terms = *terms);
+        stages.lock(&self.matches, rule_checks, shards)?;
+        rule_checks
+            .iter_mut()
+            .zip(&self.terms)
+            .for_each(|(rule_check, terms)| rule_check.terms = *terms);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Changes what a reservation has in one bucket. The keeper decides when.
 
 use super::intent::{Intent, RuleMatch};
-use super::lane::{Counting, RuleLane};
+use super::rule_check::{Counting, RuleCheck};
 use super::stages::Stages;
 use crate::bucket::LocalBucket;
 use crate::counters::RuleEvent;
@@ -10,32 +10,34 @@ use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
 use crate::store::LockedShard;
 
-/// Describes what `lane` has just spent. Its shard has stayed locked since.
+/// Describes what `rule check` has just spent. Its shard has stayed locked since.
 pub(super) fn hold_of(
     stages: Stages<'_, '_>,
-    lane: &RuleLane<'_>,
+    rule_check: &RuleCheck<'_>,
     shard: &mut LockedShard<'_>,
     verdict: &Verdict<'_>,
 ) -> BucketHold {
-    let rule = lane.matched.rule;
+    let rule = rule_check.matched.rule;
     let refilled = When::At { ns: shard.now.ns.saturating_add(verdict.reset_after.to_ns()) };
     let is_level = rule.parameters().is_none_or(|it| it.level().is_some());
-    let when = match lane.counting {
-        _ if lane.committed == 0 => When::Untimed,
+    let when = match rule_check.counting {
+        _ if rule_check.committed == 0 => When::Untimed,
         _ if is_level => refilled,
-        Counting::Overflow { .. } => in_overflow(stages, shard, rule, lane.terms, |it| it.when())
-            .expect("only the per-request limit can lose its overflow bucket"),
-        _ => shard.with(lane.bucket.id, |shard, open| shard.local(open).when()),
+        Counting::Overflow { .. } => {
+            in_overflow(stages, shard, rule, rule_check.terms, |it| it.when())
+                .expect("only the per-request limit can lose its overflow bucket")
+        }
+        _ => shard.with(rule_check.bucket.id, |shard, open| shard.local(open).when()),
     };
-    let weight = if let Counting::Overflow { weight } = lane.counting { weight } else { 0 };
+    let weight = if let Counting::Overflow { weight } = rule_check.counting { weight } else { 0 };
     BucketHold {
         rule: rule.id,
-        hash: lane.bucket.id.hash,
-        granted: lane.matched.cost,
-        is_charged: lane.denial.is_none(),
+        hash: rule_check.bucket.id.hash,
+        granted: rule_check.matched.cost,
+        is_charged: rule_check.denial.is_none(),
         when,
         overflow_weight: u8::try_from(weight).expect("there are at most 64 members"),
-        terms: lane.terms.map(Box::new),
+        terms: rule_check.terms.map(Box::new),
     }
 }
 
@@ -71,25 +73,26 @@ pub(crate) fn change(
     let at_ns = shards[0].now.ns;
 
     let matched = RuleMatch { rule, hash: Some(hold.hash), cost: debited, place: None };
-    let mut lanes = [RuleLane::new(matched)];
+    let mut rule_checks = [RuleCheck::new(matched)];
     let mut changed = ChangedHold { returned: units, when: When::Untimed, overflow_weight: 0 };
     if debited > 0 {
-        lanes[0].terms = hold.terms.as_deref().copied();
+        rule_checks[0].terms = hold.terms.as_deref().copied();
         let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
         let mut verdict = None;
         let report = &mut |it| verdict = Some(it);
-        let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, false, report);
+        let ticket = stages.test_and_commit(&intent, &mut rule_checks, &mut shards, false, report);
         debug_assert!(ticket.is_none(), "a debit is never deferred");
-        let new = hold_of(stages, &lanes[0], &mut shards[0], &verdict.expect("one rule reports"));
+        let new =
+            hold_of(stages, &rule_checks[0], &mut shards[0], &verdict.expect("one rule reports"));
         (changed.when, changed.overflow_weight) = (new.when, new.overflow_weight);
     }
-    stages.unlock(Op::Debit, &lanes, shards);
+    stages.unlock(Op::Debit, &rule_checks, shards);
 
     if units > 0 {
         rule.counters().add(RuleEvent::Refund, 1);
         if let Some(witness) = &state.witness {
-            let (slot, hash, kind) = (rule.slot, hold.hash, SpendKind::Refund);
-            witness.handle_spend(Spend { at_ns, slot, hash, kind, units });
+            let (rule_number, hash, kind) = (rule.rule_number, hold.hash, SpendKind::Refund);
+            witness.handle_spend(Spend { at_ns, rule_number, hash, kind, units });
         }
     }
     changed
@@ -102,7 +105,8 @@ fn give_back(
     (rule, hold): (&Rule, &BucketHold),
     units: u64,
 ) -> u64 {
-    let (id, weight) = (BucketId { slot: rule.slot, hash: hold.hash }, hold.overflow_weight.into());
+    let (id, weight) =
+        (BucketId { rule_number: rule.rule_number, hash: hold.hash }, hold.overflow_weight.into());
     let returned = if units == 0 {
         None
     } else if weight > 0 {

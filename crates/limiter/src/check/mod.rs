@@ -1,18 +1,18 @@
 //! Decides requests. Start with [`stages`], which takes one request from matching to its answer.
 //!
-//! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`holds`] are
-//! other ways into the same stages.
+//! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`holds`]
+//! are other ways into the same stages.
 
 pub(crate) mod batch;
 pub(crate) mod deferred;
 mod gather;
 pub(crate) mod holds;
 mod intent;
-mod lane;
 mod plain;
 mod range;
 mod refusal;
 pub(crate) mod reserve;
+mod rule_check;
 pub(crate) mod service_limits;
 pub(crate) mod stages;
 mod ticket;

@@ -68,7 +68,7 @@ fn check_replicated(
 ) -> Option<(Option<BucketDenial>, BucketReading)> {
     let mut share = bucket.share();
     let denial = bucket.test(&share, cost, CheckTurn::New);
-    // Such a check may need a reservation or a deferral.
+    // Such a check may need an earmark or a deferral.
     if matches!(denial, Some((Reason::Share, _))) || bucket.peers.group.view.isolated {
         return None;
     }
@@ -99,7 +99,7 @@ pub(super) fn admit_all<'l>(
         &mut shards,
     )?;
     for (&RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
-        let id = BucketId { slot: rule.slot, hash: hash? };
+        let id = BucketId { rule_number: rule.rule_number, hash: hash? };
         if shard.with_plain_level(id, rule.parameters()?, |it| it.test(cost).is_some())? {
             return None;
         }
@@ -107,7 +107,7 @@ pub(super) fn admit_all<'l>(
     let mut verdicts = Verdicts::new(false);
     for (&RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
         let (hash, parameters) = hash.zip(rule.parameters()).expect("the bucket was tested");
-        let id = BucketId { slot: rule.slot, hash };
+        let id = BucketId { rule_number: rule.rule_number, hash };
         let reading = shard.with_plain_level(id, parameters, |bucket| {
             bucket.commit(Op::Check, cost);
             bucket.read()
@@ -129,7 +129,7 @@ fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters
     {
         return cold_none();
     }
-    Some((BucketId { slot: rule.slot, hash: hash? }, parameters))
+    Some((BucketId { rule_number: rule.rule_number, hash: hash? }, parameters))
 }
 
 /// Leaves the short path. The compiler assumes that every unmarked exit is taken half of the time,

@@ -1,7 +1,7 @@
 //! Cuts the estimate of a reservation to what its buckets can grant.
 
 use super::intent::Intent;
-use super::lane::{Counting, LockedRequest, RuleLane};
+use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::stages::Stages;
 use super::why::find_counting;
 use crate::store::LockedShard;
@@ -9,7 +9,7 @@ use crate::store::LockedShard;
 /// The locked buckets of a reservation that has a minimum in one unit.
 pub(super) struct RangeCut<'a, 'l, 'p> {
     pub(super) stages: Stages<'l, 'p>,
-    pub(super) lanes: &'a mut [RuleLane<'p>],
+    pub(super) rule_checks: &'a mut [RuleCheck<'p>],
     pub(super) shards: &'a mut [LockedShard<'p>],
     pub(super) unit: u64,
 }
@@ -21,7 +21,7 @@ impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
         let most = left.max(minimum);
         self.cut(most);
         // A member that cannot wait for more grants what its share covers.
-        let is_stuck = |probe: &mut RuleLane<'p>, locked: &mut LockedRequest<'_, 'p>| {
+        let is_stuck = |probe: &mut RuleCheck<'p>, locked: &mut LockedRequest<'_, 'p>| {
             probe.test(locked);
             (probe.denial.is_some() && !(may_defer && probe.is_worth_waiting())).then_some(0)
         };
@@ -41,16 +41,17 @@ impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
     /// The least value that `read` gives for an enforced limit of the unit. It changes no bucket.
     fn least(
         &mut self,
-        read: impl Fn(&mut RuleLane<'p>, &mut LockedRequest<'_, 'p>) -> Option<u64>,
+        read: impl Fn(&mut RuleCheck<'p>, &mut LockedRequest<'_, 'p>) -> Option<u64>,
     ) -> u64 {
         let (Stages { state, plan, .. }, intent) = (self.stages, &Intent::CHECK);
         let locked =
             &mut LockedRequest { state, plan, intent, shards: self.shards, overflow: None };
-        let lanes = self.lanes.iter().filter(|it| counts(it, self.unit) && !it.matched.rule.shadow);
-        let values = lanes.filter_map(|lane| {
-            let mut probe = RuleLane::new(lane.matched);
-            (probe.shard, probe.terms) = (lane.shard, lane.terms);
-            find_counting(&mut probe, locked, lane.terms.is_some());
+        let rule_checks =
+            self.rule_checks.iter().filter(|it| counts(it, self.unit) && !it.matched.rule.shadow);
+        let values = rule_checks.filter_map(|rule_check| {
+            let mut probe = RuleCheck::new(rule_check.matched);
+            (probe.shard, probe.terms) = (rule_check.shard, rule_check.terms);
+            find_counting(&mut probe, locked, rule_check.terms.is_some());
             let value = read(&mut probe, locked);
             probe.close(locked);
             value
@@ -60,21 +61,24 @@ impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
 
     fn cut(&mut self, most: u64) {
         self.release_shares(|cost| cost > most);
-        for lane in self.lanes.iter_mut().filter(|it| counts(it, self.unit)) {
-            lane.matched.cost = lane.matched.cost.min(most);
+        for rule_check in self.rule_checks.iter_mut().filter(|it| counts(it, self.unit)) {
+            rule_check.matched.cost = rule_check.matched.cost.min(most);
         }
     }
 
     /// Frees the places of a deferred reservation for the costs that `will_change`.
     fn release_shares(&mut self, will_change: impl Fn(u64) -> bool) {
-        for lane in self.lanes.iter_mut().filter(|it| counts(it, self.unit)) {
-            if let Some(place) = lane.matched.place.take_if(|_| will_change(lane.matched.cost)) {
-                self.shards[lane.shard].with_replicated(lane.bucket.id, |it| it.leave(place));
+        for rule_check in self.rule_checks.iter_mut().filter(|it| counts(it, self.unit)) {
+            if let Some(place) =
+                rule_check.matched.place.take_if(|_| will_change(rule_check.matched.cost))
+            {
+                self.shards[rule_check.shard]
+                    .with_replicated(rule_check.bucket.id, |it| it.leave(place));
             }
         }
     }
 }
 
-fn counts(lane: &RuleLane<'_>, unit: u64) -> bool {
-    lane.matched.rule.unit_id == unit && !lane.matched.rule.has_slots()
+fn counts(rule_check: &RuleCheck<'_>, unit: u64) -> bool {
+    rule_check.matched.rule.unit_id == unit && !rule_check.matched.rule.has_slots()
 }

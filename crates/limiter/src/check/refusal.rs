@@ -4,7 +4,7 @@
 //! would charge them all.
 
 use super::intent::RuleMatch;
-use super::lane::{Counting, LockedRequest, RuleLane};
+use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Ticket, TicketMatch, TicketState};
 use crate::bucket::{CheckTurn, RefusedCheck, ReplicatedBucket, Share, SyncEvent, SyncState};
 use crate::counters::RuleEvent;
@@ -15,82 +15,96 @@ use crate::model::{BucketId, Reason, WhenIsolated};
 pub(super) fn handle_refusal<'p>(
     sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
-    lanes: &mut [RuleLane<'p>],
+    rule_checks: &mut [RuleCheck<'p>],
 ) -> Option<Ticket> {
-    if request.intent.may_defer && is_worth_waiting(lanes) {
-        let blocked = lanes.iter_mut().filter_map(|lane| lane.blocked_in(request));
+    if request.intent.may_defer && is_worth_waiting(rule_checks) {
+        let blocked =
+            rule_checks.iter_mut().filter_map(|rule_check| rule_check.blocked_in(request));
         let blocked_in = blocked.min_by_key(|bucket| bucket.hash);
-        // A check that has won a reservation stays, so one of two rivals passes.
-        if blocked_in.is_some_and(|it| !lanes.iter_mut().any(|lane| lane.holds_before(request, it)))
-        {
-            lanes.iter_mut().for_each(|lane| lane.test_place(request));
+        // A check that has won an earmark stays, so one of two rivals passes.
+        if blocked_in.is_some_and(|it| {
+            !rule_checks.iter_mut().any(|rule_check| rule_check.holds_before(request, it))
+        }) {
+            rule_checks.iter_mut().for_each(|rule_check| rule_check.test_place(request));
         }
-        if is_worth_waiting(lanes) {
-            return Some(defer(sync, request, lanes, blocked_in));
+        if is_worth_waiting(rule_checks) {
+            return Some(defer(sync, request, rule_checks, blocked_in));
         }
     }
-    deny(sync, request, lanes);
+    deny(sync, request, rule_checks);
     None
 }
 
 /// Whether rules refuse the check, and an acknowledgement may satisfy all of them.
-pub(super) fn is_worth_waiting(lanes: &[RuleLane<'_>]) -> bool {
-    let mut refusing = lanes.iter().filter(|lane| lane.refuses()).peekable();
-    refusing.peek().is_some() && refusing.all(RuleLane::is_worth_waiting)
+pub(super) fn is_worth_waiting(rule_checks: &[RuleCheck<'_>]) -> bool {
+    let mut refusing = rule_checks.iter().filter(|rule_check| rule_check.refuses()).peekable();
+    refusing.peek().is_some() && refusing.all(RuleCheck::is_worth_waiting)
 }
 
-/// A check that is `blocked_in` a bucket reserves only in those with a lower hash. All nodes agree
+/// A check that is `blocked_in` a bucket earmarks only in those with a lower hash. All nodes agree
 /// on that order, so two checks never wait for each other.
 fn defer<'p>(
     sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
-    lanes: &mut [RuleLane<'p>],
+    rule_checks: &mut [RuleCheck<'p>],
     blocked_in: Option<BucketId>,
 ) -> Ticket {
     let intent = *request.intent;
     if !intent.is_retry {
         sync.count(SyncEvent::Deferred);
     }
-    let refusing = lanes.iter().find(|lane| lane.refuses()).map(|lane| lane.bucket.id);
+    let refusing = rule_checks
+        .iter()
+        .find(|rule_check| rule_check.refuses())
+        .map(|rule_check| rule_check.bucket.id);
     let waits_for = blocked_in.or(refusing).expect("a rule refuses");
-    let has_other_limits = lanes.iter().filter(|lane| !lane.matched.rule.shadow).count() > 1;
-    let matches = lanes.iter_mut().map(|lane| {
-        let check = lane.refused(blocked_in.is_none_or(|it| lane.bucket.id.hash < it.hash));
-        let place = lane
+    let has_other_limits =
+        rule_checks.iter().filter(|rule_check| !rule_check.matched.rule.shadow).count() > 1;
+    let matches = rule_checks.iter_mut().map(|rule_check| {
+        let check =
+            rule_check.refused(blocked_in.is_none_or(|it| rule_check.bucket.id.hash < it.hash));
+        let place = rule_check
             .queue(request)
             .and_then(|(mut bucket, share)| bucket.defer(share, check, has_other_limits));
-        let RuleMatch { rule, hash, cost, .. } = lane.matched;
-        TicketMatch { slot: rule.slot, rule_id: rule.id, hash, cost, place }
+        let RuleMatch { rule, hash, cost, .. } = rule_check.matched;
+        TicketMatch { rule_number: rule.rule_number, rule_id: rule.id, hash, cost, place }
     });
     Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for }))
 }
 
-fn deny<'p>(sync: &SyncState, request: &mut LockedRequest<'_, 'p>, lanes: &mut [RuleLane<'p>]) {
-    let may_pass = lanes.iter().filter(|lane| lane.refuses()).all(RuleLane::is_short);
-    for lane in &mut *lanes {
+fn deny<'p>(
+    sync: &SyncState,
+    request: &mut LockedRequest<'_, 'p>,
+    rule_checks: &mut [RuleCheck<'p>],
+) {
+    let may_pass =
+        rule_checks.iter().filter(|rule_check| rule_check.refuses()).all(RuleCheck::is_short);
+    for rule_check in &mut *rule_checks {
         // A share is no cause of the denial if no share could have admitted the check.
-        if !may_pass && lane.refuses() && lane.is_short() {
-            lane.denial = None;
+        if !may_pass && rule_check.refuses() && rule_check.is_short() {
+            rule_check.denial = None;
         }
-        let check = lane.refused(may_pass);
+        let check = rule_check.refused(may_pass);
         if (check.place.is_some() || (may_pass && check.is_refused_here))
-            && let Some((mut bucket, share)) = lane.replicated(request)
+            && let Some((mut bucket, share)) = rule_check.replicated(request)
             && let Some(wait) = bucket.deny(share, check)
         {
-            lane.denial = lane.denial.and(Some((Reason::Share, wait)));
+            rule_check.denial = rule_check.denial.and(Some((Reason::Share, wait)));
         }
     }
-    let short = || lanes.iter().filter(|lane| lane.refuses() && lane.is_short());
-    short().for_each(|lane| lane.matched.rule.counters().add(RuleEvent::ShareDenied, 1));
+    let short =
+        || rule_checks.iter().filter(|rule_check| rule_check.refuses() && rule_check.is_short());
+    short()
+        .for_each(|rule_check| rule_check.matched.rule.counters().add(RuleEvent::ShareDenied, 1));
     if short().next().is_some() {
         sync.count(SyncEvent::ShareDenied);
     }
 }
 
-impl<'p> RuleLane<'p> {
-    fn refused(&self, may_reserve: bool) -> RefusedCheck {
+impl<'p> RuleCheck<'p> {
+    fn refused(&self, may_earmark: bool) -> RefusedCheck {
         let RuleMatch { cost, place, .. } = self.matched;
-        RefusedCheck { cost, place, is_refused_here: self.refuses(), may_reserve }
+        RefusedCheck { cost, place, is_refused_here: self.refuses(), may_earmark }
     }
 
     fn replicated<'a>(
@@ -114,22 +128,22 @@ impl<'p> RuleLane<'p> {
         })
     }
 
-    /// This lane's bucket, if the check must wait here for the end of another reservation.
+    /// This rule check's bucket, if the check must wait here for the end of another earmark.
     fn blocked_in(&mut self, request: &mut LockedRequest<'_, 'p>) -> Option<BucketId> {
         let (RuleMatch { cost, place, .. }, refuses) = (self.matched, self.refuses());
         let (bucket, share) = self.queue(request)?;
         (refuses && bucket.is_blocked(share, cost, place)).then_some(bucket.id)
     }
 
-    /// Whether the check has a reservation here, and keeps it while it is blocked in `other`.
+    /// Whether the check has an earmark here, and keeps it while it is blocked in `other`.
     fn holds_before(&mut self, request: &mut LockedRequest<'_, 'p>, other: BucketId) -> bool {
         let place = self.matched.place;
         self.queue(request).is_some_and(|(bucket, _)| {
-            bucket.id.hash < other.hash && bucket.turn(place) >= CheckTurn::Reserved
+            bucket.id.hash < other.hash && bucket.turn(place) >= CheckTurn::Earmarked
         })
     }
 
-    /// Denies a blocked check if this bucket's queue is full, or if other checks have reserved its
+    /// Denies a blocked check if this bucket's queue is full, or if other checks have earmarked its
     /// units under overload.
     fn test_place(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let (RuleMatch { cost, place, .. }, refuses) = (self.matched, self.refuses());

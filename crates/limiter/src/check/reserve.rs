@@ -9,9 +9,9 @@ use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::holds::hold_of;
 use super::intent::Intent;
-use super::lane::{RuleLane, UNKNOWN_WAIT};
 use super::range::RangeCut;
-use super::stages::{RuleLanes, Stages};
+use super::rule_check::{RuleCheck, UNKNOWN_WAIT};
+use super::stages::{RuleChecks, Stages};
 use super::ticket::Ticket;
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
@@ -157,10 +157,15 @@ fn decide<'l: 'p, 'p>(
     rules: GatheredRules<'p>,
     mut wanted: WantedUnits,
 ) -> ReserveAnswer<'l> {
-    let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
-    rules.lock(stages, &mut lanes, &mut shards).expect("the plan is pinned");
+    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
+    rules.lock(stages, &mut rule_checks, &mut shards).expect("the plan is pinned");
     for (unit, minimum) in &wanted.minimums {
-        let range = &mut RangeCut { stages, lanes: &mut lanes, shards: &mut shards, unit: *unit };
+        let range = &mut RangeCut {
+            stages,
+            rule_checks: &mut rule_checks,
+            shards: &mut shards,
+            unit: *unit,
+        };
         let most = range.fit(*minimum, intent.may_defer);
         let granted = wanted.granted.iter_mut().filter(|(of, _)| of == unit);
         granted.for_each(|(_, units)| *units = most.min(*units));
@@ -168,17 +173,20 @@ fn decide<'l: 'p, 'p>(
 
     let (mut verdicts, mut all) = (Verdicts::new(intent.details), SmallVec::<[_; 4]>::new());
     let report = &mut |verdict| all.push(verdict);
-    let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, false, report);
+    let ticket = stages.test_and_commit(&intent, &mut rule_checks, &mut shards, false, report);
     let mut new = NewReservation::default();
-    if !lanes.iter().any(RuleLane::refuses) {
+    if !rule_checks.iter().any(RuleCheck::refuses) {
         let is_held = |hash| !wanted.unsettled.contains(&hash);
-        for (lane, verdict) in lanes.iter().zip(&all) {
-            if lane.matched.hash.is_some_and(is_held) {
-                new.add(lane.matched.rule, hold_of(stages, lane, &mut shards[lane.shard], verdict));
+        for (rule_check, verdict) in rule_checks.iter().zip(&all) {
+            if rule_check.matched.hash.is_some_and(is_held) {
+                new.add(
+                    rule_check.matched.rule,
+                    hold_of(stages, rule_check, &mut shards[rule_check.shard], verdict),
+                );
             }
         }
     }
-    stages.unlock(intent.op, &lanes, shards);
+    stages.unlock(intent.op, &rule_checks, shards);
 
     if let Some(ticket) = ticket {
         let deferred = DeferredReserve { ticket, terms: rules.terms, wanted };

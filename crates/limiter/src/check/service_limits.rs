@@ -3,8 +3,8 @@
 //! This reads the buckets a second time, so a check that needs no headers pays nothing for them.
 
 use super::intent::{Intent, RuleMatches};
-use super::lane::{LockedRequest, RuleLane};
-use super::stages::{RuleLanes, Stages};
+use super::rule_check::{LockedRequest, RuleCheck};
+use super::stages::{RuleChecks, Stages};
 use super::verdicts::verdict;
 use super::why::find_counting;
 use crate::model::{Op, Reason, Request, Verdict, Wait};
@@ -63,29 +63,34 @@ fn read_all<'l: 'p, 'p>(
     matches.retain(|it| !it.rule.shadow);
     let mut limits = Vec::with_capacity(matches.len());
     let intent = Intent { op: Op::Peek, ..Intent::of(request, false) };
-    let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
-    stages.lock(&matches, &mut lanes, &mut shards)?;
+    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
+    stages.lock(&matches, &mut rule_checks, &mut shards)?;
     let locked =
         &mut LockedRequest { state, plan, intent: &intent, shards: &mut shards, overflow: None };
-    for lane in &mut lanes {
+    for rule_check in &mut rule_checks {
         // A request's own parameters must not reach the stored bucket.
-        find_counting(lane, locked, request.terms.is_some());
+        find_counting(rule_check, locked, request.terms.is_some());
         if !deciding.allowed {
-            lane.test(locked);
+            rule_check.test(locked);
         }
-        let current = verdict(&state.names, lane.matched.rule, lane.denial, lane.read(locked));
+        let current = verdict(
+            &state.names,
+            rule_check.matched.rule,
+            rule_check.denial,
+            rule_check.read(locked),
+        );
         let is_deciding = current.limit_name == deciding.limit_name;
         let own = if is_deciding { deciding } else { &current };
-        let has_slots = lane.matched.rule.has_slots();
-        let is_used = lane.matched.cost > 0 || has_slots || !own.allowed || intent.is_peek;
+        let has_slots = rule_check.matched.rule.has_slots();
+        let is_used = rule_check.matched.cost > 0 || has_slots || !own.allowed || intent.is_peek;
         if is_used && let Some((limit, remaining)) = own.limit.zip(own.remaining) {
-            let wait = until_more(lane, locked, own, remaining);
+            let wait = until_more(rule_check, locked, own, remaining);
             // The draft asks that `Retry-After` is never earlier than this time, in whole seconds.
             let retry_s = deciding.retry_after.to_secs().filter(|_| !deciding.allowed);
             let is_told = wait.to_secs().is_some_and(|s| retry_s.is_none_or(|most| s <= most));
             let service_limit = ServiceLimit {
                 limit_name: own.limit_name,
-                unit: if has_slots { SLOTS_UNIT } else { &lane.matched.rule.unit }.to_owned(),
+                unit: if has_slots { SLOTS_UNIT } else { &rule_check.matched.rule.unit }.to_owned(),
                 limit,
                 window: if has_slots { Wait::ZERO } else { own.window },
                 remaining,
@@ -93,23 +98,24 @@ fn read_all<'l: 'p, 'p>(
             };
             limits.insert(if is_deciding { 0 } else { limits.len() }, service_limit);
         }
-        lane.close(locked);
+        rule_check.close(locked);
     }
     Ok(limits)
 }
 
 fn until_more<'p>(
-    lane: &mut RuleLane<'p>,
+    rule_check: &mut RuleCheck<'p>,
     locked: &mut LockedRequest<'_, 'p>,
     verdict: &Verdict<'_>,
     remaining: u64,
 ) -> Wait {
     match verdict.reason {
         Reason::Ok if verdict.remaining == verdict.limit => Wait::ZERO,
-        Reason::Ok => lane.until_available(locked, remaining + 1),
-        // Other requests may have spent since the decision, which must not move this past the retry.
+        Reason::Ok => rule_check.until_available(locked, remaining + 1),
+        // Other requests may have spent since the decision, which must not move this past the
+        // retry.
         Reason::Limit if verdict.retry_after != Wait::NEVER => {
-            lane.until_available(locked, remaining + 1).min(verdict.retry_after)
+            rule_check.until_available(locked, remaining + 1).min(verdict.retry_after)
         }
         _ => verdict.retry_after,
     }

@@ -17,9 +17,9 @@ use std::hint::cold_path;
 use smallvec::SmallVec;
 
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
-use super::lane::{Counting, LockedRequest, RuleLane};
 use super::plain;
 use super::refusal::handle_refusal;
+use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Answer, Ticket};
 use super::verdicts::{Verdicts, verdict};
 use crate::bucket::Allowance;
@@ -63,8 +63,8 @@ pub(crate) fn check<'l, A>(
     stages().finish(request, may_defer, matched.as_slice(), faults).map(convert)
 }
 
-/// A lane is one rule's part in a request: its open bucket, and the results so far.
-pub(super) type RuleLanes<'p> = SmallVec<[RuleLane<'p>; 4]>;
+/// A rule check is one rule's part in a request: its open bucket, and the results so far.
+pub(super) type RuleChecks<'p> = SmallVec<[RuleCheck<'p>; 4]>;
 
 /// The stages for one plan and one time.
 #[derive(Clone, Copy)]
@@ -239,37 +239,39 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Option<Ticket>, StalePlan> {
         if let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches {
             let store = &self.state.store;
-            let mut lanes = [RuleLane::new(matched)];
+            let mut rule_checks = [RuleCheck::new(matched)];
             let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
-            let ticket = self.test_and_commit(intent, &mut lanes, &mut shards, is_refused, report);
-            self.unlock(intent.op, &lanes, shards);
+            let ticket =
+                self.test_and_commit(intent, &mut rule_checks, &mut shards, is_refused, report);
+            self.unlock(intent.op, &rule_checks, shards);
             return Ok(ticket);
         }
-        let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
-        self.lock(matches, &mut lanes, &mut shards)?;
-        let ticket = self.test_and_commit(intent, &mut lanes, &mut shards, is_refused, report);
-        self.unlock(intent.op, &lanes, shards);
+        let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
+        self.lock(matches, &mut rule_checks, &mut shards)?;
+        let ticket =
+            self.test_and_commit(intent, &mut rule_checks, &mut shards, is_refused, report);
+        self.unlock(intent.op, &rule_checks, shards);
         Ok(ticket)
     }
 
-    /// Stage 3: locks the shards in ascending order, and makes a lane for each rule.
+    /// Stage 3: locks the shards in ascending order, and makes a rule check for each rule.
     pub(super) fn lock(
         &self,
         matches: &[RuleMatch<'p>],
-        lanes: &mut RuleLanes<'p>,
+        rule_checks: &mut RuleChecks<'p>,
         shards: &mut LockedShards<'p>,
     ) -> Result<(), StalePlan> {
         let store = &self.state.store;
         let mut order = SmallVec::<[(usize, usize); 16]>::new();
-        for (lane, matched) in matches.iter().enumerate() {
-            lanes.push(RuleLane::new(*matched));
+        for (rule_check, matched) in matches.iter().enumerate() {
+            rule_checks.push(RuleCheck::new(*matched));
             if let Some(hash) = matched.hash {
-                order.push((store.shard_of(hash), lane));
+                order.push((store.shard_of(hash), rule_check));
             }
         }
         order.sort_unstable_by_key(|(shard, _)| *shard);
         let distinct = order.chunk_by(|a, b| a.0 == b.0).enumerate().map(|(locked, same)| {
-            same.iter().for_each(|(_, lane)| lanes[*lane].shard = locked);
+            same.iter().for_each(|(_, rule_check)| rule_checks[*rule_check].shard = locked);
             same[0].0
         });
         store.lock_many(distinct, self.now_ns, self.plan, shards)
@@ -279,7 +281,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     pub(super) fn test_and_commit(
         &self,
         intent: &Intent,
-        lanes: &mut [RuleLane<'p>],
+        rule_checks: &mut [RuleCheck<'p>],
         shards: &mut [LockedShard<'p>],
         mut is_refused: bool,
         report: &mut dyn FnMut(Verdict<'l>),
@@ -291,40 +293,45 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             shards,
             overflow: None,
         };
-        for lane in &mut *lanes {
-            lane.open(request);
+        for rule_check in &mut *rule_checks {
+            rule_check.open(request);
             if intent.can_be_denied() {
-                lane.test(request);
+                rule_check.test(request);
             }
-            is_refused |= lane.refuses();
+            is_refused |= rule_check.refuses();
         }
         // Only a check is all or nothing. A peek changes nothing, and the other operations apply.
         is_refused &= intent.op == Op::Check;
 
         if is_refused
             && let Some(sync) = &self.state.sync
-            && let Some(ticket) = handle_refusal(sync, request, lanes)
+            && let Some(ticket) = handle_refusal(sync, request, rule_checks)
         {
-            lanes.iter_mut().for_each(|lane| lane.close(request));
+            rule_checks.iter_mut().for_each(|rule_check| rule_check.close(request));
             return Some(ticket);
         }
 
-        for lane in lanes {
+        for rule_check in rule_checks {
             // A leaky bucket with a queue paces admitted calls. That is not a deferral.
-            let delay = lane.queue_delay(request);
+            let delay = rule_check.queue_delay(request);
             if intent.op == Op::Check {
-                lane.record_demand(request, is_refused);
+                rule_check.record_demand(request, is_refused);
             }
             // A shadow limit can deny a request that passes. It then spends nothing.
-            if !is_refused && lane.denial.is_none() {
-                lane.commit(request);
+            if !is_refused && rule_check.denial.is_none() {
+                rule_check.commit(request);
             }
-            count(intent, lane, is_refused);
+            count(intent, rule_check, is_refused);
             report(Verdict {
                 delay,
-                ..verdict(&self.state.names, lane.matched.rule, lane.denial, lane.read(request))
+                ..verdict(
+                    &self.state.names,
+                    rule_check.matched.rule,
+                    rule_check.denial,
+                    rule_check.read(request),
+                )
             });
-            lane.close(request);
+            rule_check.close(request);
         }
         None
     }
@@ -334,7 +341,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     pub(super) fn unlock(
         &self,
         op: Op,
-        lanes: &[RuleLane<'p>],
+        rule_checks: &[RuleCheck<'p>],
         shards: impl AsRef<[LockedShard<'p>]>,
     ) {
         let at_ns = shards.as_ref().first().map_or(self.now_ns, |shard| shard.now.ns);
@@ -347,9 +354,15 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             Op::Debit => SpendKind::Debit,
             Op::Refund | Op::Reset => SpendKind::Refund,
         };
-        for lane in lanes.iter().filter(|lane| lane.committed > 0) {
-            let (id, units) = (lane.bucket.id, lane.committed);
-            witness.handle_spend(Spend { at_ns, slot: id.slot, hash: id.hash, kind, units });
+        for rule_check in rule_checks.iter().filter(|rule_check| rule_check.committed > 0) {
+            let (id, units) = (rule_check.bucket.id, rule_check.committed);
+            witness.handle_spend(Spend {
+                at_ns,
+                rule_number: id.rule_number,
+                hash: id.hash,
+                kind,
+                units,
+            });
         }
     }
 
@@ -374,8 +387,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         Decision { verdict, freshness, stale_ms, details: Vec::new() }
     }
 
-    /// The ban or list entry that decides `op` for this caller, if any. A banned caller's debits and
-    /// refunds still count, because they belong to calls that passed earlier.
+    /// The ban or list entry that decides `op` for this caller, if any. A banned caller's debits
+    /// and refunds still count, because they belong to calls that passed earlier.
     pub(super) fn listing(&self, request: &Request<'_>, op: Op) -> Option<Listing> {
         let listing =
             self.state.listing(self.now_ns, self.plan, request).unwrap_or_else(|OpaqueAddress| {
@@ -406,17 +419,17 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
 /// Counts the outcome for one rule.
 #[inline(always)]
-fn count(intent: &Intent, lane: &RuleLane<'_>, is_refused: bool) {
-    let RuleMatch { rule, cost, .. } = lane.matched;
+fn count(intent: &Intent, rule_check: &RuleCheck<'_>, is_refused: bool) {
+    let RuleMatch { rule, cost, .. } = rule_check.matched;
     let counters = rule.counters();
     match intent.op {
         _ if intent.is_peek => counters.add(RuleEvent::Peek, 1),
-        Op::Check if lane.refuses() => counters.add(RuleEvent::Denied, 1),
-        Op::Check if lane.denial.is_some() => counters.add(RuleEvent::ShadowDenied, 1),
+        Op::Check if rule_check.refuses() => counters.add(RuleEvent::Denied, 1),
+        Op::Check if rule_check.denial.is_some() => counters.add(RuleEvent::ShadowDenied, 1),
         Op::Check if !is_refused => counters.add_allowed(cost),
         Op::Debit => {
             counters.add(RuleEvent::Debit, 1);
-            if !matches!(lane.counting, Counting::Blocked { .. }) {
+            if !matches!(rule_check.counting, Counting::Blocked { .. }) {
                 counters.add(RuleEvent::Units, cost);
             }
         }

@@ -2,7 +2,7 @@
 
 use super::intent::Intent;
 use crate::bucket::PlaceId;
-use crate::model::{BucketId, Decision, Slot};
+use crate::model::{BucketId, Decision, RuleNumber};
 
 /// The result of a check that may be deferred.
 #[derive(Debug)]
@@ -14,9 +14,9 @@ pub enum Answer<'p> {
     Held(Ticket),
 }
 
-/// The state needed to retry a deferred check. It takes no units, except through a reservation.
+/// The state needed to retry a deferred check. It takes no units, except through an earmark.
 #[derive(Debug)]
-#[must_use = "a ticket may stand for a reservation: retry it or abandon it"]
+#[must_use = "a ticket may stand for an earmark: retry it or abandon it"]
 pub struct Ticket(pub(super) Box<TicketState>);
 
 impl Ticket {
@@ -36,8 +36,8 @@ pub(super) struct TicketState {
 /// A [`RuleMatch`](super::intent::RuleMatch) that can outlive its plan.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TicketMatch {
-    pub(super) slot: Slot,
-    /// A reload may give the slot to another rule.
+    pub(super) rule_number: RuleNumber,
+    /// A reload may give the rule number to another rule.
     pub(super) rule_id: u64,
     pub(super) hash: Option<u64>,
     pub(super) cost: u64,

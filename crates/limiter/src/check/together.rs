@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::intent::Intent;
-use super::stages::{RuleLanes, Stages};
+use super::stages::{RuleChecks, Stages};
 use super::ticket::Ticket;
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
@@ -25,7 +25,7 @@ pub enum TogetherAnswer<'p> {
 
 /// The state needed to retry checks that were deferred as one.
 #[derive(Debug)]
-#[must_use = "a ticket may stand for a share reservation: retry it or abandon it"]
+#[must_use = "a ticket may stand for an earmark: retry it or abandon it"]
 pub struct TogetherTicket {
     ticket: Ticket,
     /// For each match of the ticket.
@@ -99,12 +99,12 @@ fn attempt<'l: 'p, 'p>(
         || checks.iter().any(|check| matches!(check, DecidedBy::Listing(Listing::Banned(_))));
     intent.may_defer &= !is_refused;
 
-    let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
-    rules.lock(stages, &mut lanes, &mut shards)?;
+    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
+    rules.lock(stages, &mut rule_checks, &mut shards)?;
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
     let report = &mut |verdict| all.push(verdict);
-    let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, is_refused, report);
-    stages.unlock(intent.op, &lanes, shards);
+    let ticket = stages.test_and_commit(&intent, &mut rule_checks, &mut shards, is_refused, report);
+    stages.unlock(intent.op, &rule_checks, shards);
     if let Some(ticket) = ticket {
         let terms = rules.terms.to_vec();
         return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, terms, checks }));

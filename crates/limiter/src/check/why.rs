@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use super::intent::{Intent, RuleMatches};
-use super::lane::{Counting, LockedRequest, RuleLane};
 use super::refusal::is_worth_waiting;
-use super::stages::{RuleLanes, Stages};
+use super::rule_check::{Counting, LockedRequest, RuleCheck};
+use super::stages::{RuleChecks, Stages};
 use super::verdicts::{Verdicts, verdict};
-use crate::model::{Bucket, BucketState, Decision, Request, RequestError, Verdict};
+use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Plan};
 use crate::state::LimiterState;
 use crate::store::LockedShards;
@@ -57,12 +57,12 @@ pub struct Applied<'p> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
     /// In the key's own bucket.
-    Bucket(Bucket, BucketState),
+    Bucket(BucketId, BucketState),
     /// In the rule's local overflow bucket, because the store is full. The value identifies the
     /// bucket that would have been created.
-    Overflow(Bucket),
+    Overflow(BucketId),
     /// Nowhere: the store is full, and `when_full` decides.
-    NoRoom(Bucket),
+    NoRoom(BucketId),
     /// Nowhere: the rule denies or admits every request.
     Nothing,
     /// Nowhere: the request lacks an attribute of the key.
@@ -80,19 +80,22 @@ pub(crate) fn explain<'l>(
     stages.match_rules(request, |matched| matches.push(matched))?;
 
     let intent = Intent { terms: request.terms, ..Intent::CHECK };
-    let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
-    stages.lock(&matches, &mut lanes, &mut shards).expect("the plan is pinned");
+    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
+    stages.lock(&matches, &mut rule_checks, &mut shards).expect("the plan is pinned");
     let mut locked =
         LockedRequest { state, plan: &plan, intent: &intent, shards: &mut shards, overflow: None };
     let (mut results, mut verdicts) = (Vec::new(), Verdicts::new(false));
-    for lane in &mut lanes {
-        let (rule, counted) = (lane.matched.rule, find_counting(lane, &mut locked, true));
-        lane.test(&mut locked);
-        let delay = lane.queue_delay(&mut locked);
-        let verdict =
-            Verdict { delay, ..verdict(&state.names, rule, lane.denial, lane.read(&mut locked)) };
+    for rule_check in &mut rule_checks {
+        let (rule, counted) =
+            (rule_check.matched.rule, find_counting(rule_check, &mut locked, true));
+        rule_check.test(&mut locked);
+        let delay = rule_check.queue_delay(&mut locked);
+        let verdict = Verdict {
+            delay,
+            ..verdict(&state.names, rule, rule_check.denial, rule_check.read(&mut locked))
+        };
         verdicts.add(verdict);
-        results.push((rule.slot, counted, verdict));
+        results.push((rule.rule_number, counted, verdict));
     }
     drop(locked);
     drop(shards);
@@ -103,10 +106,11 @@ pub(crate) fn explain<'l>(
     let limits = considerations.into_iter().map(|consideration| {
         let applied = consideration.decides().map(|index| {
             let rule = plan.rule_at(index);
-            let (counted, verdict) = match results.next_if(|(slot, ..)| *slot == rule.slot) {
-                Some((_, counted, verdict)) => (counted, Some(verdict)),
-                None => (Counted::MissingAttribute, None),
-            };
+            let (counted, verdict) =
+                match results.next_if(|(rule_number, ..)| *rule_number == rule.rule_number) {
+                    Some((_, counted, verdict)) => (counted, Some(verdict)),
+                    None => (Counted::MissingAttribute, None),
+                };
             Applied { index, cost: rule.cost_of(request), counted, verdict }
         });
         LimitWhy { rules: consideration.rules, left_out: consideration.left_out, applied }
@@ -116,7 +120,7 @@ pub(crate) fn explain<'l>(
         plan: Arc::clone(&(*plan).plan),
         limits: limits.collect(),
         others,
-        may_wait: listing.is_none() && is_worth_waiting(&lanes),
+        may_wait: listing.is_none() && is_worth_waiting(&rule_checks),
         next: listing
             .map_or_else(|| stages.answer(&intent, verdicts), |it| stages.decision(it.verdict())),
     })
@@ -131,43 +135,43 @@ fn consider(plan: &Plan, request: &Request<'_>) -> (Vec<Consideration>, usize) {
     (vec![Consideration { rules, left_out: 0 }], plan.limits().len())
 }
 
-/// Like [`RuleLane::open`], but only estimates whether there is room. Unless the lane `is_copy`,
-/// the caller must close it.
+/// Like [`RuleCheck::open`], but only estimates whether there is room. Unless the rule check
+/// `is_copy`, the caller must close it.
 pub(super) fn find_counting<'p>(
-    lane: &mut RuleLane<'p>,
+    rule_check: &mut RuleCheck<'p>,
     request: &mut LockedRequest<'_, 'p>,
     is_copy: bool,
 ) -> Counted {
-    if lane.matched.hash.is_none() {
-        return lane
+    if rule_check.matched.hash.is_none() {
+        return rule_check
             .matched
             .rule
             .parameters()
             .map_or(Counted::Nothing, |_| Counted::MissingAttribute);
     }
-    let (shard, id) = (&mut request.shards[lane.shard], lane.bucket.id);
-    lane.look_up(shard);
+    let (shard, id) = (&mut request.shards[rule_check.shard], rule_check.bucket.id);
+    rule_check.look_up(shard);
     if is_copy {
-        lane.detach(shard);
+        rule_check.detach(shard);
     }
-    if lane.follow_operator() {
+    if rule_check.follow_operator() {
         return Counted::Nothing;
     }
-    let mut state = shard.state(&mut lane.bucket);
-    if let Some(terms) = lane.terms(request.intent) {
-        shard.assume_terms(&mut lane.bucket, terms);
-        state = state.or_else(|| shard.state(&mut lane.bucket));
+    let mut state = shard.state(&mut rule_check.bucket);
+    if let Some(terms) = rule_check.terms(request.intent) {
+        shard.assume_terms(&mut rule_check.bucket, terms);
+        state = state.or_else(|| shard.state(&mut rule_check.bucket));
     }
-    lane.find_share(shard);
-    let (state, parameters) = state.zip(lane.bucket.parameters()).expect("the bucket counts");
+    rule_check.find_share(shard);
+    let (state, parameters) = state.zip(rule_check.bucket.parameters()).expect("the bucket counts");
     let has_room = (state.has_entry
-        || shard.could_book(lane.bucket.record.usage.spent.growth(parameters, 1)))
-        && (!shard.replicates() || shard.replicated(&mut lane.bucket).can_replicate());
-    if has_room || lane.terms(request.intent).is_some() {
+        || shard.could_book(rule_check.bucket.record.usage.spent.growth(parameters, 1)))
+        && (!shard.replicates() || shard.replicated(&mut rule_check.bucket).can_replicate());
+    if has_room || rule_check.terms(request.intent).is_some() {
         return Counted::Bucket(id, state);
     }
-    lane.fall_back(request);
-    match lane.counting {
+    rule_check.fall_back(request);
+    match rule_check.counting {
         Counting::Overflow { .. } => Counted::Overflow(id),
         _ => Counted::NoRoom(id),
     }

@@ -1,6 +1,6 @@
 //! The rows of one part. A batch only appends, and the rows are added up once they have doubled.
 
-use crate::model::{BucketId, Slot, TailRow, When, segment_start};
+use crate::model::{BucketId, RuleNumber, TailRow, When, segment_start};
 
 /// Fewer rows than this are not worth sorting. A healthy cluster drops them before it has so many.
 const COMPACT_ROWS_MIN: usize = 192;
@@ -15,7 +15,7 @@ const IN_SECONDS: u32 = 1 << 31;
 pub(super) struct TailPart {
     rows: Vec<PackedRow>,
     /// The most rows that were left by the last compaction or removal.
-    settled_len: usize,
+    compacted_len: usize,
     /// The journal has this many of the first rows. `None` means that it must replace all of them.
     saved_len: Option<usize>,
 }
@@ -30,7 +30,7 @@ pub(super) struct PackedRow {
     /// The start and the length of a window.
     start_ms: u64,
     length: u32,
-    slot: Slot,
+    rule_number: RuleNumber,
     /// The index in the table of origins.
     pub(super) origin: u16,
 }
@@ -52,7 +52,7 @@ impl TailPart {
             self.rows.reserve_exact(self.rows.len() / 4 + 4);
         }
         self.rows.push(row);
-        self.rows.len() >= COMPACT_ROWS_MIN.max(2 * self.settled_len)
+        self.rows.len() >= COMPACT_ROWS_MIN.max(2 * self.compacted_len)
     }
 
     /// Removes rows that have expired or were dropped. The journal's reader does the same.
@@ -68,7 +68,7 @@ impl TailPart {
         });
         if 2 * self.rows.len() <= before {
             // Rows leave as fast as they come, so sorting them would gain little.
-            self.settled_len = before.min(2 * self.rows.len());
+            self.compacted_len = before.min(2 * self.rows.len());
         }
         if self.rows.len() <= self.rows.capacity() / 8 {
             self.rows.shrink_to(2 * self.rows.len());
@@ -76,7 +76,7 @@ impl TailPart {
     }
 
     pub(super) fn compact(&mut self) {
-        if self.rows.len() < 2 * self.settled_len {
+        if self.rows.len() < 2 * self.compacted_len {
             return;
         }
         self.rows.sort_by_key(PackedRow::key);
@@ -89,7 +89,7 @@ impl TailPart {
             }
             is_same
         });
-        (self.settled_len, self.saved_len) = (self.rows.len(), None);
+        (self.compacted_len, self.saved_len) = (self.rows.len(), None);
     }
 
     pub(super) fn has_unsaved(&self) -> bool {
@@ -109,13 +109,13 @@ impl TailPart {
 impl PackedRow {
     #[inline]
     pub(super) fn new(origin: u16, row: &TailRow) -> Self {
-        let TailRow { position, bucket: BucketId { slot, hash }, units, at_ns, .. } = *row;
+        let TailRow { position, bucket: BucketId { rule_number, hash }, units, at_ns, .. } = *row;
         let (at_ns, start_ms, length) = match row.when {
             When::Untimed => (at_ns, 0, LEVEL),
             When::At { ns } => (ns, 0, LOG),
             When::Window { start_ms, length_ms } => (at_ns, start_ms, pack_length(length_ms)),
         };
-        Self { hash, position, units, at_ns, start_ms, length, slot, origin }
+        Self { hash, position, units, at_ns, start_ms, length, rule_number, origin }
     }
 
     pub(super) fn unpack(&self, origin: u64) -> TailRow {
@@ -132,7 +132,7 @@ impl PackedRow {
     }
 
     pub(super) fn bucket(&self) -> BucketId {
-        BucketId { slot: self.slot, hash: self.hash }
+        BucketId { rule_number: self.rule_number, hash: self.hash }
     }
 
     fn key(&self) -> (u64, u16, u64, u64, u32, bool) {
@@ -181,7 +181,7 @@ mod tests {
         TailRow {
             origin: 9,
             position,
-            bucket: BucketId { slot: 3, hash },
+            bucket: BucketId { rule_number: 3, hash },
             units: -2,
             when,
             at_ns: 7,

@@ -53,7 +53,7 @@ impl<'a> Bookkeeper<'a> {
         while let Some((mut correction, author)) = record.due_correction().zip(ledger.member) {
             for (rule, hold) in self.with_rules(std::slice::from_mut(&mut correction.hold)) {
                 if hold.is_charged {
-                    let id = BucketId { slot: rule.slot(), hash: hold.hash };
+                    let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
                     let units = i64::try_from(hold.granted).unwrap_or(i64::MAX);
                     ledger.feeds.add_bucket(id);
                     self.plan.lock(self.now_ns, id.hash).with_room(id, units, |bucket| {
@@ -172,7 +172,7 @@ impl<'a> Bookkeeper<'a> {
         hold: (&Rule, &BucketHold),
         change: HoldChange,
     ) -> ChangedHold {
-        ledger.feeds.add_bucket(BucketId { slot: hold.0.slot(), hash: hold.1.hash });
+        ledger.feeds.add_bucket(BucketId { rule_number: hold.0.rule_number(), hash: hold.1.hash });
         holds::change(self.state, self.plan, self.now_ns, hold, change)
     }
 

@@ -1,9 +1,9 @@
 //! Restores a member's slots from the records of the open reservations.
 //!
 //! A log knows a slot only by its time, and a peer dates each message by its arrival. A delayed
-//! release may thus free a neighbouring slot. The slot that remains then ends too early, and the log
-//! lacks one for as long as its key stays busy. After a fault, a log may also have a slot that no
-//! reservation holds.
+//! release may thus free a neighbouring slot. The slot that remains then ends too early, and the
+//! log lacks one for as long as its key stays busy. After a fault, a log may also have a slot that
+//! no reservation holds.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,8 @@ const STEP_BUCKETS: usize = 65_536;
 /// A slot stays for this long without a record, because the record follows it. A longer time
 /// would let a surplus slot of a busy key pass for a new one.
 const YOUNG_NS: u64 = 1_000_000_000;
-/// A slot that is further from the time in a record is not its slot. It would end at the wrong time.
+/// A slot that is further from the time in a record is not its slot. It would end at the wrong
+/// time.
 const DISTANCE_NS_MAX: u64 = 250_000_000;
 
 /// The progress of a pass of [`super::LedgerHandle::restore_slots`]. It first finds the holders of
@@ -111,7 +112,9 @@ impl SlotRestoration {
             let end = plan.store.parts_end(from);
             let ids = plan.buckets_in(now_ns, &(from..end));
             searched += ids.len();
-            for id in ids.into_iter().filter(|id| plan.rule(id.slot).is_some_and(Rule::has_slots)) {
+            for id in
+                ids.into_iter().filter(|id| plan.rule(id.rule_number).is_some_and(Rule::has_slots))
+            {
                 self.holders.entry(id).or_default();
             }
             self.search_from = (end < PARTS).then_some(end);
@@ -128,9 +131,9 @@ fn is_ahead(state: &LimiterState, bucket: BucketId, delivered: &[(u64, u64)]) ->
     })
 }
 
-/// Makes `bucket` count the slots that the reservations `ids` still have. One of the `suspects` that
-/// none of them holds moves to a reservation without a slot, or is freed. Returns the times of the
-/// other such slots.
+/// Makes `bucket` count the slots that the reservations `ids` still have. One of the `suspects`
+/// that none of them holds moves to a reservation without a slot, or is freed. Returns the times of
+/// the other such slots.
 fn restore(
     state: &LimiterState,
     plan: &PinnedPlan<'_>,
@@ -189,6 +192,6 @@ fn slots_of(
         .filter(move |it| it.is_charged && it.overflow_weight == 0 && is_taken(it.when));
     holds.filter_map(|hold| {
         let rule = plan.rule_by_id(hold.rule).filter(|rule| rule.has_slots())?;
-        Some((BucketId { slot: rule.slot(), hash: hold.hash }, hold.when))
+        Some((BucketId { rule_number: rule.rule_number(), hash: hold.hash }, hold.when))
     })
 }

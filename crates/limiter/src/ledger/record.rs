@@ -24,7 +24,7 @@ impl NewReservation {
     pub(crate) fn add(&mut self, rule: &Rule, hold: BucketHold) {
         if self.holds.len() < HOLDS_MAX {
             self.lease_ns = self.lease_ns.into_iter().chain(rule.enforced_lease_ns()).min();
-            self.buckets.push(BucketId { slot: rule.slot(), hash: hold.hash });
+            self.buckets.push(BucketId { rule_number: rule.rule_number(), hash: hold.hash });
             self.holds.push(hold);
         }
     }
@@ -161,8 +161,8 @@ impl ReservationRecord {
         self.amend(vec![Amendment { step: u8::try_from(known).unwrap_or(u8::MAX), ..amendment }]);
     }
 
-    /// Returns a step that makes some change count as the booking says: once, or not at all if it is
-    /// overruled. Its author and its number are yet to be set.
+    /// Returns a step that makes some change count as the booking says: once, or not at all if it
+    /// is overruled. Its author and its number are yet to be set.
     pub(crate) fn due_correction(&self) -> Option<Amendment> {
         if self.amendments.len() >= AMENDMENTS_MAX {
             return None;

@@ -18,7 +18,7 @@ use crate::model::{
     BucketId, BucketState, Decision, Freshness, Operated, Operation, OperationError, Quota,
     Request, RequestError, ShareCounts, Witness,
 };
-use crate::operator::{self, Act, ActiveCommands, Banned, Overridden};
+use crate::operator::{self, ActiveCommands, Banned, OperatorCommand, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
 use crate::replica::Replica;
 use crate::saver::Saver;
@@ -74,14 +74,14 @@ impl Limiter {
 
     /// Activates `plan` at `now_ns`. Each request is decided entirely by one plan.
     ///
-    /// A rule with an unchanged [`crate::Rule::id`] keeps its slot and its usage in units, even if its
-    /// parameters change. A removed rule loses its usage, even if it is added again later.
+    /// A rule with an unchanged [`crate::Rule::id`] keeps its slot and its usage in units, even if
+    /// its parameters change. A removed rule loses its usage, even if it is added again later.
     ///
     /// # Errors
     /// See [`ReplaceError`]. The previous plan stays active.
     pub fn replace(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
         let before: Vec<_> =
-            self.state.plan().rules().iter().map(|rule| (rule.slot, rule.id)).collect();
+            self.state.plan().rules().iter().map(|rule| (rule.rule_number, rule.id)).collect();
         let replaced = self.state.reload(now_ns, plan)?;
         if self.state.sync.is_some() {
             self.replica().drop_removed_rows(&before);
@@ -124,8 +124,8 @@ impl Limiter {
     /// `answer`.
     ///
     /// With many keys this is much faster than single calls, because the requests wait for memory
-    /// at the same time. They stay independent: see [`Limiter::decide_together`] for all or nothing.
-    /// `answer` runs with no lock held.
+    /// at the same time. They stay independent: see [`Limiter::decide_together`] for all or
+    /// nothing. `answer` runs with no lock held.
     pub fn decide_batch<'l>(
         &'l self,
         now_ns: u64,
@@ -353,7 +353,7 @@ impl Limiter {
     /// The change is not replicated.
     ///
     /// The bucket keeps its usage in units when the override starts and ends, including units that
-    /// are in flight, unreplicated or reserved. Under `deny` or `unlimited`, the bucket is
+    /// are in flight, unreplicated or earmarked. Under `deny` or `unlimited`, the bucket is
     /// untouched and refills by its rule's parameters.
     ///
     /// The override lasts until this method ends it. It survives idleness and reloads, unless its
@@ -362,7 +362,7 @@ impl Limiter {
     /// # Errors
     /// Fails without changing anything if the parameters are invalid or use another algorithm than
     /// the rule. Also fails if the rule counts nothing or is the per-request limit.
-    pub fn set_numbers(
+    pub fn set_bucket_quota(
         &self,
         now_ns: u64,
         bucket: BucketId,
@@ -382,21 +382,26 @@ impl Limiter {
     }
 
     /// Returns the number of changes to bans and key overrides since startup. It serves as a cursor
-    /// for [`Limiter::acts_since`].
-    pub fn act_changes(&self) -> u64 {
+    /// for [`Limiter::commands_since`].
+    pub fn command_changes(&self) -> u64 {
         self.commands.changes()
     }
 
     /// Returns up to `max` commands after the cursor `since`, and the new cursor. Pass 0 to start
     /// from the beginning.
-    pub fn acts_since(&self, now_ns: u64, since: u64, max: usize) -> (Vec<Act>, u64) {
+    pub fn commands_since(
+        &self,
+        now_ns: u64,
+        since: u64,
+        max: usize,
+    ) -> (Vec<OperatorCommand>, u64) {
         self.commands.since(now_ns, since, max)
     }
 
     /// Merges a peer's bans and key overrides. Returns how many were dropped because the table was
     /// full.
-    pub fn take_acts(&self, now_ns: u64, acts: Vec<Act>) -> usize {
-        self.commands.merge(&self.state, now_ns, acts)
+    pub fn merge_commands(&self, now_ns: u64, commands: Vec<OperatorCommand>) -> usize {
+        self.commands.merge(&self.state, now_ns, commands)
     }
 }
 
@@ -410,9 +415,9 @@ impl Limiter {
         Replica::new(self.state.pin(), self.sync_state(), &self.state.history)
     }
 
-    /// Keeps other threads from publishing, receiving or merging usage, until the result is dropped.
-    /// The sync thread holds this during each step. Any other holder thus finds that the published
-    /// usage of the buckets matches the history. Checks continue. Calls may nest.
+    /// Keeps other threads from publishing, receiving or merging usage, until the result is
+    /// dropped. The sync thread holds this during each step. Any other holder thus finds that the
+    /// published usage of the buckets matches the history. Checks continue. Calls may nest.
     pub fn lock_history(&self) -> HistoryGuard<'_> {
         self.state.history.lock()
     }
@@ -449,7 +454,7 @@ impl Limiter {
     /// zeros.
     pub fn deepest_debts(&self, plan: &Plan) -> Vec<u64> {
         match &self.state.sync {
-            Some(sync) => sync.deepest_debts(plan.rules().iter().map(|rule| rule.slot)),
+            Some(sync) => sync.deepest_debts(plan.rules().iter().map(|rule| rule.rule_number)),
             None => vec![0; plan.rules().len()],
         }
     }
@@ -460,7 +465,7 @@ impl Limiter {
         self.state.sync.as_ref()?;
         let plan = self.state.pin();
         plan.lock(now_ns, bucket.hash).with(bucket, |shard, open| {
-            let mut copy = OpenBucket::new(bucket, plan.parameters(bucket.slot));
+            let mut copy = OpenBucket::new(bucket, plan.parameters(bucket.rule_number));
             copy.record = open.record.clone();
             shard.state(&mut copy)
         })

@@ -2,17 +2,14 @@
 
 use super::view::View;
 
-/// The number of a rule in its limiter. A rule keeps its slot when other rules come and go.
-pub(crate) type Slot = u16;
-
-/// The released name of [`BucketId`].
-pub type Bucket = BucketId;
+/// The number of a rule in its limiter. A rule keeps its number when other rules come and go.
+pub(crate) type RuleNumber = u16;
 
 /// Identifies the bucket of one rule and one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BucketId {
-    /// The rule's slot on the node that refers to the bucket.
-    pub slot: Slot,
+    /// The rule's number on the node that refers to the bucket.
+    pub rule_number: RuleNumber,
     /// The hash that identifies the bucket.
     pub hash: u64,
 }
@@ -49,8 +46,8 @@ pub struct Delta {
     pub demand: u32,
     /// See `demand`.
     pub shift: u8,
-    /// The sender's new total of reserved units. `None` means unchanged.
-    pub reserved: Option<u64>,
+    /// The sender's new total of earmarked units. `None` means unchanged.
+    pub earmarked: Option<u64>,
     /// The sender's level in ticks, if it is comparable between nodes.
     pub level: Option<i64>,
     /// The time of `spent`. Usage in two windows needs two deltas.
@@ -70,7 +67,7 @@ pub struct Sender {
 
 /// An entry of the backlog that releases before 0.3.0 exchange: usage that a peer has not received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sum {
+pub struct BacklogEntry {
     /// The bucket.
     pub bucket: BucketId,
     /// The usage, in ticks.
@@ -81,25 +78,25 @@ pub struct Sum {
 
 /// The state of one bucket, for a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct SnapshotEntry {
     /// The bucket.
     pub bucket: BucketId,
     /// Ticks by which the common level is below full.
     pub missing: i64,
     /// The usage outside the common level in ticks, minus the sender's unpublished usage.
-    pub charge: i64,
+    pub unreplicated: i64,
     /// Demand of all nodes that the sender knows of, in 1/256 of 2^`shift` units.
     pub others: u32,
     /// See `others`.
     pub shift: u8,
-    /// The time of `missing` and `charge`. A window or log bucket has one entry per time, and its
-    /// entries are adjacent.
+    /// The time of `missing` and `unreplicated`. A window or log bucket has one entry per time, and
+    /// its entries are adjacent.
     pub when: When,
 }
 
 /// The bucket parameters that another node needs to convert ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Numbers {
+pub struct TickParameters {
     /// Capacity, in units.
     pub burst: u64,
     /// Ticks per nanosecond. For windows and logs this is the length in milliseconds, or 0 for
@@ -138,9 +135,9 @@ impl StorePart {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {
     /// Hot buckets.
-    pub motions: u64,
+    pub hot_buckets: u64,
     /// Buckets with unreplicated usage.
-    pub charges: u64,
+    pub unreplicated_buckets: u64,
     /// The maximum number of hot buckets, and separately of buckets with unreplicated usage.
     pub rows_max: u64,
     /// Buckets that could not become hot because the table was full.
@@ -152,13 +149,13 @@ pub struct ShareCounts {
     /// Checks denied because this node's share was exhausted, although units were left.
     pub share_denied: u64,
     /// Deferred checks.
-    pub held: u64,
-    /// Reservations made.
-    pub reserved: u64,
-    /// Reservations released unused before they expired.
+    pub deferred: u64,
+    /// Earmarks made.
+    pub earmarked: u64,
+    /// Earmarks released unused before they expired.
     pub released: u64,
-    /// Drift corrections.
-    pub echoes: u64,
+    /// Level corrections.
+    pub corrections: u64,
     /// Deepest debt seen in any bucket, in thousandths of its capacity.
     pub debt_permille: u64,
 }
@@ -171,21 +168,21 @@ pub struct BucketState {
     /// The level that all nodes should agree on, in ticks; negative in debt.
     pub level: i128,
     /// The unreplicated usage, in ticks.
-    pub charge: i64,
+    pub unreplicated: i64,
     /// Units spent here and in no batch yet; negative after a refund.
     pub unpublished: i64,
     /// Units in batches that some reachable peer has not acknowledged.
     pub in_flight: i64,
     /// The refunded units in those batches. They count negatively in `in_flight`.
     pub returned: i64,
-    /// Units that this node has reserved. They are still in the level.
-    pub reserved: u64,
-    /// Units spent here that peers may not know as either usage or a reservation. `allowance`
+    /// Units that this node has earmarked. They are still in the level.
+    pub earmarked: u64,
+    /// Units spent here that peers may not know as either usage or an earmark. `allowance`
     /// bounds this value.
     pub flying: i64,
     /// The number of this bucket's deltas in batches that some peer has not acknowledged.
     pub open_batches: u16,
-    /// The units that this node may have in flight, excluding reservations and rounded down.
+    /// The units that this node may have in flight, excluding earmarks and rounded down.
     pub allowance: i64,
     /// The group's partition quota, in units. It is the full capacity unless members are missing.
     pub part: u64,

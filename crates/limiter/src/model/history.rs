@@ -1,13 +1,13 @@
 //! What a member's buckets contain, and the log of the batches that another member may lack.
 //!
-//! An *origin* is one process, named by its incarnation. It gives its batches ascending *positions*.
-//! Positions with the same upper bits form a *segment*, and an origin closes a segment by skipping
-//! to the next. Nodes add up the batches of a segment, and drop only whole segments.
+//! An *origin* is one process, named by its incarnation. It gives its batches ascending
+//! *positions*. Positions with the same upper bits form a *segment*, and an origin closes a segment
+//! by skipping to the next. Nodes add up the batches of a segment, and drop only whole segments.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::delta::{BucketId, Standing, When};
+use super::delta::{BucketId, SnapshotEntry, When};
 
 /// The hash space has this many *parts*. A node reads, sends and merges a part in one step.
 pub const PARTS: u16 = 1 << PART_BITS;
@@ -63,8 +63,8 @@ impl VersionVector {
         self.0.get(&origin).copied().unwrap_or_default()
     }
 
-    /// Returns the origins of which `other` has seen more, with its versions. Origins that were last
-    /// active before `since_ns` do not count, because their usage has expired.
+    /// Returns the origins of which `other` has seen more, with its versions. Origins that were
+    /// last active before `since_ns` do not count, because their usage has expired.
     pub fn lacking<'v>(
         &'v self,
         other: &'v Self,
@@ -75,8 +75,8 @@ impl VersionVector {
             .filter(move |(origin, it)| it.active_ns >= since_ns && self.of(*origin).seen < it.seen)
     }
 
-    /// Returns whether the tail of `other` has all the batches that this state lacks. The rest
-    /// of a segment only comes as a sum, so this state must still have its own part of that segment.
+    /// Returns whether the tail of `other` has all the batches that this state lacks. The rest of a
+    /// segment only comes as a sum, so this state must still have its own part of that segment.
     pub fn can_catch_up(&self, other: &Self, since_ns: u64) -> bool {
         self.lacking(other, since_ns).all(|(origin, it)| {
             let own = self.of(origin);
@@ -175,7 +175,7 @@ pub struct MergeChunk {
     /// Which buckets are listed.
     pub scope: ChunkScope,
     /// The published usage of the listed buckets that are not full.
-    pub states: Vec<Standing>,
+    pub states: Vec<SnapshotEntry>,
     /// The rows of the listed buckets, from the segments that either node may lack a part of.
     pub rows: Vec<TailRow>,
 }

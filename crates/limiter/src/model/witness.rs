@@ -27,8 +27,8 @@ pub enum SpendKind {
 pub struct Spend {
     /// Time at which the bucket changed, in nanoseconds of the limiter's clock.
     pub at_ns: u64,
-    /// The rule's [`crate::Rule::slot`].
-    pub slot: u16,
+    /// The rule's [`crate::Rule::rule_number`].
+    pub rule_number: u16,
     /// The bucket's identity: see [`crate::Limiter::fingerprint`].
     pub hash: u64,
     /// The operation, which determines whether the units were taken or returned.

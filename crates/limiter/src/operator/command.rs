@@ -4,7 +4,7 @@ use crate::model::{Quota, Rate, Subject, Window};
 
 /// The target of a replicated operator command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum About {
+pub enum CommandTarget {
     /// A ban.
     Ban(Subject),
     /// The parameters of one bucket.
@@ -18,7 +18,7 @@ pub enum About {
 
 /// The parameters that an operator set for one bucket. The limit's algorithm interprets them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Given {
+pub enum KeyParameters {
     /// Denies every request.
     Deny,
     /// Admits every request.
@@ -41,7 +41,7 @@ pub enum Given {
     },
 }
 
-impl Given {
+impl KeyParameters {
     pub(super) fn of(quota: &Quota) -> Option<Self> {
         let level = |rate: &Rate, burst: u64| {
             let Rate { count, period_ns } = *rate;
@@ -97,25 +97,25 @@ impl Given {
 
 /// The effect of an active ban or key override.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holds {
+pub struct CommandEffect {
     /// The remaining duration. `None` means until an operator ends it.
     pub for_ns: Option<u64>,
     /// The key and parameters, if this is an override. A key longer than
     /// [`crate::OPERATION_KEY_BYTES_MAX`] is abbreviated.
-    pub given: Option<(Vec<u8>, Given)>,
+    pub parameters: Option<(Vec<u8>, KeyParameters)>,
 }
 
 /// A ban or key override in the form that nodes replicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Act {
+pub struct OperatorCommand {
     /// The command's target.
-    pub about: About,
+    pub target: CommandTarget,
     /// Orders commands for the same target: the higher version wins. It combines Unix milliseconds
     /// with a node tag in the low 16 bits, and exceeds every version that the issuing node had
     /// seen.
     pub version: u64,
     /// The effect. `None` means that the ban or override has ended.
-    pub holds: Option<Holds>,
+    pub effect: Option<CommandEffect>,
 }
 
 /// An active ban.

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::command::{About, Act, Banned, Given, Holds, Overridden};
+use super::command::{
+    Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
+};
 use super::quota::set_quota;
 use crate::model::{BucketId, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError};
 use crate::plan::{Bans, Plan};
@@ -22,51 +24,51 @@ struct Register {
     /// The value of [`Registers::changes`] at the last write.
     changed: u64,
     /// `None` is the tombstone of a command that an operator ended.
-    holds: Option<ActiveEffect>,
+    effect: Option<ActiveEffect>,
 }
 
 #[derive(Debug)]
 struct ActiveEffect {
     until_ns: Option<u64>,
-    given: Option<(Vec<u8>, Given)>,
+    parameters: Option<(Vec<u8>, KeyParameters)>,
 }
 
 #[derive(Debug, Default)]
 struct Registers {
-    rows: BTreeMap<About, Register>,
+    rows: BTreeMap<CommandTarget, Register>,
     changes: u64,
     /// The highest version seen.
     version: u64,
 }
 
 impl Registers {
-    fn is_full(&self, about: &About) -> bool {
+    fn is_full(&self, target: &CommandTarget) -> bool {
         let live =
-            self.rows.iter().filter(|(it, row)| is_same_kind(it, about) && row.holds.is_some());
+            self.rows.iter().filter(|(it, row)| is_same_kind(it, target) && row.effect.is_some());
         live.count() >= OPERATIONS_MAX
     }
 
     /// Overwrites a register. The caller has checked that `version` is newer.
-    fn set(&mut self, about: About, version: u64, holds: Option<ActiveEffect>) {
+    fn set(&mut self, target: CommandTarget, version: u64, effect: Option<ActiveEffect>) {
         self.changes += 1;
         self.version = self.version.max(version);
-        self.rows.insert(about.clone(), Register { version, changed: self.changes, holds });
-        let same_kind = || self.rows.iter().filter(|(it, _)| is_same_kind(it, &about));
+        self.rows.insert(target.clone(), Register { version, changed: self.changes, effect });
+        let same_kind = || self.rows.iter().filter(|(it, _)| is_same_kind(it, &target));
         if same_kind().count() > REGISTERS_MAX {
             // The oldest tombstone is the least likely to be needed again.
-            let ended = same_kind().filter(|(_, row)| row.holds.is_none());
-            let oldest = ended.min_by_key(|(_, row)| row.version).map(|(about, _)| about.clone());
-            oldest.map(|about| self.rows.remove(&about));
+            let ended = same_kind().filter(|(_, row)| row.effect.is_none());
+            let oldest = ended.min_by_key(|(_, row)| row.version).map(|(target, _)| target.clone());
+            oldest.map(|target| self.rows.remove(&target));
         }
     }
 
     fn due_ns(&self) -> u64 {
-        let due = self.rows.values().filter_map(|row| row.holds.as_ref()?.until_ns);
+        let due = self.rows.values().filter_map(|row| row.effect.as_ref()?.until_ns);
         due.min().unwrap_or(u64::MAX)
     }
 }
 
-fn is_same_kind(a: &About, b: &About) -> bool {
+fn is_same_kind(a: &CommandTarget, b: &CommandTarget) -> bool {
     std::mem::discriminant(a) == std::mem::discriminant(b)
 }
 
@@ -102,8 +104,8 @@ impl ActiveCommands {
     fn publish(&self, state: &LimiterState, registers: &Registers, has_bans_changed: bool) {
         if has_bans_changed {
             let mut subjects = Bans::default();
-            for (about, row) in &registers.rows {
-                if let (About::Ban(subject), Some(active)) = (about, &row.holds) {
+            for (target, row) in &registers.rows {
+                if let (CommandTarget::Ban(subject), Some(active)) = (target, &row.effect) {
                     subjects.insert(subject.clone(), active.until_ns);
                 }
             }
@@ -121,7 +123,7 @@ impl ActiveCommands {
 
     /// Returns up to `max` commands after the cursor `since`, and the new cursor. Pass 0 to start
     /// from the beginning.
-    pub(crate) fn since(&self, now_ns: u64, since: u64, max: usize) -> (Vec<Act>, u64) {
+    pub(crate) fn since(&self, now_ns: u64, since: u64, max: usize) -> (Vec<OperatorCommand>, u64) {
         let registers = self.registers.lock();
         let mut rows: Vec<_> =
             registers.rows.iter().filter(|(_, row)| row.changed > since).collect();
@@ -132,39 +134,44 @@ impl ActiveCommands {
             Some((_, row)) if !is_all => row.changed,
             _ => registers.changes,
         };
-        let act = |(about, row): (&About, &Register)| Act {
-            about: about.clone(),
+        let command = |(target, row): (&CommandTarget, &Register)| OperatorCommand {
+            target: target.clone(),
             version: row.version,
-            holds: row.holds.as_ref().map(|active| Holds {
+            effect: row.effect.as_ref().map(|active| CommandEffect {
                 for_ns: active.until_ns.map(|until| until.saturating_sub(now_ns).max(1)),
-                given: active.given.clone(),
+                parameters: active.parameters.clone(),
             }),
         };
-        (rows.into_iter().map(act).collect(), cursor)
+        (rows.into_iter().map(command).collect(), cursor)
     }
 
     /// Merges a peer's bans and key overrides. Returns how many were dropped because the table was
     /// full.
-    pub(crate) fn merge(&self, state: &LimiterState, now_ns: u64, acts: Vec<Act>) -> usize {
+    pub(crate) fn merge(
+        &self,
+        state: &LimiterState,
+        now_ns: u64,
+        commands: Vec<OperatorCommand>,
+    ) -> usize {
         let mut registers = self.registers.lock();
         let (mut dropped, mut has_bans_changed) = (0, false);
-        for act in acts {
-            let known = registers.rows.get(&act.about);
-            if known.is_some_and(|row| row.version >= act.version) {
+        for command in commands {
+            let known = registers.rows.get(&command.target);
+            if known.is_some_and(|row| row.version >= command.version) {
                 continue;
             }
-            let active = known.is_some_and(|row| row.holds.is_some());
-            if act.holds.is_some() && !active && registers.is_full(&act.about) {
+            let active = known.is_some_and(|row| row.effect.is_some());
+            if command.effect.is_some() && !active && registers.is_full(&command.target) {
                 dropped += 1;
                 continue;
             }
-            has_bans_changed |= matches!(act.about, About::Ban(_));
-            let holds = act.holds.map(|holds| ActiveEffect {
-                until_ns: holds.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
-                given: holds.given,
+            has_bans_changed |= matches!(command.target, CommandTarget::Ban(_));
+            let effect = command.effect.map(|effect| ActiveEffect {
+                until_ns: effect.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
+                parameters: effect.parameters,
             });
-            apply_override(state, now_ns, &act.about, holds.as_ref());
-            registers.set(act.about, act.version, holds);
+            apply_override(state, now_ns, &command.target, effect.as_ref());
+            registers.set(command.target, command.version, effect);
         }
         self.publish(state, &registers, has_bans_changed);
         dropped
@@ -175,26 +182,26 @@ impl ActiveCommands {
         &self,
         state: &LimiterState,
         now_ns: u64,
-        about: About,
-        holds: Option<Holds>,
+        target: CommandTarget,
+        effect: Option<CommandEffect>,
     ) -> Result<bool, OperationError> {
         let mut registers = self.registers.lock();
-        let active = registers.rows.get(&about).is_some_and(|row| row.holds.is_some());
-        match &holds {
+        let active = registers.rows.get(&target).is_some_and(|row| row.effect.is_some());
+        match &effect {
             None if !active => return Ok(false),
-            Some(_) if !active && registers.is_full(&about) => return Err(OperationError::Full),
+            Some(_) if !active && registers.is_full(&target) => return Err(OperationError::Full),
             _ => {}
         }
-        let holds = holds.map(|holds| ActiveEffect {
-            until_ns: holds.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
-            given: holds.given,
+        let effect = effect.map(|effect| ActiveEffect {
+            until_ns: effect.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
+            parameters: effect.parameters,
         });
         let unix_ms = state.store.now(now_ns).unix_ns / 1_000_000;
         let time = unix_ms.max((registers.version >> 16) + 1).min(u64::MAX >> 16);
         let version = time << 16 | u64::from(self.node_tag);
-        apply_override(state, now_ns, &about, holds.as_ref());
-        let has_bans_changed = matches!(about, About::Ban(_));
-        registers.set(about, version, holds);
+        apply_override(state, now_ns, &target, effect.as_ref());
+        let has_bans_changed = matches!(target, CommandTarget::Ban(_));
+        registers.set(target, version, effect);
         self.publish(state, &registers, has_bans_changed);
         Ok(true)
     }
@@ -206,17 +213,17 @@ impl ActiveCommands {
         }
         let mut registers = self.registers.lock();
         let is_due = |row: &Register| {
-            row.holds
+            row.effect
                 .as_ref()
                 .and_then(|active| active.until_ns)
                 .is_some_and(|until| until <= now_ns)
         };
         let due = registers.rows.iter().filter(|(_, row)| is_due(row));
-        let due: Vec<About> = due.map(|(about, _)| about.clone()).collect();
-        for about in &due {
-            apply_override(state, now_ns, about, None);
+        let due: Vec<CommandTarget> = due.map(|(target, _)| target.clone()).collect();
+        for target in &due {
+            apply_override(state, now_ns, target, None);
             // The command expires on every node, so it needs no tombstone.
-            registers.rows.remove(about);
+            registers.rows.remove(target);
         }
         self.publish(state, &registers, true);
     }
@@ -224,10 +231,10 @@ impl ActiveCommands {
     /// Applies all key overrides again after a reload.
     pub(crate) fn reapply(&self, state: &LimiterState, now_ns: u64) {
         let registers = self.registers.lock();
-        let first = About::Override { rule: 0, hash: 0 };
-        for (about, row) in registers.rows.range((Bound::Included(first), Bound::Unbounded)) {
-            if row.holds.is_some() {
-                apply_override(state, now_ns, about, row.holds.as_ref());
+        let first = CommandTarget::Override { rule: 0, hash: 0 };
+        for (target, row) in registers.rows.range((Bound::Included(first), Bound::Unbounded)) {
+            if row.effect.is_some() {
+                apply_override(state, now_ns, target, row.effect.as_ref());
             }
         }
     }
@@ -235,8 +242,8 @@ impl ActiveCommands {
     /// Returns the active bans.
     pub(crate) fn bans(&self, now_ns: u64) -> Vec<Banned> {
         let registers = self.registers.lock();
-        let ban = |(about, row): (&About, &Register)| match (about, &row.holds) {
-            (About::Ban(subject), Some(active)) => {
+        let ban = |(target, row): (&CommandTarget, &Register)| match (target, &row.effect) {
+            (CommandTarget::Ban(subject), Some(active)) => {
                 Some(Banned { subject: subject.clone(), for_ns: active.left_ns(now_ns)? })
             }
             _ => None,
@@ -247,13 +254,13 @@ impl ActiveCommands {
     /// Returns the active key overrides.
     pub(crate) fn overridden(&self, plan: &Plan, now_ns: u64) -> Vec<Overridden> {
         let registers = self.registers.lock();
-        let overridden = |(about, row): (&About, &Register)| {
-            let (About::Override { rule, .. }, Some(active)) = (about, &row.holds) else {
+        let overridden = |(target, row): (&CommandTarget, &Register)| {
+            let (CommandTarget::Override { rule, .. }, Some(active)) = (target, &row.effect) else {
                 return None;
             };
             let rule = plan.rules().iter().find(|it| it.id() == *rule)?;
-            let (key, given) = active.given.clone()?;
-            let quota = given.quota(rule.quota())?;
+            let (key, parameters) = active.parameters.clone()?;
+            let quota = parameters.quota(rule.quota())?;
             let limit = rule.name().to_owned();
             Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns)? })
         };
@@ -262,13 +269,18 @@ impl ActiveCommands {
 }
 
 /// Starts or ends the key override `about`, if this node has its rule.
-fn apply_override(state: &LimiterState, now_ns: u64, about: &About, active: Option<&ActiveEffect>) {
-    let About::Override { rule, hash } = about else { return };
+fn apply_override(
+    state: &LimiterState,
+    now_ns: u64,
+    target: &CommandTarget,
+    active: Option<&ActiveEffect>,
+) {
+    let CommandTarget::Override { rule, hash } = target else { return };
     let plan = state.plan();
     let Some(rule) = plan.rules().iter().find(|it| it.id() == *rule) else { return };
-    let given = active.and_then(|active| active.given.as_ref());
-    let quota = given.and_then(|(_, given)| given.quota(rule.quota()));
-    let bucket = BucketId { slot: rule.slot(), hash: *hash };
+    let parameters = active.and_then(|active| active.parameters.as_ref());
+    let quota = parameters.and_then(|(_, parameters)| parameters.quota(rule.quota()));
+    let bucket = BucketId { rule_number: rule.rule_number(), hash: *hash };
     // A peer with another configuration may send a quota that is invalid here. The bucket then
     // keeps its parameters.
     let _: Result<(), String> = set_quota(state, now_ns, bucket, quota.as_ref());

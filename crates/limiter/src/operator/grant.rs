@@ -29,7 +29,8 @@ pub(super) fn grant(
             )));
         }
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
-        let (id, mut shard) = (BucketId { slot: rule.slot, hash }, plan.lock(now_ns, hash));
+        let (id, mut shard) =
+            (BucketId { rule_number: rule.rule_number, hash }, plan.lock(now_ns, hash));
         let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);
         drop(shard);
         lacks_room |= result == Err(OperationError::NoRoom);
@@ -41,7 +42,7 @@ pub(super) fn grant(
             if let Some(witness) = &state.witness {
                 witness.handle_spend(Spend {
                     at_ns,
-                    slot: id.slot,
+                    rule_number: id.rule_number,
                     hash,
                     kind: SpendKind::Refund,
                     units,

@@ -5,13 +5,14 @@ mod commands;
 mod grant;
 mod quota;
 
-pub use command::{About, Act, Banned, Given, Holds, Overridden};
-pub(crate) use commands::ActiveCommands;
-pub(crate) use quota::set_quota;
-
 use crate::model::{BucketId, Operated, Operation, OperationError, Request, Subject};
 use crate::plan::Matched;
 use crate::state::LimiterState;
+pub use command::{
+    Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
+};
+pub(crate) use commands::ActiveCommands;
+pub(crate) use quota::set_quota;
 
 /// Applies `operation`, and appends to `granted` each bucket to which it returned units.
 pub(crate) fn operate(
@@ -21,7 +22,7 @@ pub(crate) fn operate(
     operation: &Operation<'_>,
     granted: &mut Vec<BucketId>,
 ) -> Result<Operated, OperationError> {
-    let (about, holds) = match operation {
+    let (target, effect) = match operation {
         Operation::Reset { request, limit } => {
             return grant::grant(state, now_ns, request, *limit, u64::MAX, granted);
         }
@@ -29,29 +30,32 @@ pub(crate) fn operate(
             return grant::grant(state, now_ns, request, *limit, *units, granted);
         }
         Operation::Ban { subject, for_ns } => {
-            (ban_of(state, subject)?, Some(Holds { for_ns: *for_ns, given: None }))
+            (ban_of(state, subject)?, Some(CommandEffect { for_ns: *for_ns, parameters: None }))
         }
         Operation::Unban { subject } => (ban_of(state, subject)?, None),
         Operation::Override { request, limit, quota, for_ns } => {
-            let (id, about) = override_of(state, request, limit)?;
+            let (id, target) = override_of(state, request, limit)?;
             // An invalid quota must not become a command that peers replicate.
             quota::compile(&state.plan(), id, Some(quota)).map_err(OperationError::Quota)?;
             let key = state.hasher.digester().name(request.key).into_owned();
             (
-                about,
-                Some(Holds { for_ns: *for_ns, given: Given::of(quota).map(|given| (key, given)) }),
+                target,
+                Some(CommandEffect {
+                    for_ns: *for_ns,
+                    parameters: KeyParameters::of(quota).map(|parameters| (key, parameters)),
+                }),
             )
         }
         Operation::EndOverride { request, limit } => (override_of(state, request, limit)?.1, None),
     };
-    Ok(Operated { changed: commands.issue(state, now_ns, about, holds)?.into(), units: 0 })
+    Ok(Operated { changed: commands.issue(state, now_ns, target, effect)?.into(), units: 0 })
 }
 
-fn ban_of(state: &LimiterState, subject: &Subject) -> Result<About, OperationError> {
-    let Subject::Key(key) = subject else { return Ok(About::Ban(subject.clone())) };
+fn ban_of(state: &LimiterState, subject: &Subject) -> Result<CommandTarget, OperationError> {
+    let Subject::Key(key) = subject else { return Ok(CommandTarget::Ban(subject.clone())) };
     // No request can have a key outside the bounds.
     Request::check(b"", key).validate().map_err(OperationError::Request)?;
-    Ok(About::Ban(Subject::Key(state.hasher.digester().name(key).into_owned())))
+    Ok(CommandTarget::Ban(Subject::Key(state.hasher.digester().name(key).into_owned())))
 }
 
 /// The bucket of `request` in the limit `name`.
@@ -59,7 +63,7 @@ fn override_of(
     state: &LimiterState,
     request: &Request<'_>,
     name: &str,
-) -> Result<(BucketId, About), OperationError> {
+) -> Result<(BucketId, CommandTarget), OperationError> {
     request.validate().map_err(OperationError::Request)?;
     let plan = state.plan();
     let rule = plan
@@ -68,5 +72,8 @@ fn override_of(
         .ok_or(OperationError::NoLimit)?;
     let (hash, _) =
         state.hasher.hash(rule.id, &rule.template, request).map_err(|_| OperationError::NoLimit)?;
-    Ok((BucketId { slot: rule.slot, hash }, About::Override { rule: rule.id, hash }))
+    Ok((
+        BucketId { rule_number: rule.rule_number, hash },
+        CommandTarget::Override { rule: rule.id, hash },
+    ))
 }

@@ -7,7 +7,7 @@ use crate::model::{BucketId, Quota};
 use crate::plan::Plan;
 use crate::state::LimiterState;
 
-/// See [`crate::Limiter::set_numbers`].
+/// See [`crate::Limiter::set_bucket_quota`].
 pub(crate) fn set_quota(
     state: &LimiterState,
     now_ns: u64,
@@ -16,11 +16,12 @@ pub(crate) fn set_quota(
 ) -> Result<(), String> {
     let plan = state.pin();
     let own = compile(&plan, id, quota)?.map(Arc::new);
-    let of_rule = plan.parameters(id.slot).expect("`compile` accepts only a rule that counts");
+    let of_rule =
+        plan.parameters(id.rule_number).expect("`compile` accepts only a rule that counts");
     plan.lock(now_ns, id.hash).with(id, |shard, bucket| {
         if let Some((sync, old)) = state.sync.as_ref().zip(bucket.parameters()) {
             let new = own.as_deref().and_then(Allowance::parameters).unwrap_or(of_rule);
-            sync.larger.handle_override(now_ns, id.slot, [of_rule, old, new]);
+            sync.larger.handle_override(now_ns, id.rule_number, [of_rule, old, new]);
         }
         shard.set_own(bucket, own);
     });
@@ -33,7 +34,7 @@ pub(super) fn compile(
     bucket: BucketId,
     quota: Option<&Quota>,
 ) -> Result<Option<Allowance>, String> {
-    let rule = plan.rule(bucket.slot).ok_or("there is no such limit")?;
+    let rule = plan.rule(bucket.rule_number).ok_or("there is no such limit")?;
     let counts = rule.quota().algorithm().filter(|_| rule.parameters().is_some());
     let Some(algorithm) = counts else {
         return Err(format!(

@@ -9,7 +9,7 @@ use super::compiled::Plan;
 use super::names::Names;
 use super::rule::Rule;
 use crate::bucket::{Parameters, Space};
-use crate::model::{RULES_MAX, Slot};
+use crate::model::{RULES_MAX, RuleNumber};
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
 #[derive(Debug)]
@@ -22,9 +22,9 @@ pub(crate) struct ActivePlan {
     /// The capacity of each shard, which depends on the algorithms in use.
     pub(crate) space: Space,
     /// The rules of the previous plan whose buckets must change.
-    pub(crate) changes: HashMap<Slot, RuleChange>,
-    /// The slot of each rule's id. Only a load needs it.
-    slots: OnceLock<HashMap<u64, Slot>>,
+    pub(crate) changes: HashMap<RuleNumber, RuleChange>,
+    /// The number of each rule, by its id. Only a load needs it.
+    rule_numbers: OnceLock<HashMap<u64, RuleNumber>>,
 }
 
 #[derive(Debug)]
@@ -42,11 +42,12 @@ impl ActivePlan {
             rule.counters = Some(Arc::default());
         }
         let horizon_ns = plan.horizon_ns();
-        let (changes, slots) = (HashMap::new(), OnceLock::new());
-        Self { plan: Arc::new(plan), generation: 0, horizon_ns, space, changes, slots }
+        let (changes, rule_numbers) = (HashMap::new(), OnceLock::new());
+        Self { plan: Arc::new(plan), generation: 0, horizon_ns, space, changes, rule_numbers }
     }
 
-    /// Makes `plan` the successor of this one. A rule that stays keeps its slot and its counters.
+    /// Makes `plan` the successor of this one. A rule that stays keeps its rule number and its
+    /// counters.
     pub(crate) fn next(
         &self,
         mut plan: Plan,
@@ -56,10 +57,11 @@ impl ActivePlan {
         let previous = self.rules().iter().zip(self.rule_digests());
         let mut previous: HashMap<_, _> =
             previous.map(|(rule, digest)| (rule.id, (rule, digest))).collect();
-        // A new rule cannot take a slot that this reload frees. A shard that still has the old
-        // rule's buckets would mistake them for the new rule's.
-        let mut free = (0..=Slot::MAX).filter(|slot| self.rule(*slot).is_none());
-        let (mut slots, mut changes, mut replaced) =
+        // A new rule cannot take a rule number that this reload frees. A shard that still has the
+        // old rule's buckets would mistake them for the new rule's.
+        let mut free =
+            (0..=RuleNumber::MAX).filter(|rule_number| self.rule(*rule_number).is_none());
+        let (mut rule_numbers, mut changes, mut replaced) =
             (Vec::new(), HashMap::new(), Replaced::default());
         let digests = plan.rule_digests();
         for (rule, digest) in plan.rules_mut().iter_mut().zip(digests) {
@@ -67,10 +69,10 @@ impl ActivePlan {
             let Some((old, old_digest)) = previous.remove(&rule.id) else {
                 replaced.added += 1;
                 rule.counters = Some(Arc::default());
-                slots.push(free.next().ok_or(ReplaceError::Slots)?);
+                rule_numbers.push(free.next().ok_or(ReplaceError::RuleNumbers)?);
                 continue;
             };
-            slots.push(old.slot);
+            rule_numbers.push(old.rule_number);
             rule.counters.clone_from(&old.counters);
             *(if digest == old_digest { &mut replaced.kept } else { &mut replaced.changed }) += 1;
             if let Some(from) = old.parameters()
@@ -80,46 +82,46 @@ impl ActivePlan {
                     Some(_) => RuleChange::From(from.clone()),
                     None => RuleChange::Removed,
                 };
-                changes.insert(old.slot, change);
+                changes.insert(old.rule_number, change);
             }
         }
         replaced.removed = previous.len();
-        changes.extend(previous.values().map(|(rule, _)| (rule.slot, RuleChange::Removed)));
-        plan.assign_slots(&slots);
+        changes.extend(previous.values().map(|(rule, _)| (rule.rule_number, RuleChange::Removed)));
+        plan.assign_numbers(&rule_numbers);
         let (generation, horizon_ns) = (self.generation + 1, plan.horizon_ns());
-        let (plan, slots) = (Arc::new(plan), OnceLock::new());
-        Ok((Self { plan, generation, horizon_ns, space, changes, slots }, replaced))
+        let (plan, rule_numbers) = (Arc::new(plan), OnceLock::new());
+        Ok((Self { plan, generation, horizon_ns, space, changes, rule_numbers }, replaced))
     }
 
     /// The successor of this plan that differs only in the capacity of the shards.
     pub(crate) fn with_space(&self, space: Space) -> Self {
         let (plan, generation) = (Arc::clone(&self.plan), self.generation + 1);
-        let (changes, slots) = (HashMap::new(), OnceLock::new());
-        Self { plan, generation, horizon_ns: self.horizon_ns, space, changes, slots }
+        let (changes, rule_numbers) = (HashMap::new(), OnceLock::new());
+        Self { plan, generation, horizon_ns: self.horizon_ns, space, changes, rule_numbers }
     }
 
     /// The rule with this [`Rule::id`].
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
-        let slots = || self.rules().iter().map(|rule| (rule.id, rule.slot)).collect();
-        self.rule(*self.slots.get_or_init(slots).get(&id)?)
+        let rule_numbers = || self.rules().iter().map(|rule| (rule.id, rule.rule_number)).collect();
+        self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id)?)
     }
 
-    /// The parameters that `slot` had in the previous plan, unless its buckets are gone.
-    pub(crate) fn previous_parameters(&self, slot: Slot) -> Option<&Parameters> {
-        match self.changes.get(&slot) {
-            None => self.parameters(slot),
+    /// The parameters that `rule_number` had in the previous plan, unless its buckets are gone.
+    pub(crate) fn previous_parameters(&self, rule_number: RuleNumber) -> Option<&Parameters> {
+        match self.changes.get(&rule_number) {
+            None => self.parameters(rule_number),
             Some(RuleChange::Removed) => None,
             Some(RuleChange::From(parameters)) => Some(parameters),
         }
     }
 
-    pub(crate) fn is_removed(&self, slot: Slot) -> bool {
-        matches!(self.changes.get(&slot), Some(RuleChange::Removed))
+    pub(crate) fn is_removed(&self, rule_number: RuleNumber) -> bool {
+        matches!(self.changes.get(&rule_number), Some(RuleChange::Removed))
     }
 
-    /// The slots whose buckets are gone.
-    pub(crate) fn removed(&self) -> impl Iterator<Item = Slot> {
-        self.changes.keys().copied().filter(|slot| self.is_removed(*slot))
+    /// The rule numbers whose buckets are gone.
+    pub(crate) fn removed(&self) -> impl Iterator<Item = RuleNumber> {
+        self.changes.keys().copied().filter(|rule_number| self.is_removed(*rule_number))
     }
 }
 
@@ -149,8 +151,8 @@ pub struct Replaced {
 pub enum ReplaceError {
     /// The table of all limit names used since startup is full. A restart clears it.
     Names,
-    /// The old and new rules together need more slots than exist.
-    Slots,
+    /// The old and new rules together need more rule numbers than exist.
+    RuleNumbers,
 }
 
 impl std::fmt::Display for ReplaceError {
@@ -159,7 +161,7 @@ impl std::fmt::Display for ReplaceError {
             Self::Names => f.write_str(
                 "too many different limit names were used since the node started; restart it",
             ),
-            Self::Slots => write!(
+            Self::RuleNumbers => write!(
                 f,
                 "the old and new limits and overrides together exceed {RULES_MAX}; remove the \
                  old ones first, then add the new ones"

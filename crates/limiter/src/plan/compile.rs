@@ -11,7 +11,7 @@ use super::template::KeyTemplate;
 use crate::bucket::Allowance;
 use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT,
-    Limit, Quota, RULES_MAX, Selector, Slot, UNIT_BYTES_MAX, VALUE_BYTES_MAX, ip,
+    Limit, Quota, RULES_MAX, RuleNumber, Selector, UNIT_BYTES_MAX, VALUE_BYTES_MAX, ip,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -48,12 +48,12 @@ pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanErro
 }
 
 /// The rule of the per-request limit, which follows `limits` configured ones.
-pub(super) fn per_request_rule(limits: usize, slot: Slot) -> Rule {
+pub(super) fn per_request_rule(limits: usize, rule_number: RuleNumber) -> Rule {
     let limit = Limit::new(CARRIED, Quota::Carried);
     let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).expect("the default is valid");
     let at = RuleAt { limit: limits, override_index: None };
     let id = rule_id(&limit, "", &limit.quota);
-    Rule::new(at, slot, (limit.name.clone(), id), &limit, template, Allowance::PerRequest)
+    Rule::new(at, rule_number, (limit.name.clone(), id), &limit, template, Allowance::PerRequest)
 }
 
 fn rule_id(limit: &Limit, override_name: &str, quota: &Quota) -> u64 {
@@ -152,8 +152,8 @@ impl Compiler {
             let message = format!("the name `{name}` is given twice; give one another `name`");
             return Err(PlanError { at, with: Some(other), message });
         }
-        let slot = Slot::try_from(self.rules.len()).expect("`RULES_MAX` fits");
-        let rule = Rule::new(at, slot, (name, id), limit, template.clone(), allowance);
+        let rule_number = RuleNumber::try_from(self.rules.len()).expect("`RULES_MAX` fits");
+        let rule = Rule::new(at, rule_number, (name, id), limit, template.clone(), allowance);
         self.rules.push(rule.with_quota(quota));
         self.conditions.push(conditions);
         Ok(())

@@ -9,7 +9,9 @@ use super::matching::{Consideration, Matched, Matcher, RuleIndex};
 use super::rule::Rule;
 use crate::algorithm::TokenBucket;
 use crate::bucket::Parameters;
-use crate::model::{Limit, Lists, OnExpiry, RULES_MAX, Request, RequestError, Slot, Unmatched};
+use crate::model::{
+    Limit, Lists, OnExpiry, RULES_MAX, Request, RequestError, RuleNumber, Unmatched,
+};
 
 /// An immutable set of compiled limits.
 #[derive(Debug)]
@@ -17,7 +19,7 @@ pub struct Plan {
     limits: Vec<Limit>,
     /// See [`Self::rules`] for the order.
     rules: Vec<Rule>,
-    by_slot: Vec<Option<RuleIndex>>,
+    by_number: Vec<Option<RuleIndex>>,
     matcher: Matcher,
     unmatched: Unmatched,
     per_request: Option<RuleIndex>,
@@ -37,11 +39,11 @@ impl Plan {
     /// that could tie, an override that can never match, or too many rules.
     pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
         let (rules, matcher) = compile(&limits)?;
-        let by_slot = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
+        let by_number = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
         Ok(Self {
             limits,
             rules,
-            by_slot,
+            by_number,
             matcher,
             unmatched,
             per_request: None,
@@ -62,7 +64,7 @@ impl Plan {
         if self.per_request.is_none() && self.rules.len() < RULES_MAX {
             let index = RuleIndex::try_from(self.rules.len()).expect("`RULES_MAX` fits");
             self.rules.push(per_request_rule(self.limits.len(), index));
-            self.by_slot.push(Some(index));
+            self.by_number.push(Some(index));
             self.per_request = Some(index);
         }
         self
@@ -186,9 +188,9 @@ impl Plan {
         &self.rules[usize::from(index)]
     }
 
-    /// Returns the rule at `slot`, if it still exists.
-    pub fn rule(&self, slot: u16) -> Option<&Rule> {
-        let index = self.by_slot.get(usize::from(slot)).copied().flatten()?;
+    /// Returns the rule at `rule_number`, if it still exists.
+    pub fn rule(&self, rule_number: u16) -> Option<&Rule> {
+        let index = self.by_number.get(usize::from(rule_number)).copied().flatten()?;
         self.rules.get(usize::from(index))
     }
 
@@ -196,20 +198,21 @@ impl Plan {
         &mut self.rules
     }
 
-    /// Assigns `slots` to the rules, in configuration order.
-    pub(crate) fn assign_slots(&mut self, slots: &[Slot]) {
-        let most = slots.iter().map(|slot| usize::from(*slot) + 1).max().unwrap_or(0);
-        self.by_slot = vec![None; most];
-        for (index, (rule, slot)) in self.rules.iter_mut().zip(slots).enumerate() {
-            rule.slot = *slot;
+    /// Assigns `rule_numbers` to the rules, in configuration order.
+    pub(crate) fn assign_numbers(&mut self, rule_numbers: &[RuleNumber]) {
+        let most =
+            rule_numbers.iter().map(|rule_number| usize::from(*rule_number) + 1).max().unwrap_or(0);
+        self.by_number = vec![None; most];
+        for (index, (rule, rule_number)) in self.rules.iter_mut().zip(rule_numbers).enumerate() {
+            rule.rule_number = *rule_number;
             let index = RuleIndex::try_from(index).expect("`RULES_MAX` fits");
-            self.by_slot[usize::from(*slot)] = Some(index);
+            self.by_number[usize::from(*rule_number)] = Some(index);
         }
     }
 
-    /// The parameters of the rule at `slot`, if it exists and has any.
-    pub(crate) fn parameters(&self, slot: Slot) -> Option<&Parameters> {
-        self.rule(slot)?.parameters()
+    /// The parameters of the rule at `rule_number`, if it exists and has any.
+    pub(crate) fn parameters(&self, rule_number: RuleNumber) -> Option<&Parameters> {
+        self.rule(rule_number)?.parameters()
     }
 
     /// Longest time for which a shard may go unswept: see [`TokenBucket::horizon_ns`].

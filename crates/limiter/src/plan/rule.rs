@@ -7,7 +7,8 @@ use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::model::{
-    Accuracy, DEFAULT_UNIT, Limit, Missing, Numbers, OnExpiry, Quota, Request, Slot, WhenIsolated,
+    Accuracy, DEFAULT_UNIT, Limit, Missing, OnExpiry, Quota, Request, RuleNumber, TickParameters,
+    WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -27,8 +28,8 @@ pub struct Rule {
     pub(crate) masked_name: Option<String>,
     /// The index of the name in [`super::Names`].
     pub(crate) name_at: usize,
-    /// See [`Self::slot`].
-    pub(crate) slot: Slot,
+    /// See [`Self::rule_number`].
+    pub(crate) rule_number: RuleNumber,
     /// `None` until the plan becomes active.
     pub(crate) counters: Option<Arc<RuleCounters>>,
     pub(crate) at: RuleAt,
@@ -52,7 +53,7 @@ impl Rule {
     /// Creates a rule with the settings and quota of `limit`.
     pub(crate) fn new(
         at: RuleAt,
-        slot: Slot,
+        rule_number: RuleNumber,
         (name, id): (String, u64),
         limit: &Limit,
         template: KeyTemplate,
@@ -62,7 +63,7 @@ impl Rule {
             name,
             masked_name: None,
             name_at: 0,
-            slot,
+            rule_number,
             counters: None,
             at,
             quota: limit.quota.clone(),
@@ -101,8 +102,8 @@ impl Rule {
 
     /// Returns the number by which buckets, usage and peers refer to the rule. It is stable across
     /// reloads that keep the rule.
-    pub fn slot(&self) -> u16 {
-        self.slot
+    pub fn rule_number(&self) -> u16 {
+        self.rule_number
     }
 
     /// Returns the rule's position in the compiled list.
@@ -123,8 +124,8 @@ impl Rule {
 
     /// Returns the bucket parameters, or `None` if the rule counts nothing or is the per-request
     /// limit.
-    pub fn numbers(&self) -> Option<Numbers> {
-        self.parameters().map(Parameters::numbers)
+    pub fn tick_parameters(&self) -> Option<TickParameters> {
+        self.parameters().map(Parameters::tick_parameters)
     }
 
     /// Returns whether this is a concurrency limit.

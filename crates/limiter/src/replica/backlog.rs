@@ -6,11 +6,16 @@ use std::ops::Range;
 use super::handle::Replica;
 use crate::bucket::{ReplicatedBucket, saturated};
 use crate::history::sum_rows;
-use crate::model::{PARTS, Sum, TailRow};
+use crate::model::{BacklogEntry, PARTS, TailRow};
 
 impl Replica<'_> {
     /// Returns the usage of `origin` at `positions`, which must begin with a segment.
-    pub fn collect_backlog(&self, now_ns: u64, origin: u64, positions: &Range<u64>) -> Vec<Sum> {
+    pub fn collect_backlog(
+        &self,
+        now_ns: u64,
+        origin: u64,
+        positions: &Range<u64>,
+    ) -> Vec<BacklogEntry> {
         let mut rows: Vec<_> = self.history.with(|history| {
             let rows = (0..PARTS).flat_map(|part| history.rows(part));
             let wanted =
@@ -18,7 +23,7 @@ impl Replica<'_> {
             wanted.map(|row| TailRow { position: 0, ..row }).collect()
         });
         sum_rows(&mut rows);
-        let sum = |row: TailRow| {
+        let entry = |row: TailRow| {
             let ticks = |bucket: &ReplicatedBucket<'_>| {
                 let (parameters, ticks) =
                     (bucket.parameters, bucket.parameters.signed_ticks(row.units));
@@ -29,23 +34,23 @@ impl Replica<'_> {
             };
             let ticks =
                 self.plan.lock(now_ns, row.bucket.hash).read_replicated(row.bucket, ticks)?;
-            (ticks != 0).then(|| Sum {
+            (ticks != 0).then(|| BacklogEntry {
                 bucket: row.bucket,
                 ticks: saturated(ticks),
                 when: row.when,
             })
         };
-        rows.into_iter().filter_map(sum).collect()
+        rows.into_iter().filter_map(entry).collect()
     }
 
     /// Applies a part of a peer's backlog. It gets no rows, because other nodes have the same usage
     /// in those of its batches.
-    pub fn receive_backlog(&self, now_ns: u64, sums: &[Sum]) {
+    pub fn receive_backlog(&self, now_ns: u64, backlog_entries: &[BacklogEntry]) {
         self.visit(
             now_ns,
-            sums,
-            |sum| sum.bucket,
-            |shard, &Sum { bucket, ticks, when }| {
+            backlog_entries,
+            |entry| entry.bucket,
+            |shard, &BacklogEntry { bucket, ticks, when }| {
                 shard.with_room(bucket, ticks, |bucket| {
                     bucket.allow_debt(ticks.into());
                     bucket.charge_remote(ticks.into(), when);

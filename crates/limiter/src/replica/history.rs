@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::handle::Replica;
 use crate::history::History;
 use crate::model::{
-    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, Slot, TailRow,
+    BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, RuleNumber, TailRow,
     VersionVector, part_of,
 };
 use crate::plan::Rule;
@@ -49,15 +49,17 @@ impl Replica<'_> {
         self.history.with(|history| history.drop_before(before));
     }
 
-    /// Removes the rows of the rules that a reload has removed. `before` has the slot and the
-    /// identity of each earlier rule.
-    pub(crate) fn drop_removed_rows(&self, before: &[(Slot, u64)]) {
-        let is_removed =
-            |(slot, id): &&(Slot, u64)| self.plan.rule(*slot).is_none_or(|it| it.id != *id);
+    /// Removes the rows of the rules that a reload has removed. `before` has the rule number and
+    /// the identity of each earlier rule.
+    pub(crate) fn drop_removed_rows(&self, before: &[(RuleNumber, u64)]) {
+        let is_removed = |(rule_number, id): &&(RuleNumber, u64)| {
+            self.plan.rule(*rule_number).is_none_or(|it| it.id != *id)
+        };
         let removed: BTreeSet<_> =
-            before.iter().filter(is_removed).map(|(slot, _)| *slot).collect();
+            before.iter().filter(is_removed).map(|(rule_number, _)| *rule_number).collect();
         for part in (0..PARTS).filter(|_| !removed.is_empty()) {
-            self.history.with(|history| history.expire(part, |id, _| !removed.contains(&id.slot)));
+            self.history
+                .with(|history| history.expire(part, |id, _| !removed.contains(&id.rule_number)));
         }
     }
 
@@ -127,10 +129,10 @@ fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) 
     let has_own = plan.has_own_quotas(part);
     let lifetime_ns = |id: BucketId| match has_own {
         true => plan.lock(0, id.hash).parameters_of(id).map(|it| it.lifetime_ns()),
-        false => plan.parameters(id.slot).map(|it| it.lifetime_ns()),
+        false => plan.parameters(id.rule_number).map(|it| it.lifetime_ns()),
     };
     // A bucket of the per-request limit loses its parameters when it is full.
-    let fallback_ns = |id: BucketId| plan.rule(id.slot).map_or(0, |_| HORIZON_NS_MIN / 24);
+    let fallback_ns = |id: BucketId| plan.rule(id.rule_number).map_or(0, |_| HORIZON_NS_MIN / 24);
     history.expire(part, |id, at_ns| {
         now_ns.saturating_sub(at_ns) < lifetime_ns(id).unwrap_or_else(|| fallback_ns(id))
     });

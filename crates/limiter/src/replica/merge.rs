@@ -8,8 +8,8 @@ use super::history::push_row;
 use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket};
 use crate::history::sum_rows;
 use crate::model::{
-    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, SaveScope, Slot, Standing, TailRow,
-    VersionVector, When, part_of, segment_start,
+    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SnapshotEntry,
+    TailRow, VersionVector, When, part_of, segment_start,
 };
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
@@ -75,14 +75,16 @@ impl Replica<'_> {
                         chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
                     }
                 });
-                // A full bucket of the per-request limit has no parameters, but its reset must travel.
+                // A full bucket of the per-request limit has no parameters, but its reset must
+                // travel.
                 chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
             },
         );
         ids.len() + rows.len()
     }
 
-    /// Returns the summed rows of `parts` from the segments that `own` or `theirs` has yet to finish.
+    /// Returns the summed rows of `parts` from the segments that `own` or `theirs` has yet to
+    /// finish.
     fn open_rows(
         &self,
         parts: &Range<u16>,
@@ -108,7 +110,7 @@ impl Replica<'_> {
         &self,
         now_ns: u64,
         mut chunk: MergeChunk,
-        is_shared: impl Fn(Slot) -> bool,
+        is_shared: impl Fn(RuleNumber) -> bool,
         mut choose: impl FnMut(MergeBase) -> Option<MergeBase>,
     ) {
         chunk.states.sort_by_key(|entry| entry.bucket.hash);
@@ -120,7 +122,8 @@ impl Replica<'_> {
             if let Some(base) =
                 base.filter(|it| !it.needs_snapshot() || chunk.scope == ChunkScope::All)
             {
-                // In a comparison, the late rows are so new that both sums are exact. The larger wins.
+                // In a comparison, the late rows are so new that both sums are exact. The larger
+                // wins.
                 let is_comparison = chunk.scope == ChunkScope::Lasting && base == MergeBase::Either;
                 let base = if is_comparison { MergeBase::Fork } else { base };
                 let run = PartMerge { parts: parts.start..end, own: &own, chunk: &chunk, base };
@@ -146,7 +149,7 @@ impl Replica<'_> {
         &self,
         now_ns: u64,
         run: &PartMerge<'_>,
-        is_shared: impl Fn(Slot) -> bool,
+        is_shared: impl Fn(RuleNumber) -> bool,
     ) -> Vec<TailRow> {
         let PartMerge { parts, own, chunk, base } = run;
         let own_rows = self.open_rows(parts, own, &chunk.vector);
@@ -156,7 +159,10 @@ impl Replica<'_> {
         if *base == MergeBase::Theirs {
             // The buckets that the peer leaves out are full there.
             ids.extend(
-                self.plan.buckets_in(now_ns, parts).into_iter().filter(|id| is_shared(id.slot)),
+                self.plan
+                    .buckets_in(now_ns, parts)
+                    .into_iter()
+                    .filter(|id| is_shared(id.rule_number)),
             );
         }
         sort_buckets(&mut ids);
@@ -178,7 +184,8 @@ impl Replica<'_> {
                     own_entries.clear();
                     bucket.read_published(&mut own_entries);
                     let own = MergeSide { entries: &own_entries, late: &own_late };
-                    // A journal has no short limits, so a side may lack usage that its vector names.
+                    // A journal has no short limits, so a side may lack usage that its vector
+                    // names.
                     let may_lack =
                         !bucket.parameters.is_in(SaveScope::Lasting) && !own_entries.is_empty();
                     let base = if may_lack && *base == MergeBase::Theirs {
@@ -195,8 +202,9 @@ impl Replica<'_> {
                 let demand =
                     entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
                 if merged.is_some() || demand.is_some() {
-                    let units =
-                        entries.iter().map(|it: &Standing| it.missing.saturating_add(it.charge));
+                    let units = entries
+                        .iter()
+                        .map(|it: &SnapshotEntry| it.missing.saturating_add(it.unreplicated));
                     shard.with_room(*id, units.fold(1, i64::saturating_add), |bucket| {
                         if let Some(merged) = merged {
                             write_merged(bucket, merged, &new_rows[first..]);
@@ -248,13 +256,13 @@ fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late:
     bucket.write_published(merged);
     let explained: i128 = late.iter().map(|row| parameters.signed_ticks(row.units)).sum();
     let unexplained = parameters.units((before - bucket.level() - explained).max(0));
-    if let Some(reservations) = bucket.reservations() {
-        reservations.presume_spent(u64::try_from(unexplained).unwrap_or(u64::MAX));
+    if let Some(earmarks) = bucket.earmarks() {
+        earmarks.presume_spent(u64::try_from(unexplained).unwrap_or(u64::MAX));
     }
 }
 
-/// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`. If that
-/// state has seen the start of a row's segment, its own copy of the row comes off.
+/// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`. If
+/// that state has seen the start of a row's segment, its own copy of the row comes off.
 fn late_rows<'r>(
     rows: &'r [TailRow],
     (copies, vector): (&'r [TailRow], &'r VersionVector),

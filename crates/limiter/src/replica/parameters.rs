@@ -4,7 +4,7 @@ use hashbrown::HashSet;
 
 use super::handle::Replica;
 use crate::bucket::SyncEvent;
-use crate::model::{BucketId, Numbers, Slot, Terms};
+use crate::model::{BucketId, RuleNumber, Terms, TickParameters};
 
 impl Replica<'_> {
     /// Returns the hash and parameters of each of `buckets` that belongs to the per-request limit.
@@ -18,7 +18,7 @@ impl Replica<'_> {
         let terms = |id: BucketId| {
             self.plan.lock(now_ns, id.hash).with(id, |_, bucket| Some((id.hash, bucket.terms()?)))
         };
-        buckets.filter(|id| id.slot == rule.slot).filter_map(terms).collect()
+        buckets.filter(|id| id.rule_number == rule.rule_number).filter_map(terms).collect()
     }
 
     /// Adopts a peer's parameters for buckets of the per-request limit, and keeps their usage in
@@ -26,7 +26,7 @@ impl Replica<'_> {
     /// dropped.
     pub fn receive_request_parameters(&self, now_ns: u64, terms: &[(u64, Terms)]) {
         let Some(rule) = self.plan.per_request() else { return };
-        let id = |hash| BucketId { slot: rule.slot, hash };
+        let id = |hash| BucketId { rule_number: rule.rule_number, hash };
         self.visit(
             now_ns,
             terms,
@@ -51,13 +51,13 @@ impl Replica<'_> {
             .with(bucket, |_, it| it.record.parameters(None).is_some())
     }
 
-    /// Records the linked peers' parameters that differ from this node's, by local slot. Call this
-    /// when a peer links and whenever either side's limits change, before applying that peer's
-    /// usage.
-    pub fn set_peer_parameters(&self, now_ns: u64, others: &[(u16, Numbers)]) {
-        let rules = others
-            .iter()
-            .filter_map(|&(slot, theirs)| Some((slot, self.plan.parameters(slot)?, theirs)));
+    /// Records the linked peers' parameters that differ from this node's, by local rule number.
+    /// Call this when a peer links and whenever either side's limits change, before applying that
+    /// peer's usage.
+    pub fn set_peer_parameters(&self, now_ns: u64, others: &[(u16, TickParameters)]) {
+        let rules = others.iter().filter_map(|&(rule_number, theirs)| {
+            Some((rule_number, self.plan.parameters(rule_number)?, theirs))
+        });
         self.sync.larger.handle_peers(now_ns, rules);
     }
 
@@ -67,18 +67,23 @@ impl Replica<'_> {
     pub fn expire_larger_parameters(&self, now_ns: u64) {
         if self.sync.larger.is_due(now_ns) {
             let is_whole = self.plan.lock_at(now_ns, 0).peers().group.is_whole();
-            let slots = self.sync.larger.expire(now_ns, is_whole);
-            if !slots.is_empty() {
-                self.clamp_debts(now_ns, &slots);
+            let rule_numbers = self.sync.larger.expire(now_ns, is_whole);
+            if !rule_numbers.is_empty() {
+                self.clamp_debts(now_ns, &rule_numbers);
             }
         }
     }
 
-    fn clamp_debts(&self, now_ns: u64, slots: &HashSet<Slot>) {
-        slots.iter().filter_map(|slot| self.plan.parameters(*slot)).for_each(|it| it.larger.set(0));
+    fn clamp_debts(&self, now_ns: u64, rule_numbers: &HashSet<RuleNumber>) {
+        rule_numbers
+            .iter()
+            .filter_map(|rule_number| self.plan.parameters(*rule_number))
+            .for_each(|it| it.larger.set(0));
         for mut shard in self.plan.lock_each(now_ns) {
             let (members, now_ns) = (shard.members(), shard.now.ns);
-            for id in shard.buckets().into_iter().filter(|id| slots.contains(&id.slot)) {
+            for id in
+                shard.buckets().into_iter().filter(|id| rule_numbers.contains(&id.rule_number))
+            {
                 shard.with(id, |_, bucket| {
                     let Some((parameters, usage)) = bucket.split() else { return };
                     parameters.larger.set(0);

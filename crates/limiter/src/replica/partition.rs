@@ -69,10 +69,10 @@ impl Replica<'_> {
         }
     }
 
-    /// Releases all reservations at shutdown. Call this after the last check and before the last
+    /// Releases all earmarks at shutdown. Call this after the last check and before the last
     /// flush.
-    pub fn release_reserved(&self, now_ns: u64) {
-        self.plan.lock_each(now_ns).for_each(|mut shard| end_reservations(&mut shard));
+    pub fn release_earmarked(&self, now_ns: u64) {
+        self.plan.lock_each(now_ns).for_each(|mut shard| end_earmarks(&mut shard));
     }
 
     fn lock_and_drain(&self, now_ns: u64) -> LockedShards<'_> {
@@ -86,18 +86,18 @@ fn set_view(shards: &mut [LockedShard<'_>], view: &View) {
     let group = Arc::new(GroupView::new(view.clone()));
     for shard in shards {
         shard.peers().group = Arc::clone(&group);
-        end_reservations(shard);
+        end_earmarks(shard);
     }
 }
 
-/// Ends this node's reservations. Their buckets are dirty, so the next sync round announces it.
-fn end_reservations(shard: &mut LockedShard<'_>) {
-    for id in shard.hot_buckets(|hot| hot.reservations().is_some()) {
+/// Ends this node's earmarks. Their buckets are dirty, so the next sync round announces it.
+fn end_earmarks(shard: &mut LockedShard<'_>) {
+    for id in shard.hot_buckets(|hot| hot.earmarks().is_some()) {
         shard.with(id, |_, bucket| {
-            if let Some(reservations) =
-                bucket.record.usage.hot.as_mut().and_then(HotState::reservations_mut)
+            if let Some(earmarks) =
+                bucket.record.usage.hot.as_mut().and_then(HotState::earmarks_mut)
             {
-                reservations.regroup();
+                earmarks.regroup();
             }
         });
     }
@@ -150,7 +150,8 @@ fn set_apart(bucket: &mut ReplicatedBucket<'_>, when: When, units: i128, loss: &
         Some(_) => bucket.move_apart(when, ticks),
         None => {
             bucket.move_apart(When::Untimed, ticks);
-            // The level may have refilled some of the usage. Only n/N of that refill was this group's.
+            // The level may have refilled some of the usage. Only n/N of that refill was this
+            // group's.
             let refilled = (ticks - missing).clamp(0, parameters.flow(loss.age_ns_max));
             let unpaid = refilled - view.reach() as i128 * refilled / view.size() as i128;
             if unpaid > 0 {

@@ -1,6 +1,6 @@
-//! Handles the reservations of lost peers.
+//! Handles the earmarks of lost peers.
 //!
-//! Such a peer may have spent the units without publishing them, so they stay reserved until it
+//! Such a peer may have spent the units without publishing them, so they stay earmarked until it
 //! reports its usage. If it never can, they count as spent.
 
 use super::handle::Replica;
@@ -8,9 +8,9 @@ use crate::bucket::ReplicatedBucket;
 use crate::model::Members;
 
 impl Replica<'_> {
-    /// Extends the reservations of the lost `peers` for as long as usage admitted now would count.
-    pub fn strand_reservations(&self, now_ns: u64, peers: Members) {
-        self.for_each_reserved(now_ns, |bucket| {
+    /// Extends the earmarks of the lost `peers` for as long as usage admitted now would count.
+    pub fn strand_earmarks(&self, now_ns: u64, peers: Members) {
+        self.for_each_earmarked(now_ns, |bucket| {
             let (parameters, when, now) = (bucket.parameters, bucket.when(), bucket.now);
             let counts_for_ns = |units| match parameters.counter() {
                 None => parameters.refill_ns(units),
@@ -21,27 +21,26 @@ impl Replica<'_> {
                 }
                 Some(_) => parameters.refill_ns(parameters.capacity()),
             };
-            if let Some(reservations) = bucket.reservations() {
-                reservations
-                    .strand(peers, when, |units| now_ns.saturating_add(counts_for_ns(units)));
+            if let Some(earmarks) = bucket.earmarks() {
+                earmarks.strand(peers, when, |units| now_ns.saturating_add(counts_for_ns(units)));
             }
         });
     }
 
-    /// Releases the extended reservations of `peer`, which has returned and reported its usage.
+    /// Releases the extended earmarks of `peer`, which has returned and reported its usage.
     pub fn free_stranded(&self, now_ns: u64, peer: u8) {
-        self.for_each_reserved(now_ns, |bucket| {
-            bucket.reservations().and_then(|it| it.take_stranded(peer));
+        self.for_each_earmarked(now_ns, |bucket| {
+            bucket.earmarks().and_then(|it| it.take_stranded(peer));
         });
     }
 
-    /// Counts the extended reservations of `peers` as usage, because they crashed or were forgotten
+    /// Counts the extended earmarks of `peers` as usage, because they crashed or were forgotten
     /// and will never report.
     pub fn spend_stranded(&self, now_ns: u64, peers: Members) {
-        self.for_each_reserved(now_ns, |bucket| {
+        self.for_each_earmarked(now_ns, |bucket| {
             for peer in peers.iter() {
                 if let Some((units, when, until_ns)) =
-                    bucket.reservations().and_then(|it| it.take_stranded(peer))
+                    bucket.earmarks().and_then(|it| it.take_stranded(peer))
                     && bucket.still_counts(when)
                 {
                     let mut ticks = bucket.parameters.ticks(units);
@@ -55,9 +54,9 @@ impl Replica<'_> {
         });
     }
 
-    fn for_each_reserved(&self, now_ns: u64, act: impl Fn(&mut ReplicatedBucket<'_>)) {
+    fn for_each_earmarked(&self, now_ns: u64, act: impl Fn(&mut ReplicatedBucket<'_>)) {
         for mut shard in self.plan.lock_each(now_ns) {
-            for id in shard.hot_buckets(|hot| hot.reservations().is_some()) {
+            for id in shard.hot_buckets(|hot| hot.earmarks().is_some()) {
                 shard.with_replicated(id, &act);
             }
         }

@@ -4,7 +4,7 @@ use super::own::horizon_ns;
 use super::shard::Shard;
 use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{Allowance, BucketUsage, Parameters, Spent};
-use crate::model::Slot;
+use crate::model::RuleNumber;
 use crate::plan::{ActivePlan, RuleChange};
 
 /// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units.
@@ -14,23 +14,23 @@ pub(super) fn adopt(shard: &mut Shard, now: Now, plan: &ActivePlan) {
     if plan.changes.is_empty() {
         return;
     }
-    catch_up(shard, now, |slot| plan.previous_parameters(slot));
+    catch_up(shard, now, |rule_number| plan.previous_parameters(rule_number));
     if let Some(changes) = &mut shard.changes {
         changes.mark_whole();
     }
     if let Some(peers) = &mut shard.peers {
-        peers.retain(|id| !plan.is_removed(id.slot));
+        peers.retain(|id| !plan.is_removed(id.rule_number));
     }
     for position in 0..shard.table.positions() {
         let Some((id, record)) = shard.table.peek(position) else { continue };
         let follows_rule = record.own.and_then(Allowance::parameters).is_none();
-        match plan.changes.get(&id.slot) {
+        match plan.changes.get(&id.rule_number) {
             Some(RuleChange::Removed) => shard.update(id, |shard, record| {
                 record.usage = BucketUsage::default();
                 shard.replace_own(record, None);
             }),
             Some(RuleChange::From(from)) if follows_rule => shard.update(id, |shard, record| {
-                let to = plan.parameters(id.slot).expect("a changed rule still counts");
+                let to = plan.parameters(id.rule_number).expect("a changed rule still counts");
                 record.usage.convert(from, to, shard.group(), now);
             }),
             Some(RuleChange::From(_)) | None => {}
@@ -44,7 +44,7 @@ pub(super) fn adopt(shard: &mut Shard, now: Now, plan: &ActivePlan) {
 pub(super) fn catch_up<'p>(
     shard: &mut Shard,
     now: Now,
-    of_rule: impl Fn(Slot) -> Option<&'p Parameters>,
+    of_rule: impl Fn(RuleNumber) -> Option<&'p Parameters>,
 ) {
     let pause_ns = now.ns - shard.now_ns;
     let then = Now { ns: shard.now_ns, unix_ns: now.unix_ns.saturating_sub(pause_ns) };
@@ -52,14 +52,15 @@ pub(super) fn catch_up<'p>(
     for position in 0..shard.table.positions() {
         let Some((id, record)) = shard.table.peek(position) else { continue };
         own_horizon_ns = own_horizon_ns.min(record.own.map_or(u64::MAX, horizon_ns));
-        let parameters = record.own.and_then(Allowance::parameters).or_else(|| of_rule(id.slot));
+        let parameters =
+            record.own.and_then(Allowance::parameters).or_else(|| of_rule(id.rule_number));
         let has_filled = |full_at| {
             parameters.and_then(Parameters::level).is_none_or(|level| {
                 level.elapsed(pause_ns) >= TokenBucket::missing(full_at, level.tick(then.ns)).into()
             })
         };
         if record.unreplicated.is_some() || record.full_at.is_some_and(has_filled) {
-            shard.update(id, |shard, record| match record.split(of_rule(id.slot)) {
+            shard.update(id, |shard, record| match record.split(of_rule(id.rule_number)) {
                 Some((parameters, usage)) => usage.skip(parameters, shard.group(), then, now.ns),
                 None => record.usage.spent = Spent::Nothing,
             });

@@ -47,7 +47,7 @@ impl<'s> LockedShard<'s> {
         let horizon_ns =
             shard.own.as_ref().map_or(plan.horizon_ns, |own| own.horizon_ns.min(plan.horizon_ns));
         if now.ns - shard.swept_ns > horizon_ns {
-            catch_up(&mut shard, now, |slot| plan.parameters(slot));
+            catch_up(&mut shard, now, |rule_number| plan.parameters(rule_number));
         }
         shard.now_ns = now.ns;
         Self { shard, address, plan, now, evicted: 0 }
@@ -89,10 +89,12 @@ impl<'s> LockedShard<'s> {
 
     #[inline(always)]
     fn open_by_id(&mut self, id: BucketId) -> OpenBucket<'s> {
-        let mut bucket = OpenBucket::new(id, self.plan.parameters(id.slot));
-        if let Some(slot) = self.shard.open(&mut bucket).filter(|slot| *slot != id.slot) {
+        let mut bucket = OpenBucket::new(id, self.plan.parameters(id.rule_number));
+        if let Some(rule_number) =
+            self.shard.open(&mut bucket).filter(|rule_number| *rule_number != id.rule_number)
+        {
             // The caller's rule was removed and added again. The bucket belongs to the new one.
-            (bucket.id.slot, bucket.of_rule) = (slot, None);
+            (bucket.id.rule_number, bucket.of_rule) = (rule_number, None);
         }
         bucket
     }
@@ -113,7 +115,7 @@ impl<'s> LockedShard<'s> {
     /// The parameters of the bucket `id`, which may be its own.
     pub(crate) fn parameters_of(&self, id: BucketId) -> Option<&Parameters> {
         let own = self.shard.table.find(id.hash).and_then(|(_, record)| record.own?.parameters());
-        own.or_else(|| self.plan.parameters(id.slot))
+        own.or_else(|| self.plan.parameters(id.rule_number))
     }
 
     pub(crate) fn has_own_quotas(&self) -> bool {

@@ -157,8 +157,8 @@ impl Store {
         self.enter_all(&mut guards, now_ns, plan, shards)
     }
 
-    /// Locks the shard of each of `hashes` into `shards`, in any order. That cannot deadlock, because
-    /// it gives up if a shard is busy or comes twice.
+    /// Locks the shard of each of `hashes` into `shards`, in any order. That cannot deadlock,
+    /// because it gives up if a shard is busy or comes twice.
     #[inline(always)]
     pub(crate) fn try_lock_each<'s>(
         &'s self,
@@ -263,8 +263,8 @@ impl Store {
     pub(crate) fn count_rows(&self, counts: &mut ShareCounts) {
         for shard in &self.shards {
             let used = shard.lock().used;
-            counts.motions += u64::from(used.hot);
-            counts.charges += u64::from(used.unreplicated);
+            counts.hot_buckets += u64::from(used.hot);
+            counts.unreplicated_buckets += u64::from(used.unreplicated);
             counts.rows_max += u64::from(self.rows_max);
         }
     }

@@ -4,7 +4,7 @@ use hashbrown::HashMap;
 
 use crate::algorithm::Now;
 use crate::bucket::{LocalBucket, Parameters, Spent};
-use crate::model::{Slot, Terms};
+use crate::model::{RuleNumber, Terms};
 use crate::plan::{ActivePlan, Rule};
 
 /// The most overflow buckets of the per-request limit. Requests with further parameters are
@@ -14,7 +14,7 @@ const TERMS_MAX: usize = 1024;
 /// One bucket per rule, and one per set of per-request parameters. They are not replicated.
 #[derive(Debug, Default)]
 pub(crate) struct OverflowBuckets {
-    by_slot: HashMap<Slot, OverflowBucket>,
+    by_number: HashMap<RuleNumber, OverflowBucket>,
     by_terms: HashMap<Terms, OverflowBucket>,
 }
 
@@ -45,7 +45,8 @@ impl OverflowBuckets {
         };
         let Some(terms) = terms else {
             let parameters = rule.parameters()?;
-            let bucket = self.by_slot.entry(rule.slot).or_insert_with(|| new(parameters.clone()));
+            let bucket =
+                self.by_number.entry(rule.rule_number).or_insert_with(|| new(parameters.clone()));
             bucket.adopt(plan.generation, parameters, now);
             return Some(bucket.at(now));
         };
@@ -68,8 +69,8 @@ impl OverflowBuckets {
         if plan.per_request().is_none() {
             self.by_terms = HashMap::new();
         }
-        self.by_slot.retain(|slot, bucket| {
-            let Some(parameters) = plan.parameters(*slot) else { return false };
+        self.by_number.retain(|rule_number, bucket| {
+            let Some(parameters) = plan.parameters(*rule_number) else { return false };
             bucket.adopt(plan.generation, parameters, now);
             true
         });

@@ -59,7 +59,10 @@ impl LockedShard<'_> {
         let table = &self.shard.table;
         for (id, record) in (0..table.positions()).filter_map(|position| table.peek(position)) {
             let own = record.own.and_then(Allowance::parameters);
-            if own.or_else(|| self.plan.parameters(id.slot)).is_some_and(|it| it.is_in(scope)) {
+            if own
+                .or_else(|| self.plan.parameters(id.rule_number))
+                .is_some_and(|it| it.is_in(scope))
+            {
                 out.extend(
                     self.save(id, record, part).filter(|it| it.usage != SavedUsage::Nothing),
                 );
@@ -70,7 +73,7 @@ impl LockedShard<'_> {
     /// Returns `None` if the bucket's rule is gone.
     #[inline]
     fn save(&self, id: BucketId, record: RecordPeek<'_>, part: SavedPart) -> Option<SavedBucket> {
-        let rule = self.plan.rule(id.slot)?;
+        let rule = self.plan.rule(id.rule_number)?;
         let RecordPeek { own, full_at, count, hot, unreplicated } = record;
         let unreplicated = unreplicated.filter(|_| part != SavedPart::Common);
         let unpublished = hot.filter(|_| part == SavedPart::Published);

@@ -10,7 +10,7 @@ use crate::bucket::{
     Allowance, BucketRecord, BucketUsage, CELL_BYTES, Footprint, GroupView, Parameters, ShardPeers,
     Space, Unreplicated,
 };
-use crate::model::{BucketId, Slot, Terms};
+use crate::model::{BucketId, RuleNumber, Terms};
 
 /// With its lock, a shard takes two cache lines.
 #[derive(Debug, Default)]
@@ -84,15 +84,15 @@ impl<'p> OpenBucket<'p> {
 }
 
 impl Shard {
-    /// Returns the slot under which the bucket was stored, if it was.
-    pub(super) fn open(&mut self, bucket: &mut OpenBucket<'_>) -> Option<Slot> {
-        let (position, slot) = self.table.take(bucket.id, &mut bucket.record)?;
+    /// Returns the rule number under which the bucket was stored, if it was.
+    pub(super) fn open(&mut self, bucket: &mut OpenBucket<'_>) -> Option<RuleNumber> {
+        let (position, rule_number) = self.table.take(bucket.id, &mut bucket.record)?;
         (bucket.position, bucket.booked) = (Some(position), bucket.record.usage.footprint());
-        Some(slot)
+        Some(rule_number)
     }
 
     pub(super) fn close(&mut self, bucket: &mut OpenBucket<'_>) {
-        bucket.record.usage.drop_settled();
+        bucket.record.usage.drop_replicated();
         self.used = self.used - bucket.booked + bucket.record.usage.footprint();
         if self.table.put(bucket.id, bucket.position, &mut bucket.record) {
             self.handle_move();
@@ -146,18 +146,18 @@ impl Shard {
         let Some(peers) = self.peers.as_ref().filter(|_| self.used.unreplicated > 0) else {
             return;
         };
-        let mut settled = Vec::new();
+        let mut replicated = Vec::new();
         for (id, record) in self.table.unreplicated() {
             let before = record.usage.footprint();
             change(*id, record, &peers.group);
-            record.usage.drop_settled();
+            record.usage.drop_replicated();
             self.used = self.used - before + record.usage.footprint();
             if record.usage.unreplicated.is_none() {
-                settled.push(*id);
+                replicated.push(*id);
             }
         }
         // Closing a record stores it in its smallest shape.
-        settled.into_iter().for_each(|id| self.update(id, |_, _| {}));
+        replicated.into_iter().for_each(|id| self.update(id, |_, _| {}));
     }
 
     /// Replaces the own quota of an open record, without converting its usage.

@@ -9,7 +9,7 @@ use super::pool::RowIndex;
 use super::pools::{HotLevel, RecordPeek, RecordPools, RecordShape};
 use super::prefetch::{prefetch, prefetch_value};
 use crate::bucket::{BucketRecord, BucketUsage, HotState, Spent};
-use crate::model::{BucketId, Slot};
+use crate::model::{BucketId, RuleNumber};
 
 /// The positions of a table at its largest. Moving its entries to a new table is the longest work
 /// that one check can meet.
@@ -50,31 +50,33 @@ enum RecordPlace {
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(2))]
 struct TableEntry {
-    /// The level, or for a link the row (32 bits), the shape (16 bits) and the slot (16 bits).
+    /// The level, or for a link the row (32 bits), the shape (16 bits) and the rule number (16
+    /// bits).
     word: u64,
     hash: u64,
-    /// The slot, or [`LINK`].
-    tag: Slot,
+    /// The rule number, or [`LINK`].
+    tag: RuleNumber,
 }
 
-/// Marks an entry as a link. Buckets of the rule with this slot are therefore always pooled.
-const LINK: Slot = Slot::MAX;
+/// Marks an entry as a link. Buckets of the rule with this number are therefore always pooled.
+const LINK: RuleNumber = RuleNumber::MAX;
 
 impl TableEntry {
     #[inline]
-    fn new(BucketId { slot, hash }: BucketId, place: RecordPlace) -> Self {
+    fn new(BucketId { rule_number, hash }: BucketId, place: RecordPlace) -> Self {
         let (shape, row) = match place {
-            RecordPlace::Inline(word) => return Self { word, hash, tag: slot },
+            RecordPlace::Inline(word) => return Self { word, hash, tag: rule_number },
             RecordPlace::Pooled(shape, row) => (shape as u64, u64::from(row)),
             RecordPlace::Taken => (RecordShape::ALL.len() as u64, 0),
         };
-        Self { word: row << 32 | shape << 16 | u64::from(slot), hash, tag: LINK }
+        Self { word: row << 32 | shape << 16 | u64::from(rule_number), hash, tag: LINK }
     }
 
     #[inline]
     fn id(&self) -> BucketId {
-        let slot = if self.tag == LINK { (self.word & 0xffff) as Slot } else { self.tag };
-        BucketId { slot, hash: self.hash }
+        let rule_number =
+            if self.tag == LINK { (self.word & 0xffff) as RuleNumber } else { self.tag };
+        BucketId { rule_number, hash: self.hash }
     }
 
     #[inline]
@@ -90,17 +92,17 @@ impl TableEntry {
 }
 
 impl BucketTable {
-    /// Moves the record of `id` into `record`, which must be empty. Returns the position and slot
-    /// of its entry, if it has one. [`Self::put`] must follow.
+    /// Moves the record of `id` into `record`, which must be empty. Returns the position and rule
+    /// number of its entry, if it has one. [`Self::put`] must follow.
     #[inline(always)]
     pub(super) fn take(
         &mut self,
         id: BucketId,
         record: &mut BucketRecord,
-    ) -> Option<(usize, Slot)> {
+    ) -> Option<(usize, RuleNumber)> {
         let mut found = self.entries.find_entry(id.hash, |entry| entry.hash == id.hash).ok()?;
         let (position, entry) = (found.bucket_index(), found.get_mut());
-        let slot = entry.id().slot;
+        let rule_number = entry.id().rule_number;
         match std::mem::replace(entry, TableEntry::new(id, RecordPlace::Taken)).place() {
             RecordPlace::Inline(full_at) => record.usage.spent = Spent::Level(full_at),
             RecordPlace::Pooled(shape, row) => {
@@ -109,7 +111,7 @@ impl BucketTable {
             // Two buckets of one request have the same 64-bit hash.
             RecordPlace::Taken => {}
         }
-        Some((position, slot))
+        Some((position, rule_number))
     }
 
     /// Stores `record`, or removes the bucket if it is empty. `position` comes from [`Self::take`]
@@ -124,7 +126,9 @@ impl BucketTable {
         let BucketUsage { spent, hot, unreplicated } = &record.usage;
         let is_bare = record.own.is_none() && hot.is_none() && unreplicated.is_none();
         let place = match spent {
-            Spent::Level(full_at) if is_bare && id.slot != LINK => RecordPlace::Inline(*full_at),
+            Spent::Level(full_at) if is_bare && id.rule_number != LINK => {
+                RecordPlace::Inline(*full_at)
+            }
             Spent::Nothing if is_bare => {
                 self.remove(id.hash);
                 return false;
@@ -168,7 +172,7 @@ impl BucketTable {
         let entry = self.entries.find_mut(id.hash, |entry| entry.id() == id)?;
         let (mut full_at, row, mut hot) = match entry.place() {
             RecordPlace::Inline(full_at) => (full_at, None, None),
-            RecordPlace::Pooled(RecordShape::HotLevel, row) if id.slot != LINK => {
+            RecordPlace::Pooled(RecordShape::HotLevel, row) if id.rule_number != LINK => {
                 let level = self.pools.as_mut()?.hot_levels.row_mut(row);
                 (level.full_at, Some(row), level.hot.take())
             }
@@ -379,7 +383,7 @@ mod tests {
     fn the_prefetched_address_is_that_of_the_entry() {
         let mut table = BucketTable::default();
         for hash in 0..1_000 {
-            put_level(&mut table, BucketId { slot: 0, hash }, 1);
+            put_level(&mut table, BucketId { rule_number: 0, hash }, 1);
             let entry = table.entries.find(hash, |entry| entry.hash == hash).unwrap();
             let end = std::ptr::from_ref(entry).addr() + size_of::<TableEntry>();
             assert_eq!(table.address().of(hash).1, end, "hashbrown has changed its layout");
@@ -389,7 +393,8 @@ mod tests {
     #[test]
     fn every_slot_and_level_survives_packing_and_compaction() {
         let mut table = BucketTable::default();
-        let id = |hash: u64| BucketId { slot: [0, LINK - 1, LINK][(hash % 3) as usize], hash };
+        let id =
+            |hash: u64| BucketId { rule_number: [0, LINK - 1, LINK][(hash % 3) as usize], hash };
         (0..900).for_each(|hash| put_level(&mut table, id(hash), u64::MAX - hash));
         for hash in 0..870 {
             let position = table.take(id(hash), &mut BucketRecord::default()).map(|it| it.0);

@@ -1,14 +1,14 @@
 //! Key overrides: parameters that an operator sets for one bucket.
 
 use limiter::{
-    Bucket, Counted, Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull,
+    BucketId, Counted, Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull,
     Window,
 };
 
 use crate::support::{HOUR, SECOND, START, bounded, bucket, check, limiter, passes};
 
 /// The bucket of `key` in the first limit.
-fn bucket_of(limiter: &Limiter, key: &str) -> Bucket {
+fn bucket_of(limiter: &Limiter, key: &str) -> BucketId {
     let why = limiter.why(START, &Request::check(b"", key.as_bytes())).unwrap();
     match why.limits[0].applied.as_ref().unwrap().counted {
         Counted::Bucket(bucket, _) | Counted::Overflow(bucket) => bucket,
@@ -17,7 +17,7 @@ fn bucket_of(limiter: &Limiter, key: &str) -> Bucket {
 }
 
 fn set(limiter: &Limiter, now_ns: u64, key: &str, quota: Option<&Quota>) {
-    limiter.set_numbers(now_ns, bucket_of(limiter, key), quota).unwrap();
+    limiter.set_bucket_quota(now_ns, bucket_of(limiter, key), quota).unwrap();
 }
 
 #[test]
@@ -79,17 +79,17 @@ fn an_override_can_deny_or_exempt_a_key() {
     let limiter = limiter(vec![Limit::new("l", bucket(10, 10, HOUR))]);
     let of_k = bucket_of(&limiter, "k");
     assert_eq!(passes(&limiter, START, "k", 4), 4);
-    limiter.set_numbers(START, of_k, Some(&Quota::Deny)).unwrap();
+    limiter.set_bucket_quota(START, of_k, Some(&Quota::Deny)).unwrap();
     let verdict = check(&limiter, START, "k");
     assert_eq!((verdict.reason, verdict.retry_after), (Reason::Deny, Wait::NEVER));
     assert_eq!((verdict.limit, verdict.remaining), (Some(0), Some(0)));
     let why = limiter.why(START, &Request::check(b"", b"k")).unwrap();
     assert_eq!(why.next.verdict.reason, Reason::Deny);
-    limiter.set_numbers(START, of_k, Some(&Quota::Unlimited)).unwrap();
+    limiter.set_bucket_quota(START, of_k, Some(&Quota::Unlimited)).unwrap();
     assert_eq!(passes(&limiter, START, "k", 1_000), 1_000);
     assert_eq!(check(&limiter, START, "k").limit, None);
     // The bucket kept its usage of four units, and one has refilled in 360 s.
-    limiter.set_numbers(START + 360 * SECOND, of_k, None).unwrap();
+    limiter.set_bucket_quota(START + 360 * SECOND, of_k, None).unwrap();
     assert_eq!(check(&limiter, START + 360 * SECOND, "k").remaining, Some(6));
 }
 
@@ -119,13 +119,16 @@ fn invalid_overrides_are_rejected_and_change_nothing() {
         limiter(vec![Limit::new("l", bucket(2, 1, HOUR)), Limit::new("free", Quota::Unlimited)]);
     let of_l = bucket_of(&limiter, "k");
     let log = Quota::SlidingLog { limit: 3, period_ns: HOUR };
-    let refusal = limiter.set_numbers(START, of_l, Some(&log)).unwrap_err();
+    let refusal = limiter.set_bucket_quota(START, of_l, Some(&log)).unwrap_err();
     assert!(refusal.contains("`l` is a token-bucket"), "{refusal}");
     let zero = bucket(0, 1, HOUR);
-    assert!(limiter.set_numbers(START, of_l, Some(&zero)).unwrap_err().contains("burst of 0"));
-    for slot in [1, 2] {
-        let bucket = Bucket { slot, ..of_l };
-        assert!(limiter.set_numbers(START, bucket, Some(&Quota::Deny)).is_err(), "{slot}");
+    assert!(limiter.set_bucket_quota(START, of_l, Some(&zero)).unwrap_err().contains("burst of 0"));
+    for rule_number in [1, 2] {
+        let bucket = BucketId { rule_number, ..of_l };
+        assert!(
+            limiter.set_bucket_quota(START, bucket, Some(&Quota::Deny)).is_err(),
+            "{rule_number}"
+        );
     }
     assert_eq!(passes(&limiter, START, "k", 9), 2);
 }

@@ -1,11 +1,12 @@
 //! Matching, several limits per request, keys, overrides, costs by unit and shadow limits.
 
-use crate::support::{
-    DAY, HOUR, SECOND, START, at, attributes, bucket, check, keys, limiter, over, passes, submit,
-};
 use limiter::{
     Limit, Limiter, Missing, Op, Operation, OperationError, Plan, Quota, Reason, Request,
     RequestError, StoreConfig, Subject, Unmatched, VALUE_BYTES_MAX, Wait, WhenFull,
+};
+
+use crate::support::{
+    DAY, HOUR, SECOND, START, at, attributes, bucket, check, keys, limiter, over, passes, submit,
 };
 
 /// All permutations of `items`.
@@ -324,7 +325,7 @@ fn a_ban_of_an_invalid_key_is_rejected() {
     };
     refused(0, RequestError::KeyEmpty);
     refused(VALUE_BYTES_MAX + 1, RequestError::KeyTooLong);
-    assert_eq!((limiter.bans(START).len(), limiter.act_changes()), (0, 0));
+    assert_eq!((limiter.bans(START).len(), limiter.command_changes()), (0, 0));
     let longest = Operation::Ban { subject: subject(VALUE_BYTES_MAX), for_ns: None };
     assert_eq!(limiter.operate(START, &longest).map(|done| done.changed), Ok(1));
 }

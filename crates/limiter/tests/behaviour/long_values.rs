@@ -111,7 +111,7 @@ fn long_keys_are_reset_banned_and_overridden() {
     let subject = Subject::Key(one.clone().into_bytes());
     assert_eq!(operate(&Operation::Ban { subject: subject.clone(), for_ns: None }), 1);
     assert!(!call(&one));
-    let (acts, _) = limiter.acts_since(START, 0, 10);
+    let (commands, _) = limiter.commands_since(START, 0, 10);
     let named = limiter.overridden(START).remove(0).key;
     assert!(named.starts_with(b"ttt") && named.len() < OPERATION_KEY_BYTES_MAX);
     let [banned] = &limiter.bans(START)[..] else { panic!("one ban") };
@@ -119,7 +119,7 @@ fn long_keys_are_reset_banned_and_overridden() {
 
     // A peer recognises the caller by the abbreviated key.
     let peer = per_key(bucket(1, 1, HOUR));
-    assert_eq!(peer.take_acts(START, acts), 0);
+    assert_eq!(peer.merge_commands(START, commands), 0);
     assert!(!submit(&peer, START, &request).allowed);
     assert!(submit(&peer, START, &Request::check(b"", other.as_bytes())).allowed);
 
@@ -131,7 +131,8 @@ fn long_keys_are_reset_banned_and_overridden() {
 }
 
 proptest! {
-    /// Two calls share a bucket exactly if all parts of their keys are the same, whatever their lengths.
+    /// Two calls share a bucket exactly if all parts of their keys are the same, whatever their
+    /// lengths.
     #[test]
     fn calls_share_a_bucket_only_if_every_part_is_the_same(
         calls in proptest::collection::vec((0_usize..3, 0_usize..3, "[ab]"), 1..20),

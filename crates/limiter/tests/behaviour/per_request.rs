@@ -155,7 +155,10 @@ fn the_key_alone_selects_the_bucket_and_no_other_limit_applies() {
     let rules = limiter.plan();
     let rule = &rules.rules()[1];
     assert!(rule.is_carried());
-    assert_eq!((rule.name(), rule.quota(), rule.numbers()), (CARRIED, &Quota::Carried, None));
+    assert_eq!(
+        (rule.name(), rule.quota(), rule.tick_parameters()),
+        (CARRIED, &Quota::Carried, None)
+    );
 }
 
 #[test]

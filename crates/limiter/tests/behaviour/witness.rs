@@ -19,10 +19,10 @@ impl Witness for Recorder {
 }
 
 impl Recorder {
-    /// Takes the kind, slot and units of each notification since the last call.
+    /// Takes the kind, rule number and units of each notification since the last call.
     pub(crate) fn take(&self) -> Vec<(SpendKind, u16, u64)> {
         let recorder = std::mem::take(&mut *self.0.lock().unwrap());
-        recorder.iter().map(|spend| (spend.kind, spend.slot, spend.units)).collect()
+        recorder.iter().map(|spend| (spend.kind, spend.rule_number, spend.units)).collect()
     }
 }
 

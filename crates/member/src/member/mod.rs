@@ -18,8 +18,8 @@ use limiter::{
 };
 use tokio::sync::{mpsc, oneshot};
 
+use crate::deferred::Deferrals;
 use crate::settings::{Clock, Settings, StartError, StartOptions};
-use crate::settle::Deferrals;
 use crate::status::Status;
 use crate::sync::{self, MemberShared, OwnedGrant, RenewError, SyncCommand};
 use crate::tls::{Credentials, TlsTrust};
@@ -257,7 +257,7 @@ impl Member {
         }
     }
 
-    /// Decides a request at `now_ns`, or defers it if `may_hold` is set and the peers must
+    /// Decides a request at `now_ns`, or defers it if `may_defer` is set and the peers must
     /// acknowledge first.
     ///
     /// This also answers while the node is starting. Use [`Member::readiness`] to rule that out.
@@ -268,9 +268,9 @@ impl Member {
         &self,
         now_ns: u64,
         request: &Request<'_>,
-        may_hold: bool,
+        may_defer: bool,
     ) -> Result<Answer<'_>, RequestError> {
-        let reply = self.limiter().check(now_ns, request, may_hold);
+        let reply = self.limiter().check(now_ns, request, may_defer);
         self.0.shared.wake_if_wanted();
         reply
     }
@@ -315,7 +315,7 @@ impl Member {
         ticket: TogetherTicket,
         max_wait: Duration,
     ) -> impl Future<Output = Vec<Decision<'_>>> + Send {
-        self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
+        self.0.deferrals.await_decision(&self.0.shared, ticket, max_wait)
     }
 
     /// Waits at most `max_wait` for the decision on a deferred check.
@@ -327,7 +327,7 @@ impl Member {
         ticket: Ticket,
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
-        self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
+        self.0.deferrals.await_decision(&self.0.shared, ticket, max_wait)
     }
 
     /// The released name of [`Member::await_decision`].

@@ -53,7 +53,7 @@ impl Member {
         ticket: ReserveTicket,
         max_wait: Duration,
     ) -> impl Future<Output = Reserved<'_>> + Send {
-        self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
+        self.0.deferrals.await_decision(&self.0.shared, ticket, max_wait)
     }
 
     /// Commits, releases or renews a reservation that any member has granted. It never waits, and

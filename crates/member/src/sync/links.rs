@@ -42,7 +42,7 @@ impl SyncLoop {
             Event::Closed { link, why } => self.handle_closed(now_ns, link, &why),
             Event::NotDialed { address, node, why } => {
                 if why.is_persistent() {
-                    self.journal.refused(now_ns, format!("dialled {address}: {why}"));
+                    self.event_log.refused(now_ns, format!("dialled {address}: {why}"));
                 }
                 self.dialer.dial_failed(address, now_ns, &why);
                 self.handle_failed_dial(now_ns, address, node.as_deref(), None, &why);
@@ -113,7 +113,7 @@ impl SyncLoop {
         self.machine.closed(now_ns, id);
         if why.is_persistent() {
             let remote = open.link.remote();
-            self.journal.refused(now_ns, format!("connection to {remote}: {why}"));
+            self.event_log.refused(now_ns, format!("connection to {remote}: {why}"));
         }
         let refusal = open.refusal;
         self.dialer.closed(id, now_ns, refusal, why);

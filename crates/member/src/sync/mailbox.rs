@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster::{ForgetError, Readiness};
-use limiter::{Bucket, Limiter, Operated, OperationError};
+use limiter::{BucketId, Limiter, Operated, OperationError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -24,7 +24,7 @@ pub(crate) const WAITERS_MAX: usize = 1_024;
 /// A deferred check to wake when its bucket is acknowledged.
 #[derive(Debug)]
 pub(crate) struct AckWaiter {
-    pub(crate) bucket: Bucket,
+    pub(crate) bucket: BucketId,
     /// [`MemberShared::progress`] before the check was last tried.
     pub(crate) seen: u64,
     pub(crate) waker: oneshot::Sender<()>,
@@ -71,7 +71,7 @@ pub(crate) struct MemberShared {
     /// The certificates in use.
     pub(crate) trust: Mutex<TlsTrust>,
     progress: AtomicU64,
-    holds_refused: AtomicU64,
+    deferrals_refused: AtomicU64,
 }
 
 impl MemberShared {
@@ -86,7 +86,7 @@ impl MemberShared {
             status: Mutex::new(Arc::new(status)),
             trust: Mutex::default(),
             progress: AtomicU64::new(0),
-            holds_refused: AtomicU64::new(0),
+            deferrals_refused: AtomicU64::new(0),
         }
     }
 
@@ -110,11 +110,11 @@ impl MemberShared {
     }
 
     pub(crate) fn count_refused_waiter(&self) {
-        self.holds_refused.fetch_add(1, Ordering::Relaxed);
+        self.deferrals_refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn holds_refused(&self) -> u64 {
-        self.holds_refused.load(Ordering::Relaxed)
+    pub(crate) fn deferrals_refused(&self) -> u64 {
+        self.deferrals_refused.load(Ordering::Relaxed)
     }
 
     /// Every check reads this, so it uses an atomic instead of the `readiness` channel.

@@ -4,9 +4,9 @@
 //! handles reach it through two bounded queues and one wake-up signal.
 
 mod dialer;
+mod event_log;
 mod gossip;
 mod grant;
-mod journal;
 mod links;
 mod mailbox;
 mod pace;
@@ -140,7 +140,8 @@ fn run_thread(
             Ok((shared, mut sync)) => {
                 // The send cannot fail, because `start` is blocked on the receiver.
                 let _ = report.send(Ok(shared));
-                // This blocks the whole runtime on purpose: another process may still use the socket.
+                // This blocks the whole runtime on purpose: another process may still use the
+                // socket.
                 match resumed.map(|resumed| resumed.recv()) {
                     Some(Ok(restored)) => sync.machine.restore(sync.now_ns(), restored),
                     Some(Err(blocking::RecvError)) => return Vec::new(),

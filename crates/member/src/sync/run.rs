@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Note, Output};
+use cluster::{ClusterEvent, Output};
 use limiter::Limiter;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use wire::peer::RefusalReason;
 
 use super::dialer::Dialer;
+use super::event_log::EventLog;
 use super::gossip::Gossip;
-use super::journal::Journal;
 use super::links::OpenLink;
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::resolve::{AddressCache, PeerLookup};
@@ -75,7 +75,7 @@ pub(super) struct SyncLoop {
     /// Addresses from which the endpoint refuses connections.
     pub(super) shunned: BTreeSet<SocketAddr>,
     pub(super) gossip: Option<Gossip>,
-    pub(super) journal: Journal,
+    pub(super) event_log: EventLog,
     pub(super) alarm: Alarm,
     beats: watch::Receiver<u64>,
     pub(super) resolving: Option<JoinHandle<PeerLookup>>,
@@ -119,7 +119,7 @@ impl SyncLoop {
             unresolved: parts.resolved.failed.clone(),
             gossip: Vec::new(),
             gossip_refused: 0,
-            holds_refused: 0,
+            deferrals_refused: 0,
             kept_out: None,
         };
         Self {
@@ -138,7 +138,7 @@ impl SyncLoop {
             dialer,
             shunned: BTreeSet::new(),
             gossip: None,
-            journal: Journal::default(),
+            event_log: EventLog::default(),
             alarm: parts.alarm,
             resolving: None,
             resolve_at_ns: now_ns + RESOLVE_MISSING_NS,
@@ -349,17 +349,17 @@ impl SyncLoop {
                 Output::Wake(waker) => drop(waker.send(())),
                 Output::Ready => {}
                 Output::Left => self.has_left = true,
-                Output::Note(note) => self.handle_note(now_ns, &note),
+                Output::Event(event) => self.handle_cluster_event(now_ns, &event),
             }
         }
     }
 
-    fn handle_note(&mut self, now_ns: u64, note: &Note) {
-        self.journal.write(now_ns, note);
+    fn handle_cluster_event(&mut self, now_ns: u64, event: &ClusterEvent) {
+        self.event_log.write(now_ns, event);
         // A change in the reachable peers can unblock a deferred check without any frame.
         self.shared.advance();
-        match note {
-            Note::Linked { peer } => {
+        match event {
+            ClusterEvent::Linked { peer } => {
                 self.linked.insert(peer.clone());
                 let remote = self.link_to(peer).map(|open| open.link.remote());
                 if let (Some(gossip), Some(remote)) = (&mut self.gossip, remote) {
@@ -367,12 +367,12 @@ impl SyncLoop {
                     self.send_gossip();
                 }
             }
-            Note::Lost { peers, .. } => {
+            ClusterEvent::Lost { peers, .. } => {
                 for peer in peers {
                     self.linked.remove(peer);
                 }
             }
-            Note::Forgotten { peer: Some(peer), .. } => {
+            ClusterEvent::Forgotten { peer: Some(peer), .. } => {
                 self.linked.remove(peer);
                 self.gossip.iter_mut().for_each(|gossip| gossip.forget(now_ns, peer));
             }

@@ -49,7 +49,7 @@ impl SyncLoop {
             self.slow_upkeep_at_ns = now_ns + SLOW_UPKEEP_EVERY_NS;
             self.read_wall_clock();
             if let Some(reason) = self.kept_out(now_ns) {
-                self.journal.kept_out(now_ns, &reason);
+                self.event_log.kept_out(now_ns, &reason);
             }
             if let Some(gossip) = &self.gossip {
                 self.dialer.set_gossiped(&gossip.nodes());
@@ -132,7 +132,7 @@ impl SyncLoop {
             unresolved: self.unresolved.clone(),
             gossip: self.gossip.as_ref().map(Gossip::status).unwrap_or_default(),
             gossip_refused: self.gossip.as_ref().map_or(0, Gossip::refused),
-            holds_refused: self.shared.holds_refused(),
+            deferrals_refused: self.shared.deferrals_refused(),
             kept_out: self.kept_out(now_ns),
         };
         self.shared.set_status(Arc::new(status));

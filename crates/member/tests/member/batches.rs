@@ -39,5 +39,5 @@ async fn a_batch_defers_only_the_checks_that_may_wait() {
     });
     let Some(Answer::Held(ticket)) = answers.pop() else { panic!("the cost exceeds the share") };
     assert!(matches!(&answers[..], [Answer::Decided(it)] if it.verdict.reason == Reason::Share));
-    assert!(members[0].settle(ticket, Duration::from_secs(2)).await.verdict.allowed);
+    assert!(members[0].await_decision(ticket, Duration::from_secs(2)).await.verdict.allowed);
 }

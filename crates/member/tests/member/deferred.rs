@@ -45,7 +45,7 @@ async fn concurrent_deferred_checks_are_all_decided() {
 }
 
 #[tokio::test]
-async fn a_cost_above_the_share_is_reserved_and_passes() {
+async fn a_cost_above_the_share_is_earmarked_and_passes() {
     let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let request = Request::check(b"", b"k").with_cost(80);
@@ -70,7 +70,7 @@ async fn a_cancelled_check_spends_nothing() {
             () = std::future::ready(()) => {}
         }
     }
-    until("no check is deferred", || members[0].status().cluster.held == 0).await;
+    until("no check is deferred", || members[0].status().cluster.deferred == 0).await;
     for key in &keys {
         for member in &members {
             until("the reservation is released", || left(member, key) == 100).await;

@@ -1,8 +1,10 @@
 //! Turns usage into frames, which wait here until they are on the disk.
 
-use limiter::{Act, LedgerReader, Limiter, ReservationRecord, SavedBucket, SavedHistory};
+use limiter::{
+    LedgerReader, Limiter, OperatorCommand, ReservationRecord, SavedBucket, SavedHistory,
+};
 use wire::history::write_history;
-use wire::peer::{write_acts, write_reservations};
+use wire::peer::{write_commands, write_reservations};
 use wire::saved::write_saved;
 
 use super::frame::{FrameContent, FrameHead, UsageIdentity};
@@ -60,9 +62,9 @@ impl JournalBuffer {
         &mut self,
         input: JournalInput<'_>,
         clocks: HostClocks,
-        commands: &[Act],
+        commands: &[OperatorCommand],
     ) {
-        self.add_list((input, clocks), FrameContent::Commands, commands, write_acts);
+        self.add_list((input, clocks), FrameContent::Commands, commands, write_commands);
     }
 
     pub(super) fn add_reservations(

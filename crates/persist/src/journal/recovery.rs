@@ -51,7 +51,8 @@ impl JournalIndex {
     /// Locks `folder`, and finds its frames.
     ///
     /// # Errors
-    /// Fails if the folder cannot be opened, or a file may not be read. See [`super::JournalDisk::lock`].
+    /// Fails if the folder cannot be opened, or a file may not be read. See
+    /// [`super::JournalDisk::lock`].
     pub fn read(mut folder: JournalFolder) -> io::Result<Self> {
         folder.open()?;
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
@@ -123,7 +124,7 @@ impl JournalIndex {
         for place in with(FrameContent::Commands).rev() {
             if let Some(commands) = self.decode(place, |bytes| read_commands(bytes, age_ns(place)))
             {
-                limiter.take_acts(now_ns, commands);
+                limiter.merge_commands(now_ns, commands);
             }
         }
         let mut counts = LoadCounts::default();

@@ -3,8 +3,8 @@
 //! Once the slices have covered the whole store, a *round* is complete and all earlier files are
 //! obsolete. The journal thus rewrites itself without a snapshot file or a burst of writes.
 //!
-//! A member's buckets and its history must fit each other exactly. So its step ends with a *commit*,
-//! and a start ignores the usage that follows the last one.
+//! A member's buckets and its history must fit each other exactly. So its step ends with a
+//! *commit*, and a start ignores the usage that follows the last one.
 
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
@@ -72,16 +72,17 @@ struct JournalRound {
 }
 
 impl JournalWriter {
-    /// Like [`Self::new`], for a process that has its usage from the previous one. It sets aside the
-    /// files of any other node that it finds first.
+    /// Like [`Self::new`], for a process that has its usage from the previous one. It sets aside
+    /// the files of any other node that it finds first.
     pub fn taking_over(folder: JournalFolder, identity: UsageIdentity) -> Self {
         Self { is_taking_over: true, ..Self::new(folder, identity) }
     }
 
     /// A journal that opens its folder at the first step, and loads nothing from it.
     ///
-    /// It leaves a folder alone that has usage which the limiter lacks, such as a volume that is mounted
-    /// late. Its steps then fail with [`ErrorKind::AlreadyExists`], and the next start loads that usage.
+    /// It leaves a folder alone that has usage which the limiter lacks, such as a volume that is
+    /// mounted late. Its steps then fail with [`ErrorKind::AlreadyExists`], and the next start
+    /// loads that usage.
     pub fn new(folder: JournalFolder, identity: UsageIdentity) -> Self {
         Self {
             folder,
@@ -99,8 +100,9 @@ impl JournalWriter {
         }
     }
 
-    /// Continues in an open folder whose frames, up to `last`, are in `limiter`. `loaded` has the times
-    /// of each file. With `has_leftovers`, the files also have buckets that the limiter did not take.
+    /// Continues in an open folder whose frames, up to `last`, are in `limiter`. `loaded` has the
+    /// times of each file. With `has_leftovers`, the files also have buckets that the limiter did
+    /// not take.
     pub(super) fn continuing(
         mut self,
         last: Option<FrameHead>,
@@ -111,7 +113,7 @@ impl JournalWriter {
         let needs_round = has_leftovers
             || self.folder.files.len() > FILES_AT_START_MAX
             || self.folder.files.iter().any(|file| file.must_keep);
-        let commands = limiter.act_changes();
+        let commands = limiter.command_changes();
         self.pending.last = last;
         Self { commands, needs_round, is_partial: false, loaded, ..self }
     }
@@ -343,13 +345,14 @@ impl JournalWriter {
     }
 
     fn add_commands(&mut self, input: JournalInput<'_>) {
-        if self.commands == input.limiter.act_changes() {
+        if self.commands == input.limiter.command_changes() {
             return;
         }
         let clocks = (input.read_clocks)();
         let (commands, cursor) =
-            input.limiter.acts_since(clocks.node_ns(), self.commands, usize::MAX);
-        // A command that came and expired within one step cannot replace its predecessor in the files.
+            input.limiter.commands_since(clocks.node_ns(), self.commands, usize::MAX);
+        // A command that came and expired within one step cannot replace its predecessor in the
+        // files.
         self.needs_round |= self.commands > 0 && cursor - self.commands > commands.len() as u64;
         self.pending.add_commands(input, clocks, &commands);
         self.commands = cursor;

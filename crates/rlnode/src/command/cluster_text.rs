@@ -19,7 +19,7 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         cluster.reached,
         cluster.members,
         display::count(counts.splits, "partition"),
-        display::count(counts.heals, "resync")
+        display::count(counts.resyncs, "resync")
     );
     if !cluster.region.is_empty() {
         let _ = write!(text, "; region {}", cluster.region);
@@ -50,11 +50,11 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         text,
         "shares: {} deferred now, {} in total, {} denied; {} hot buckets, {} with unreplicated \
          usage, deepest debt {} %",
-        counts.held,
-        counts.held_total,
+        counts.deferred,
+        counts.deferred_total,
         counts.share_denied,
-        counts.motions,
-        counts.charges,
+        counts.hot_buckets,
+        counts.unreplicated_buckets,
         counts.debt_permille.div_ceil(10)
     );
     for (refused, by) in [(&cluster.refused, ""), (&cluster.refused_by_peers, " by peers")] {
@@ -95,7 +95,10 @@ pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
     if peer.flapping {
         text.push_str(", flapping: not counted until its link is stable");
     }
-    let lists = [(&peer.drift, "different parameters for"), (&peer.unknown_there, "does not have")];
+    let lists = [
+        (&peer.differing_limits, "different parameters for"),
+        (&peer.unknown_there, "does not have"),
+    ];
     for (limits, what) in lists.iter().filter(|(limits, _)| !limits.is_empty()) {
         let _ = write!(text, ", {what} {}", limits.join(", "));
     }

@@ -21,7 +21,7 @@ pub(super) fn peer() -> PeerStatusJson {
 pub(super) fn cluster() -> ClusterStatusJson {
     let a = PeerStatusJson {
         region: "eu".into(),
-        drift: vec!["per-key".into()],
+        differing_limits: vec!["per-key".into()],
         unknown_there: vec!["login".into()],
         unknown_here: 1,
         ..peer()
@@ -43,7 +43,7 @@ pub(super) fn cluster() -> ClusterStatusJson {
         unresolved: [("edge-9:7401".into(), "no such name".into())].into(),
         advice: Some(advice.into()),
         peers: vec![a, c],
-        counts: ClusterCounts { splits: 1, held: 2, ..ClusterCounts::default() },
+        counts: ClusterCounts { splits: 1, deferred: 2, ..ClusterCounts::default() },
         refused: [("authority".into(), 3)].into(),
         ..ClusterStatusJson::default()
     }

@@ -179,11 +179,11 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
     if !in_cluster {
         return;
     }
-    if bucket.part != limit || bucket.charge != 0 {
+    if bucket.part != limit || bucket.unreplicated != 0 {
         let part = &format!(
             "{} of {limit} for the reachable members, {} left; {} not replicated to missing \
              members",
-            bucket.part, bucket.remaining, bucket.charge
+            bucket.part, bucket.remaining, bucket.unreplicated
         );
         write_row(text, "quota", part);
     }
@@ -195,7 +195,7 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
         bucket.unpublished,
         bucket.unacknowledged,
         bucket.open_batches,
-        bucket.reserved
+        bucket.earmarked
     );
     write_row(text, "share", share);
     let demand = &format!(
@@ -203,7 +203,7 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
         bucket.demand, bucket.demand_of_peers
     );
     write_row(text, "demand", demand);
-    write_row(text, "deferred", &format!("{} checks wait for it", bucket.held));
+    write_row(text, "deferred", &format!("{} checks wait for it", bucket.deferred));
 }
 
 fn format_cluster(cluster: &ClusterWhy) -> String {
@@ -251,12 +251,12 @@ mod tests {
             in_flight: 4,
             unpublished: 1,
             unacknowledged: 5,
-            reserved: 2,
+            earmarked: 2,
             open_batches: 1,
-            charge: 0,
+            unreplicated: 0,
             demand: 3,
             demand_of_peers: 9,
-            held: 2,
+            deferred: 2,
         }
     }
 
@@ -352,7 +352,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
 
     #[test]
     fn shows_the_partition_quota_while_members_are_missing() {
-        let split = BucketWhy { part: 67, remaining: 5, charge: 3, ..bucket() };
+        let split = BucketWhy { part: 67, remaining: 5, unreplicated: 3, ..bucket() };
         let words = format_limit(&limit(split.clone()), true);
         let line = "  quota      67 of 100 for the reachable members, 5 left; 3 not replicated to \
                     missing members\n";

@@ -30,7 +30,7 @@ pub(super) fn start(
 ) -> Result<(), AuditError> {
     let cluster = engine.member().map(|member| member.status().cluster.clone());
     let incarnation = match &cluster {
-        Some(cluster) => cluster.life,
+        Some(cluster) => cluster.incarnation,
         None => random().map_err(|error| AuditError::new(settings, error))?,
     };
     let begin = Begin {
@@ -74,7 +74,7 @@ fn state_of(status: &cluster::Status, at_ns: u64) -> ClusterStateRecord {
     let count = |members: usize| u16::try_from(members).expect("a cluster has at most 64 members");
     let peers = status.peers.iter().filter_map(|peer| {
         Some(PeerRecord {
-            incarnation: peer.life,
+            incarnation: peer.incarnation,
             counted: peer.state == cluster::PeerState::Counted,
             skew_ms: peer.linked_skew_ms,
             rtt_us: peer.rtt_us,

@@ -21,7 +21,7 @@ use crate::node::restarts::RestartReply;
 
 /// How long the switch waits for requests in progress. Later ones still get their answer from this
 /// process. All clients wait meanwhile, so this is far below their timeouts.
-const SETTLE_TIME: Duration = Duration::from_millis(3);
+const FINISH_TIME: Duration = Duration::from_millis(3);
 
 pub(super) enum RestartOutcome {
     /// The new process has everything.
@@ -59,7 +59,7 @@ impl RunningServer {
 
         let paused_ns = clock::boot_ns();
         self.listeners.stop.advance(ShutdownPhase::HandingOver);
-        let _ = tokio::time::timeout(SETTLE_TIME, self.listeners.join()).await;
+        let _ = tokio::time::timeout(FINISH_TIME, self.listeners.join()).await;
         if let Err(error) = successor.take_over().await {
             drop(successor);
             node.restarts().record_failure(&error.to_string());

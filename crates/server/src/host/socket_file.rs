@@ -15,7 +15,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 const LOG_TARGET: &str = "rlnode::socket_file";
 
 /// The length of the accept queue. The kernel caps it at `net.core.somaxconn`.
-pub const BACKLOG: i32 = 1024;
+pub const ACCEPT_QUEUE_LEN: i32 = 1024;
 /// Maximum attempts to take the lock. A retry is needed only when another process has just finished
 /// binding and removed the lock file.
 const LOCK_TRIES: usize = 16;
@@ -38,7 +38,8 @@ impl Access {
     }
 }
 
-/// A socket file that this process created or inherited. Dropping it removes the file, unless it was replaced.
+/// A socket file that this process created or inherited. Dropping it removes the file, unless it
+/// was replaced.
 #[derive(Debug)]
 pub struct SocketFile {
     path: PathBuf,
@@ -290,7 +291,7 @@ impl StagingDir {
         socket.set_nonblocking(true)?;
         socket.bind(&SockAddr::unix(&path)?)?;
         access.apply(&path)?;
-        socket.listen(BACKLOG)?;
+        socket.listen(ACCEPT_QUEUE_LEN)?;
         Ok(socket)
     }
 }

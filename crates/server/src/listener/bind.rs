@@ -14,7 +14,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::BoundListener;
 use crate::host::port_owner::{Transport, owner_of};
-use crate::host::socket_file::{Access, BACKLOG, PathLock, SocketFile, SocketFileError};
+use crate::host::socket_file::{ACCEPT_QUEUE_LEN, Access, PathLock, SocketFile, SocketFileError};
 use crate::node::labels::{ListenerAddress, ListenerKind};
 
 /// The receive buffer requested for each UDP socket. It absorbs a burst of thousands of small
@@ -179,7 +179,7 @@ fn tcp_listener(address: SocketAddr) -> io::Result<Socket> {
     // still conflict.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(ACCEPT_QUEUE_LEN)?;
     Ok(socket)
 }
 

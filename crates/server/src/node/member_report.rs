@@ -44,7 +44,7 @@ impl MemberReport {
     /// The checks that could not be deferred because too many were waiting, either on their way to
     /// the replication thread or in it.
     pub fn deferrals_refused(&self) -> u64 {
-        self.status.holds_refused.saturating_add(self.status.cluster.counts.holds_refused)
+        self.status.deferrals_refused.saturating_add(self.status.cluster.counts.deferrals_refused)
     }
 
     /// Yields the connections that this node refused, for every reason. The transport refuses some

@@ -5,32 +5,32 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use limiter::Bucket;
+use limiter::BucketId;
 
 /// How many checks wait for each bucket.
 #[derive(Debug, Default)]
-pub struct BucketWaiters(Mutex<HashMap<Bucket, usize>>);
+pub struct BucketWaiters(Mutex<HashMap<BucketId, usize>>);
 
 /// Counts one deferred check until it is dropped.
 #[derive(Debug)]
 pub struct BucketWaiterGuard<'w> {
     waiting: &'w BucketWaiters,
-    bucket: Bucket,
+    bucket: BucketId,
 }
 
 impl BucketWaiters {
     /// Counts a check that waits for `bucket`, until the returned guard is dropped.
-    pub fn enter(&self, bucket: Bucket) -> BucketWaiterGuard<'_> {
+    pub fn enter(&self, bucket: BucketId) -> BucketWaiterGuard<'_> {
         *self.lock().entry(bucket).or_default() += 1;
         BucketWaiterGuard { waiting: self, bucket }
     }
 
     /// How many checks wait for `bucket` now.
-    pub fn count(&self, bucket: Bucket) -> usize {
+    pub fn count(&self, bucket: BucketId) -> usize {
         self.lock().get(&bucket).copied().unwrap_or(0)
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Bucket, usize>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<BucketId, usize>> {
         // The counts are only diagnostic, so one that is off after a panic does no harm.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn counts_waiters_and_removes_empty_entries() {
-        let (a, b) = (Bucket { slot: 0, hash: 1 }, Bucket { slot: 1, hash: 1 });
+        let (a, b) = (BucketId { rule_number: 0, hash: 1 }, BucketId { rule_number: 1, hash: 1 });
         let waiting = BucketWaiters::default();
         let (first, second) = (waiting.enter(a), waiting.enter(a));
         let other = waiting.enter(b);

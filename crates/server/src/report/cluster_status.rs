@@ -19,7 +19,8 @@ pub struct ClusterStatusJson {
     /// The region of this node, or empty if none is configured.
     pub region: String,
     /// The incarnation of this node, in hexadecimal.
-    pub life: String,
+    #[serde(rename = "life")]
+    pub incarnation: String,
     /// Members, this node included.
     pub members: u64,
     /// Reachable members, this node included.
@@ -60,7 +61,8 @@ pub struct ClusterCounts {
     /// Times that one or more peers became unreachable.
     pub splits: u64,
     /// Times that one or more peers became reachable again.
-    pub heals: u64,
+    #[serde(rename = "heals")]
+    pub resyncs: u64,
     /// Members that were forgotten without having left.
     pub forgotten: u64,
     /// Times that this node discarded its usage and took a new snapshot.
@@ -74,17 +76,22 @@ pub struct ClusterCounts {
     /// Bytes received from peers.
     pub bytes_received: u64,
     /// Checks that are deferred now.
-    pub held: u64,
+    #[serde(rename = "held")]
+    pub deferred: u64,
     /// Checks deferred in total.
-    pub held_total: u64,
+    #[serde(rename = "held_total")]
+    pub deferred_total: u64,
     /// Checks that could not be deferred because too many were waiting.
-    pub holds_refused: u64,
+    #[serde(rename = "holds_refused")]
+    pub deferrals_refused: u64,
     /// Checks denied because the node's share was exhausted, although the bucket had units left.
     pub share_denied: u64,
     /// Hot buckets.
-    pub motions: u64,
+    #[serde(rename = "motions")]
+    pub hot_buckets: u64,
     /// Buckets with unreplicated usage.
-    pub charges: u64,
+    #[serde(rename = "charges")]
+    pub unreplicated_buckets: u64,
     /// The maximum number of hot buckets, and of buckets with unreplicated usage.
     pub rows_max: u64,
     /// Buckets that could not be tracked because `rows_max` was reached.
@@ -122,7 +129,8 @@ pub struct PeerStatusJson {
     #[serde(default)]
     pub clock_off: bool,
     /// Limits whose parameters differ on the peer.
-    pub drift: Vec<String>,
+    #[serde(rename = "drift")]
+    pub differing_limits: Vec<String>,
     /// Limits of this node that the peer does not have.
     pub unknown_there: Vec<String>,
     /// The number of the peer's limits that this node does not have.
@@ -140,7 +148,7 @@ impl ClusterStatusJson {
         Self {
             name: status.cluster.clone(),
             region: status.region.clone(),
-            life: format!("{:016x}", status.life),
+            incarnation: format!("{:016x}", status.incarnation),
             members: status.members as u64,
             reached: status.reached as u64,
             isolated: status.isolated,
@@ -154,19 +162,19 @@ impl ClusterStatusJson {
             peers: status.peers.iter().map(PeerStatusJson::new).collect(),
             counts: ClusterCounts {
                 splits: counts.splits,
-                heals: counts.heals,
+                resyncs: counts.resyncs,
                 forgotten: counts.forgotten,
                 joins: counts.joins,
                 batches_sent: counts.batches_sent,
                 batches_received: counts.batches_received,
                 bytes_sent: counts.bytes_sent,
                 bytes_received: counts.bytes_received,
-                held: status.held as u64,
-                held_total: shares.held,
-                holds_refused: member.deferrals_refused(),
+                deferred: status.deferred as u64,
+                deferred_total: shares.deferred,
+                deferrals_refused: member.deferrals_refused(),
                 share_denied: shares.share_denied,
-                motions: shares.motions,
-                charges: shares.charges,
+                hot_buckets: shares.hot_buckets,
+                unreplicated_buckets: shares.unreplicated_buckets,
                 rows_max: shares.rows_max,
                 rows_full: shares.rows_full,
                 debt_permille: shares.debt_permille,
@@ -191,7 +199,7 @@ impl PeerStatusJson {
             rtt_us: peer.rtt_us,
             skew_ms: peer.skew_ms,
             clock_off: peer.clock_off,
-            drift: peer.drift.clone(),
+            differing_limits: peer.differing_limits.clone(),
             unknown_there: peer.unknown_there.clone(),
             unknown_here: peer.unknown_here,
             flapping: peer.flapping,
@@ -255,7 +263,10 @@ mod tests {
     #[test]
     fn the_side_that_is_not_isolated_recovers_by_itself() {
         let status = status_of(&sample().status.cluster);
-        assert_eq!((status.members, status.reached, &*status.life), (3, 2, "00000000000000ab"));
+        assert_eq!(
+            (status.members, status.reached, &*status.incarnation),
+            (3, 2, "00000000000000ab")
+        );
         assert_eq!(
             status.advice.as_deref(),
             Some(

@@ -145,24 +145,27 @@ pub struct BucketWhy {
     /// This node's share: the units that it may have in flight.
     pub allowance: i64,
     /// The usage in flight: `unpublished` plus `unacknowledged`, excluding units that peers know as
-    /// reserved and refunds in batches.
+    /// earmarked and refunds in batches.
     pub in_flight: i64,
     /// Local usage that is not in a batch yet. A refund can make it negative.
     pub unpublished: i64,
     /// Usage in batches that some reachable peer has not acknowledged.
     pub unacknowledged: i64,
-    /// Units reserved for a deferred check, or for a client that is expected to retry.
-    pub reserved: u64,
+    /// Units earmarked for a deferred check, or for a client that is expected to retry.
+    #[serde(rename = "reserved")]
+    pub earmarked: u64,
     /// Batches with a delta of this bucket that some peer has not acknowledged.
     pub open_batches: u16,
     /// Unreplicated usage, rounded up.
-    pub charge: i64,
+    #[serde(rename = "charge")]
+    pub unreplicated: i64,
     /// Demand of this node in the last second or so, as its peers know it.
     pub demand: u64,
     /// The demand that the peers reported for the same period.
     pub demand_of_peers: u64,
     /// Deferred checks that wait for this bucket.
-    pub held: u64,
+    #[serde(rename = "held")]
+    pub deferred: u64,
 }
 
 /// The cluster state that affects a decision.
@@ -292,7 +295,7 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
         Counted::Nothing => ("nothing", None, None),
         Counted::MissingAttribute => ("missing_attribute", None, None),
     };
-    let held = bucket.map_or(0, |bucket| node.waiting().count(bucket));
+    let deferred = bucket.map_or(0, |bucket| node.waiting().count(bucket));
     AppliedWhy {
         limit_name: rule.name().to_owned(),
         key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
@@ -312,11 +315,11 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
         limit: verdict.and_then(|verdict| verdict.limit),
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
-        bucket: state.map(|state| bucket_of(&state, held)),
+        bucket: state.map(|state| bucket_of(&state, deferred)),
     }
 }
 
-fn bucket_of(state: &BucketState, held: usize) -> BucketWhy {
+fn bucket_of(state: &BucketState, deferred: usize) -> BucketWhy {
     let per_unit = i128::from(state.per_unit.max(1));
     let saturate =
         |units: i128| i64::try_from(units).unwrap_or(if units < 0 { i64::MIN } else { i64::MAX });
@@ -329,11 +332,11 @@ fn bucket_of(state: &BucketState, held: usize) -> BucketWhy {
         in_flight: state.flying,
         unpublished: state.unpublished,
         unacknowledged: state.in_flight,
-        reserved: state.reserved,
+        earmarked: state.earmarked,
         open_batches: state.open_batches,
-        charge: saturate(-(-i128::from(state.charge)).div_euclid(per_unit)),
+        unreplicated: saturate(-(-i128::from(state.unreplicated)).div_euclid(per_unit)),
         demand: state.demand,
         demand_of_peers: state.demand_of_peers,
-        held: held as u64,
+        deferred: deferred as u64,
     }
 }

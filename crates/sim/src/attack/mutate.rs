@@ -99,7 +99,7 @@ fn draw_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
             let within_us = length_ms * MS;
             Move { key, count: length_ms * rng.between(1, 3), within_us, step_us: 0, ..step }
         }
-        // A cost above any share needs a reservation.
+        // A cost above any share needs an earmark.
         _ => {
             let cost = (burst * rng.between(2, 100) / 100).max(1);
             Move { cost, count: rng.between(1, 4), ..step }

@@ -13,9 +13,9 @@ const US: u64 = 1_000;
 /// seconds later.
 const WARM_UP_NS: u64 = 4 * SECOND;
 /// The quiet time after an attack, in which nodes decide their deferred checks.
-const SETTLE_NS: u64 = SECOND / 4;
+const QUIET_NS: u64 = SECOND / 4;
 /// The quiet time after which nothing may be pending.
-const FULL_SETTLE_NS: u64 = 16 * SECOND;
+const FULL_QUIET_NS: u64 = 16 * SECOND;
 /// The first key is the target. The others only add load.
 pub(super) const KEYS_MAX: usize = 6;
 pub(super) const MOVES_MAX: usize = 40;
@@ -178,15 +178,15 @@ impl Attack {
         }
         scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
         scenario.warm_up_ns = WARM_UP_NS;
-        scenario.settle_ns = SETTLE_NS + scenario.truth[0].max_wait_ns;
+        scenario.quiet_ns = QUIET_NS + scenario.truth[0].max_wait_ns;
         scenario.inspect_every_ns = 50 * MS;
         scenario
     }
 
     /// Builds the scenario with so much quiet time at the end that nothing may be left pending.
-    pub fn settling_scenario(&self) -> Scenario {
+    pub fn scenario_with_quiet_end(&self) -> Scenario {
         let mut scenario = self.scenario();
-        scenario.settle_ns = FULL_SETTLE_NS;
+        scenario.quiet_ns = FULL_QUIET_NS;
         scenario.inspect_every_ns = 5 * MS;
         scenario
     }

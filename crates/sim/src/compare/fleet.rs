@@ -3,7 +3,7 @@
 use super::meter::{DecisionMeter, PeakWindow};
 use super::parameters::ComparedParameters;
 use super::series::Series;
-use super::{ComparisonSetup, KEY, slot_ns, start_unix_ns};
+use super::{ComparisonSetup, KEY, bin_ns, start_unix_ns};
 use crate::clock::SECOND;
 use crate::scenario::{Scenario, SimAlgorithm};
 use crate::simulation::Simulation;
@@ -61,7 +61,7 @@ pub fn run_on_cluster(
         admitted.push((start_ns.saturating_add(at_ns), arrival.cost));
     }
     admitted.sort_unstable();
-    let series = Series::new(start_ns, slot_ns(parameters.rate));
+    let series = Series::new(start_ns, bin_ns(parameters.rate));
     let mut meter = DecisionMeter::new(parameters.rate.period_ns, 1, series);
     for (at_ns, cost) in admitted {
         meter.admit(at_ns, KEY, cost, 0);

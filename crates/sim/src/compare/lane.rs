@@ -38,7 +38,7 @@ pub struct AlgorithmRun {
 }
 
 impl AlgorithmRun {
-    /// Starts a node at `start_unix_ns`. The slots of its series are initially `slot_ns` wide.
+    /// Starts a node at `start_unix_ns`. The bins of its series are initially `bin_ns` wide.
     ///
     /// # Errors
     /// Fails with a message for the user if the algorithm does not support the parameters.
@@ -46,10 +46,10 @@ impl AlgorithmRun {
         algorithm: SimAlgorithm,
         parameters: &ComparedParameters,
         start_unix_ns: u64,
-        slot_ns: u64,
+        bin_ns: u64,
     ) -> Result<Self, String> {
         let node = ExactNode::new(parameters.plan(algorithm)?, store(ENTRIES_MAX), start_unix_ns);
-        let series = Series::new(start_unix_ns, slot_ns);
+        let series = Series::new(start_unix_ns, bin_ns);
         let meter = DecisionMeter::new(parameters.rate.period_ns, MEASURED_KEYS_MAX, series);
         Ok(Self { node, meter, calls: 0 })
     }

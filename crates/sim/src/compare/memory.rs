@@ -8,7 +8,7 @@ use super::lane::store;
 use super::parameters::ComparedParameters;
 use crate::workload::Arrival;
 
-/// The number of keys that make the same calls. They fill a table of 2,048 slots to about the
+/// The number of keys that make the same calls. They fill a table of 2,048 places to about the
 /// average load factor. Dividing by four keeps that load factor in a smaller table.
 const KEYS: usize = 1_500;
 const KEYS_MIN: usize = 20;

@@ -243,8 +243,9 @@ impl KeyHistory {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use limiter::Reason;
+
+    use super::*;
 
     fn verdict(allowed: bool, wait_ns: u64, delay_ns: u64) -> Verdict<'static> {
         Verdict {
@@ -323,8 +324,7 @@ mod tests {
         assert_eq!(measurements.worst_second.units, 1);
         let Delays { delayed, total_ns, longest_ns } = measurements.delays;
         assert_eq!((delayed, total_ns, longest_ns), (2, 3_000_000_000, 2 * SECOND));
-        let admitted: Vec<_> =
-            measurements.series.slots().iter().map(|slot| slot.admitted).collect();
+        let admitted: Vec<_> = measurements.series.bins().iter().map(|bin| bin.admitted).collect();
         assert_eq!(admitted, [1, 1, 1]);
     }
 

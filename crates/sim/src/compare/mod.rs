@@ -17,17 +17,16 @@ mod traffic;
 
 use limiter::Rate;
 
+pub use crate::scenario::SimAlgorithm;
+use crate::workload::Arrival;
 pub use exact_node::ExactNode;
 pub use fleet::{ClusterMeasurements, DURATION_NS_MAX, NODES_MAX, run_on_cluster};
 pub use lane::{AlgorithmRun, ComparedCall, MEASURED_KEYS_MAX};
 pub use memory::TableMemory;
 pub use meter::{AlgorithmMeasurements, Delays, PeakWindow};
 pub use parameters::ComparedParameters;
-pub use series::{SLOTS_MAX, Series, SeriesSlot};
+pub use series::{BINS_MAX, Series, SeriesBin};
 pub use traffic::{LIMIT_MAX, TrafficPattern};
-
-pub use crate::scenario::SimAlgorithm;
-use crate::workload::Arrival;
 
 /// The input of a comparison.
 #[derive(Clone, Debug)]
@@ -87,8 +86,8 @@ fn run(
     start_unix_ns: u64,
     arrivals: &[Arrival],
 ) -> Result<AlgorithmMeasurements, String> {
-    let slot_ns = slot_ns(parameters.rate);
-    let mut lane = AlgorithmRun::new(algorithm, parameters, start_unix_ns, slot_ns)?;
+    let bin_ns = bin_ns(parameters.rate);
+    let mut lane = AlgorithmRun::new(algorithm, parameters, start_unix_ns, bin_ns)?;
     for arrival in arrivals {
         let unix_ns = start_unix_ns.saturating_add(arrival.at_ns);
         let call = ComparedCall { unix_ns, key: KEY, cost: arrival.cost };
@@ -105,7 +104,7 @@ fn start_unix_ns(period_ns: u64) -> u64 {
     BASE_NS.next_multiple_of(period_ns.max(1))
 }
 
-/// A period has 48 slots, so that a picture shows the detail within it.
-fn slot_ns(rate: Rate) -> u64 {
+/// A period has 48 bins, so that a picture shows the detail within it.
+fn bin_ns(rate: Rate) -> u64 {
     (rate.period_ns / 48).max(crate::clock::MS)
 }

@@ -1,6 +1,6 @@
 //! An exact central token bucket.
 
-use limiter::{Numbers, Rate};
+use limiter::{Rate, TickParameters};
 
 /// A bucket that counts ticks in true time.
 ///
@@ -8,7 +8,7 @@ use limiter::{Numbers, Rate};
 /// follows a cluster's admissions, and its deepest debt is the cluster's overshoot.
 #[derive(Clone, Debug)]
 pub struct ExactBucket {
-    parameters: Numbers,
+    parameters: TickParameters,
     /// Ticks left; negative in debt.
     level: i128,
     at_ns: u64,
@@ -25,8 +25,11 @@ impl ExactBucket {
     /// A full bucket of `burst` units, refilled at `rate`.
     pub fn new(burst: u64, rate: Rate) -> Self {
         let divisor = gcd(rate.count, rate.period_ns).max(1);
-        let parameters =
-            Numbers { burst, per_ns: rate.count / divisor, per_unit: rate.period_ns / divisor };
+        let parameters = TickParameters {
+            burst,
+            per_ns: rate.count / divisor,
+            per_unit: rate.period_ns / divisor,
+        };
         let level = i128::from(burst) * i128::from(parameters.per_unit);
         Self {
             parameters,
@@ -40,7 +43,7 @@ impl ExactBucket {
     }
 
     /// The parameters, in the limiter's representation.
-    pub fn parameters(&self) -> Numbers {
+    pub fn parameters(&self) -> TickParameters {
         self.parameters
     }
 

@@ -90,7 +90,7 @@ pub fn scenario(seed: u64) -> Scenario {
         Some(GatewayLoad { keys: KEYS, base_units: BURST / 4, on_expiry, slots, lease_ns, calls });
     scenario.inspect_every_ns = super::judge::INSPECT_EVERY_NS;
     scenario.end_ns = renewed_ns + lease_ns;
-    scenario.settle_ns = 8 * SECOND;
+    scenario.quiet_ns = 8 * SECOND;
     scenario
 }
 

@@ -77,7 +77,7 @@ impl Simulation {
         };
         let (origin, call) = (self.origin(node), self.gateway_load().calls[index].clone());
         let (reason, granted) = (reserved.decision.verdict.reason, &reserved.reservation);
-        self.fingerprint.note(&[6, self.now_ns, index as u64, u64::from(granted.is_some())]);
+        self.fingerprint.add(&[6, self.now_ns, index as u64, u64::from(granted.is_some())]);
         self.record.narrate(self.now_ns, node, || {
             format!(
                 "key {} call {index}: reserve {}: {reason:?} {granted:?}",
@@ -85,7 +85,7 @@ impl Simulation {
             )
         });
         if was_deferred || reason == Reason::Share {
-            self.judge_mut().handle_share_reservation(origin, &call, granted.is_some());
+            self.judge_mut().handle_earmark(origin, &call, granted.is_some());
         }
         let reservation = reserved.reservation?;
         let (units, ttl_ns) = (reservation.granted[0], reservation.ttl.to_ns());
@@ -121,7 +121,7 @@ impl Simulation {
         let ((process, local_ns), origin) = (self.running(node), self.origin(node));
         let settled = process.limiter.settle_reservation(local_ns, id, &settlement);
         let settled = settled.expect("the costs are valid");
-        self.fingerprint.note(&[7, self.now_ns, index as u64, settled.outcome as u64]);
+        self.fingerprint.add(&[7, self.now_ns, index as u64, settled.outcome as u64]);
         let text = || format!("key {key} call {index}: {:?}: {settled:?}", step.action);
         self.record.narrate(self.now_ns, node, text);
         if let Some(fact) = self.judge().account(index).contradiction(self.now_ns, settled.outcome)

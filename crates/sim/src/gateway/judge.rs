@@ -21,7 +21,7 @@ const RETRANSMIT_NS: u64 = 120 * MS;
 const UNNOTICED_NS: u64 = 500 * MS + RETRANSMIT_NS;
 /// A successor takes over, and nodes compare levels, within this time without faults.
 const SUCCESSION_NS: u64 = 3 * SECOND;
-/// A node keeps a share reservation for a denied client for this long.
+/// A node keeps an earmark for a denied client for this long.
 const KEPT_NS: u64 = 2 * SECOND;
 
 /// Keeps the accounts of all granted calls, and tracks what the nodes must know of them.
@@ -30,7 +30,7 @@ pub(crate) struct GatewayJudge {
     keys: Vec<JudgedKey>,
     /// The key of each granted call, and its place among that key's accounts.
     places: BTreeMap<usize, (usize, usize)>,
-    share_reservations: Vec<PossibleShareReservation>,
+    earmarks: Vec<PossibleEarmark>,
     on_expiry: OnExpiry,
     slots: u64,
     lease_ns: u64,
@@ -53,7 +53,7 @@ struct JudgedKey {
     slots: BucketId,
     base_units: u64,
     accounts: Vec<CallAccount>,
-    /// The share reservations of killed nodes, which their peers may count as used.
+    /// The earmarks of killed nodes, which their peers may count as used.
     presumed_units: u64,
     /// Each node's units and slots at the last inspection, if the record keeps notes.
     narrated: Vec<(usize, i128, i128)>,
@@ -61,7 +61,7 @@ struct JudgedKey {
 
 /// A node may have set `units` aside until `until_ns`, because its share did not cover them.
 #[derive(Debug)]
-struct PossibleShareReservation {
+struct PossibleEarmark {
     process: ProcessId,
     key: usize,
     units: u64,
@@ -90,7 +90,7 @@ impl GatewayJudge {
         Self {
             keys: (0..load.keys).map(key).collect(),
             places: BTreeMap::new(),
-            share_reservations: Vec::new(),
+            earmarks: Vec::new(),
             on_expiry: load.on_expiry,
             slots: load.slots,
             lease_ns: load.lease_ns,
@@ -127,7 +127,7 @@ impl GatewayJudge {
     }
 
     /// Notes a reserve that was deferred, or denied for `share`.
-    pub(super) fn handle_share_reservation(
+    pub(super) fn handle_earmark(
         &mut self,
         AnswerOrigin { process, at_ns, .. }: AnswerOrigin,
         call: &GatewayCall,
@@ -135,7 +135,7 @@ impl GatewayJudge {
     ) {
         let until_ns = at_ns + if is_granted { 0 } else { KEPT_NS };
         let (key, units) = (call.key, call.estimate);
-        self.share_reservations.push(PossibleShareReservation { process, key, units, until_ns });
+        self.earmarks.push(PossibleEarmark { process, key, units, until_ns });
     }
 
     /// Records the answer to a commit or release of `cost`, or else to a renewal.
@@ -176,7 +176,7 @@ impl GatewayJudge {
                     account.handle_tear(&(replicated_ns - self.lag_ns..=now_ns));
                 }
             }
-            let kept = self.share_reservations.iter();
+            let kept = self.earmarks.iter();
             let kept = kept.filter(|it| it.process == id && it.until_ns > replicated_ns);
             let waiting = process.deferred.values().filter_map(|request| match request {
                 DeferredRequest::Reserve { call, .. } => Some(&load.calls[*call]),
@@ -208,7 +208,8 @@ impl GatewayJudge {
         let stalled_ns = if is_after_fault { UNNOTICED_NS } else { 0 };
         let until_ns = now_ns + self.lag_ns + stalled_ns;
         let mut least = count(&|it| it.must_have_slot(until_ns, process, self.replicated_ns));
-        // The release of a slot that a node never counted frees another, until the node restores it.
+        // The release of a slot that a node never counted frees another, until the node restores
+        // it.
         if now_ns < self.fault_ns + SUCCESSION_NS + self.lease_ns / 8 {
             least -= count(&|it| it.may_lack_slot(now_ns.saturating_sub(self.lease_ns)));
         }

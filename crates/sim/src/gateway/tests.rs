@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use limiter::{Op, ReserveOptions, Settlement, Sum, When};
+use limiter::{BacklogEntry, Op, ReserveOptions, Settlement, When};
 
 use super::{CallAction, CallStep, GatewayCall, GatewayLoad, scenario};
 use crate::clock::SECOND;
 use crate::process::KeyRequest;
 use crate::simulation::Simulation;
 
-/// Runs one call that reserves 100 units after one second, and commits 40 two seconds later. `tamper`
-/// acts in between. Returns the violations.
+/// Runs one call that reserves 100 units after one second, and commits 40 two seconds later.
+/// `tamper` acts in between. Returns the violations.
 fn violations(tamper: impl FnOnce(&mut Simulation)) -> String {
     let mut scenario = scenario(0);
     let steps =
@@ -114,8 +114,8 @@ fn a_node_moves_a_slot_to_the_time_in_its_record() {
 fn add_slots(simulation: &mut Simulation, changes: &[(i64, u64)]) -> limiter::BucketId {
     let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
     for &(ticks, age_ns) in changes {
-        let sums = [Sum { bucket, ticks, when: When::At { ns: ns - age_ns } }];
-        process.limiter.replica().receive_backlog(ns, &sums);
+        let backlog_entries = [BacklogEntry { bucket, ticks, when: When::At { ns: ns - age_ns } }];
+        process.limiter.replica().receive_backlog(ns, &backlog_entries);
     }
     bucket
 }

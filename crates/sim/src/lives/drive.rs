@@ -122,7 +122,7 @@ impl LifeDriver {
         let story = record
             .notes
             .iter()
-            .map(|(ns, node, note)| format!("{} ms node {node}: {note}", ns / MS));
+            .map(|(ns, node, event)| format!("{} ms node {node}: {event}", ns / MS));
         Ok(LifeRun {
             tally: self.tally,
             violations: self.violations,

@@ -231,7 +231,7 @@ fn bursts(nodes: usize, at_ns: &[u64], within_ns: u64) -> Vec<Scenario> {
             (0..nodes).for_each(|node| workload.burst(node, 0, 1000, *at_ns, within_ns));
         }
         scenario.arrivals = workload.done();
-        scenario.settle_ns = 2 * SECOND;
+        scenario.quiet_ns = 2 * SECOND;
         scenario
     };
     (1..=10).map(scenario).collect()
@@ -411,7 +411,7 @@ fn finds(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Resul
         });
         for find in wanted {
             // An attack ends soon after its last move, but the table requires everything to settle.
-            let scenario = Scenario { settle_ns: 16 * SECOND, ..find.scenario() };
+            let scenario = Scenario { quiet_ns: 16 * SECOND, ..find.scenario() };
             let (record, _) = runner.record(&column.of(scenario))?;
             let overshoot = &record.overshoot[0];
             match overshoot.burst {

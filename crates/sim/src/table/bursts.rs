@@ -189,7 +189,7 @@ fn everywhere_at_once(runner: &mut RowRunner, nodes: usize) -> Result<String, St
                 workload.burst(node, 0, count, at_ns, within_ns);
             }
             scenario.arrivals = workload.done();
-            scenario.settle_ns = 2 * SECOND;
+            scenario.quiet_ns = 2 * SECOND;
             keep_max(&mut worst[index], runner.simulate(&scenario)?.overshoot_percent);
         }
     }
@@ -216,7 +216,7 @@ fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Result<String,
             }
             workload.burst(0, 0, 1000, at_ns + late_ns, 20 * MS);
             scenario.arrivals = workload.done();
-            scenario.settle_ns = 2 * SECOND;
+            scenario.quiet_ns = 2 * SECOND;
             let (record, _) = runner.record(&scenario)?;
             let of_first = &record.overshoot[0];
             let full = of_first.burst as f64 * of_first.per_unit as f64;

@@ -215,7 +215,7 @@ fn flaps(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         workload.poisson(&others, PoissonLoad::of(5000.0), 4_050 * MS, 16 * SECOND);
         scenario.arrivals = workload.done();
         // A flapping peer becomes reachable only after its link has been stable for ten seconds.
-        scenario.settle_ns = 15 * SECOND;
+        scenario.quiet_ns = 15 * SECOND;
         keep_max(&mut worst, runner.simulate(&scenario)?.overshoot_percent);
     }
     Ok(format!("{worst:.0}"))

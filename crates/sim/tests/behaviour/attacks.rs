@@ -108,11 +108,11 @@ fn damage(attack: &str) -> AttackDamage {
     AttackDamage::of(&scenario, &Simulation::run(scenario.clone()).unwrap())
 }
 
-/// Ten nodes each get a request for the whole bucket, while one link is too slow for a reservation
+/// Ten nodes each get a request for the whole bucket, while one link is too slow for an earmark
 /// to complete within `max_wait`. Then each gets requests for single units. The overshoot must not
 /// exceed one burst, and every invariant must hold.
 #[test]
-fn competing_reservations_on_a_slow_link_stay_bounded() {
+fn competing_earmarks_on_a_slow_link_stay_bounded() {
     let damage = damage(
         "N=10 seed=1004190 mode=balanced burst=4 window=10000 wait=5 delay=1000 jitter=0 loss=0 \
          line=20:3ff:3000 line=3ff:20:3000 ask=207260:3ff:0:1:4:10000:0 \
@@ -137,7 +137,7 @@ fn large_requests_in_overlapping_partitions_stay_bounded() {
     assert!(damage.permille <= 1_000, "{damage:?}");
 }
 
-/// One of five nodes is paused for a second and cannot acknowledge reservations, while the others
+/// One of five nodes is paused for a second and cannot acknowledge earmarks, while the others
 /// get requests for most or all of the bucket. The overshoot must not exceed 40 units of the burst
 /// of 99.
 #[test]
@@ -198,5 +198,5 @@ fn a_rejoining_node_does_not_poll_in_a_busy_loop() {
          ask=608589:1e:0:1:1:0:-60 cut=0:1283337:f:0 restart=236892:634091:1 \
          restart=644091:796916:0 cut=282407:4159274:1e:1",
     );
-    run_checked(&attack.unwrap().settling_scenario());
+    run_checked(&attack.unwrap().scenario_with_quiet_end());
 }

@@ -7,7 +7,7 @@ use sim::{LimitSpec, Scenario, ScriptAction};
 
 use crate::{default_limit, run_checked};
 
-/// Bursts on both nodes exhaust a bucket under load. Drift correction must not raise a level that
+/// Bursts on both nodes exhaust a bucket under load. Level correction must not raise a level that
 /// is in debt to zero.
 #[test]
 fn a_debt_is_not_forgiven_when_levels_are_compared() {
@@ -103,7 +103,7 @@ fn a_restart_during_a_partition_creates_no_units() {
         ];
         workload.poisson(&NodeSpread::one(0), PoissonLoad::of(100.0), 3 * SECOND, 4 * SECOND);
         scenario.arrivals = workload.done();
-        scenario.settle_ns = 5 * SECOND;
+        scenario.quiet_ns = 5 * SECOND;
         run_checked(&scenario);
     }
 }

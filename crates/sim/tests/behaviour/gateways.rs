@@ -79,7 +79,7 @@ fn a_slot_is_restored_only_from_the_keepers_own_record() {
     assert_each_holds(&[309, 27_314_858]);
 }
 
-/// A merge brought a crashed node's share reservation as usage, and the node then counted it again.
+/// A merge brought a crashed node's earmark as usage, and the node then counted it again.
 #[test]
 fn the_share_reservation_of_a_crashed_peer_counts_once() {
     assert_each_holds(&[27_314_791, 27_315_319]);

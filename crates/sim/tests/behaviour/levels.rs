@@ -13,7 +13,7 @@ const MONTH: u64 = 30 * 86_400 * SECOND;
 fn monthly(nodes: usize, seed: u64, end_s: u64) -> Scenario {
     let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1_000, 1_000, MONTH), seed);
     scenario.end_ns = end_s * SECOND;
-    scenario.settle_ns = 10 * SECOND;
+    scenario.quiet_ns = 10 * SECOND;
     scenario.probes = vec![(end_s + 9) * SECOND];
     scenario
 }

@@ -3,6 +3,7 @@
 
 mod algorithms;
 mod attacks;
+mod earmarks;
 mod fleets;
 mod found;
 mod gateways;
@@ -15,7 +16,6 @@ mod outages;
 mod partition_quotas;
 mod partitions;
 mod replay;
-mod reservations;
 mod restarts;
 mod seeds;
 

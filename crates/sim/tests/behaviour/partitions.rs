@@ -62,7 +62,7 @@ fn a_link_that_flaps_admits_nothing_for_free() {
         }
         workload.poisson(&NodeSpread::all(nodes), PoissonLoad::of(5_000.0), SECOND, 13 * SECOND);
         scenario.arrivals = workload.done();
-        scenario.settle_ns = 15 * SECOND;
+        scenario.quiet_ns = 15 * SECOND;
         let (_, report) = run_checked(&scenario);
         assert!(
             report.overshoot_percent <= 10.0,

@@ -2,7 +2,7 @@
 //!
 //! A batch consists of typed sections. Readers skip unknown types, so later versions can add some.
 
-use limiter::{Bucket, Delta, When};
+use limiter::{BucketId, Delta, When};
 
 use super::SHIFT_MAX;
 use super::error::PayloadError;
@@ -13,17 +13,17 @@ use crate::varint;
 
 /// The type and length of a section.
 const SECTION_HEADER_BYTES: usize = 5;
-/// Slot, hash, flags and one byte of usage.
+/// Rule number, hash, flags and one byte of usage.
 const DELTA_BYTES_MIN: usize = 12;
 
-/// Delta flag: the sender's reservation changed.
-const RESERVED: u8 = 1 << 0;
+/// Delta flag: the sender's earmark changed.
+const EARMARKED: u8 = 1 << 0;
 /// Delta flag: a level follows.
 const HAS_LEVEL: u8 = 1 << 1;
 /// Delta flag: a demand and its shift follow.
 const HAS_DEMAND: u8 = 1 << 2;
-/// Delta flag, valid only with [`RESERVED`]: the reserved units follow. Version 0.1.0 rejects it.
-const HAS_RESERVED_UNITS: u8 = 1 << 3;
+/// Delta flag, valid only with [`EARMARKED`]: the earmarked units follow. Version 0.1.0 rejects it.
+const HAS_EARMARKED_UNITS: u8 = 1 << 3;
 
 /// The type of a section, which determines the time field at the end of each delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl<'b> BatchFrame<'b> {
         Ok(Self { seq, skipped, deltas_len, sections })
     }
 
-    /// Returns the deltas in order, with ages resolved against `now_ns`. The slots are the
+    /// Returns the deltas in order, with ages resolved against `now_ns`. The rule numbers are the
     /// sender's.
     pub fn deltas(&self, now_ns: u64) -> Deltas<'b> {
         Deltas {
@@ -170,9 +170,9 @@ fn validate_section(
 
 #[inline]
 fn read_delta(cursor: &mut ByteReader<'_>, section: BatchSection, now_ns: u64) -> Option<Delta> {
-    let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
+    let bucket = BucketId { rule_number: cursor.u16()?, hash: cursor.u64()? };
     let flags = cursor.u8()?;
-    if flags & !(RESERVED | HAS_LEVEL | HAS_DEMAND | HAS_RESERVED_UNITS) != 0 {
+    if flags & !(EARMARKED | HAS_LEVEL | HAS_DEMAND | HAS_EARMARKED_UNITS) != 0 {
         return None;
     }
     let spent = varint::read_signed(cursor)?;
@@ -180,14 +180,14 @@ fn read_delta(cursor: &mut ByteReader<'_>, section: BatchSection, now_ns: u64) -
     // Normalise the shift, because writers omit it together with a demand of 0.
     let shift = if demand == 0 { 0 } else { shift };
     let level = if flags & HAS_LEVEL != 0 { Some(varint::read_signed(cursor)?) } else { None };
-    let reserved = match flags & (RESERVED | HAS_RESERVED_UNITS) {
+    let earmarked = match flags & (EARMARKED | HAS_EARMARKED_UNITS) {
         0 => None,
-        RESERVED => Some(0),
-        HAS_RESERVED_UNITS => return None,
+        EARMARKED => Some(0),
+        HAS_EARMARKED_UNITS => return None,
         _ => Some(varint::read(cursor)?),
     };
     let when = section.read_when(cursor, now_ns)?;
-    Some(Delta { bucket, spent, demand, shift, reserved, level, when })
+    Some(Delta { bucket, spent, demand, shift, earmarked, level, when })
 }
 
 /// Reads a demand and its shift.
@@ -275,8 +275,8 @@ struct SectionSize {
 
 fn flags(delta: &Delta) -> u8 {
     let mut flags = 0;
-    if let Some(units) = delta.reserved {
-        flags |= if units > 0 { RESERVED | HAS_RESERVED_UNITS } else { RESERVED };
+    if let Some(units) = delta.earmarked {
+        flags |= if units > 0 { EARMARKED | HAS_EARMARKED_UNITS } else { EARMARKED };
     }
     if delta.level.is_some() {
         flags |= HAS_LEVEL;
@@ -294,14 +294,14 @@ fn delta_bytes(delta: &Delta, now_ns: u64) -> usize {
         + varint::signed_len(delta.spent)
         + demand
         + delta.level.map_or(0, varint::signed_len)
-        + delta.reserved.filter(|units| *units > 0).map_or(0, varint::len)
+        + delta.earmarked.filter(|units| *units > 0).map_or(0, varint::len)
         + when_bytes(delta.when, now_ns)
 }
 
 #[inline]
 fn append_delta(out: &mut Vec<u8>, delta: &Delta, now_ns: u64) {
     let mut head = [0; 11];
-    head[..2].copy_from_slice(&delta.bucket.slot.to_le_bytes());
+    head[..2].copy_from_slice(&delta.bucket.rule_number.to_le_bytes());
     head[2..10].copy_from_slice(&delta.bucket.hash.to_le_bytes());
     head[10] = flags(delta);
     out.extend_from_slice(&head);
@@ -312,7 +312,7 @@ fn append_delta(out: &mut Vec<u8>, delta: &Delta, now_ns: u64) {
     if let Some(level) = delta.level {
         varint::append_signed(out, level);
     }
-    if let Some(units @ 1..) = delta.reserved {
+    if let Some(units @ 1..) = delta.earmarked {
         varint::append(out, units);
     }
     append_when(out, delta.when, now_ns);

@@ -14,16 +14,16 @@ use bincode::{BorrowDecode, Encode};
 use limiter::MEMBERS_MAX;
 
 use super::control::{
-    Cursor, Hello, HelloAnswer, HelloOrigin, LimitNumbers, Position, RefusalReason, RefusedFrame,
-    SnapshotRequest,
+    Cursor, Hello, HelloAnswer, HelloOrigin, LimitParameters, Position, RefusalReason,
+    RefusedFrame, SnapshotRequest,
 };
 use super::error::{PayloadError, PeerWriteError};
 use super::frame::{FrameType, PeerFrameWriter};
-use super::snapshot::{STANDING_BYTES_MAX, SnapshotHead};
+use super::snapshot::{SNAPSHOT_ENTRY_BYTES_MAX, SnapshotHead};
 use super::{
     LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX,
-    REFUSED_TEXT_BYTES_MAX, SMALL_FRAME_BYTES_MAX, SNAPSHOT_REQUEST_BYTES_MAX,
-    SNAPSHOT_STANDINGS_MAX,
+    REFUSED_TEXT_BYTES_MAX, SMALL_FRAME_BYTES_MAX, SNAPSHOT_ENTRIES_MAX,
+    SNAPSHOT_REQUEST_BYTES_MAX,
 };
 
 /// Little-endian, variable-length integers, limited to the size of the largest frame.
@@ -215,14 +215,14 @@ struct LimitBytes {
 }
 
 impl LimitBytes {
-    fn of(limit: &LimitNumbers) -> Self {
-        let LimitNumbers { id, burst, per_ns, per_unit } = *limit;
+    fn of(limit: &LimitParameters) -> Self {
+        let LimitParameters { id, burst, per_ns, per_unit } = *limit;
         Self { id, burst, per_ns, per_unit }
     }
 
-    fn to_numbers(&self) -> LimitNumbers {
+    fn to_numbers(&self) -> LimitParameters {
         let Self { id, burst, per_ns, per_unit } = *self;
-        LimitNumbers { id, burst, per_ns, per_unit }
+        LimitParameters { id, burst, per_ns, per_unit }
     }
 }
 
@@ -468,7 +468,7 @@ const SNAPSHOT_CHUNK_BYTES_MAX: usize = PEER_HEADER_BYTES
     + 7 * INTEGER_BYTES_MAX
     + POSITIONS_BYTES_MAX
     + NAMES_BYTES_MAX
-    + SNAPSHOT_STANDINGS_MAX * STANDING_BYTES_MAX;
+    + SNAPSHOT_ENTRIES_MAX * SNAPSHOT_ENTRY_BYTES_MAX;
 
 // Every message within the bounds fits in its frame.
 const _: () = assert!(ANSWER_BYTES_MAX <= PEER_FRAME_BYTES_MAX);

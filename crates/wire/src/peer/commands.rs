@@ -3,7 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use limiter::{
-    About, Act, Given, Holds, Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, Subject,
+    CommandEffect, CommandTarget, KeyParameters, Network, OPERATION_KEY_BYTES_MAX,
+    OPERATION_NS_MAX, OperatorCommand, Subject,
 };
 
 use super::error::PayloadError;
@@ -26,22 +27,22 @@ const UNLIMITED: u8 = 1;
 const LEVEL: u8 = 2;
 const COUNT: u8 = 3;
 
-/// Appends a frame with as many of `acts` as fit, and returns their count.
+/// Appends a frame with as many of `commands` as fit, and returns their count.
 ///
 /// Keys must not exceed [`OPERATION_KEY_BYTES_MAX`] bytes. The limiter abbreviates longer keys.
-pub fn write_acts(out: &mut Vec<u8>, acts: &[Act]) -> usize {
+pub fn write_commands(out: &mut Vec<u8>, commands: &[OperatorCommand]) -> usize {
     let mut frame = PeerFrameWriter::new(out, FrameType::Commands);
     let count_at = frame.out().len();
     frame.out().extend_from_slice(&[0, 0]);
     let mut written: u16 = 0;
-    for act in acts {
+    for command in commands {
         // The entry's length prefix takes two more bytes.
         if frame.remaining() < ENTRY_BYTES_MAX + 2 || written == u16::MAX {
             break;
         }
         let start = frame.out().len();
         frame.out().extend_from_slice(&[0, 0]);
-        append(frame.out(), act);
+        append(frame.out(), command);
         let length =
             u16::try_from(frame.out().len() - start).expect("the limiter abbreviates long keys");
         frame.out()[start..][..2].copy_from_slice(&length.to_le_bytes());
@@ -52,13 +53,13 @@ pub fn write_acts(out: &mut Vec<u8>, acts: &[Act]) -> usize {
     usize::from(written)
 }
 
-fn append(out: &mut Vec<u8>, act: &Act) {
-    match &act.about {
-        About::Ban(Subject::Key(key)) => {
+fn append(out: &mut Vec<u8>, command: &OperatorCommand) {
+    match &command.target {
+        CommandTarget::Ban(Subject::Key(key)) => {
             out.push(BAN_KEY);
             append_key(out, key);
         }
-        About::Ban(Subject::Network(network)) => {
+        CommandTarget::Ban(Subject::Network(network)) => {
             out.extend_from_slice(&[BAN_NETWORK, network.prefix]);
             match network.address {
                 IpAddr::V4(v4) => out.extend_from_slice(&v4.to_ipv6_mapped().octets()),
@@ -66,26 +67,26 @@ fn append(out: &mut Vec<u8>, act: &Act) {
             }
             out.push(if network.address.is_ipv4() { 4 } else { 6 });
         }
-        About::Override { rule, hash } => {
+        CommandTarget::Override { rule, hash } => {
             out.push(OVERRIDE);
             out.extend_from_slice(&rule.to_le_bytes());
             out.extend_from_slice(&hash.to_le_bytes());
         }
     }
-    varint::append(out, act.version);
-    let Some(holds) = &act.holds else { return out.push(ENDED) };
+    varint::append(out, command.version);
+    let Some(effect) = &command.effect else { return out.push(ENDED) };
     out.push(ACTIVE);
-    varint::append(out, holds.for_ns.unwrap_or(0));
-    let Some((key, given)) = &holds.given else { return };
+    varint::append(out, effect.for_ns.unwrap_or(0));
+    let Some((key, parameters)) = &effect.parameters else { return };
     append_key(out, key);
-    match given {
-        Given::Deny => out.push(DENY),
-        Given::Unlimited => out.push(UNLIMITED),
-        Given::Level { count, period_ns, burst } => {
+    match parameters {
+        KeyParameters::Deny => out.push(DENY),
+        KeyParameters::Unlimited => out.push(UNLIMITED),
+        KeyParameters::Level { count, period_ns, burst } => {
             out.push(LEVEL);
             [count, period_ns, burst].into_iter().for_each(|number| varint::append(out, *number));
         }
-        Given::Count { limit, period_ns } => {
+        KeyParameters::Count { limit, period_ns } => {
             out.push(COUNT);
             varint::append(out, *limit);
             varint::append(out, period_ns.unwrap_or(0));
@@ -99,28 +100,28 @@ fn append_key(out: &mut Vec<u8>, key: &[u8]) {
 }
 
 /// Decodes the commands. Skips entries of unknown kinds, and trailing fields of known ones.
-pub(super) fn read(payload: &[u8]) -> Result<Vec<Act>, PayloadError> {
+pub(super) fn read(payload: &[u8]) -> Result<Vec<OperatorCommand>, PayloadError> {
     let mut cursor = ByteReader::new(payload);
     let count = cursor.u16().ok_or(PayloadError::Malformed)?;
-    let mut acts = Vec::new();
+    let mut commands = Vec::new();
     for _ in 0..count {
         let mut entry = cursor.sized().ok_or(PayloadError::Malformed)?;
-        if let Some(about) = read_target(&mut entry)? {
-            acts.push(read_command(about, &mut entry)?);
+        if let Some(target) = read_target(&mut entry)? {
+            commands.push(read_command(target, &mut entry)?);
         }
     }
     ensure_consumed(&cursor)?;
-    Ok(acts)
+    Ok(commands)
 }
 
-fn read_target(entry: &mut ByteReader<'_>) -> Result<Option<About>, PayloadError> {
+fn read_target(entry: &mut ByteReader<'_>) -> Result<Option<CommandTarget>, PayloadError> {
     Ok(Some(match entry.u8().ok_or(PayloadError::Malformed)? {
-        BAN_KEY => About::Ban(Subject::Key(read_key(entry)?)),
-        BAN_NETWORK => About::Ban(Subject::Network(read_network(entry)?)),
+        BAN_KEY => CommandTarget::Ban(Subject::Key(read_key(entry)?)),
+        BAN_NETWORK => CommandTarget::Ban(Subject::Network(read_network(entry)?)),
         OVERRIDE => {
             let (rule, hash) = (entry.u64(), entry.u64());
             let (rule, hash) = rule.zip(hash).ok_or(PayloadError::Malformed)?;
-            About::Override { rule, hash }
+            CommandTarget::Override { rule, hash }
         }
         _ => return Ok(None),
     }))
@@ -149,37 +150,40 @@ fn read_network(entry: &mut ByteReader<'_>) -> Result<Network, PayloadError> {
     if network.address == address { Ok(network) } else { Err(PayloadError::Malformed) }
 }
 
-fn read_command(about: About, entry: &mut ByteReader<'_>) -> Result<Act, PayloadError> {
+fn read_command(
+    target: CommandTarget,
+    entry: &mut ByteReader<'_>,
+) -> Result<OperatorCommand, PayloadError> {
     let version = number(entry)?;
-    let holds = match entry.u8().ok_or(PayloadError::Malformed)? {
+    let effect = match entry.u8().ok_or(PayloadError::Malformed)? {
         ENDED => None,
         ACTIVE => {
             let for_ns = number(entry)?;
             if for_ns > OPERATION_NS_MAX {
                 return Err(PayloadError::Bound);
             }
-            let given = match about {
-                About::Ban(_) => None,
-                About::Override { .. } => Some((read_key(entry)?, read_parameters(entry)?)),
+            let parameters = match target {
+                CommandTarget::Ban(_) => None,
+                CommandTarget::Override { .. } => Some((read_key(entry)?, read_parameters(entry)?)),
             };
-            Some(Holds { for_ns: (for_ns > 0).then_some(for_ns), given })
+            Some(CommandEffect { for_ns: (for_ns > 0).then_some(for_ns), parameters })
         }
         _ => return Err(PayloadError::Malformed),
     };
-    Ok(Act { about, version, holds })
+    Ok(OperatorCommand { target, version, effect })
 }
 
-fn read_parameters(entry: &mut ByteReader<'_>) -> Result<Given, PayloadError> {
+fn read_parameters(entry: &mut ByteReader<'_>) -> Result<KeyParameters, PayloadError> {
     Ok(match entry.u8().ok_or(PayloadError::Malformed)? {
-        DENY => Given::Deny,
-        UNLIMITED => Given::Unlimited,
+        DENY => KeyParameters::Deny,
+        UNLIMITED => KeyParameters::Unlimited,
         LEVEL => {
             let (count, period_ns, burst) = (number(entry)?, number(entry)?, number(entry)?);
-            Given::Level { count, period_ns, burst }
+            KeyParameters::Level { count, period_ns, burst }
         }
         COUNT => {
             let (limit, period_ns) = (number(entry)?, number(entry)?);
-            Given::Count { limit, period_ns: (period_ns > 0).then_some(period_ns) }
+            KeyParameters::Count { limit, period_ns: (period_ns > 0).then_some(period_ns) }
         }
         _ => return Err(PayloadError::Malformed),
     })

@@ -1,9 +1,8 @@
 //! Control messages: the handshake and the snapshot request. `codec.rs` encodes them.
 
-use super::codec;
 use super::error::PeerWriteError;
 use super::frame::FrameType;
-use super::{PEER_VERSION_MAX, PEER_VERSION_MIN, REFUSED_TEXT_BYTES_MAX};
+use super::{PEER_VERSION_MAX, PEER_VERSION_MIN, REFUSED_TEXT_BYTES_MAX, codec};
 
 /// A node's identity, members and limits: the dialler's first message.
 ///
@@ -33,7 +32,7 @@ pub struct Hello {
     /// The version of `members`, which the node increases with each change.
     pub members_version: u64,
     /// The node's limits by slot, at most [`LIMITS_MAX`](super::LIMITS_MAX).
-    pub limits: Vec<LimitNumbers>,
+    pub limits: Vec<LimitParameters>,
     /// A digest keyed with the cluster's secret. It proves that both nodes have the same secret.
     pub digest: [u8; 16],
     /// The node's wall clock in milliseconds of Unix time. Peers use it only to report skew.
@@ -67,7 +66,7 @@ impl Hello {
 
 /// The identity and parameters of one of the sender's limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LimitNumbers {
+pub struct LimitParameters {
     /// The limit's identity, the same on every node that has it.
     pub id: u64,
     /// The capacity in units. This and the next two fields are 0 for a limit that counts nothing.

@@ -8,7 +8,7 @@
 //! stream. Its type is skippable. A version that skips it still applies the reset, but counts usage
 //! that arrives late.
 
-use limiter::{Bucket, MEMBERS_MAX};
+use limiter::{BucketId, MEMBERS_MAX};
 
 use super::PEER_NAME_BYTES_MAX;
 use super::control::Position;
@@ -20,7 +20,7 @@ use crate::varint;
 /// The maximum number of buckets per credits frame. Each takes up to 20 bytes.
 pub const CREDITS_MAX: usize = 10_000;
 
-/// Slot, hash and one byte of units.
+/// Rule number, hash and one byte of units.
 const CREDIT_BYTES_MIN: usize = 11;
 /// A one-byte name with its length, an incarnation and a one-byte sequence number.
 const POSITION_BYTES_MIN: usize = 11;
@@ -79,9 +79,9 @@ impl<'b> CreditsFrame<'b> {
         self.credits_len == 0
     }
 
-    /// Returns the buckets in order, with the sender's slots. For a chunk, each comes with the
-    /// units of credit that remain for late usage. Otherwise the units are 0.
-    pub fn credits(&self) -> impl Iterator<Item = (Bucket, u64)> + use<'b> {
+    /// Returns the buckets in order, with the sender's rule numbers. For a chunk, each comes with
+    /// the units of credit that remain for late usage. Otherwise the units are 0.
+    pub fn credits(&self) -> impl Iterator<Item = (BucketId, u64)> + use<'b> {
         let mut cursor = self.credits;
         (0..self.credits_len).map_while(move |_| read_credit(&mut cursor))
     }
@@ -105,8 +105,8 @@ fn read_position(cursor: &mut ByteReader<'_>) -> Option<Position> {
     })
 }
 
-fn read_credit(cursor: &mut ByteReader<'_>) -> Option<(Bucket, u64)> {
-    let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
+fn read_credit(cursor: &mut ByteReader<'_>) -> Option<(BucketId, u64)> {
+    let bucket = BucketId { rule_number: cursor.u16()?, hash: cursor.u64()? };
     Some((bucket, varint::read(cursor)?))
 }
 
@@ -118,7 +118,7 @@ pub fn write_credits(
     out: &mut Vec<u8>,
     of: CreditsOf,
     positions: &[Position],
-    credits: &[(Bucket, u64)],
+    credits: &[(BucketId, u64)],
 ) -> usize {
     let mut frame = PeerFrameWriter::new(out, FrameType::Credits);
     let (kind, number) = match of {
@@ -140,7 +140,7 @@ pub fn write_credits(
     let count = credits.len().min(CREDITS_MAX);
     varint::append(out, count as u64);
     for (bucket, units) in &credits[..count] {
-        out.extend_from_slice(&bucket.slot.to_le_bytes());
+        out.extend_from_slice(&bucket.rule_number.to_le_bytes());
         out.extend_from_slice(&bucket.hash.to_le_bytes());
         varint::append(out, *units);
     }

@@ -3,8 +3,7 @@
 use std::fmt;
 
 use super::{
-    LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX,
-    SNAPSHOT_STANDINGS_MAX,
+    LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX, SNAPSHOT_ENTRIES_MAX,
 };
 
 /// Why a peer's frame cannot be decoded. The peer is at fault, and nothing of the frame was
@@ -106,7 +105,7 @@ impl fmt::Display for PeerWriteError {
             Self::Name => write!(f, "a name is empty or longer than {PEER_NAME_BYTES_MAX} bytes"),
             Self::TooMany => write!(
                 f,
-                "a frame carries at most {} members, {LIMITS_MAX} limits, {SNAPSHOT_STANDINGS_MAX} \
+                "a frame carries at most {} members, {LIMITS_MAX} limits, {SNAPSHOT_ENTRIES_MAX} \
                  bucket states, and {PEER_FRAME_BYTES_MAX} bytes",
                 limiter::MEMBERS_MAX
             ),

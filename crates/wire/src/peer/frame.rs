@@ -1,10 +1,8 @@
 //! The header and the types of peer frames.
 
-use limiter::Act;
+use limiter::OperatorCommand;
 
 use super::batch::BatchFrame;
-use super::codec;
-use super::commands;
 use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
 use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
@@ -12,13 +10,12 @@ use super::limits::{self, LimitsFrame, TermsFrame};
 use super::merge::MergeFrame;
 use super::reservations::{self, ReservationsFrame};
 use super::resync::ResyncFrame;
-use super::signal;
 use super::snapshot::SnapshotChunk;
 use super::stored::{self, StoredFrame};
-use super::timed::{TimedStandings, TimedSums};
+use super::timed::{TimedBacklog, TimedSnapshot};
 use super::{
     BATCH_BYTES_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, SMALL_FRAME_BYTES_MAX,
-    SNAPSHOT_REQUEST_BYTES_MAX,
+    SNAPSHOT_REQUEST_BYTES_MAX, codec, commands, signal,
 };
 use crate::cursor::ByteReader;
 
@@ -30,8 +27,8 @@ const MUST_UNDERSTAND: u8 = 0x80;
 #[repr(u8)]
 pub(super) enum FrameType {
     Ping = 0x01,
-    TimedSums = 0x02,
-    TimedStandings = 0x03,
+    TimedBacklog = 0x02,
+    TimedSnapshot = 0x03,
     Clock = 0x04,
     Limits = 0x05,
     Commands = 0x07,
@@ -57,8 +54,8 @@ pub(super) enum FrameType {
 impl FrameType {
     const ALL: [Self; 23] = [
         Self::Ping,
-        Self::TimedSums,
-        Self::TimedStandings,
+        Self::TimedBacklog,
+        Self::TimedSnapshot,
         Self::Clock,
         Self::Limits,
         Self::Commands,
@@ -92,8 +89,8 @@ impl FrameType {
             // Older versions skip some of these types, but only up to this size.
             Self::Batch
             | Self::Resync
-            | Self::TimedSums
-            | Self::TimedStandings
+            | Self::TimedBacklog
+            | Self::TimedSnapshot
             | Self::Limits
             | Self::Credits
             | Self::Commands
@@ -152,9 +149,9 @@ pub enum PeerFrame<'b> {
     /// The sender is alive.
     Ping,
     /// Sums of windows and logs, which belong to the next resync frame on the stream.
-    TimedSums(TimedSums<'b>),
+    TimedBacklog(TimedBacklog<'b>),
     /// States of windows and logs, which belong to the next snapshot chunk on the stream.
-    TimedStandings(TimedStandings<'b>),
+    TimedSnapshot(TimedSnapshot<'b>),
     /// The buckets of the next batch, resync frame or chunk where an operator returned units.
     Credits(CreditsFrame<'b>),
     /// The sender's wall clock. The receiver uses it only to report skew.
@@ -163,7 +160,7 @@ pub enum PeerFrame<'b> {
         unix_ms: u64,
     },
     /// Operator commands (bans and overrides) that the receiver may lack.
-    Acts(Vec<Act>),
+    Commands(Vec<OperatorCommand>),
     /// A part of the sender's table of limits, after a reload.
     Limits(LimitsFrame),
     /// The parameters of buckets of the per-request limit.
@@ -284,11 +281,11 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::ResyncAck => PeerFrame::ResyncAck { seq: signal::read_number(payload)? },
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
-        FrameType::TimedSums => PeerFrame::TimedSums(TimedSums::read(payload)?),
-        FrameType::TimedStandings => PeerFrame::TimedStandings(TimedStandings::read(payload)?),
+        FrameType::TimedBacklog => PeerFrame::TimedBacklog(TimedBacklog::read(payload)?),
+        FrameType::TimedSnapshot => PeerFrame::TimedSnapshot(TimedSnapshot::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),
         FrameType::Parameters => PeerFrame::Terms(limits::read_terms(payload)?),
-        FrameType::Commands => PeerFrame::Acts(commands::read(payload)?),
+        FrameType::Commands => PeerFrame::Commands(commands::read(payload)?),
         FrameType::Credits => PeerFrame::Credits(CreditsFrame::read(payload)?),
         FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),

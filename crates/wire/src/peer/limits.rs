@@ -4,7 +4,7 @@
 use limiter::{Rate, Terms};
 
 use super::LIMITS_MAX;
-use super::control::LimitNumbers;
+use super::control::LimitParameters;
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use crate::cursor::ByteReader;
@@ -26,20 +26,20 @@ pub struct LimitsFrame {
     /// Whether this part completes the table.
     pub is_last: bool,
     /// The limits of consecutive slots, starting at `first`.
-    pub limits: Vec<LimitNumbers>,
+    pub limits: Vec<LimitParameters>,
 }
 
 /// Bucket parameters of the per-request limit. They apply to the next batch, resync frame or chunk
 /// on the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TermsFrame {
-    /// Each [`limiter::Bucket::hash`] with its parameters.
+    /// Each [`limiter::BucketId::hash`] with its parameters.
     pub terms: Vec<(u64, Terms)>,
 }
 
 /// Appends a frame with up to [`LIMITS_PART_MAX`] of `limits`, which start at the slot `first`.
 /// `is_last` means that they complete the table.
-pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[LimitNumbers]) {
+pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[LimitParameters]) {
     let mut frame = PeerFrameWriter::new(out, FrameType::Limits);
     let part = &limits[..limits.len().min(LIMITS_PART_MAX)];
     frame.out().extend_from_slice(&first.to_le_bytes());
@@ -98,7 +98,7 @@ pub(super) fn read_limits(payload: &[u8]) -> Result<LimitsFrame, PayloadError> {
     if usize::from(first) + entries.len() > LIMITS_MAX {
         return Err(PayloadError::Bound);
     }
-    let limit = |(id, [burst, per_ns, per_unit]): ParameterEntry| LimitNumbers {
+    let limit = |(id, [burst, per_ns, per_unit]): ParameterEntry| LimitParameters {
         id,
         burst,
         per_ns,

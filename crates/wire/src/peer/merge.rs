@@ -35,11 +35,11 @@ pub enum MergeStep {
         /// The versions that have changed since the last report on this link.
         changes: OriginVersions,
         /// Until when the sender keeps its whole tail.
-        hold_until_ns: u64,
+        retain_until_ns: u64,
     },
     /// Asks for every part.
     Request(ChunkScope),
-    /// Rows that belong to the next chunk. Their slots are the sender's.
+    /// Rows that belong to the next chunk. Their rule numbers are the sender's.
     Rows(Vec<TailRow>),
     /// Completes a chunk, after its states and rows.
     Chunk {
@@ -87,9 +87,9 @@ pub fn write_merge(out: &mut Vec<u8>, now_ns: u64, step: &MergeStep) {
     let code =
         |scope| (0..).zip(SCOPES).find(|(_, it)| *it == scope).expect("all scopes are listed").0;
     match step {
-        MergeStep::Report { changes, hold_until_ns } => {
+        MergeStep::Report { changes, retain_until_ns } => {
             out.push(REPORT);
-            varint::append(out, hold_until_ns.saturating_sub(now_ns) / MS);
+            varint::append(out, retain_until_ns.saturating_sub(now_ns) / MS);
             append_versions(out, now_ns, changes);
         }
         MergeStep::Request(scope) => out.extend([REQUEST, code(*scope)]),
@@ -127,7 +127,7 @@ pub fn write_merge_rows(out: &mut Vec<u8>, now_ns: u64, rows: &[TailRow]) -> usi
 fn append_rows(out: &mut Vec<u8>, now_ns: u64, rows: &[TailRow]) {
     out.push(ROWS);
     let mut writer = HistoryWriter::new(now_ns);
-    rows.iter().for_each(|row| writer.append_row(out, row.bucket.slot.into(), row));
+    rows.iter().for_each(|row| writer.append_row(out, row.bucket.rule_number.into(), row));
 }
 
 fn append_versions(out: &mut Vec<u8>, now_ns: u64, versions: &OriginVersions) {
@@ -144,16 +144,16 @@ fn read_step(payload: &[u8], now_ns: u64) -> Option<MergeStep> {
         |cursor: &mut ByteReader<'_>| Some((cursor.u64()?, read_version(cursor, now_ns)?));
     let step = match cursor.u8()? {
         REPORT => {
-            let hold_until_ns = now_ns + varint::read(cursor)?.min((u64::MAX - now_ns) / MS) * MS;
-            MergeStep::Report { changes: read_rest(cursor, ORIGINS_MAX, version)?, hold_until_ns }
+            let retain_until_ns = now_ns + varint::read(cursor)?.min((u64::MAX - now_ns) / MS) * MS;
+            MergeStep::Report { changes: read_rest(cursor, ORIGINS_MAX, version)?, retain_until_ns }
         }
         REQUEST => MergeStep::Request(scope(cursor)?),
         ROWS => {
             let mut reader = HistoryReader::new(now_ns);
             MergeStep::Rows(read_rest(cursor, ROWS_MAX, |cursor| {
                 let kind = cursor.u8()?;
-                let (slot, mut row) = reader.read_row(cursor, kind)?;
-                row.bucket.slot = slot.try_into().ok()?;
+                let (rule_number, mut row) = reader.read_row(cursor, kind)?;
+                row.bucket.rule_number = rule_number.try_into().ok()?;
                 Some(row)
             })?)
         }
@@ -211,7 +211,7 @@ mod tests {
         prop_oneof![
             (versions(), any::<u32>()).prop_map(|(changes, ms)| MergeStep::Report {
                 changes,
-                hold_until_ns: NOW_NS + u64::from(ms) * MS
+                retain_until_ns: NOW_NS + u64::from(ms) * MS
             }),
             scope().prop_map(MergeStep::Request),
             vec(row(), 0..70).prop_map(MergeStep::Rows),
@@ -248,7 +248,10 @@ mod tests {
         let mut payload = vec![REPORT];
         varint::append(&mut payload, u64::MAX);
         let step = read_step(&payload, NOW_NS).unwrap();
-        assert_eq!(step, MergeStep::Report { changes: vec![], hold_until_ns: u64::MAX / MS * MS });
+        assert_eq!(
+            step,
+            MergeStep::Report { changes: vec![], retain_until_ns: u64::MAX / MS * MS }
+        );
         assert_eq!(decoded(&step), Some(step));
     }
 

@@ -26,9 +26,9 @@ mod stored;
 mod timed;
 
 pub use batch::{BatchFrame, BatchWriter, Deltas};
-pub use commands::write_acts;
+pub use commands::write_commands;
 pub use control::{
-    Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitNumbers, Position, RefusalReason,
+    Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitParameters, Position, RefusalReason,
     RefusedFrame, SnapshotRequest, write_answer, write_done, write_hello, write_refused,
     write_snapshot_request,
 };
@@ -38,11 +38,11 @@ pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
 pub use merge::{MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows};
 pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
-pub use resync::{ResyncFrame, ResyncSums, write_resync};
+pub use resync::{BacklogEntries, ResyncFrame, write_resync};
 pub use signal::{write_ack, write_clock, write_forget, write_leave, write_ping, write_resync_ack};
-pub use snapshot::{SnapshotChunk, SnapshotHead, Standings, write_snapshot_chunk};
+pub use snapshot::{SnapshotChunk, SnapshotEntries, SnapshotHead, write_snapshot_chunk};
 pub use stored::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
-pub use timed::{TimedStandings, TimedSums, write_timed_standings, write_timed_sums};
+pub use timed::{TimedBacklog, TimedSnapshot, write_timed_backlog, write_timed_snapshot};
 
 /// The lowest protocol version that this crate supports.
 pub const PEER_VERSION_MIN: u16 = 1;
@@ -70,12 +70,12 @@ pub const PEER_NAME_BYTES_MAX: usize = 255;
 pub const LIMITS_MAX: usize = limiter::RULES_MAX;
 /// The maximum length of a refusal's text.
 pub const REFUSED_TEXT_BYTES_MAX: usize = 256;
-/// The maximum number of sums per resync frame, including the timed sums before it. They take at
-/// most 240 kB of the frame.
-pub const RESYNC_SUMS_MAX: usize = 12_288;
+/// The maximum number of entries per resync frame, including the timed backlog before it. They take
+/// at most 240 kB of the frame.
+pub const RESYNC_ENTRIES_MAX: usize = 12_288;
 /// The maximum number of bucket states per snapshot chunk or timed frame. This many fit in a chunk
 /// even with the largest head.
-pub const SNAPSHOT_STANDINGS_MAX: usize = 65_536;
+pub const SNAPSHOT_ENTRIES_MAX: usize = 65_536;
 /// The largest `shift` of a demand. It scales one second of any limit's refill, up to 2^64 units,
 /// to 16 bits.
 pub const SHIFT_MAX: u8 = 48;

@@ -1,20 +1,19 @@
 //! The snapshot chunk: the sender's bucket states for a range of hashes, and the sequence numbers
 //! that they include.
 
-use limiter::{Bucket, Standing, When};
+use limiter::{BucketId, SnapshotEntry, When};
 
-use super::SNAPSHOT_STANDINGS_MAX;
 use super::batch::{append_demand, read_demand};
-use super::codec;
 use super::control::Position;
 use super::error::{PayloadError, PeerWriteError};
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
+use super::{SNAPSHOT_ENTRIES_MAX, codec};
 use crate::cursor::ByteReader;
 use crate::varint;
 
-/// Slot, hash, and one byte each for `missing`, `charge`, `others` and `shift`.
-const STANDING_BYTES_MIN: usize = 14;
-pub(super) const STANDING_BYTES_MAX: usize = 10 + 3 * varint::VARINT_BYTES_MAX + 1;
+/// Rule number, hash, and one byte each for `missing`, `unreplicated`, `others` and `shift`.
+const SNAPSHOT_ENTRY_BYTES_MIN: usize = 14;
+pub(super) const SNAPSHOT_ENTRY_BYTES_MAX: usize = 10 + 3 * varint::VARINT_BYTES_MAX + 1;
 
 /// The metadata that precedes the buckets of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +42,8 @@ pub struct SnapshotHead {
 pub struct SnapshotChunk<'b> {
     /// The chunk's metadata.
     pub head: SnapshotHead,
-    standings_len: usize,
-    standings: ByteReader<'b>,
+    entries_len: usize,
+    snapshot_entries: ByteReader<'b>,
 }
 
 impl<'b> SnapshotChunk<'b> {
@@ -54,35 +53,35 @@ impl<'b> SnapshotChunk<'b> {
         let head = read_head(&mut cursor).ok_or(PayloadError::Malformed)?;
         let head = codec::read::<codec::SnapshotHeadBytes<'_>>(head)?.check()?;
         let count = varint::read(&mut cursor).ok_or(PayloadError::Malformed)?;
-        if count > SNAPSHOT_STANDINGS_MAX as u64 {
+        if count > SNAPSHOT_ENTRIES_MAX as u64 {
             return Err(PayloadError::Bound);
         }
-        let (standings_len, standings) =
-            validate_list(&mut cursor, count, STANDING_BYTES_MIN, read_standing)?;
+        let (entries_len, snapshot_entries) =
+            validate_list(&mut cursor, count, SNAPSHOT_ENTRY_BYTES_MIN, read_entry)?;
         ensure_consumed(&cursor)?;
-        Ok(Self { head, standings_len, standings })
+        Ok(Self { head, entries_len, snapshot_entries })
     }
 
-    /// Returns the bucket states in order. Their slots and ticks are the sender's.
-    pub fn standings(&self) -> Standings<'b> {
-        Standings { left: self.standings_len, cursor: self.standings }
+    /// Returns the bucket states in order. Their rule numbers and ticks are the sender's.
+    pub fn snapshot_entries(&self) -> SnapshotEntries<'b> {
+        SnapshotEntries { left: self.entries_len, cursor: self.snapshot_entries }
     }
 }
 
-/// The bucket states of a chunk; see [`SnapshotChunk::standings`].
+/// The bucket states of a chunk; see [`SnapshotChunk::snapshot_entries`].
 #[derive(Clone, Debug)]
-pub struct Standings<'b> {
+pub struct SnapshotEntries<'b> {
     left: usize,
     cursor: ByteReader<'b>,
 }
 
-impl Iterator for Standings<'_> {
-    type Item = Standing;
+impl Iterator for SnapshotEntries<'_> {
+    type Item = SnapshotEntry;
 
     #[inline]
-    fn next(&mut self) -> Option<Standing> {
+    fn next(&mut self) -> Option<SnapshotEntry> {
         self.left = self.left.checked_sub(1)?;
-        read_standing(&mut self.cursor)
+        read_entry(&mut self.cursor)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -90,7 +89,7 @@ impl Iterator for Standings<'_> {
     }
 }
 
-impl ExactSizeIterator for Standings<'_> {}
+impl ExactSizeIterator for SnapshotEntries<'_> {}
 
 /// Splits off the head. It has a length prefix so that later versions can append fields.
 fn read_head<'b>(cursor: &mut ByteReader<'b>) -> Option<&'b [u8]> {
@@ -99,26 +98,26 @@ fn read_head<'b>(cursor: &mut ByteReader<'b>) -> Option<&'b [u8]> {
 }
 
 #[inline]
-fn read_standing(cursor: &mut ByteReader<'_>) -> Option<Standing> {
-    let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
+fn read_entry(cursor: &mut ByteReader<'_>) -> Option<SnapshotEntry> {
+    let bucket = BucketId { rule_number: cursor.u16()?, hash: cursor.u64()? };
     let missing = varint::read_signed(cursor)?;
-    let charge = varint::read_signed(cursor)?;
+    let unreplicated = varint::read_signed(cursor)?;
     let (others, shift) = read_demand(cursor)?;
-    Some(Standing { bucket, missing, charge, others, shift, when: When::Untimed })
+    Some(SnapshotEntry { bucket, missing, unreplicated, others, shift, when: When::Untimed })
 }
 
-/// Appends a chunk to `out`. `standings` must be untimed. Write those of windows and logs first,
-/// with [`super::write_timed_standings`].
+/// Appends a chunk to `out`. `snapshot_entries` must be untimed. Write those of windows and logs
+/// first, with [`super::write_timed_snapshot`].
 ///
 /// # Errors
-/// Fails if there are more than [`SNAPSHOT_STANDINGS_MAX`] states, or if a name, list or number in
+/// Fails if there are more than [`SNAPSHOT_ENTRIES_MAX`] states, or if a name, list or number in
 /// the head is out of range.
 pub fn write_snapshot_chunk(
     out: &mut Vec<u8>,
     head: &SnapshotHead,
-    standings: &[Standing],
+    snapshot_entries: &[SnapshotEntry],
 ) -> Result<(), PeerWriteError> {
-    if standings.len() > SNAPSHOT_STANDINGS_MAX {
+    if snapshot_entries.len() > SNAPSHOT_ENTRIES_MAX {
         return Err(PeerWriteError::TooMany);
     }
     let head = codec::SnapshotHeadBytes::of(head)?;
@@ -128,13 +127,13 @@ pub fn write_snapshot_chunk(
         return Err(error);
     }
     let out = frame.out();
-    varint::append(out, standings.len() as u64);
-    for standing in standings {
-        out.extend_from_slice(&standing.bucket.slot.to_le_bytes());
-        out.extend_from_slice(&standing.bucket.hash.to_le_bytes());
-        varint::append_signed(out, standing.missing);
-        varint::append_signed(out, standing.charge);
-        append_demand(out, standing.others, standing.shift);
+    varint::append(out, snapshot_entries.len() as u64);
+    for snapshot_entry in snapshot_entries {
+        out.extend_from_slice(&snapshot_entry.bucket.rule_number.to_le_bytes());
+        out.extend_from_slice(&snapshot_entry.bucket.hash.to_le_bytes());
+        varint::append_signed(out, snapshot_entry.missing);
+        varint::append_signed(out, snapshot_entry.unreplicated);
+        append_demand(out, snapshot_entry.others, snapshot_entry.shift);
     }
     frame.finish();
     Ok(())

@@ -4,15 +4,16 @@
 //! local to the node, so they travel as ages, and writers and readers need the current time. Ages
 //! round down to whole milliseconds, so that usage never expires early at the receiver.
 //!
-//! The sums and states of these buckets have their own frames, which belong to the next resync
-//! frame or snapshot chunk on the stream. Older versions skip them, and have no such limits anyway.
+//! The backlog and snapshot entries of these buckets have their own frames, which belong to the
+//! next resync frame or snapshot chunk on the stream. Older versions skip them, and have no such
+//! limits anyway.
 
-use limiter::{Bucket, Standing, Sum, When};
+use limiter::{BacklogEntry, BucketId, SnapshotEntry, When};
 
 use super::batch::{append_demand, demand_bytes, read_demand};
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
-use super::{RESYNC_SUMS_MAX, SNAPSHOT_STANDINGS_MAX};
+use super::{RESYNC_ENTRIES_MAX, SNAPSHOT_ENTRIES_MAX};
 use crate::cursor::ByteReader;
 use crate::varint;
 
@@ -23,7 +24,7 @@ const MS: u64 = 1_000_000;
 const IN_WINDOW: u8 = 1 << 0;
 /// Entry flag: an age follows.
 const AT_TIME: u8 = 1 << 1;
-/// Entry flag: the bucket is that of the previous entry, so slot and hash are omitted.
+/// Entry flag: the bucket is that of the previous entry, so rule number and hash are omitted.
 const SAME_BUCKET: u8 = 1 << 2;
 /// Bucket state flag: a demand and its shift follow.
 const HAS_DEMAND: u8 = 1 << 3;
@@ -31,89 +32,89 @@ const HAS_DEMAND: u8 = 1 << 3;
 /// Flags and ticks.
 const SUM_BYTES_MIN: usize = 2;
 /// Flags, `missing` and `charge`.
-const STANDING_BYTES_MIN: usize = 3;
-/// Slot and hash.
+const SNAPSHOT_ENTRY_BYTES_MIN: usize = 3;
+/// Rule number and hash.
 const BUCKET_BYTES: usize = 10;
 /// The size of the largest entry count as a varint.
 const COUNT_BYTES_MAX: usize = 3;
 
-/// Validated sums of windows and logs, borrowed from the input. They belong to the next resync
+/// Validated entries of windows and logs, borrowed from the input. They belong to the next resync
 /// frame on the stream.
 #[derive(Clone, Copy, Debug)]
-pub struct TimedSums<'b> {
+pub struct TimedBacklog<'b> {
     /// The sequence number of that resync frame.
     pub seq: u64,
-    sums_len: usize,
-    sums: ByteReader<'b>,
+    entries_len: usize,
+    backlog_entries: ByteReader<'b>,
 }
 
-impl<'b> TimedSums<'b> {
+impl<'b> TimedBacklog<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
         let mut cursor = ByteReader::new(payload);
         let seq = cursor.u64().ok_or(PayloadError::Malformed)?;
         let mut reader = TimedEntryReader::new(0);
-        let (sums_len, sums) =
-            read_list(&mut cursor, RESYNC_SUMS_MAX, SUM_BYTES_MIN, |cursor| reader.sum(cursor))?;
-        Ok(Self { seq, sums_len, sums })
+        let (entries_len, backlog_entries) =
+            read_list(&mut cursor, RESYNC_ENTRIES_MAX, SUM_BYTES_MIN, |cursor| reader.sum(cursor))?;
+        Ok(Self { seq, entries_len, backlog_entries })
     }
 
-    /// Returns the number of sums.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
-        self.sums_len
+        self.entries_len
     }
 
-    /// Whether the frame has no sums.
+    /// Whether the frame has no entries.
     pub fn is_empty(&self) -> bool {
-        self.sums_len == 0
+        self.entries_len == 0
     }
 
-    /// Returns the sums in order, with ages resolved against `now_ns`. Their slots and ticks are
-    /// the sender's.
-    pub fn sums(&self, now_ns: u64) -> impl Iterator<Item = Sum> + use<'b> {
-        let (mut cursor, mut reader) = (self.sums, TimedEntryReader::new(now_ns));
-        (0..self.sums_len).map_while(move |_| reader.sum(&mut cursor))
+    /// Returns the entries in order, with ages resolved against `now_ns`. Their rule numbers and
+    /// ticks are the sender's.
+    pub fn backlog_entries(&self, now_ns: u64) -> impl Iterator<Item = BacklogEntry> + use<'b> {
+        let (mut cursor, mut reader) = (self.backlog_entries, TimedEntryReader::new(now_ns));
+        (0..self.entries_len).map_while(move |_| reader.sum(&mut cursor))
     }
 }
 
 /// Validated states of windows and logs, borrowed from the input. They belong to the next snapshot
 /// chunk on the stream.
 #[derive(Clone, Copy, Debug)]
-pub struct TimedStandings<'b> {
+pub struct TimedSnapshot<'b> {
     /// The start of that chunk's hash range.
     pub first: u64,
-    standings_len: usize,
-    standings: ByteReader<'b>,
+    entries_len: usize,
+    snapshot_entries: ByteReader<'b>,
 }
 
-impl<'b> TimedStandings<'b> {
+impl<'b> TimedSnapshot<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
         let mut cursor = ByteReader::new(payload);
         let first = cursor.u64().ok_or(PayloadError::Malformed)?;
         let mut reader = TimedEntryReader::new(0);
-        let (standings_len, standings) =
-            read_list(&mut cursor, SNAPSHOT_STANDINGS_MAX, STANDING_BYTES_MIN, |cursor| {
-                reader.standing(cursor)
+        let (entries_len, snapshot_entries) =
+            read_list(&mut cursor, SNAPSHOT_ENTRIES_MAX, SNAPSHOT_ENTRY_BYTES_MIN, |cursor| {
+                reader.snapshot_entry(cursor)
             })?;
-        Ok(Self { first, standings_len, standings })
+        Ok(Self { first, entries_len, snapshot_entries })
     }
 
     /// Returns the number of states.
     pub fn len(&self) -> usize {
-        self.standings_len
+        self.entries_len
     }
 
     /// Whether the frame has no states.
     pub fn is_empty(&self) -> bool {
-        self.standings_len == 0
+        self.entries_len == 0
     }
 
-    /// Returns the states in order, with ages resolved against `now_ns`. Their slots and ticks are
-    /// the sender's.
-    pub fn standings(&self, now_ns: u64) -> impl Iterator<Item = Standing> + use<'b> {
-        let (mut cursor, mut reader) = (self.standings, TimedEntryReader::new(now_ns));
-        (0..self.standings_len).map_while(move |_| reader.standing(&mut cursor))
+    /// Returns the states in order, with ages resolved against `now_ns`. Their rule numbers and
+    /// ticks are the sender's.
+    pub fn snapshot_entries(&self, now_ns: u64) -> impl Iterator<Item = SnapshotEntry> + use<'b> {
+        let (mut cursor, mut reader) = (self.snapshot_entries, TimedEntryReader::new(now_ns));
+        (0..self.entries_len).map_while(move |_| reader.snapshot_entry(&mut cursor))
     }
 }
 
@@ -136,7 +137,7 @@ fn read_list<'b, T>(
 /// Reads consecutive entries, and remembers the last bucket for [`SAME_BUCKET`].
 struct TimedEntryReader {
     now_ns: u64,
-    bucket: Option<Bucket>,
+    bucket: Option<BucketId>,
 }
 
 impl TimedEntryReader {
@@ -144,36 +145,36 @@ impl TimedEntryReader {
         Self { now_ns, bucket: None }
     }
 
-    fn sum(&mut self, cursor: &mut ByteReader<'_>) -> Option<Sum> {
+    fn sum(&mut self, cursor: &mut ByteReader<'_>) -> Option<BacklogEntry> {
         let flags = cursor.u8()?;
         if flags & !(IN_WINDOW | AT_TIME | SAME_BUCKET) != 0 {
             return None;
         }
         let (bucket, when) = self.bucket_and_time(cursor, flags)?;
-        Some(Sum { bucket, ticks: varint::read_signed(cursor)?, when })
+        Some(BacklogEntry { bucket, ticks: varint::read_signed(cursor)?, when })
     }
 
-    fn standing(&mut self, cursor: &mut ByteReader<'_>) -> Option<Standing> {
+    fn snapshot_entry(&mut self, cursor: &mut ByteReader<'_>) -> Option<SnapshotEntry> {
         let flags = cursor.u8()?;
         if flags & !(IN_WINDOW | AT_TIME | SAME_BUCKET | HAS_DEMAND) != 0 {
             return None;
         }
         let (bucket, when) = self.bucket_and_time(cursor, flags)?;
         let missing = varint::read_signed(cursor)?;
-        let charge = varint::read_signed(cursor)?;
+        let unreplicated = varint::read_signed(cursor)?;
         let (others, shift) = if flags & HAS_DEMAND != 0 { read_demand(cursor)? } else { (0, 0) };
-        Some(Standing { bucket, missing, charge, others, shift, when })
+        Some(SnapshotEntry { bucket, missing, unreplicated, others, shift, when })
     }
 
     fn bucket_and_time(
         &mut self,
         cursor: &mut ByteReader<'_>,
         flags: u8,
-    ) -> Option<(Bucket, When)> {
+    ) -> Option<(BucketId, When)> {
         let bucket = if flags & SAME_BUCKET != 0 {
             self.bucket?
         } else {
-            Bucket { slot: cursor.u16()?, hash: cursor.u64()? }
+            BucketId { rule_number: cursor.u16()?, hash: cursor.u64()? }
         };
         self.bucket = Some(bucket);
         let when = match (flags & IN_WINDOW != 0, flags & AT_TIME != 0) {
@@ -232,52 +233,71 @@ fn when_flags(when: When) -> u8 {
     }
 }
 
-/// Appends a frame with the longest prefix of `sums` that fits, and returns its length. One sum
-/// always fits. Ages are relative to `now_ns`.
+/// Appends a frame with the longest prefix of `backlog_entries` that fits, and returns its length.
+/// One entry always fits. Ages are relative to `now_ns`.
 ///
 /// The caller puts the rest in further frames, and then sends the resync frame `seq` on the same
 /// stream.
-pub fn write_timed_sums(out: &mut Vec<u8>, seq: u64, now_ns: u64, sums: &[Sum]) -> usize {
-    let sums = &sums[..sums.len().min(RESYNC_SUMS_MAX)];
-    let bytes = |sum: &Sum| when_bytes(sum.when, now_ns) + varint::signed_len(sum.ticks);
-    let bucket = |sum: &Sum| sum.bucket;
-    write_list(out, FrameType::TimedSums, seq, sums, (bucket, bytes), |out, sum, same| {
-        append_bucket(out, when_flags(sum.when), sum.bucket, same);
-        append_when(out, sum.when, now_ns);
-        varint::append_signed(out, sum.ticks);
-    })
+pub fn write_timed_backlog(
+    out: &mut Vec<u8>,
+    seq: u64,
+    now_ns: u64,
+    backlog_entries: &[BacklogEntry],
+) -> usize {
+    let backlog_entries = &backlog_entries[..backlog_entries.len().min(RESYNC_ENTRIES_MAX)];
+    let bytes =
+        |entry: &BacklogEntry| when_bytes(entry.when, now_ns) + varint::signed_len(entry.ticks);
+    let bucket = |entry: &BacklogEntry| entry.bucket;
+    write_list(
+        out,
+        FrameType::TimedBacklog,
+        seq,
+        backlog_entries,
+        (bucket, bytes),
+        |out, entry, same| {
+            append_bucket(out, when_flags(entry.when), entry.bucket, same);
+            append_when(out, entry.when, now_ns);
+            varint::append_signed(out, entry.ticks);
+        },
+    )
 }
 
-/// Appends a frame with the longest prefix of `standings` that fits, and returns its length. One
-/// state always fits. Ages are relative to `now_ns`.
+/// Appends a frame with the longest prefix of `snapshot_entries` that fits, and returns its length.
+/// One state always fits. Ages are relative to `now_ns`.
 ///
 /// The caller puts the rest in further frames, and then sends the chunk whose range starts at
 /// `first` on the same stream.
-pub fn write_timed_standings(
+pub fn write_timed_snapshot(
     out: &mut Vec<u8>,
     first: u64,
     now_ns: u64,
-    standings: &[Standing],
+    snapshot_entries: &[SnapshotEntry],
 ) -> usize {
-    let standings = &standings[..standings.len().min(SNAPSHOT_STANDINGS_MAX)];
-    let demand = |standing: &Standing| (standing.others, standing.shift) != (0, 0);
-    let bytes = |standing: &Standing| {
-        let demand = if demand(standing) { demand_bytes(standing.others) } else { 0 };
-        when_bytes(standing.when, now_ns)
-            + varint::signed_len(standing.missing)
-            + varint::signed_len(standing.charge)
+    let snapshot_entries = &snapshot_entries[..snapshot_entries.len().min(SNAPSHOT_ENTRIES_MAX)];
+    let demand =
+        |snapshot_entry: &SnapshotEntry| (snapshot_entry.others, snapshot_entry.shift) != (0, 0);
+    let bytes = |snapshot_entry: &SnapshotEntry| {
+        let demand = if demand(snapshot_entry) { demand_bytes(snapshot_entry.others) } else { 0 };
+        when_bytes(snapshot_entry.when, now_ns)
+            + varint::signed_len(snapshot_entry.missing)
+            + varint::signed_len(snapshot_entry.unreplicated)
             + demand
     };
-    let bucket = |standing: &Standing| standing.bucket;
-    let kind = FrameType::TimedStandings;
-    write_list(out, kind, first, standings, (bucket, bytes), |out, standing, same| {
-        let has_demand = if demand(standing) { HAS_DEMAND } else { 0 };
-        append_bucket(out, when_flags(standing.when) | has_demand, standing.bucket, same);
-        append_when(out, standing.when, now_ns);
-        varint::append_signed(out, standing.missing);
-        varint::append_signed(out, standing.charge);
-        if demand(standing) {
-            append_demand(out, standing.others, standing.shift);
+    let bucket = |snapshot_entry: &SnapshotEntry| snapshot_entry.bucket;
+    let kind = FrameType::TimedSnapshot;
+    write_list(out, kind, first, snapshot_entries, (bucket, bytes), |out, snapshot_entry, same| {
+        let has_demand = if demand(snapshot_entry) { HAS_DEMAND } else { 0 };
+        append_bucket(
+            out,
+            when_flags(snapshot_entry.when) | has_demand,
+            snapshot_entry.bucket,
+            same,
+        );
+        append_when(out, snapshot_entry.when, now_ns);
+        varint::append_signed(out, snapshot_entry.missing);
+        varint::append_signed(out, snapshot_entry.unreplicated);
+        if demand(snapshot_entry) {
+            append_demand(out, snapshot_entry.others, snapshot_entry.shift);
         }
     })
 }
@@ -290,7 +310,7 @@ fn write_list<T>(
     frame_type: FrameType,
     number: u64,
     entries: &[T],
-    (bucket, bytes): (impl Fn(&T) -> Bucket, impl Fn(&T) -> usize),
+    (bucket, bytes): (impl Fn(&T) -> BucketId, impl Fn(&T) -> usize),
     append: impl Fn(&mut Vec<u8>, &T, bool),
 ) -> usize {
     let mut frame = PeerFrameWriter::new(out, frame_type);
@@ -316,12 +336,12 @@ fn write_list<T>(
     count
 }
 
-fn append_bucket(out: &mut Vec<u8>, flags: u8, bucket: Bucket, same: bool) {
+fn append_bucket(out: &mut Vec<u8>, flags: u8, bucket: BucketId, same: bool) {
     if same {
         out.push(flags | SAME_BUCKET);
         return;
     }
     out.push(flags);
-    out.extend_from_slice(&bucket.slot.to_le_bytes());
+    out.extend_from_slice(&bucket.rule_number.to_le_bytes());
     out.extend_from_slice(&bucket.hash.to_le_bytes());
 }

@@ -1,18 +1,18 @@
 //! Tests each bound of the peer frames at its value and above.
 
-use limiter::{Delta, MEMBERS_MAX, Standing, Sum, When};
+use limiter::{BacklogEntry, Delta, MEMBERS_MAX, SnapshotEntry, When};
 use wire::peer::{
-    BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, Hello, LIMITS_MAX, LimitNumbers,
+    BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, Hello, LIMITS_MAX, LimitParameters,
     PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError, Position,
-    REFUSED_TEXT_BYTES_MAX, RESYNC_SUMS_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX,
-    SNAPSHOT_REQUEST_BYTES_MAX, SNAPSHOT_STANDINGS_MAX, SnapshotHead, SnapshotRequest, decode_peer,
+    REFUSED_TEXT_BYTES_MAX, RESYNC_ENTRIES_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX,
+    SNAPSHOT_ENTRIES_MAX, SNAPSHOT_REQUEST_BYTES_MAX, SnapshotHead, SnapshotRequest, decode_peer,
     peer_frame_length, write_forget, write_hello, write_refused, write_resync,
-    write_snapshot_chunk, write_snapshot_request, write_timed_standings, write_timed_sums,
+    write_snapshot_chunk, write_snapshot_request, write_timed_backlog, write_timed_snapshot,
 };
 
 use crate::{
-    MINUTE, NOW_NS, ago, bucket, delta, fault, frame, framed, head, hello, position, standing, sum,
-    with_fixed_length,
+    MINUTE, NOW_NS, ago, backlog_entry, bucket, delta, fault, frame, framed, head, hello, position,
+    snapshot_entry, with_fixed_length,
 };
 
 /// The longest name, ending in `index`.
@@ -33,7 +33,7 @@ fn longest_delta() -> Delta {
     Delta {
         demand: u32::MAX,
         shift: SHIFT_MAX,
-        reserved: Some(0),
+        earmarked: Some(0),
         level: Some(i64::MIN),
         ..delta(u16::MAX, u64::MAX, i64::MIN)
     }
@@ -86,7 +86,7 @@ fn a_frame_has_at_most_the_length_of_its_type() {
 fn the_longest_hello_fits() {
     let limits =
         vec![
-            LimitNumbers { id: u64::MAX, burst: 1 << 62, per_ns: 1 << 61, per_unit: 1 << 60 };
+            LimitParameters { id: u64::MAX, burst: 1 << 62, per_ns: 1 << 61, per_unit: 1 << 60 };
             LIMITS_MAX
         ];
     let longest = Hello {
@@ -116,7 +116,7 @@ fn a_hello_out_of_bounds_is_not_written() {
         (Hello { members: vec![String::new()], ..hello() }, PeerWriteError::Name),
         (Hello { members: longest_names(65), ..hello() }, PeerWriteError::TooMany),
         (
-            Hello { limits: vec![LimitNumbers::default(); LIMITS_MAX + 1], ..hello() },
+            Hello { limits: vec![LimitParameters::default(); LIMITS_MAX + 1], ..hello() },
             PeerWriteError::TooMany,
         ),
         (Hello { incarnation: 0, ..hello() }, PeerWriteError::Number),
@@ -263,7 +263,7 @@ fn a_batch_of_every_kind_takes_as_many_deltas_as_fit_and_no_delta_is_left_out() 
 
 #[test]
 fn the_maximum_number_of_deltas_always_fits_in_a_batch() {
-    let longest = Delta { reserved: Some(u64::MAX), when: LONGEST_WINDOW, ..longest_delta() };
+    let longest = Delta { earmarked: Some(u64::MAX), when: LONGEST_WINDOW, ..longest_delta() };
     let mut out = Vec::new();
     let mut writer = BatchWriter::new(&mut out, 1, NOW_NS);
     // The space of one more delta covers the headers of the two other sections.
@@ -273,25 +273,29 @@ fn the_maximum_number_of_deltas_always_fits_in_a_batch() {
 
 #[test]
 fn timed_sums_take_as_many_frames_as_they_need() {
-    let longest = |hash: u64| Sum { when: LONGEST_WINDOW, ..sum(u16::MAX, hash, i64::MIN) };
-    let sums: Vec<Sum> = (0..20_000).map(longest).collect();
-    let mut rest = &sums[..];
+    let longest = |hash: u64| BacklogEntry {
+        when: LONGEST_WINDOW,
+        ..backlog_entry(u16::MAX, hash, i64::MIN)
+    };
+    let backlog_entries: Vec<BacklogEntry> = (0..20_000).map(longest).collect();
+    let mut rest = &backlog_entries[..];
     let mut taken = Vec::new();
     while !rest.is_empty() {
         let mut out = Vec::new();
-        let fit = write_timed_sums(&mut out, 9, NOW_NS, rest);
+        let fit = write_timed_backlog(&mut out, 9, NOW_NS, rest);
         assert!(out.len() <= BATCH_BYTES_MAX);
-        let PeerFrame::TimedSums(read) = frame(&out) else { panic!("no timed sums") };
-        assert!(read.sums(NOW_NS).eq(rest[..fit].iter().copied()));
+        let PeerFrame::TimedBacklog(read) = frame(&out) else { panic!("no timed backlog") };
+        assert!(read.backlog_entries(NOW_NS).eq(rest[..fit].iter().copied()));
         taken.push(fit);
         rest = &rest[fit..];
     }
-    // A sum takes 41 bytes. The header, sequence number and count take 19.
+    // An entry takes 41 bytes. The header, sequence number and count take 19.
     let most = (BATCH_BYTES_MAX - 19) / 41;
     assert_eq!(taken, [most, most, most, 20_000 - 3 * most]);
 
-    let short = vec![Sum { when: ago(0), ..sum(1, 2, 3) }; RESYNC_SUMS_MAX + 1];
-    assert_eq!(write_timed_sums(&mut Vec::new(), 9, NOW_NS, &short), RESYNC_SUMS_MAX);
+    let short =
+        vec![BacklogEntry { when: ago(0), ..backlog_entry(1, 2, 3) }; RESYNC_ENTRIES_MAX + 1];
+    assert_eq!(write_timed_backlog(&mut Vec::new(), 9, NOW_NS, &short), RESYNC_ENTRIES_MAX);
     let count = [0x81, 0x60];
     let payload = [&[0; 8][..], &count, &[0; 12 * 12_289]].concat();
     assert_eq!(fault(&framed(0x02, &payload)), PeerFrameError::Bound(0x02));
@@ -299,38 +303,38 @@ fn timed_sums_take_as_many_frames_as_they_need() {
 
 #[test]
 fn timed_standings_take_as_many_frames_as_they_need() {
-    let longest = |hash: u64| Standing {
+    let longest = |hash: u64| SnapshotEntry {
         others: u32::MAX,
         shift: SHIFT_MAX,
         when: LONGEST_WINDOW,
-        ..standing(u16::MAX, hash, i64::MIN, i64::MIN)
+        ..snapshot_entry(u16::MAX, hash, i64::MIN, i64::MIN)
     };
-    let standings: Vec<Standing> = (0..5_000).map(longest).collect();
+    let snapshot_entries: Vec<SnapshotEntry> = (0..5_000).map(longest).collect();
     let mut out = Vec::new();
-    let taken = write_timed_standings(&mut out, 9, NOW_NS, &standings);
+    let taken = write_timed_snapshot(&mut out, 9, NOW_NS, &snapshot_entries);
     // A state takes 57 bytes. The header, first hash and count take 19.
     assert_eq!(taken, (BATCH_BYTES_MAX - 19) / 57);
     assert!(out.len() <= BATCH_BYTES_MAX);
-    let PeerFrame::TimedStandings(read) = frame(&out) else { panic!("no timed standings") };
-    assert!(read.standings(NOW_NS).eq(standings[..taken].iter().copied()));
+    let PeerFrame::TimedSnapshot(read) = frame(&out) else { panic!("no timed snapshot") };
+    assert!(read.snapshot_entries(NOW_NS).eq(snapshot_entries[..taken].iter().copied()));
 
     // A log's entries share their slot and hash, so the longest log fits in one frame.
-    let log: Vec<Standing> = (0..limiter::LOG_MAX)
-        .map(|age| Standing { when: ago(900_000 - age), ..standing(1, 2, 1, 0) })
+    let log: Vec<SnapshotEntry> = (0..limiter::LOG_MAX)
+        .map(|age| SnapshotEntry { when: ago(900_000 - age), ..snapshot_entry(1, 2, 1, 0) })
         .collect();
     out.clear();
-    assert_eq!(write_timed_standings(&mut out, 9, NOW_NS, &log), log.len());
+    assert_eq!(write_timed_snapshot(&mut out, 9, NOW_NS, &log), log.len());
     assert!(out.len() < 64 << 10, "{}", out.len());
 
-    let short = vec![standing(1, 2, 0, 0); SNAPSHOT_STANDINGS_MAX + 1];
+    let short = vec![snapshot_entry(1, 2, 0, 0); SNAPSHOT_ENTRIES_MAX + 1];
     out.clear();
-    assert_eq!(write_timed_standings(&mut out, 9, NOW_NS, &short), SNAPSHOT_STANDINGS_MAX);
+    assert_eq!(write_timed_snapshot(&mut out, 9, NOW_NS, &short), SNAPSHOT_ENTRIES_MAX);
     let payload = [&[0; 8][..], &[0x81, 0x80, 4], &[0; 3 * 65_537]].concat();
     assert_eq!(fault(&framed(0x03, &payload)), PeerFrameError::Bound(0x03));
 
     for none in [
-        write_timed_standings(&mut out, 9, NOW_NS, &[]),
-        write_timed_sums(&mut out, 9, NOW_NS, &[]),
+        write_timed_snapshot(&mut out, 9, NOW_NS, &[]),
+        write_timed_backlog(&mut out, 9, NOW_NS, &[]),
     ] {
         assert_eq!(none, 0);
     }
@@ -339,7 +343,7 @@ fn timed_standings_take_as_many_frames_as_they_need() {
 #[test]
 fn a_resync_frame_is_marked_last_only_on_request() {
     let mut out = Vec::new();
-    assert_eq!(write_resync(&mut out, (1, 2), false, &[sum(1, 2, 3)]), 1);
+    assert_eq!(write_resync(&mut out, (1, 2), false, &[backlog_entry(1, 2, 3)]), 1);
     let PeerFrame::Resync(read) = frame(&out) else { panic!("no resync frame") };
     assert!(!read.last);
 }
@@ -360,20 +364,21 @@ fn a_batch_may_take_deltas_in_several_calls() {
 
 #[test]
 fn a_large_backlog_spans_resync_frames_and_only_the_last_is_marked() {
-    let sums: Vec<Sum> = (0..30_000).map(|hash| sum(7, hash, i64::MIN)).collect();
-    let mut rest = &sums[..];
+    let backlog_entries: Vec<BacklogEntry> =
+        (0..30_000).map(|hash| backlog_entry(7, hash, i64::MIN)).collect();
+    let mut rest = &backlog_entries[..];
     let mut lasts = Vec::new();
     loop {
         let mut out = Vec::new();
         let taken = write_resync(&mut out, (1, 2), true, rest);
         let PeerFrame::Resync(read) = frame(&out) else { panic!("no resync frame") };
-        assert!(read.sums().eq(rest[..taken].iter().copied()));
+        assert!(read.backlog_entries().eq(rest[..taken].iter().copied()));
         lasts.push(read.last);
         rest = &rest[taken..];
         if rest.is_empty() {
             break;
         }
-        assert_eq!(taken, RESYNC_SUMS_MAX);
+        assert_eq!(taken, RESYNC_ENTRIES_MAX);
         assert!(out.len() <= BATCH_BYTES_MAX, "{}", out.len());
     }
     assert_eq!(lasts, [false, false, true]);
@@ -381,16 +386,16 @@ fn a_large_backlog_spans_resync_frames_and_only_the_last_is_marked() {
     let mut nothing = Vec::new();
     assert_eq!(write_resync(&mut nothing, (1, 2), true, &[]), 0);
     let PeerFrame::Resync(read) = frame(&nothing) else { panic!("no resync frame") };
-    assert_eq!((read.last, read.sums().len()), (true, 0));
+    assert_eq!((read.last, read.backlog_entries().len()), (true, 0));
 }
 
 #[test]
 fn the_longest_chunk_of_a_snapshot_fits_and_a_longer_one_is_refused() {
-    let longest = Standing {
+    let longest = SnapshotEntry {
         bucket: bucket(u16::MAX, u64::MAX),
         others: u32::MAX,
         shift: SHIFT_MAX,
-        ..standing(0, 0, i64::MIN, i64::MIN)
+        ..snapshot_entry(0, 0, i64::MIN, i64::MIN)
     };
     let head = SnapshotHead {
         first: u64::MAX,
@@ -400,16 +405,16 @@ fn the_longest_chunk_of_a_snapshot_fits_and_a_longer_one_is_refused() {
         members: longest_names(MEMBERS_MAX),
         ..head()
     };
-    let mut standings = vec![longest; SNAPSHOT_STANDINGS_MAX];
+    let mut snapshot_entries = vec![longest; SNAPSHOT_ENTRIES_MAX];
     let mut out = Vec::new();
-    write_snapshot_chunk(&mut out, &head, &standings).unwrap();
+    write_snapshot_chunk(&mut out, &head, &snapshot_entries).unwrap();
     let PeerFrame::SnapshotChunk(read) = frame(&out) else { panic!("no chunk") };
     assert_eq!(read.head, head);
-    assert!(read.standings().eq(standings.iter().copied()));
+    assert!(read.snapshot_entries().eq(snapshot_entries.iter().copied()));
 
-    standings.push(longest);
+    snapshot_entries.push(longest);
     out.clear();
-    let refused = write_snapshot_chunk(&mut out, &head, &standings);
+    let refused = write_snapshot_chunk(&mut out, &head, &snapshot_entries);
     assert_eq!((refused, out.len()), (Err(PeerWriteError::TooMany), 0));
     let count = [0x81, 0x80, 4];
     let payload = [&[7, 0, 0, 0], &[0; 7][..], &count, &[0; 14 * 65_537]].concat();

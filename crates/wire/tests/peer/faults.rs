@@ -130,8 +130,8 @@ fn bytes_after_a_control_message_are_skipped_and_after_any_other_refused() {
 #[test]
 fn bytes_after_the_head_of_a_chunk_are_skipped() {
     let whole = bytes(vectors::SNAPSHOT_CHUNK);
-    let (before, standings) = whole.split_at(8 + 4 + 38);
-    let mut longer = with_fixed_length([before, b"new", standings].concat());
+    let (before, snapshot_entries) = whole.split_at(8 + 4 + 38);
+    let mut longer = with_fixed_length([before, b"new", snapshot_entries].concat());
     longer[8] += 3;
     assert_eq!(rewritten(&frame(&longer)), whole);
 }
@@ -206,16 +206,24 @@ fn a_value_that_its_field_cannot_have_is_malformed() {
     );
     let timed = PeerFrameError::Malformed(0x84);
     assert_eq!(with(vectors::BATCH_TIMED, 50, 0x0c), timed, "a flag of a delta of a window");
-    let sums = PeerFrameError::Malformed(0x02);
-    assert_eq!(with(vectors::TIMED_SUMS, 17, 3), sums, "in a window and at a time");
-    assert_eq!(with(vectors::TIMED_SUMS, 17, 5), sums, "no previous bucket");
-    assert_eq!(with(vectors::TIMED_SUMS, 17, 9), sums, "a sum with a demand");
-    assert_eq!(with(vectors::TIMED_SUMS, 16, 2), sums, "more sums than were counted");
-    let standings = PeerFrameError::Malformed(0x03);
-    assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x19), standings, "an unknown flag");
-    assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x0b), standings, "in a window and at a time");
-    assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x0d), standings, "no previous bucket");
-    assert_eq!(with(vectors::TIMED_STANDINGS, 41, 49), standings, "a shift above 48");
+    let backlog_entries = PeerFrameError::Malformed(0x02);
+    assert_eq!(with(vectors::TIMED_BACKLOG, 17, 3), backlog_entries, "in a window and at a time");
+    assert_eq!(with(vectors::TIMED_BACKLOG, 17, 5), backlog_entries, "no previous bucket");
+    assert_eq!(with(vectors::TIMED_BACKLOG, 17, 9), backlog_entries, "an entry with a demand");
+    assert_eq!(
+        with(vectors::TIMED_BACKLOG, 16, 2),
+        backlog_entries,
+        "more entries than were counted"
+    );
+    let snapshot_entries = PeerFrameError::Malformed(0x03);
+    assert_eq!(with(vectors::TIMED_SNAPSHOT, 17, 0x19), snapshot_entries, "an unknown flag");
+    assert_eq!(
+        with(vectors::TIMED_SNAPSHOT, 17, 0x0b),
+        snapshot_entries,
+        "in a window and at a time"
+    );
+    assert_eq!(with(vectors::TIMED_SNAPSHOT, 17, 0x0d), snapshot_entries, "no previous bucket");
+    assert_eq!(with(vectors::TIMED_SNAPSHOT, 41, 49), snapshot_entries, "a shift above 48");
     let chunk = PeerFrameError::Malformed(0x89);
     assert_eq!(with(vectors::SNAPSHOT_CHUNK, 12, 0xff), chunk, "no integer");
     assert_eq!(with(vectors::SNAPSHOT_CHUNK, 84, 49), chunk, "a shift above 48");

@@ -9,14 +9,14 @@ mod properties;
 mod reservations;
 mod vectors;
 
-use limiter::{Bucket, Delta, Standing, Sum, When};
+use limiter::{BacklogEntry, BucketId, Delta, SnapshotEntry, When};
 use wire::peer::{
-    BatchWriter, Hello, LimitNumbers, PeerDecoded, PeerFrame, PeerFrameError, Position,
-    SnapshotHead, StoredFrame, decode_peer, write_ack, write_acts, write_answer, write_clock,
+    BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, Position,
+    SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_clock, write_commands,
     write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step,
     write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
     write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms,
-    write_timed_standings, write_timed_sums,
+    write_timed_backlog, write_timed_snapshot,
 };
 
 /// The current time for writers and readers. It is a whole number of milliseconds, so that ages
@@ -57,33 +57,39 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
         PeerFrame::Resync(resync) => {
-            let sums: Vec<_> = resync.sums().collect();
-            let written = write_resync(&mut out, (resync.seq, resync.upto), resync.last, &sums);
-            assert_eq!(written, sums.len());
+            let backlog_entries: Vec<_> = resync.backlog_entries().collect();
+            let written =
+                write_resync(&mut out, (resync.seq, resync.upto), resync.last, &backlog_entries);
+            assert_eq!(written, backlog_entries.len());
         }
         PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
         PeerFrame::SnapshotRequest(request) => write_snapshot_request(&mut out, request).unwrap(),
         PeerFrame::SnapshotChunk(chunk) => {
-            let standings: Vec<_> = chunk.standings().collect();
-            write_snapshot_chunk(&mut out, &chunk.head, &standings).unwrap();
+            let snapshot_entries: Vec<_> = chunk.snapshot_entries().collect();
+            write_snapshot_chunk(&mut out, &chunk.head, &snapshot_entries).unwrap();
         }
         PeerFrame::Leave => write_leave(&mut out),
         PeerFrame::Forget { name } => write_forget(&mut out, name).unwrap(),
         PeerFrame::Ping => write_ping(&mut out),
-        PeerFrame::TimedSums(timed) => {
-            let sums: Vec<_> = timed.sums(NOW_NS).collect();
-            assert_eq!(write_timed_sums(&mut out, timed.seq, NOW_NS, &sums), sums.len());
+        PeerFrame::TimedBacklog(timed) => {
+            let backlog_entries: Vec<_> = timed.backlog_entries(NOW_NS).collect();
+            assert_eq!(
+                write_timed_backlog(&mut out, timed.seq, NOW_NS, &backlog_entries),
+                backlog_entries.len()
+            );
         }
-        PeerFrame::TimedStandings(timed) => {
-            let standings: Vec<_> = timed.standings(NOW_NS).collect();
-            let written = write_timed_standings(&mut out, timed.first, NOW_NS, &standings);
-            assert_eq!(written, standings.len());
+        PeerFrame::TimedSnapshot(timed) => {
+            let snapshot_entries: Vec<_> = timed.snapshot_entries(NOW_NS).collect();
+            let written = write_timed_snapshot(&mut out, timed.first, NOW_NS, &snapshot_entries);
+            assert_eq!(written, snapshot_entries.len());
         }
         PeerFrame::Limits(it) => write_limits(&mut out, it.first, it.is_last, &it.limits),
         PeerFrame::Terms(frame) => {
             assert_eq!(write_terms(&mut out, &frame.terms), frame.terms.len());
         }
-        PeerFrame::Acts(acts) => assert_eq!(write_acts(&mut out, acts), acts.len()),
+        PeerFrame::Commands(commands) => {
+            assert_eq!(write_commands(&mut out, commands), commands.len());
+        }
         PeerFrame::Credits(credits) => {
             let list: Vec<_> = credits.credits().collect();
             write_credits(&mut out, credits.of, &credits.positions, &list);
@@ -111,16 +117,16 @@ fn exhaust(bytes: &[u8]) {
             assert_eq!(batch.deltas(NOW_NS).count(), batch.deltas(NOW_NS).len());
         }
         Ok(PeerDecoded::Frame(PeerFrame::Resync(resync))) => {
-            assert_eq!(resync.sums().count(), resync.sums().len());
+            assert_eq!(resync.backlog_entries().count(), resync.backlog_entries().len());
         }
         Ok(PeerDecoded::Frame(PeerFrame::SnapshotChunk(chunk))) => {
-            assert_eq!(chunk.standings().count(), chunk.standings().len());
+            assert_eq!(chunk.snapshot_entries().count(), chunk.snapshot_entries().len());
         }
-        Ok(PeerDecoded::Frame(PeerFrame::TimedSums(timed))) => {
-            assert_eq!(timed.sums(NOW_NS).count(), timed.len());
+        Ok(PeerDecoded::Frame(PeerFrame::TimedBacklog(timed))) => {
+            assert_eq!(timed.backlog_entries(NOW_NS).count(), timed.len());
         }
-        Ok(PeerDecoded::Frame(PeerFrame::TimedStandings(timed))) => {
-            assert_eq!(timed.standings(NOW_NS).count(), timed.len());
+        Ok(PeerDecoded::Frame(PeerFrame::TimedSnapshot(timed))) => {
+            assert_eq!(timed.snapshot_entries(NOW_NS).count(), timed.len());
         }
         Ok(_) | Err(_) => {}
     }
@@ -152,25 +158,25 @@ fn ago(ms: u64) -> When {
 const HASH: u64 = 0x1122_3344_5566_7788;
 const INCARNATION: u64 = 0x0102_0304_0506_0708;
 
-fn bucket(slot: u16, hash: u64) -> Bucket {
-    Bucket { slot, hash }
+fn bucket(rule_number: u16, hash: u64) -> BucketId {
+    BucketId { rule_number, hash }
 }
 
 /// A delta without demand and level.
-fn delta(slot: u16, hash: u64, spent: i64) -> Delta {
-    let bucket = bucket(slot, hash);
-    Delta { bucket, spent, demand: 0, shift: 0, reserved: None, level: None, when: When::Untimed }
+fn delta(rule_number: u16, hash: u64, spent: i64) -> Delta {
+    let bucket = bucket(rule_number, hash);
+    Delta { bucket, spent, demand: 0, shift: 0, earmarked: None, level: None, when: When::Untimed }
 }
 
-fn sum(slot: u16, hash: u64, ticks: i64) -> Sum {
-    Sum { bucket: bucket(slot, hash), ticks, when: When::Untimed }
+fn backlog_entry(rule_number: u16, hash: u64, ticks: i64) -> BacklogEntry {
+    BacklogEntry { bucket: bucket(rule_number, hash), ticks, when: When::Untimed }
 }
 
-fn standing(slot: u16, hash: u64, missing: i64, charge: i64) -> Standing {
-    Standing {
-        bucket: bucket(slot, hash),
+fn snapshot_entry(rule_number: u16, hash: u64, missing: i64, unreplicated: i64) -> SnapshotEntry {
+    SnapshotEntry {
+        bucket: bucket(rule_number, hash),
         missing,
-        charge,
+        unreplicated,
         others: 0,
         shift: 0,
         when: When::Untimed,
@@ -199,8 +205,8 @@ fn hello() -> Hello {
         members: names(&["edge-1", "edge-2", "edge-3"]),
         members_version: 300,
         limits: vec![
-            LimitNumbers { id: HASH, burst: 100, per_ns: 1, per_unit: 100_000_000 },
-            LimitNumbers { id: 153, ..LimitNumbers::default() },
+            LimitParameters { id: HASH, burst: 100, per_ns: 1, per_unit: 100_000_000 },
+            LimitParameters { id: 153, ..LimitParameters::default() },
         ],
         digest: std::array::from_fn(|index| u8::try_from(index).unwrap()),
         unix_ms: 1_700_000_000_000,

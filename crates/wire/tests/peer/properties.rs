@@ -1,13 +1,14 @@
 //! Property tests: frames round-trip, and no input makes a decoder panic.
 
-use limiter::{Bucket, Delta, MEMBERS_MAX, Standing, Sum, When};
+use limiter::{BacklogEntry, BucketId, Delta, MEMBERS_MAX, SnapshotEntry, When};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use wire::peer::{
-    BatchWriter, Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitNumbers, PeerFrame, Position,
-    RefusalReason, SnapshotHead, SnapshotRequest, peer_frame_length, write_ack, write_answer,
-    write_done, write_forget, write_hello, write_refused, write_resync, write_resync_ack,
-    write_snapshot_chunk, write_snapshot_request, write_timed_standings, write_timed_sums,
+    BatchWriter, Cursor, Done, Hello, HelloAnswer, HelloOrigin, LimitParameters, PeerFrame,
+    Position, RefusalReason, SnapshotHead, SnapshotRequest, peer_frame_length, write_ack,
+    write_answer, write_done, write_forget, write_hello, write_refused, write_resync,
+    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_timed_backlog,
+    write_timed_snapshot,
 };
 
 use crate::{NOW_NS, ago, exhaust, frame, framed};
@@ -30,8 +31,8 @@ fn text() -> impl Strategy<Value = String> {
     "\\PC{0,63}"
 }
 
-fn bucket() -> impl Strategy<Value = Bucket> {
-    (any::<u16>(), any::<u64>()).prop_map(|(slot, hash)| Bucket { slot, hash })
+fn bucket() -> impl Strategy<Value = BucketId> {
+    (any::<u16>(), any::<u64>()).prop_map(|(rule_number, hash)| BucketId { rule_number, hash })
 }
 
 fn demand() -> impl Strategy<Value = (u32, u8)> {
@@ -40,25 +41,29 @@ fn demand() -> impl Strategy<Value = (u32, u8)> {
 }
 
 fn delta() -> impl Strategy<Value = Delta> {
-    let reserved = proptest::option::of(prop_oneof![0..2_u64, any::<u64>()]);
-    (bucket(), signed(), demand(), reserved, proptest::option::of(signed())).prop_map(
-        |(bucket, spent, (demand, shift), reserved, level)| {
+    let earmarked = proptest::option::of(prop_oneof![0..2_u64, any::<u64>()]);
+    (bucket(), signed(), demand(), earmarked, proptest::option::of(signed())).prop_map(
+        |(bucket, spent, (demand, shift), earmarked, level)| {
             let shift = if demand == 0 { 0 } else { shift };
-            Delta { bucket, spent, demand, shift, reserved, level, when: When::Untimed }
+            Delta { bucket, spent, demand, shift, earmarked, level, when: When::Untimed }
         },
     )
 }
 
-fn sum() -> impl Strategy<Value = Sum> {
-    (bucket(), signed()).prop_map(|(bucket, ticks)| Sum { bucket, ticks, when: When::Untimed })
+fn backlog_entry() -> impl Strategy<Value = BacklogEntry> {
+    (bucket(), signed()).prop_map(|(bucket, ticks)| BacklogEntry {
+        bucket,
+        ticks,
+        when: When::Untimed,
+    })
 }
 
-fn standing() -> impl Strategy<Value = Standing> {
+fn snapshot_entry() -> impl Strategy<Value = SnapshotEntry> {
     (bucket(), signed(), signed(), demand()).prop_map(
-        |(bucket, missing, charge, (others, shift))| Standing {
+        |(bucket, missing, unreplicated, (others, shift))| SnapshotEntry {
             bucket,
             missing,
-            charge,
+            unreplicated,
             others,
             shift,
             when: When::Untimed,
@@ -74,8 +79,8 @@ fn when() -> impl Strategy<Value = When> {
 }
 
 /// Draws from few buckets, so that adjacent entries often share one.
-fn one_of_few() -> impl Strategy<Value = Bucket> {
-    (0u16..2, 0u64..2).prop_map(|(slot, hash)| Bucket { slot, hash })
+fn one_of_few() -> impl Strategy<Value = BucketId> {
+    (0u16..2, 0u64..2).prop_map(|(rule_number, hash)| BucketId { rule_number, hash })
 }
 
 fn position() -> impl Strategy<Value = Position> {
@@ -98,9 +103,9 @@ fn cursor() -> impl Strategy<Value = Cursor> {
     (number(), number()).prop_map(|(incarnation, next)| Cursor { incarnation, next })
 }
 
-fn limit() -> impl Strategy<Value = LimitNumbers> {
+fn limit() -> impl Strategy<Value = LimitParameters> {
     (number(), number(), number(), number())
-        .prop_map(|(id, burst, per_ns, per_unit)| LimitNumbers { id, burst, per_ns, per_unit })
+        .prop_map(|(id, burst, per_ns, per_unit)| LimitParameters { id, burst, per_ns, per_unit })
 }
 
 fn hello() -> impl Strategy<Value = Hello> {
@@ -230,37 +235,37 @@ proptest! {
     #[test]
     fn timed_frames_round_trip(
         number: u64,
-        sums in vec((one_of_few(), signed(), when()), 0..300),
-        standings in vec((one_of_few(), standing(), when()), 0..300),
+        backlog_entries in vec((one_of_few(), signed(), when()), 0..300),
+        snapshot_entries in vec((one_of_few(), snapshot_entry(), when()), 0..300),
     ) {
-        let sums: Vec<_> =
-            sums.into_iter().map(|(bucket, ticks, when)| Sum { bucket, ticks, when }).collect();
+        let backlog_entries: Vec<_> =
+            backlog_entries.into_iter().map(|(bucket, ticks, when)| BacklogEntry { bucket, ticks, when }).collect();
         let bytes = written(|out| {
-            assert_eq!(write_timed_sums(out, number, NOW_NS, &sums), sums.len());
+            assert_eq!(write_timed_backlog(out, number, NOW_NS, &backlog_entries), backlog_entries.len());
         });
-        let PeerFrame::TimedSums(read) = frame(&bytes) else { panic!("no timed sums") };
-        prop_assert_eq!((read.seq, read.len()), (number, sums.len()));
-        prop_assert_eq!(read.sums(NOW_NS).collect::<Vec<_>>(), sums);
+        let PeerFrame::TimedBacklog(read) = frame(&bytes) else { panic!("no timed backlog") };
+        prop_assert_eq!((read.seq, read.len()), (number, backlog_entries.len()));
+        prop_assert_eq!(read.backlog_entries(NOW_NS).collect::<Vec<_>>(), backlog_entries);
 
-        let standings: Vec<_> = standings
+        let snapshot_entries: Vec<_> = snapshot_entries
             .into_iter()
-            .map(|(bucket, standing, when)| Standing { bucket, when, ..standing })
+            .map(|(bucket, snapshot_entry, when)| SnapshotEntry { bucket, when, ..snapshot_entry })
             .collect();
         let bytes = written(|out| {
-            assert_eq!(write_timed_standings(out, number, NOW_NS, &standings), standings.len());
+            assert_eq!(write_timed_snapshot(out, number, NOW_NS, &snapshot_entries), snapshot_entries.len());
         });
-        let PeerFrame::TimedStandings(read) = frame(&bytes) else { panic!("no standings") };
-        prop_assert_eq!((read.first, read.len()), (number, standings.len()));
-        prop_assert_eq!(read.standings(NOW_NS).collect::<Vec<_>>(), standings);
+        let PeerFrame::TimedSnapshot(read) = frame(&bytes) else { panic!("no timed snapshot") };
+        prop_assert_eq!((read.first, read.len()), (number, snapshot_entries.len()));
+        prop_assert_eq!(read.snapshot_entries(NOW_NS).collect::<Vec<_>>(), snapshot_entries);
     }
 
     #[test]
-    fn resync_frames_round_trip(seq: u64, upto: u64, sums in vec(sum(), 0..300)) {
+    fn resync_frames_round_trip(seq: u64, upto: u64, backlog_entries in vec(backlog_entry(), 0..300)) {
         let bytes =
-            written(|out| assert_eq!(write_resync(out, (seq, upto), true, &sums), sums.len()));
+            written(|out| assert_eq!(write_resync(out, (seq, upto), true, &backlog_entries), backlog_entries.len()));
         let PeerFrame::Resync(read) = frame(&bytes) else { panic!("no resync frame") };
         prop_assert_eq!((read.seq, read.upto, read.last), (seq, upto, true));
-        prop_assert_eq!(read.sums().collect::<Vec<_>>(), sums);
+        prop_assert_eq!(read.backlog_entries().collect::<Vec<_>>(), backlog_entries);
     }
 
     #[test]
@@ -277,18 +282,18 @@ proptest! {
     fn snapshots_round_trip(
         positions in vec(position(), 0..6),
         head in head(),
-        standings in vec(standing(), 0..300),
+        snapshot_entries in vec(snapshot_entry(), 0..300),
     ) {
         let request = SnapshotRequest { positions };
         let bytes = written(|out| write_snapshot_request(out, &request).unwrap());
         let PeerFrame::SnapshotRequest(read) = frame(&bytes) else { panic!("no request") };
         prop_assert_eq!(read, request);
 
-        let bytes = written(|out| write_snapshot_chunk(out, &head, &standings).unwrap());
+        let bytes = written(|out| write_snapshot_chunk(out, &head, &snapshot_entries).unwrap());
         let PeerFrame::SnapshotChunk(read) = frame(&bytes) else { panic!("no chunk") };
         prop_assert_eq!(&read.head, &head);
-        prop_assert_eq!(read.standings().len(), standings.len());
-        prop_assert_eq!(read.standings().collect::<Vec<_>>(), standings);
+        prop_assert_eq!(read.snapshot_entries().len(), snapshot_entries.len());
+        prop_assert_eq!(read.snapshot_entries().collect::<Vec<_>>(), snapshot_entries);
     }
 
     #[test]

@@ -1,17 +1,21 @@
 //! Test vectors for every frame type. Changing their bytes changes the protocol.
 
-use limiter::{About, Act, Bucket, Delta, Given, Holds, Rate, Standing, Subject, Sum, Terms, When};
+use limiter::{
+    BacklogEntry, BucketId, CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand,
+    Rate, SnapshotEntry, Subject, Terms, When,
+};
 use wire::peer::{
-    BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, HelloAnswer, LimitNumbers, PeerFrame,
-    Position, RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_acts,
-    write_answer, write_clock, write_credits, write_done, write_forget, write_hello, write_leave,
-    write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
-    write_snapshot_request, write_terms, write_timed_standings, write_timed_sums,
+    BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, HelloAnswer, LimitParameters,
+    PeerFrame, Position, RefusalReason, SnapshotRequest, peer_frame_length, write_ack,
+    write_answer, write_clock, write_commands, write_credits, write_done, write_forget,
+    write_hello, write_leave, write_limits, write_ping, write_refused, write_resync,
+    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_terms,
+    write_timed_backlog, write_timed_snapshot,
 };
 
 use crate::{
-    HASH, INCARNATION, MINUTE, MINUTE_BEFORE, NOW_NS, ago, delta, frame, head, hello, names,
-    position, rewritten, standing, sum,
+    HASH, INCARNATION, MINUTE, MINUTE_BEFORE, NOW_NS, ago, backlog_entry, delta, frame, head,
+    hello, names, position, rewritten, snapshot_entry,
 };
 
 pub(crate) const HELLO: &str = include_str!("vectors/hello.hex");
@@ -29,8 +33,8 @@ pub(crate) const SNAPSHOT_CHUNK: &str = include_str!("vectors/snapshot_chunk.hex
 pub(crate) const LEAVE: &str = include_str!("vectors/leave.hex");
 pub(crate) const FORGET: &str = include_str!("vectors/forget.hex");
 pub(crate) const PING: &str = include_str!("vectors/ping.hex");
-pub(crate) const TIMED_SUMS: &str = include_str!("vectors/timed_sums.hex");
-pub(crate) const TIMED_STANDINGS: &str = include_str!("vectors/timed_standings.hex");
+pub(crate) const TIMED_BACKLOG: &str = include_str!("vectors/timed_sums.hex");
+pub(crate) const TIMED_SNAPSHOT: &str = include_str!("vectors/timed_standings.hex");
 pub(crate) const CREDITS: &str = include_str!("vectors/credits.hex");
 pub(crate) const LIMITS: &str = include_str!("vectors/limits.hex");
 pub(crate) const PARAMETERS: &str = include_str!("vectors/terms.hex");
@@ -61,8 +65,8 @@ pub(crate) const WRITTEN: [&str; 25] = [
     LEAVE,
     FORGET,
     PING,
-    TIMED_SUMS,
-    TIMED_STANDINGS,
+    TIMED_BACKLOG,
+    TIMED_SNAPSHOT,
     CLOCK,
     COMMANDS,
     LIMITS,
@@ -111,7 +115,7 @@ pub(crate) fn answer() -> HelloAnswer {
 fn deltas() -> [Delta; 3] {
     [
         Delta { demand: 512, ..delta(0, HASH, 3) },
-        Delta { reserved: Some(0), level: Some(-70), ..delta(258, 1, -1) },
+        Delta { earmarked: Some(0), level: Some(-70), ..delta(258, 1, -1) },
         Delta { demand: u32::MAX, shift: 40, level: Some(0), ..delta(65_534, u64::MAX, 1_000_000) },
     ]
 }
@@ -169,7 +173,7 @@ fn sections_of_a_later_version_are_skipped_and_counted() {
     let PeerFrame::Batch(read) = frame(&vector) else { panic!("no batch") };
     let BatchFrame { seq, skipped, .. } = read;
     assert_eq!((seq, skipped), (44, 2));
-    let expected = [delta(1, 2, 2), Delta { reserved: Some(0), ..delta(3, 4, 5) }];
+    let expected = [delta(1, 2, 2), Delta { earmarked: Some(0), ..delta(3, 4, 5) }];
     assert_eq!(read.deltas(NOW_NS).len(), 2);
     assert_eq!(read.deltas(NOW_NS).collect::<Vec<_>>(), expected);
 }
@@ -225,34 +229,39 @@ fn a_time_travels_as_an_age_in_whole_milliseconds() {
 
 #[test]
 fn timed_sums_have_the_bytes_of_their_vector() {
-    let vector = bytes(TIMED_SUMS);
-    let timed = |when: When, sum: Sum| Sum { when, ..sum };
-    let sums = [
-        timed(MINUTE, sum(1, 2, 7)),
-        timed(MINUTE_BEFORE, sum(1, 2, 300)),
-        timed(ago(31_250), sum(2, 3, 4)),
+    let vector = bytes(TIMED_BACKLOG);
+    let timed = |when: When, entry: BacklogEntry| BacklogEntry { when, ..entry };
+    let backlog_entries = [
+        timed(MINUTE, backlog_entry(1, 2, 7)),
+        timed(MINUTE_BEFORE, backlog_entry(1, 2, 300)),
+        timed(ago(31_250), backlog_entry(2, 3, 4)),
     ];
-    assert_eq!(written(|out| assert_eq!(write_timed_sums(out, 43, NOW_NS, &sums), 3)), vector);
-    let PeerFrame::TimedSums(read) = frame(&vector) else { panic!("no timed sums") };
+    assert_eq!(
+        written(|out| assert_eq!(write_timed_backlog(out, 43, NOW_NS, &backlog_entries), 3)),
+        vector
+    );
+    let PeerFrame::TimedBacklog(read) = frame(&vector) else { panic!("no timed backlog") };
     assert_eq!((read.seq, read.len()), (43, 3));
-    assert_eq!(read.sums(NOW_NS).collect::<Vec<_>>(), sums);
+    assert_eq!(read.backlog_entries(NOW_NS).collect::<Vec<_>>(), backlog_entries);
 }
 
 #[test]
 fn timed_standings_have_the_bytes_of_their_vector() {
-    let vector = bytes(TIMED_STANDINGS);
-    let timed = |when: When, standing: Standing| Standing { when, ..standing };
-    let standings = [
-        timed(MINUTE, Standing { others: 512, shift: 3, ..standing(1, 2, 40, -2) }),
-        timed(MINUTE_BEFORE, standing(1, 2, 100, 0)),
-        timed(ago(899_000), standing(2, 3, 1, 0)),
-        timed(ago(20), standing(2, 3, 4, 1)),
+    let vector = bytes(TIMED_SNAPSHOT);
+    let timed =
+        |when: When, snapshot_entry: SnapshotEntry| SnapshotEntry { when, ..snapshot_entry };
+    let snapshot_entries = [
+        timed(MINUTE, SnapshotEntry { others: 512, shift: 3, ..snapshot_entry(1, 2, 40, -2) }),
+        timed(MINUTE_BEFORE, snapshot_entry(1, 2, 100, 0)),
+        timed(ago(899_000), snapshot_entry(2, 3, 1, 0)),
+        timed(ago(20), snapshot_entry(2, 3, 4, 1)),
     ];
-    let bytes = written(|out| assert_eq!(write_timed_standings(out, 0, NOW_NS, &standings), 4));
+    let bytes =
+        written(|out| assert_eq!(write_timed_snapshot(out, 0, NOW_NS, &snapshot_entries), 4));
     assert_eq!(bytes, vector);
-    let PeerFrame::TimedStandings(read) = frame(&vector) else { panic!("no timed standings") };
+    let PeerFrame::TimedSnapshot(read) = frame(&vector) else { panic!("no timed snapshot") };
     assert_eq!((read.first, read.len()), (0, 4));
-    assert_eq!(read.standings(NOW_NS).collect::<Vec<_>>(), standings);
+    assert_eq!(read.snapshot_entries(NOW_NS).collect::<Vec<_>>(), snapshot_entries);
 }
 
 #[test]
@@ -272,11 +281,14 @@ fn acknowledgements_have_the_bytes_of_their_vectors() {
 #[test]
 fn a_resync_frame_has_the_bytes_of_its_vector() {
     let vector = bytes(RESYNC);
-    let sums = [sum(0, HASH, 300_000_000), sum(1, 2, -5)];
-    assert_eq!(written(|out| assert_eq!(write_resync(out, (43, 42), true, &sums), 2)), vector);
+    let backlog_entries = [backlog_entry(0, HASH, 300_000_000), backlog_entry(1, 2, -5)];
+    assert_eq!(
+        written(|out| assert_eq!(write_resync(out, (43, 42), true, &backlog_entries), 2)),
+        vector
+    );
     let PeerFrame::Resync(read) = frame(&vector) else { panic!("no resync frame") };
-    assert_eq!((read.seq, read.upto, read.last, read.sums().len()), (43, 42, true, 2));
-    assert_eq!(read.sums().collect::<Vec<_>>(), sums);
+    assert_eq!((read.seq, read.upto, read.last, read.backlog_entries().len()), (43, 42, true, 2));
+    assert_eq!(read.backlog_entries().collect::<Vec<_>>(), backlog_entries);
 }
 
 #[test]
@@ -292,15 +304,16 @@ fn a_snapshot_request_has_the_bytes_of_its_vector() {
 #[test]
 fn a_chunk_of_a_snapshot_has_the_bytes_of_its_vector() {
     let vector = bytes(SNAPSHOT_CHUNK);
-    let mut standings = [standing(0, HASH, 300_000_000, 0), standing(1, 3, -1, 150)];
-    standings[0].others = 512;
-    standings[1].shift = 3;
-    let chunk = written(|out| write_snapshot_chunk(out, &head(), &standings).unwrap());
+    let mut snapshot_entries =
+        [snapshot_entry(0, HASH, 300_000_000, 0), snapshot_entry(1, 3, -1, 150)];
+    snapshot_entries[0].others = 512;
+    snapshot_entries[1].shift = 3;
+    let chunk = written(|out| write_snapshot_chunk(out, &head(), &snapshot_entries).unwrap());
     assert_eq!(chunk, vector);
     let PeerFrame::SnapshotChunk(read) = frame(&vector) else { panic!("no chunk") };
     assert_eq!(read.head, head());
-    assert_eq!(read.standings().len(), 2);
-    assert_eq!(read.standings().collect::<Vec<_>>(), standings);
+    assert_eq!(read.snapshot_entries().len(), 2);
+    assert_eq!(read.snapshot_entries().collect::<Vec<_>>(), snapshot_entries);
 }
 
 #[test]
@@ -358,8 +371,8 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
         BATCH,
         RESYNC,
         BATCH_TIMED,
-        TIMED_SUMS,
-        TIMED_STANDINGS,
+        TIMED_BACKLOG,
+        TIMED_SNAPSHOT,
         COMMANDS,
         LIMITS,
         PARAMETERS,
@@ -396,30 +409,30 @@ fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
 
 #[test]
 fn operator_commands_are_written_and_read() {
-    let of = |about, version, holds| Act { about, version, holds };
-    let ban = |subject| About::Ban(subject);
-    let acts = [
+    let of = |target, version, effect| OperatorCommand { target, version, effect };
+    let ban = |subject| CommandTarget::Ban(subject);
+    let commands = [
         of(
             ban(Subject::Key(b"alice".to_vec())),
             1 << 16,
-            Some(Holds { for_ns: Some(1_000_000_000), given: None }),
+            Some(CommandEffect { for_ns: Some(1_000_000_000), parameters: None }),
         ),
         of(ban(Subject::Network("10.0.0.0/8".parse().unwrap())), (1 << 16) + 1, None),
         of(
-            About::Override { rule: 1, hash: 2 },
+            CommandTarget::Override { rule: 1, hash: 2 },
             (1 << 16) + 2,
-            Some(Holds {
+            Some(CommandEffect {
                 for_ns: None,
-                given: Some((
+                parameters: Some((
                     b"bob".to_vec(),
-                    Given::Level { count: 5, period_ns: 1_000, burst: 10 },
+                    KeyParameters::Level { count: 5, period_ns: 1_000, burst: 10 },
                 )),
             }),
         ),
     ];
-    assert_eq!(written(|out| assert_eq!(write_acts(out, &acts), 3)), bytes(COMMANDS));
-    let PeerFrame::Acts(read) = frame(&bytes(COMMANDS)) else { panic!("no commands") };
-    assert_eq!(read, acts);
+    assert_eq!(written(|out| assert_eq!(write_commands(out, &commands), 3)), bytes(COMMANDS));
+    let PeerFrame::Commands(read) = frame(&bytes(COMMANDS)) else { panic!("no commands") };
+    assert_eq!(read, commands);
     // The reader skips entries of unknown kinds, and trailing fields of known ones.
     let mut later = bytes(COMMANDS);
     later.extend([3, 0, 9]);
@@ -427,13 +440,13 @@ fn operator_commands_are_written_and_read() {
     later[10] += 1;
     later.insert(10 + 18, 7);
     let frame_of = crate::with_fixed_length(later);
-    let PeerFrame::Acts(read) = frame(&frame_of) else { panic!("no commands") };
-    assert_eq!(read, acts);
+    let PeerFrame::Commands(read) = frame(&frame_of) else { panic!("no commands") };
+    assert_eq!(read, commands);
 }
 
 #[test]
 fn changed_limits_and_parameters_are_written_and_read() {
-    let limit = LimitNumbers { id: 42, burst: 10, per_ns: 1, per_unit: 1_000_000_000 };
+    let limit = LimitParameters { id: 42, burst: 10, per_ns: 1, per_unit: 1_000_000_000 };
     assert_eq!(written(|out| write_limits(out, 4_097, true, &[limit])), bytes(LIMITS));
     let PeerFrame::Limits(read) = frame(&bytes(LIMITS)) else { panic!("no limits") };
     assert_eq!((read.first, read.is_last, &read.limits[..]), (4_097, true, &[limit][..]));
@@ -446,7 +459,7 @@ fn changed_limits_and_parameters_are_written_and_read() {
 #[test]
 fn credits_are_written_and_read() {
     let positions = [Position { name: "edge-2".to_owned(), incarnation: 5, next: 7 }];
-    let credits = [(Bucket { slot: 3, hash: 17 }, 0)];
+    let credits = [(BucketId { rule_number: 3, hash: 17 }, 0)];
     let of = CreditsOf::Spends(9);
     let vector = bytes(CREDITS);
     let write = |out: &mut Vec<u8>| assert_eq!(write_credits(out, of, &positions, &credits), 1);
@@ -462,7 +475,7 @@ fn the_steps_of_a_merge_are_written_and_read() {
     use wire::peer::{MergeStep, write_merge};
     let at_ns = NOW_NS - 20_000_000;
     let changes = vec![(5, OriginVersion { seen: 300, dropped: 0, active_ns: at_ns })];
-    let (bucket, when) = (Bucket { slot: 3, hash: 17 }, When::Untimed);
+    let (bucket, when) = (BucketId { rule_number: 3, hash: 17 }, When::Untimed);
     let chunk = MergeStep::Chunk {
         parts: 0..1_024,
         changes: Vec::new(),
@@ -470,7 +483,7 @@ fn the_steps_of_a_merge_are_written_and_read() {
         is_requested: true,
     };
     for (vector, step) in [
-        (MERGE_REPORT, MergeStep::Report { changes, hold_until_ns: NOW_NS + 1_000_000_000 }),
+        (MERGE_REPORT, MergeStep::Report { changes, retain_until_ns: NOW_NS + 1_000_000_000 }),
         (
             MERGE_ROWS,
             MergeStep::Rows(vec![TailRow {

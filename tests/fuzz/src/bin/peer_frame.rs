@@ -4,15 +4,9 @@
 //! as a whole frame, and as a frame type followed by a payload.
 #![no_main]
 
-use limiter::{Delta, Standing, Sum, When};
+use limiter::{Delta, SnapshotEntry, BacklogEntry, When};
 use rlnode_fuzz::fuzz_target;
-use wire::peer::{
-    BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
-    write_acts, write_answer, write_clock, write_credits, write_done, write_forget, write_hello,
-    write_leave, write_ledger_step, write_limits, write_ping, write_refused, write_resync,
-    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
-    write_stored_part, write_stored_taken, write_terms, write_timed_standings, write_timed_sums,
-};
+use wire::peer::{BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack, write_commands, write_answer, write_clock, write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step, write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_snapshot, write_timed_backlog};
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
 /// clamped to it survives the round trip.
@@ -64,31 +58,31 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
         PeerFrame::Resync(resync) => {
-            let sums: Vec<Sum> = resync.sums().collect();
-            let count = write_resync(&mut out, (resync.seq, resync.upto), resync.last, &sums);
-            assert_eq!(count, sums.len());
+            let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
+            let count = write_resync(&mut out, (resync.seq, resync.upto), resync.last, &backlog_entries);
+            assert_eq!(count, backlog_entries.len());
         }
         PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
         PeerFrame::SnapshotRequest(request) => written = write_snapshot_request(&mut out, request),
         PeerFrame::SnapshotChunk(chunk) => {
-            let standings: Vec<Standing> = chunk.standings().collect();
-            written = write_snapshot_chunk(&mut out, &chunk.head, &standings);
+            let snapshot_entries: Vec<SnapshotEntry> = chunk.snapshot_entries().collect();
+            written = write_snapshot_chunk(&mut out, &chunk.head, &snapshot_entries);
         }
         PeerFrame::Leave => write_leave(&mut out),
         PeerFrame::Forget { name } => written = write_forget(&mut out, name),
         PeerFrame::Ping => write_ping(&mut out),
-        PeerFrame::TimedSums(timed) => {
-            let sums: Vec<Sum> = timed.sums(NOW_NS).collect();
-            assert_eq!(write_timed_sums(&mut out, timed.seq, NOW_NS, &sums), sums.len());
+        PeerFrame::TimedBacklog(timed) => {
+            let backlog_entries: Vec<BacklogEntry> = timed.backlog_entries(NOW_NS).collect();
+            assert_eq!(write_timed_backlog(&mut out, timed.seq, NOW_NS, &backlog_entries), backlog_entries.len());
         }
-        PeerFrame::TimedStandings(timed) => {
-            let standings: Vec<Standing> = timed.standings(NOW_NS).collect();
-            let count = write_timed_standings(&mut out, timed.first, NOW_NS, &standings);
-            assert_eq!(count, standings.len());
+        PeerFrame::TimedSnapshot(timed) => {
+            let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();
+            let count = write_timed_snapshot(&mut out, timed.first, NOW_NS, &snapshot_entries);
+            assert_eq!(count, snapshot_entries.len());
         }
         PeerFrame::Limits(it) => write_limits(&mut out, it.first, it.is_last, &it.limits),
         PeerFrame::Terms(it) => assert_eq!(write_terms(&mut out, &it.terms), it.terms.len()),
-        PeerFrame::Acts(acts) => assert_eq!(write_acts(&mut out, acts), acts.len()),
+        PeerFrame::Commands(commands) => assert_eq!(write_commands(&mut out, commands), commands.len()),
         PeerFrame::Credits(credits) => {
             let list: Vec<_> = credits.credits().collect();
             assert_eq!(write_credits(&mut out, credits.of, &credits.positions, &list), list.len());
@@ -125,24 +119,24 @@ fn describe(frame: &PeerFrame<'_>) -> String {
             format!("batch {} {deltas:?}", batch.seq)
         }
         PeerFrame::Resync(resync) => {
-            let sums: Vec<Sum> = resync.sums().collect();
-            assert_eq!(sums.len(), resync.sums().len());
-            format!("resync {} {} {} {sums:?}", resync.seq, resync.upto, resync.last)
+            let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
+            assert_eq!(backlog_entries.len(), resync.backlog_entries().len());
+            format!("resync {} {} {} {backlog_entries:?}", resync.seq, resync.upto, resync.last)
         }
-        PeerFrame::TimedSums(timed) => {
-            let sums: Vec<Sum> = timed.sums(NOW_NS).collect();
-            assert_eq!(sums.len(), timed.len());
-            format!("timed sums {} {sums:?}", timed.seq)
+        PeerFrame::TimedBacklog(timed) => {
+            let backlog_entries: Vec<BacklogEntry> = timed.backlog_entries(NOW_NS).collect();
+            assert_eq!(backlog_entries.len(), timed.len());
+            format!("timed sums {} {backlog_entries:?}", timed.seq)
         }
-        PeerFrame::TimedStandings(timed) => {
-            let standings: Vec<Standing> = timed.standings(NOW_NS).collect();
-            assert_eq!(standings.len(), timed.len());
-            format!("timed standings {} {standings:?}", timed.first)
+        PeerFrame::TimedSnapshot(timed) => {
+            let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();
+            assert_eq!(snapshot_entries.len(), timed.len());
+            format!("timed standings {} {snapshot_entries:?}", timed.first)
         }
         PeerFrame::SnapshotChunk(chunk) => {
-            let standings: Vec<Standing> = chunk.standings().collect();
-            assert_eq!(standings.len(), chunk.standings().len());
-            format!("chunk {:?} {standings:?}", chunk.head)
+            let snapshot_entries: Vec<SnapshotEntry> = chunk.snapshot_entries().collect();
+            assert_eq!(snapshot_entries.len(), chunk.snapshot_entries().len());
+            format!("chunk {:?} {snapshot_entries:?}", chunk.head)
         }
         PeerFrame::Credits(it) => {
             let credits: Vec<_> = it.credits().collect();

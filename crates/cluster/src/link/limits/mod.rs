@@ -2,15 +2,15 @@
 
 mod translate;
 
-use limiter::{Bucket, Limiter, Members, Standing, Sum};
-use wire::peer::{LIMITS_PART_MAX, LimitNumbers, LimitsFrame, write_limits, write_terms};
+use limiter::{BacklogEntry, BucketId, Limiter, Members, SnapshotEntry};
+use wire::peer::{LIMITS_PART_MAX, LimitParameters, LimitsFrame, write_limits, write_terms};
 
 use self::translate::OwnLimits;
-pub(crate) use self::translate::SlotMap;
+pub(crate) use self::translate::RuleMap;
 use super::membership::{Membership, PerLink};
 use crate::config::LinkId;
 use crate::context::NodeContext;
-use crate::event::Note;
+use crate::event::ClusterEvent;
 use crate::output::{Channel, LinkRefusal};
 
 /// The limits of this node and of each linked peer.
@@ -24,10 +24,10 @@ pub(crate) struct LimitTables {
 
 #[derive(Debug)]
 struct PeerLimits {
-    active: Vec<LimitNumbers>,
-    slots: SlotMap,
+    active: Vec<LimitParameters>,
+    rule_map: RuleMap,
     /// The received parts of a table that will replace `active`.
-    incoming: Vec<LimitNumbers>,
+    incoming: Vec<LimitParameters>,
 }
 
 impl LimitTables {
@@ -40,19 +40,19 @@ impl LimitTables {
         self.plan_number
     }
 
-    /// Returns this node's limits, by slot.
-    pub(crate) fn own(&self) -> &[LimitNumbers] {
+    /// Returns this node's limits, by rule number.
+    pub(crate) fn own(&self) -> &[LimitParameters] {
         &self.own.parameters
     }
 
-    pub(crate) fn slots(&self, peer: u8) -> &SlotMap {
-        &self.peers[peer].slots
+    pub(crate) fn rule_map(&self, peer: u8) -> &RuleMap {
+        &self.peers[peer].rule_map
     }
 
     pub(crate) fn add_link(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {
         let active = members.link(peer).greeting.limits.clone();
-        let slots = SlotMap::new(&self.own, &active);
-        self.peers.insert(peer, PeerLimits { active, slots, incoming: Vec::new() });
+        let rule_map = RuleMap::new(&self.own, &active);
+        self.peers.insert(peer, PeerLimits { active, rule_map, incoming: Vec::new() });
         self.report_differences(cx, members, peer);
     }
 
@@ -61,7 +61,7 @@ impl LimitTables {
     }
 
     /// Sends this node's limits to every linked peer if they were reloaded. This must precede all
-    /// other frames, because those use the new slots.
+    /// other frames, because those use the new rule numbers.
     pub(crate) fn refresh(&mut self, cx: &mut NodeContext, members: &Membership) {
         cx.limiter.replica().expire_larger_parameters(cx.now_ns);
         let plan_number = cx.limiter.plan_number();
@@ -71,7 +71,7 @@ impl LimitTables {
         self.plan_number = plan_number;
         self.own = OwnLimits::of(&cx.limiter.plan());
         for (peer, limits) in self.peers.iter_mut() {
-            limits.slots = SlotMap::new(&self.own, &limits.active);
+            limits.rule_map = RuleMap::new(&self.own, &limits.active);
             send_table(cx, members.link(peer).id, &self.own.parameters);
         }
         self.update_limiter(cx);
@@ -92,48 +92,52 @@ impl LimitTables {
         limits.incoming.extend(frame.limits);
         if frame.is_last {
             limits.active = std::mem::take(&mut limits.incoming);
-            limits.slots = SlotMap::new(&self.own, &limits.active);
+            limits.rule_map = RuleMap::new(&self.own, &limits.active);
             self.report_differences(cx, members, peer);
         }
         Ok(())
     }
 
-    /// Translates a peer's backlog to local slots and ticks, and drops unknown limits.
-    pub(crate) fn to_local_sums(
+    /// Translates a peer's backlog to local rule numbers and ticks, and drops unknown limits.
+    pub(crate) fn to_local_backlog(
         &self,
         cx: &mut NodeContext,
         peer: u8,
-        sums: impl Iterator<Item = Sum>,
-    ) -> Vec<Sum> {
-        let slots = self.slots(peer);
+        backlog_entries: impl Iterator<Item = BacklogEntry>,
+    ) -> Vec<BacklogEntry> {
+        let rule_map = self.rule_map(peer);
         let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
-        collect_known(sums.map(|sum| slots.sum(sum, has_own)), &mut cx.counts.unknown_limits)
+        collect_known(
+            backlog_entries.map(|entry| rule_map.sum(entry, has_own)),
+            &mut cx.counts.unknown_limits,
+        )
     }
 
-    /// Translates a peer's snapshot entries to local slots and ticks, and drops unknown limits.
+    /// Translates a peer's snapshot entries to local rule numbers and ticks, and drops unknown
+    /// limits.
     pub(crate) fn to_local_entries(
         &self,
         cx: &mut NodeContext,
         peer: u8,
-        entries: impl Iterator<Item = Standing>,
-    ) -> Vec<Standing> {
-        let slots = self.slots(peer);
+        entries: impl Iterator<Item = SnapshotEntry>,
+    ) -> Vec<SnapshotEntry> {
+        let rule_map = self.rule_map(peer);
         let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
-        let entries = entries.map(|entry| slots.snapshot_entry(entry, has_own));
+        let entries = entries.map(|entry| rule_map.snapshot_entry(entry, has_own));
         collect_known(entries, &mut cx.counts.unknown_limits)
     }
 
     fn report_differences(&self, cx: &mut NodeContext, members: &Membership, peer: u8) {
         self.update_limiter(cx);
-        let limits = self.slots(peer).drift.clone();
+        let limits = self.rule_map(peer).differing_limits.clone();
         if !limits.is_empty() {
-            cx.outbox.note(Note::Drift { peer: members.name(peer), limits });
+            cx.outbox.event(ClusterEvent::LimitsDiffer { peer: members.name(peer), limits });
         }
     }
 
     /// Passes the peers' differing parameters to the limiter, because they bound the peers' usage.
     fn update_limiter(&self, cx: &NodeContext) {
-        let differing = self.peers.iter().flat_map(|(_, limits)| &limits.slots.differing);
+        let differing = self.peers.iter().flat_map(|(_, limits)| &limits.rule_map.differing);
         cx.limiter
             .replica()
             .set_peer_parameters(cx.now_ns, &differing.copied().collect::<Vec<_>>());
@@ -146,7 +150,7 @@ pub(crate) fn send_parameters(
     cx: &mut NodeContext,
     links: impl IntoIterator<Item = LinkId>,
     channel: Channel,
-    buckets: impl Iterator<Item = Bucket>,
+    buckets: impl Iterator<Item = BucketId>,
 ) {
     let mut parameters = cx.limiter.replica().request_parameters(cx.now_ns, buckets);
     // The entries of one bucket are adjacent.
@@ -156,7 +160,7 @@ pub(crate) fn send_parameters(
     }
 }
 
-fn send_table(cx: &mut NodeContext, link: LinkId, limits: &[LimitNumbers]) {
+fn send_table(cx: &mut NodeContext, link: LinkId, limits: &[LimitParameters]) {
     // An empty table takes one frame too.
     for start in (0..limits.len().max(1)).step_by(LIMITS_PART_MAX) {
         let end = limits.len().min(start + LIMITS_PART_MAX);

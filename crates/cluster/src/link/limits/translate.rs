@@ -1,20 +1,20 @@
-//! Translates a peer's slots and ticks to this node's.
+//! Translates a peer's rule numbers and ticks to this node's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{Bucket, Delta, Numbers, Plan, Standing, Sum};
-use wire::peer::LimitNumbers;
+use limiter::{BacklogEntry, BucketId, Delta, Plan, SnapshotEntry, TickParameters};
+use wire::peer::LimitParameters;
 
-/// The slot of a limit that a reload removed.
-const VACANT: LimitNumbers = LimitNumbers { id: 0, burst: 0, per_ns: 0, per_unit: 0 };
+/// The rule number of a limit that a reload removed.
+const VACANT: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, per_unit: 0 };
 
 /// The per-request limit. Each bucket's parameters precede its usage, so ticks need no conversion.
-const PER_REQUEST: LimitNumbers = LimitNumbers { id: 0, burst: 0, per_ns: 0, per_unit: 1 };
+const PER_REQUEST: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, per_unit: 1 };
 
-/// This node's limits, by slot.
+/// This node's limits, by rule number.
 #[derive(Clone, Debug)]
 pub(super) struct OwnLimits {
-    pub(super) parameters: Vec<LimitNumbers>,
+    pub(super) parameters: Vec<LimitParameters>,
     names: Vec<String>,
     by_id: BTreeMap<u64, u16>,
 }
@@ -23,20 +23,21 @@ impl OwnLimits {
     pub(super) fn of(plan: &Plan) -> Self {
         let mut own = Self { parameters: Vec::new(), names: Vec::new(), by_id: BTreeMap::new() };
         for rule in plan.rules() {
-            let slot = usize::from(rule.slot());
-            if own.parameters.len() <= slot {
-                own.parameters.resize(slot + 1, VACANT);
-                own.names.resize(slot + 1, String::new());
+            let rule_number = usize::from(rule.rule_number());
+            if own.parameters.len() <= rule_number {
+                own.parameters.resize(rule_number + 1, VACANT);
+                own.names.resize(rule_number + 1, String::new());
             }
             let id = rule.id();
             // A rule without buckets is sent with zeros.
-            let Numbers { burst, per_ns, per_unit } = rule.numbers().unwrap_or_default();
-            own.parameters[slot] = match rule.is_carried() {
-                true => LimitNumbers { id, ..PER_REQUEST },
-                false => LimitNumbers { id, burst, per_ns, per_unit },
+            let TickParameters { burst, per_ns, per_unit } =
+                rule.tick_parameters().unwrap_or_default();
+            own.parameters[rule_number] = match rule.is_carried() {
+                true => LimitParameters { id, ..PER_REQUEST },
+                false => LimitParameters { id, burst, per_ns, per_unit },
             };
-            own.names[slot] = rule.name().to_owned();
-            own.by_id.insert(id, rule.slot());
+            own.names[rule_number] = rule.name().to_owned();
+            own.by_id.insert(id, rule.rule_number());
         }
         own
     }
@@ -44,13 +45,13 @@ impl OwnLimits {
 
 /// The translation for one peer. Its methods return `None` for a limit that has no buckets here.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SlotMap {
-    /// Indexed by the peer's slot.
-    slots: Vec<Option<LocalSlot>>,
+pub(crate) struct RuleMap {
+    /// Indexed by the peer's rule number.
+    rule_numbers: Vec<Option<LocalRule>>,
     /// The names of the limits whose parameters differ on the peer.
-    pub(crate) drift: Vec<String>,
-    /// The peer's parameters for those limits, with the local slots.
-    pub(super) differing: Vec<(u16, Numbers)>,
+    pub(crate) differing_limits: Vec<String>,
+    /// The peer's parameters for those limits, with the local rule numbers.
+    pub(super) differing: Vec<(u16, TickParameters)>,
     /// The names of this node's limits that the peer lacks.
     pub(crate) unknown_there: Vec<String>,
     /// The number of the peer's limits that this node lacks.
@@ -58,48 +59,50 @@ pub(crate) struct SlotMap {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct LocalSlot {
-    slot: u16,
+struct LocalRule {
+    rule_number: u16,
     /// The nonzero ticks per unit on the peer and here, if any parameter differs.
     scale: Option<(u64, u64)>,
 }
 
-impl SlotMap {
-    pub(super) fn new(own: &OwnLimits, limits: &[LimitNumbers]) -> Self {
-        let mut map = Self { slots: vec![None; limits.len()], ..Self::default() };
+impl RuleMap {
+    pub(super) fn new(own: &OwnLimits, limits: &[LimitParameters]) -> Self {
+        let mut map = Self { rule_numbers: vec![None; limits.len()], ..Self::default() };
         let mut is_missing: Vec<_> = own.parameters.iter().map(|ours| *ours != VACANT).collect();
-        for (theirs, local) in limits.iter().zip(&mut map.slots).filter(|(it, _)| **it != VACANT) {
-            let Some(&slot) = own.by_id.get(&theirs.id) else {
+        for (theirs, local) in
+            limits.iter().zip(&mut map.rule_numbers).filter(|(it, _)| **it != VACANT)
+        {
+            let Some(&rule_number) = own.by_id.get(&theirs.id) else {
                 map.unknown_here += 1;
                 continue;
             };
-            let ours = &own.parameters[usize::from(slot)];
-            is_missing[usize::from(slot)] = false;
+            let ours = &own.parameters[usize::from(rule_number)];
+            is_missing[usize::from(rule_number)] = false;
             if ours != theirs {
-                map.drift.push(own.names[usize::from(slot)].clone());
+                map.differing_limits.push(own.names[usize::from(rule_number)].clone());
             }
             // A limit without buckets on either side has no usage to translate.
             if ours.per_unit == 0 || theirs.per_unit == 0 {
                 continue;
             }
-            let LimitNumbers { burst, per_ns, per_unit, .. } = *theirs;
+            let LimitParameters { burst, per_ns, per_unit, .. } = *theirs;
             let scale = (ours != theirs).then_some((per_unit, ours.per_unit));
             if scale.is_some() {
-                map.differing.push((slot, Numbers { burst, per_ns, per_unit }));
+                map.differing.push((rule_number, TickParameters { burst, per_ns, per_unit }));
             }
-            *local = Some(LocalSlot { slot, scale });
+            *local = Some(LocalRule { rule_number, scale });
         }
         let missing = own.names.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
         map.unknown_there = missing.map(|(name, _)| name.clone()).collect();
         map
     }
 
-    /// Returns the local slots of the limits that have buckets on both nodes.
+    /// Returns the local rule numbers of the limits that have buckets on both nodes.
     pub(crate) fn shared(&self) -> BTreeSet<u16> {
-        self.slots.iter().flatten().map(|local| local.slot).collect()
+        self.rule_numbers.iter().flatten().map(|local| local.rule_number).collect()
     }
 
-    pub(crate) fn bucket(&self, bucket: Bucket) -> Option<Bucket> {
+    pub(crate) fn bucket(&self, bucket: BucketId) -> Option<BucketId> {
         self.lookup(bucket).map(|(bucket, _)| bucket)
     }
 
@@ -110,31 +113,36 @@ impl SlotMap {
     }
 
     /// `has_own` reports whether a bucket has its own parameters, which are equal on all nodes.
-    pub(super) fn sum(&self, sum: Sum, has_own: impl Fn(Bucket) -> bool) -> Option<Sum> {
-        let (bucket, scale) = self.lookup(sum.bucket)?;
-        let scale = scale.filter(|_| !has_own(bucket));
-        Some(Sum { bucket, ticks: rescale(sum.ticks, scale), when: sum.when })
-    }
-
-    /// See [`SlotMap::sum`] for `has_own`.
-    pub(super) fn snapshot_entry(
+    pub(super) fn sum(
         &self,
-        entry: Standing,
-        has_own: impl Fn(Bucket) -> bool,
-    ) -> Option<Standing> {
+        entry: BacklogEntry,
+        has_own: impl Fn(BucketId) -> bool,
+    ) -> Option<BacklogEntry> {
         let (bucket, scale) = self.lookup(entry.bucket)?;
         let scale = scale.filter(|_| !has_own(bucket));
-        Some(Standing {
+        Some(BacklogEntry { bucket, ticks: rescale(entry.ticks, scale), when: entry.when })
+    }
+
+    /// See [`RuleMap::entry`] for `has_own`.
+    pub(super) fn snapshot_entry(
+        &self,
+        entry: SnapshotEntry,
+        has_own: impl Fn(BucketId) -> bool,
+    ) -> Option<SnapshotEntry> {
+        let (bucket, scale) = self.lookup(entry.bucket)?;
+        let scale = scale.filter(|_| !has_own(bucket));
+        Some(SnapshotEntry {
             bucket,
             missing: rescale(entry.missing, scale),
-            charge: rescale(entry.charge, scale),
+            unreplicated: rescale(entry.unreplicated, scale),
             ..entry
         })
     }
 
-    fn lookup(&self, bucket: Bucket) -> Option<(Bucket, Option<(u64, u64)>)> {
-        let LocalSlot { slot, scale } = (*self.slots.get(usize::from(bucket.slot))?)?;
-        Some((Bucket { slot, ..bucket }, scale))
+    fn lookup(&self, bucket: BucketId) -> Option<(BucketId, Option<(u64, u64)>)> {
+        let LocalRule { rule_number, scale } =
+            (*self.rule_numbers.get(usize::from(bucket.rule_number))?)?;
+        Some((BucketId { rule_number, ..bucket }, scale))
     }
 }
 
@@ -160,42 +168,45 @@ mod tests {
         OwnLimits::of(&Plan::compile(limits.collect(), Unmatched::Allow).unwrap())
     }
 
-    fn sum(slot: u16, ticks: i64) -> Sum {
-        Sum { bucket: Bucket { slot, hash: 5 }, ticks, when: When::Untimed }
+    fn sum(rule_number: u16, ticks: i64) -> BacklogEntry {
+        BacklogEntry { bucket: BucketId { rule_number, hash: 5 }, ticks, when: When::Untimed }
     }
 
     #[test]
     fn the_same_limit_is_found_at_another_slot() {
         let (own, theirs) =
             (plan(&[("a", 60), ("b", 60)]), plan(&[("b", 60), ("a", 60), ("c", 60)]));
-        let map = SlotMap::new(&own, &theirs.parameters);
+        let map = RuleMap::new(&own, &theirs.parameters);
         assert_eq!(map.sum(sum(0, 9), |_| false), Some(sum(1, 9)));
         assert_eq!(map.sum(sum(1, 9), |_| false), Some(sum(0, 9)));
         assert_eq!(map.sum(sum(2, 9), |_| false), None);
         assert_eq!(map.sum(sum(3, 9), |_| false), None);
-        assert_eq!((map.unknown_here, map.drift.len(), map.unknown_there.len()), (1, 0, 0));
+        assert_eq!(
+            (map.unknown_here, map.differing_limits.len(), map.unknown_there.len()),
+            (1, 0, 0)
+        );
     }
 
     #[test]
     fn ticks_of_other_parameters_are_converted_and_rounded_up() {
         // 60 in a minute: a unit is 1e9 ticks. 7 in a minute: a unit is 60e9 ticks.
         let (own, theirs) = (plan(&[("a", 7)]), plan(&[("a", 60)]));
-        let map = SlotMap::new(&own, &theirs.parameters);
-        assert_eq!(map.drift, ["a"]);
+        let map = RuleMap::new(&own, &theirs.parameters);
+        assert_eq!(map.differing_limits, ["a"]);
         assert_eq!(map.sum(sum(0, 2_000_000_000), |_| false), Some(sum(0, 120_000_000_000)));
-        let back = SlotMap::new(&theirs, &own.parameters);
+        let back = RuleMap::new(&theirs, &own.parameters);
         assert_eq!(back.sum(sum(0, 61), |_| false), Some(sum(0, 2)));
         assert_eq!(back.sum(sum(0, -61), |_| false), Some(sum(0, -1)));
         // A key's own parameters are equal on both sides.
         assert_eq!(back.sum(sum(0, 61), |_| true), Some(sum(0, 61)));
         let level = Some(7);
-        let bucket = Bucket { slot: 0, hash: 1 };
+        let bucket = BucketId { rule_number: 0, hash: 1 };
         let delta = Delta {
             bucket,
             spent: 3,
             demand: 4,
             shift: 0,
-            reserved: None,
+            earmarked: None,
             level,
             when: When::Untimed,
         };
@@ -204,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_only_this_node_has_is_named() {
-        let map = SlotMap::new(&plan(&[("a", 1), ("b", 1)]), &plan(&[("b", 1)]).parameters);
+        let map = RuleMap::new(&plan(&[("a", 1), ("b", 1)]), &plan(&[("b", 1)]).parameters);
         assert_eq!(map.unknown_there, ["a"]);
     }
 }

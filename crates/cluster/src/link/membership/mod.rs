@@ -20,7 +20,7 @@ use self::per_member::PerMember;
 use super::hello::Greeting;
 use crate::config::LinkId;
 use crate::context::NodeContext;
-use crate::event::{Cause, Note};
+use crate::event::{Cause, ClusterEvent};
 use crate::output::Channel;
 
 /// This node's own index.
@@ -207,7 +207,8 @@ impl Membership {
         self.link(index).greeting.node.clone()
     }
 
-    /// Returns whether the linked peer at `index` has been reachable before, without a restart since.
+    /// Returns whether the linked peer at `index` has been reachable before, without a restart
+    /// since.
     pub(crate) fn was_reachable(&self, index: u8) -> bool {
         self.peer(index).reachable_incarnation == Some(self.link(index).greeting.incarnation)
     }
@@ -291,11 +292,11 @@ impl Membership {
         let peer = self.peer_mut(index);
         if peer.cursor.incarnation != greeting.incarnation {
             peer.cursor = Cursor { incarnation: greeting.incarnation, next: 0 };
-            // The old incarnation can no longer report whether it used its reservations.
+            // The old incarnation can no longer report whether it used its earmarks.
             cx.limiter.replica().spend_stranded(cx.now_ns, Members::only(index));
         }
         cx.counts.links += 1;
-        cx.outbox.note(Note::Linked { peer: greeting.node.clone() });
+        cx.outbox.event(ClusterEvent::Linked { peer: greeting.node.clone() });
         peer.open_link(cx.now_ns, id, greeting);
     }
 
@@ -308,8 +309,8 @@ impl Membership {
         }
         self.reachable = self.reachable.union(peers);
         self.changed_ns = cx.now_ns;
-        cx.counts.heals += 1;
-        cx.outbox.note(Note::Counted {
+        cx.counts.resyncs += 1;
+        cx.outbox.event(ClusterEvent::Counted {
             peers: peers.iter().map(|index| self.name(index)).collect(),
             reached: self.reached(),
             members: self.size(),
@@ -342,7 +343,7 @@ impl Membership {
         }
         cx.counts.peers_lost += peers.len() as u64;
         let (reached, members) = (self.reached(), self.size());
-        cx.outbox.note(Note::Lost { peers: names, cause, reached, members });
+        cx.outbox.event(ClusterEvent::Lost { peers: names, cause, reached, members });
         lost
     }
 
@@ -356,14 +357,14 @@ impl Membership {
                 cx.outbox.close(link.id, None);
             }
             cx.counts.forgotten += u64::from(!left);
-            cx.outbox.note(Note::Forgotten { peer: peer.name, left, members });
+            cx.outbox.event(ClusterEvent::Forgotten { peer: peer.name, left, members });
         }
         self.reachable = self.reachable.minus(peers);
         self.changed_ns = cx.now_ns;
     }
 
-    /// Adopts the `size` and the `names` of a peer's cluster, but keeps all linked peers. Returns the
-    /// removed members, or `None` if nothing has changed.
+    /// Adopts the `size` and the `names` of a peer's cluster, but keeps all linked peers. Returns
+    /// the removed members, or `None` if nothing has changed.
     pub(crate) fn adopt(&mut self, now_ns: u64, size: usize, names: &[String]) -> Option<Members> {
         let version = self.version;
         let unlisted = self.select(|peer| {

@@ -1,7 +1,7 @@
 //! Loads a snapshot from an old peer, as if its chunks were those of a merge without any rows.
 
 use limiter::{
-    ChunkScope, MergeBase, MergeChunk, OriginVersion, PARTS, Standing, VersionVector, part_of,
+    ChunkScope, MergeBase, MergeChunk, OriginVersion, PARTS, SnapshotEntry, VersionVector, part_of,
     segment_end,
 };
 use wire::peer::{SnapshotHead, SnapshotRequest, write_snapshot_request};
@@ -9,8 +9,8 @@ use wire::peer::{SnapshotHead, SnapshotRequest, write_snapshot_request};
 use super::position_of;
 use crate::config::MS;
 use crate::context::NodeContext;
-use crate::event::Note;
-use crate::link::limits::SlotMap;
+use crate::event::ClusterEvent;
+use crate::link::limits::RuleMap;
 use crate::link::membership::Membership;
 use crate::repair::merge::count_buckets;
 
@@ -27,7 +27,7 @@ pub(crate) struct OldSnapshot {
     /// Where the next chunk starts, as a rotated hash.
     next_first: u64,
     /// A chunk may end within a part. These are the part's entries so far, and their vector.
-    unfinished: Option<(Vec<Standing>, VersionVector)>,
+    unfinished: Option<(Vec<SnapshotEntry>, VersionVector)>,
     buckets: u64,
     pub(crate) progress_ns: u64,
 }
@@ -71,10 +71,10 @@ impl OldSnapshot {
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        slots: &SlotMap,
-        (head, entries): (&SnapshotHead, Vec<Standing>),
+        rule_map: &RuleMap,
+        (head, entries): (&SnapshotHead, Vec<SnapshotEntry>),
     ) -> bool {
-        let (next_first, shared) = (head.last.checked_add(1), slots.shared());
+        let (next_first, shared) = (head.last.checked_add(1), rule_map.shared());
         let part = |rotated: u64| part_of(rotated.rotate_right(32));
         let (mut start, end) = (part(head.first), next_first.map_or(PARTS, part));
         self.buckets += count_buckets(&entries);
@@ -82,7 +82,8 @@ impl OldSnapshot {
         let (mut states, first_vector) =
             self.unfinished.take().unwrap_or_else(|| (Vec::new(), vector.clone()));
         states.extend(entries);
-        // With the earlier vector, a batch between two chunks counts twice in one part. None is lost.
+        // With the earlier vector, a batch between two chunks counts twice in one part. None is
+        // lost.
         for (vector, end) in [(&first_vector, end.min(start + 1)), (&vector, end)] {
             let (parts, scope) = (start..end.max(start), ChunkScope::All);
             let states =
@@ -93,14 +94,17 @@ impl OldSnapshot {
             cx.limiter.replica().merge(
                 cx.now_ns,
                 chunk,
-                |slot| shared.contains(&slot),
+                |rule_number| shared.contains(&rule_number),
                 |_| Some(self.base),
             );
         }
         self.progress_ns = cx.now_ns;
         let Some(next_first) = next_first else {
             cx.counts.buckets_taken += self.buckets;
-            cx.outbox.note(Note::Joined { from: members.name(self.server), buckets: self.buckets });
+            cx.outbox.event(ClusterEvent::Joined {
+                from: members.name(self.server),
+                buckets: self.buckets,
+            });
             return true;
         };
         self.unfinished =

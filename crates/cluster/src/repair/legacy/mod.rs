@@ -14,8 +14,8 @@ mod download;
 mod serve;
 mod stored;
 
-use limiter::{BatchPlace, Members, MergeBase, SEGMENT_BITS, Sum, When};
-use wire::peer::{Cursor, RESYNC_SUMS_MAX, ResyncFrame, write_resync, write_timed_sums};
+use limiter::{BacklogEntry, BatchPlace, Members, MergeBase, SEGMENT_BITS, When};
+use wire::peer::{Cursor, RESYNC_ENTRIES_MAX, ResyncFrame, write_resync, write_timed_backlog};
 
 pub(crate) use self::download::OldSnapshot;
 pub(crate) use self::serve::SnapshotServer;
@@ -91,9 +91,9 @@ impl OldPeers {
         // A starting peer will load a snapshot, which has the usage of every synced node.
         if greeting.is_synced || !is_synced {
             let from = if received.incarnation == cx.incarnation { received.next } else { 0 };
-            let sums =
+            let backlog_entries =
                 cx.limiter.replica().collect_backlog(cx.now_ns, cx.incarnation, &(from..u64::MAX));
-            send_backlog(cx, members, replication, peer, sums);
+            send_backlog(cx, members, replication, peer, backlog_entries);
         }
     }
 
@@ -128,25 +128,27 @@ impl OldPeers {
         Ok(None)
     }
 
-    /// Applies the `sums` of a new resync frame, unless a merge may have brought some of them.
+    /// Applies the `backlog_entries` of a new resync frame, unless a merge may have brought some of
+    /// them.
     pub(crate) fn handle_resync(
         &mut self,
         cx: &mut NodeContext,
         (peer, origin): (u8, u64),
         frame: &ResyncFrame<'_>,
-        sums: &[Sum],
+        backlog_entries: &[BacklogEntry],
     ) {
         let (link, place) = (&mut self.links[peer], place_of(origin, frame.seq));
         link.resync_position = frame.last.then(|| position_of(frame.upto));
-        cx.counts.sums_received += sums.len() as u64;
-        if !sums.is_empty() && cx.limiter.replica().version(origin).seen > link.position {
+        cx.counts.entries_received += backlog_entries.len() as u64;
+        if !backlog_entries.is_empty() && cx.limiter.replica().version(origin).seen > link.position
+        {
             link.waiting.get_or_insert_default();
         }
         link.position = place.positions.end;
         if link.waiting.is_none() {
             let replica = cx.limiter.replica();
-            replica.receive_backlog(cx.now_ns, sums);
-            link.has_backlog |= !sums.is_empty();
+            replica.receive_backlog(cx.now_ns, backlog_entries);
+            link.has_backlog |= !backlog_entries.is_empty();
             if let Some(end) = link.resync_position {
                 // The backlog stands for the peer's batches so far, as if their rows were dropped.
                 replica.record(
@@ -175,7 +177,8 @@ impl OldPeers {
         }
     }
 
-    /// Applies the batches that no longer have to wait. A synced node asks for a snapshot if any do.
+    /// Applies the batches that no longer have to wait. A synced node asks for a snapshot if any
+    /// do.
     pub(crate) fn poll(
         &mut self,
         cx: &mut NodeContext,
@@ -209,25 +212,26 @@ impl OldPeers {
     }
 }
 
-/// Sends `sums` in resync frames, none of which is the last.
+/// Sends `backlog_entries` in resync frames, none of which is the last.
 fn send_backlog(
     cx: &mut NodeContext,
     members: &Membership,
     replication: &mut Replication,
     peer: u8,
-    mut sums: Vec<Sum>,
+    mut backlog_entries: Vec<BacklogEntry>,
 ) {
     let (now_ns, link) = (cx.now_ns, members.link(peer).id);
-    cx.counts.sums_sent += sums.len() as u64;
-    sums.sort_by_key(|sum| sum.when != When::Untimed);
-    for sums in sums.chunks(RESYNC_SUMS_MAX) {
-        let (untimed, timed) = sums.split_at(sums.partition_point(|sum| sum.when == When::Untimed));
+    cx.counts.entries_sent += backlog_entries.len() as u64;
+    backlog_entries.sort_by_key(|entry| entry.when != When::Untimed);
+    for backlog_entries in backlog_entries.chunks(RESYNC_ENTRIES_MAX) {
+        let (untimed, timed) = backlog_entries
+            .split_at(backlog_entries.partition_point(|entry| entry.when == When::Untimed));
         let (seq, upto) = replication.number_resync();
-        send_parameters(cx, [link], Channel::Ordered, untimed.iter().map(|sum| sum.bucket));
-        cx.outbox.send_list(link, Channel::Ordered, timed, |out, sums| {
-            write_timed_sums(out, seq, now_ns, sums)
+        send_parameters(cx, [link], Channel::Ordered, untimed.iter().map(|entry| entry.bucket));
+        cx.outbox.send_list(link, Channel::Ordered, timed, |out, backlog_entries| {
+            write_timed_backlog(out, seq, now_ns, backlog_entries)
         });
         cx.outbox.send(link, |out| _ = write_resync(out, (seq, upto), false, untimed));
-        cx.counts.heals_sent += 1;
+        cx.counts.resyncs_sent += 1;
     }
 }

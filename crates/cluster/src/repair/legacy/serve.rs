@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use limiter::{Bucket, ChunkScope, Members, PARTS, Standing, When};
+use limiter::{BucketId, ChunkScope, Members, PARTS, SnapshotEntry, When};
 use wire::peer::{
-    Cursor, Position, SNAPSHOT_STANDINGS_MAX, SnapshotHead, write_snapshot_chunk,
-    write_timed_standings,
+    Cursor, Position, SNAPSHOT_ENTRIES_MAX, SnapshotHead, write_snapshot_chunk,
+    write_timed_snapshot,
 };
 
 use crate::config::{LinkId, MS};
@@ -124,16 +124,16 @@ impl SnapshotServer {
 /// Divides a range of keys and its entries into chunks that fit in a frame.
 fn for_each_chunk(
     (mut first, last): (u64, u64),
-    entries: &mut [Standing],
-    mut send: impl FnMut(RangeInclusive<u64>, &[Standing]),
+    entries: &mut [SnapshotEntry],
+    mut send: impl FnMut(RangeInclusive<u64>, &[SnapshotEntry]),
 ) {
-    let key = |entry: &Standing| snapshot_key(entry.bucket);
-    if entries.len() > SNAPSHOT_STANDINGS_MAX {
+    let key = |entry: &SnapshotEntry| snapshot_key(entry.bucket);
+    if entries.len() > SNAPSHOT_ENTRIES_MAX {
         // The sort is stable, so the entries of one bucket keep their order.
-        entries.sort_by_key(|entry| (key(entry), entry.bucket.slot));
+        entries.sort_by_key(|entry| (key(entry), entry.bucket.rule_number));
     }
     let mut rest = &*entries;
-    while let Some(boundary) = rest.get(SNAPSHOT_STANDINGS_MAX).map(key) {
+    while let Some(boundary) = rest.get(SNAPSHOT_ENTRIES_MAX).map(key) {
         // The entries of one key stay together. If they exceed a chunk, they go alone.
         let len = match rest.partition_point(|entry| key(entry) < boundary) {
             0 => rest.partition_point(|entry| key(entry) <= boundary),
@@ -152,7 +152,7 @@ fn send_chunk(
     replication: &Replication,
     link: LinkId,
     range: RangeInclusive<u64>,
-    entries: &[Standing],
+    entries: &[SnapshotEntry],
 ) {
     let head = SnapshotHead {
         first: *range.start(),
@@ -166,7 +166,7 @@ fn send_chunk(
     let (untimed, timed) = split_timed(entries);
     send_parameters(cx, [link], Channel::Bulk, untimed.iter().map(|entry| entry.bucket));
     cx.outbox.send_list(link, Channel::Bulk, &timed, |out, entries| {
-        write_timed_standings(out, head.first, cx.now_ns, entries)
+        write_timed_snapshot(out, head.first, cx.now_ns, entries)
     });
     let mut bytes = Vec::new();
     match write_snapshot_chunk(&mut bytes, &head, &untimed) {
@@ -176,7 +176,7 @@ fn send_chunk(
 }
 
 /// Separates untimed buckets from windows and logs. A bucket's entries stay together and in order.
-fn split_timed(entries: &[Standing]) -> (Vec<Standing>, Vec<Standing>) {
+fn split_timed(entries: &[SnapshotEntry]) -> (Vec<SnapshotEntry>, Vec<SnapshotEntry>) {
     let (mut untimed, mut timed) = (Vec::new(), Vec::new());
     for bucket in entries.chunk_by(|a, b| a.bucket == b.bucket) {
         let is_untimed = bucket.iter().all(|entry| entry.when == When::Untimed);
@@ -186,7 +186,7 @@ fn split_timed(entries: &[Standing]) -> (Vec<Standing>, Vec<Standing>) {
 }
 
 /// Returns a bucket's place in a snapshot.
-fn snapshot_key(bucket: Bucket) -> u64 {
+fn snapshot_key(bucket: BucketId) -> u64 {
     bucket.hash.rotate_left(32)
 }
 
@@ -200,10 +200,10 @@ mod tests {
 
     #[test]
     fn the_entries_of_a_bucket_are_all_timed_or_all_untimed() {
-        let entry = |hash: u64, when: When| Standing {
-            bucket: Bucket { slot: 0, hash },
+        let entry = |hash: u64, when: When| SnapshotEntry {
+            bucket: BucketId { rule_number: 0, hash },
             missing: 1,
-            charge: 0,
+            unreplicated: 0,
             others: 0,
             shift: 0,
             when,

@@ -6,8 +6,8 @@ use wire::peer::MergeStep;
 use super::upload::count_buckets;
 use crate::config::LinkId;
 use crate::context::NodeContext;
-use crate::event::Note;
-use crate::link::limits::SlotMap;
+use crate::event::ClusterEvent;
+use crate::link::limits::RuleMap;
 use crate::link::membership::Membership;
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
@@ -63,16 +63,16 @@ impl MergeDownload {
     pub(crate) fn add_rows(
         &mut self,
         cx: &mut NodeContext,
-        slots: &SlotMap,
+        rule_map: &RuleMap,
         rows: &[TailRow],
     ) -> Result<(), LinkRefusal> {
         if self.rows.len() + rows.len() > CHUNK_ENTRIES_MAX {
             return Err(LinkRefusal::malformed("too many rows in a chunk"));
         }
-        cx.counts.sums_received += rows.len() as u64;
+        cx.counts.entries_received += rows.len() as u64;
         self.rows.extend(
             rows.iter()
-                .filter_map(|row| Some(TailRow { bucket: slots.bucket(row.bucket)?, ..*row })),
+                .filter_map(|row| Some(TailRow { bucket: rule_map.bucket(row.bucket)?, ..*row })),
         );
         Ok(())
     }
@@ -81,7 +81,7 @@ impl MergeDownload {
     pub(crate) fn merge(
         &mut self,
         cx: &NodeContext,
-        slots: &SlotMap,
+        rule_map: &RuleMap,
         mut chunk: MergeChunk,
         is_requested: bool,
     ) {
@@ -90,14 +90,14 @@ impl MergeDownload {
         let sent = cx.limiter.replica().version(cx.incarnation).seen;
         chunk.vector.0.entry(cx.incarnation).and_modify(|it| it.seen = it.seen.min(sent));
         let is_urgent = |it: &&mut MergeRequest| is_requested && it.scope != ChunkScope::Lasting;
-        let (mut request, shared) = (self.request.as_mut().filter(is_urgent), slots.shared());
+        let (mut request, shared) = (self.request.as_mut().filter(is_urgent), rule_map.shared());
         if let Some(request) = &mut request {
             request.buckets += count_buckets(&chunk.states);
         }
         cx.limiter.replica().merge(
             cx.now_ns,
             chunk,
-            |slot| shared.contains(&slot),
+            |rule_number| shared.contains(&rule_number),
             |base| match &mut request {
                 Some(request) => {
                     let base = request.base.unwrap_or(base);
@@ -123,11 +123,11 @@ impl MergeDownload {
         cx.counts.merges += u64::from(scope != ChunkScope::Lasting);
         if has_forked {
             cx.counts.forks += 1;
-            cx.outbox.note(Note::Forked { peer: members.name(peer) });
+            cx.outbox.event(ClusterEvent::Forked { peer: members.name(peer) });
         }
         if scope == ChunkScope::All {
             cx.counts.buckets_taken += buckets;
-            cx.outbox.note(Note::Joined { from: members.name(peer), buckets });
+            cx.outbox.event(ClusterEvent::Joined { from: members.name(peer), buckets });
         }
         Some(FinishedMerge { scope })
     }

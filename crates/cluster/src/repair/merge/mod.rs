@@ -1,4 +1,5 @@
-//! The one repair: a node that lacks batches of any origin merges the state of a peer that has them.
+//! The one repair: a node that lacks batches of any origin merges the state of a peer that has
+//! them.
 //!
 //! That covers joining, the end of a partition, stored usage, a handover, and the last batches of a
 //! crashed node. `limiter` merges the buckets. This module decides when, and with which peer.
@@ -16,7 +17,7 @@ use limiter::{ChunkScope, Members, MergeBase, VersionVector};
 pub(crate) use self::download::{FinishedMerge, MergeDownload};
 pub(crate) use self::upload::{MergeUploads, count_buckets};
 use crate::context::NodeContext;
-use crate::event::Note;
+use crate::event::ClusterEvent;
 use crate::link::membership::{Membership, PerLink};
 use crate::link::vectors::VectorExchange;
 use crate::output::LinkRefusal;
@@ -186,7 +187,7 @@ impl Merges {
             None if may_bridge => {}
             None => {
                 cx.counts.joins += 1;
-                cx.outbox.note(Note::Rejoins { peer: members.name(peer) });
+                cx.outbox.event(ClusterEvent::Rejoins { peer: members.name(peer) });
                 self.request(cx, members, vectors, (peer, ChunkScope::All), None);
             }
         }

@@ -1,6 +1,6 @@
 //! Answers the peers' requests for a merge, one chunk at a time.
 
-use limiter::{ChunkScope, Members, PARTS, Standing};
+use limiter::{ChunkScope, Members, PARTS, SnapshotEntry};
 use wire::peer::MergeStep;
 
 use crate::config::MS;
@@ -120,6 +120,6 @@ impl MergeUploads {
 }
 
 /// Counts the buckets in `entries`, where those of one bucket are adjacent.
-pub(crate) fn count_buckets(entries: &[Standing]) -> u64 {
+pub(crate) fn count_buckets(entries: &[SnapshotEntry]) -> u64 {
     entries.chunk_by(|a, b| a.bucket == b.bucket).count() as u64
 }

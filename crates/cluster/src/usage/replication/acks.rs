@@ -3,7 +3,7 @@
 //! Some must follow local usage on the same stream. They are withheld until the next early flush,
 //! so that one batch serves all the peers that wait.
 
-use limiter::{Bucket, Members};
+use limiter::{BucketId, Members};
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingAcks {
@@ -12,7 +12,7 @@ pub(crate) struct PendingAcks {
     /// Those of them that must get the usage of `urgent` first.
     withheld: Members,
     /// Every early flush empties this list, so it holds the buckets of one gap at most.
-    urgent: Vec<Bucket>,
+    urgent: Vec<BucketId>,
     /// A check may be waiting for a withheld acknowledgement.
     is_awaited: bool,
 }
@@ -24,7 +24,7 @@ impl PendingAcks {
 
     /// Withholds the acknowledgement of `peer` if there are `urgent` buckets. `is_awaited` means
     /// that a check at the peer may be waiting for it.
-    pub(crate) fn withhold(&mut self, peer: u8, urgent: &[Bucket], is_awaited: bool) {
+    pub(crate) fn withhold(&mut self, peer: u8, urgent: &[BucketId], is_awaited: bool) {
         if !urgent.is_empty() {
             self.withheld = self.withheld.with(peer);
             self.urgent.extend_from_slice(urgent);
@@ -41,7 +41,7 @@ impl PendingAcks {
     }
 
     /// Frees the withheld acknowledgements. The caller must publish the returned buckets at once.
-    pub(crate) fn take_urgent(&mut self) -> Vec<Bucket> {
+    pub(crate) fn take_urgent(&mut self) -> Vec<BucketId> {
         (self.withheld, self.is_awaited) = (Members::EMPTY, false);
         std::mem::take(&mut self.urgent)
     }

@@ -1,7 +1,7 @@
 //! Reads the logs of sent and received batches, to find the usage that a lost peer may lack. That
 //! usage must come off this group's partition quota in full.
 
-use limiter::{Bucket, When};
+use limiter::{BucketId, When};
 
 use super::received::ReceivedLog;
 use super::sent::SentLog;
@@ -18,8 +18,8 @@ pub(super) struct LossEvidence<'a> {
 /// The usage that lost peers may lack. [`limiter::Loss`] describes the lists.
 #[derive(Debug, Default)]
 pub(super) struct MissedUsage {
-    pub(super) fold: Vec<(Bucket, When, i64)>,
-    pub(super) all: Vec<(Bucket, i64)>,
+    pub(super) fold: Vec<(BucketId, When, i64)>,
+    pub(super) all: Vec<(BucketId, i64)>,
 }
 
 impl MissedUsage {
@@ -52,7 +52,7 @@ impl MissedUsage {
     fn add(
         &mut self,
         is_unreplicated: &mut bool,
-        usage: impl Iterator<Item = (Bucket, When, i64)>,
+        usage: impl Iterator<Item = (BucketId, When, i64)>,
     ) {
         let was_common = !std::mem::replace(is_unreplicated, true);
         for (bucket, when, units) in usage {
@@ -75,39 +75,39 @@ mod tests {
     use super::*;
 
     fn delta(hash: u64, spent: i64) -> Delta {
-        let bucket = Bucket { slot: 0, hash };
+        let bucket = BucketId { rule_number: 0, hash };
         Delta {
             bucket,
             spent,
             demand: 0,
             shift: 0,
-            reserved: None,
+            earmarked: None,
             level: None,
             when: When::Untimed,
         }
     }
 
-    fn units(list: &[(Bucket, When, i64)]) -> Vec<(u64, i64)> {
+    fn units(list: &[(BucketId, When, i64)]) -> Vec<(u64, i64)> {
         list.iter().map(|(bucket, _, units)| (bucket.hash, *units)).collect()
     }
 
     #[test]
-    fn batches_settle_in_order_and_leave_the_log_once_acknowledged() {
+    fn batches_are_freed_in_order_and_leave_the_log_once_acknowledged() {
         let mut log = SentLog::default();
         for seq in [3, 5, 6] {
             log.push(seq, vec![delta(seq, 1)], seq, false);
         }
-        let mut settled = Vec::new();
-        log.settle(6, |deltas| settled.push(deltas[0].bucket.hash));
-        log.settle(6, |_| panic!("settled twice"));
-        assert_eq!(settled, [3, 5]);
+        let mut freed = Vec::new();
+        log.free_acknowledged(6, |deltas| freed.push(deltas[0].bucket.hash));
+        log.free_acknowledged(6, |_| panic!("freed twice"));
+        assert_eq!(freed, [3, 5]);
         log.drop_below(4);
         assert_eq!(log.unacknowledged(0), (2, Some(5)));
         assert_eq!(log.unacknowledged(6), (1, Some(6)));
         assert_eq!(log.sent_ns(6), Some(5));
         log.drop_below(u64::MAX);
-        assert_eq!(log.unacknowledged(0), (1, Some(6)), "an unsettled batch stays");
-        log.settle(u64::MAX, |_| ());
+        assert_eq!(log.unacknowledged(0), (1, Some(6)), "a batch that is not freed stays");
+        log.free_acknowledged(u64::MAX, |_| ());
         log.drop_below(u64::MAX);
         assert!(log.is_empty());
         assert_eq!(log.bytes(), 0);

@@ -11,7 +11,7 @@ mod returns;
 mod sender;
 mod sent;
 
-use limiter::{BatchPlace, Bucket, Delta, Loss, Members, PartSet, Sender, segment_start};
+use limiter::{BatchPlace, BucketId, Delta, Loss, Members, PartSet, Sender, segment_start};
 use wire::peer::{BatchFrame, LedgerStep, write_ack};
 
 use self::acks::PendingAcks;
@@ -22,7 +22,7 @@ pub(crate) use self::sender::{BatchSender, FIRST_POSITION};
 use crate::context::NodeContext;
 use crate::event::Cause;
 use crate::ledger;
-use crate::link::limits::SlotMap;
+use crate::link::limits::RuleMap;
 use crate::link::membership::{LostPeers, Membership};
 use crate::link::vectors::VectorExchange;
 use crate::timeouts::PeerTimeouts;
@@ -107,9 +107,9 @@ impl Replication {
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        hold_until_ns: u64,
+        retain_until_ns: u64,
     ) {
-        self.vectors.report(cx, members, hold_until_ns);
+        self.vectors.report(cx, members, retain_until_ns);
         self.returns.refresh(&self.vectors);
         self.returns.send_comparisons(cx, members, &self.vectors);
     }
@@ -134,7 +134,7 @@ impl Replication {
         &mut self,
         cx: &mut NodeContext,
         members: &mut Membership,
-        slots: &SlotMap,
+        rule_map: &RuleMap,
         (peer, place): (u8, BatchPlace),
         frame: BatchFrame<'_>,
     ) -> Option<IncomingBatch> {
@@ -148,7 +148,7 @@ impl Replication {
         let theirs = frame.deltas(cx.now_ns);
         let len = theirs.len();
         let mut deltas = Vec::with_capacity(len);
-        deltas.extend(theirs.filter_map(|delta| slots.delta(delta)));
+        deltas.extend(theirs.filter_map(|delta| rule_map.delta(delta)));
         cx.counts.deltas_received += len as u64;
         cx.counts.unknown_limits += (len - deltas.len()) as u64;
         let replica = cx.limiter.replica();
@@ -167,17 +167,17 @@ impl Replication {
         cx: &mut NodeContext,
         members: &Membership,
         batch: IncomingBatch,
-    ) -> Vec<Bucket> {
+    ) -> Vec<BucketId> {
         let IncomingBatch { peer, place, mut deltas } = batch;
-        // A deferred check may be waiting for the end of a peer's reservation.
-        let reserved = deltas.iter().filter(|delta| delta.reserved.is_some());
-        cx.outbox.wake(reserved.map(|delta| delta.bucket).collect());
+        // A deferred check may be waiting for the end of a peer's earmark.
+        let earmarked = deltas.iter().filter(|delta| delta.earmarked.is_some());
+        cx.outbox.wake(earmarked.map(|delta| delta.bucket).collect());
 
         let (replica, mut urgent) = (cx.limiter.replica(), Vec::new());
         let sender = Sender { index: peer, is_calm: self.is_stable(cx, members), adds_usage: true };
         let parts = replica.record(cx.now_ns, &place, &deltas);
         if parts != PartSet::ALL {
-            // The peer relies on its claims and reservations, wherever the usage comes from.
+            // The peer relies on its claims and earmarks, wherever the usage comes from.
             let others: Vec<_> = deltas.extract_if(.., |delta| !parts.has(delta.bucket)).collect();
             replica.receive(
                 cx.now_ns,
@@ -209,7 +209,7 @@ impl Replication {
         cx.limiter.replica().regain(cx.now_ns, &members.view());
         self.missed_by = self.missed_by.minus(members.reachable());
         self.returns.refresh(&self.vectors);
-        self.settle(cx, members);
+        self.free_acknowledged(cx, members);
     }
 
     /// Begins a partition: the usage that the `lost` peers may lack leaves the common level.
@@ -219,7 +219,7 @@ impl Replication {
         members: &Membership,
         lost: LostPeers,
     ) {
-        cx.limiter.replica().strand_reservations(cx.now_ns, lost.peers);
+        cx.limiter.replica().strand_earmarks(cx.now_ns, lost.peers);
         // A peer that closes the link may have timed out on this whole group, and missed its
         // batches for that long. If it did receive them, the doubt only costs a little refill.
         let doubt_ns = if lost.cause == Cause::Closed { cx.timeouts.failure_ns() } else { 0 };
@@ -240,7 +240,7 @@ impl Replication {
         // The lost peers may drop their part of the open segment before they return.
         self.close_segment(cx);
         self.remove_links(lost.peers);
-        self.settle(cx, members);
+        self.free_acknowledged(cx, members);
     }
 
     /// Switches to the smaller cluster.
@@ -254,7 +254,7 @@ impl Replication {
         self.missed_by = self.missed_by.minus(removed);
         cx.limiter.replica().spend_stranded(cx.now_ns, removed);
         cx.limiter.replica().forget(cx.now_ns, &members.view());
-        self.settle(cx, members);
+        self.free_acknowledged(cx, members);
     }
 
     pub(crate) fn expire_received(&mut self, now_ns: u64) {
@@ -268,11 +268,11 @@ impl Replication {
     }
 
     /// Updates the logs after a change of the group.
-    fn settle(&mut self, cx: &mut NodeContext, members: &Membership) {
+    fn free_acknowledged(&mut self, cx: &mut NodeContext, members: &Membership) {
         if members.is_whole() {
             mark_replicated(self.sender.log_mut(), &mut self.received);
         }
-        self.sender.settle(cx, members);
+        self.sender.free_acknowledged(cx, members);
     }
 
     #[cfg(test)]

@@ -1,20 +1,20 @@
-//! Translates reservations for peers of version 0.1.0, which see them as usage and later refunds.
+//! Translates earmarks for peers of version 0.1.0, which see them as usage and later refunds.
 //!
 //! Such a peer refills the bucket meanwhile, and misses the refund if its link is lost. While one
-//! is reachable, a reservation therefore lasts only as long as its deferred check.
+//! is reachable, an earmark therefore lasts only as long as its deferred check.
 
 use std::collections::HashMap;
 
-use limiter::{Bucket, Delta, When};
+use limiter::{BucketId, Delta, When};
 
-/// The reserved units that one peer counts as usage, with the time of that usage.
+/// The earmarked units that one peer counts as usage, with the time of that usage.
 #[derive(Debug, Default)]
-pub(crate) struct Prepaid(HashMap<Bucket, (u64, When)>);
+pub(crate) struct Prepaid(HashMap<BucketId, (u64, When)>);
 
 impl Prepaid {
     /// Returns the form of `delta` that the peer understands.
     pub(crate) fn translate(&mut self, delta: Delta) -> Delta {
-        let Some(units) = delta.reserved else { return delta };
+        let Some(units) = delta.earmarked else { return delta };
         let (paid, paid_when) = self.0.remove(&delta.bucket).unwrap_or((0, delta.when));
         let spent = delta.spent.saturating_add_unsigned(units).saturating_sub_unsigned(paid);
         // A refund must name the time of the usage that it cancels.
@@ -22,7 +22,7 @@ impl Prepaid {
         if units > 0 {
             self.0.insert(delta.bucket, (units, when));
         }
-        Delta { spent, reserved: Some(0), level: None, when, ..delta }
+        Delta { spent, earmarked: Some(0), level: None, when, ..delta }
     }
 }
 
@@ -31,13 +31,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_peer_counts_usage_and_reservations() {
+    fn the_peer_counts_usage_and_earmarks() {
         let mut prepaid = Prepaid::default();
-        let mut sent = |ns, spent, reserved| {
-            let (bucket, when) = (Bucket { slot: 0, hash: 1 }, When::At { ns });
-            let delta = Delta { bucket, spent, demand: 0, shift: 0, reserved, level: None, when };
+        let mut sent = |ns, spent, earmarked| {
+            let (bucket, when) = (BucketId { rule_number: 0, hash: 1 }, When::At { ns });
+            let delta = Delta { bucket, spent, demand: 0, shift: 0, earmarked, level: None, when };
             let sent = prepaid.translate(delta);
-            assert_eq!(sent.reserved, reserved.map(|_| 0), "the peer cannot read units");
+            assert_eq!(sent.earmarked, earmarked.map(|_| 0), "the peer cannot read units");
             (sent.spent, sent.when)
         };
         assert_eq!(sent(1, 2, Some(80)), (82, When::At { ns: 1 }));

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use limiter::{Bucket, Delta, When};
+use limiter::{BucketId, Delta, When};
 
 use crate::timeouts::PeerTimeouts;
 
@@ -99,14 +99,14 @@ pub(super) struct PackedUsage {
 struct PackedEntry {
     /// A `u64` would pad the entry to 16 bytes.
     hash: [u8; 8],
-    slot: u16,
+    rule_number: u16,
     /// 0 stands for the next of [`PackedUsage::large_units`].
     units: i16,
 }
 
 impl PackedEntry {
-    fn bucket(&self) -> Bucket {
-        Bucket { slot: self.slot, hash: u64::from_ne_bytes(self.hash) }
+    fn bucket(&self) -> BucketId {
+        BucketId { rule_number: self.rule_number, hash: u64::from_ne_bytes(self.hash) }
     }
 }
 
@@ -124,14 +124,14 @@ impl PackedUsage {
                 large_units.push(delta.spent);
                 0
             });
-            let Bucket { slot, hash } = delta.bucket;
-            entries.push(PackedEntry { hash: hash.to_ne_bytes(), slot, units });
+            let BucketId { rule_number, hash } = delta.bucket;
+            entries.push(PackedEntry { hash: hash.to_ne_bytes(), rule_number, units });
         }
         Self { entries: entries.into(), large_units: large_units.into(), times: times.into() }
     }
 
     /// Returns the bucket, time and units of each entry.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Bucket, When, i64)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (BucketId, When, i64)> {
         let (mut large_units, mut times) = (self.large_units.iter(), self.times.iter().peekable());
         let mut when = When::Untimed;
         self.entries.iter().enumerate().map(move |(index, entry)| {
@@ -152,8 +152,8 @@ mod tests {
     use super::*;
 
     fn delta(hash: u64, spent: i64, when: When) -> Delta {
-        let bucket = Bucket { slot: 3, hash };
-        Delta { bucket, spent, demand: 0, shift: 0, reserved: None, level: None, when }
+        let bucket = BucketId { rule_number: 3, hash };
+        Delta { bucket, spent, demand: 0, shift: 0, earmarked: None, level: None, when }
     }
 
     #[test]

@@ -45,7 +45,7 @@ struct PeerAcks {
     rtt_ns: Option<u64>,
     /// The shortest such time, or that of the handshake.
     least_rtt_ns: u64,
-    /// Present if the peer cannot decode reservations.
+    /// Present if the peer cannot decode earmarks.
     prepaid: Option<Prepaid>,
 }
 
@@ -97,7 +97,7 @@ impl BatchSender {
     }
 
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
-        let prepaid = (!members.link(peer).greeting.reads_reservations).then(Prepaid::default);
+        let prepaid = (!members.link(peer).greeting.reads_earmarks).then(Prepaid::default);
         let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
         let acks = PeerAcks { acked, rtt_ns: None, least_rtt_ns, prepaid };
         self.peers.insert(peer, acks);
@@ -120,7 +120,8 @@ impl BatchSender {
         members: &Membership,
         deltas: &[Delta],
     ) -> Vec<u64> {
-        // The backlog of an old peer may begin at any batch, so none may share its rows with another.
+        // The backlog of an old peer may begin at any batch, so none may share its rows with
+        // another.
         let is_apart = members.has_old_peers();
         let record = |batch| {
             let seq = if is_apart { segment_end(self.next_seq) } else { self.next_seq };
@@ -153,7 +154,7 @@ impl BatchSender {
                 self.log.push(*seq, batch.to_vec(), cx.now_ns, is_unreplicated);
             }
         }
-        self.settle(cx, members);
+        self.free_acknowledged(cx, members);
     }
 
     /// Moves on to the next segment.
@@ -195,15 +196,15 @@ impl BatchSender {
             acks.rtt_ns = Some(acks.rtt_ns.map_or(sample_ns, smoothed));
             acks.least_rtt_ns = acks.least_rtt_ns.min(sample_ns);
         }
-        self.settle(cx, members);
+        self.free_acknowledged(cx, members);
     }
 
     /// Frees the shares of the batches that every reachable peer has acknowledged, and drops those
     /// that every linked peer has acknowledged. Without such peers, that is every batch.
-    pub(super) fn settle(&mut self, cx: &mut NodeContext, members: &Membership) {
+    pub(super) fn free_acknowledged(&mut self, cx: &mut NodeContext, members: &Membership) {
         let lowest = |peers| self.acked_by(peers).map(|(_, acked)| acked).fold(u64::MAX, u64::min);
         let (by_reachable, by_linked) = (lowest(members.reachable()), lowest(members.linked()));
-        self.log.settle(by_reachable, |deltas| {
+        self.log.free_acknowledged(by_reachable, |deltas| {
             cx.limiter.replica().acknowledged(cx.now_ns, deltas);
             cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
         });
@@ -224,7 +225,7 @@ impl BatchSender {
         let mut shared = None;
         for (peer, acks) in self.peers.iter_mut() {
             let frame = match &mut acks.prepaid {
-                Some(prepaid) if deltas.iter().any(|delta| delta.reserved.is_some()) => {
+                Some(prepaid) if deltas.iter().any(|delta| delta.earmarked.is_some()) => {
                     let deltas: Vec<_> = deltas.iter().map(|it| prepaid.translate(*it)).collect();
                     encode_batch(seq, now_ns, &deltas)
                 }

@@ -22,7 +22,7 @@ pub(super) struct SentBatch {
     pub(super) is_unreplicated: bool,
     at_ns: u64,
     /// Whether every reachable peer has acknowledged the batch.
-    is_settled: bool,
+    is_freed: bool,
 }
 
 impl SentBatch {
@@ -40,7 +40,7 @@ impl Default for SentLog {
 impl SentLog {
     /// Appends a batch. Sequence numbers must ascend.
     pub(super) fn push(&mut self, seq: u64, deltas: Vec<Delta>, at_ns: u64, is_unreplicated: bool) {
-        let sent = SentBatch { seq, deltas, is_unreplicated, at_ns, is_settled: false };
+        let sent = SentBatch { seq, deltas, is_unreplicated, at_ns, is_freed: false };
         self.bytes += sent.bytes();
         self.batches.push_back(sent);
     }
@@ -73,19 +73,18 @@ impl SentLog {
         Some(self.batches[below.checked_sub(1)?].at_ns)
     }
 
-    /// Calls `settled` for the batches below `acked`, in order and once per batch.
-    pub(super) fn settle(&mut self, acked: u64, mut settled: impl FnMut(&[Delta])) {
+    /// Calls `freed` for the batches below `acked`, in order and once per batch.
+    pub(super) fn free_acknowledged(&mut self, acked: u64, mut freed: impl FnMut(&[Delta])) {
         let below = self.batches.iter_mut().take_while(|sent| sent.seq < acked);
-        for sent in below.filter(|sent| !sent.is_settled) {
-            sent.is_settled = true;
-            settled(&sent.deltas);
+        for sent in below.filter(|sent| !sent.is_freed) {
+            sent.is_freed = true;
+            freed(&sent.deltas);
         }
     }
 
-    /// Drops the settled batches below `acked`.
+    /// Drops the freed batches below `acked`.
     pub(super) fn drop_below(&mut self, acked: u64) {
-        while let Some(sent) = self.batches.pop_front_if(|sent| sent.is_settled && sent.seq < acked)
-        {
+        while let Some(sent) = self.batches.pop_front_if(|sent| sent.is_freed && sent.seq < acked) {
             self.bytes -= sent.bytes();
         }
     }

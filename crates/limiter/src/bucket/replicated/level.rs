@@ -133,11 +133,11 @@ impl ReplicatedBucket<'_> {
         BucketState {
             per_unit: parameters.per_unit(),
             level: self.level(),
-            charge: self.unreplicated_ticks(),
+            unreplicated: self.unreplicated_ticks(),
             unpublished: hot.unpublished,
             in_flight: hot.in_flight,
             returned: hot.returned(),
-            reserved: hot.reserved(),
+            earmarked: hot.earmarked(),
             flying: hot.unseen(),
             open_batches: hot.open_deltas,
             allowance: share.allowance_units(parameters),
@@ -297,8 +297,8 @@ impl ReplicatedBucket<'_> {
         counter.add(count, when, -saturated(units.into()), self.now).unsigned_abs()
     }
 
-    /// Adds `ticks` to the unreplicated usage, even in a whole cluster. Returns `false` if the shard
-    /// has no room.
+    /// Adds `ticks` to the unreplicated usage, even in a whole cluster. Returns `false` if the
+    /// shard has no room.
     pub(crate) fn add_unreplicated(&mut self, ticks: i128, when: When) -> bool {
         let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
         let Some(unreplicated) = self.unreplicated_with_room(ticks) else { return false };
@@ -317,7 +317,12 @@ impl ReplicatedBucket<'_> {
         let total = self.parameters.full() - self.level() + ticks;
         if total > self.missing_max().into() {
             let units = u64::try_from(self.parameters.units(total) + 1).unwrap_or(u64::MAX);
-            self.peers.sync.larger.handle_usage(self.now.ns, self.id.slot, self.parameters, units);
+            self.peers.sync.larger.handle_usage(
+                self.now.ns,
+                self.id.rule_number,
+                self.parameters,
+                units,
+            );
         }
     }
 
@@ -382,7 +387,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Requests an early flush of this hot bucket. While a delta is open, the request waits for the
-    /// acknowledgement, unless a reservation has changed.
+    /// acknowledgement, unless an earmark has changed.
     pub(super) fn flush_early(&mut self) {
         let Some(hot) = &mut self.usage.hot else { return };
         if hot.open_deltas > 0 && !hot.needs_publishing() {

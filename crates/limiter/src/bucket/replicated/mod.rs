@@ -5,23 +5,24 @@
 //! share follows the demand that all reachable peers have acknowledged.
 //!
 //! For example, each of three nodes may spend 30 of a new bucket's 90 units. Once the peers have
-//! acknowledged one node's usage and demand, its share is free again, and a larger part of the rest.
+//! acknowledged one node's usage and demand, its share is free again, and a larger part of the
+//! rest.
 //!
 //! That bookkeeping exists only while a bucket is *hot*. A request makes its bucket hot when it
 //! opens it, and the sweep cools it after the demand has faded.
 //!
 //! - [`level`] has the type, and changes the level.
 //! - [`request`] serves a request: `test`, `record_demand`, `commit`, `read`.
-//! - [`reserve`] sets units aside for a check that the share cannot cover.
+//! - [`earmarking`] sets units aside for a check that the share cannot cover.
 //! - [`sync`] serves the sync thread: `publish`, `acknowledge`, `receive`.
 //! - [`published`] reads and replaces the usage for a merge.
 
+mod earmarking;
 mod level;
 mod published;
 mod request;
-mod reserve;
 mod sync;
 
+pub(crate) use earmarking::RefusedCheck;
 pub(crate) use level::ReplicatedBucket;
-pub(crate) use reserve::RefusedCheck;
 pub(crate) use sync::Flush;

@@ -6,7 +6,7 @@ use crate::bucket::merge::{PublishedUsage, TimedTicks, UsageMath};
 use crate::bucket::spent::Spent;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
-use crate::model::{Standing, When};
+use crate::model::{SnapshotEntry, When};
 
 impl ReplicatedBucket<'_> {
     pub(crate) fn math(&self) -> UsageMath<'_> {
@@ -14,21 +14,26 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Appends the published usage and the demand. A full bucket without demand has no entry.
-    pub(crate) fn read_published(&self, out: &mut Vec<Standing>) {
+    pub(crate) fn read_published(&self, out: &mut Vec<SnapshotEntry>) {
         let (parameters, first) = (self.parameters, out.len());
         let (bucket, shift, when) = (self.id, parameters.scale.shift, self.when());
-        let empty = Standing { bucket, missing: 0, charge: 0, others: 0, shift, when };
+        let empty = SnapshotEntry { bucket, missing: 0, unreplicated: 0, others: 0, shift, when };
         if let Some(counter) = parameters.counter() {
             let [common, unreplicated] = self.published_counts(counter).map(|count| {
                 let parts = count.into_iter().flat_map(|count| counter.parts(&count, self.now));
                 parts.map(|(when, units)| (when, saturated(parameters.ticks(units))))
             });
-            out.extend(common.map(|(when, missing)| Standing { missing, when, ..empty }));
-            out.extend(unreplicated.map(|(when, charge)| Standing { charge, when, ..empty }));
+            out.extend(common.map(|(when, missing)| SnapshotEntry { missing, when, ..empty }));
+            out.extend(unreplicated.map(|(when, unreplicated)| SnapshotEntry {
+                unreplicated,
+                when,
+                ..empty
+            }));
         } else {
-            let charge =
+            let unreplicated =
                 saturated(i128::from(self.unreplicated_ticks()) - self.unpublished_ticks());
-            let entry = Standing { missing: saturated(self.missing().into()), charge, ..empty };
+            let entry =
+                SnapshotEntry { missing: saturated(self.missing().into()), unreplicated, ..empty };
             out.extend(Some(entry).filter(|entry| *entry != empty));
         }
         let demand = self.usage.hot.as_ref().map_or(0, |it| {
@@ -36,7 +41,7 @@ impl ReplicatedBucket<'_> {
         });
         match out.get_mut(first) {
             Some(entry) => entry.others = demand,
-            None if demand > 0 => out.push(Standing { others: demand, ..empty }),
+            None if demand > 0 => out.push(SnapshotEntry { others: demand, ..empty }),
             None => {}
         }
     }
@@ -59,7 +64,8 @@ impl ReplicatedBucket<'_> {
         [common, unreplicated]
     }
 
-    /// Replaces the published usage. Returns `false`, and changes nothing, if the shard has no room.
+    /// Replaces the published usage. Returns `false`, and changes nothing, if the shard has no
+    /// room.
     pub(crate) fn write_published(
         &mut self,
         PublishedUsage { total, mut apart }: PublishedUsage,
@@ -110,7 +116,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Adopts the demand that a peer knows of, unless this node knows any.
-    pub(crate) fn adopt_demand(&mut self, entry: &Standing) {
+    pub(crate) fn adopt_demand(&mut self, entry: &SnapshotEntry) {
         let demand = self.parameters.scale.convert(entry.others, entry.shift);
         if demand > 0
             && let Some(hot) = self.heat().filter(|hot| hot.peer_demand == 0)

@@ -3,8 +3,8 @@
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Algorithm, Count, Counter, Now};
+use crate::bucket::earmark::{CheckTurn, PlaceId};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
-use crate::bucket::reservation::{CheckTurn, PlaceId};
 use crate::bucket::share::Share;
 use crate::bucket::spent::Spent;
 use crate::bucket::sync_state::SyncEvent;
@@ -28,7 +28,7 @@ impl ReplicatedBucket<'_> {
             return Some((Reason::Limit, self.or_after_partition(share, cost, wait)));
         }
         if share.node_may_spend(ticks)
-            || share.covers_reserved(parameters, cost, turn)
+            || share.covers_earmarked(parameters, cost, turn)
             || share.fits_own(parameters, cost, turn)
             || share.fits_kept(parameters, cost)
         {
@@ -66,8 +66,8 @@ impl ReplicatedBucket<'_> {
         self.schedule(share, is_denied && share.group_has(self.parameters.ticks(cost)));
     }
 
-    /// Applies `op` to the level, and queues the change for the peers. A deferred check gives up its
-    /// `place`.
+    /// Applies `op` to the level, and queues the change for the peers. A deferred check gives up
+    /// its `place`.
     #[inline(always)]
     pub(crate) fn commit(
         &mut self,
@@ -78,7 +78,7 @@ impl ReplicatedBucket<'_> {
     ) -> Committed {
         let (parameters, wanted) = (self.parameters, saturated(cost.into()));
         if op == Op::Check && (place.is_some() || share.has_kept_units()) {
-            self.use_reservation(share, cost, place);
+            self.use_earmark(share, cost, place);
         }
         let units = match (op, parameters.counter()) {
             (Op::Peek, _) => 0,
@@ -306,15 +306,15 @@ impl ReplicatedBucket<'_> {
         if waiting == 0 {
             return Wait::ZERO;
         }
-        // Those that reserved later need a round trip of their own.
+        // Those that earmarked later need a round trip of their own.
         let passed_ns = 2 * sync.until_acknowledged_early(self.now.ns).to_ns();
         let covered =
             self.until_covered(share, cost, waiting.min(share.remaining(self.parameters)));
         Wait::from_ns(covered.to_ns().saturating_add(passed_ns))
     }
 
-    /// The time until the group has `cost` units, if this node spends `taken` now and no node spends
-    /// more. It is [`Wait::NEVER`] if that needs the missing members.
+    /// The time until the group has `cost` units, if this node spends `taken` now and no node
+    /// spends more. It is [`Wait::NEVER`] if that needs the missing members.
     fn until_covered(&self, share: &Share, cost: u64, taken: u64) -> Wait {
         let (parameters, group, now) = (self.parameters, &self.peers.group, self.now);
         let Some(counter) = parameters.counter() else {

@@ -11,16 +11,17 @@ use crate::model::{Delta, Sender, When};
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
 /// Levels count as equal within this fraction of the capacity, plus two units.
-const DRIFT_BAND_DIVISOR: u64 = 100;
+const CORRECTION_BAND_DIVISOR: u64 = 100;
 /// A correction removes this fraction of the difference beyond the band.
-const DRIFT_STEP_DIVISOR: i128 = 20;
+const CORRECTION_STEP_DIVISOR: i128 = 20;
 /// One correction is at most this fraction of the capacity.
-const DRIFT_MAX_DIVISOR: i128 = 200;
+const CORRECTION_MAX_DIVISOR: i128 = 200;
 
 /// The occasion on which a bucket publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flush {
-    /// A sync round. If the group is calm, which means unchanged for a while, deltas include levels.
+    /// A sync round. If the group is calm, which means unchanged for a while, deltas include
+    /// levels.
     Round { is_calm: bool },
     /// The bucket requested it.
     Early,
@@ -29,12 +30,12 @@ pub(crate) enum Flush {
 }
 
 impl ReplicatedBucket<'_> {
-    /// Appends the new local usage, demand and reservation to `out`, if there is any.
+    /// Appends the new local usage, demand and earmark to `out`, if there is any.
     #[inline]
     pub(crate) fn publish(&mut self, flush: Flush, out: &mut Vec<Delta>) {
         let now_ns = self.now.ns;
-        if let (Flush::Round { .. }, Some(reservations)) = (flush, self.reservations()) {
-            reservations.yield_kept(now_ns);
+        if let (Flush::Round { .. }, Some(earmarks)) = (flush, self.earmarks()) {
+            earmarks.yield_kept(now_ns);
         }
         if !self.dequeue(flush) {
             return;
@@ -59,19 +60,19 @@ impl ReplicatedBucket<'_> {
         }
         let when = hot.unpublished_times().last().map_or(current, |(when, _)| *when);
         let (spent, open_deltas) = (hot.publish(demand), hot.open_deltas);
-        // `Some(0)` from a node without a reservation is an objection to those of its peers.
-        let reserved = hot.reservations_mut().and_then(|it| it.publish(total, open_deltas));
+        // `Some(0)` from a node without an earmark is an objection to those of its peers.
+        let earmarked = hot.earmarks_mut().and_then(|it| it.publish(total, open_deltas));
         if flush == Flush::Forced {
             hot.take_postponed_flush();
         }
 
         let last =
-            Delta { bucket: self.id, spent, demand: 0, shift: scale.shift, reserved, level, when };
+            Delta { bucket: self.id, spent, demand: 0, shift: scale.shift, earmarked, level, when };
         for (when, spent) in older {
             // Each delta claims its own usage first, so that only a denial looks like one.
             let own = scale.demand(spent.max(0).unsigned_abs()).min(demand);
             demand -= own;
-            out.push(Delta { spent, demand: own, reserved: None, level: None, when, ..last });
+            out.push(Delta { spent, demand: own, earmarked: None, level: None, when, ..last });
         }
         out.push(Delta { demand, ..last });
     }
@@ -107,8 +108,8 @@ impl ReplicatedBucket<'_> {
         if must_wait && was_early {
             hot.postpone_flush();
         }
-        // A reservation keeps the bucket dirty, so that a sync round announces its expiry.
-        if (is_wanted && must_wait) || hot.reserved() > 0 {
+        // An earmark keeps the bucket dirty, so that a sync round announces its expiry.
+        if (is_wanted && must_wait) || hot.earmarked() > 0 {
             self.mark_dirty();
         }
         is_wanted && !must_wait
@@ -123,7 +124,7 @@ impl ReplicatedBucket<'_> {
         if hot.open_deltas == 0 && hot.take_postponed_flush() {
             self.flush_early();
         }
-        self.flush_reserved();
+        self.flush_earmarked();
         self.cool();
     }
 
@@ -142,17 +143,17 @@ impl ReplicatedBucket<'_> {
                 ticks @ ..0 => self.return_remote(-ticks, delta.when),
                 ticks => self.charge_remote(ticks, delta.when),
             }
-            self.peers.sync.note_level(self.id.slot, self.common_level(), parameters);
+            self.peers.sync.note_level(self.id.rule_number, self.common_level(), parameters);
             if let Some(level) =
                 delta.level.filter(|_| sender.is_calm && parameters.level().is_some())
             {
-                self.correct_drift(sender.index, level.into());
+                self.correct_level(sender.index, level.into());
             }
         }
 
         let claim =
             parameters.scale.convert(delta.demand, delta.shift).min(parameters.scale.fair(1));
-        if (claim > 0 || delta.reserved.is_some_and(|units| units > 0)) && self.heat().is_none() {
+        if (claim > 0 || delta.earmarked.is_some_and(|units| units > 0)) && self.heat().is_none() {
             self.peers.sync.count(SyncEvent::RowsFull);
         }
         let is_denial = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs())
@@ -165,8 +166,8 @@ impl ReplicatedBucket<'_> {
         let shrinks_share =
             hot.receive_demand(claim, parameters.scale.fair(reach).saturating_mul(peers));
         let (unpublished, wants_flush) = (hot.unpublished, hot.wants_early_flush());
-        let has_reservations = delta.reserved.is_some() || hot.reservations().is_some();
-        if has_reservations && self.receive_reservation(sender.index, delta) {
+        let has_earmarks = delta.earmarked.is_some() || hot.earmarks().is_some();
+        if has_earmarks && self.receive_earmark(sender.index, delta) {
             return true;
         }
         if unpublished <= 0 {
@@ -180,7 +181,7 @@ impl ReplicatedBucket<'_> {
                 && (wants_flush || share.is_worth_flushing(parameters))
         };
         !share.covers_unseen(parameters)
-            && (shrinks_share || delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
+            && (shrinks_share || delta.earmarked.is_some() || (delta.spent > 0 && hides_much()))
     }
 
     /// Applies a peer's return. Notes the bucket if so much of it is cut off that this would last.
@@ -194,20 +195,20 @@ impl ReplicatedBucket<'_> {
 
     /// Lowers a level slightly towards `theirs`, if that has been lower for long. The peer's clock
     /// may be slower. Raising a level would discard usage that only this node knows.
-    fn correct_drift(&mut self, peer: u8, theirs: i128) {
+    fn correct_level(&mut self, peer: u8, theirs: i128) {
         let unacknowledged = self.usage.hot.as_ref().map_or(0, HotState::unacknowledged);
         let difference = self.level() + self.parameters.signed_ticks(unacknowledged) - theirs;
         let full = self.parameters.full();
-        let band = self.parameters.ticks(2) + divide(full, DRIFT_BAND_DIVISOR);
+        let band = self.parameters.ticks(2) + divide(full, CORRECTION_BAND_DIVISOR);
         // Only a hot bucket can remember how long the difference lasts.
         let (is_lower, now_ns) = (difference > band, self.now.ns);
         let hot = if is_lower { self.heat() } else { self.usage.hot.as_mut() };
         if hot.is_some_and(|hot| hot.receive_level(peer, is_lower, now_ns)) {
             let correction =
-                ((difference - band) / DRIFT_STEP_DIVISOR).min(full / DRIFT_MAX_DIVISOR);
+                ((difference - band) / CORRECTION_STEP_DIVISOR).min(full / CORRECTION_MAX_DIVISOR);
             if correction > 0 {
                 self.lower(correction, When::Untimed);
-                self.peers.sync.count(SyncEvent::DriftCorrection);
+                self.peers.sync.count(SyncEvent::LevelCorrection);
             }
         }
     }

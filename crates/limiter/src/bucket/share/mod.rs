@@ -1,14 +1,14 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
+mod earmarked;
 mod overload;
-mod reserved;
 mod waits;
 
 use super::demand::{DemandFraction, IDLE};
+use super::earmark::{Earmarks, OwnEarmarks};
 use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
-use super::reservation::{OwnReservations, ShareReservations};
 use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
@@ -16,8 +16,9 @@ use crate::model::{Accuracy, View};
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
 const FLUSH_PART: i128 = 4;
-/// In an overloaded level, the ranks leave one in this many units alone. Single units stay in flight
-/// until the next sync round there, and this cushion absorbs those that their peers spend again.
+/// In an overloaded level, the ranks leave one in this many units alone. Single units stay in
+/// flight until the next sync round there, and this cushion absorbs those that their peers spend
+/// again.
 const CUSHION_PART: u64 = 4;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
@@ -30,8 +31,8 @@ pub(crate) struct Share {
     deduction: Deduction,
     /// What the group may still spend.
     available: i128,
-    /// The part of `available` that this node and its peers have reserved.
-    reserved: i128,
+    /// The part of `available` that this node and its peers have earmarked.
+    earmarked: i128,
     /// The part of that which peers may know of.
     announced: i128,
     /// The group's partition quota of a full bucket.
@@ -40,7 +41,7 @@ pub(crate) struct Share {
     unseen: i128,
     /// The most that may be unseen.
     allowance: i128,
-    own: OwnReservations,
+    own: OwnEarmarks,
     /// The acknowledged demand of this node, and that of its peers.
     demand: (u32, u32),
     has_recent_denial: bool,
@@ -69,8 +70,8 @@ impl Share {
         };
         let available = group.quota(parameters, level, hash) - deduction.ticks;
         let unseen = hot.map_or(0, |hot| parameters.signed_ticks(hot.unseen()));
-        let reservations = hot.and_then(HotState::reservations);
-        let (reserved, announced) = reservations.map_or((0, 0), |it| {
+        let earmarks = hot.and_then(HotState::earmarks);
+        let (earmarked, announced) = earmarks.map_or((0, 0), |it| {
             let ticks = |units: u64| parameters.ticks(units.min(parameters.debit_max()));
             (ticks(it.units()), ticks(it.units() - it.own().unpublished))
         });
@@ -78,12 +79,12 @@ impl Share {
             level,
             deduction,
             available,
-            reserved,
+            earmarked,
             announced,
             capacity,
             unseen,
             allowance: available + unseen,
-            own: reservations.map(ShareReservations::own).unwrap_or_default(),
+            own: earmarks.map(Earmarks::own).unwrap_or_default(),
             demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
             reach: group.reach,
@@ -125,7 +126,7 @@ impl Share {
         earned.max(parameters.ticks(slack).min(free)).max(trusted)
     }
 
-    /// The ticks that the nodes divide: the level that all of them can see, without reservations.
+    /// The ticks that the nodes divide: the level that all of them can see, without earmarks.
     #[inline(always)]
     fn divided(&self) -> i128 {
         (self.available + self.unseen).min(self.capacity) - self.announced
@@ -155,19 +156,19 @@ impl Share {
         self.available >= cost
     }
 
-    /// Whether the group has `cost` ticks that no node has reserved.
+    /// Whether the group has `cost` ticks that no node has earmarked.
     pub(super) fn has_free(&self, cost: i128) -> bool {
-        self.available - self.reserved >= cost
+        self.available - self.earmarked >= cost
     }
 
-    /// Whether this node may spend `cost` ticks without a reservation.
+    /// Whether this node may spend `cost` ticks without an earmark.
     pub(super) fn node_may_spend(&self, cost: i128) -> bool {
         self.has_free(cost) && self.unseen + cost <= self.allowance
     }
 
-    /// The most units that this node may spend without a reservation.
+    /// The most units that this node may spend without an earmark.
     pub(crate) fn spendable(&self, parameters: &Parameters) -> u64 {
-        whole_units(parameters, (self.available - self.reserved).min(self.allowance - self.unseen))
+        whole_units(parameters, (self.available - self.earmarked).min(self.allowance - self.unseen))
     }
 
     /// Whether `units` of new usage are so few that every node may have them in flight, whatever
@@ -201,7 +202,7 @@ impl Share {
         unpublished > 0 && parameters.signed_ticks(unpublished) * FLUSH_PART >= self.allowance
     }
 
-    /// Whether even one unit needs a reservation, because an acknowledgement may not earn it.
+    /// Whether even one unit needs an earmark, because an acknowledgement may not earn it.
     fn is_scarce(&self, parameters: &Parameters) -> bool {
         // A level that refills a unit per node in one interval is not worth the messages.
         let is_slow = parameters.level().is_none()

@@ -1,4 +1,5 @@
-//! Recognises a key that asks for more than its limit. Messages and deferred checks gain it nothing.
+//! Recognises a key that asks for more than its limit. Messages and deferred checks gain it
+//! nothing.
 
 use super::Share;
 use crate::bucket::parameters::Parameters;
@@ -23,15 +24,15 @@ impl Share {
         }
         // The shares hand out all single units of a level. A window or log cannot save its last
         // ones until the ranks reach them.
-        let needs_reservation =
+        let needs_earmark =
             units > 1 || (parameters.level().is_none() && self.is_scarce(parameters));
-        // Reserved units lie idle for a round trip, so a node has one message's worth at a time.
+        // Earmarked units lie idle for a round trip, so a node has one message's worth at a time.
         let is_first = sent == 0
             && self
                 .own
                 .kept
                 .is_none_or(|it| it.cost < units || (it.cost == units && it.is_joinable()));
-        !(needs_reservation && is_first && self.may_reserve(parameters, units))
+        !(needs_earmark && is_first && self.may_earmark(parameters, units))
     }
 
     /// Whether an exact limiter may have `units` left. It would have charged the checks that wait
@@ -47,7 +48,8 @@ impl Share {
         self.has_recent_denial && {
             let (unit, mark, free) =
                 (parameters.ticks(1), self.low_mark(parameters), self.divided());
-            // If all units are reserved, their client may be gone, and a check must be able to object.
+            // If all units are earmarked, their client may be gone, and a check must be able to
+            // object.
             let left = if free >= unit { free } else { free + self.announced };
             mark > unit && left < mark
         }

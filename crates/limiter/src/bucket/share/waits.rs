@@ -5,7 +5,7 @@ use crate::bucket::parameters::Parameters;
 use crate::model::{View, Wait};
 
 impl Share {
-    /// The time until every node may have one unit in flight, unless the last units are reserved.
+    /// The time until every node may have one unit in flight, unless the last units are earmarked.
     pub(crate) fn until_unit_each(&self, parameters: &Parameters) -> Wait {
         if self.is_scarce(parameters) || !parameters.may_wait() {
             return Wait::ZERO;
@@ -18,7 +18,7 @@ impl Share {
     /// node's usage in flight must first be `acknowledged`.
     pub(crate) fn until_own_unit(&self, parameters: &Parameters, acknowledged: Wait) -> Wait {
         let until = |ticks| {
-            refill_time(parameters, self.to_repay(ticks - (self.available - self.reserved)))
+            refill_time(parameters, self.to_repay(ticks - (self.available - self.earmarked)))
         };
         let in_flight = if self.unseen > 0 { acknowledged } else { Wait::ZERO };
         until(self.unit_each(parameters)).max(in_flight).min(until(self.low_mark(parameters)))

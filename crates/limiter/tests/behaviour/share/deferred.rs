@@ -1,4 +1,4 @@
-//! Deferred checks and reservations.
+//! Deferred checks and earmarks.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ fn a_check_that_cannot_wait_is_denied_at_once() {
 }
 
 #[test]
-fn a_cost_above_the_share_is_reserved_and_kept_when_every_peer_knows() {
+fn a_cost_above_the_share_is_earmarked_and_kept_when_every_peer_knows() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
@@ -80,7 +80,7 @@ fn the_witness_sees_a_deferred_check_only_when_it_passes() {
         let mut group = Group::sharing(2, bucket(20, 1, HOUR));
         let first = group.nodes.remove(0).with_witness(Arc::clone(&recorder) as Arc<dyn Witness>);
         group.nodes.insert(0, first);
-        // The cost exceeds any share, so the node reserves it.
+        // The cost exceeds any share, so the node earmarks it.
         let ticket = deferred(group.nodes[0].check(START, &alice().with_cost(19), true).unwrap());
         assert_eq!(recorder.take(), []);
         group.sync_round(START);
@@ -95,7 +95,7 @@ fn the_witness_sees_a_deferred_check_only_when_it_passes() {
 }
 
 #[test]
-fn an_abandoned_check_releases_its_reservation() {
+fn an_abandoned_check_releases_its_earmark() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
@@ -106,7 +106,7 @@ fn an_abandoned_check_releases_its_reservation() {
 }
 
 #[test]
-fn a_reservation_outlasts_the_deadline_for_a_client_that_retries() {
+fn a_earmark_outlasts_the_deadline_for_a_client_that_retries() {
     let large = alice().with_cost(80);
     for may_defer in [true, false] {
         for comes_back in [true, false] {
@@ -140,7 +140,7 @@ fn a_reservation_outlasts_the_deadline_for_a_client_that_retries() {
 }
 
 #[test]
-fn one_of_two_conflicting_reservations_passes() {
+fn one_of_two_conflicting_earmarks_passes() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let tickets: Vec<_> =
@@ -159,7 +159,7 @@ fn one_of_two_conflicting_reservations_passes() {
 }
 
 #[test]
-fn an_abandoned_check_releases_an_acknowledged_reservation() {
+fn an_abandoned_check_releases_an_acknowledged_earmark() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
@@ -173,7 +173,7 @@ fn an_abandoned_check_releases_an_acknowledged_reservation() {
 }
 
 #[test]
-fn an_overtaken_reservation_reports_the_wait_for_the_refill() {
+fn an_overtaken_earmark_reports_the_wait_for_the_refill() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
@@ -185,7 +185,7 @@ fn an_overtaken_reservation_reports_the_wait_for_the_refill() {
 }
 
 #[test]
-fn a_check_that_waits_reserves_when_the_one_before_has_gone() {
+fn a_check_that_waits_earmarks_when_the_one_before_has_gone() {
     let group = Group::sharing(3, bucket(100, 100, SECOND));
     let large = alice().with_cost(40);
     let first = deferred(group.nodes[0].check(START, &large, true).unwrap());
@@ -193,10 +193,10 @@ fn a_check_that_waits_reserves_when_the_one_before_has_gone() {
     let round_trip = limiter::RoundTrip { least_ns: 100 * MS, ..Default::default() };
     group.nodes[0].sync_state().set_round_trip(round_trip);
     let second = deferred(group.nodes[0].check(START, &alice().with_cost(65), true).unwrap());
-    assert_eq!(group.nodes[0].share_counts().reserved, 1);
+    assert_eq!(group.nodes[0].share_counts().earmarked, 1);
     group.nodes[0].abandon(START, first);
     let second = deferred(group.nodes[0].retry(START, second, false));
-    assert_eq!(group.nodes[0].share_counts().reserved, 2);
+    assert_eq!(group.nodes[0].share_counts().earmarked, 2);
     group.nodes[0].abandon(START, second);
     group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [100, 100, 100]);
@@ -243,7 +243,7 @@ fn requests_that_are_decided_together_have_their_units_when_they_come_again() {
 }
 
 #[test]
-fn reserved_units_count_against_the_capacity() {
+fn earmarked_units_count_against_the_capacity() {
     let group = Group::sharing(2, bucket(100, 100, SECOND));
     let all = alice().with_cost(100);
     assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
@@ -284,7 +284,7 @@ fn a_client_that_cannot_wait_and_goes_from_node_to_node_has_the_last_unit_within
 }
 
 #[test]
-fn nothing_is_kept_beside_a_peer_that_counts_reservations_as_spent() {
+fn nothing_is_kept_beside_a_peer_that_counts_earmarks_as_spent() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     group.nodes[0].sync_state().set_keeps_units(false);
     let all = alice().with_cost(100);
@@ -308,7 +308,7 @@ fn a_peek_and_a_shadow_limit_see_the_last_unit_on_every_node() {
 }
 
 #[test]
-fn a_reservation_expires_if_its_end_is_never_published() {
+fn a_earmark_expires_if_its_end_is_never_published() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let all = alice().with_cost(100);
     assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
@@ -328,7 +328,7 @@ fn a_peek_sees_units_that_a_peer_only_keeps() {
 }
 
 #[test]
-fn the_reservation_of_a_lost_peer_ends_with_its_fixed_window() {
+fn the_earmark_of_a_lost_peer_ends_with_its_fixed_window() {
     let window = limiter::Window::Period(HOUR);
     let group = Group::sharing(2, limiter::Quota::FixedWindow { limit: 100, window });
     let other = group.nodes[1].decide(START, &Request::check(b"", b"bob")).unwrap().verdict;
@@ -336,6 +336,6 @@ fn the_reservation_of_a_lost_peer_ends_with_its_fixed_window() {
     let lost_ns = edge_ns - 10 * SECOND;
     assert!(!group.nodes[0].decide(lost_ns, &alice().with_cost(100)).unwrap().verdict.allowed);
     group.sync_round(lost_ns);
-    group.nodes[1].replica().strand_reservations(lost_ns, limiter::Members::only(0));
+    group.nodes[1].replica().strand_earmarks(lost_ns, limiter::Members::only(0));
     assert_eq!([edge_ns - 1, edge_ns].map(|now_ns| group.passes(1, now_ns, "alice", 1)), [0, 1]);
 }

@@ -7,7 +7,7 @@ mod replication;
 mod scarcity;
 
 use limiter::{
-    Answer, Bucket, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, Sender,
+    Answer, BucketId, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, Sender,
     ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenFull, member_id,
 };
 
@@ -60,7 +60,7 @@ impl Group {
 
     /// Delivers `deltas` of node `from` to its peers and acknowledges them. Peers first publish
     /// their own usage where required. Returns the acknowledged buckets.
-    fn deliver(&self, from: usize, now_ns: u64, deltas: &[Delta]) -> Vec<Bucket> {
+    fn deliver(&self, from: usize, now_ns: u64, deltas: &[Delta]) -> Vec<BucketId> {
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             let mut publish = Vec::new();
             self.nodes[to].replica().receive(now_ns, deltas, sender(from), &mut publish);

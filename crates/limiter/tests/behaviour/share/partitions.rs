@@ -1,6 +1,6 @@
 //! Partitions and resyncs.
 
-use limiter::{BatchPlace, ChunkScope, Members, Op, PARTS, Quota, Request, Sum, When};
+use limiter::{BacklogEntry, BatchPlace, ChunkScope, Members, Op, PARTS, Quota, Request, When};
 use proptest::prelude::*;
 
 use super::{Group, sender, view};
@@ -68,7 +68,7 @@ fn each_group_spends_its_quota_and_a_resync_adds_up_the_usage() {
     sync_within(&group, START, &sides);
     resync(&group, START);
     assert_eq!(group.left(START, "alice"), [0, 0, 0]);
-    assert_eq!(group.nodes[0].share_counts().charges, 0);
+    assert_eq!(group.nodes[0].share_counts().unreplicated_buckets, 0);
 }
 
 #[test]
@@ -201,7 +201,10 @@ fn keys_beyond_the_bound_on_unreplicated_usage_share_the_overflow_bucket() {
         group.passes(0, START, &format!("key-{key}"), 1);
     }
     let counts = group.nodes[0].share_counts();
-    assert!(counts.charges <= rows_max && counts.motions <= rows_max, "{counts:?}");
+    assert!(
+        counts.unreplicated_buckets <= rows_max && counts.hot_buckets <= rows_max,
+        "{counts:?}"
+    );
     assert!(counts.rows_full > 0);
     assert!(group.nodes[0].counts().full > 0);
 }
@@ -222,7 +225,7 @@ proptest! {
             now += passed_ms * MS;
             group.passes(at, now, "alice", 1);
             sync_within(&group, now, &sides);
-            if now > START + 5 * SECOND && group.nodes[0].share_counts().charges == 0 {
+            if now > START + 5 * SECOND && group.nodes[0].share_counts().unreplicated_buckets == 0 {
                 partition(&group, now, first);
             }
             let verdict = check(&group.nodes[at], now, "alice");
@@ -230,7 +233,8 @@ proptest! {
             if verdict.reason == limiter::Reason::Limit && verdict.retry_after != limiter::Wait::NEVER {
                 let wait = verdict.retry_after.to_ns();
                 // A denial can overload a limit that refills more than a unit in two intervals. The
-                // wait then lasts until every node has a unit, which takes at most that much longer.
+                // wait then lasts until every node has a unit, which takes at most that much
+                // longer.
                 let may_overload = count * 2 * super::INTERVAL > 60 * SECOND;
                 let extra = if may_overload { 2 * super::INTERVAL } else { 0 };
                 if wait > extra {
@@ -270,11 +274,11 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     }
     assert!(units * 8 <= 1 << 20, "{units} units of 8 bytes");
     assert!(units > limit, "{units} units");
-    let bucket = |hash| limiter::Bucket { slot: 0, hash };
+    let bucket = |hash| limiter::BucketId { rule_number: 0, hash };
     for hash in 1..400_u64 {
         let bucket = bucket(hash.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let sum = Sum { bucket, ticks: i64::MAX, when: When::At { ns: START } };
-        node.replica().receive_backlog(START, &[sum]);
+        let entry = BacklogEntry { bucket, ticks: i64::MAX, when: When::At { ns: START } };
+        node.replica().receive_backlog(START, &[entry]);
         is_within();
     }
     assert!(node.share_counts().dropped > 0);

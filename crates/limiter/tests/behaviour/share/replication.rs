@@ -125,7 +125,7 @@ fn fast_lets_every_node_have_eight_units_in_flight() {
 fn a_sole_member_behaves_like_a_standalone_node() {
     let group = Group::sharing(1, bucket(10, 10, HOUR));
     assert_eq!(group.passes(0, START, "alice", 30), 10);
-    assert_eq!(group.nodes[0].share_counts().motions, 0);
+    assert_eq!(group.nodes[0].share_counts().hot_buckets, 0);
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn idle_buckets_lose_their_hot_state() {
         group.passes(0, START, &format!("key-{key}"), 20);
     }
     group.sync_round(START);
-    assert!(group.nodes[1].share_counts().motions > 0);
+    assert!(group.nodes[1].share_counts().hot_buckets > 0);
     let later = START + 30 * SECOND;
     let mut nothing = Vec::new();
     for node in &group.nodes {
@@ -153,12 +153,12 @@ fn idle_buckets_lose_their_hot_state() {
         for _ in 0..3 {
             node.sweep(later, node.sweep_round());
         }
-        assert_eq!(node.share_counts().motions, 0);
+        assert_eq!(node.share_counts().hot_buckets, 0);
     }
 }
 
 #[test]
-fn drift_correction_lowers_a_level_slowly_and_never_raises_it() {
+fn level_correction_lowers_a_level_slowly_and_never_raises_it() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(170);
     group.nodes[0].decide(START, &debit).unwrap();
@@ -192,11 +192,11 @@ fn drift_correction_lowers_a_level_slowly_and_never_raises_it() {
     assert_eq!(receive(-10), one + one * 7 / 20);
     assert_eq!(receive(-60), one + one / 2, "half of one hundredth of the capacity at most");
     assert_eq!(receive(50), one, "a debt is not paid back");
-    assert_eq!(group.nodes[1].share_counts().echoes, 2);
+    assert_eq!(group.nodes[1].share_counts().corrections, 2);
 }
 
 #[test]
-fn a_window_has_no_drift_to_correct() {
+fn a_window_has_no_level_to_correct() {
     let group = Group::sharing(
         2,
         Quota::FixedWindow { limit: 1_000, window: limiter::Window::Period(SECOND) },

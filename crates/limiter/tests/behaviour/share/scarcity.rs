@@ -36,9 +36,9 @@ fn a_key_far_from_its_limit_claims_nothing_forces_no_flush_and_cools_at_once() {
         assert!(deltas.iter().all(|delta| delta.demand == 0), "{deltas:?}");
         assert!(!forces_a_flush(&group, (0, 1), &deltas));
         assert!(!forces_a_flush(&group, (0, 2), &deltas));
-        assert_eq!(group.nodes[2].share_counts().motions, 0);
+        assert_eq!(group.nodes[2].share_counts().hot_buckets, 0);
         group.nodes[0].replica().acknowledged(START, &deltas);
-        assert_eq!(group.nodes[0].share_counts().motions, 0);
+        assert_eq!(group.nodes[0].share_counts().hot_buckets, 0);
         assert_eq!(group.left(START, "alice"), [95, 90, 95]);
     }
 }
@@ -99,7 +99,7 @@ fn no_more_checks_wait_than_the_bucket_can_admit() {
     for (quota, cost) in [(bucket(100, 100, HOUR), 1), (bucket(100, 100, HOUR), 5), (log, 2)] {
         let group = Group::sharing(3, quota);
         let (mut tickets, mut reasons) = ask(&group, 0, START, cost, 50 / cost);
-        // The first reservation is on its way, so that the flood must wait for the next delta.
+        // The first earmark is on its way, so that the flood must wait for the next delta.
         assert!(!group.due(0, START).is_empty());
         let (more_tickets, more_reasons) = ask(&group, 0, START, cost, 1_000);
         tickets.extend(more_tickets);
@@ -214,7 +214,7 @@ fn a_check_that_does_not_fit_takes_nothing_from_those_before_or_after_it() {
     }
 }
 
-/// Each of two checks held the reservation of one limit, and waited for that of the other.
+/// Each of two checks held the earmark of one limit, and waited for that of the other.
 #[test]
 fn checks_of_different_costs_under_two_limits_never_wait_for_each_other() {
     let limits = [("a", 10_000), ("b", 12_000)]
@@ -421,7 +421,7 @@ fn every_deferred_check_is_counted_once() {
     for ticket in [large, other] {
         node.abandon(START, deferred(node.retry(START, ticket, false)));
     }
-    assert_eq!(node.share_counts().held, 2);
+    assert_eq!(node.share_counts().deferred, 2);
 }
 
 #[test]

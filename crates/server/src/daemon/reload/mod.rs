@@ -70,7 +70,8 @@ impl Reloader {
             tokio::select! {
                 Some(reply) = requests.recv() => drop(reply.send(self.reload(&node).await)),
                 Some(()) = hang_up.recv() => drop(self.reload(&node).await),
-                // Unlike an interval, a sleep keeps two polls a full period apart even if one was slow.
+                // Unlike an interval, a sleep keeps two polls a full period apart even if one was
+                // slow.
                 () = tokio::time::sleep(POLL_INTERVAL) => self.reload_if_changed(&node).await,
                 () = shutdown.reached(ShutdownPhase::Closing) => return,
             }
@@ -82,17 +83,17 @@ impl Reloader {
         self.finish(node, content, config).await
     }
 
-    /// Reloads if the file has settled on new content.
+    /// Reloads if the file has new content that is stable.
     async fn reload_if_changed(&mut self, node: &Arc<Node>) {
         let (file, mut watcher) = (self.source.file.clone(), self.source.watcher.clone());
         // Polling reads the file, and the worker threads must not block on a disk.
         let poll = tokio::task::spawn_blocking(move || (watcher.poll(&file), watcher));
-        let Ok((settled, watcher)) = poll.await else { return };
+        let Ok((stable, watcher)) = poll.await else { return };
         self.source.watcher = watcher;
-        // If the file has changed again, the watcher reports it once it has settled.
-        if let Some(settled) = settled.filter(|it| *it != self.content)
+        // If the file has changed again, the watcher reports it once it is stable.
+        if let Some(stable) = stable.filter(|it| *it != self.content)
             && let Ok((content, config)) = self.read().await
-            && content == settled
+            && content == stable
         {
             drop(self.finish(node, content, config).await);
         }

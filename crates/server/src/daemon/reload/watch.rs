@@ -16,7 +16,7 @@ use crate::host::clock;
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timestamps are coarse: a file written this recently can change again and keep its timestamp.
-const SETTLES_AFTER_S: i64 = 2;
+const STABLE_AFTER_S: i64 = 2;
 
 /// The metadata that reveals a change without reading the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,14 +43,14 @@ pub enum FileContent {
 #[derive(Clone, Debug)]
 pub struct Watcher {
     stamp: Option<FileStamp>,
-    is_settled: bool,
+    is_stable: bool,
     last: FileContent,
 }
 
 impl Watcher {
     /// Starts to watch `file`. Call this before reading it.
     pub fn new(file: &Path) -> Self {
-        Self { stamp: None, is_settled: false, last: read_content(file) }
+        Self { stamp: None, is_stable: false, last: read_content(file) }
     }
 
     /// The content at the last poll.
@@ -61,8 +61,8 @@ impl Watcher {
     /// Polls the file. Returns its content if the previous poll saw the same.
     pub fn poll(&mut self, file: &Path) -> Option<FileContent> {
         let stamp = stamp(file);
-        if stamp.is_none() || stamp != self.stamp || !self.is_settled {
-            self.is_settled = stamp.is_some_and(is_settled);
+        if stamp.is_none() || stamp != self.stamp || !self.is_stable {
+            self.is_stable = stamp.is_some_and(is_stable);
             self.stamp = stamp;
             let before = std::mem::replace(&mut self.last, read_content(file));
             return (before == self.last).then_some(self.last);
@@ -84,8 +84,8 @@ fn stamp(file: &Path) -> Option<FileStamp> {
     })
 }
 
-fn is_settled(stamp: FileStamp) -> bool {
-    clock::unix_s().saturating_sub(stamp.mtime_s.max(stamp.ctime_s)) > SETTLES_AFTER_S
+fn is_stable(stamp: FileStamp) -> bool {
+    clock::unix_s().saturating_sub(stamp.mtime_s.max(stamp.ctime_s)) > STABLE_AFTER_S
 }
 
 fn read_content(file: &Path) -> FileContent {

@@ -70,8 +70,8 @@ pub struct SpanRecord {
 /// A limit or an override, as configured on the recording node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitRecord {
-    /// The slot by which the spends in this file refer to the rule.
-    pub slot: u16,
+    /// The number by which the spends in this file refer to the rule.
+    pub rule_number: u16,
     /// Its identity, the same on all nodes.
     pub id: u64,
     /// Units refilled per period.
@@ -92,8 +92,8 @@ pub struct LimitRecord {
 /// overshoot above `burst + rate * t` is not defined for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherRecord {
-    /// The slot by which the spends in this file refer to the rule.
-    pub slot: u16,
+    /// The number by which the spends in this file refer to the rule.
+    pub rule_number: u16,
     /// Its identity, the same on all nodes.
     pub id: u64,
     /// Whether it is a shadow limit, which denies nothing.
@@ -194,7 +194,7 @@ impl AuditRecord {
             Self::Limit(limit) => append_limit(limit, out),
             Self::Other(other) => append_other(other, out),
             Self::Spend(spend) => {
-                out.extend_from_slice(&spend.slot.to_le_bytes());
+                out.extend_from_slice(&spend.rule_number.to_le_bytes());
                 append_numbers(out, &[spend.hash, spend.at_ns, spend.units]);
             }
             Self::State(state) => append_state(state, out),
@@ -249,14 +249,14 @@ fn append_begin(begin: &Begin, out: &mut Vec<u8>) {
 }
 
 fn append_limit(limit: &LimitRecord, out: &mut Vec<u8>) {
-    out.extend_from_slice(&limit.slot.to_le_bytes());
+    out.extend_from_slice(&limit.rule_number.to_le_bytes());
     append_numbers(out, &[limit.id, limit.count, limit.period_ns, limit.burst]);
     out.push(flags(limit.shadow, limit.fast));
     append_text(out, &limit.name);
 }
 
 fn append_other(other: &OtherRecord, out: &mut Vec<u8>) {
-    out.extend_from_slice(&other.slot.to_le_bytes());
+    out.extend_from_slice(&other.rule_number.to_le_bytes());
     append_numbers(out, &[other.id]);
     out.push(flags(other.shadow, other.fast));
     append_text(out, &other.algorithm);
@@ -361,7 +361,7 @@ fn read_begin(fields: &mut Fields<'_>) -> Result<Begin, Malformed> {
 }
 
 fn read_limit(fields: &mut Fields<'_>) -> Result<LimitRecord, Malformed> {
-    let slot = fields.u16()?;
+    let rule_number = fields.u16()?;
     let [id, count, period_ns, burst] =
         [fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?];
     let flags = fields.u8()?;
@@ -369,19 +369,19 @@ fn read_limit(fields: &mut Fields<'_>) -> Result<LimitRecord, Malformed> {
     if count == 0 || period_ns == 0 {
         return Err(Malformed);
     }
-    Ok(LimitRecord { slot, id, count, period_ns, burst, shadow, fast, name: fields.text()? })
+    Ok(LimitRecord { rule_number, id, count, period_ns, burst, shadow, fast, name: fields.text()? })
 }
 
 fn read_other(fields: &mut Fields<'_>) -> Result<OtherRecord, Malformed> {
-    let (slot, id, flags) = (fields.u16()?, fields.u64()?, fields.u8()?);
+    let (rule_number, id, flags) = (fields.u16()?, fields.u64()?, fields.u8()?);
     let (shadow, fast) = (flags & IS_SHADOW != 0, flags & IS_FAST != 0);
     let (algorithm, name) = (fields.text()?, fields.text()?);
-    Ok(OtherRecord { slot, id, shadow, fast, algorithm, name })
+    Ok(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
 }
 
 fn read_spend(kind: SpendKind, fields: &mut Fields<'_>) -> Result<Spend, Malformed> {
-    let (slot, hash) = (fields.u16()?, fields.u64()?);
-    Ok(Spend { slot, hash, at_ns: fields.time()?, units: fields.u64()?, kind })
+    let (rule_number, hash) = (fields.u16()?, fields.u64()?);
+    Ok(Spend { rule_number, hash, at_ns: fields.time()?, units: fields.u64()?, kind })
 }
 
 fn read_state(fields: &mut Fields<'_>) -> Result<ClusterStateRecord, Malformed> {

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     fn spend(hash: u64) -> Spend {
-        Spend { at_ns: 1, slot: 0, hash, kind: SpendKind::Check, units: 1 }
+        Spend { at_ns: 1, rule_number: 0, hash, kind: SpendKind::Check, units: 1 }
     }
 
     #[test]

@@ -70,8 +70,8 @@ impl fmt::Display for AuditError {
 
 impl std::error::Error for AuditError {}
 
-/// Starts the thread that writes the spends from `receiver`. `begin` is the header of every file, and
-/// the writer fills in its `file`. The thread exits on command or when the senders are dropped.
+/// Starts the thread that writes the spends from `receiver`. `begin` is the header of every file,
+/// and the writer fills in its `file`. The thread exits on command or when the senders are dropped.
 ///
 /// # Errors
 /// The folder cannot be created or read, or the thread cannot be spawned.
@@ -94,9 +94,9 @@ pub fn start(
 #[derive(Debug)]
 pub struct AuditWriter {
     begin: Begin,
-    /// The definition of each counting rule, by slot.
+    /// The definition of each counting rule, by rule number.
     limits: Vec<Option<AuditRecord>>,
-    /// Whether the current file contains the definition, by slot.
+    /// Whether the current file contains the definition, by rule number.
     is_defined: Vec<bool>,
     receiver: AuditReceiver,
     clocks: Clocks,
@@ -253,11 +253,11 @@ impl AuditWriter {
         if !self.begin_block(now_ns) {
             return self.lose(Gap { from_ns: spend.at_ns, until_ns: now_ns, spends: 1 });
         }
-        let slot = usize::from(spend.slot);
-        // Around a reload, a spend may have a slot that the writer's limits lack.
-        if let Some(is_defined) = self.is_defined.get_mut(slot)
+        let rule_number = usize::from(spend.rule_number);
+        // Around a reload, a spend may have a rule number that the writer's limits lack.
+        if let Some(is_defined) = self.is_defined.get_mut(rule_number)
             && !std::mem::replace(is_defined, true)
-            && let Some(limit) = &self.limits[slot]
+            && let Some(limit) = &self.limits[rule_number]
         {
             limit.append(&mut self.block.records);
         }
@@ -373,22 +373,22 @@ impl AuditWriter {
     }
 }
 
-/// Returns the definitions of the rules in `plan`, by slot.
+/// Returns the definitions of the rules in `plan`, by rule number.
 fn limit_records(plan: &Plan) -> Vec<Option<AuditRecord>> {
     let mut records = Vec::new();
     for rule in plan.rules() {
-        let slot = usize::from(rule.slot());
-        if records.len() <= slot {
-            records.resize_with(slot + 1, || None);
+        let rule_number = usize::from(rule.rule_number());
+        if records.len() <= rule_number {
+            records.resize_with(rule_number + 1, || None);
         }
-        records[slot] = limit_record(plan, rule);
+        records[rule_number] = limit_record(plan, rule);
     }
     records
 }
 
 /// Returns the definition of `rule`, or `None` if it counts nothing.
 fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
-    let slot = rule.slot();
+    let rule_number = rule.rule_number();
     let (id, name) = (rule.id(), rule.name().to_owned());
     // The rule for per-request limits has no entry in the configuration.
     let limit = plan.limits().get(rule.at().limit);
@@ -399,7 +399,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             let Rate { count, period_ns } = rate;
             AuditRecord::Limit(LimitRecord {
-                slot,
+                rule_number,
                 id,
                 count,
                 period_ns,
@@ -416,7 +416,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
         | Quota::Carried => {
             let algorithm =
                 rule.quota().algorithm().expect("a counting quota has an algorithm").to_owned();
-            AuditRecord::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
+            AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
         }
     })
 }

@@ -76,7 +76,7 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
     )?;
     let counters = [
         ("rlnode_cluster_splits", "Times members became unreachable", status.counts.splits),
-        ("rlnode_cluster_heals", "Resyncs that made members reachable", status.counts.heals),
+        ("rlnode_cluster_heals", "Resyncs that made members reachable", status.counts.resyncs),
         (
             "rlnode_cluster_forgotten",
             "Members that were forgotten without having left",
@@ -123,7 +123,7 @@ fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -
         "rlnode_cluster_peer_drift_limits",
         "Limits whose parameters differ at a peer, or that only one of the two nodes has",
         named().map(|(name, peer)| {
-            let differing = peer.drift.len() + peer.unknown_there.len();
+            let differing = peer.differing_limits.len() + peer.unknown_there.len();
             ([("peer", name)], (differing as u64).saturating_add(peer.unknown_here))
         }),
     )?;
@@ -195,7 +195,7 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
         encoder,
         "rlnode_cluster_acts_dropped",
         "Bans and key overrides from peers dropped because the table was full",
-        counts.acts_dropped,
+        counts.commands_dropped,
     )?;
     counter(
         encoder,
@@ -208,18 +208,22 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
 fn encode_shares(encoder: &mut DescriptorEncoder<'_>, member: &MemberReport) -> Encoded {
     let shares = &member.status.cluster.shares;
     let gauges = [
-        ("rlnode_cluster_holding", "Checks currently deferred", member.status.cluster.held as u64),
-        ("rlnode_cluster_motions", "Hot buckets", shares.motions),
+        (
+            "rlnode_cluster_holding",
+            "Checks currently deferred",
+            member.status.cluster.deferred as u64,
+        ),
+        ("rlnode_cluster_motions", "Hot buckets", shares.hot_buckets),
         (
             "rlnode_cluster_charges",
             "Buckets with usage not replicated to missing members",
-            shares.charges,
+            shares.unreplicated_buckets,
         ),
         ("rlnode_cluster_credits", "Always 0, because merges have replaced credits", 0),
         (
             "rlnode_cluster_tail_kept",
             "1 while the node keeps its whole log of usage",
-            member.status.cluster.holds_tail.into(),
+            member.status.cluster.retains_tail.into(),
         ),
         (
             "rlnode_cluster_tail_bytes",
@@ -236,7 +240,7 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, member: &MemberReport) -> 
         gauge(encoder, name, help, value)?;
     }
     let counters = [
-        ("rlnode_cluster_held", "Checks deferred until an acknowledgement", shares.held),
+        ("rlnode_cluster_held", "Checks deferred until an acknowledgement", shares.deferred),
         (
             "rlnode_cluster_holds_refused",
             "Checks not deferred because too many were already waiting",

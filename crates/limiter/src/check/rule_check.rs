@@ -28,7 +28,7 @@ pub(super) struct LockedRequest<'a, 'p> {
 }
 
 /// One matched rule on its way through the stages.
-pub(super) struct RuleLane<'p> {
+pub(super) struct RuleCheck<'p> {
     pub(super) matched: RuleMatch<'p>,
     /// The index of the bucket's shard in [`LockedRequest::shards`].
     pub(super) shard: usize,
@@ -70,7 +70,7 @@ impl Counting {
     }
 }
 
-impl<'p> RuleLane<'p> {
+impl<'p> RuleCheck<'p> {
     #[inline(always)]
     pub(super) fn new(matched: RuleMatch<'p>) -> Self {
         let RuleMatch { rule, hash, .. } = matched;
@@ -79,8 +79,8 @@ impl<'p> RuleLane<'p> {
             (None, Allowance::Unlimited) => Counting::Unlimited,
             (None, _) => Counting::denied(rule.parameters().map_or(0, Parameters::capacity)),
         };
-        // A lane without a hash never opens its bucket.
-        let id = BucketId { slot: rule.slot, hash: hash.unwrap_or_default() };
+        // A rule check without a hash never opens its bucket.
+        let id = BucketId { rule_number: rule.rule_number, hash: hash.unwrap_or_default() };
         let bucket = OpenBucket::new(id, rule.parameters());
         let (denial, terms) = (None, None);
         Self { matched, shard: 0, bucket, is_open: false, counting, denial, committed: 0, terms }
@@ -145,7 +145,7 @@ impl<'p> RuleLane<'p> {
             Counting::Replicated(share) => {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
                 let rule = self.matched.rule;
-                // A peek or a shadow limit reserves nothing, so it answers as if it had.
+                // A peek or a shadow limit earmarks nothing, so it answers as if it had.
                 let is_excused = |(reason, _): &BucketDenial| {
                     let would_obtain = || {
                         (request.intent.op == Op::Peek || rule.shadow)

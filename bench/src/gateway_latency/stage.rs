@@ -1,15 +1,13 @@
 //! Measures one stage: pairs of short phases, without and with the check, under fixed conditions.
 
-use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::{panic, thread};
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-use super::bursts;
 use super::figures::{Bursts, CpuTimes, GatewayNodeCounters, GatewayPhase, Pair, StageFigures};
-use super::{GatewayBench, PAUSED, WARM_UP};
+use super::{GatewayBench, PAUSED, WARM_UP, bursts};
 use crate::driver::{Driver, LoadTally};
 use crate::error::BenchError;
 

@@ -155,7 +155,7 @@ impl GatewayNodeCounters {
     pub(super) fn of(node: &LocalNode, front: GatewayKind) -> Result<Self, BenchError> {
         let cluster = node.cluster()?;
         let accepted = node.accepted(front.listener_label())?;
-        let ClusterExcerpt { held_total: deferred, reached, splits, .. } = cluster;
+        let ClusterExcerpt { deferred_total: deferred, reached, splits, .. } = cluster;
         Ok(Self { deferred, reached, splits, accepted })
     }
 

@@ -23,10 +23,10 @@ impl PlaceId {
 pub(crate) enum CheckTurn {
     /// It has no place.
     New,
-    /// It has a place, but no reservation.
+    /// It has a place, but no earmark.
     Queued,
-    /// It has reserved its units.
-    Reserved,
+    /// It has earmarked its units.
+    Earmarked,
     /// Every peer has acknowledged that.
     Granted,
 }
@@ -35,7 +35,7 @@ pub(crate) enum CheckTurn {
 pub(super) struct Place {
     id: PlaceId,
     pub(super) cost: u64,
-    /// The progress of the check's reservation, if it has one.
+    /// The progress of the check's earmark, if it has one.
     pub(super) progress: Option<Progress>,
     pub(super) until_ns: u64,
 }
@@ -50,19 +50,19 @@ pub(super) struct CheckQueue {
 /// The costs of all places, by their progress. Every check of the bucket reads them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueUnits {
-    unreserved: u64,
+    uncovered: u64,
     pub(super) unpublished: u64,
     pub(super) in_flight: u64,
     granted: u64,
 }
 
 impl QueueUnits {
-    pub(super) fn reserved(&self) -> u64 {
+    pub(super) fn earmarked(&self) -> u64 {
         self.unpublished + self.in_flight + self.granted
     }
 
     pub(super) fn waiting(&self) -> u64 {
-        self.unreserved.saturating_add(self.reserved())
+        self.uncovered.saturating_add(self.earmarked())
     }
 
     fn add(&mut self, place: &Place) {
@@ -75,7 +75,7 @@ impl QueueUnits {
 
     fn of(&mut self, place: &Place) -> &mut u64 {
         match place.progress {
-            None => &mut self.unreserved,
+            None => &mut self.uncovered,
             Some(Progress::Unpublished) => &mut self.unpublished,
             Some(Progress::InFlight(_)) => &mut self.in_flight,
             Some(Progress::Acknowledged) => &mut self.granted,
@@ -103,12 +103,12 @@ impl CheckQueue {
     pub(super) fn turn(&self, id: PlaceId) -> CheckTurn {
         self.get(id).map_or(CheckTurn::New, |place| match place.progress {
             None => CheckTurn::Queued,
-            Some(Progress::Unpublished | Progress::InFlight(_)) => CheckTurn::Reserved,
+            Some(Progress::Unpublished | Progress::InFlight(_)) => CheckTurn::Earmarked,
             Some(Progress::Acknowledged) => CheckTurn::Granted,
         })
     }
 
-    /// Appends a place without a reservation. `id` and `until_ns` must not precede the others.
+    /// Appends a place without an earmark. `id` and `until_ns` must not precede the others.
     pub(super) fn push(&mut self, id: PlaceId, cost: u64, until_ns: u64) {
         let place = Place { id, cost, progress: None, until_ns };
         self.units.add(&place);
@@ -123,22 +123,22 @@ impl CheckQueue {
         Some(place)
     }
 
-    /// Makes or ends the reservation of a place. Returns its former progress.
+    /// Makes or ends the earmark of a place. Returns its former progress.
     pub(super) fn set(&mut self, id: PlaceId, progress: Option<Progress>) -> Option<Progress> {
         self.set_at(self.position(id)?, progress)
     }
 
-    /// Applies `step` to every reservation.
+    /// Applies `step` to every earmark.
     pub(super) fn advance(&mut self, step: impl Fn(Progress) -> Progress) {
         for at in 0..self.places.len() {
             self.set_at(at, self.places[at].progress.map(&step));
         }
     }
 
-    /// Ends the newest reservations until at most `units` remain. Their checks keep their places.
+    /// Ends the newest earmarks until at most `units` remain. Their checks keep their places.
     pub(super) fn shrink_to(&mut self, units: u64) {
         for at in (0..self.places.len()).rev() {
-            if self.units.reserved() <= units {
+            if self.units.earmarked() <= units {
                 break;
             }
             self.set_at(at, None);

@@ -1,6 +1,6 @@
 //! Levels that differ without any missing batch converge after a change of the membership.
 
-use limiter::{Counted, Request, Sum, When};
+use limiter::{BacklogEntry, Counted, Request, When};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
@@ -27,7 +27,9 @@ fn lower_level(net: &mut Network, name: &str, units: i64) {
         panic!("not counted in a bucket");
     };
     let ticks = units * i64::try_from(state.per_unit).unwrap();
-    limiter.replica().receive_backlog(now_ns, &[Sum { bucket, ticks, when: When::Untimed }]);
+    limiter
+        .replica()
+        .receive_backlog(now_ns, &[BacklogEntry { bucket, ticks, when: When::Untimed }]);
 }
 
 fn levels(net: &Network) -> [u64; 3] {

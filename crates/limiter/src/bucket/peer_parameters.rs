@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::parameters::{Parameters, SYNC_INTERVAL_NS_MAX};
 use crate::algorithm::Algorithm;
-use crate::model::{Numbers, Slot};
+use crate::model::{RuleNumber, TickParameters};
 
 const MS_NS: u128 = 1_000_000;
 
@@ -43,7 +43,7 @@ struct LargerEntry {
 /// The larger parameters of all rules that have any.
 #[derive(Debug)]
 pub(crate) struct LargerParameters {
-    rows: Mutex<HashMap<Slot, LargerEntry>>,
+    rows: Mutex<HashMap<RuleNumber, LargerEntry>>,
     /// The earliest expiry.
     due_ns: AtomicU64,
 }
@@ -56,7 +56,7 @@ impl Default for LargerParameters {
 
 impl LargerParameters {
     /// Changes the rows, and updates the earliest expiry.
-    fn change<R>(&self, act: impl FnOnce(&mut HashMap<Slot, LargerEntry>) -> R) -> R {
+    fn change<R>(&self, act: impl FnOnce(&mut HashMap<RuleNumber, LargerEntry>) -> R) -> R {
         let mut rows = self.rows.lock();
         let result = act(&mut rows);
         let due_ns = rows.values().filter_map(|row| row.ends_ns).min();
@@ -64,18 +64,19 @@ impl LargerParameters {
         result
     }
 
-    /// Handles a reload, given each rule's old and new parameters. A lowered rule remembers the old.
+    /// Handles a reload, given each rule's old and new parameters. A lowered rule remembers the
+    /// old.
     pub(crate) fn handle_reload<'p>(
         &self,
         now_ns: u64,
-        rules: impl Iterator<Item = (Slot, &'p Parameters, &'p Parameters)>,
+        rules: impl Iterator<Item = (RuleNumber, &'p Parameters, &'p Parameters)>,
     ) {
         self.change(|rows| {
-            for (slot, old, new) in rules {
+            for (rule_number, old, new) in rules {
                 let bound = old.bound();
                 let is_lowered = bound.units > new.bound().units;
                 new.larger.set(if is_lowered {
-                    raise(rows, now_ns, slot, bound)
+                    raise(rows, now_ns, rule_number, bound)
                 } else {
                     old.larger.get()
                 });
@@ -83,16 +84,17 @@ impl LargerParameters {
         });
     }
 
-    /// Handles the start or end of a key override that moves a bucket of `rule` from `old` to `new`.
+    /// Handles the start or end of a key override that moves a bucket of `rule` from `old` to
+    /// `new`.
     pub(crate) fn handle_override(
         &self,
         now_ns: u64,
-        slot: Slot,
+        rule_number: RuleNumber,
         [rule, old, new]: [&Parameters; 3],
     ) {
         if old.bound() != new.bound() {
             let bound = old.bound().max(new.bound()).max(rule.bound());
-            let units = self.change(|rows| raise(rows, now_ns, slot, bound));
+            let units = self.change(|rows| raise(rows, now_ns, rule_number, bound));
             rule.larger.set(units);
             new.larger.set(units);
         }
@@ -102,16 +104,17 @@ impl LargerParameters {
     pub(crate) fn handle_peers<'p>(
         &self,
         now_ns: u64,
-        rules: impl Iterator<Item = (Slot, &'p Parameters, Numbers)>,
+        rules: impl Iterator<Item = (RuleNumber, &'p Parameters, TickParameters)>,
     ) {
         self.change(|rows| {
             for row in rows.values_mut() {
                 row.ends_ns.get_or_insert(now_ns.saturating_add(row.bound.lasts_ns));
             }
-            for (slot, local, theirs) in rules {
+            for (rule_number, local, theirs) in rules {
                 let bound = local.bound_of(theirs);
                 if bound.units > local.bound().units {
-                    let row = rows.entry(slot).or_insert(LargerEntry { bound, ends_ns: None });
+                    let row =
+                        rows.entry(rule_number).or_insert(LargerEntry { bound, ends_ns: None });
                     *row = LargerEntry { bound: row.bound.max(bound), ends_ns: None };
                     local.larger.set(row.bound.units);
                 }
@@ -123,45 +126,50 @@ impl LargerParameters {
     pub(super) fn handle_usage(
         &self,
         now_ns: u64,
-        slot: Slot,
+        rule_number: RuleNumber,
         parameters: &Parameters,
         units: u64,
     ) {
         let bound = UsageBound { units, ..parameters.bound() };
-        parameters.larger.set(self.change(|rows| raise(rows, now_ns, slot, bound)));
+        parameters.larger.set(self.change(|rows| raise(rows, now_ns, rule_number, bound)));
     }
 
     pub(crate) fn is_due(&self, now_ns: u64) -> bool {
         self.due_ns.load(Ordering::Relaxed) <= now_ns
     }
 
-    /// Removes the expired parameters and returns their slots. While members are missing it extends
-    /// them instead.
-    pub(crate) fn expire(&self, now_ns: u64, is_whole: bool) -> HashSet<Slot> {
+    /// Removes the expired parameters and returns their rule numbers. While members are missing it
+    /// extends them instead.
+    pub(crate) fn expire(&self, now_ns: u64, is_whole: bool) -> HashSet<RuleNumber> {
         self.change(|rows| {
             let is_expired =
                 |row: &LargerEntry| row.ends_ns.is_some_and(|ends_ns| ends_ns <= now_ns);
             for row in rows.values_mut().filter(|row| !is_whole && is_expired(row)) {
                 row.ends_ns = Some(now_ns.saturating_add(row.bound.lasts_ns.max(1)));
             }
-            rows.extract_if(|_, row| is_expired(row)).map(|(slot, _)| slot).collect()
+            rows.extract_if(|_, row| is_expired(row)).map(|(rule_number, _)| rule_number).collect()
         })
     }
 
     /// Forgets removed rules.
-    pub(crate) fn forget(&self, slots: impl Iterator<Item = Slot>) {
+    pub(crate) fn forget(&self, rule_numbers: impl Iterator<Item = RuleNumber>) {
         self.change(|rows| {
-            for slot in slots {
-                rows.remove(&slot);
+            for rule_number in rule_numbers {
+                rows.remove(&rule_number);
             }
         });
     }
 }
 
-/// Raises the bound of `slot` to at least `bound`, and restarts its expiry. Returns the bound in
-/// units.
-fn raise(rows: &mut HashMap<Slot, LargerEntry>, now_ns: u64, slot: Slot, bound: UsageBound) -> u64 {
-    let row = rows.entry(slot).or_insert(LargerEntry { bound, ends_ns: Some(now_ns) });
+/// Raises the bound of `rule_number` to at least `bound`, and restarts its expiry. Returns the
+/// bound in units.
+fn raise(
+    rows: &mut HashMap<RuleNumber, LargerEntry>,
+    now_ns: u64,
+    rule_number: RuleNumber,
+    bound: UsageBound,
+) -> u64 {
+    let row = rows.entry(rule_number).or_insert(LargerEntry { bound, ends_ns: Some(now_ns) });
     row.bound = row.bound.max(bound);
     row.ends_ns = row.ends_ns.map(|_| now_ns.saturating_add(row.bound.lasts_ns));
     row.bound.units
@@ -169,12 +177,12 @@ fn raise(rows: &mut HashMap<Slot, LargerEntry>, now_ns: u64, slot: Slot, bound: 
 
 impl Parameters {
     fn bound(&self) -> UsageBound {
-        self.bound_of(self.numbers())
+        self.bound_of(self.tick_parameters())
     }
 
     /// The bound for a member that configures this rule with `numbers`.
-    fn bound_of(&self, numbers: Numbers) -> UsageBound {
-        let Numbers { burst, per_ns, per_unit } = numbers;
+    fn bound_of(&self, tick_parameters: TickParameters) -> UsageBound {
+        let TickParameters { burst, per_ns, per_unit } = tick_parameters;
         let [burst_wide, per_ns, per_unit] = [burst, per_ns, per_unit].map(u128::from);
         let (refilled, lasts_ns) = match &self.algorithm {
             Algorithm::Level(_) => (

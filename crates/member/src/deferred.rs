@@ -29,7 +29,7 @@ impl Deferrals {
     }
 
     /// Waits at most `max_wait` for the decision on `ticket`.
-    pub(crate) fn settle<'m, T: Deferrable>(
+    pub(crate) fn await_decision<'m, T: Deferrable>(
         &'m self,
         shared: &'m MemberShared,
         ticket: T,

@@ -21,33 +21,33 @@ type QueuedSettlement = (ReservationId, OwnedSettlement);
 
 /// The client's end of the queue. Dropping it closes the queue.
 #[derive(Debug)]
-pub(crate) struct SettlementBacklog {
+pub(crate) struct SettlementQueue {
     /// Only keeps the queue open.
     _sender: mpsc::Sender<QueuedSettlement>,
-    handle: BacklogHandle,
+    handle: QueueHandle,
 }
 
-impl SettlementBacklog {
-    pub(crate) fn new() -> (Self, BacklogWorker) {
+impl SettlementQueue {
+    pub(crate) fn new() -> (Self, QueueWorker) {
         let (sender, queue) = mpsc::channel(QUEUED_MAX);
         let lost = Arc::<AtomicU64>::default();
-        let handle = BacklogHandle { sender: sender.downgrade(), lost: Arc::clone(&lost) };
-        (Self { _sender: sender, handle }, BacklogWorker { queue, lost })
+        let handle = QueueHandle { sender: sender.downgrade(), lost: Arc::clone(&lost) };
+        (Self { _sender: sender, handle }, QueueWorker { queue, lost })
     }
 
-    pub(crate) fn handle(&self) -> &BacklogHandle {
+    pub(crate) fn handle(&self) -> &QueueHandle {
         &self.handle
     }
 }
 
 /// Adds to the queue without keeping it open, so that the worker's own links can hold one.
 #[derive(Clone, Debug)]
-pub(crate) struct BacklogHandle {
+pub(crate) struct QueueHandle {
     sender: mpsc::WeakSender<QueuedSettlement>,
     lost: Arc<AtomicU64>,
 }
 
-impl BacklogHandle {
+impl QueueHandle {
     /// Queues a settlement. It never blocks and needs no runtime.
     pub(crate) fn push(&self, id: ReservationId, settlement: OwnedSettlement) {
         if self.sender.upgrade().is_none_or(|sender| sender.try_send((id, settlement)).is_err()) {
@@ -63,12 +63,12 @@ impl BacklogHandle {
 
 /// The sending end of the queue.
 #[derive(Debug)]
-pub(crate) struct BacklogWorker {
+pub(crate) struct QueueWorker {
     queue: mpsc::Receiver<QueuedSettlement>,
     lost: Arc<AtomicU64>,
 }
 
-impl BacklogWorker {
+impl QueueWorker {
     /// Passes each settlement to `send`, which returns whether it had an outcome. Ends when the
     /// queue is closed and empty. After the close, the first failure ends it too, so that a silent
     /// node cannot delay a shutdown for long.
@@ -104,19 +104,19 @@ mod tests {
     use super::*;
     use crate::clock;
 
-    fn push(handle: &BacklogHandle, count: usize) {
+    fn push(handle: &QueueHandle, count: usize) {
         for _ in 0..count {
             handle.push(ReservationId::from_bytes([1; 16]), OwnedSettlement::Release);
         }
     }
 
-    /// Runs the worker of a full and closed queue, where each settlement takes a second. Returns the
-    /// seconds until it ended, and the number of lost settlements.
+    /// Runs the worker of a full and closed queue, where each settlement takes a second. Returns
+    /// the seconds until it ended, and the number of lost settlements.
     async fn drain(has_outcome: bool) -> (u64, u64) {
-        let (backlog, worker) = SettlementBacklog::new();
-        let handle = backlog.handle().clone();
+        let (settlement_queue, worker) = SettlementQueue::new();
+        let handle = settlement_queue.handle().clone();
         push(&handle, QUEUED_MAX);
-        drop(backlog);
+        drop(settlement_queue);
         let started = clock::timer_now();
         let send = |_, _| async move {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -128,11 +128,11 @@ mod tests {
 
     #[test]
     fn a_full_or_closed_queue_drops_and_counts() {
-        let (backlog, _worker) = SettlementBacklog::new();
-        let handle = backlog.handle().clone();
+        let (settlement_queue, _worker) = SettlementQueue::new();
+        let handle = settlement_queue.handle().clone();
         push(&handle, QUEUED_MAX + 2);
         assert_eq!(handle.lost(), 2);
-        drop(backlog);
+        drop(settlement_queue);
         push(&handle, 1);
         assert_eq!(handle.lost(), 3);
     }

@@ -1,8 +1,8 @@
-//! Whether a check can make a [reservation](crate::bucket::reservation), or spend one.
+//! Whether a check can make an [earmark](crate::bucket::earmark), or spend one.
 
 use super::Share;
+use crate::bucket::earmark::{CheckTurn, KeptUnits};
 use crate::bucket::parameters::Parameters;
-use crate::bucket::reservation::{CheckTurn, KeptUnits};
 
 impl Share {
     pub(crate) fn has_kept_units(&self) -> bool {
@@ -24,7 +24,7 @@ impl Share {
         parameters.ticks(self.own.waiting.saturating_add(cost))
     }
 
-    /// Whether a deferred check of `cost` spends its own reservation.
+    /// Whether a deferred check of `cost` spends its own earmark.
     pub(in crate::bucket) fn fits_own(
         &self,
         parameters: &Parameters,
@@ -36,13 +36,13 @@ impl Share {
 
     /// Whether the share has come to cover a check that waits for the grant of its `cost`. A window
     /// or log would lose the units for as long as they wait.
-    pub(in crate::bucket) fn covers_reserved(
+    pub(in crate::bucket) fn covers_earmarked(
         &self,
         parameters: &Parameters,
         cost: u64,
         turn: CheckTurn,
     ) -> bool {
-        turn == CheckTurn::Reserved
+        turn == CheckTurn::Earmarked
             && self.has_free(0)
             && self.unseen + parameters.ticks(cost) <= self.allowance
     }
@@ -55,13 +55,13 @@ impl Share {
         (cost == kept.cost || is_spare) && self.peers_leave(parameters, cost)
     }
 
-    /// Whether the group has `units` that no peer has reserved.
+    /// Whether the group has `units` that no peer has earmarked.
     fn peers_leave(&self, parameters: &Parameters, units: u64) -> bool {
         self.has_free(parameters.ticks(units) - parameters.ticks(self.own.units))
     }
 
-    /// Whether `cost` units can be reserved now. They may displace those kept for a smaller cost.
-    pub(in crate::bucket) fn may_reserve(&self, parameters: &Parameters, cost: u64) -> bool {
+    /// Whether `cost` units can be earmarked now. They may displace those kept for a smaller cost.
+    pub(in crate::bucket) fn may_earmark(&self, parameters: &Parameters, cost: u64) -> bool {
         let displaced = self.own.kept.filter(|kept| kept.cost < cost).map_or(0, |it| it.units());
         self.reach > 1
             && cost > 0
@@ -75,7 +75,7 @@ impl Share {
             None => cost > 1 || self.is_scarce(parameters),
             Some(kept) => kept.cost < cost,
         };
-        self.keeps_cost(cost) || (is_needed && self.may_reserve(parameters, cost))
+        self.keeps_cost(cost) || (is_needed && self.may_earmark(parameters, cost))
     }
 
     /// Whether the share will still cover `cost` after a wait, whatever the peers claim meanwhile.
@@ -84,11 +84,11 @@ impl Share {
         !self.has_only_ranks(parameters) && wanted <= self.guaranteed()
     }
 
-    /// Whether a check of `cost` that exceeds the share would pass after making a reservation, or
+    /// Whether a check of `cost` that exceeds the share would pass after making an earmark, or
     /// after objecting to those of peers. An objection must reach every member.
     pub(crate) fn is_obtainable(&self, parameters: &Parameters, cost: u64) -> bool {
         let may_object = self.is_whole() && !self.has_free(parameters.ticks(cost));
         parameters.may_wait()
-            && (may_object || self.keeps_cost(cost) || self.may_reserve(parameters, cost))
+            && (may_object || self.keeps_cost(cost) || self.may_earmark(parameters, cost))
     }
 }

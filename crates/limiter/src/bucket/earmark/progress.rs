@@ -1,4 +1,4 @@
-//! How far a change of a reservation has come on its way to the peers.
+//! How far a change of an earmark has come on its way to the peers.
 
 /// The replication progress of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

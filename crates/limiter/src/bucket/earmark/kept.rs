@@ -1,4 +1,4 @@
-//! Reserved units that wait for the retries of denied clients.
+//! Earmarked units that wait for the retries of denied clients.
 
 use super::progress::Progress;
 

@@ -1,4 +1,4 @@
-//! A node fails at each stage of a reservation: before its peers know of it, before the node uses
+//! A node fails at each stage of an earmark: before its peers know of it, before the node uses
 //! it, and before the peers learn of the usage.
 
 use sim::clock::{MS, SECOND};
@@ -23,7 +23,7 @@ fn passed(fault: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
             workload.costly_burst((1, 0), (110, 1), 8 * SECOND, 4 * SECOND);
             scenario.arrivals = workload.done();
             fault(&mut scenario, MS / 4 + step * MS / 2);
-            scenario.settle_ns = 8 * SECOND;
+            scenario.quiet_ns = 8 * SECOND;
             passed.push(run_checked(&scenario).1.admitted.iter().sum());
         }
     }
@@ -31,7 +31,7 @@ fn passed(fault: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
 }
 
 #[test]
-fn a_partition_neither_loses_reserved_units_nor_admits_them_twice() {
+fn a_partition_neither_loses_earmarked_units_nor_admits_them_twice() {
     let passed = passed(|scenario, from_ns| {
         scenario.links.partitions.push(Partition {
             from_ns,
@@ -45,7 +45,7 @@ fn a_partition_neither_loses_reserved_units_nor_admits_them_twice() {
 }
 
 #[test]
-fn the_reservations_of_a_crashed_node_count_as_usage() {
+fn the_earmarks_of_a_crashed_node_count_as_usage() {
     let mut passed = passed(|scenario, at_ns| {
         scenario.script =
             vec![(at_ns, ScriptAction::Crash(0)), (3 * SECOND, ScriptAction::Boot(0, 0))];

@@ -1,11 +1,11 @@
-//! Share reservations: units that nodes set aside for checks that their shares do not cover.
+//! Earmarks: units that nodes set aside for checks that their shares do not cover.
 //!
-//! A reservation changes no level, but every node that knows of it leaves its units alone. Before
-//! a peer acknowledges one, it publishes its own reservations, and any usage that the rest of the
+//! An earmark changes no level, but every node that knows of it leaves its units alone. Before
+//! a peer acknowledges one, it publishes its own earmarks, and any usage that the rest of the
 //! level does not cover. The units thus belong to one node once all peers have acknowledged. One
-//! delta then carries both the usage and the end of the reservation.
+//! delta then carries both the usage and the end of the earmark.
 //!
-//! A node reserves for its [`queue`] of deferred checks, and keeps [`kept`] units for clients that
+//! A node earmarks for its [`queue`] of deferred checks, and keeps [`kept`] units for clients that
 //! it has denied. Its peers see only the sum.
 
 mod kept;
@@ -21,42 +21,42 @@ use crate::model::{Delta, Members, When};
 /// A client may retry this long after `retry_after` and still get its units, even if peers need
 /// them.
 pub(super) const LATE_NS: u64 = 50_000_000;
-/// The lifetime of a local reservation. It allows for a client that rounds its wait up to a second.
+/// The lifetime of a local earmark. It allows for a client that rounds its wait up to a second.
 const LIFETIME_NS: u64 = 2_000_000_000;
-/// The lifetime of a peer's reservation. By then the peer has published its usage or is
+/// The lifetime of a peer's earmark. By then the peer has published its usage or is
 /// unreachable, even with the longest failure timeout of three seconds.
 const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 3_500_000_000;
 
-/// The local and remote reservations of one bucket.
+/// The local and remote earmarks of one bucket.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ShareReservations {
+pub(crate) struct Earmarks {
     queue: CheckQueue,
     /// Another limit may still deny a check in the queue.
     is_in_doubt: bool,
     kept: Option<KeptUnits>,
-    /// A check waits for the end of a local reservation, here or at a peer.
+    /// A check waits for the end of a local earmark, here or at a peer.
     is_contested: bool,
     /// The next delta must carry the local sum, because it changed or as an objection.
     has_news: bool,
-    /// Units spent from local reservations. They are not in flight, because peers treat them as
-    /// reserved until the usage arrives.
+    /// Units spent from local earmarks. They are not in flight, because peers treat them as
+    /// earmarked until the usage arrives.
     spent: Vec<(u64, Progress)>,
     /// At most one per peer.
-    of_peers: Vec<PeerReservation>,
-    /// A reservation ended unspent: its client may have gone on to another node.
+    of_peers: Vec<PeerEarmark>,
+    /// An earmark ended unspent: its client may have gone on to another node.
     has_seen_unspent: bool,
     /// This node denied a check, and no peer has reported demand since.
     has_denied_last: bool,
 }
 
-/// This node's part of a bucket's reservations, as a check sees it.
+/// This node's part of a bucket's earmarks, as a check sees it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct OwnReservations {
-    /// The reserved units, including those that are kept.
+pub(super) struct OwnEarmarks {
+    /// The earmarked units, including those that are kept.
     pub(super) units: u64,
-    /// The part of them that deferred checks have reserved, and that no delta has yet.
+    /// The part of them that deferred checks have earmarked, and that no delta has yet.
     pub(super) unpublished: u64,
-    /// The costs of the deferred checks, with or without a reservation.
+    /// The costs of the deferred checks, with or without an earmark.
     pub(super) waiting: u64,
     /// Whether other limits may still deny some of those checks.
     pub(super) is_in_doubt: bool,
@@ -64,7 +64,7 @@ pub(super) struct OwnReservations {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct PeerReservation {
+struct PeerEarmark {
     peer: u8,
     units: u64,
     /// The part of them that another node may have counted as spent, and passed on in a merge.
@@ -76,11 +76,11 @@ struct PeerReservation {
     stranded: Option<When>,
 }
 
-impl ShareReservations {
-    pub(super) fn own(&self) -> OwnReservations {
+impl Earmarks {
+    pub(super) fn own(&self) -> OwnEarmarks {
         let waiting = self.queue.units().waiting();
         let is_in_doubt = self.is_in_doubt && waiting > 0;
-        OwnReservations {
+        OwnEarmarks {
             units: self.own_units(),
             unpublished: self.queue.units().unpublished,
             waiting,
@@ -90,7 +90,7 @@ impl ShareReservations {
     }
 
     pub(super) fn own_units(&self) -> u64 {
-        self.queue.units().reserved() + self.kept_units()
+        self.queue.units().earmarked() + self.kept_units()
     }
 
     fn kept_units(&self) -> u64 {
@@ -101,18 +101,18 @@ impl ShareReservations {
         self.is_contested
     }
 
-    /// Units that all nodes have reserved.
+    /// Units that all nodes have earmarked.
     pub(super) fn units(&self) -> u64 {
         self.of_peers(|_| true).saturating_add(self.own_units())
     }
 
-    /// The units reserved by the peers that `counts` selects.
+    /// The units earmarked by the peers that `counts` selects.
     pub(super) fn of_peers(&self, counts: impl Fn(u8) -> bool) -> u64 {
         let counted = self.of_peers.iter().filter(|it| counts(it.peer));
         counted.fold(0, |sum, it| sum.saturating_add(it.units))
     }
 
-    /// The units spent here that some peer still treats as reserved.
+    /// The units spent here that some peer still treats as earmarked.
     pub(super) fn spent(&self) -> u64 {
         self.spent.iter().map(|(units, _)| units).sum()
     }
@@ -121,7 +121,7 @@ impl ShareReservations {
         self.has_news || self.queue.units().unpublished > 0
     }
 
-    /// Whether deferred checks have reserved, and no earlier reservation is in flight. Those that
+    /// Whether deferred checks have earmarked, and no earlier earmark is in flight. Those that
     /// come meanwhile share one delta, so a busy key sends one per round trip.
     pub(super) fn is_flush_due(&self) -> bool {
         let queue = self.queue.units();
@@ -141,7 +141,7 @@ impl ShareReservations {
         size_of::<Self>()
             + self.queue.heap_bytes()
             + self.spent.capacity() * size_of::<(u64, Progress)>()
-            + self.of_peers.capacity() * size_of::<PeerReservation>()
+            + self.of_peers.capacity() * size_of::<PeerEarmark>()
     }
 
     pub(super) fn turn(&self, place: PlaceId) -> CheckTurn {
@@ -160,13 +160,13 @@ impl ShareReservations {
         self.queue.push(place, cost, now_ns.saturating_add(LIFETIME_NS));
     }
 
-    /// Reserves the cost of the check at `place`.
-    pub(super) fn reserve(&mut self, place: PlaceId) {
+    /// Earmarks the cost of the check at `place`.
+    pub(super) fn earmark(&mut self, place: PlaceId) {
         self.is_contested &= self.own_units() > 0;
         self.queue.set(place, Some(Progress::Unpublished));
     }
 
-    /// Ends the reservation of the check at `place`. Returns whether it had one.
+    /// Ends the earmark of the check at `place`. Returns whether it had one.
     pub(super) fn release(&mut self, place: PlaceId) -> bool {
         let Some(progress) = self.queue.set(place, None) else { return false };
         // Only an acknowledgement wakes a local check that waits for this end.
@@ -179,18 +179,18 @@ impl ShareReservations {
         self.queue.remove(place);
     }
 
-    /// Reserves `cost` for a denied client. Returns `false` if the kept units cannot grow by it.
+    /// Earmarks `cost` for a denied client. Returns `false` if the kept units cannot grow by it.
     pub(super) fn keep(&mut self, cost: u64, now_ns: u64) -> bool {
         self.is_contested &= self.own_units() > 0;
         let until_ns = now_ns.saturating_add(LIFETIME_NS);
         self.add_kept(KeptUnits::new(cost, Progress::Unpublished, until_ns))
     }
 
-    /// Keeps the reservation at `place` for its client, whose wait has ended. Returns `false`, and
+    /// Keeps the earmark at `place` for its client, whose wait has ended. Returns `false`, and
     /// changes nothing, if the kept units cannot grow by it.
     pub(super) fn keep_from(&mut self, place: PlaceId) -> bool {
-        let reserved = self.queue.get(place).and_then(|it| Some((it, it.progress?)));
-        reserved.is_some_and(|(it, progress)| {
+        let earmarked = self.queue.get(place).and_then(|it| Some((it, it.progress?)));
+        earmarked.is_some_and(|(it, progress)| {
             self.add_kept(KeptUnits::new(it.cost, progress, it.until_ns))
                 && self.queue.remove(place).is_some()
         })
@@ -218,12 +218,12 @@ impl ShareReservations {
         }
     }
 
-    /// Records that a check waits for the end of a local reservation.
+    /// Records that a check waits for the end of a local earmark.
     pub(super) fn contest(&mut self) {
         self.is_contested = true;
     }
 
-    /// Records that a check spent `units` of the reservation that it has just released.
+    /// Records that a check spent `units` of the earmark that it has just released.
     pub(super) fn record_spent(&mut self, units: u64) {
         match self.spent.last_mut() {
             Some((spent, Progress::Unpublished)) => *spent += units,
@@ -232,7 +232,7 @@ impl ShareReservations {
         self.has_seen_unspent = false;
     }
 
-    /// Ends reservations until at most `units` remain, and those of deferred checks first. Returns
+    /// Ends earmarks until at most `units` remain, and those of deferred checks first. Returns
     /// whether it ended any.
     pub(super) fn shrink_to(&mut self, units: u64) -> bool {
         if self.own_units() <= units {
@@ -244,12 +244,12 @@ impl ShareReservations {
         true
     }
 
-    /// Objects to the peers' reservations, once each, because a check needs their units. An
-    /// objection is a delta that reserves 0. Returns whether a delta is due.
+    /// Objects to the peers' earmarks, once each, because a check needs their units. An
+    /// objection is a delta that earmarks 0. Returns whether a delta is due.
     pub(super) fn object(&mut self) -> bool {
         if self.own_units() == 0 {
-            for reservation in &mut self.of_peers {
-                self.has_news |= !std::mem::replace(&mut reservation.is_contested, true);
+            for earmark in &mut self.of_peers {
+                self.has_news |= !std::mem::replace(&mut earmark.is_contested, true);
             }
         }
         self.has_news
@@ -279,16 +279,16 @@ impl ShareReservations {
     }
 
     /// Handles a new delta of `spent` units, with which the bucket has `open_deltas` unacknowledged
-    /// deltas. Returns the reserved units if the delta must carry them.
+    /// deltas. Returns the earmarked units if the delta must carry them.
     pub(super) fn publish(&mut self, spent: i64, open_deltas: u16) -> Option<u64> {
         if let Some((units, Progress::Unpublished)) = self.spent.last_mut() {
             // A refund may have undone a part of it.
             *units = spent.max(0).unsigned_abs().min(*units);
         }
-        let reserved = self.needs_publishing().then(|| self.own_units());
+        let earmarked = self.needs_publishing().then(|| self.own_units());
         self.has_news = false;
         self.advance(|progress| progress.published(open_deltas));
-        reserved
+        earmarked
     }
 
     /// Every peer acknowledged the oldest open delta of the bucket.
@@ -305,14 +305,14 @@ impl ShareReservations {
         self.queue.advance(step);
     }
 
-    /// Applies the reservation, release or objection in a peer's delta.
+    /// Applies the earmark, release or objection in a peer's delta.
     pub(super) fn receive(&mut self, peer: u8, delta: &Delta, now_ns: u64) {
         self.has_denied_last &= delta.demand == 0;
-        let Some(units) = delta.reserved else { return };
+        let Some(units) = delta.earmarked else { return };
         let before = self.of_peers.extract_if(.., |it| it.peer == peer).next();
         if units > 0 {
             let until_ns = now_ns.saturating_add(PEER_LIFETIME_NS);
-            self.of_peers.push(PeerReservation {
+            self.of_peers.push(PeerEarmark {
                 peer,
                 units,
                 presumed: 0,
@@ -321,7 +321,7 @@ impl ShareReservations {
                 stranded: None,
             });
         } else if let Some(before) = before {
-            // A reservation that ended sooner lost to another node, so its client may still be
+            // An earmark that ended sooner lost to another node, so its client may still be
             // there.
             let has_waited = before.until_ns.saturating_sub(now_ns) <= PEER_LIFETIME_NS - LATE_NS;
             self.has_seen_unspent = delta.spent <= 0 && has_waited;
@@ -331,7 +331,7 @@ impl ShareReservations {
         }
     }
 
-    /// Marks the reservations of `peers`, which became unreachable at `when`. `until_ns` maps the
+    /// Marks the earmarks of `peers`, which became unreachable at `when`. `until_ns` maps the
     /// units of each to its new expiry.
     pub(crate) fn strand(&mut self, peers: Members, when: When, until_ns: impl Fn(u64) -> u64) {
         for it in &mut self.of_peers {
@@ -341,7 +341,7 @@ impl ShareReservations {
         }
     }
 
-    /// Notes that a merge has brought `units` which no batch explains. They may be reservations of a
+    /// Notes that a merge has brought `units` which no batch explains. They may be earmarks of a
     /// crashed peer, which must not count a second time.
     pub(crate) fn presume_spent(&mut self, mut units: u64) {
         for it in &mut self.of_peers {
@@ -350,7 +350,7 @@ impl ShareReservations {
         }
     }
 
-    /// Removes the stranded reservation of `peer`. Returns its units that do not count yet, the time
+    /// Removes the stranded earmark of `peer`. Returns its units that do not count yet, the time
     /// of the loss, and its expiry.
     pub(crate) fn take_stranded(&mut self, peer: u8) -> Option<(u64, When, u64)> {
         let it =
@@ -358,7 +358,7 @@ impl ShareReservations {
         Some((it.units - it.presumed, it.stranded?, it.until_ns))
     }
 
-    /// Ends the local reservations, because the old group's acknowledgements do not bind the new
+    /// Ends the local earmarks, because the old group's acknowledgements do not bind the new
     /// group.
     pub(crate) fn regroup(&mut self) {
         self.shrink_to(0);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cluster::Note;
+use cluster::ClusterEvent;
 use tracing::{debug, info, warn};
 use wire::peer::RefusalReason;
 
@@ -15,35 +15,40 @@ const REPEAT_AFTER_NS: u64 = 60_000_000_000;
 const REMEMBERED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct Journal {
+pub(super) struct EventLog {
     /// When each line, or kind of line, was last logged.
     logged_at_ns: HashMap<String, u64>,
 }
 
-impl Journal {
-    pub(super) fn write(&mut self, now_ns: u64, note: &Note) {
-        match note {
+impl EventLog {
+    pub(super) fn write(&mut self, now_ns: u64, event: &ClusterEvent) {
+        match event {
             // These occur at every start: a node dials itself, or two nodes dial each other.
-            Note::Refused { refusal: RefusalReason::Itself | RefusalReason::Busy, .. } => {
-                debug!(target: LOG_TARGET, "{note}");
+            ClusterEvent::Refused {
+                refusal: RefusalReason::Itself | RefusalReason::Busy, ..
+            } => {
+                debug!(target: LOG_TARGET, "{event}");
             }
-            Note::Refused { .. } => self.refused(now_ns, note.to_string()),
-            Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } | Note::Forked { .. } => {
-                warn!(target: LOG_TARGET, "{note}");
+            ClusterEvent::Refused { .. } => self.refused(now_ns, event.to_string()),
+            ClusterEvent::Lost { .. }
+            | ClusterEvent::LimitsDiffer { .. }
+            | ClusterEvent::Rejoins { .. }
+            | ClusterEvent::Forked { .. } => {
+                warn!(target: LOG_TARGET, "{event}");
             }
-            Note::TailFull => self.refused(now_ns, note.to_string()),
-            Note::Clock { peer, is_off, .. } => {
+            ClusterEvent::TailFull => self.refused(now_ns, event.to_string()),
+            ClusterEvent::Clock { peer, is_off, .. } => {
                 // Leave the skew out of the key: a flapping peer reports a new value each time.
                 let state = if *is_off { "off" } else { "near" };
                 if self.is_new(now_ns, &format!("clock of `{peer}` {state}")) {
-                    warn!(target: LOG_TARGET, "{note}");
+                    warn!(target: LOG_TARGET, "{event}");
                 }
             }
-            Note::Linked { .. }
-            | Note::Counted { .. }
-            | Note::Forgotten { .. }
-            | Note::Formed { .. }
-            | Note::Joined { .. } => info!(target: LOG_TARGET, "{note}"),
+            ClusterEvent::Linked { .. }
+            | ClusterEvent::Counted { .. }
+            | ClusterEvent::Forgotten { .. }
+            | ClusterEvent::Formed { .. }
+            | ClusterEvent::Joined { .. } => info!(target: LOG_TARGET, "{event}"),
         }
     }
 
@@ -83,19 +88,19 @@ mod tests {
 
     #[test]
     fn logs_the_same_refusal_once_a_minute() {
-        let mut journal = Journal::default();
-        assert!(journal.is_new(0, "a"));
-        assert!(!journal.is_new(REPEAT_AFTER_NS - 1, "a"));
-        assert!(journal.is_new(1, "b"));
-        assert!(journal.is_new(REPEAT_AFTER_NS, "a"));
+        let mut event_log = EventLog::default();
+        assert!(event_log.is_new(0, "a"));
+        assert!(!event_log.is_new(REPEAT_AFTER_NS - 1, "a"));
+        assert!(event_log.is_new(1, "b"));
+        assert!(event_log.is_new(REPEAT_AFTER_NS, "a"));
     }
 
     #[test]
     fn bounds_the_remembered_lines() {
-        let mut journal = Journal::default();
+        let mut event_log = EventLog::default();
         for number in 0..10 * REMEMBERED_MAX {
-            journal.is_new(0, &number.to_string());
+            event_log.is_new(0, &number.to_string());
         }
-        assert!(journal.logged_at_ns.len() <= REMEMBERED_MAX);
+        assert!(event_log.logged_at_ns.len() <= REMEMBERED_MAX);
     }
 }
