@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use limiter::{BucketId, Limiter, Operated, Operation, OperationError, View};
+use limiter::replication::View;
+use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 
 use crate::config::{Identity, LinkId, NodeSettings};
 use crate::link::membership::{ForgetError, Membership};

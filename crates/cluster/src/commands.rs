@@ -2,7 +2,7 @@
 //!
 //! Resets and grants travel as negative usage instead; see `replication::credit`.
 
-use limiter::{Members, OperatorCommand};
+use limiter::replication::{Members, OperatorCommand};
 use wire::peer::write_commands;
 
 use crate::context::NodeContext;

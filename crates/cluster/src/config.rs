@@ -17,7 +17,7 @@ pub struct NodeSettings {
     /// The time between sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
     /// The number of members at the first start, including this node. It is clamped to the range
-    /// from 1 to [`limiter::MEMBERS_MAX`].
+    /// from 1 to [`limiter::replication::MEMBERS_MAX`].
     pub expect: usize,
     /// Whether the node serves checks within its own partition quota before it has the peers'
     /// usage.
@@ -34,8 +34,8 @@ pub struct NodeSettings {
     /// How long an isolated group must stay unchanged before it forgets the missing members, in
     /// nanoseconds. In a partition, each group then admits the whole limit. `None` means never.
     pub forget_isolated_after_ns: Option<u64>,
-    /// How long a node keeps its whole tail after its start or its isolation, in nanoseconds. It can
-    /// merge exactly with any cluster that it meets in that time. See [`DEFAULT_KEEP_FOR_NS`].
+    /// How long a node keeps its whole tail after its start or its isolation, in nanoseconds. It
+    /// can merge exactly with any cluster that it meets in that time. See [`DEFAULT_KEEP_FOR_NS`].
     pub keep_for_ns: u64,
 }
 

@@ -4,9 +4,9 @@
 //! A node sends its ledger when a link begins, and then the changes that it makes itself. A large
 //! ledger flows in the background, as fast as the peer merges it.
 
-use limiter::{
-    BookingStage, LedgerPart, LedgerReader, Members, ReservationId, ReservationRecord,
-    SlotRestoration, member_id,
+use limiter::ReservationId;
+use limiter::replication::{
+    BookingStage, LedgerPart, LedgerReader, Members, ReservationRecord, SlotRestoration, member_id,
 };
 use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step};
 
@@ -139,8 +139,8 @@ impl LedgerExchange {
         adopt_ns.into_iter().chain(restore_ns).filter(|at_ns| *at_ns > now_ns).min()
     }
 
-    /// Acts while this node has the ledgers and the usage of all members. It restores the slots from
-    /// the records. Once the membership `is_stable`, it also takes over: exactly one node then
+    /// Acts while this node has the ledgers and the usage of all members. It restores the slots
+    /// from the records. Once the membership `is_stable`, it also takes over: exactly one node then
     /// continues where the last keeper stopped.
     pub(crate) fn poll(
         &mut self,
@@ -165,7 +165,8 @@ impl LedgerExchange {
             self.restore_at_ns = cx.now_ns.saturating_add(pause_ns);
         }
         if adopts {
-            // A node that a peer is linked with still keeps its reservations, and inherits its part.
+            // A node that a peer is linked with still keeps its reservations, and inherits its
+            // part.
             let indirect = vectors.indirect(cx, members);
             let peers = [&peer_ids(members)[..], &indirect].concat();
             // Each search reads the whole ledger, so a takeover in progress ends first.

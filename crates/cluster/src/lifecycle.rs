@@ -1,6 +1,7 @@
 //! The node's own state as its clients see it: readiness, freshness and leaving.
 
-use limiter::{Freshness, RoundTrip};
+use limiter::Freshness;
+use limiter::replication::RoundTrip;
 use wire::peer::write_leave;
 
 use crate::config::{MS, SECOND};

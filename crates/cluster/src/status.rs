@@ -1,6 +1,7 @@
 //! The status and the counters that a node reports to operators.
 
-use limiter::{Freshness, ShareCounts};
+use limiter::Freshness;
+use limiter::replication::ShareCounts;
 use wire::peer::RefusalReason;
 
 /// Whether a node is ready for checks.

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use limiter::bound::{Circumstances, ceiling};
-use limiter::{Accuracy, Quota, RoundTrip};
+use limiter::replication::RoundTrip;
+use limiter::{Accuracy, Quota};
 
 use crate::wait::wait_needed;
 

@@ -8,6 +8,9 @@
 //! This crate contains the matching, the algorithms and the bucket store. It owns no socket, clock,
 //! thread or runtime. The caller passes the time, in nanoseconds of one monotonic clock.
 //!
+//! The items below serve programs that decide requests. [`replication`] has those for a cluster's
+//! own crates.
+//!
 //! # Reading the source
 //!
 //! Start with `check/stages.rs`, which follows one request. `check/rule_check.rs` passes each stage
@@ -17,7 +20,8 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `limiter` | the public handle |
+//! | `released` | former names |
+//! | `limiter`, [`replication`] | the public handle; the items that only a cluster needs |
 //! | `keeper`, `saver` | the settlement and expiry of reservations; saving and loading |
 //! | `check`, `replica`, `operator` | requests, replication, operator commands |
 //! | `state` | the data that those modules share, and reloads |
@@ -38,30 +42,39 @@ mod limiter;
 mod model;
 mod operator;
 mod plan;
+mod released;
 mod replica;
+pub mod replication;
 mod saver;
 mod state;
 mod store;
 
 pub use jiff::civil::Weekday;
 
-pub use bucket::{SyncState, bound};
+pub use bucket::bound;
 pub use check::batch::BATCH_MAX;
 pub use check::service_limits::ServiceLimit;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, RuleCounts};
-pub use history::HistoryGuard;
-pub use keeper::{LedgerHandle, SlotRestoration};
 pub use limiter::{Limiter, Usage};
-pub use model::*;
-pub use operator::{
-    Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
+pub use model::{
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Accuracy, Attributes,
+    BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,
+    DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, DEFAULT_UNIT, Decision, ENDPOINT_BYTES_MAX, Freshness,
+    InvalidReservationId, KEY_BYTES_MAX, LOG_MAX, Limit, Lists, Missing, NAME_BYTES_MAX, Network,
+    OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, OPERATIONS_MAX, OnExpiry, Op, Operated, Operation,
+    OperationError, Override, Quota, REMEMBERED_FOR, RULES_MAX, Rate, Reason, Request,
+    RequestError, Reservation, ReservationCounts, ReservationId, ReserveOptions, Reserved,
+    Selector, SettleOutcome, Settled, Settlement, Spend, SpendKind, Subject, TTL_MAX, Terms,
+    UNIT_BYTES_MAX, Unmatched, VALUE_BYTES_MAX, Verdict, Wait, WhenFull, WhenIsolated, Window,
+    Witness, caller_network, forwarded_addresses,
 };
+pub use operator::{Banned, Overridden};
 pub use plan::{
     CONSIDERED_MAX, Consideration, Considered, Fit, Lack, OVERRIDES_MAX, Plan, PlanError,
     ReplaceError, Replaced, Rule, RuleAt, endpoint_elsewhere,
 };
-pub use replica::Replica;
-pub use saver::Saver;
-pub use state::{ShareConfig, StoreConfig};
+#[doc(hidden)]
+pub use released::*;
+pub use state::StoreConfig;

@@ -5,9 +5,9 @@
 
 use std::fmt;
 
-use limiter::{
-    CommandTarget, LedgerReader, Limiter, LoadMode, ReservationRecord, SaveScope, SavedHistory,
-    StorePart,
+use limiter::Limiter;
+use limiter::replication::{
+    CommandTarget, LedgerReader, LoadMode, ReservationRecord, SaveScope, SavedHistory, StorePart,
 };
 use wire::history::{read_history, write_history};
 use wire::peer::{write_commands, write_reservations};

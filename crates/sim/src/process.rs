@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Cluster, LinkId, NodeSettings};
+use limiter::replication::ShareConfig;
 use limiter::{
-    BucketId, Counted, Limiter, Plan, Request, ReserveOptions, ReserveTicket, ShareConfig,
-    StoreConfig, Ticket, WhenFull,
+    BucketId, Counted, Limiter, Plan, Request, ReserveOptions, ReserveTicket, StoreConfig, Ticket,
+    WhenFull,
 };
 
 use crate::acknowledged::OpenBatches;

@@ -6,7 +6,8 @@
 
 use std::collections::HashMap;
 
-use limiter::{BucketId, OriginVersion, PARTS, SavedHistory, TailRow, When};
+use limiter::BucketId;
+use limiter::replication::{OriginVersion, PARTS, SavedHistory, TailRow, When};
 
 use crate::cursor::ByteReader;
 use crate::saved::SAVED_LIST_BYTES;

@@ -5,7 +5,8 @@
 
 use std::collections::HashMap;
 
-use limiter::{LOG_MAX, Rate, SavedBucket, SavedUsage, Terms};
+use limiter::replication::{SavedBucket, SavedUsage};
+use limiter::{LOG_MAX, Rate, Terms};
 
 use crate::cursor::ByteReader;
 use crate::varint::{self, VARINT_BYTES_MAX};

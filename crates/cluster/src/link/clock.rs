@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use limiter::Members;
+use limiter::replication::Members;
 use wire::peer::write_clock;
 
 use super::hello::skew_ms;

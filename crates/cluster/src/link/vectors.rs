@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use limiter::{BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector, member_id};
+use limiter::replication::{
+    BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector, member_id,
+};
 use wire::peer::{MergeStep, OriginVersions, write_merge, write_merge_rows, write_timed_snapshot};
 
 use super::limits::send_parameters;

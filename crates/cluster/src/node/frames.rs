@@ -1,6 +1,6 @@
 //! Routes connection events and incoming frames to the components.
 
-use limiter::Members;
+use limiter::replication::Members;
 use wire::peer::{
     BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, ResyncFrame, decode_peer, write_refused,
 };

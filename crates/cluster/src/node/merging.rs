@@ -1,6 +1,6 @@
 //! Runs joins and merges: which peers this node merges from, and what follows from their frames.
 
-use limiter::{ChunkScope, MergeBase, MergeChunk};
+use limiter::replication::{ChunkScope, MergeBase, MergeChunk};
 use wire::peer::{MergeFrame, MergeStep, SnapshotChunk};
 
 use super::ClusterNode;

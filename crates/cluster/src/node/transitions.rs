@@ -9,7 +9,7 @@
 //!
 //! `remove_members` ends the membership of a peer in any state.
 
-use limiter::Members;
+use limiter::replication::Members;
 use wire::peer::{Cursor, Done, write_done};
 
 use super::ClusterNode;

@@ -3,7 +3,7 @@
 //! A node merges a snapshot from a synced peer. If it finds none, it merges with the other starting
 //! nodes, and forms a new cluster. It stays synced from then on.
 
-use limiter::Members;
+use limiter::replication::Members;
 
 use super::formation::StartingGroup;
 use crate::context::NodeContext;

@@ -1,6 +1,6 @@
 //! Buffers *preambles*: frames that belong to the next chunk or resync frame on the same stream.
 
-use limiter::{BacklogEntry, Members, SnapshotEntry};
+use limiter::replication::{BacklogEntry, Members, SnapshotEntry};
 use wire::peer::{RESYNC_ENTRIES_MAX, TimedBacklog, TimedSnapshot};
 
 use crate::link::membership::PerLink;

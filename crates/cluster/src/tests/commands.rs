@@ -1,8 +1,8 @@
 //! Bans and key overrides converge on all nodes, in whatever order they arrive.
 
+use limiter::replication::{CommandEffect, CommandTarget, OperatorCommand};
 use limiter::{
-    Banned, CommandEffect, CommandTarget, OPERATIONS_MAX, Operation, OperationError,
-    OperatorCommand, Quota, Rate, Reason, Request, Subject,
+    Banned, OPERATIONS_MAX, Operation, OperationError, Quota, Rate, Reason, Request, Subject,
 };
 
 use super::network::{Network, config, hourly, three};

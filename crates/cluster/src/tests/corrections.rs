@@ -1,6 +1,7 @@
 //! Levels that differ without any missing batch converge after a change of the membership.
 
-use limiter::{BacklogEntry, Counted, Request, When};
+use limiter::replication::{BacklogEntry, When};
+use limiter::{Counted, Request};
 
 use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};

@@ -1,8 +1,7 @@
 //! What a node stores, and how its next process loads that.
 
-use limiter::{
-    Limit, LoadMode, Quota, Rate, SaveScope, SavedBucket, SavedHistory, StorePart, Window,
-};
+use limiter::replication::{LoadMode, SaveScope, SavedBucket, SavedHistory, StorePart};
+use limiter::{Limit, Quota, Rate, Window};
 
 use super::network::Network;
 use crate::config::SECOND;

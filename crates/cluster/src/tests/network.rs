@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use limiter::replication::ShareConfig;
 use limiter::{
     Answer, Counted, Limit, Limiter, Op, Operated, Operation, OperationError, Plan, Quota, Rate,
-    Request, ShareConfig, StoreConfig, Ticket, Unmatched, WhenFull,
+    Request, StoreConfig, Ticket, Unmatched, WhenFull,
 };
 use rng::Rng;
 use wire::peer::RefusalReason;

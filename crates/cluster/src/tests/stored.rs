@@ -1,6 +1,7 @@
 //! Nodes that restart with stored usage count nothing twice, with or without a history.
 
-use limiter::{Limit, Quota, SavedBucket};
+use limiter::replication::SavedBucket;
+use limiter::{Limit, Quota};
 use wire::peer::RefusalReason;
 
 use super::disk::{Disk, quotas};

@@ -338,10 +338,10 @@ fn nodes_with_different_window_parameters_share_usage() {
 
 #[test]
 fn a_preamble_without_its_frame_ends_the_link() {
-    let entry = limiter::BacklogEntry {
+    let entry = limiter::replication::BacklogEntry {
         bucket: limiter::BucketId { rule_number: 0, hash: 1 },
         ticks: 1,
-        when: limiter::When::At { ns: 0 },
+        when: limiter::replication::When::At { ns: 0 },
     };
     let backlog_of = |seq: u64| {
         let mut bytes = Vec::new();

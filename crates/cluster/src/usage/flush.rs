@@ -3,7 +3,8 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 
-use limiter::{BucketId, Delta, LedgerReader, StorePart};
+use limiter::BucketId;
+use limiter::replication::{Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
 use super::replication::Replication;
@@ -148,7 +149,7 @@ fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Rep
 }
 
 /// Sends the ledger's changes together with the usage of their buckets, in the order that
-/// [`limiter::LedgerHandle`] requires. Returns whether there were any.
+/// [`limiter::replication::LedgerHandle`] requires. Returns whether there were any.
 fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
     cx.limiter.sync_state().serve_ledger();
     let ledger = cx.limiter.ledger();

@@ -103,10 +103,8 @@ fn describe_throughput(profile: &ClusterProfile, quota: &Quota, units: u64) -> S
 
 #[cfg(test)]
 mod tests {
-    use limiter::{
-        Limit, Limiter, Plan, Request, ShareConfig, StoreConfig, Unmatched, View, ViewMember,
-        member_id,
-    };
+    use limiter::replication::{ShareConfig, View, ViewMember, member_id};
+    use limiter::{Limit, Limiter, Plan, Request, StoreConfig, Unmatched};
 
     use super::*;
 

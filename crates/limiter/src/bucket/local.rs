@@ -118,7 +118,7 @@ impl<'a> LocalBucket<'a> {
     }
 
     /// Returns up to `units` of a reservation, as far as they still count, and says how many. See
-    /// [`crate::BucketHold::when`].
+    /// [`crate::replication::BucketHold::when`].
     pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
         let Some(counter) = self.parameters.counter() else {
             let units = self.parameters.unrefilled(units, when, self.now.ns);

@@ -1,4 +1,5 @@
-//! Passes the records of reservations to peers, the storage and the next process, and takes them back.
+//! Passes the records of reservations to peers, the storage and the next process, and takes them
+//! back.
 
 use super::booking::Bookkeeper;
 use super::slots::SlotRestoration;
@@ -87,7 +88,7 @@ impl LedgerHandle<'_> {
 impl LedgerHandle<'_> {
     /// Merges copies of records, and applies their settlements to those that this process keeps.
     ///
-    /// `sender` is the [`crate::member_id`] of the peer that sent them, and `is_peer` tells whether
+    /// `sender` is the [`crate::replication::member_id`] of the peer that sent them, and `is_peer` tells whether
     /// such an id belongs to another member. The result says whether [`Self::adopt`] is due.
     pub fn merge(
         self,
@@ -147,8 +148,8 @@ impl LedgerHandle<'_> {
     }
 
     /// Stops all settling and expiring on a standalone node. Only one of the two processes of a
-    /// restart may do that, or its buckets would overwrite the other's refunds. A member's successor
-    /// waits until this process has left, so a member is not affected.
+    /// restart may do that, or its buckets would overwrite the other's refunds. A member's
+    /// successor waits until this process has left, so a member is not affected.
     pub fn pause(self) {
         let mut ledger = self.0.ledger.lock();
         if ledger.member.is_none() {
@@ -190,9 +191,9 @@ impl LedgerHandle<'_> {
         ledger.select(|entry| is_inherited(entry, ledger.keeper(), peers))
     }
 
-    /// Makes this process the keeper of those `ids` that are still in its [`Self::inheritance`], and
-    /// applies what is due for them. Only here are changes corrected, because the other keeper may
-    /// be at work until all members have met.
+    /// Makes this process the keeper of those `ids` that are still in its [`Self::inheritance`],
+    /// and applies what is due for them. Only here are changes corrected, because the other keeper
+    /// may be at work until all members have met.
     pub fn adopt(self, now_ns: u64, peers: &[u64], ids: &[ReservationId]) {
         let plan = self.0.pin();
         let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };

@@ -24,7 +24,8 @@ pub struct ReservationRecord {
     pub expiry: ReservationExpiry,
     /// The commit or release that some node has accepted.
     pub closing: Option<Closing>,
-    /// The changes of all its keepers that another booking can overrule, in the order of their keys.
+    /// The changes of all its keepers that another booking can overrule, in the order of their
+    /// keys.
     pub amendments: Box<[Amendment]>,
 }
 
@@ -42,7 +43,7 @@ impl ReservationRecord {
 /// that two nodes have made is corrected in turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amendment {
-    /// The [`crate::member_id`] of the keeper that made the change.
+    /// The [`crate::replication::member_id`] of the keeper that made the change.
     pub keeper: u64,
     /// Whether the change belongs to a settlement. Otherwise it belongs to an expiry.
     pub is_settlement: bool,
@@ -73,7 +74,7 @@ pub struct Booking {
     pub stage: BookingStage,
     /// Orders the bookings of one stage. It grows with each change, until the settlement.
     pub revision: u32,
-    /// The [`crate::member_id`] of the keeper, or 0 for a standalone node.
+    /// The [`crate::replication::member_id`] of the keeper, or 0 for a standalone node.
     pub keeper: u64,
     /// The member that has returned units at the expiry, or 0.
     pub returner: u64,
@@ -130,7 +131,8 @@ pub struct ReservationExpiry {
     pub ttl_ns: u64,
 }
 
-/// How a caller has ended a reservation. If the keeper learns of several at once, the greatest wins.
+/// How a caller has ended a reservation. If the keeper learns of several at once, the greatest
+/// wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Closing {
     /// Nothing was used.

@@ -4,11 +4,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use limiter::replication::{Delta, Sender, ShareConfig, ShareCounts, StorePart, View, ViewMember};
 use limiter::{
-    Answer, BATCH_MAX, BucketId, Counts, Decision, Delta, Limit, Limiter, Lists, Missing, Op,
-    Operation, Plan, Quota, Rate, Request, RequestError, Selector, Sender, ShareConfig,
-    ShareCounts, SpendKind, StoreConfig, StorePart, Subject, Terms, Ticket, Unmatched, View,
-    ViewMember, WhenFull, Window,
+    Answer, BATCH_MAX, BucketId, Counts, Decision, Limit, Limiter, Lists, Missing, Op, Operation,
+    Plan, Quota, Rate, Request, RequestError, Selector, SpendKind, StoreConfig, Subject, Terms,
+    Ticket, Unmatched, WhenFull, Window,
 };
 use proptest::collection::vec;
 use proptest::option::weighted;

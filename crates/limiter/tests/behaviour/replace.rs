@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use limiter::replication::{Members, ShareConfig, View, ViewMember, member_id};
 use limiter::{
-    Limit, Limiter, Members, Op, Plan, Quota, Rate, Replaced, Request, ShareConfig, StoreConfig,
-    Unmatched, View, ViewMember, WhenFull, Window, member_id,
+    Limit, Limiter, Op, Plan, Quota, Rate, Replaced, Request, StoreConfig, Unmatched, WhenFull,
+    Window,
 };
 
 use crate::support::{

@@ -1,8 +1,9 @@
 //! Saved usage continues in another limiter, on another clock and under other parameters.
 
+use limiter::replication::{LoadCounts, LoadMode, SaveScope, SavedBucket, SavedUsage, StorePart};
 use limiter::{
-    Limit, Limiter, LoadCounts, LoadMode, Op, Operation, Plan, Quota, Rate, Request, SaveScope,
-    SavedBucket, SavedUsage, StoreConfig, StorePart, Terms, Unmatched, WhenFull, Window,
+    Limit, Limiter, Op, Operation, Plan, Quota, Rate, Request, StoreConfig, Terms, Unmatched,
+    WhenFull, Window,
 };
 use proptest::prelude::*;
 

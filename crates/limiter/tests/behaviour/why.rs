@@ -1,8 +1,9 @@
 //! `Limiter::why` reports the matching and the buckets of a request, and changes nothing.
 
+use limiter::replication::{Members, ShareConfig, View, ViewMember, member_id};
 use limiter::{
-    Accuracy, CONSIDERED_MAX, Counted, Fit, Lack, Limit, Limiter, Members, Missing, Op, Reason,
-    Request, ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenFull, Why, member_id,
+    Accuracy, CONSIDERED_MAX, Counted, Fit, Lack, Limit, Limiter, Missing, Op, Reason, Request,
+    StoreConfig, Unmatched, WhenFull, Why,
 };
 
 use crate::support::{
@@ -244,7 +245,7 @@ fn why_changes_no_hot_state() {
         limiter.replica().collect_due(
             START,
             false,
-            (limiter::StorePart::START, usize::MAX),
+            (limiter::replication::StorePart::START, usize::MAX),
             &mut deltas,
         );
         limiter.replica().acknowledged(START, &deltas);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::RoundTrip;
+use limiter::replication::RoundTrip;
 
 use super::Member;
 
@@ -23,7 +23,8 @@ impl Member {
     }
 
     /// Returns whether the peers can acknowledge a check within `max_wait`. If not, a wait would
-    /// only delay the denial, so decide the check at once. The node then keeps the units for a retry.
+    /// only delay the denial, so decide the check at once. The node then keeps the units for a
+    /// retry.
     #[must_use]
     pub fn may_defer(&self, max_wait: Duration) -> bool {
         self.round_trip().fits(u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX))

@@ -24,7 +24,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cluster::{Cluster, Restored};
-use limiter::{Limiter, Plan, ShareConfig, StoreConfig, Witness};
+use limiter::replication::ShareConfig;
+use limiter::{Limiter, Plan, StoreConfig, Witness};
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use self::grant::OwnedGrant;

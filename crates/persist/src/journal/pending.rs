@@ -1,7 +1,8 @@
 //! Turns usage into frames, which wait here until they are on the disk.
 
-use limiter::{
-    LedgerReader, Limiter, OperatorCommand, ReservationRecord, SavedBucket, SavedHistory,
+use limiter::Limiter;
+use limiter::replication::{
+    LedgerReader, OperatorCommand, ReservationRecord, SavedBucket, SavedHistory,
 };
 use wire::history::write_history;
 use wire::peer::{write_commands, write_reservations};

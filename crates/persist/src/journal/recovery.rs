@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use limiter::{Limiter, LoadCounts, LoadMode, SaveScope};
+use limiter::Limiter;
+use limiter::replication::{LoadCounts, LoadMode, SaveScope};
 use wire::history::read_history;
 use wire::saved::read_saved;
 

@@ -9,7 +9,8 @@
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
 
-use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, StorePart};
+use limiter::Limiter;
+use limiter::replication::{LedgerReader, ReservationRecord, SaveScope, StorePart};
 
 use super::folder::{JournalFile, JournalFolder};
 use super::frame::{FrameContent, FrameHead, UsageIdentity, frames, times_of};

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use limiter::{Decision, Limiter, RoundTrip, Ticket};
+use limiter::replication::RoundTrip;
+use limiter::{Decision, Limiter, Ticket};
 use member::Member;
 
 use super::member_report::{MemberReport, MemberTimes};

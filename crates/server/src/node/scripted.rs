@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::PeerState;
+use limiter::replication::{
+    Members, RoundTrip, ShareConfig, ShareCounts, View, ViewMember, member_id,
+};
 use limiter::{
-    Answer, Decision, Freshness, Limit, Limiter, Members, Plan, Quota, Rate, Request, RoundTrip,
-    ShareConfig, ShareCounts, StoreConfig, Ticket, Unmatched, View, ViewMember, WhenFull,
-    member_id,
+    Answer, Decision, Freshness, Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Ticket,
+    Unmatched, WhenFull,
 };
 use tokio::sync::Notify;
 use wire::RequestWriter;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use config::wait::{DEFAULT_MAX_WAIT, exceeds_fixed_wait, wait_needed};
 use config::{display, forget_after_warning};
-use limiter::{Plan, RoundTrip};
+use limiter::Plan;
+use limiter::replication::RoundTrip;
 use member::FAILURE_TIMEOUT_MAX;
 
 use crate::node::member_report::MemberReport;
@@ -32,8 +33,8 @@ pub fn setting_warnings(member: &MemberReport, plan: &Plan) -> Vec<String> {
     by_timeout.into_iter().chain(by_forgetting).collect()
 }
 
-/// Returns a warning if `denied` recent checks lacked a share and could not wait for it, because the
-/// peers are too distant for callers with the fixed wait.
+/// Returns a warning if `denied` recent checks lacked a share and could not wait for it, because
+/// the peers are too distant for callers with the fixed wait.
 pub fn latency_warning(round_trip: RoundTrip, denied: u64) -> Option<String> {
     (denied > 0 && exceeds_fixed_wait(round_trip)).then(|| {
         format!(

@@ -1,6 +1,7 @@
 //! An exact central token bucket.
 
-use limiter::{Rate, TickParameters};
+use limiter::Rate;
+use limiter::replication::TickParameters;
 
 /// A bucket that counts ticks in true time.
 ///

@@ -7,16 +7,15 @@ mod figures;
 mod load;
 mod table;
 
-pub use figures::FleetFigures;
-pub use load::{FleetKeys, ZIPF_KEYS};
-pub use table::FleetTable;
-
-use limiter::RoundTrip;
+use limiter::replication::RoundTrip;
 
 use crate::clock::{MS, SECOND};
 use crate::network::LinkMatrix;
 use crate::scenario::{LimitSpec, Scenario};
 use crate::simulation::Simulation;
+pub use figures::FleetFigures;
+pub use load::{FleetKeys, ZIPF_KEYS};
+pub use table::FleetTable;
 
 /// The round trip within a data centre.
 pub const LAN_NS: u64 = MS / 2;

@@ -36,8 +36,13 @@ impl FleetTable {
         sizes: Vec<usize>,
         algorithm: SimAlgorithm,
     ) -> Result<Self, String> {
-        if let Some(size) = sizes.iter().find(|size| !(2..=limiter::MEMBERS_MAX).contains(size)) {
-            return Err(format!("`N={size}` is not from 2 to {}", limiter::MEMBERS_MAX));
+        if let Some(size) =
+            sizes.iter().find(|size| !(2..=limiter::replication::MEMBERS_MAX).contains(size))
+        {
+            return Err(format!(
+                "`N={size}` is not from 2 to {}",
+                limiter::replication::MEMBERS_MAX
+            ));
         }
         let mut table = Self { sizes, ..Self::default() };
         for word in words {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use limiter::{BacklogEntry, Op, ReserveOptions, Settlement, When};
+use limiter::replication::{BacklogEntry, When};
+use limiter::{Op, ReserveOptions, Settlement};
 
 use super::{CallAction, CallStep, GatewayCall, GatewayLoad, scenario};
 use crate::clock::SECOND;
@@ -104,7 +105,7 @@ fn a_node_moves_a_slot_to_the_time_in_its_record() {
         simulation.run_to(simulation.now_ns + SECOND);
         let (process, ns) = simulation.running(1);
         let mut saved = Vec::new();
-        let all = (limiter::StorePart::START, usize::MAX);
+        let all = (limiter::replication::StorePart::START, usize::MAX);
         process.limiter.saver().save_common(ns + 7 * SECOND / 4, all, &mut saved);
         assert!(saved.iter().all(|it| it.hash != bucket.hash), "the lease has ended: {saved:?}");
     });

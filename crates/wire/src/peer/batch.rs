@@ -2,7 +2,8 @@
 //!
 //! A batch consists of typed sections. Readers skip unknown types, so later versions can add some.
 
-use limiter::{BucketId, Delta, When};
+use limiter::BucketId;
+use limiter::replication::{Delta, When};
 
 use super::SHIFT_MAX;
 use super::error::PayloadError;

@@ -2,10 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use limiter::{
-    CommandEffect, CommandTarget, KeyParameters, Network, OPERATION_KEY_BYTES_MAX,
-    OPERATION_NS_MAX, OperatorCommand, Subject,
-};
+use limiter::replication::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
+use limiter::{Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, Subject};
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed};

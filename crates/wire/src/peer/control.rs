@@ -26,8 +26,9 @@ pub struct Hello {
     pub incarnation: u64,
     /// Whether the node has the cluster's usage. If not, it requests a snapshot.
     pub synced: bool,
-    /// The members that the node counts and knows by name, at most [`limiter::MEMBERS_MAX`]. The
-    /// writer sorts them bytewise and removes duplicates.
+    /// The members that the node counts and knows by name, at most
+    /// [`limiter::replication::MEMBERS_MAX`]. The writer sorts them bytewise and removes
+    /// duplicates.
     pub members: Vec<String>,
     /// The version of `members`, which the node increases with each change.
     pub members_version: u64,
@@ -38,7 +39,7 @@ pub struct Hello {
     /// The node's wall clock in milliseconds of Unix time. Peers use it only to report skew.
     pub unix_ms: u64,
     /// The number of members that the node expects or counts, including itself. At most
-    /// [`limiter::MEMBERS_MAX`].
+    /// [`limiter::replication::MEMBERS_MAX`].
     pub size: u32,
     /// Where the node's usage comes from. `None` means that it knows no [`super::StoredFrame`].
     pub origin: Option<HelloOrigin>,
@@ -214,7 +215,8 @@ pub struct Position {
 /// Requests a snapshot that contains all usage before these positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotRequest {
-    /// One position per linked peer of the requester, at most [`limiter::MEMBERS_MAX`].
+    /// One position per linked peer of the requester, at most
+    /// [`limiter::replication::MEMBERS_MAX`].
     pub positions: Vec<Position>,
 }
 

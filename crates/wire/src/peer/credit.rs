@@ -8,7 +8,8 @@
 //! stream. Its type is skippable. A version that skips it still applies the reset, but counts usage
 //! that arrives late.
 
-use limiter::{BucketId, MEMBERS_MAX};
+use limiter::BucketId;
+use limiter::replication::MEMBERS_MAX;
 
 use super::PEER_NAME_BYTES_MAX;
 use super::control::Position;

@@ -95,7 +95,7 @@ pub enum PeerWriteError {
     /// A list has more entries than a frame can carry.
     TooMany,
     /// A number is out of range: an incarnation of 0, a range that ends before it starts, or more
-    /// members than [`limiter::MEMBERS_MAX`].
+    /// members than [`limiter::replication::MEMBERS_MAX`].
     Number,
 }
 
@@ -107,7 +107,7 @@ impl fmt::Display for PeerWriteError {
                 f,
                 "a frame carries at most {} members, {LIMITS_MAX} limits, {SNAPSHOT_ENTRIES_MAX} \
                  bucket states, and {PEER_FRAME_BYTES_MAX} bytes",
-                limiter::MEMBERS_MAX
+                limiter::replication::MEMBERS_MAX
             ),
             Self::Number => write!(f, "a number is out of range for its field"),
         }

@@ -1,6 +1,6 @@
 //! The header and the types of peer frames.
 
-use limiter::OperatorCommand;
+use limiter::replication::OperatorCommand;
 
 use super::batch::BatchFrame;
 use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};

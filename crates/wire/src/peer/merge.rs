@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use limiter::{ChunkScope, MEMBERS_MAX, ORIGINS_MAX, OriginVersion, PARTS, TailRow};
+use limiter::replication::{ChunkScope, MEMBERS_MAX, ORIGINS_MAX, OriginVersion, PARTS, TailRow};
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};
@@ -61,7 +61,7 @@ pub enum MergeStep {
         /// Those that it knows by name. Each has 1 to 255 bytes.
         members: Vec<String>,
     },
-    /// The [`limiter::member_id`] of each node with which the sender now has a link.
+    /// The [`limiter::replication::member_id`] of each node with which the sender now has a link.
     Links(Vec<u64>),
 }
 

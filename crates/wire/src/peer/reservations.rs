@@ -2,10 +2,11 @@
 //!
 //! Times travel as distances from the moment of writing, so no clocks need to agree.
 
-use limiter::{
-    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, COSTS_MAX, Closing, HOLDS_MAX,
-    Rate, ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX, Terms, When,
+use limiter::replication::{
+    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, Closing, HOLDS_MAX,
+    ReservationExpiry, ReservationRecord, When,
 };
+use limiter::{COSTS_MAX, Rate, ReservationId, TTL_MAX, Terms};
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};

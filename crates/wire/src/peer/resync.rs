@@ -1,6 +1,7 @@
 //! The resync frame, which carries the sender's backlog for the receiver as one entry per bucket.
 
-use limiter::{BacklogEntry, BucketId, When};
+use limiter::BucketId;
+use limiter::replication::{BacklogEntry, When};
 
 use super::RESYNC_ENTRIES_MAX;
 use super::error::PayloadError;

@@ -1,7 +1,8 @@
 //! The snapshot chunk: the sender's bucket states for a range of hashes, and the sequence numbers
 //! that they include.
 
-use limiter::{BucketId, SnapshotEntry, When};
+use limiter::BucketId;
+use limiter::replication::{SnapshotEntry, When};
 
 use super::batch::{append_demand, read_demand};
 use super::control::Position;
@@ -26,11 +27,11 @@ pub struct SnapshotHead {
     pub end: bool,
     /// The sender's next sequence number. The chunk includes the usage of all its earlier frames.
     pub own_next: u64,
-    /// How far the chunk includes the usage of other members. At most [`limiter::MEMBERS_MAX`]
-    /// entries.
+    /// How far the chunk includes the usage of other members. At most
+    /// [`limiter::replication::MEMBERS_MAX`] entries.
     pub cursors: Vec<Position>,
     /// The number of members that the sender counts, including itself. At most
-    /// [`limiter::MEMBERS_MAX`].
+    /// [`limiter::replication::MEMBERS_MAX`].
     pub size: u32,
     /// The members that the sender knows by name. The writer sorts them bytewise and removes
     /// duplicates.

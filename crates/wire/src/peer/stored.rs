@@ -1,6 +1,6 @@
 //! The frame with which a restarted node passes on the usage that it had stored.
 
-use limiter::SavedBucket;
+use limiter::replication::SavedBucket;
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};

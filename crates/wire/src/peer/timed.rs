@@ -8,7 +8,8 @@
 //! next resync frame or snapshot chunk on the stream. Older versions skip them, and have no such
 //! limits anyway.
 
-use limiter::{BacklogEntry, BucketId, SnapshotEntry, When};
+use limiter::BucketId;
+use limiter::replication::{BacklogEntry, SnapshotEntry, When};
 
 use super::batch::{append_demand, demand_bytes, read_demand};
 use super::error::PayloadError;

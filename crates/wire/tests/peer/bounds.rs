@@ -1,6 +1,6 @@
 //! Tests each bound of the peer frames at its value and above.
 
-use limiter::{BacklogEntry, Delta, MEMBERS_MAX, SnapshotEntry, When};
+use limiter::replication::{BacklogEntry, Delta, MEMBERS_MAX, SnapshotEntry, When};
 use wire::peer::{
     BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, Hello, LIMITS_MAX, LimitParameters,
     PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError, Position,

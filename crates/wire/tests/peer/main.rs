@@ -9,7 +9,8 @@ mod properties;
 mod reservations;
 mod vectors;
 
-use limiter::{BacklogEntry, BucketId, Delta, SnapshotEntry, When};
+use limiter::BucketId;
+use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use wire::peer::{
     BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, Position,
     SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_clock, write_commands,

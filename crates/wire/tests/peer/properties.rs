@@ -1,6 +1,7 @@
 //! Property tests: frames round-trip, and no input makes a decoder panic.
 
-use limiter::{BacklogEntry, BucketId, Delta, MEMBERS_MAX, SnapshotEntry, When};
+use limiter::BucketId;
+use limiter::replication::{BacklogEntry, Delta, MEMBERS_MAX, SnapshotEntry, When};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use wire::peer::{

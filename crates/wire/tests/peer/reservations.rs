@@ -1,9 +1,10 @@
 //! The frame with the records of reservations.
 
-use limiter::{
-    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, Closing, HOLDS_MAX, Rate,
-    ReservationExpiry, ReservationId, ReservationRecord, Terms, When,
+use limiter::replication::{
+    AMENDMENTS_MAX, Amendment, Booking, BookingStage, BucketHold, Closing, HOLDS_MAX,
+    ReservationExpiry, ReservationRecord, When,
 };
+use limiter::{Rate, ReservationId, Terms};
 use wire::peer::{PeerFrame, PeerFrameError, write_reservations};
 
 use crate::vectors::{RESERVATIONS, bytes};

@@ -1,9 +1,10 @@
 //! Test vectors for every frame type. Changing their bytes changes the protocol.
 
-use limiter::{
-    BacklogEntry, BucketId, CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand,
-    Rate, SnapshotEntry, Subject, Terms, When,
+use limiter::replication::{
+    BacklogEntry, CommandEffect, CommandTarget, Delta, KeyParameters, OperatorCommand,
+    SnapshotEntry, When,
 };
+use limiter::{BucketId, Rate, Subject, Terms};
 use wire::peer::{
     BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, HelloAnswer, LimitParameters,
     PeerFrame, Position, RefusalReason, SnapshotRequest, peer_frame_length, write_ack,
@@ -471,7 +472,7 @@ fn credits_are_written_and_read() {
 
 #[test]
 fn the_steps_of_a_merge_are_written_and_read() {
-    use limiter::{ChunkScope, OriginVersion, TailRow};
+    use limiter::replication::{ChunkScope, OriginVersion, TailRow};
     use wire::peer::{MergeStep, write_merge};
     let at_ns = NOW_NS - 20_000_000;
     let changes = vec![(5, OriginVersion { seen: 300, dropped: 0, active_ns: at_ns })];

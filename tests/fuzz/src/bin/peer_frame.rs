@@ -4,7 +4,7 @@
 //! as a whole frame, and as a frame type followed by a payload.
 #![no_main]
 
-use limiter::{Delta, SnapshotEntry, BacklogEntry, When};
+use limiter::replication::{Delta, SnapshotEntry, BacklogEntry, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack, write_commands, write_answer, write_clock, write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step, write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_snapshot, write_timed_backlog};
 

@@ -2,7 +2,8 @@
 
 mod translate;
 
-use limiter::{BacklogEntry, BucketId, Limiter, Members, SnapshotEntry};
+use limiter::replication::{BacklogEntry, Members, SnapshotEntry};
+use limiter::{BucketId, Limiter};
 use wire::peer::{LIMITS_PART_MAX, LimitParameters, LimitsFrame, write_limits, write_terms};
 
 use self::translate::OwnLimits;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{BacklogEntry, BucketId, Delta, Plan, SnapshotEntry, TickParameters};
+use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, TickParameters};
+use limiter::{BucketId, Plan};
 use wire::peer::LimitParameters;
 
 /// The rule number of a limit that a reload removed.
@@ -156,7 +157,8 @@ fn rescale(ticks: i64, scale: Option<(u64, u64)>) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use limiter::{Limit, Quota, Rate, Unmatched, When};
+    use limiter::replication::When;
+    use limiter::{Limit, Quota, Rate, Unmatched};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use limiter::Members;
+use limiter::replication::Members;
 
 use super::{Membership, Peer};
 use crate::context::NodeContext;
@@ -59,8 +59,8 @@ pub(crate) fn last_ns(cx: &NodeContext, members: &Membership) -> Option<u64> {
     missing.try_fold(0, |last_ns, (_, peer)| Some(forgotten_ns(cx, members, peer)?.max(last_ns)))
 }
 
-/// Returns when `peer` will be forgotten. An isolated group does that only if it is told to, because
-/// the other group may forget this one.
+/// Returns when `peer` will be forgotten. An isolated group does that only if it is told to,
+/// because the other group may forget this one.
 fn forgotten_ns(cx: &NodeContext, members: &Membership, peer: &Peer) -> Option<u64> {
     if peer.link.is_some() {
         return None;

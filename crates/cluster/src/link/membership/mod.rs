@@ -10,7 +10,7 @@ mod per_member;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use limiter::{MEMBERS_MAX, Members, View, ViewMember, member_id};
+use limiter::replication::{MEMBERS_MAX, Members, View, ViewMember, member_id};
 use wire::peer::{Cursor, Position};
 
 pub use self::forget::ForgetError;

@@ -1,6 +1,6 @@
 //! Loads a snapshot from an old peer, as if its chunks were those of a merge without any rows.
 
-use limiter::{
+use limiter::replication::{
     ChunkScope, MergeBase, MergeChunk, OriginVersion, PARTS, SnapshotEntry, VersionVector, part_of,
     segment_end,
 };

@@ -14,7 +14,7 @@ mod download;
 mod serve;
 mod stored;
 
-use limiter::{BacklogEntry, BatchPlace, Members, MergeBase, SEGMENT_BITS, When};
+use limiter::replication::{BacklogEntry, BatchPlace, Members, MergeBase, SEGMENT_BITS, When};
 use wire::peer::{Cursor, RESYNC_ENTRIES_MAX, ResyncFrame, write_resync, write_timed_backlog};
 
 pub(crate) use self::download::OldSnapshot;

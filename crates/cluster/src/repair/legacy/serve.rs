@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use limiter::{BucketId, ChunkScope, Members, PARTS, SnapshotEntry, When};
+use limiter::BucketId;
+use limiter::replication::{ChunkScope, Members, PARTS, SnapshotEntry, When};
 use wire::peer::{
     Cursor, Position, SNAPSHOT_ENTRIES_MAX, SnapshotHead, write_snapshot_chunk,
     write_timed_snapshot,

@@ -1,13 +1,15 @@
 //! Handles usage without a history: that of an old journal, an old predecessor or an old peer.
 //!
-//! Such usage becomes the one dropped batch of a new origin. It thus forks with all other usage, and
-//! the larger value of each bucket stays. Old peers exchange their stored buckets in the same way,
-//! at the start of a link.
+//! Such usage becomes the one dropped batch of a new origin. It thus forks with all other usage,
+//! and the larger value of each bucket stays. Old peers exchange their stored buckets in the same
+//! way, at the start of a link.
 //!
 //! A cluster that has run since before the node stopped knows better: it has that usage, and the
 //! resets that followed. Its snapshot then replaces the node's buckets.
 
-use limiter::{BatchPlace, LoadMode, MEMBERS_MAX, Members, MergeBase, StorePart, segment_end};
+use limiter::replication::{
+    BatchPlace, LoadMode, MEMBERS_MAX, Members, MergeBase, StorePart, segment_end,
+};
 use wire::peer::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
 
 use crate::config::{LinkId, MS};
@@ -84,8 +86,8 @@ impl StoredUsage {
         self.offer.is_some()
     }
 
-    /// Enters usage without a history into it, unless a snapshot is about to replace that usage. Call
-    /// this before the first report, and before forming a cluster.
+    /// Enters usage without a history into it, unless a snapshot is about to replace that usage.
+    /// Call this before the first report, and before forming a cluster.
     pub(crate) fn version(&mut self, cx: &NodeContext, members: &Membership) {
         if self.is_unversioned && !self.is_outdated(members) {
             self.is_unversioned = false;

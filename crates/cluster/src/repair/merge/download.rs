@@ -1,6 +1,6 @@
 //! Receives the chunks of one peer, and merges them into the limiter.
 
-use limiter::{ChunkScope, MergeBase, MergeChunk, TailRow};
+use limiter::replication::{ChunkScope, MergeBase, MergeChunk, TailRow};
 use wire::peer::MergeStep;
 
 use super::upload::count_buckets;

@@ -12,7 +12,7 @@
 mod download;
 mod upload;
 
-use limiter::{ChunkScope, Members, MergeBase, VersionVector};
+use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
 
 pub(crate) use self::download::{FinishedMerge, MergeDownload};
 pub(crate) use self::upload::{MergeUploads, count_buckets};

@@ -1,6 +1,6 @@
 //! Answers the peers' requests for a merge, one chunk at a time.
 
-use limiter::{ChunkScope, Members, PARTS, SnapshotEntry};
+use limiter::replication::{ChunkScope, Members, PARTS, SnapshotEntry};
 use wire::peer::MergeStep;
 
 use crate::config::MS;

@@ -11,7 +11,8 @@ mod returns;
 mod sender;
 mod sent;
 
-use limiter::{BatchPlace, BucketId, Delta, Loss, Members, PartSet, Sender, segment_start};
+use limiter::BucketId;
+use limiter::replication::{BatchPlace, Delta, Loss, Members, PartSet, Sender, segment_start};
 use wire::peer::{BatchFrame, LedgerStep, write_ack};
 
 use self::acks::PendingAcks;

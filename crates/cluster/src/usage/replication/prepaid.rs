@@ -5,7 +5,8 @@
 
 use std::collections::HashMap;
 
-use limiter::{BucketId, Delta, When};
+use limiter::BucketId;
+use limiter::replication::{Delta, When};
 
 /// The earmarked units that one peer counts as usage, with the time of that usage.
 #[derive(Debug, Default)]

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use limiter::{BucketId, Delta, When};
+use limiter::BucketId;
+use limiter::replication::{Delta, When};
 
 use crate::timeouts::PeerTimeouts;
 

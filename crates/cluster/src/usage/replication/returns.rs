@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::{ChunkScope, Delta, VersionVector, part_of};
+use limiter::replication::{ChunkScope, Delta, VersionVector, part_of};
 
 use crate::context::NodeContext;
 use crate::link::membership::Membership;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limiter::{BatchPlace, Delta, Members, RoundTrip, segment_end};
+use limiter::replication::{BatchPlace, Delta, Members, RoundTrip, segment_end};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
 use super::prepaid::Prepaid;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use limiter::Delta;
+use limiter::replication::Delta;
 
 /// Above this size the node drops its slowest peer, instead of running out of memory.
 const SENT_BYTES_MAX: usize = 64 << 20;

@@ -1,9 +1,7 @@
 //! Ids, the bounds of the ledger, and records that pass to another process.
 
-use limiter::{
-    HOLDS_MAX, LedgerReader, Limiter, LoadMode, Reason, ReservationId, SaveScope, SettleOutcome,
-    StorePart,
-};
+use limiter::replication::{HOLDS_MAX, LedgerReader, LoadMode, SaveScope, StorePart};
+use limiter::{Limiter, Reason, ReservationId, SettleOutcome};
 
 use super::{
     call, commit, every_algorithm, in_tokens, lasting, left, release, reserve, reserve_many, spend,

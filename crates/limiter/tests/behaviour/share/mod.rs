@@ -6,9 +6,10 @@ mod quotas;
 mod replication;
 mod scarcity;
 
+use limiter::replication::{Delta, Members, Sender, ShareConfig, View, ViewMember, member_id};
 use limiter::{
-    Answer, BucketId, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, Sender,
-    ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenFull, member_id,
+    Answer, BucketId, Decision, Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched,
+    WhenFull,
 };
 
 use crate::support::MS;
@@ -16,7 +17,8 @@ use crate::support::MS;
 /// Names of the members, in the order of their indices on every node.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// A cursor and bound that cover the whole store.
-const ALL: (limiter::StorePart, usize) = (limiter::StorePart::START, usize::MAX);
+const ALL: (limiter::replication::StorePart, usize) =
+    (limiter::replication::StorePart::START, usize::MAX);
 /// The sync interval.
 const INTERVAL: u64 = 200 * MS;
 
@@ -101,7 +103,12 @@ impl Group {
         for me in 0..n {
             let group = *groups.iter().find(|group| group.contains(me)).unwrap();
             let view = view(n, me, group);
-            let loss = limiter::Loss { view: &view, age_ns_max: u64::MAX, fold: &[], unknown: &[] };
+            let loss = limiter::replication::Loss {
+                view: &view,
+                age_ns_max: u64::MAX,
+                fold: &[],
+                unknown: &[],
+            };
             self.nodes[usize::from(me)].replica().lose(now_ns, &loss);
         }
     }

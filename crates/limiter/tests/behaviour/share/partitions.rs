@@ -1,6 +1,7 @@
 //! Partitions and resyncs.
 
-use limiter::{BacklogEntry, BatchPlace, ChunkScope, Members, Op, PARTS, Quota, Request, When};
+use limiter::replication::{BacklogEntry, BatchPlace, ChunkScope, Members, PARTS, When};
+use limiter::{Op, Quota, Request};
 use proptest::prelude::*;
 
 use super::{Group, sender, view};
@@ -173,7 +174,8 @@ fn an_impossible_delta_is_clamped() {
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
     for spent in [i64::MAX, i64::MIN] {
-        let bounded = group.nodes[1].replica().bounded(limiter::Delta { spent, ..delta });
+        let bounded =
+            group.nodes[1].replica().bounded(limiter::replication::Delta { spent, ..delta });
         assert_eq!(bounded.spent.unsigned_abs(), 200);
     }
 }
@@ -184,7 +186,7 @@ fn the_in_flight_usage_of_all_members_counts_exactly() {
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
     for _ in 0..4 {
-        let all = limiter::Delta { spent: 100, ..delta };
+        let all = limiter::replication::Delta { spent: 100, ..delta };
         group.nodes[4].replica().receive(START, &[all], sender(0), &mut Vec::new());
     }
     let state = group.nodes[4].bucket_state(START, delta.bucket).unwrap();

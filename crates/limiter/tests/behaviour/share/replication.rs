@@ -1,6 +1,7 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
-use limiter::{Accuracy, Limit, Op, Quota, Reason, Request, Sender};
+use limiter::replication::Sender;
+use limiter::{Accuracy, Limit, Op, Quota, Reason, Request};
 
 use super::Group;
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};

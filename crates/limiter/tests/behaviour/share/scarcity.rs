@@ -1,8 +1,7 @@
 //! Nodes coordinate only where units are scarce.
 
-use limiter::{
-    Answer, Delta, Limit, Op, Quota, Reason, Request, RoundTrip, Ticket, TogetherAnswer,
-};
+use limiter::replication::{Delta, RoundTrip};
+use limiter::{Answer, Limit, Op, Quota, Reason, Request, Ticket, TogetherAnswer};
 
 use super::{Group, decided, deferred, sender};
 use crate::support::{HOUR, MS, SECOND, START, bucket};

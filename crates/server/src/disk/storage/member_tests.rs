@@ -4,10 +4,8 @@ use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
 
-use limiter::{
-    BatchPlace, Limit, Limiter, Op, PARTS, Plan, Quota, Rate, Request, ShareConfig, StoreConfig,
-    StorePart, Unmatched, VersionVector,
-};
+use limiter::replication::{BatchPlace, PARTS, ShareConfig, StorePart, VersionVector};
+use limiter::{Limit, Limiter, Op, Plan, Quota, Rate, Request, StoreConfig, Unmatched};
 use persist::HostClocks;
 use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, frames};
 
@@ -31,9 +29,13 @@ impl MemberProcess {
             burst: BURST,
         };
         let plan = Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap();
-        let members = vec![limiter::ViewMember { index: 0, id: Some(1) }];
-        let view =
-            limiter::View { members, me: 0, reachable: limiter::Members::only(0), isolated: false };
+        let members = vec![limiter::replication::ViewMember { index: 0, id: Some(1) }];
+        let view = limiter::replication::View {
+            members,
+            me: 0,
+            reachable: limiter::replication::Members::only(0),
+            isolated: false,
+        };
         let share = ShareConfig { sync_interval_ns: 200_000_000, view };
         let (limiter, now_ns) = (
             Limiter::new_member(plan, StoreConfig::new(64 << 20, [7; 16]), share),
@@ -91,7 +93,12 @@ impl MemberProcess {
             self.limiter.decide(now_ns, &Request::check(b"", b"0").with_op(Op::Peek)).unwrap();
         let everything = (0..PARTS, usize::MAX);
         let rows = replica
-            .read_chunk(now_ns, everything, &VersionVector::default(), limiter::ChunkScope::All)
+            .read_chunk(
+                now_ns,
+                everything,
+                &VersionVector::default(),
+                limiter::replication::ChunkScope::All,
+            )
             .rows;
         let units = rows.iter().map(|row| row.units.unsigned_abs()).max().unwrap_or(0);
         [BURST - peek.verdict.remaining.unwrap(), units, replica.version(ORIGIN).seen]

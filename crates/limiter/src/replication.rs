@@ -1,0 +1,20 @@
+//! What the crates `cluster`, `persist` and `member` need to replicate and store a limiter's usage.
+//!
+//! A program that decides requests needs none of it, and it may change in any release.
+
+pub use crate::bucket::SyncState;
+pub use crate::history::HistoryGuard;
+pub use crate::keeper::{LedgerHandle, SlotRestoration};
+pub use crate::model::{
+    AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
+    ChunkScope, Closing, Delta, HOLDS_MAX, LedgerPart, LedgerReader, LoadCounts, LoadMode, Loss,
+    MEMBERS_MAX, Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, PARTS, PartSet,
+    ReservationExpiry, ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope, SavedBucket,
+    SavedHistory, SavedUsage, Sender, ShareCounts, SnapshotEntry, StorePart, TailRow,
+    TickParameters, VersionVector, View, ViewMember, When, member_id, part_of, rendezvous,
+    segment_end, segment_start,
+};
+pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
+pub use crate::replica::Replica;
+pub use crate::saver::Saver;
+pub use crate::state::ShareConfig;
