@@ -8,11 +8,19 @@ const S_PER_MIN: u128 = 60;
 const S_PER_H: u128 = 3_600;
 const S_PER_DAY: u128 = 86_400;
 
-/// Formats a wait, rounded up: `0 ms`, `800 ms`, `1.5 s`, `36 s`, `2 min 5 s`, `1 h`, `3 days 4 h`.
-/// `None` gives `never`.
+/// Like [`duration`], but `None` gives `never`.
 pub fn wait(wait: Option<Duration>) -> String {
-    let Some(wait) = wait else { return "never".to_owned() };
-    let ms = wait.as_nanos().div_ceil(1_000_000);
+    wait.map_or_else(|| "never".to_owned(), duration)
+}
+
+/// Like [`duration`], for a number of milliseconds.
+pub fn duration_ms(ms: u64) -> String {
+    duration(Duration::from_millis(ms))
+}
+
+/// Formats a duration, rounded up: `0 ms`, `800 ms`, `1.5 s`, `2 min 5 s`, `1 h`, `3 days 4 h`.
+pub fn duration(duration: Duration) -> String {
+    let ms = duration.as_nanos().div_ceil(1_000_000);
     if ms < MS_PER_S {
         return format!("{ms} ms");
     }
@@ -40,6 +48,23 @@ pub fn wait(wait: Option<Duration>) -> String {
     }
 }
 
+/// Formats a duration in seconds with so many `decimals`, rounded down, for a column: `12.40 s`.
+pub fn in_seconds(duration: Duration, decimals: u32) -> String {
+    fixed_point(duration, 9, decimals, "s")
+}
+
+/// Like [`in_seconds`], in milliseconds.
+pub fn in_millis(duration: Duration, decimals: u32) -> String {
+    fixed_point(duration, 6, decimals, "ms")
+}
+
+/// `unit` has 10 to the power of `unit_digits` nanoseconds.
+fn fixed_point(duration: Duration, unit_digits: u32, decimals: u32, unit: &str) -> String {
+    let steps = duration.as_nanos() / 10_u128.pow(unit_digits - decimals);
+    let (per_unit, width) = (10_u128.pow(decimals), decimals as usize);
+    format!("{}.{:0width$} {unit}", steps / per_unit, steps % per_unit)
+}
+
 /// Formats a number with a noun whose plural is regular: `1 member`, `3 members`.
 pub fn count(number: impl Display, noun: &str) -> String {
     match number.to_string().as_str() {
@@ -60,6 +85,16 @@ pub fn bytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fixed_number_of_decimals_is_rounded_down() {
+        let duration = Duration::from_nanos(12_049_999_999);
+        assert_eq!(
+            [1, 6].map(|decimals| in_seconds(duration, decimals)),
+            ["12.0 s", "12.049999 s"]
+        );
+        assert_eq!(in_millis(Duration::from_micros(1_005), 3), "1.005 ms");
+    }
 
     #[test]
     fn waits_are_rounded_up_and_short() {

@@ -144,7 +144,7 @@ pub(crate) fn for_rule_across_regions(
              caller waits only the fixed {}; let its callers opt in to the longer wait, or raise \
              `{word}` to {twice} or more",
             quoted(name),
-            display::wait(Some(DEFAULT_MAX_WAIT)),
+            display::duration(DEFAULT_MAX_WAIT),
         )
     })
 }
@@ -227,7 +227,7 @@ pub fn forget_after_warning(forget_after: Duration, plan: &Plan) -> Option<Strin
             "the cluster spans regions, and `forget_after` is only {}: a region that is cut off \
              for longer keeps its part of each limit while the others use the whole; write \
              `forget_after = \"1h\"`, or `when_isolated = \"deny\"` in the limits",
-            display::wait(Some(forget_after))
+            display::duration(forget_after)
         )
     })
 }

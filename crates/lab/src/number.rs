@@ -1,4 +1,6 @@
-//! Formats numbers for reports and charts.
+//! Formats numbers and dates for reports and charts.
+
+use time::OffsetDateTime;
 
 /// Formats `number` with thousands separators, as in `12,345`.
 pub fn grouped(number: u64) -> String {
@@ -11,6 +13,14 @@ pub fn grouped(number: u64) -> String {
         text.push(digit);
     }
     text
+}
+
+/// Formats a time as `2026-12-01 00:00:00.123`. 64 bits of nanoseconds are always in range.
+pub(crate) fn utc(unix_ns: impl Into<i128>) -> String {
+    let at =
+        OffsetDateTime::from_unix_timestamp_nanos(unix_ns.into()).expect("a year below 10,000");
+    let (hour, minute, second, ms) = at.to_hms_milli();
+    format!("{} {hour:02}:{minute:02}:{second:02}.{ms:03}", at.date())
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub(super) fn describe_cost(
         return lines;
     }
     if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
-        let longest = display::wait(Some(profile.wait_needed()));
+        let longest = display::duration(profile.wait_needed());
         let words = format!("checks are denied for `share`: none may wait longer than {longest}");
         lines.push(("beyond that", words));
         return lines;
@@ -42,10 +42,10 @@ pub(super) fn describe_cost(
         lines.push(("", words.into()));
     }
     let (round_trip, needed) = (describe_round_trip(profile), profile.wait_needed());
-    let needed = display::wait(Some(needed));
+    let needed = display::duration(needed);
     lines.push(("beyond that", format!("a check waits {round_trip}, and at most {needed}")));
     if exceeds_fixed_wait(profile.round_trip()) {
-        let fixed = display::wait(Some(DEFAULT_MAX_WAIT));
+        let fixed = display::duration(DEFAULT_MAX_WAIT);
         let words = format!("callers that do not opt in get {fixed}, and are denied for `share`");
         lines.push(("", words));
     }

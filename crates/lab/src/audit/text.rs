@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use config::display;
 use limiter::Rate;
-use time::OffsetDateTime;
 
 use super::report::{
     AuditLimitReport, AuditReport, CeilingVerdict, ClusterReport, IncarnationReport, WindowReport,
 };
+use crate::number::utc;
 
 /// Formats `report` for a terminal.
 pub fn to_text(report: &AuditReport) -> String {
@@ -64,7 +64,7 @@ fn missing_evidence(report: &AuditReport) -> Vec<String> {
             if uncovered_ms(incarnation) > 0 {
                 missing.push(format!(
                     "{} of {}",
-                    duration(uncovered_ms(incarnation)),
+                    display::duration_ms(uncovered_ms(incarnation)),
                     incarnation.node
                 ));
             }
@@ -129,10 +129,13 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
             let _ = writeln!(
                 text,
                 "  clocks: the error between two nodes is at most {}{}",
-                millis(us),
+                display::in_millis(Duration::from_micros(us), 3),
                 match cluster.clock_disagreement_us {
                     0 => String::new(),
-                    us => format!("; two measurements of one offset are {} apart", millis(us)),
+                    us => format!(
+                        "; two measurements of one offset are {} apart",
+                        display::in_millis(Duration::from_micros(us), 3)
+                    ),
                 }
             );
         }
@@ -145,7 +148,7 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
             text,
             "  {} known or possible partitions, {} in total: the ceiling does not apply to them",
             cluster.splits,
-            duration(cluster.split_ms)
+            display::duration_ms(cluster.split_ms)
         );
     }
     if cluster.late > 0 {
@@ -183,11 +186,15 @@ fn write_incarnation(text: &mut String, incarnation: &IncarnationReport) {
         incarnation.node,
         incarnation.life,
         display::count(incarnation.spends, "record"),
-        duration(incarnation.covered_ms),
+        display::duration_ms(incarnation.covered_ms),
         utc(incarnation.from_unix_ms.saturating_mul(1_000_000))
     );
     if uncovered_ms(incarnation) > 0 {
-        let _ = write!(text, "; NOT COVERED: {} between", duration(uncovered_ms(incarnation)));
+        let _ = write!(
+            text,
+            "; NOT COVERED: {} between",
+            display::duration_ms(uncovered_ms(incarnation))
+        );
     }
     if incarnation.missing_files > 0 {
         let _ = write!(
@@ -281,7 +288,7 @@ fn window_text(window: &WindowReport) -> String {
     let mut text = format!(
         "{} units in {} from {} by {}: {}.{:03} {}",
         window.units,
-        seconds(window.length_ns),
+        display::in_seconds(Duration::from_nanos(window.length_ns), 6),
         utc(window.from_unix_ns),
         window.nodes.join(", "),
         thousandths / 1_000,
@@ -299,31 +306,4 @@ fn window_text(window: &WindowReport) -> String {
         _ => {}
     }
     text
-}
-
-/// `2026-12-01 00:00:00.123`.
-fn utc(unix_ns: i64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ns))
-        .expect("i64 nanoseconds span the years 1677 to 2262");
-    format!(
-        "{} {:02}:{:02}:{:02}.{:03}",
-        at.date(),
-        at.hour(),
-        at.minute(),
-        at.second(),
-        at.millisecond()
-    )
-}
-
-fn duration(ms: u64) -> String {
-    display::wait(Some(Duration::from_millis(ms)))
-}
-
-/// Nanoseconds as seconds, with six digits.
-fn seconds(ns: u64) -> String {
-    format!("{}.{:06} s", ns / 1_000_000_000, ns % 1_000_000_000 / 1_000)
-}
-
-fn millis(us: u64) -> String {
-    format!("{}.{:03} ms", us / 1_000, us % 1_000)
 }

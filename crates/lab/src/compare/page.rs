@@ -4,12 +4,13 @@
 
 use std::fmt::Write;
 
+use config::display::duration_ms;
 use config::show_rate;
 use limiter::Rate;
 
 use super::picture::picture;
 use super::report::ComparisonReport;
-use super::text::{duration_ms, period};
+use super::text::period;
 use crate::number::grouped;
 use crate::svg::escape;
 

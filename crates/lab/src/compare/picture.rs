@@ -4,10 +4,11 @@
 
 use std::fmt::Write;
 
+use config::display::duration_ms;
 use config::show_rate;
 
 use super::report::{AlgorithmFigures, ComparisonReport};
-use super::text::{duration_ms, duration_ns};
+use super::text::duration_ns;
 use crate::number::grouped;
 use crate::svg::{INK, PALE_INK, Svg};
 

@@ -2,8 +2,10 @@
 
 use std::fmt::Write;
 
+use config::display::duration_ms;
+
 use super::replay_report::{HourReport, ReplayLimitReport, ReplayReport};
-use super::text::{bars, duration_ms, table, utc, write_trace_notes};
+use super::text::{bars, table, utc, write_trace_notes};
 use crate::number::grouped;
 
 /// The most rows in the table of hours.

@@ -1,13 +1,13 @@
 //! Formats a comparison of algorithms as text, with one line per algorithm.
 
 use std::fmt::Write;
-use std::time::Duration;
 
-use config::{display, show_rate};
-use time::OffsetDateTime;
+use config::display::duration_ms;
+use config::show_rate;
 
 use super::report::{AlgorithmFigures, AlgorithmReport, ComparisonReport};
 use super::trace::TraceReport;
+use crate::number;
 use crate::number::grouped;
 
 /// With fewer keys, the minimum table size distorts the bytes per key.
@@ -225,11 +225,6 @@ pub(super) fn period(period_ns: u64) -> String {
     }
 }
 
-/// A length of time: `0 ms`, `990 ms`, `1.5 s`, `2 min`, `1 h 30 min`.
-pub(super) fn duration_ms(ms: u64) -> String {
-    display::wait(Some(Duration::from_millis(ms)))
-}
-
 /// Like [`duration_ms`] for nanoseconds, rounding up from one millisecond on.
 pub(super) fn duration_ns(ns: u64) -> String {
     if ns < 1_000_000 { format!("{ns} ns") } else { duration_ms(ns.div_ceil(1_000_000)) }
@@ -237,13 +232,7 @@ pub(super) fn duration_ns(ns: u64) -> String {
 
 /// `2026-12-01 00:00:00`, and milliseconds where there are any.
 pub(super) fn utc(unix_ms: u64) -> String {
-    let ns = i128::from(unix_ms) * 1_000_000;
-    let at = OffsetDateTime::from_unix_timestamp_nanos(ns).expect("u64 nanoseconds end in 2554");
-    let mut text = format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second());
-    if at.millisecond() > 0 {
-        let _ = write!(text, ".{:03}", at.millisecond());
-    }
-    text
+    number::utc(i128::from(unix_ms) * 1_000_000).trim_end_matches(".000").to_owned()
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! Formats the demo's numbers, names and times, using only integer arithmetic.
 
+use std::time::Duration;
+
+use config::display;
+
 use super::MEMBERS_MAX;
 use crate::number::grouped;
 
@@ -18,7 +22,7 @@ pub(super) fn node_name(index: usize) -> String {
 
 /// `12.4 s`, rounded down to the tenth.
 pub(super) fn seconds(ms: u64) -> String {
-    format!("{}.{} s", ms / 1_000, ms % 1_000 / 100)
+    display::in_seconds(Duration::from_millis(ms), 1)
 }
 
 /// Formats a duration as `0.6 s`, rounding up.

@@ -1,7 +1,6 @@
 //! Formats the status of a node's cluster for the terminal.
 
 use std::fmt::Write;
-use std::time::Duration;
 
 use config::display;
 use server::host::certificate::expiry_warning;
@@ -43,7 +42,7 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         let _ = writeln!(
             text,
             "wait: a deferred check needs up to {}, at a round trip of {round_trip_us} us",
-            display::wait(Some(Duration::from_millis(cluster.wait_needed_ms)))
+            display::duration_ms(cluster.wait_needed_ms)
         );
     }
     let _ = writeln!(
@@ -75,16 +74,20 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
 
 /// Formats a peer: `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
 pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
-    let ms = |ms| display::wait(Some(Duration::from_millis(ms)));
     let mut text = match &peer.name {
         Some(name) => format!("{name}: {}", peer.state),
         None => "never connected: expected".to_owned(),
     };
     if let Some(missing_ms) = peer.missing_ms {
-        let _ = write!(text, " for {}", ms(missing_ms));
+        let _ = write!(text, " for {}", display::duration_ms(missing_ms));
     }
     if let Some(heard_ms) = peer.heard_ms {
-        let _ = write!(text, ", heard {} ago, lag {}", ms(heard_ms), ms(peer.lag_ms));
+        let _ = write!(
+            text,
+            ", heard {} ago, lag {}",
+            display::duration_ms(heard_ms),
+            display::duration_ms(peer.lag_ms)
+        );
     }
     if let Some(rtt_us) = peer.rtt_us {
         let _ = write!(text, ", round trip {rtt_us} us");
@@ -119,7 +122,7 @@ fn format_clock_skew(peer: &PeerStatusJson) -> Option<String> {
         "the wall clock of `{}` is {} {} this node's: synchronise both \
          with NTP; until then, their windows are offset by that much",
         peer.name.as_deref()?,
-        display::wait(Some(Duration::from_millis(skew_ms.unsigned_abs()))),
+        display::duration_ms(skew_ms.unsigned_abs()),
         if skew_ms < 0 { "behind" } else { "ahead of" }
     ))
 }

@@ -79,7 +79,7 @@ impl ExplainArgs {
                 output.print_line(&format_args!(
                     "\nnode {}, up {}:",
                     status.node,
-                    display::wait(Some(uptime))
+                    display::duration(uptime)
                 ));
                 if !has_limits_of(&status, &config) {
                     output.print_line(&"  warning: its limits differ from those of this file");

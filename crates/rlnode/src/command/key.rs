@@ -1,7 +1,6 @@
 //! `rlnode key ...`: sends an operator command to one node, which replicates it to its peers.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use config::display::{self, count};
@@ -232,10 +231,6 @@ fn fields<const N: usize>(fields: [(&str, Value); N]) -> JsonFields {
     fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn format_wait(ms: u64) -> String {
-    display::wait(Some(Duration::from_millis(ms)))
-}
-
 /// Builds the `for_ms` field. It rounds up, so that a very short duration does not become 0.
 fn duration_field(for_ns: Option<u64>) -> JsonFields {
     for_ns.map_or_else(Map::new, |ns| fields([("for_ms", ns.div_ceil(1_000_000).into())]))
@@ -373,7 +368,7 @@ fn format_subject(row: &Value) -> String {
 
 fn format_expiry(row: &Value) -> String {
     match row.get("remaining_ms").and_then(Value::as_u64) {
-        Some(ms) => format!("for {}", format_wait(ms)),
+        Some(ms) => format!("for {}", display::duration_ms(ms)),
         None => "until it is ended".to_owned(),
     }
 }
@@ -393,7 +388,7 @@ fn format_level(detail: &Value) -> String {
     let number = |name| detail.get(name).and_then(Value::as_u64);
     match (number("remaining"), number("limit"), number("retry_after_ms")) {
         (Some(left), Some(limit), Some(retry)) if retry > 0 => {
-            format!("{name}: {left} of {limit} left, the next in {}", format_wait(retry))
+            format!("{name}: {left} of {limit} left, the next in {}", display::duration_ms(retry))
         }
         (Some(left), Some(limit), _) => format!("{name}: {left} of {limit} left"),
         _ => format!("{name}: {}", text(detail, "reason").unwrap_or_default()),

@@ -107,7 +107,7 @@ pub(super) struct PrintedReservation {
 
 impl fmt::Display for PrintedReservation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ttl = display::wait(Some(Duration::from_millis(self.ttl_ms)));
+        let ttl = display::duration_ms(self.ttl_ms);
         write!(f, "reservation {} expires in {ttl}", self.id)?;
         if !self.granted.is_empty() {
             f.write_str("; granted")?;

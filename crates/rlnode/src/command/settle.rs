@@ -159,7 +159,7 @@ impl PrintedOutcome {
     /// Formats the outcome's word and its meaning for `settlement`.
     fn describe(&self, settlement: &Settlement<'_>) -> String {
         let known = SettleOutcome::ALL.into_iter().find(|it| it.as_str() == self.outcome);
-        let ttl = display::wait(Some(Duration::from_millis(self.ttl_ms)));
+        let ttl = display::duration_ms(self.ttl_ms);
         let meaning = match known {
             Some(SettleOutcome::Ok) => match settlement {
                 Settlement::Commit(_) => "committed",

@@ -57,7 +57,7 @@ fn format_status(status: &NodeStatusJson) -> String {
         status.version,
         status.readiness,
         status.freshness,
-        display::wait(Some(Duration::from_millis(status.uptime_ms)))
+        display::duration_ms(status.uptime_ms)
     );
     if let Some(cluster) = &status.cluster {
         text.push_str(&format_cluster(cluster, clock::unix_s()));
@@ -124,8 +124,7 @@ fn format_reservations(reservations: &ReservationStatus) -> String {
 
 /// Formats the state of the journal at `unix_ms`, with any warnings.
 fn format_storage(storage: &StorageStatus, unix_ms: u64) -> String {
-    let age =
-        display::wait(Some(Duration::from_millis(unix_ms.saturating_sub(storage.saved_at_ms))));
+    let age = display::duration_ms(unix_ms.saturating_sub(storage.saved_at_ms));
     let mut text = format!("storage {}, saved {age} ago\n", display::bytes(storage.bytes));
     if let Some(error) = &storage.error {
         let _ = writeln!(text, "** {error}");
@@ -143,7 +142,7 @@ fn format_reload_warnings(file: &FileStatus) -> String {
     if let Some(error) = &file.error {
         let since_ms = file.failing_since_ms.unwrap_or(0);
         let age = Duration::from_millis(clock::unix_ms().saturating_sub(since_ms));
-        let age = display::wait(Some(age));
+        let age = display::duration(age);
         let _ = writeln!(
             text,
             "** reload has been failing for {age}, keeping the previous limits: {error}"

@@ -1,7 +1,6 @@
 //! Formats the response of `/v1/why` for the terminal.
 
 use std::fmt::{Display, Write};
-use std::time::Duration;
 
 use config::display;
 use server::report::why::{
@@ -14,7 +13,7 @@ use super::cluster_text::format_peer;
 /// current time on this host.
 pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     let stale = match why.freshness.as_str() {
-        "stale" => format!(" for {}", wait(u64::from(why.stale_ms))),
+        "stale" => format!(" for {}", display::duration_ms(u64::from(why.stale_ms))),
         _ => String::new(),
     };
     let mut text = format!("node {}: {}, {}{stale}\n", why.node, why.readiness, why.freshness);
@@ -35,7 +34,11 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     if let Some(cluster) = &why.cluster {
         text.push_str(&format_cluster(cluster));
     }
-    let _ = writeln!(text, "configuration: read {} ago", wait(why.configuration_age_ms));
+    let _ = writeln!(
+        text,
+        "configuration: read {} ago",
+        display::duration_ms(why.configuration_age_ms)
+    );
     if let Some(now_ms) = why.now_ms {
         let _ = writeln!(
             text,
@@ -46,10 +49,6 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     text
 }
 
-fn wait(ms: u64) -> String {
-    display::wait(Some(Duration::from_millis(ms)))
-}
-
 fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     let by = match next.limit_name.as_str() {
         "" if next.reason == "banned" => " before any limit".to_owned(),
@@ -58,7 +57,7 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     };
     if next.allowed {
         return match next.delay_ms {
-            Some(ms) if ms > 0 => format!("allowed{by}, to act in {}", wait(ms)),
+            Some(ms) if ms > 0 => format!("allowed{by}, to act in {}", display::duration_ms(ms)),
             _ => format!("allowed{by}"),
         };
     }
@@ -78,9 +77,9 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     };
     let after = match next.retry_after_ms {
         Some(ms) if has_slots && next.reason == "limit" => {
-            format!("the oldest lease ends in {}", wait(ms))
+            format!("the oldest lease ends in {}", display::duration_ms(ms))
         }
-        Some(ms) => format!("would pass in {}", wait(ms)),
+        Some(ms) => format!("would pass in {}", display::duration_ms(ms)),
         None => "waiting will not help".to_owned(),
     };
     let deferral = match next.may_wait {
@@ -107,7 +106,11 @@ fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
     if let Some(applied) = &limit.applied {
         write_row(&mut text, "counts", &format_counted(applied));
         if let Some(ms) = applied.lease_ms {
-            write_row(&mut text, "lease", &format!("{}, unless it is renewed", wait(ms)));
+            write_row(
+                &mut text,
+                "lease",
+                &format!("{}, unless it is renewed", display::duration_ms(ms)),
+            );
         } else if applied.returns_on_expiry && applied.algorithm.is_some() {
             write_row(&mut text, "on expiry", &"returns the estimate of a reservation");
         }
@@ -170,9 +173,11 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
     let limit = applied.limit.unwrap_or(0);
     let (label, state) = match (applied.lease_ms, applied.reset_after_ms) {
         (Some(_), Some(0) | None) => ("slots", " free".to_owned()),
-        (Some(_), Some(ms)) => ("slots", format!(" free; the last lease ends in {}", wait(ms))),
+        (Some(_), Some(ms)) => {
+            ("slots", format!(" free; the last lease ends in {}", display::duration_ms(ms)))
+        }
         (None, Some(0)) => ("level", ", full".to_owned()),
-        (None, Some(ms)) => ("level", format!(", full in {}", wait(ms))),
+        (None, Some(ms)) => ("level", format!(", full in {}", display::duration_ms(ms))),
         (None, None) => ("level", ", never full".to_owned()),
     };
     write_row(text, label, &format!("{} of {limit}{state}", bucket.level));
@@ -228,8 +233,10 @@ fn format_clock_skew(node_ms: u64, here_ms: u64) -> String {
     let apart = node_ms.abs_diff(here_ms);
     match node_ms.cmp(&here_ms) {
         _ if apart <= TOLERANCE_MS => "the node's wall clock matches this host's".to_owned(),
-        std::cmp::Ordering::Less => format!("the node's wall clock is {} behind", wait(apart)),
-        _ => format!("the node's wall clock is {} ahead", wait(apart)),
+        std::cmp::Ordering::Less => {
+            format!("the node's wall clock is {} behind", display::duration_ms(apart))
+        }
+        _ => format!("the node's wall clock is {} ahead", display::duration_ms(apart)),
     }
 }
 

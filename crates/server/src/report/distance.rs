@@ -41,10 +41,10 @@ pub fn latency_warning(round_trip: RoundTrip, denied: u64) -> Option<String> {
             "the round trip to the slowest peer takes {}, and the node has just denied {} for \
              `share`: a deferred check needs up to {}, but callers that do not opt in get {}; let \
              them opt in, or raise `burst`",
-            show(round_trip.smoothed_ns),
+            display::duration(Duration::from_nanos(round_trip.smoothed_ns)),
             display::count(denied, "check"),
-            display::wait(Some(wait_needed(round_trip))),
-            display::wait(Some(DEFAULT_MAX_WAIT)),
+            display::duration(wait_needed(round_trip)),
+            display::duration(DEFAULT_MAX_WAIT),
         )
     })
 }
@@ -60,15 +60,11 @@ fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<Str
             "the round trip to the slowest peer takes {}, so a few lost packets exceed the \
              `failure_timeout` of {} and look like a partition; write `failure_timeout = \"{}ms\"` \
              on every node",
-            show(round_trip.smoothed_ns),
-            show(timeout_ns),
+            display::duration(Duration::from_nanos(round_trip.smoothed_ns)),
+            display::duration(Duration::from_nanos(timeout_ns)),
             wanted.as_millis(),
         )
     })
-}
-
-fn show(ns: u64) -> String {
-    display::wait(Some(Duration::from_nanos(ns)))
 }
 
 #[cfg(test)]
