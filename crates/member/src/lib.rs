@@ -9,7 +9,7 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `member.rs`, `deferred.rs` | the public handle, and deferred checks |
+//! | `member/`, `deferred.rs` | the public handle, and deferred checks |
 //! | `settings.rs`, `status.rs` | a member's settings and status |
 //! | `tls/` | credentials: certificates, keys and the cluster secret |
 //! | `transport/` | connections between peers, without cluster logic |
