@@ -111,7 +111,7 @@ fn boot_ns() -> u64 {
 /// Binds the socket for a recorded role, and returns it with its address.
 fn bind(role: &Value, folder: &Path) -> (OwnedFd, String) {
     let address = role["address"].as_str().expect("an address");
-    if !address.starts_with("127.0.0.1:") {
+    if !address.starts_with("127.") {
         let kind = if role["listener"] == "seqpacket" { Type::SEQPACKET } else { Type::STREAM };
         let socket = Socket::new(Domain::UNIX, kind, None).expect("a socket");
         socket.bind(&SockAddr::unix(folder.join(address)).expect("a path")).expect("a free path");

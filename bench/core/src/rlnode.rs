@@ -3,7 +3,10 @@
 use std::hint::black_box;
 
 use limiter::replication::{ShareConfig, StorePart, View, ViewMember, member_id};
-use limiter::{Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Terms, Unmatched, WhenFull};
+use limiter::{
+    Decision, Limit, Limiter, Plan, Quota, Rate, Request, RequestError, StoreConfig, Terms,
+    Unmatched, WhenFull,
+};
 
 use crate::CoreResult;
 use crate::case::rate_per_s;

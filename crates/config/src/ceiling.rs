@@ -62,7 +62,7 @@ impl ClusterProfile {
             burst,
             sync_interval_ns: self.sync_interval_ns,
             acknowledged_within_ns: self.acknowledged_within_ms().saturating_mul(1_000_000),
-            deferred_ns: u64::try_from(self.wait_needed().as_nanos())
+            held_ns: u64::try_from(self.wait_needed().as_nanos())
                 .expect("a wait is a second at most"),
         }))
     }
@@ -102,7 +102,7 @@ mod tests {
             burst,
             sync_interval_ns: 200_000_000,
             acknowledged_within_ns: 80_000_000,
-            deferred_ns: 130_000_000,
+            held_ns: 130_000_000,
         };
         let actual = of(3, Some(20_000)).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR);
         assert_eq!(actual, Some(ceiling(&circumstances)));

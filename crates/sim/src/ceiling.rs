@@ -50,7 +50,7 @@ fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &LimitSpec) -> C
         burst: spec.burst,
         sync_interval_ns: scenario.sync_interval_ns,
         acknowledged_within_ns: record.acknowledged_ns,
-        deferred_ns: spec.max_wait_ns,
+        held_ns: spec.max_wait_ns,
     }
 }
 

@@ -216,10 +216,10 @@ fn another_secret_is_refused() {
     let (folder, other) = (pair.fleet.folder(), Fleet::new(&["x"], HUNDRED_PER_HOUR));
     // Keep the private key of `x`, and append the secret of another cluster.
     let own = std::fs::read_to_string(folder.join("x.key")).expect("a key");
-    let key = own.split("-----BEGIN rlnode_path()").next().expect("a key alone");
+    let key = own.split("-----BEGIN RLNODE").next().expect("a key alone");
     let others = std::fs::read_to_string(other.folder().join("x.key")).expect("a key");
-    let secret = others.split_once("-----BEGIN rlnode_path()").expect("a secret").1;
-    std::fs::write(folder.join("x.key"), format!("{key}-----BEGIN rlnode_path(){secret}"))
+    let secret = others.split_once("-----BEGIN RLNODE").expect("a secret").1;
+    std::fs::write(folder.join("x.key"), format!("{key}-----BEGIN RLNODE{secret}"))
         .expect("file I/O");
     let _x = pair.fleet.spawn("x");
     pair.assert_refuses("secret");

@@ -287,7 +287,7 @@ impl AuditLimitReport {
             burst: parameters.burst,
             sync_interval_ns: intervals.max().expect("a cluster has a node"),
             acknowledged_within_ns: ACKNOWLEDGED_WITHIN_NS,
-            deferred_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
+            held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
         });
         let totals = limit.totals();
         let bound = limit.bound();

@@ -24,7 +24,7 @@ pub struct Circumstances {
     /// Every member acknowledges a batch within this time, in nanoseconds.
     pub acknowledged_within_ns: u64,
     /// The longest time that a check is deferred, in nanoseconds.
-    pub deferred_ns: u64,
+    pub held_ns: u64,
 }
 
 /// One, in the fixed point of this file.
@@ -60,7 +60,7 @@ const FADED: u128 = 20 * ONE;
 ///     burst: 100,
 ///     sync_interval_ns: 200 * MS,
 ///     acknowledged_within_ns: 20 * MS,
-///     deferred_ns: 5 * MS,
+///     held_ns: 5 * MS,
 /// };
 /// let ten = Circumstances { members: 10, ..three };
 /// assert_eq!((ceiling(&three), ceiling(&ten)), (175, 354));
@@ -80,7 +80,7 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
     let unknown_ns = interval + 2 * acknowledged;
     // An earmark counts when it is made, but is spent or released up to this much later.
     let earmarked_ns = match accuracy {
-        Accuracy::Balanced => u128::from(circumstances.deferred_ns) + unknown_ns,
+        Accuracy::Balanced => u128::from(circumstances.held_ns) + unknown_ns,
         Accuracy::Fast => 0,
     };
     let by_shares = sum_of_shares(members, unknown_ns, acknowledged).map(|shares| {
@@ -150,7 +150,7 @@ mod tests {
             burst,
             sync_interval_ns: 200 * MS,
             acknowledged_within_ns: 20 * MS,
-            deferred_ns: 5 * MS,
+            held_ns: 5 * MS,
         }
     }
 
@@ -204,7 +204,7 @@ mod tests {
             burst: u64::MAX,
             sync_interval_ns: u64::MAX,
             acknowledged_within_ns: u64::MAX,
-            deferred_ns: u64::MAX,
+            held_ns: u64::MAX,
         };
         assert_eq!(ceiling(&most), u64::MAX);
         assert_eq!(

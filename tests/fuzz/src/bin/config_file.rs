@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
+use config::HostContext;
 use limiter::{Limiter, Op, Request, StoreConfig};
 use rlnode_fuzz::fuzz_target;
-use config::HostContext;
 
 fuzz_target!(|bytes: &[u8]| {
     let node = HostContext { name: "edge-1".into(), environment: client::Environment::default() };

@@ -2,12 +2,14 @@
 //! bounds.
 #![no_main]
 
+use config::descriptor::{DescriptorMapping, DescriptorMappings, Template, ValuePattern};
 use limiter::{Op, Request};
 use prost::Message;
 use rlnode_fuzz::fuzz_target;
 use server::listener::envoy::descriptor_limit::SuppliedLimit;
-use config::descriptor::{DescriptorMapping, DescriptorMappings, Template, ValuePattern};
-use server::listener::envoy::messages::{Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest};
+use server::listener::envoy::messages::{
+    Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest,
+};
 use wire::path::Paths;
 
 fuzz_target!(|bytes: &[u8]| {

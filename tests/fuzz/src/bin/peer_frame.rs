@@ -4,9 +4,15 @@
 //! as a whole frame, and as a frame type followed by a payload.
 #![no_main]
 
-use limiter::replication::{Delta, SnapshotEntry, BacklogEntry, When};
+use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use rlnode_fuzz::fuzz_target;
-use wire::peer::{BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack, write_commands, write_answer, write_clock, write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step, write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_snapshot, write_timed_backlog};
+use wire::peer::{
+    BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
+    write_answer, write_clock, write_commands, write_credits, write_done, write_forget,
+    write_hello, write_leave, write_ledger_step, write_limits, write_ping, write_refused,
+    write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
+    write_stored_part, write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
+};
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
 /// clamped to it survives the round trip.
@@ -59,7 +65,8 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
         PeerFrame::Resync(resync) => {
             let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
-            let count = write_resync(&mut out, (resync.seq, resync.upto), resync.last, &backlog_entries);
+            let count =
+                write_resync(&mut out, (resync.seq, resync.upto), resync.last, &backlog_entries);
             assert_eq!(count, backlog_entries.len());
         }
         PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
@@ -73,7 +80,10 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Ping => write_ping(&mut out),
         PeerFrame::TimedBacklog(timed) => {
             let backlog_entries: Vec<BacklogEntry> = timed.backlog_entries(NOW_NS).collect();
-            assert_eq!(write_timed_backlog(&mut out, timed.seq, NOW_NS, &backlog_entries), backlog_entries.len());
+            assert_eq!(
+                write_timed_backlog(&mut out, timed.seq, NOW_NS, &backlog_entries),
+                backlog_entries.len()
+            );
         }
         PeerFrame::TimedSnapshot(timed) => {
             let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();
@@ -82,7 +92,9 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Limits(it) => write_limits(&mut out, it.first, it.is_last, &it.limits),
         PeerFrame::Terms(it) => assert_eq!(write_terms(&mut out, &it.terms), it.terms.len()),
-        PeerFrame::Commands(commands) => assert_eq!(write_commands(&mut out, commands), commands.len()),
+        PeerFrame::Commands(commands) => {
+            assert_eq!(write_commands(&mut out, commands), commands.len())
+        }
         PeerFrame::Credits(credits) => {
             let list: Vec<_> = credits.credits().collect();
             assert_eq!(write_credits(&mut out, credits.of, &credits.positions, &list), list.len());
