@@ -2,9 +2,9 @@
 //! service, over HTTP/2 on TCP or a unix socket.
 //!
 //! This file routes calls and bounds each connection: concurrent streams, message size, time per
-//! frame and message, and idle time. `descriptor.rs` turns descriptors into requests with
-//! [`mapping`], `service.rs` and `kuadrant.rs` decide them, and `response.rs` builds the response
-//! with its headers.
+//! frame and message, and idle time. `descriptor.rs` turns descriptors into requests,
+//! `service.rs` and `kuadrant.rs` decide them, and `response.rs` builds the response with its
+//! headers.
 
 mod body;
 mod calls;
