@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
+use bench::error::BenchError;
 use rustix::process::Pid;
 use serde::Serialize;
-
-use crate::error::BenchError;
 
 const BYTES_PER_KIB: u64 = 1024;
 

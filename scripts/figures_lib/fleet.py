@@ -1,9 +1,6 @@
 """The section about real nodes under many keys."""
 
-from collections.abc import Iterator
-
-from .cost import with_ratios
-from .page import Json, Reader, Section, table
+from .page import Section
 
 LAN = "--members 3,8"
 # Two CPUs carry 16 members only under a lighter load.
@@ -23,40 +20,6 @@ COMMANDS = [
 ]
 
 
-def row(run: Json) -> Json:
-    clients, nodes = run["clients"], run["nodes"]
-    case = {
-        "N": run["members"],
-        "round trip, ms": round(run["round_trip_ms"]),
-        "limit": f"`{run['limit']}`",
-    }
-    figures = {
-        "needless denials, %": run["needless_percent"],
-        "in bursts, %": run["needless_percent_of_bursts"],
-        "overshoot, units": clients["overshoot_units"],
-        "utilisation, %": clients["utilisation_percent"],
-        "p50, ms": clients["p50_ms"],
-        "p99, ms": clients["p99_ms"],
-        "deferred, %": nodes["deferred_percent"],
-        "batches/s": nodes["batches_per_s"],
-        "hot buckets": round(nodes["hot_buckets"]),
-        "CPU, %": nodes["cpu_percent"],
-    }
-    if run["counts"]:
-        return case | figures
-    return case | dict.fromkeys(figures) | {"needless denials, %": "*did not count*"}
-
-
-def runs(report: Json) -> str:
-    program = report["programs"][0]
-    return with_ratios(program, table(map(row, program["runs"])))
-
-
-def fleet(reader: Reader) -> Iterator[str]:
-    for command in COMMANDS:
-        yield reader.block(command, runs)
-
-
 SECTIONS = [
     Section(
         "Fleet",
@@ -68,6 +31,5 @@ SECTIONS = [
         buckets and CPU are means per node. A run does not count if it saturates the
         machine. [bench/README.md](../../bench/README.md#fleet) has the method.""",
         COMMANDS,
-        fleet,
     )
 ]

@@ -44,6 +44,10 @@ class Reader:
         """Renders a command and its figures."""
         return f"{shell(command)}\n\n{self.report(command, render)}"
 
+    def tables(self, command: str) -> str:
+        """Renders a command and the Markdown that it has printed."""
+        return f"{shell(command)}\n\n{self.text(command, str.strip)}"
+
 
 @dataclass(frozen=True)
 class Section:
@@ -52,7 +56,8 @@ class Section:
     title: str
     method: str
     commands: Sequence[str]
-    body: Callable[[Reader], Iterable[str]]
+    # The default shows the tables of each command.
+    body: Callable[[Reader], Iterable[str]] | None = None
     # Only commands that measure no real time may share the machine.
     parallel: bool = False
     # The binaries that the commands need. rlbench starts rlnode.
@@ -65,9 +70,8 @@ class Section:
         return self.title.lower().replace(" ", "-")
 
     def render(self, reader: Reader) -> str:
-        return "\n\n".join(
-            [f"## {self.title}", paragraph(self.method), *self.body(reader)]
-        )
+        body = self.body(reader) if self.body else map(reader.tables, self.commands)
+        return "\n\n".join([f"## {self.title}", paragraph(self.method), *body])
 
 
 @dataclass(frozen=True)

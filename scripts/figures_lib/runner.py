@@ -81,7 +81,9 @@ class Runner:
     def measure(self, command: str, procedure: Procedure | None = None) -> None:
         program, *arguments = command.split()
         if program == "rlbench":
-            arguments.append("--json")
+            # The page combines many runs of `overshoot` in one table.
+            is_combined = arguments[0] == "overshoot"
+            arguments.append("--json" if is_combined else "--markdown")
         if "--front envoy" in command:
             if self.envoy is None:
                 self.store.path(command).unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-//! The top-level modules of a crate import one way, in the order of the table in its `lib.rs`.
+//! The top-level modules of a crate import one way, in the order of the table in its root.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,15 @@ use crate::sources::{before_tests, is_test_file};
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// The source folders of the crates that have such a table.
-const ROOTS: [&str; 4] =
-    ["crates/limiter/src/", "crates/cluster/src/", "crates/config/src/", "crates/server/src/"];
+/// The roots of the crates that have such a table.
+const ROOTS: [&str; 6] = [
+    "crates/limiter/src/lib.rs",
+    "crates/cluster/src/lib.rs",
+    "crates/config/src/lib.rs",
+    "crates/server/src/lib.rs",
+    "crates/bench/src/lib.rs",
+    "bench/src/main.rs",
+];
 
 fn layers_hold(tree: &Tree) -> Findings {
     ROOTS.iter().flat_map(|root| modules_import_downwards(tree, root)).collect()
@@ -16,9 +22,9 @@ fn layers_hold(tree: &Tree) -> Findings {
 
 /// A module uses only itself and the modules in lower rows. It must name them as `crate::module`,
 /// because a re-export, `crate::{..}` or `super` would hide the direction.
-fn modules_import_downwards(tree: &Tree, root: &str) -> Findings {
-    let lib = format!("{root}lib.rs");
-    let rows = rows(tree.text(&lib).unwrap_or_default());
+fn modules_import_downwards(tree: &Tree, lib: &str) -> Findings {
+    let root = lib.trim_end_matches(|c| c != '/');
+    let rows = rows(tree.text(lib).unwrap_or_default());
     let mut findings = Findings::new();
     for (path, text) in tree.ending_in(&[".rs"]) {
         let Some(file) = path.strip_prefix(root).filter(|_| path != lib && !is_test_file(path))

@@ -9,7 +9,7 @@ use crate::{Findings, assert_finds, assert_holds};
 const TESTKIT: &str = "rlnode-testkit";
 
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 20] = [
+const MAY_IMPORT: [(&str, &[&str]); 21] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),
@@ -69,6 +69,20 @@ const MAY_IMPORT: [(&str, &[&str]); 20] = [
         ],
     ),
     (
+        "rlnode-bench",
+        &[
+            "rlnode-rng",
+            "rlnode-limiter",
+            "rlnode-wire",
+            "rlnode-member",
+            "rlnode-config",
+            "rlnode-server",
+            "rlnode-sim",
+            "rlnode-relay",
+            "rlnode-lab",
+        ],
+    ),
+    (
         "rlnode",
         &[
             "rlnode-allocator",
@@ -84,6 +98,7 @@ const MAY_IMPORT: [(&str, &[&str]); 20] = [
             "rlnode-sim",
             "rlnode-relay",
             "rlnode-lab",
+            "rlnode-bench",
         ],
     ),
     (
@@ -99,6 +114,7 @@ const MAY_IMPORT: [(&str, &[&str]); 20] = [
             "rlnode-sim",
             "rlnode-relay",
             "rlnode-lab",
+            "rlnode-bench",
         ],
     ),
     ("rlbench-core", &["rlnode-rng", "rlnode-limiter", "rlnode-client"]),

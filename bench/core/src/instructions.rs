@@ -6,16 +6,15 @@ use std::ffi::OsString;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fmt, fs};
+use std::{env, fs};
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use crate::CoreResult;
-use crate::goal::{GoalResult, write_goals};
 use crate::keys::KeyList;
+use crate::report::{GoalResult, OutputOptions, Page, Report, Table};
 use crate::rlnode::{RlnodeLimiter, SYNC_INTERVAL_NS};
-use crate::table::ReportTable;
 use crate::variant::{Variant, name_of};
 
 /// Keys, each of which gets one counted check.
@@ -35,9 +34,8 @@ pub(crate) struct InstructionOptions {
     /// Keep the profiles in this folder, for `callgrind_annotate`; each covers 10000 checks
     #[arg(long, value_name = "PATH")]
     profiles: Option<PathBuf>,
-    /// Print JSON
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) output: OutputOptions,
 }
 
 /// The counts of all variants.
@@ -81,16 +79,18 @@ pub(crate) fn run(options: &InstructionOptions) -> CoreResult<InstructionReport>
     Ok(report)
 }
 
-impl fmt::Display for InstructionReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let headings = ["instructions", "per check", "subtracted harness", "sync per bucket"];
-        let mut table = ReportTable::new(1, &headings);
-        for VariantInstructions { variant, check, harness, sync } in &self.variants {
-            let sync = sync.map_or("-".into(), |count| count.to_string());
-            table.row(vec![variant.to_string(), check.to_string(), harness.to_string(), sync]);
-        }
-        writeln!(f, "{table}")?;
-        write_goals(f, &self.goals)
+impl Report for InstructionReport {
+    fn page(&self) -> Page {
+        let variants = Table::of(&self.variants)
+            .label("variant", |it| it.variant.to_string())
+            .column("instructions per check", |it| it.check)
+            .column("subtracted harness", |it| it.harness)
+            .column("per bucket in a sync round", |it| it.sync);
+        Page::default().table(variants).detail(GoalResult::table(&self.goals))
+    }
+
+    fn holds(&self) -> bool {
+        self.goals.iter().all(|goal| goal.is_met)
     }
 }
 

@@ -5,27 +5,19 @@
 mod case;
 mod clock;
 mod competitor;
-#[path = "../../src/report/goal.rs"]
-mod goal;
 mod instructions;
 mod keys;
+#[path = "../../src/report/mod.rs"]
 mod report;
 mod rlnode;
-#[path = "../../src/report/statistics.rs"]
-mod statistics;
-#[path = "../../src/report/table.rs"]
-mod table;
+mod times;
 mod timing;
 mod variant;
 
-use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
-use serde::Serialize;
-
-use goal::GoalResult;
 
 /// An error is only a message for the user.
 type CoreResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -52,26 +44,10 @@ fn main() -> ExitCode {
 
 fn run(command: CoreCommand) -> CoreResult<ExitCode> {
     match command {
-        CoreCommand::Core(options) => {
-            let report = timing::run(&options)?;
-            print(&report, &report.goals, options.json)
-        }
+        CoreCommand::Core(options) => Ok(options.output.render(&timing::run(&options)?).print()),
         CoreCommand::Instructions(options) => {
-            let report = instructions::run(&options)?;
-            print(&report, &report.goals, options.json)
+            Ok(options.output.render(&instructions::run(&options)?).print())
         }
         CoreCommand::InstructionsOf(run) => run.execute().map(|()| ExitCode::SUCCESS),
     }
-}
-
-/// Prints a report. The exit status is 1 if it misses a goal.
-fn print(
-    report: &(impl Display + Serialize),
-    goals: &[GoalResult],
-    is_json: bool,
-) -> CoreResult<ExitCode> {
-    let text = if is_json { serde_json::to_string_pretty(report)? } else { report.to_string() };
-    // A reader may close the pipe early, which is not an error.
-    let _ = writeln!(io::stdout(), "{}", text.trim_end());
-    Ok(if goals.iter().all(|goal| goal.is_met) { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }

@@ -13,7 +13,8 @@ use crate::case::CoreCase;
 use crate::clock::Stopwatch;
 use crate::competitor::Competitor;
 use crate::keys::KeyList;
-use crate::report::{CaseTimes, TimingReport, TurnTime};
+use crate::report::OutputOptions;
+use crate::times::{CaseTimes, TimingReport, TurnTime};
 use crate::variant::Variant;
 
 /// Checks of each thread in a turn.
@@ -38,9 +39,8 @@ pub(crate) struct TimingOptions {
     #[arg(long, default_value_t = 21, value_name = "N",
           value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Print JSON
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) output: OutputOptions,
 }
 
 /// Runs the benchmark. Fails if a limiter denies a check or lacks room, or if CPUs are missing.

@@ -1,11 +1,11 @@
 //! A chart panel with axes and stacked bars.
 
+use bench::clock::NS_PER_S;
+use bench::convert::to_usize;
 use lab::number::grouped;
 use lab::svg::{PALE_INK, Svg};
 
 use super::Text;
-use crate::clock::NS_PER_S;
-use crate::convert::to_usize;
 
 /// Time that a bar stands for.
 pub(crate) const BAR_NS: u64 = NS_PER_S / 10;

@@ -1,10 +1,8 @@
 //! Compares measured figures with their goals.
 
-use std::fmt;
-
 use serde::Serialize;
 
-use super::table::{ReportTable, decimals};
+use super::table::Table;
 
 /// A measured figure, and the value that it should not exceed.
 #[derive(Clone, Debug, Serialize)]
@@ -21,19 +19,15 @@ impl GoalResult {
     pub(crate) fn at_most(what: &'static str, measured: f64, goal: f64) -> Self {
         Self { what, measured, goal, is_met: measured <= goal }
     }
-}
 
-/// Writes a table of `goals`, or nothing if there are none.
-pub(crate) fn write_goals(f: &mut fmt::Formatter<'_>, goals: &[GoalResult]) -> fmt::Result {
-    if goals.is_empty() {
-        return Ok(());
+    /// The table of `goals`.
+    pub(crate) fn table(goals: &[Self]) -> Table<&Self> {
+        Table::of(goals)
+            .label("goal", |it| it.what)
+            .column("measured", |it| it.measured)
+            .column("at most", |it| it.goal.to_string())
+            .column("met", |it| it.is_met)
     }
-    let mut table = ReportTable::new(1, &["goal", "measured", "at most"]);
-    for &GoalResult { what, measured, goal, is_met } in goals {
-        let verdict = if is_met { "met" } else { "MISSED" };
-        table.row(vec![what.into(), decimals(measured), goal.to_string(), verdict.into()]);
-    }
-    write!(f, "{table}")
 }
 
 #[cfg(test)]

@@ -1,324 +1,68 @@
-//! The results of `rlbench load`: every run, the medians, and the ratios between servers.
+//! Prints the report of a command. A report names its columns once, in its [`Page`], and one writer
+//! prints that as text or Markdown. `bench/core` includes this module too.
 
 mod goal;
+mod page;
 mod statistics;
-mod table;
-mod text;
-mod units;
+pub(crate) mod table;
 
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use clap::Args;
 use serde::Serialize;
 
-pub(crate) use goal::{GoalResult, write_goals};
-pub(crate) use statistics::median;
-pub(crate) use table::{ReportTable, decimals};
-pub(crate) use units::{ms, percent};
+pub(crate) use self::goal::GoalResult;
+pub(crate) use self::page::Page;
+pub(crate) use self::statistics::median;
+pub(crate) use self::table::Table;
 
-use crate::cli::LoadOptions;
-use crate::driver::{LoadTally, TimeHistogram};
-use crate::error::BenchError;
-use crate::keys::KEY_BYTES;
-use crate::load::{LoadCase, PreloadMemory};
-use crate::pin::Pins;
-use crate::procfs::Machine;
-use crate::server::LoadLimit;
+/// The results of a command.
+pub(crate) trait Report: Serialize {
+    /// The results for people.
+    fn page(&self) -> Page;
 
-const NS_PER_US: f64 = 1e3;
-const NS_PER_S: f64 = 1e9;
-
-/// The report of `rlbench load`.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct LoadReport {
-    /// Version of the bench.
-    pub(crate) version: &'static str,
-    pub(crate) machine: Machine,
-    pub(crate) method: LoadMethod,
-    /// The node, followed by Redis if it was measured.
-    pub(crate) subjects: Vec<MeasuredServer>,
-    /// The results of each case.
-    pub(crate) cells: Vec<CaseReport>,
+    /// Whether the run counts, and has met its targets.
+    fn holds(&self) -> bool;
 }
 
-/// How a load was measured.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct LoadMethod {
-    /// Repetitions.
-    pub(crate) runs: u64,
-    /// The length of each run.
-    pub(crate) seconds: f64,
-    /// The warm-up before each run.
-    pub(crate) warmup_seconds: f64,
-    /// Distinct keys.
-    pub(crate) keys: u64,
-    /// Bytes of each key.
-    pub(crate) key_bytes: usize,
-    /// The exponent of Zipf's law. `None` means uniform keys.
-    pub(crate) zipf: Option<f64>,
-    /// The rate of an open loop. `None` means a closed loop.
-    pub(crate) checks_per_s: Option<u64>,
-    /// Threads of the generator.
-    pub(crate) threads: u64,
-    /// The CPUs of the servers and the generator, if pinned.
-    pub(crate) pins: Option<Pins>,
-    /// The limit of every key, if the bench started the node.
-    pub(crate) limit: Option<LoadLimit>,
+/// The format of a report.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct OutputOptions {
+    /// Print JSON, with every figure
+    #[arg(long)]
+    json: bool,
+    /// Print the main figures as Markdown
+    #[arg(long, conflicts_with = "json")]
+    markdown: bool,
 }
 
-/// A measured server.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct MeasuredServer {
-    /// Its name.
-    pub(crate) name: &'static str,
-    /// Its version.
-    pub(crate) version: String,
-    /// The memory growth, if the keys were preloaded and the process id is known.
-    pub(crate) memory: Option<PreloadMemory>,
-}
-
-impl LoadReport {
-    /// Creates a report without cases.
-    pub(crate) fn new(
-        options: &LoadOptions,
-        pins: Option<Pins>,
-        subjects: Vec<MeasuredServer>,
-    ) -> Self {
-        let method = LoadMethod {
-            runs: options.runs,
-            seconds: options.duration.as_secs_f64(),
-            warmup_seconds: options.warmup.as_secs_f64(),
-            keys: options.keys,
-            key_bytes: KEY_BYTES,
-            zipf: options.zipf,
-            checks_per_s: options.rate,
-            threads: options.threads,
-            pins,
-            limit: options.addr.is_none().then_some(LoadLimit::DEFAULT),
+impl OutputOptions {
+    /// Renders `report` in this format.
+    pub(crate) fn render(self, report: &impl Report) -> Output {
+        let text = match self {
+            Self { json: true, .. } => {
+                serde_json::to_string_pretty(report).expect("every key of a report is text")
+            }
+            Self { markdown: true, .. } => report.page().to_markdown(),
+            _ => report.page().to_text(),
         };
-        Self {
-            version: env!("CARGO_PKG_VERSION"),
-            machine: Machine::this(),
-            method,
-            subjects,
-            cells: Vec::new(),
-        }
-    }
-
-    /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
-        to_json(self)
+        Output { text, holds: report.holds() }
     }
 }
 
-/// Renders `report` as indented JSON.
-pub(crate) fn to_json(report: &impl Serialize) -> Result<String, BenchError> {
-    serde_json::to_string_pretty(report)
-        .map_err(|error| BenchError::because("cannot encode JSON", error))
+/// What a command prints, and whether it succeeds.
+#[derive(Debug)]
+pub(crate) struct Output {
+    pub(crate) text: String,
+    pub(crate) holds: bool,
 }
 
-/// The results of one case.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct CaseReport {
-    #[serde(flatten)]
-    pub(crate) case: LoadCase,
-    /// Each server's medians over all runs, in the order of the subjects.
-    pub(crate) medians: Vec<LoadFigures>,
-    /// Each server's runs.
-    pub(crate) runs: Vec<Vec<LoadFigures>>,
-    /// The node's figures divided by those of Redis.
-    pub(crate) node_to_redis: Option<Ratios>,
-}
-
-impl CaseReport {
-    /// Summarises a case. `runs` holds at least one run for each server.
-    pub(crate) fn new(case: LoadCase, runs: Vec<Vec<LoadFigures>>) -> Self {
-        let medians = runs.iter().map(|runs| LoadFigures::median_of(runs)).collect();
-        let node_to_redis = match runs.as_slice() {
-            [node, redis] => Some(Ratios::median_of(node, redis)),
-            _ => None,
-        };
-        Self { case, medians, runs, node_to_redis }
-    }
-}
-
-/// CPU time of both sides at one moment, or between two, in nanoseconds.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Cpu {
-    /// The server's time, if its process id is known.
-    pub(crate) server_ns: Option<u64>,
-    /// This program's time.
-    pub(crate) client_ns: u64,
-}
-
-impl Cpu {
-    /// Returns the CPU time used since `before`.
-    pub(crate) fn since(self, before: Self) -> Self {
-        let server = self.server_ns.zip(before.server_ns);
-        Self {
-            server_ns: server.map(|(now, before)| now.saturating_sub(before)),
-            client_ns: self.client_ns.saturating_sub(before.client_ns),
-        }
-    }
-}
-
-/// The figures of one run, or the medians of several.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct LoadFigures {
-    /// Checks decided per second.
-    pub(crate) checks_per_s: f64,
-    /// The median latency of a request, in microseconds.
-    pub(crate) p50_us: f64,
-    pub(crate) p90_us: f64,
-    pub(crate) p99_us: f64,
-    pub(crate) p999_us: f64,
-    pub(crate) max_us: f64,
-    /// The server's CPU time per check in microseconds, if its process id is known.
-    pub(crate) server_cpu_us: Option<f64>,
-    /// CPU time of the generator for each check, in microseconds.
-    pub(crate) client_cpu_us: f64,
-    /// Checks denied.
-    pub(crate) denied: f64,
-    /// Checks answered with an error, or not at all.
-    pub(crate) errors: f64,
-    /// The p99 of an open loop's send delay, which is included in the latency. A request is late if
-    /// the generator wakes late or every connection's window is full.
-    pub(crate) late_p99_us: f64,
-    /// Open loop: checks that were due and not sent by the end.
-    pub(crate) unsent: f64,
-}
-
-impl LoadFigures {
-    /// Computes the figures of one run.
-    pub(crate) fn new(tally: &LoadTally, cpu: Cpu) -> Self {
-        let decided = tally.decided().max(1) as f64;
-        let by_check = |ns: u64| ns as f64 / NS_PER_US / decided;
-        let us = |times: &TimeHistogram, quantile| times.at(quantile) as f64 / NS_PER_US;
-        let latency = &tally.latency;
-        Self {
-            checks_per_s: tally.decided() as f64 * NS_PER_S / tally.elapsed_ns.max(1) as f64,
-            p50_us: us(latency, 0.5),
-            p90_us: us(latency, 0.9),
-            p99_us: us(latency, 0.99),
-            p999_us: us(latency, 0.999),
-            max_us: us(latency, 1.0),
-            server_cpu_us: cpu.server_ns.map(by_check),
-            client_cpu_us: by_check(cpu.client_ns),
-            denied: tally.denied as f64,
-            errors: (tally.failed + tally.lost) as f64,
-            late_p99_us: us(&tally.lateness, 0.99),
-            unsent: tally.unsent as f64,
-        }
-    }
-
-    /// The median of each figure.
-    fn median_of(runs: &[Self]) -> Self {
-        let of = |figure: fn(&Self) -> f64| {
-            median(runs.iter().map(figure)).expect("there is at least one run")
-        };
-        Self {
-            checks_per_s: of(|run| run.checks_per_s),
-            p50_us: of(|run| run.p50_us),
-            p90_us: of(|run| run.p90_us),
-            p99_us: of(|run| run.p99_us),
-            p999_us: of(|run| run.p999_us),
-            max_us: of(|run| run.max_us),
-            server_cpu_us: median(runs.iter().filter_map(|run| run.server_cpu_us)),
-            client_cpu_us: of(|run| run.client_cpu_us),
-            denied: of(|run| run.denied),
-            errors: of(|run| run.errors),
-            late_p99_us: of(|run| run.late_p99_us),
-            unsent: of(|run| run.unsent),
-        }
-    }
-}
-
-/// One server's figures divided by another's. Each ratio is the median over pairs of consecutive
-/// runs.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Ratios {
-    /// Checks per second.
-    pub(crate) checks_per_s: f64,
-    /// Median latency.
-    pub(crate) p50: f64,
-    /// The p99 of the latency.
-    pub(crate) p99: f64,
-    /// Server CPU time per check, if both process ids are known.
-    pub(crate) server_cpu: Option<f64>,
-}
-
-impl Ratios {
-    fn median_of(runs: &[LoadFigures], of_other: &[LoadFigures]) -> Self {
-        let pairs = || runs.iter().zip(of_other);
-        let of = |figure: fn(&LoadFigures) -> f64| {
-            median(pairs().map(|(one, other)| figure(one) / figure(other)))
-                .expect("there is at least one run")
-        };
-        let cpu =
-            pairs().filter_map(|(one, other)| Some(one.server_cpu_us? / other.server_cpu_us?));
-        Self {
-            checks_per_s: of(|run| run.checks_per_s),
-            p50: of(|run| run.p50_us),
-            p99: of(|run| run.p99_us),
-            server_cpu: median(cpu),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn close(left: f64, right: f64) -> bool {
-        (left - right).abs() < 1e-9
-    }
-
-    #[test]
-    fn figures_are_by_check_and_by_second() {
-        let tally = LoadTally {
-            allowed: 900,
-            denied: 100,
-            failed: 3,
-            lost: 4,
-            elapsed_ns: 500_000_000,
-            ..LoadTally::new()
-        };
-        let cpu = Cpu { server_ns: Some(2_000_000), client_ns: 5_000_000 };
-        let figures = LoadFigures::new(&tally, cpu);
-        assert!(close(figures.checks_per_s, 2000.0));
-        assert!(close(figures.server_cpu_us.unwrap(), 2.0));
-        assert!(close(figures.client_cpu_us, 5.0));
-        assert!(close(figures.denied, 100.0) && close(figures.errors, 7.0));
-    }
-
-    #[test]
-    fn a_run_without_an_answer_has_figures_too() {
-        let figures = LoadFigures::new(&LoadTally::new(), Cpu { server_ns: None, client_ns: 0 });
-        assert!(close(figures.checks_per_s, 0.0) && close(figures.p50_us, 0.0));
-        assert_eq!(figures.server_cpu_us, None);
-    }
-
-    #[test]
-    fn cpu_time_is_a_difference_between_readings() {
-        let before = Cpu { server_ns: Some(10), client_ns: 100 };
-        let used = Cpu { server_ns: Some(15), client_ns: 130 }.since(before);
-        assert_eq!((used.server_ns, used.client_ns), (Some(5), 30));
-        assert_eq!(Cpu { server_ns: None, client_ns: 0 }.since(before).server_ns, None);
-    }
-
-    #[test]
-    fn ratios_are_taken_pair_by_pair() {
-        let run =
-            |p50_us, checks_per_s| LoadFigures { p50_us, checks_per_s, ..LoadFigures::default() };
-        // The machine was slow for both servers in the second pair.
-        let node = [run(10.0, 100.0), run(50.0, 20.0), run(10.0, 100.0)];
-        let redis = [run(20.0, 50.0), run(100.0, 10.0), run(20.0, 50.0)];
-        let ratios = Ratios::median_of(&node, &redis);
-        assert!(close(ratios.p50, 0.5) && close(ratios.checks_per_s, 2.0));
-        assert_eq!(ratios.server_cpu, None);
-    }
-
-    #[test]
-    fn medians_are_taken_figure_by_figure() {
-        let run = |p50_us, p99_us| LoadFigures { p50_us, p99_us, ..LoadFigures::default() };
-        let median = LoadFigures::median_of(&[run(1.0, 9.0), run(2.0, 8.0), run(3.0, 7.0)]);
-        assert!(close(median.p50_us, 2.0) && close(median.p99_us, 8.0));
+impl Output {
+    /// Prints the text, and returns the exit code.
+    pub(crate) fn print(self) -> ExitCode {
+        // A reader may close the pipe early, which is not an error.
+        let _ = writeln!(io::stdout(), "{}", self.text);
+        ExitCode::from(u8::from(!self.holds))
     }
 }

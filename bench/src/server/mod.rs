@@ -1,27 +1,25 @@
 //! Starts, watches and stops the servers under load. rlnode and Redis share one interface.
 
-mod fleet;
-mod local_node;
 mod node;
 mod pair;
+mod preload;
 mod redis;
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
+use bench::error::BenchError;
+use bench::local::{LocalNode, StatusExcerpt};
+use bench::process::Process;
 use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
 
-use crate::driver::LoadTarget;
-use crate::error::BenchError;
-use crate::process::{Folder, Process};
+pub(crate) use self::node::{GivenNode, NodeConfig};
+pub(crate) use self::pair::NodePair;
+pub(crate) use self::preload::{PreloadMemory, per_key, preload};
 use crate::procfs;
-pub(crate) use fleet::{LocalCluster, LocalClusterConfig, delaying_relay, node_name};
-pub(crate) use local_node::{LocalNode, NodeSpec, OptionalListener};
-pub(crate) use node::{ClusterExcerpt, GivenNode, NodeConfig, StatusExcerpt, program};
-pub(crate) use pair::NodePair;
+use crate::traffic::LoadTarget;
 
 /// A node's default memory cap.
 pub(crate) const DEFAULT_MEMORY_MIB: u64 = 1024;
@@ -102,42 +100,33 @@ pub(crate) struct Server {
     pub(crate) name: &'static str,
     /// The version that the server reports.
     pub(crate) version: String,
-    process: Running,
-    targets: ServerListeners,
-}
-
-/// The process of a server.
-#[derive(Debug)]
-enum Running {
-    /// A process that the bench started, and its working directory.
-    Started { process: Process, _folder: Arc<Folder> },
-    /// An external process, with its id if the user gave one.
-    Given(Option<Pid>),
+    kind: ServerKind,
 }
 
 #[derive(Debug)]
-enum ServerListeners {
-    Node(node::NodeListeners),
-    Given(GivenNode),
-    Redis(redis::RedisSockets),
+enum ServerKind {
+    /// A standalone node that the bench started.
+    Node(LocalNode),
+    /// A node that the user runs, with its process id if the user gave one.
+    Given(GivenNode, Option<Pid>),
+    Redis(redis::RedisServer),
 }
 
 impl Server {
-    /// The address and protocol of a listener, if known.
+    /// The address and protocol of a listener, if the server has it.
     pub(crate) fn target(&self, listener: LoadListener) -> Option<LoadTarget> {
-        match &self.targets {
-            ServerListeners::Node(listeners) => Some(listeners.target(listener)),
-            ServerListeners::Given(given) => given.target(listener),
-            ServerListeners::Redis(listeners) => Some(listeners.target(listener.is_unix())),
+        match &self.kind {
+            ServerKind::Node(node) => Some(listener.of(node)),
+            ServerKind::Given(given, _) => given.target(listener),
+            ServerKind::Redis(redis) => Some(redis.target(listener.is_unix())),
         }
     }
 
     /// The listener for preloading keys, which is the one with the highest throughput.
     pub(crate) fn preload_target(&self) -> LoadTarget {
-        match &self.targets {
-            ServerListeners::Given(given) => given.own_target(),
-            ServerListeners::Node(listeners) => listeners.target(LoadListener::Unix),
-            ServerListeners::Redis(listeners) => listeners.target(true),
+        match &self.kind {
+            ServerKind::Given(given, _) => given.own_target(),
+            _ => self.target(LoadListener::Unix).expect("a started server has a unix socket"),
         }
     }
 
@@ -146,11 +135,9 @@ impl Server {
     /// # Errors
     /// Fails if the server is not a node that the bench started, or does not answer.
     pub(crate) fn status(&self) -> Result<StatusExcerpt, BenchError> {
-        match &self.targets {
-            ServerListeners::Node(listeners) => listeners.status(),
-            ServerListeners::Given(_) | ServerListeners::Redis(_) => {
-                Err(BenchError::new(format!("{} has no status to read", self.name)))
-            }
+        match &self.kind {
+            ServerKind::Node(node) => node.status(),
+            _ => Err(BenchError::new(format!("{} has no status to read", self.name))),
         }
     }
 
@@ -166,9 +153,18 @@ impl Server {
 
     /// The process id, if it is known.
     pub(crate) fn pid(&self) -> Option<Pid> {
-        match &self.process {
-            Running::Started { process, .. } => Some(process.pid()),
-            Running::Given(pid) => *pid,
+        match &self.kind {
+            ServerKind::Given(_, pid) => *pid,
+            _ => self.process().map(Process::pid),
+        }
+    }
+
+    /// The process, if the bench started it.
+    fn process(&self) -> Option<&Process> {
+        match &self.kind {
+            ServerKind::Node(node) => Some(&node.process),
+            ServerKind::Given(..) => None,
+            ServerKind::Redis(redis) => Some(&redis.process),
         }
     }
 
@@ -177,31 +173,21 @@ impl Server {
     /// # Errors
     /// Fails if the server exits meanwhile, or the bench did not start it.
     pub(crate) fn watch_for(&self, time: Duration) -> Result<(), BenchError> {
-        match &self.process {
-            Running::Started { process, .. } if process.has_ended_within(time) => {
-                Err(process.failed("ended under load"))
-            }
-            Running::Started { .. } => Ok(()),
-            Running::Given(_) => {
-                Err(BenchError::new("cannot wait for a node that the bench did not start"))
-            }
+        match self.process() {
+            Some(it) if it.has_ended_within(time) => Err(it.failed("ended under load")),
+            Some(_) => Ok(()),
+            None => Err(BenchError::new("cannot wait for a node that the bench did not start")),
         }
     }
 
     /// Pauses a server that the bench started, so that it does not disturb another's measurement.
     pub(crate) fn pause(&self) -> Result<(), BenchError> {
-        match &self.process {
-            Running::Started { process, .. } => process.pause(),
-            Running::Given(_) => Ok(()),
-        }
+        self.process().map_or(Ok(()), Process::pause)
     }
 
     /// Resumes a paused server.
     pub(crate) fn resume(&self) -> Result<(), BenchError> {
-        match &self.process {
-            Running::Started { process, .. } => process.resume(),
-            Running::Given(_) => Ok(()),
-        }
+        self.process().map_or(Ok(()), Process::resume)
     }
 
     /// Stops the server, if the bench started it.
@@ -209,11 +195,18 @@ impl Server {
     /// # Errors
     /// Fails if it does not exit cleanly in time.
     pub(crate) fn stop(self) -> Result<(), BenchError> {
-        match self.process {
-            Running::Started { mut process, .. } => process.stop(),
-            Running::Given(_) => Ok(()),
+        match self.kind {
+            ServerKind::Node(mut node) => node.stop(),
+            ServerKind::Given(..) => Ok(()),
+            ServerKind::Redis(mut redis) => redis.process.stop(),
         }
     }
+}
+
+/// The order of the servers in a run. It alternates, to cancel any effect of the order.
+pub(crate) fn turns(run: u64, count: usize) -> Vec<usize> {
+    let forwards = 0..count;
+    if run.is_multiple_of(2) { forwards.collect() } else { forwards.rev().collect() }
 }
 
 #[cfg(test)]
@@ -228,5 +221,12 @@ mod tests {
             assert_eq!(serde_json::to_value(listener).unwrap(), listener.as_str());
         }
         assert_eq!(LoadListener::ALL.as_slice(), LoadListener::value_variants());
+    }
+
+    #[test]
+    fn servers_take_turns_in_both_orders() {
+        assert_eq!(turns(0, 2), [0, 1]);
+        assert_eq!(turns(1, 2), [1, 0]);
+        assert_eq!(turns(1, 1), [0]);
     }
 }

@@ -1,25 +1,21 @@
-//! An rlnode under load: its listeners and its status, whether the bench has started it or not.
+//! An rlnode under load, whether the bench has started it or not.
 
-use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+use bench::error::BenchError;
+use bench::generator::ServerAddress;
+use bench::keys::Keys;
+use bench::local::{LocalNode, NodeSpec, PROGRAM};
+use bench::pin::CpuList;
 use rustix::process::Pid;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
-use super::{LoadLimit, LoadListener, LocalNode, Running, Server, ServerListeners};
-use crate::driver::codec::Codec;
-use crate::driver::{LoadTarget, ServerAddress};
-use crate::error::BenchError;
-use crate::http::http_get;
-use crate::keys::Keys;
-use crate::pin::CpuList;
-use crate::process::{Process, free_tcp_port, free_udp_port, ports};
+use super::{LoadLimit, LoadListener, Server, ServerKind};
+use crate::traffic::LoadTarget;
+use crate::traffic::codec::Codec;
 
-/// The daemon's file name.
-pub(super) const PROGRAM: &str = "rlnode";
 /// The pause between checks of a node that is starting. It bounds the error of its startup time.
 const PROBE_INTERVAL: Duration = Duration::from_micros(100);
 /// How long such a check waits for its reply, once the node has bound its port.
@@ -40,142 +36,44 @@ pub(crate) struct NodeConfig<'c> {
     pub(crate) overrides: &'c str,
 }
 
-/// The fields of `/v1/status` that the bench reads.
-#[derive(Clone, Debug, Deserialize)]
-pub(crate) struct StatusExcerpt {
-    /// Version of the program.
-    pub(crate) version: String,
-    /// Entries in the tables.
-    pub(crate) entries: u64,
-    /// The capacity of the tables.
-    pub(crate) entries_max: u64,
-    /// Checks that found the tables full.
-    pub(crate) full: u64,
-    /// Idle entries evicted for new keys.
-    pub(crate) evicted: u64,
-    /// The node's cluster, if any.
-    pub(crate) cluster: Option<ClusterExcerpt>,
-}
-
-/// The fields of `cluster` in `/v1/status` that the bench reads.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) struct ClusterExcerpt {
-    /// Members, including the node itself.
-    pub(crate) members: usize,
-    /// Reachable members, including the node itself.
-    pub(crate) reached: usize,
-    /// Partitions that the node detected.
-    pub(crate) splits: u64,
-    /// Deferred checks.
-    #[serde(rename = "held_total")]
-    pub(crate) deferred_total: u64,
-    /// Hot buckets.
-    #[serde(rename = "motions")]
-    pub(crate) hot_buckets: u64,
-    /// Buckets that found no room for their replication state.
-    pub(crate) rows_full: u64,
-}
-
-/// A node's metrics at one moment, as Prometheus text.
-#[derive(Debug)]
-pub(crate) struct MetricsText(String);
-
-impl MetricsText {
-    /// The value of an integer series, which is a name with its labels.
-    ///
-    /// # Errors
-    /// Fails if the node does not report the series.
-    pub(crate) fn value(&self, series: &str) -> Result<u64, BenchError> {
-        sample(&self.0, series)
-            .ok_or_else(|| BenchError::new(format!("the node's metrics have no `{series}`")))
-    }
-
-    /// The sum of the series of the metric `name` that have `label`, such as `door="udp"`.
-    pub(crate) fn sum(&self, name: &str, label: &str) -> u64 {
-        let series = self.0.lines().filter(|line| {
-            line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'))
-                && line.contains(label)
-        });
-        series.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+impl NodeConfig<'_> {
+    /// Starts a standalone node, and does not wait for it.
+    pub(super) fn spawn(&self) -> Result<LocalNode, BenchError> {
+        let Self { program, cpus, limit, memory_mib, overrides } = *self;
+        let tables = &(limit.to_toml() + overrides);
+        LocalNode::spawn(&NodeSpec { program, cpus, memory_mib, optional: &[], tables })
     }
 }
 
-/// The listeners of a node that the bench started.
-#[derive(Debug)]
-pub(super) struct NodeListeners {
-    pub(super) udp: SocketAddr,
-    pub(super) http: SocketAddr,
-    /// This listener and the next are off, unless the node's [`super::NodeSpec`] names them.
-    pub(super) envoy: SocketAddr,
-    pub(super) redis: SocketAddr,
-    pub(super) unix: PathBuf,
-}
-
-impl NodeListeners {
-    /// Picks free ports, and unix sockets named `name` in `folder`.
-    pub(super) fn free(folder: &Path, name: &str) -> Result<Self, BenchError> {
-        let [http, envoy, redis] = *ports(3, free_tcp_port)? else {
-            unreachable!("`ports` returns the requested number of ports");
-        };
-        Ok(Self {
-            udp: SocketAddr::from(([127, 0, 0, 1], free_udp_port()?)),
-            http: SocketAddr::from(([127, 0, 0, 1], http)),
-            envoy: SocketAddr::from(([127, 0, 0, 1], envoy)),
-            redis: SocketAddr::from(([127, 0, 0, 1], redis)),
-            unix: folder.join(format!("{name}.sock")),
-        })
-    }
-
-    pub(super) fn target(&self, listener: LoadListener) -> LoadTarget {
-        let (address, codec) = match listener {
-            LoadListener::Udp => (ServerAddress::Udp(self.udp), Codec::Frame { is_padded: false }),
-            LoadListener::Unix => {
-                (ServerAddress::Unix(self.unix.clone()), Codec::Frame { is_padded: false })
+impl LoadListener {
+    /// The address and protocol of this listener of `node`.
+    pub(crate) fn of(self, node: &LocalNode) -> LoadTarget {
+        let (listeners, unix) = (&node.listeners, &node.listeners.unix);
+        let http = |address| LoadTarget { address, codec: Codec::Http };
+        match self {
+            Self::Udp => LoadTarget::frames(ServerAddress::Udp(listeners.udp)),
+            Self::Unix => LoadTarget::frames(ServerAddress::Unix(unix.clone())),
+            Self::Seqpacket => {
+                LoadTarget::frames(ServerAddress::Seqpacket(unix.with_extension("seq")))
             }
-            LoadListener::Seqpacket => {
-                let path = self.unix.with_extension("seq");
-                (ServerAddress::Seqpacket(path), Codec::Frame { is_padded: false })
-            }
-            LoadListener::Http => (ServerAddress::Tcp(self.http), Codec::Http),
-            LoadListener::HttpUnix => {
-                (ServerAddress::Unix(self.unix.with_extension("http")), Codec::Http)
-            }
-        };
-        LoadTarget { address, codec }
-    }
-
-    pub(super) fn status<T: DeserializeOwned>(&self) -> Result<T, BenchError> {
-        let fail = |cause: String| BenchError::because("cannot read the node's status", cause);
-        let (code, body) = http_get(self.http, "/v1/status").map_err(|e| fail(e.to_string()))?;
-        if code != 200 {
-            return Err(fail(format!("HTTP status {code}")));
+            Self::Http => http(ServerAddress::Tcp(listeners.http)),
+            Self::HttpUnix => http(ServerAddress::Unix(unix.with_extension("http"))),
         }
-        serde_json::from_str(&body).map_err(|error| fail(error.to_string()))
     }
+}
 
-    pub(super) fn metrics(&self) -> Result<MetricsText, BenchError> {
-        let (_, text) = http_get(self.http, "/metrics")
-            .map_err(|error| BenchError::because("cannot read the node's metrics", error))?;
-        Ok(MetricsText(text))
-    }
-
-    /// Returns the nanoseconds from the start of `process` to its first decision over UDP.
-    pub(super) fn time_first_answer(&self, process: &Process) -> Result<u64, BenchError> {
-        let LoadTarget { address, codec } = self.target(LoadListener::Udp);
-        let socket = UdpSocket::from(address.connect(PROBE_TIMEOUT)?);
-        let (mut request, mut reply) = (Vec::new(), [0; 512]);
-        codec.encode(&mut request, 1, &mut Keys::sequence(0, 1), 1, 0);
-        process.time_until(PROBE_INTERVAL, || {
-            // While the port is closed, `recv` fails at once.
-            let received = socket.send(&request).and_then(|_| socket.recv(&mut reply));
-            let counts = received.ok().and_then(|len| codec.read(&reply[..len], 1).ok()?);
-            counts.is_some_and(|counts| counts.allowed + counts.denied == 1)
-        })
-    }
-
-    pub(super) fn is_ready(&self) -> bool {
-        http_get(self.http, "/readyz").is_ok_and(|(code, _)| code == 200)
-    }
+/// Returns the nanoseconds from the start of `node` to its first decision. Call it at once.
+pub(super) fn time_first_answer(node: &LocalNode) -> Result<u64, BenchError> {
+    let LoadTarget { address, codec } = LoadListener::Udp.of(node);
+    let socket = UdpSocket::from(address.connect(PROBE_TIMEOUT)?);
+    let (mut request, mut reply) = (Vec::new(), [0; 512]);
+    codec.encode(&mut request, 1, &mut Keys::sequence(0, 1), 1, 0);
+    node.process.time_until(PROBE_INTERVAL, || {
+        // While the port is closed, `recv` fails at once.
+        let received = socket.send(&request).and_then(|_| socket.recv(&mut reply));
+        let counts = received.ok().and_then(|len| codec.read(&reply[..len], 1).ok()?);
+        counts.is_some_and(|counts| counts.allowed + counts.denied == 1)
+    })
 }
 
 impl Server {
@@ -184,48 +82,21 @@ impl Server {
     /// # Errors
     /// Fails if it does not start.
     pub(crate) fn start_node(config: &NodeConfig<'_>) -> Result<Self, BenchError> {
-        let node = LocalNode::spawn_alone(config)?;
+        let node = config.spawn()?;
         node.wait_until_ready()?;
-        let version = node.status()?.version;
-        let LocalNode { process, listeners, folder, .. } = node;
-        Ok(Self {
-            name: PROGRAM,
-            version,
-            process: Running::Started { process, _folder: folder },
-            targets: ServerListeners::Node(listeners),
-        })
+        Ok(Self { name: PROGRAM, version: node.status()?.version, kind: ServerKind::Node(node) })
+    }
+
+    /// One listener of `node` as a server, which does not own the process.
+    pub(crate) fn listener_of(node: &LocalNode, listener: LoadListener) -> Self {
+        let address = listener.of(node).address;
+        Self::given_node(GivenNode { listener, address }, Some(node.pid()))
     }
 
     /// Wraps a running node. With `pid`, the bench can measure its CPU and memory.
     pub(crate) fn given_node(node: GivenNode, pid: Option<Pid>) -> Self {
-        Self {
-            name: PROGRAM,
-            version: "unknown".into(),
-            process: Running::Given(pid),
-            targets: ServerListeners::Given(node),
-        }
+        Self { name: PROGRAM, version: "unknown".into(), kind: ServerKind::Given(node, pid) }
     }
-}
-
-/// Returns the path of rlnode: `named`, or else the one next to this program.
-pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf, BenchError> {
-    let fail = |cause: String| {
-        BenchError::because("cannot find rlnode; build it, or name it with --rlnode", cause)
-    };
-    let path = match named {
-        // The path must be absolute, because the child has another working directory.
-        Some(path) => std::path::absolute(path).map_err(|error| fail(error.to_string()))?,
-        None => {
-            let own = std::env::current_exe().map_err(|error| fail(error.to_string()))?;
-            own.with_file_name(PROGRAM)
-        }
-    };
-    if path.is_file() { Ok(path) } else { Err(fail(format!("there is no `{}`", path.display()))) }
-}
-
-/// Finds the value of `series` in Prometheus text.
-fn sample(text: &str, series: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))?.parse().ok()
 }
 
 /// One listener of a running node, given with `--addr`.
@@ -242,12 +113,13 @@ impl GivenNode {
     }
 
     pub(super) fn own_target(&self) -> LoadTarget {
-        let codec = match (self.listener, &self.address) {
-            (LoadListener::Http | LoadListener::HttpUnix, _) => Codec::Http,
-            (_, ServerAddress::Udp(to)) => Codec::Frame { is_padded: !to.ip().is_loopback() },
-            _ => Codec::Frame { is_padded: false },
-        };
-        LoadTarget { address: self.address.clone(), codec }
+        let address = self.address.clone();
+        match self.listener {
+            LoadListener::Http | LoadListener::HttpUnix => {
+                LoadTarget { address, codec: Codec::Http }
+            }
+            _ => LoadTarget::frames(address),
+        }
     }
 }
 
@@ -316,14 +188,5 @@ mod tests {
         assert!(!padded("udp://127.0.0.1:7400"));
         assert!(padded("udp://192.0.2.1:7400"));
         assert!(!padded("unix:///run/rlnode.sock"));
-    }
-
-    #[test]
-    fn finds_the_value_of_a_series() {
-        let text = "# TYPE x counter\nseries{door=\"http\"} 12\nother_max 9\nother 3\n";
-        assert_eq!(sample(text, "other"), Some(3));
-        assert_eq!(sample(text, "series{door=\"http\"}"), Some(12));
-        assert_eq!(sample(text, "missing"), None);
-        assert_eq!(sample("other x\n", "other"), None);
     }
 }

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use super::{
-    ClusterExcerpt, DEFAULT_MEMORY_MIB, LoadLimit, LocalCluster, LocalClusterConfig, LocalNode,
-    NodeConfig, OptionalListener,
-};
-use crate::error::BenchError;
-use crate::pin::Pins;
+use bench::error::BenchError;
+use bench::local::{ClusterExcerpt, LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
+use bench::pin::Pins;
+
+use super::node::time_first_answer;
+use super::{DEFAULT_MEMORY_MIB, LoadLimit, NodeConfig};
 
 const MEMBERS: usize = 3;
 
@@ -44,7 +44,7 @@ impl<'c> NodePair<'c> {
         let (limit, memory_mib) = (LoadLimit::DEFAULT, DEFAULT_MEMORY_MIB);
         let cpus = pins.map(|pins| &pins.server);
         let config = NodeConfig { program, cpus, limit, memory_mib, overrides: limits };
-        let alone = LocalNode::spawn_alone(&config)?;
+        let alone = config.spawn()?;
         alone.wait_until_ready()?;
         let cluster = LocalCluster::start(&LocalClusterConfig {
             program,
@@ -96,11 +96,11 @@ impl<'c> NodePair<'c> {
     /// Fails if a node does not answer.
     pub(crate) fn time_starts(&mut self) -> Result<[u64; 2], BenchError> {
         self.cluster.wait_until_formed()?;
-        let alone_ns = LocalNode::spawn_alone(&self.config)?.time_first_answer()?;
+        let alone_ns = time_first_answer(&self.config.spawn()?)?;
         let peer = self.cluster.node_mut(MEMBERS - 1);
         peer.stop()?;
         peer.start_again()?;
-        Ok([alone_ns, peer.time_first_answer()?])
+        Ok([alone_ns, time_first_answer(peer)?])
     }
 }
 

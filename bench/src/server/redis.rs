@@ -7,13 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::{LoadLimit, Running, Server, ServerListeners};
-use crate::driver::codec::resp::{Reply, read_reply, write_command};
-use crate::driver::codec::{BucketScript, Codec};
-use crate::driver::{LoadTarget, ServerAddress};
-use crate::error::BenchError;
-use crate::pin::CpuList;
-use crate::process::{Folder, Process, free_tcp_port};
+use bench::error::BenchError;
+use bench::generator::ServerAddress;
+use bench::pin::CpuList;
+use bench::process::{Folder, Process, free_tcp_port};
+
+use super::{LoadLimit, Server, ServerKind};
+use crate::traffic::LoadTarget;
+use crate::traffic::codec::resp::{Reply, read_reply, write_command};
+use crate::traffic::codec::{BucketScript, Codec};
 
 /// The script that every check runs.
 const SCRIPT: &str = include_str!("token_bucket.lua");
@@ -22,15 +24,17 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply to such a command.
 const REPLY_BYTES_MAX: usize = 4096;
 
-/// The sockets of Redis, and the call of its loaded script.
+/// A running Redis, its sockets, and the call of its loaded script.
 #[derive(Debug)]
-pub(super) struct RedisSockets {
+pub(super) struct RedisServer {
+    pub(super) process: Process,
     tcp: SocketAddr,
     unix: PathBuf,
     bucket: BucketScript,
+    _folder: Folder,
 }
 
-impl RedisSockets {
+impl RedisServer {
     pub(super) fn target(&self, is_unix: bool) -> LoadTarget {
         let address = if is_unix {
             ServerAddress::Unix(self.unix.clone())
@@ -92,8 +96,7 @@ impl Server {
         Ok(Self {
             name: "redis",
             version,
-            process: Running::Started { process, _folder: folder.into() },
-            targets: ServerListeners::Redis(RedisSockets { tcp, unix, bucket }),
+            kind: ServerKind::Redis(RedisServer { process, tcp, unix, bucket, _folder: folder }),
         })
     }
 }

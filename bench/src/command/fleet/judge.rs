@@ -1,0 +1,298 @@
+//! Judges a run by the answers that its clients got, next to an exact token bucket. It does no I/O.
+//!
+//! A client knows only that a decision fell between sending and receipt. A key is therefore *honest*
+//! only if an exact limiter admits all its checks, wherever in those intervals it decides them.
+
+use std::collections::BTreeMap;
+
+use bench::convert::to_usize;
+use bench::histogram::TimeHistogram;
+use bench::units::{ms, percent};
+use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
+use limiter::Rate;
+use serde::Serialize;
+use sim::exact::Exact;
+
+use super::traffic::{KeyPattern, TrafficSchedule};
+use crate::traffic::SendFigures;
+use crate::traffic::playback::FrameRecord;
+
+/// The figures of one run, as its clients saw it.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct ClientFigures {
+    /// How well the generator kept to the schedule.
+    pub(super) sending: SendFigures,
+    /// Checks that were admitted or denied.
+    pub(super) decided: u64,
+    /// Checks that were decided while members were missing.
+    pub(super) apart: u64,
+    /// The checks of honest keys. Their denials are the needless ones.
+    pub(super) honest: DeniedChecks,
+    /// The same for each pattern.
+    pub(super) honest_by_pattern: BTreeMap<KeyPattern, DeniedChecks>,
+    /// The checks of keys that an exact limiter never denies at the send times, but that are not
+    /// honest at every possible time of decision.
+    pub(super) borderline: DeniedChecks,
+    /// Units above burst + rate × time in the worst window of the worst key, or 0. A decision
+    /// counts only in windows that certainly contain it.
+    pub(super) overshoot_units: f64,
+    /// The same, timing each decision by the receipt of its reply.
+    pub(super) overshoot_units_by_receipt: f64,
+    /// The admitted units, in percent of those that an exact limiter admits at the send times.
+    pub(super) utilisation_percent: f64,
+    /// The median time from sending a check to its reply.
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+}
+
+/// Decided checks, and the denials among them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct DeniedChecks {
+    pub(super) checks: u64,
+    pub(super) denied: u64,
+}
+
+/// A check that was sent.
+#[derive(Clone, Copy, Debug)]
+struct SentCheck {
+    cost: u64,
+    sent_ns: u64,
+    /// The time of receipt and whether the check was admitted, if a decision arrived.
+    decision: Option<(u64, bool)>,
+}
+
+impl ClientFigures {
+    /// Evaluates one record per frame, under a bucket whose burst is the count of `rate`.
+    pub(super) fn of(rate: Rate, schedule: &TrafficSchedule, seen: &[FrameRecord]) -> Self {
+        let mut figures = Self {
+            sending: SendFigures::of(&schedule.frames, seen),
+            apart: seen.iter().map(|seen| seen.answered.apart).sum(),
+            ..Self::default()
+        };
+        let (mut admitted_units, mut exact_units) = (0, 0);
+        let mut latency = TimeHistogram::new();
+        for (key, checks) in by_key(schedule, seen) {
+            let (mut denials, mut admitted) = (DeniedChecks::default(), Vec::new());
+            let (mut exact, mut is_within) = (Exact::bucket(rate.count, rate), true);
+            for &SentCheck { cost, sent_ns, decision } in &checks {
+                let Some((received_ns, is_admitted)) = decision else { continue };
+                latency.record(received_ns - sent_ns);
+                denials.add(DeniedChecks { checks: 1, denied: u64::from(!is_admitted) });
+                if is_admitted {
+                    let unit = DecisionInterval { from_ns: sent_ns, to_ns: received_ns };
+                    admitted.extend(std::iter::repeat_n(unit, to_usize(cost)));
+                }
+                match exact.try_spend(sent_ns, cost) {
+                    true => exact_units += cost,
+                    false => is_within = false,
+                }
+            }
+            figures.decided += denials.checks;
+            if is_honest(rate, &checks) {
+                figures.honest.add(denials);
+                figures.honest_by_pattern.entry(schedule.pattern(key)).or_default().add(denials);
+            } else if is_within {
+                figures.borderline.add(denials);
+            }
+            admitted_units += admitted.len() as u64;
+            figures.note_overshoot(rate, admitted);
+        }
+        Self {
+            utilisation_percent: percent(admitted_units, exact_units),
+            p50_ms: ms(latency.at(0.5)),
+            p99_ms: ms(latency.at(0.99)),
+            ..figures
+        }
+    }
+
+    /// The checks of all honest bursts.
+    pub(super) fn bursts(&self) -> DeniedChecks {
+        let mut sum = DeniedChecks::default();
+        let patterns = KeyPattern::BURSTS.iter().filter_map(|it| self.honest_by_pattern.get(it));
+        patterns.for_each(|&denials| sum.add(denials));
+        sum
+    }
+
+    /// Keeps the overshoot of one key's admitted units, if it is the worst so far.
+    fn note_overshoot(&mut self, rate: Rate, mut units: Vec<DecisionInterval>) {
+        if units.len() as u64 <= rate.count {
+            return;
+        }
+        let bound = RateBound::new(rate, rate.count);
+        let overshoot = |units: &[DecisionInterval]| {
+            let window = WindowSearch::of_intervals(&bound, units).expect("there are units");
+            bound.overshoot(&window) as f64 / bound.ticks(1) as f64
+        };
+        self.overshoot_units = self.overshoot_units.max(overshoot(&units));
+        units.iter_mut().for_each(|unit| unit.from_ns = unit.to_ns);
+        self.overshoot_units_by_receipt = self.overshoot_units_by_receipt.max(overshoot(&units));
+    }
+}
+
+impl DeniedChecks {
+    /// The denials in percent of the checks, or 0 if there are no checks.
+    pub(super) fn percent(self) -> f64 {
+        percent(self.denied, self.checks.max(1))
+    }
+
+    fn add(&mut self, other: Self) {
+        self.checks += other.checks;
+        self.denied += other.denied;
+    }
+}
+
+/// Groups the sent checks by key, in the order of sending.
+fn by_key(schedule: &TrafficSchedule, seen: &[FrameRecord]) -> BTreeMap<u64, Vec<SentCheck>> {
+    let mut by_key = BTreeMap::<u64, Vec<SentCheck>>::new();
+    for (frame, seen) in schedule.frames.iter().zip(seen) {
+        let Some(sent_ns) = seen.sent_ns else { continue };
+        let received_ns = seen.received_ns.filter(|_| seen.answered.failed == 0);
+        let decision = received_ns.map(|received_ns| (received_ns, seen.answered.allowed > 0));
+        by_key.entry(frame.key).or_default().push(SentCheck {
+            cost: frame.cost,
+            sent_ns,
+            decision,
+        });
+    }
+    by_key
+}
+
+/// Whether an exact bucket admits all `checks`, whenever it decides each between sending and receipt.
+///
+/// The worst timing for a check decides it as early as possible, and all others that were sent by
+/// then as late as possible. So the bucket pays for a check at its receipt, and must always cover
+/// the checks that are under way. A check without a decision stays under way.
+fn is_honest(rate: Rate, checks: &[SentCheck]) -> bool {
+    let mut receipts: Vec<_> =
+        checks.iter().filter_map(|check| Some((check.decision?.0, check.cost))).collect();
+    receipts.sort_unstable();
+    let mut receipts = receipts.into_iter().peekable();
+    let (mut exact, mut under_way) = (Exact::bucket(rate.count, rate), 0);
+    checks.iter().all(|check| {
+        while let Some((at_ns, cost)) = receipts.next_if(|&(at_ns, _)| at_ns < check.sent_ns) {
+            exact.charge(at_ns, cost);
+            under_way -= cost;
+        }
+        under_way += check.cost;
+        exact.level_at(check.sent_ns) >= exact.ticks(under_way)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bench::clock::{NS_PER_MS, NS_PER_S};
+    use rng::Rng;
+
+    use super::*;
+    use crate::traffic::codec::ReplyCounts;
+    use crate::traffic::playback::ScheduledFrame;
+
+    /// A burst of 2, and one unit every 500 ms.
+    const RATE: Rate = Rate { count: 2, period_ns: NS_PER_S };
+
+    /// A check's key, cost, times of sending and receipt in ms, and decision, if any.
+    type Check = (u64, u64, u64, u64, Option<bool>);
+
+    fn judge_in(mut schedule: TrafficSchedule, checks: &[Check]) -> ClientFigures {
+        let mut seen = Vec::new();
+        for &(key, cost, sent_ms, received_ms, decision) in checks {
+            let frame = ScheduledFrame::single(sent_ms * NS_PER_MS, 0, key);
+            schedule.frames.push(ScheduledFrame { cost, ..frame });
+            let [allowed, denied] = [true, false].map(|it| u64::from(decision == Some(it)));
+            seen.push(FrameRecord {
+                sent_ns: Some(frame.at_ns),
+                received_ns: decision.map(|_| received_ms * NS_PER_MS),
+                answered: ReplyCounts { allowed, denied, ..ReplyCounts::default() },
+            });
+        }
+        ClientFigures::of(RATE, &schedule, &seen)
+    }
+
+    fn judge(checks: &[Check]) -> ClientFigures {
+        judge_in(TrafficSchedule::default(), checks)
+    }
+
+    #[test]
+    fn only_denials_of_keys_within_their_limit_are_needless() {
+        let (yes, no) = (Some(true), Some(false));
+        let within = [(0, 1, 0, 1, yes), (0, 1, 2, 3, no)];
+        let above = [(1, 1, 4, 5, yes), (1, 1, 6, 7, no), (1, 1, 8, 9, no)];
+        let figures = judge(&[&within[..], &above].concat());
+        assert_eq!(figures.honest, DeniedChecks { checks: 2, denied: 1 });
+        assert_eq!((figures.borderline.checks, figures.decided), (0, 5));
+        assert!((figures.utilisation_percent - 50.0).abs() < 1e-9);
+    }
+
+    #[test]
+    fn a_denial_that_timing_can_explain_is_borderline() {
+        let after = |received_ms| {
+            judge(&[(0, 2, 0, received_ms, Some(true)), (0, 1, 510, 511, Some(false))])
+        };
+        let one_of_two = DeniedChecks { checks: 2, denied: 1 };
+        assert_eq!((after(10).honest, after(10).borderline.checks), (one_of_two, 0));
+        assert_eq!((after(11).honest.checks, after(11).borderline), (0, one_of_two));
+    }
+
+    #[test]
+    fn a_slow_denial_within_the_burst_is_needless() {
+        let mut schedule = TrafficSchedule::default();
+        let key = schedule.new_key(KeyPattern::LargeCost);
+        let figures =
+            judge_in(schedule, &[(key, 2, 0, 900, Some(false)), (0, 1, 1, 2, Some(true))]);
+        assert_eq!(figures.honest, DeniedChecks { checks: 2, denied: 1 });
+        assert_eq!(figures.bursts(), DeniedChecks { checks: 1, denied: 1 });
+        assert!((figures.p99_ms - 900.0).abs() < 1.0);
+    }
+
+    #[test]
+    fn an_unanswered_check_may_have_taken_its_units_at_any_time() {
+        let figures = judge(&[(0, 2, 0, 0, None), (0, 1, 5000, 5001, Some(false))]);
+        assert_eq!((figures.honest.checks, figures.borderline.denied), (0, 1));
+        assert_eq!(figures.sending.undecided(), 1);
+    }
+
+    #[test]
+    fn the_overshoot_is_that_of_the_worst_key() {
+        let yes = Some(true);
+        let figures = judge(&[
+            (0, 2, 0, 250, yes),
+            (1, 2, 0, 0, yes),
+            (1, 1, 0, 0, yes),
+            (0, 2, 1, 250, yes),
+        ]);
+        // Key 0 took four units within 250 ms, in which half a unit refills.
+        assert!((figures.overshoot_units - 1.5).abs() < 1e-9, "{figures:?}");
+        assert!((figures.overshoot_units_by_receipt - 2.0).abs() < 1e-9);
+        assert!(judge(&[(0, 2, 0, 1, yes), (1, 2, 0, 1, yes)]).overshoot_units.abs() < 1e-9);
+    }
+
+    #[test]
+    fn honesty_matches_a_search_of_all_timings() {
+        const CHECKS: u32 = 4;
+        let rate = Rate { count: 3, period_ns: 6 };
+        let mut verdicts = [0; 2];
+        for seed in 0..300 {
+            let mut rng = Rng::new(seed);
+            let mut sent_ns = 0;
+            let checks = [(); CHECKS as usize].map(|()| {
+                sent_ns += rng.below(7);
+                let decision = Some((sent_ns + rng.below(4), true));
+                SentCheck { cost: 1 + rng.below(2), sent_ns, decision }
+            });
+            let admits_all = |timing: u64| {
+                let decide = |(place, check): (u32, &SentCheck)| {
+                    let at_ns = check.sent_ns + timing / 4_u64.pow(place) % 4;
+                    (at_ns.min(check.decision.unwrap().0), check.cost)
+                };
+                let mut decisions: Vec<_> = (0..).zip(&checks).map(decide).collect();
+                decisions.sort_unstable();
+                let mut exact = Exact::bucket(rate.count, rate);
+                decisions.into_iter().all(|(at_ns, cost)| exact.try_spend(at_ns, cost))
+            };
+            let expected = (0..4_u64.pow(CHECKS)).all(admits_all);
+            assert_eq!(is_honest(rate, &checks), expected, "seed {seed}");
+            verdicts[usize::from(expected)] += 1;
+        }
+        assert!(verdicts.iter().all(|&count| count > 30), "{verdicts:?}");
+    }
+}

@@ -1,0 +1,97 @@
+//! Plans the cases of `rlbench load`: every combination of listener and batch size.
+
+use bench::convert::to_usize;
+use bench::error::BenchError;
+use bench::pin::{CpuList, Pins};
+use serde::Serialize;
+
+use super::options::LoadOptions;
+use crate::server::LoadListener;
+
+/// The batch sizes of `--matrix`.
+const MATRIX_BATCHES: [u64; 3] = [1, 16, 64];
+
+/// One case to measure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct LoadCase {
+    /// Always `figure`. The JSON report keeps this key for its readers.
+    pub(crate) role: &'static str,
+    /// The node's listener.
+    #[serde(rename = "door")]
+    pub(crate) listener: LoadListener,
+    /// Checks per request.
+    pub(crate) batch: usize,
+    /// Connections of all threads.
+    pub(crate) connections: usize,
+    /// Requests in flight per connection.
+    pub(crate) window: usize,
+    /// The load generator's CPUs, if pinned.
+    pub(crate) client_cpus: Option<CpuList>,
+}
+
+/// Returns the cases that `options` select.
+///
+/// # Errors
+/// Fails if there are fewer connections than threads.
+pub(super) fn plan(
+    options: &LoadOptions,
+    pins: Option<&Pins>,
+) -> Result<Vec<LoadCase>, BenchError> {
+    if options.connections < options.threads {
+        return Err(BenchError::new(format!(
+            "`--connections {}` is less than `--threads {}`; each thread needs one",
+            options.connections, options.threads
+        )));
+    }
+    let listeners = match &options.addr {
+        Some(node) => vec![node.listener],
+        None if options.matrix || options.listener.is_empty() => LoadListener::ALL.to_vec(),
+        None => options.listener.clone(),
+    };
+    let batches = if options.matrix { MATRIX_BATCHES.as_slice() } else { options.batch.as_slice() };
+    let client_cpus = pins.map(|pins| pins.client.clone());
+    let mut cases = Vec::new();
+    for &listener in &listeners {
+        cases.extend(batches.iter().map(|&batch| LoadCase {
+            role: "figure",
+            listener,
+            batch: to_usize(batch),
+            connections: to_usize(options.connections),
+            window: to_usize(options.window),
+            client_cpus: client_cpus.clone(),
+        }));
+    }
+    Ok(cases)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned(arguments: &str) -> Result<Vec<LoadCase>, BenchError> {
+        let options = crate::arguments::parse(arguments).unwrap();
+        plan(&options, Some(&"0:1".parse().unwrap()))
+    }
+
+    #[test]
+    fn a_matrix_combines_every_listener_with_every_batch() {
+        let cases = planned("--matrix").unwrap();
+        assert_eq!(cases.len(), LoadListener::ALL.len() * MATRIX_BATCHES.len());
+        assert!(cases.iter().all(|case| case.role == "figure"));
+        assert_eq!((cases[0].listener, cases[0].batch), (LoadListener::Udp, 1));
+    }
+
+    #[test]
+    fn a_given_node_is_measured_at_its_own_listener() {
+        let cases = planned("--addr seqpacket:///x.seq --batch 4,8").unwrap();
+        assert!(cases.iter().all(|case| case.listener == LoadListener::Seqpacket));
+        assert_eq!(cases.iter().map(|case| case.batch).collect::<Vec<_>>(), [4, 8]);
+    }
+
+    #[test]
+    fn each_thread_needs_a_connection() {
+        let error = planned("--threads 2 --connections 1").unwrap_err().to_string();
+        assert!(error.contains("`--connections 1`"), "{error}");
+        assert!(planned("--threads 2 --connections 2").is_ok());
+    }
+}
