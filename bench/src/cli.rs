@@ -9,6 +9,7 @@ use crate::command::{
     reservations, storage, sync,
 };
 use crate::report::{Output, OutputOptions, Report};
+use crate::server::EchoOptions;
 
 /// Benchmarks for rlnode, with Redis for comparison.
 #[derive(Debug, Parser)]
@@ -52,6 +53,9 @@ pub(crate) enum Command {
     Added(Measured<added::AddedOptions>),
     /// The effect of idle connections and garbage on a well-behaved client
     Abuse(Measured<abuse::AbuseOptions>),
+    /// The child process of `load --echo`
+    #[command(hide = true)]
+    Echo(EchoOptions),
     /// The child process of `memory`, which measures one algorithm
     #[command(hide = true)]
     MemoryOf(memory::MemoryOfOptions),
@@ -97,6 +101,7 @@ impl Command {
             Self::Sync(it) => it.by(sync::run),
             Self::Added(it) => it.by(added::run),
             Self::Abuse(it) => it.by(abuse::run),
+            Self::Echo(options) => Err(options.serve()),
             Self::MemoryOf(options) => {
                 memory::run_child(&options).map(|text| Output { text, holds: true })
             }

@@ -182,7 +182,7 @@ fn start(options: &FloodOptions) -> Result<Server, BenchError> {
     })
 }
 
-fn driver(
+fn client(
     server: &Server,
     listener: LoadListener,
     shape: Shape,
@@ -195,8 +195,8 @@ fn driver(
 /// Uses up all units of the key [`DRAINED`].
 fn drain(server: &Server) -> Result<(), BenchError> {
     let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: None };
-    let mut driver = driver(server, LoadListener::Unix, shape, Keys::sequence(DRAINED, 1))?;
-    let tally = driver.run(Until::Sent(DRAINED_BURST + 1))?;
+    let mut client = client(server, LoadListener::Unix, shape, Keys::sequence(DRAINED, 1))?;
+    let tally = client.run(Until::Sent(DRAINED_BURST + 1))?;
     if (tally.allowed, tally.denied) == (DRAINED_BURST, 1) {
         return Ok(());
     }
@@ -212,7 +212,7 @@ fn drain(server: &Server) -> Result<(), BenchError> {
 fn probe(server: &Server, stop: &AtomicBool) -> Result<LoadTally, BenchError> {
     let shape =
         Shape { connections: 1, window: WINDOW, checks: 1, checks_per_s: Some(PROBES_PER_S) };
-    driver(server, LoadListener::Udp, shape, Keys::sequence(DRAINED, 1))?.run(Until::Stopped(stop))
+    client(server, LoadListener::Udp, shape, Keys::sequence(DRAINED, 1))?.run(Until::Stopped(stop))
 }
 
 /// Measurements of the flood and of the recovery.
@@ -229,7 +229,7 @@ fn flood_and_wait(server: &Server, options: &FloodOptions) -> Result<Flooded, Be
     let checks = BATCH.min(options.keys);
     let shape =
         Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };
-    let mut flooder = driver(server, LoadListener::Unix, shape, Keys::sequence(0, options.keys))?;
+    let mut flooder = client(server, LoadListener::Unix, shape, Keys::sequence(0, options.keys))?;
     let mut watch = MemoryWatch::default();
     let tally = thread::scope(|scope| {
         let flooding = scope.spawn(|| flooder.run(Until::Sent(options.keys.div_ceil(checks))));

@@ -17,13 +17,13 @@ use serde::Serialize;
 use crate::arguments::{RATE_MAX, RUNS_MAX};
 use crate::procfs::{self, Machine, ProcessActivity};
 use crate::report::{GoalResult, Page, Report, Table, median};
-use crate::server::{LoadListener, NodePair, PreloadMemory, Server, per_key, preload, turns};
+use crate::server::{
+    LoadListener, MEMBER_NEW_KEYS_PER_S, NodePair, PreloadMemory, Server, per_key, preload, turns,
+    wait_for_hold,
+};
 use crate::traffic::{Shape, SteadyClient};
 
 const LOAD: Shape = Shape { connections: 1, window: 8, checks: 64, checks_per_s: None };
-const TAIL_KEPT: &str = "rlnode_cluster_tail_kept";
-/// The member gets its keys at this rate. At full speed on two CPUs, it often loses its peers.
-const NEW_KEYS_PER_S: u64 = 150_000;
 /// The goals apply only to this many keys.
 const GOAL_KEYS: u64 = 1_000_000;
 /// The time for work that follows a load: two sync rounds, and the allocator's release of memory.
@@ -112,11 +112,8 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         pins.client.pin_this_thread()?;
     }
     let nodes @ [alone, member] = pair.nodes();
-    // A new cluster keeps its whole tail for some seconds. Older releases lack the metric.
-    while member.metrics()?.value(TAIL_KEPT).is_ok_and(|is_kept| is_kept == 1) {
-        member.watch_for(PAUSE)?;
-    }
-    let filled = [fill(alone, keys, None)?, fill(member, keys, Some(NEW_KEYS_PER_S))?];
+    wait_for_hold(member)?;
+    let filled = [fill(alone, keys, None)?, fill(member, keys, Some(MEMBER_NEW_KEYS_PER_S))?];
     let mut runs = Vec::new();
     for run in 0..options.runs {
         pair.verify()?;
@@ -182,11 +179,11 @@ fn run_load(
 ) -> Result<RunCost, BenchError> {
     let shape = Shape { checks_per_s: options.rate, ..LOAD };
     let keys = Keys::uniform(options.keys, seed);
-    let mut driver = SteadyClient::open(&LoadListener::Udp.of(node), shape, keys)?;
+    let mut client = SteadyClient::open(&LoadListener::Udp.of(node), shape, keys)?;
     let deltas_before = peer.metrics()?.value(DELTAS_RECEIVED)?;
     let peer_before = ProcessActivity::of(peer.pid())?;
     let before = ProcessActivity::of(node.pid())?;
-    let tally = driver.run_for(options.duration)?;
+    let tally = client.run_for(options.duration)?;
     node.watch_for(PAUSE)?;
     let cpu_ns = ProcessActivity::of(node.pid())?.since(&before).cpu_ns;
     let peer_cpu_ns = ProcessActivity::of(peer.pid())?.since(&peer_before).cpu_ns;

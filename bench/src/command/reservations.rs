@@ -18,7 +18,7 @@ use limiter::{
 use serde::Serialize;
 use wire::{HEADER_BYTES, RequestWriter, ServerFrame, WriteError};
 
-use crate::procfs::{self, Machine};
+use crate::procfs::{self, Machine, ProcessActivity};
 use crate::report::{Page, Report, Table};
 use crate::server::{LoadListener, NodePair};
 
@@ -40,7 +40,8 @@ pub(crate) struct ReservationOptions {
     #[arg(long, default_value_t = 100_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=DEFAULT_RESERVATIONS_MAX as u64))]
     count: u64,
-    /// CPUs of the measured nodes, and of this program and the peers, such as `0:1` [default: anywhere]
+    /// CPUs of the measured nodes, and of this program and the peers, such as `0:1` [default:
+    /// anywhere]
     #[arg(long, value_name = "SERVER:CLIENT")]
     pin: Option<Pins>,
     /// Path of rlnode [default: next to this program]
@@ -198,16 +199,16 @@ fn cpu_ns_of<const N: usize>(
     nodes: [&LocalNode; N],
     work: impl FnOnce() -> Result<(), BenchError>,
 ) -> Result<[u64; N], BenchError> {
-    let before = each(nodes, |node| procfs::cpu_ns(node.pid()))?;
+    let before = each(nodes, |node| ProcessActivity::of(node.pid()))?;
     work()?;
-    let after = each(nodes, |node| procfs::cpu_ns(node.pid()))?;
-    Ok(std::array::from_fn(|node| after[node] - before[node]))
+    let after = each(nodes, |node| ProcessActivity::of(node.pid()))?;
+    Ok(std::array::from_fn(|node| after[node].since(&before[node]).cpu_ns))
 }
 
-fn each<const N: usize>(
+fn each<T, const N: usize>(
     nodes: [&LocalNode; N],
-    read: impl Fn(&LocalNode) -> Result<u64, BenchError>,
-) -> Result<Vec<u64>, BenchError> {
+    read: impl Fn(&LocalNode) -> Result<T, BenchError>,
+) -> Result<Vec<T>, BenchError> {
     nodes.into_iter().map(read).collect()
 }
 

@@ -106,9 +106,9 @@ fn measure(options: &StorageOptions, keys: u64) -> Result<StorageCase, BenchErro
 
     let (mut plain_runs, mut storing_runs, mut writer_shares) = (vec![], vec![], vec![]);
     for seed in 0..options.runs {
-        plain_runs.push(warm_driver(&plain, options, keys, seed)?.run_for(options.duration)?);
-        let mut driver = warm_driver(&storing, options, keys, seed)?;
-        let (before_ns, tally) = (writer_cpu_ns()?, driver.run_for(options.duration)?);
+        plain_runs.push(warm_client(&plain, options, keys, seed)?.run_for(options.duration)?);
+        let mut client = warm_client(&storing, options, keys, seed)?;
+        let (before_ns, tally) = (writer_cpu_ns()?, client.run_for(options.duration)?);
         writer_shares.push((writer_cpu_ns()? - before_ns) as f64 / tally.elapsed_ns as f64);
         storing_runs.push(tally);
     }
@@ -142,7 +142,7 @@ fn start(options: &StorageOptions, section: &str) -> Result<Server, BenchError> 
     })
 }
 
-fn warm_driver(
+fn warm_client(
     server: &Server,
     options: &StorageOptions,
     keys: u64,
@@ -151,9 +151,9 @@ fn warm_driver(
     let target = server.target(LoadListener::Udp).expect("a started node has every listener");
     let shape =
         Shape { connections: 1, window: WINDOW, checks: 1, checks_per_s: Some(options.rate) };
-    let mut driver = SteadyClient::open(&target, shape, Keys::uniform(keys, seed))?;
-    driver.run_for(WARM_UP)?;
-    Ok(driver)
+    let mut client = SteadyClient::open(&target, shape, Keys::uniform(keys, seed))?;
+    client.run_for(WARM_UP)?;
+    Ok(client)
 }
 
 fn size_of_files(folder: &Folder) -> Result<u64, BenchError> {

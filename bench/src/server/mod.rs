@@ -1,5 +1,6 @@
 //! Starts, watches and stops the servers under load. rlnode and Redis share one interface.
 
+mod echo;
 mod node;
 mod pair;
 mod preload;
@@ -9,17 +10,21 @@ use std::fmt;
 use std::time::Duration;
 
 use bench::error::BenchError;
-use bench::local::{LocalNode, StatusExcerpt};
+use bench::local::{LocalCluster, LocalNode, StatusExcerpt};
 use bench::process::Process;
 use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
 
+pub(crate) use self::echo::EchoOptions;
 pub(crate) use self::node::{GivenNode, NodeConfig};
-pub(crate) use self::pair::NodePair;
+pub(crate) use self::pair::{NodePair, wait_for_hold};
 pub(crate) use self::preload::{PreloadMemory, per_key, preload};
-use crate::procfs;
+use crate::procfs::{self, ProcessActivity};
 use crate::traffic::LoadTarget;
+
+/// A member gets its keys at this rate. At full speed on two CPUs, it often loses its peers.
+pub(crate) const MEMBER_NEW_KEYS_PER_S: u64 = 150_000;
 
 /// A node's default memory cap.
 pub(crate) const DEFAULT_MEMORY_MIB: u64 = 1024;
@@ -109,15 +114,25 @@ enum ServerKind {
     Node(LocalNode),
     /// A node that the user runs, with its process id if the user gave one.
     Given(GivenNode, Option<Pid>),
+    /// The first member of a cluster that the bench started.
+    Member(LocalCluster),
     Redis(redis::RedisServer),
+    Echo(echo::EchoServer),
 }
 
 impl Server {
+    /// Gives the server another name in reports.
+    pub(crate) fn named(self, name: &'static str) -> Self {
+        Self { name, ..self }
+    }
+
     /// The address and protocol of a listener, if the server has it.
     pub(crate) fn target(&self, listener: LoadListener) -> Option<LoadTarget> {
         match &self.kind {
             ServerKind::Node(node) => Some(listener.of(node)),
+            ServerKind::Member(cluster) => Some(listener.of(&cluster.nodes()[0])),
             ServerKind::Given(given, _) => given.target(listener),
+            ServerKind::Echo(echo) => echo.target(listener),
             ServerKind::Redis(redis) => Some(redis.target(listener.is_unix())),
         }
     }
@@ -128,6 +143,11 @@ impl Server {
             ServerKind::Given(given, _) => given.own_target(),
             _ => self.target(LoadListener::Unix).expect("a started server has a unix socket"),
         }
+    }
+
+    /// The most new keys per second that a preload may send, if the server needs a bound.
+    pub(crate) fn preload_rate(&self) -> Option<u64> {
+        matches!(self.kind, ServerKind::Member(_)).then_some(MEMBER_NEW_KEYS_PER_S)
     }
 
     /// Reads the node's status.
@@ -141,9 +161,9 @@ impl Server {
         }
     }
 
-    /// CPU time used so far in nanoseconds, if the process id is known.
-    pub(crate) fn cpu_ns(&self) -> Result<Option<u64>, BenchError> {
-        self.pid().map(procfs::cpu_ns).transpose()
+    /// The activity of its threads so far, if the process id is known.
+    pub(crate) fn activity(&self) -> Result<Option<ProcessActivity>, BenchError> {
+        self.pid().map(ProcessActivity::of).transpose()
     }
 
     /// Resident memory in bytes, if the process id is known.
@@ -163,7 +183,9 @@ impl Server {
     fn process(&self) -> Option<&Process> {
         match &self.kind {
             ServerKind::Node(node) => Some(&node.process),
+            ServerKind::Member(cluster) => Some(&cluster.nodes()[0].process),
             ServerKind::Given(..) => None,
+            ServerKind::Echo(echo) => Some(&echo.process),
             ServerKind::Redis(redis) => Some(&redis.process),
         }
     }
@@ -180,9 +202,18 @@ impl Server {
         }
     }
 
-    /// Pauses a server that the bench started, so that it does not disturb another's measurement.
+    /// The other members of its cluster, if the bench started one.
+    pub(crate) fn peers(&self) -> &[LocalNode] {
+        match &self.kind {
+            ServerKind::Member(cluster) => &cluster.nodes()[1..],
+            _ => &[],
+        }
+    }
+
+    /// Pauses a server that the bench started, so that it does not disturb another's measurement. A
+    /// member keeps running, or its peers would lose it.
     pub(crate) fn pause(&self) -> Result<(), BenchError> {
-        self.process().map_or(Ok(()), Process::pause)
+        self.process().filter(|_| self.peers().is_empty()).map_or(Ok(()), Process::pause)
     }
 
     /// Resumes a paused server.
@@ -197,7 +228,9 @@ impl Server {
     pub(crate) fn stop(self) -> Result<(), BenchError> {
         match self.kind {
             ServerKind::Node(mut node) => node.stop(),
-            ServerKind::Given(..) => Ok(()),
+            ServerKind::Member(cluster) => cluster.stop(),
+            // Dropping the echo server kills it.
+            ServerKind::Given(..) | ServerKind::Echo(_) => Ok(()),
             ServerKind::Redis(mut redis) => redis.process.stop(),
         }
     }

@@ -9,9 +9,10 @@ use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::keys::Keys;
 use bench::local::{LocalNode, NodeSpec, PROGRAM};
-use bench::pin::CpuList;
+use bench::pin::{CpuList, Pins};
 use rustix::process::Pid;
 
+use super::pair::{start_members, wait_for_hold};
 use super::{LoadLimit, LoadListener, Server, ServerKind};
 use crate::traffic::LoadTarget;
 use crate::traffic::codec::Codec;
@@ -85,6 +86,18 @@ impl Server {
         let node = config.spawn()?;
         node.wait_until_ready()?;
         Ok(Self { name: PROGRAM, version: node.status()?.version, kind: ServerKind::Node(node) })
+    }
+
+    /// Starts a member of three. Its peers keep away from its CPUs, if there are others.
+    ///
+    /// # Errors
+    /// Fails if the cluster does not form.
+    pub(crate) fn start_member(config: &NodeConfig<'_>) -> Result<Self, BenchError> {
+        let pins = config.cpus.map(|cpus| Pins { server: cpus.clone(), client: cpus.others() });
+        let cluster = start_members(config, pins.as_ref())?;
+        wait_for_hold(&cluster.nodes()[0])?;
+        let version = cluster.nodes()[0].status()?.version;
+        Ok(Self { name: "member", version, kind: ServerKind::Member(cluster) })
     }
 
     /// One listener of `node` as a server, which does not own the process.

@@ -1,6 +1,7 @@
 //! Runs a standalone node next to a cluster, to compare it with one of the members.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::local::{ClusterExcerpt, LocalCluster, LocalClusterConfig, LocalNode, OptionalListener};
@@ -10,6 +11,8 @@ use super::node::time_first_answer;
 use super::{DEFAULT_MEMORY_MIB, LoadLimit, NodeConfig};
 
 const MEMBERS: usize = 3;
+const TAIL_KEPT: &str = "rlnode_cluster_tail_kept";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A standalone node and a member of three, with the same limit and memory cap. Every array of two
 /// lists them in this order. Dropping the pair kills all nodes.
@@ -46,16 +49,7 @@ impl<'c> NodePair<'c> {
         let config = NodeConfig { program, cpus, limit, memory_mib, overrides: limits };
         let alone = config.spawn()?;
         alone.wait_until_ready()?;
-        let cluster = LocalCluster::start(&LocalClusterConfig {
-            program,
-            pins,
-            nodes: MEMBERS,
-            relay: None,
-            optional: &[OptionalListener::Envoy],
-            memory_mib,
-            cluster: "",
-            limits: &(limit.to_toml() + limits),
-        })?;
+        let cluster = start_members(&config, pins)?;
         let splits = cluster.nodes().iter().map(|member| Ok(member.cluster()?.splits));
         let initial_splits = splits.collect::<Result<_, BenchError>>()?;
         Ok(Self { config, alone, cluster, initial_splits })
@@ -102,6 +96,36 @@ impl<'c> NodePair<'c> {
         peer.start_again()?;
         Ok([alone_ns, time_first_answer(peer)?])
     }
+}
+
+/// Starts a cluster of three, whose first member runs on the server's CPUs.
+pub(super) fn start_members(
+    config: &NodeConfig<'_>,
+    pins: Option<&Pins>,
+) -> Result<LocalCluster, BenchError> {
+    let NodeConfig { program, limit, memory_mib, overrides: limits, .. } = *config;
+    LocalCluster::start(&LocalClusterConfig {
+        program,
+        pins,
+        nodes: MEMBERS,
+        relay: None,
+        optional: &[OptionalListener::Envoy],
+        memory_mib,
+        cluster: "",
+        limits: &(limit.to_toml() + limits),
+    })
+}
+
+/// Waits until the new cluster of `member` has ended its hold, in which it keeps its whole tail.
+///
+/// # Errors
+/// Fails if the member exits or does not answer.
+pub(crate) fn wait_for_hold(member: &LocalNode) -> Result<(), BenchError> {
+    // Older releases lack the metric.
+    while member.metrics()?.value(TAIL_KEPT).is_ok_and(|is_kept| is_kept == 1) {
+        member.watch_for(POLL_INTERVAL)?;
+    }
+    Ok(())
 }
 
 fn verify_member(member: ClusterExcerpt, initial_splits: u64) -> Result<(), BenchError> {

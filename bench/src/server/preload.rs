@@ -45,14 +45,14 @@ pub(crate) fn preload(
     let checks = BATCH.min(keys);
     let shape = Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s };
     let target = server.preload_target();
-    let mut driver = SteadyClient::open(&target, shape, Keys::sequence(0, keys))?;
+    let mut client = SteadyClient::open(&target, shape, Keys::sequence(0, keys))?;
     let before = server.rss_bytes()?;
     // The last request may repeat some keys.
     let requests = keys.div_ceil(checks);
     let (mut sent, mut worst) = (0, 0.0_f64);
     for step in 1..=STEPS {
         let goal = requests * step / STEPS;
-        let tally = driver.run(Until::Sent(goal - sent))?;
+        let tally = client.run(Until::Sent(goal - sent))?;
         if tally.failed > 0 || tally.denied > 0 {
             return Err(BenchError::new(format!(
                 "{} denied {} checks and failed {} during the preload; restart it",

@@ -20,7 +20,7 @@ const EXPIRY_INTERVAL_NS: u64 = 100 * NS_PER_MS;
 /// The concurrency, batch size and rate of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
-    /// Connections of this driver; at least 1.
+    /// Connections of this client; at least 1.
     pub(crate) connections: usize,
     /// The most requests in flight per connection; at least 1.
     pub(crate) window: usize,
@@ -36,7 +36,7 @@ pub(crate) struct Shape {
 pub(crate) enum Until<'s> {
     /// The monotonic clock reaches this time, in nanoseconds.
     Time(u64),
-    /// The driver has sent this many requests.
+    /// The client has sent this many requests.
     Sent(u64),
     /// Another thread sets this flag.
     Stopped(&'s AtomicBool),
@@ -112,7 +112,8 @@ impl SteadyClient {
     }
 }
 
-/// One call to [`SteadyClient::run`]. The tag of a request is its due time, which a closed loop lacks.
+/// One call to [`SteadyClient::run`]. The tag of a request is its due time, which a closed loop
+/// lacks.
 struct SteadyRun<'r> {
     codec: &'r Codec,
     shape: Shape,
@@ -292,7 +293,7 @@ mod tests {
             for _ in 0..shape.connections {
                 scope.spawn(|| serve(&listener, &limiter, answers_max));
             }
-            SteadyClient::open(&target, shape, keys).and_then(|mut driver| driver.run(until))
+            SteadyClient::open(&target, shape, keys).and_then(|mut client| client.run(until))
         })
     }
 
@@ -332,10 +333,10 @@ mod tests {
         let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: Some(1) };
         thread::scope(|scope| {
             scope.spawn(|| serve(&listener, &limiter, usize::MAX));
-            let mut driver = SteadyClient::open(&target, shape, Keys::sequence(0, 1)).unwrap();
-            driver.set_rate(1 << 30);
-            assert_eq!(driver.shape.checks_per_s, Some(1 << 30));
-            assert_eq!(driver.run(Until::Sent(1)).unwrap().answered, 1);
+            let mut client = SteadyClient::open(&target, shape, Keys::sequence(0, 1)).unwrap();
+            client.set_rate(1 << 30);
+            assert_eq!(client.shape.checks_per_s, Some(1 << 30));
+            assert_eq!(client.run(Until::Sent(1)).unwrap().answered, 1);
         });
     }
 

@@ -1,8 +1,8 @@
-//! A driver's results: counts of checks by outcome, and latency histograms.
+//! A client's results: counts of checks by outcome, and latency histograms.
 
 use bench::histogram::TimeHistogram;
 
-/// The results of one run of a driver.
+/// The results of one run of a client.
 #[derive(Clone, Debug)]
 pub(crate) struct LoadTally {
     /// Requests answered.

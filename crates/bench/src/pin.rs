@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use rustix::thread::{CpuSet, sched_setaffinity};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use serde::Serialize;
 
 use crate::error::BenchError;
@@ -17,6 +17,14 @@ const CPUS_MAX: usize = CpuSet::MAX_CPU;
 pub struct CpuList(Vec<usize>);
 
 impl CpuList {
+    /// The other CPUs on which this process may run, or else these.
+    pub fn others(&self) -> Self {
+        // The main thread may be pinned already, so ask for the parent's set.
+        let allowed = sched_getaffinity(rustix::process::getppid()).unwrap_or_default();
+        let others = (0..CPUS_MAX).filter(|cpu| allowed.is_set(*cpu) && !self.0.contains(cpu));
+        Some(Self(others.collect())).filter(|it| !it.0.is_empty()).unwrap_or_else(|| self.clone())
+    }
+
     /// Confines the calling thread, and its future threads and children, to these CPUs.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ use bench::clock;
 use bench::error::BenchError;
 use bench::keys::Keys;
 
-use crate::procfs::{self, MachineTime};
+use crate::procfs::{MachineTime, ProcessActivity};
 use crate::traffic::{LoadTally, Shape, SteadyClient};
 use clients::{GarbageCounters, IdleConnections};
 use listener::AbusedListener;
@@ -144,13 +144,13 @@ impl ListenerTest<'_> {
     /// Runs the client for one phase.
     fn phase(&self, client: &mut SteadyClient) -> Result<AbusePhase, BenchError> {
         let started_ns = clock::now_ns();
-        let (node_ns, bench_ns) = (procfs::cpu_ns(self.node.0.pid())?, clock::process_cpu_ns());
+        let (before, bench_ns) = (ProcessActivity::of(self.node.0.pid())?, clock::process_cpu_ns());
         let machine = MachineTime::now()?;
         let tally = client.run_for(self.options.phase)?;
         Ok(AbusePhase {
             tally,
             elapsed_ns: clock::now_ns().saturating_sub(started_ns),
-            node_ns: procfs::cpu_ns(self.node.0.pid())?.saturating_sub(node_ns),
+            node_ns: ProcessActivity::of(self.node.0.pid())?.since(&before).cpu_ns,
             bench_ns: clock::process_cpu_ns().saturating_sub(bench_ns),
             machine: MachineTime::now()?.since(machine),
         })

@@ -39,11 +39,11 @@ pub(super) fn send(
         checks: 1,
         checks_per_s: Some(AT_ONCE_PER_S),
     };
-    let mut driver = SteadyClient::open(target, shape, Keys::runs(first_key, AT_ONCE))?;
+    let mut client = SteadyClient::open(target, shape, Keys::runs(first_key, AT_ONCE))?;
     let mut sum = LoadTally::new();
     let mut due_ns = clock::now_ns();
     while !stop.load(Ordering::Relaxed) {
-        sum.add(&driver.run(Until::Sent(AT_ONCE))?);
+        sum.add(&client.run(Until::Sent(AT_ONCE))?);
         // After a late burst, skip the missed ones instead of catching up.
         due_ns = (due_ns + EVERY_NS).max(clock::now_ns());
         pause(Duration::from_nanos(due_ns - clock::now_ns().min(due_ns)))?;

@@ -102,7 +102,7 @@ impl GatewayBench<'_> {
         Ok((rate, trials))
     }
 
-    /// Opens a driver for a checked page, or for the unchecked page if `page` is `None`. `seed`
+    /// Opens a client for a checked page, or for the unchecked page if `page` is `None`. `seed`
     /// determines the order of keys.
     fn open(
         &self,

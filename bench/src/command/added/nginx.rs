@@ -185,8 +185,8 @@ mod tests {
         let nginx = start(None, &ServerAddress::Unix(path), &["page"]).unwrap();
         let send = |target: &LoadTarget| -> LoadTally {
             let shape = Shape { connections: 2, window: 1, checks: 1, checks_per_s: None };
-            let mut driver = SteadyClient::open(target, shape, Keys::sequence(0, 4)).unwrap();
-            driver.run(Until::Sent(40)).unwrap()
+            let mut client = SteadyClient::open(target, shape, Keys::sequence(0, 4)).unwrap();
+            client.run(Until::Sent(40)).unwrap()
         };
         let plain = send(&nginx.plain());
         assert_eq!((plain.allowed, plain.denied, plain.failed), (40, 0, 0));

@@ -182,9 +182,9 @@ impl GatewayBench<'_> {
         (0..self.options.pairs).map(&mut pair).collect()
     }
 
-    fn phase(&self, driver: &mut SteadyClient) -> Result<GatewayPhase, BenchError> {
+    fn phase(&self, client: &mut SteadyClient) -> Result<GatewayPhase, BenchError> {
         let before = CpuTimes::now(self)?;
-        let tally = driver.run_for(self.options.phase)?;
+        let tally = client.run_for(self.options.phase)?;
         Ok(GatewayPhase { tally, used: CpuTimes::now(self)?.since(before) })
     }
 }

@@ -10,6 +10,8 @@ use crate::server::LoadListener;
 
 /// The batch sizes of `--matrix`.
 const MATRIX_BATCHES: [u64; 3] = [1, 16, 64];
+/// The listeners that the echo server has too.
+const FRAMES: [LoadListener; 3] = [LoadListener::Udp, LoadListener::Unix, LoadListener::Seqpacket];
 
 /// One case to measure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -45,9 +47,13 @@ pub(super) fn plan(
     }
     let listeners = match &options.addr {
         Some(node) => vec![node.listener],
+        None if options.echo && options.listener.is_empty() => FRAMES.to_vec(),
         None if options.matrix || options.listener.is_empty() => LoadListener::ALL.to_vec(),
         None => options.listener.clone(),
     };
+    if let Some(other) = listeners.iter().find(|it| options.echo && !FRAMES.contains(it)) {
+        return Err(BenchError::new(format!("the echo server has no `{other}`; leave out --echo")));
+    }
     let batches = if options.matrix { MATRIX_BATCHES.as_slice() } else { options.batch.as_slice() };
     let client_cpus = pins.map(|pins| pins.client.clone());
     let mut cases = Vec::new();

@@ -1,5 +1,6 @@
 //! Runs one case on one server: a warm-up, then the measurement.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{panic, thread};
 
@@ -7,10 +8,12 @@ use bench::clock;
 use bench::convert::{to_ns, to_usize};
 use bench::error::BenchError;
 use bench::keys::Keys;
+use bench::local::LocalNode;
 
 use super::case::LoadCase;
 use super::options::LoadOptions;
 use super::report::{Cpu, LoadFigures};
+use crate::arguments::RUNS_MAX;
 use crate::server::Server;
 use crate::traffic::{LoadTally, LoadTarget, Shape, SteadyClient, Until};
 
@@ -30,23 +33,75 @@ pub(super) fn measure(
             server.name, case.listener
         ))
     })?;
+    let stop = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let peers = server.peers().iter().filter(|_| options.rate.is_some());
+        let loads: Vec<_> = (1..)
+            .zip(peers)
+            .map(|(number, peer)| {
+                let stop = &stop;
+                scope.spawn(move || load_peer(peer, case, options, seed + number * RUNS_MAX, stop))
+            })
+            .collect();
+        let figures = measure_at(&target, server, case, options, seed);
+        stop.store(true, Ordering::Relaxed);
+        loads
+            .into_iter()
+            .try_for_each(|it| it.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
+            .and(figures)
+    })
+}
+
+fn measure_at(
+    target: &LoadTarget,
+    server: &Server,
+    case: &LoadCase,
+    options: &LoadOptions,
+    seed: u64,
+) -> Result<LoadFigures, BenchError> {
     if let Some(cpus) = &case.client_cpus {
         cpus.pin_this_thread()?;
     }
-    let mut drivers = open(&target, case, options, seed)?;
+    let mut clients = open(target, case, options, seed)?;
     if !options.warmup.is_zero() {
-        run_all(&mut drivers, options.warmup)?;
+        run_all(&mut clients, options.warmup)?;
     }
-    let cpu = || -> Result<Cpu, BenchError> {
-        Ok(Cpu { server_ns: server.cpu_ns()?, client_ns: clock::process_cpu_ns() })
-    };
-    let before = cpu()?;
-    let tally = run_all(&mut drivers, options.duration)?;
-    let used = cpu()?.since(before);
-    Ok(LoadFigures::new(&tally, used))
+    let (before, client_ns) = (server.activity()?, clock::process_cpu_ns());
+    let tally = run_all(&mut clients, options.duration)?;
+    let client_ns = clock::process_cpu_ns() - client_ns;
+    let server_ns = server.activity()?.zip(before).map(|(now, before)| now.since(&before).cpu_ns);
+    Ok(LoadFigures::new(&tally, Cpu { server_ns, client_ns }))
 }
 
-/// Opens a driver per thread, dividing the connections and any rate between them.
+/// Gives a peer of the measured member the same open loop, from the peer's own CPUs.
+fn load_peer(
+    peer: &LocalNode,
+    case: &LoadCase,
+    options: &LoadOptions,
+    seed: u64,
+    stop: &AtomicBool,
+) -> Result<(), BenchError> {
+    if let Some(pins) = &options.pin {
+        pins.server.others().pin_this_thread()?;
+    }
+    let shape = Shape {
+        connections: 1,
+        window: case.window,
+        checks: case.batch,
+        checks_per_s: options.rate,
+    };
+    let mut client = SteadyClient::open(&case.listener.of(peer), shape, keys(options, seed))?;
+    client.run(Until::Stopped(stop)).map(drop)
+}
+
+fn keys(options: &LoadOptions, seed: u64) -> Keys {
+    match options.zipf {
+        Some(exponent) => Keys::zipf(options.keys, exponent, seed),
+        None => Keys::uniform(options.keys, seed),
+    }
+}
+
+/// Opens a client per thread, dividing the connections and any rate between them.
 fn open(
     target: &LoadTarget,
     case: &LoadCase,
@@ -66,12 +121,7 @@ fn open(
                 checks: case.batch,
                 checks_per_s: of_rate(at),
             };
-            let seed = seed * options.threads + at;
-            let keys = match options.zipf {
-                Some(exponent) => Keys::zipf(options.keys, exponent, seed),
-                None => Keys::uniform(options.keys, seed),
-            };
-            SteadyClient::open(target, shape, keys)
+            SteadyClient::open(target, shape, keys(options, seed * options.threads + at))
         })
         .collect()
 }
@@ -81,16 +131,16 @@ fn part(whole: u64, parts: u64, at: u64) -> u64 {
     whole / parts + u64::from(at < whole % parts)
 }
 
-/// Runs all drivers for `time`. A single driver runs on the calling thread.
-fn run_all(drivers: &mut [SteadyClient], time: Duration) -> Result<LoadTally, BenchError> {
+/// Runs all clients for `time`. A single client runs on the calling thread.
+fn run_all(clients: &mut [SteadyClient], time: Duration) -> Result<LoadTally, BenchError> {
     let time_ns = to_ns(time);
     let until = Until::Time(clock::now_ns().saturating_add(time_ns));
-    if let [driver] = drivers {
-        return driver.run(until);
+    if let [client] = clients {
+        return client.run(until);
     }
     let tallies: Vec<Result<LoadTally, BenchError>> = thread::scope(|scope| {
         let running: Vec<_> =
-            drivers.iter_mut().map(|driver| scope.spawn(move || driver.run(until))).collect();
+            clients.iter_mut().map(|client| scope.spawn(move || client.run(until))).collect();
         let joined = running.into_iter().map(thread::ScopedJoinHandle::join);
         joined.map(|tally| tally.unwrap_or_else(|panic| panic::resume_unwind(panic))).collect()
     });

@@ -43,29 +43,35 @@ pub(crate) fn run(options: &LoadOptions) -> Result<LoadReport, BenchError> {
     }
     let subjects = servers.iter().zip(memory).map(subject).collect();
     let mut report = LoadReport::new(options, pins, subjects);
-    report.cells = cells.into_iter().zip(figures).map(|(c, f)| CaseReport::new(c, f)).collect();
+    let summary = |(case, runs)| CaseReport::new(case, &report.subjects, runs);
+    report.cells = cells.into_iter().zip(figures).map(summary).collect();
     for server in servers {
         server.stop()?;
     }
     Ok(report)
 }
 
-/// Returns the node, followed by Redis if requested.
+/// Returns the node, followed by the servers that it is compared with. Redis is the first of them.
 fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Server>, BenchError> {
-    let cpus = pins.map(|pins| &pins.server);
-    let node = match &options.addr {
+    let (cpus, limit) = (pins.map(|pins| &pins.server), LoadLimit::DEFAULT);
+    let program = options.rlnode.as_deref();
+    let config = NodeConfig { program, cpus, limit, memory_mib: DEFAULT_MEMORY_MIB, overrides: "" };
+    let start = if options.member { Server::start_member } else { Server::start_node };
+    let mut servers = vec![match &options.addr {
         Some(node) => Server::given_node(node.clone(), options.pid.and_then(Pid::from_raw)),
-        None => Server::start_node(&NodeConfig {
-            program: options.rlnode.as_deref(),
-            cpus,
-            limit: LoadLimit::DEFAULT,
-            memory_mib: DEFAULT_MEMORY_MIB,
-            overrides: "",
-        })?,
-    };
-    let mut servers = vec![node];
+        None => start(&config)?,
+    }];
     if options.redis {
-        servers.push(Server::start_redis(&options.redis_server, cpus, LoadLimit::DEFAULT)?);
+        servers.push(Server::start_redis(&options.redis_server, cpus, limit)?);
+    }
+    if options.echo {
+        servers.push(Server::start_echo(cpus)?);
+    }
+    if options.member {
+        servers.push(Server::start_node(&config)?.named("standalone"));
+    }
+    if let Some(before) = options.before.as_deref() {
+        servers.push(start(&NodeConfig { program: Some(before), ..config })?.named("before"));
     }
     Ok(servers)
 }
@@ -84,7 +90,9 @@ fn preload_all(
     }
     servers
         .iter()
-        .map(|server| while_resumed(server, || preload(server, options.keys, None)))
+        .map(|server| {
+            while_resumed(server, || preload(server, options.keys, server.preload_rate()))
+        })
         .collect()
 }
 

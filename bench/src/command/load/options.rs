@@ -76,6 +76,16 @@ pub(crate) struct LoadOptions {
     /// Put the same load on Redis in alternating runs, and report the ratios
     #[arg(long)]
     pub(crate) redis: bool,
+    /// Put the same load on a blocking echo server, the floor for UDP and the unix sockets
+    #[arg(long, conflicts_with = "matrix")]
+    pub(crate) echo: bool,
+    /// Measure a member of three, and a standalone node beside it. With --rate, its peers get that
+    /// load too
+    #[arg(long, conflicts_with = "addr")]
+    pub(crate) member: bool,
+    /// Put the same load on another build of rlnode
+    #[arg(long, value_name = "PATH", conflicts_with = "addr")]
+    pub(crate) before: Option<PathBuf>,
     /// Measure a running node: udp://HOST:PORT, unix://PATH, seqpacket://PATH, http://HOST:PORT or
     /// http-unix://PATH [default: start a node]
     #[arg(long, value_name = "ADDRESS", conflicts_with = "listener")]

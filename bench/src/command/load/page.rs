@@ -26,8 +26,10 @@ impl Report for LoadReport {
             .column("denied", |it| it.2.denied.to_string())
             .column("late p99 µs", |it| is_open.then_some(it.2.late_p99_us))
             .column("unsent", |it| is_open.then(|| it.2.unsent.to_string()));
-        let ratios =
-            self.cells.iter().filter_map(|it| Some((&it.case, "redis", it.node_to_redis?)));
+        let ratios = self
+            .cells
+            .iter()
+            .flat_map(|it| it.node_to.iter().map(move |(other, ratios)| (&it.case, other, ratios)));
         let ratios = Table::of(ratios)
             .label("ratio", |it| format!("{} / {}", self.subjects[0].name, it.1))
             .label("listener", |it| it.0.listener.as_str())

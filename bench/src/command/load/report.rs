@@ -1,5 +1,7 @@
 //! The results of `rlbench load`: every run, the medians, and the ratios between servers.
 
+use std::collections::BTreeMap;
+
 use bench::histogram::TimeHistogram;
 use bench::keys::KEY_BYTES;
 use bench::pin::Pins;
@@ -22,7 +24,7 @@ pub(crate) struct LoadReport {
     pub(crate) version: &'static str,
     pub(crate) machine: Machine,
     pub(crate) method: LoadMethod,
-    /// The node, followed by Redis if it was measured.
+    /// The node, followed by the servers that it is compared with.
     pub(crate) subjects: Vec<MeasuredServer>,
     /// The results of each case.
     pub(crate) cells: Vec<CaseReport>,
@@ -104,38 +106,33 @@ pub(crate) struct CaseReport {
     pub(crate) runs: Vec<Vec<LoadFigures>>,
     /// The node's figures divided by those of Redis.
     pub(crate) node_to_redis: Option<Ratios>,
+    /// The same for each other server, by its name.
+    pub(crate) node_to: BTreeMap<&'static str, Ratios>,
 }
 
 impl CaseReport {
     /// Summarises a case. `runs` holds at least one run for each server.
-    pub(crate) fn new(case: LoadCase, runs: Vec<Vec<LoadFigures>>) -> Self {
+    pub(crate) fn new(
+        case: LoadCase,
+        servers: &[MeasuredServer],
+        runs: Vec<Vec<LoadFigures>>,
+    ) -> Self {
         let medians = runs.iter().map(|runs| LoadFigures::median_of(runs)).collect();
-        let node_to_redis = match runs.as_slice() {
-            [node, redis] => Some(Ratios::median_of(node, redis)),
-            _ => None,
-        };
-        Self { case, medians, runs, node_to_redis }
+        let others = servers.iter().zip(&runs).skip(1);
+        let node_to: BTreeMap<_, _> = others
+            .map(|(other, theirs)| (other.name, Ratios::median_of(&runs[0], theirs)))
+            .collect();
+        Self { case, medians, runs, node_to_redis: node_to.get("redis").copied(), node_to }
     }
 }
 
-/// CPU time of both sides at one moment, or between two, in nanoseconds.
+/// CPU time of both sides in a run, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cpu {
     /// The server's time, if its process id is known.
     pub(crate) server_ns: Option<u64>,
     /// This program's time.
     pub(crate) client_ns: u64,
-}
-
-impl Cpu {
-    /// Returns the CPU time used since `before`.
-    pub(crate) fn since(self, before: Self) -> Self {
-        let server = self.server_ns.zip(before.server_ns);
-        Self {
-            server_ns: server.map(|(now, before)| now.saturating_sub(before)),
-            client_ns: self.client_ns.saturating_sub(before.client_ns),
-        }
-    }
 }
 
 /// The figures of one run, or the medians of several.
@@ -272,14 +269,6 @@ mod tests {
         let figures = LoadFigures::new(&LoadTally::new(), Cpu { server_ns: None, client_ns: 0 });
         assert!(close(figures.checks_per_s, 0.0) && close(figures.p50_us, 0.0));
         assert_eq!(figures.server_cpu_us, None);
-    }
-
-    #[test]
-    fn cpu_time_is_a_difference_between_readings() {
-        let before = Cpu { server_ns: Some(10), client_ns: 100 };
-        let used = Cpu { server_ns: Some(15), client_ns: 130 }.since(before);
-        assert_eq!((used.server_ns, used.client_ns), (Some(5), 30));
-        assert_eq!(Cpu { server_ns: None, client_ns: 0 }.since(before).server_ns, None);
     }
 
     #[test]

@@ -47,6 +47,12 @@ pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, F
     Ok(Some(answered))
 }
 
+pub(super) fn read_echo(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, FrameError> {
+    let length = frame_length(bytes)?.filter(|length| *length <= bytes.len());
+    let (id, allowed) = (Some(wire::frame_id(bytes)), checks as u64);
+    Ok(length.map(|bytes| ReplyCounts { bytes, id, allowed, ..ReplyCounts::default() }))
+}
+
 #[cfg(test)]
 mod tests {
     use bench::keys::key_text;

@@ -27,6 +27,8 @@ pub(crate) enum Codec {
         /// Pads requests to the length of their reply, as a node requires for UDP beyond loopback.
         is_padded: bool,
     },
+    /// A request frame that comes back unchanged. Its checks count as allowed.
+    Echo,
     /// `POST /v1/check` of rlnode.
     Http,
     /// One pipelined `GET` per check, sent to a gateway in front of rlnode.
@@ -95,6 +97,7 @@ impl Codec {
     ) {
         match self {
             Self::Frame { is_padded } => frame::encode(out, id, keys, checks, *is_padded),
+            Self::Echo => frame::encode(out, id, keys, checks, false),
             Self::Http => http::encode(out, keys, checks),
             Self::Get(page) => page.encode(out, keys, checks),
             Self::Redis(bucket) => bucket.encode(out, keys, checks, now_ms),
@@ -115,6 +118,7 @@ impl Codec {
     ) -> Result<Option<ReplyCounts>, CodecError> {
         match self {
             Self::Frame { .. } => frame::read(bytes, checks).map_err(CodecError::Frame),
+            Self::Echo => frame::read_echo(bytes, checks).map_err(CodecError::Frame),
             Self::Http => http::read(bytes, checks).map_err(CodecError::Http),
             Self::Get(page) => page.read(bytes, checks).map_err(CodecError::Http),
             Self::Redis(_) => redis::read(bytes, checks).map_err(CodecError::Resp),

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 
 use super::LOG_TARGET;
-use crate::host::shutdown::{FINISH, Stop};
+use crate::host::shutdown::{FINISH, ShutdownPhase, Stop};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::{ParkedConnection, Transfers};
-use crate::listener::{CONNECTIONS_MAX, ListenerContext};
+use crate::listener::{CONNECTIONS_MAX, DedicatedThreads, ListenerContext};
 use crate::node::Node;
 use crate::node::labels::{ListenerAddress, ListenerKind};
 
@@ -31,8 +31,12 @@ impl RunningListeners {
         transfers: &Arc<Transfers>,
     ) -> Result<Self, ListenError> {
         let (stop, shutdown) = Stop::new();
-        let context =
-            ListenerContext { node: Arc::clone(node), shutdown, transfers: Arc::clone(transfers) };
+        let context = ListenerContext {
+            node: Arc::clone(node),
+            shutdown,
+            transfers: Arc::clone(transfers),
+            threads: DedicatedThreads::new(),
+        };
         let tasks = bound.listeners()?.into_iter().map(|it| it.serve(context.clone())).collect();
         Ok(Self { stop, tasks })
     }
@@ -69,6 +73,8 @@ impl RunningListeners {
     }
 
     pub(super) async fn abort(&mut self) {
+        // A task that blocks a thread cannot be aborted, but it watches the phase.
+        self.stop.advance(ShutdownPhase::Closing);
         self.tasks.shutdown().await;
     }
 }

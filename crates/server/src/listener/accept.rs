@@ -89,8 +89,8 @@ impl Accept for TcpListener {
 }
 
 /// Accepts or adopts connections and runs `serve` for each, until the shutdown reaches
-/// [`ShutdownPhase::Closing`]. Then waits at most [`FINISH`] for them to end. In a handover, `serve`
-/// returns its connection.
+/// [`ShutdownPhase::Closing`]. Then waits at most [`FINISH`] for them to end. In a handover,
+/// `serve` returns its connection.
 pub(super) async fn serve_connections<L, F>(
     socket: L,
     kind: ListenerKind,
@@ -100,7 +100,7 @@ pub(super) async fn serve_connections<L, F>(
     L: Accept,
     F: Future<Output = Option<ParkedConnection>> + Send + 'static,
 {
-    let ListenerContext { node, mut shutdown, transfers } = context;
+    let ListenerContext { node, mut shutdown, transfers, .. } = context;
     let mut connections = JoinSet::new();
     let throttle = Throttle::default();
     let own_shutdown = shutdown.clone();
@@ -252,11 +252,6 @@ mod tests {
         }
     }
 
-    fn context(node: &Arc<Node>, shutdown: Shutdown) -> ListenerContext {
-        let transfers = Arc::new(crate::listener::transfer::Transfers::new(&[]));
-        ListenerContext { node: Arc::clone(node), shutdown, transfers }
-    }
-
     #[tokio::test(start_paused = true)]
     async fn connections_beyond_the_limit_are_closed_and_counted() {
         let node = Node::with_burst(1);
@@ -270,8 +265,12 @@ mod tests {
             shutdown.reached(ShutdownPhase::Closing).await;
             None
         };
-        let served =
-            serve_connections(socket, ListenerKind::Stream, context(&node, shutdown), serve);
+        let served = serve_connections(
+            socket,
+            ListenerKind::Stream,
+            ListenerContext::for_test(&node, shutdown),
+            serve,
+        );
         let stopped = async {
             while accepted.load(Ordering::Relaxed) < CONNECTIONS_MAX + 3 {
                 tokio::task::yield_now().await;
@@ -304,7 +303,7 @@ mod tests {
         let served = serve_connections(
             socket,
             ListenerKind::Stream,
-            context(&node, shutdown),
+            ListenerContext::for_test(&node, shutdown),
             |(), _, node: Arc<Node>, _| async move {
                 assert_eq!(node.counters().connections_open(ListenerKind::Stream), 1);
                 None
@@ -340,7 +339,7 @@ mod tests {
         let served = serve_connections(
             socket,
             ListenerKind::Http,
-            context(&node, shutdown),
+            ListenerContext::for_test(&node, shutdown),
             |(), _, _, _| std::future::pending(),
         );
         let stopped = async {

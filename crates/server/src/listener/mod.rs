@@ -24,12 +24,14 @@ pub(crate) mod transfer;
 mod write_timeout;
 
 use std::io;
+use std::net::UdpSocket;
 use std::sync::Arc;
 
 use socket2::Socket;
 use tokio::io::Interest;
-use tokio::net::{TcpListener, UdpSocket, UnixListener, UnixStream};
+use tokio::net::{TcpListener, UnixListener, UnixStream};
 
+pub(crate) use self::binary::dedicated::DedicatedThreads;
 use self::binary::{seqpacket, stream, udp};
 use self::transfer::Transfers;
 use crate::host::shutdown::Shutdown;
@@ -46,6 +48,16 @@ pub(crate) struct ListenerContext {
     pub(crate) node: Arc<Node>,
     pub(crate) shutdown: Shutdown,
     pub(crate) transfers: Arc<Transfers>,
+    pub(crate) threads: DedicatedThreads,
+}
+
+impl ListenerContext {
+    /// The context of a node that has no other listeners.
+    #[cfg(test)]
+    fn for_test(node: &Arc<Node>, shutdown: Shutdown) -> Self {
+        let (transfers, threads) = (Arc::new(Transfers::new(&[])), DedicatedThreads::new());
+        Self { node: Arc::clone(node), shutdown, transfers, threads }
+    }
 }
 
 /// A bound socket, tagged with the protocol that it serves.
@@ -87,7 +99,7 @@ impl BoundListener {
         let tcp = |socket: Socket| TcpListener::from_std(socket.into());
         Ok(match (listener, ip) {
             (ListenerKind::Udp, _) => Self::Udp {
-                socket: UdpSocket::from_std(socket.into())?,
+                socket: socket.into(),
                 is_exposed: !ip.is_some_and(|ip| ip.is_loopback()),
             },
             (ListenerKind::Stream, _) => Self::Stream(unix(socket)?),
@@ -105,7 +117,7 @@ impl BoundListener {
     pub(crate) async fn serve(self, context: ListenerContext) {
         match self {
             Self::Udp { socket, is_exposed } => {
-                udp::serve(socket, is_exposed, context.node, context.shutdown).await;
+                udp::serve(socket, is_exposed, context).await;
             }
             Self::Stream(socket) => stream::serve(socket, context).await,
             Self::Seqpacket(socket) => seqpacket::serve(socket, context).await,

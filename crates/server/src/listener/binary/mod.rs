@@ -1,5 +1,6 @@
 //! The binary protocol. Each kind of socket has a module, and `frame` answers for all of them.
 
+pub(super) mod dedicated;
 mod frame;
 pub(super) mod seqpacket;
 pub(super) mod stream;

@@ -8,12 +8,16 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rustix::io::{Errno, read};
+use rustix::net::send;
 use tokio::net::{UnixListener, UnixStream};
 
+use super::dedicated::{SEND_FLAGS, Traffic};
 use super::frame::{DEFERRED_FRAMES_MAX, DeferredReply, FrameOrigin, answer_frame};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::listener::accept::serve_connections;
@@ -33,25 +37,29 @@ const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Seqpacket);
 /// Serves connections until the shutdown closes them and all received messages are answered.
 /// `socket` must have the type `SOCK_SEQPACKET`.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
-    serve_connections(socket, ListenerKind::Seqpacket, context, serve_connection).await;
+    let threads = context.threads.clone();
+    let serve =
+        |io, state, node, shutdown| serve_connection(io, state, node, shutdown, threads.watch());
+    serve_connections(socket, ListenerKind::Seqpacket, context, serve).await;
 }
 
 async fn serve_connection(
-    socket: UnixStream,
+    mut socket: UnixStream,
     state: ConnectionState,
     node: Arc<Node>,
     mut shutdown: Shutdown,
+    traffic: Traffic,
 ) -> Option<ParkedConnection> {
     let mut timeouts = ConnectionTimeouts::new(node.clock().now_ns());
     let mut connection = SeqpacketConnection {
-        socket: &socket,
         node: &node,
+        traffic,
         unsent: VecDeque::new(),
         deferred: FuturesUnordered::new(),
     };
     loop {
         tokio::select! {
-            alive = connection.progress() => {
+            alive = connection.progress(&socket) => {
                 alive.ok()?;
                 timeouts.record_progress(node.clock().now_ns(), false);
             }
@@ -63,19 +71,29 @@ async fn serve_connection(
             }
             () = shutdown.reached(ShutdownPhase::Closing) => break,
         }
+        if connection.waits_only_for_input()
+            && let Some(thread) = connection.traffic.claim_thread()
+        {
+            let answer = |socket: BorrowedFd<'_>| {
+                connection.answer_message(socket, |message| Ok(read(socket, message)?))?;
+                Ok(connection.waits_only_for_input())
+            };
+            socket = thread.serve_connection(socket, &shutdown, answer).ok()?;
+            timeouts.record_progress(node.clock().now_ns(), false);
+        }
     }
     if !shutdown.is_handover() {
-        connection.finish().await;
+        connection.finish(&socket).await;
         return None;
     }
-    connection.finish_deferred().await.ok()?;
+    connection.finish_deferred(&socket).await.ok()?;
     drop(connection);
     ParkedConnection::new(ListenerKind::Seqpacket, socket.into_std(), state)
 }
 
 struct SeqpacketConnection<'n> {
-    socket: &'n UnixStream,
     node: &'n Node,
+    traffic: Traffic,
     /// Replies that did not fit into the send buffer: at most one immediate reply, plus the
     /// deferred ones. The connection reads nothing until they are sent.
     unsent: VecDeque<Vec<u8>>,
@@ -84,32 +102,36 @@ struct SeqpacketConnection<'n> {
 }
 
 impl SeqpacketConnection<'_> {
+    fn waits_only_for_input(&self) -> bool {
+        self.unsent.is_empty() && self.deferred.is_empty()
+    }
+
     /// Waits for the socket or for a deferred reply, then sends replies or answers a burst of
     /// messages. This method is cancel safe: replies stay in `unsent` until they are sent.
-    async fn progress(&mut self) -> io::Result<()> {
+    async fn progress(&mut self, socket: &UnixStream) -> io::Result<()> {
         tokio::select! {
             biased;
             Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
                 self.unsent.push_back(reply);
-                return self.send_unsent();
+                return self.send_unsent(socket);
             }
-            ready = self.socket.writable(), if !self.unsent.is_empty() => {
+            ready = socket.writable(), if !self.unsent.is_empty() => {
                 ready?;
-                return self.send_unsent();
+                return self.send_unsent(socket);
             }
-            ready = self.socket.readable(), if self.unsent.is_empty() => ready?,
+            ready = socket.readable(), if self.unsent.is_empty() => ready?,
         }
         for _ in 0..BURST {
-            match self.answer_message() {
-                Ok(()) if self.unsent.is_empty() => {}
+            match self.answer_message(socket.as_fd(), |message| socket.try_read(message)) {
+                Ok(now_ns) if self.unsent.is_empty() => self.traffic.record_read(now_ns),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                    if !has_disconnected(self.socket).await {
-                        self.finish_deferred().await?;
+                    if !has_disconnected(socket).await {
+                        self.finish_deferred(socket).await?;
                     }
                     return Err(error);
                 }
-                answered => return answered,
+                answered => return answered.map(drop),
             }
         }
         tokio::task::yield_now().await;
@@ -117,31 +139,31 @@ impl SeqpacketConnection<'_> {
     }
 
     /// Drains the socket at shutdown.
-    async fn finish(&mut self) {
-        let drain = async { while self.progress().await.is_ok() {} };
+    async fn finish(&mut self, socket: &UnixStream) {
+        let drain = async { while self.progress(socket).await.is_ok() {} };
         // The timeout is the normal exit: the socket is drained by then.
         let _ = tokio::time::timeout(FINAL_READ, drain).await;
         // An error means that the client has disconnected and needs no replies.
-        let _ = self.finish_deferred().await;
+        let _ = self.finish_deferred(socket).await;
     }
 
     /// Sends every unsent reply, and each deferred one as soon as it is ready.
-    async fn finish_deferred(&mut self) -> io::Result<()> {
+    async fn finish_deferred(&mut self, socket: &UnixStream) -> io::Result<()> {
         while let Some(reply) = self.deferred.next().await {
             self.unsent.push_back(reply);
-            self.send_unsent()?;
+            self.send_unsent(socket)?;
         }
         while !self.unsent.is_empty() {
-            self.socket.writable().await?;
-            self.send_unsent()?;
+            socket.writable().await?;
+            self.send_unsent(socket)?;
         }
         Ok(())
     }
 
     /// Sends queued replies until the socket would block.
-    fn send_unsent(&mut self) -> io::Result<()> {
+    fn send_unsent(&mut self, socket: &UnixStream) -> io::Result<()> {
         while let Some(answer) = self.unsent.front() {
-            match self.socket.try_write(answer) {
+            match socket.try_write(answer) {
                 Ok(_) => drop(self.unsent.pop_front()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
@@ -150,11 +172,15 @@ impl SeqpacketConnection<'_> {
         Ok(())
     }
 
-    /// Receives one message and sends, queues or defers its reply.
+    /// Receives one message and sends, queues or defers its reply. Returns the time of its receipt.
     ///
     /// # Errors
     /// `WouldBlock` if there is no message. Any other error ends the connection.
-    fn answer_message(&mut self) -> io::Result<()> {
+    fn answer_message(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        receive: impl FnOnce(&mut [u8]) -> io::Result<usize>,
+    ) -> io::Result<u64> {
         thread_local! {
             // The buffers are never borrowed across an await, so the connections of a thread can
             // share them. That saves 64 KiB for each of thousands of connections.
@@ -162,7 +188,7 @@ impl SeqpacketConnection<'_> {
                 RefCell::new((vec![0; MESSAGE_BYTES_MAX], Vec::new()));
         }
         BUFFERS.with_borrow_mut(|(message, answer)| {
-            let length = self.socket.try_read(message)?;
+            let length = receive(message)?;
             if length == 0 {
                 // End of file. An empty message looks the same, and is not a valid frame either.
                 return Err(ErrorKind::UnexpectedEof.into());
@@ -176,16 +202,13 @@ impl SeqpacketConnection<'_> {
             if let Ok(Some(deferred)) = answer_frame(self.node, now_ns, frame, answer, origin) {
                 self.deferred.push(deferred);
             }
-            if answer.is_empty() {
-                return Ok(());
-            }
-            match self.socket.try_write(answer) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.unsent.push_back(answer.clone());
-                    Ok(())
+            if !answer.is_empty() {
+                match send(socket, answer, SEND_FLAGS) {
+                    Err(Errno::AGAIN) => self.unsent.push_back(answer.clone()),
+                    sent => drop(sent?),
                 }
-                sent => sent.map(|_| ()),
             }
+            Ok(now_ns)
         })
     }
 }
@@ -199,6 +222,7 @@ mod tests {
 
     use super::*;
     use crate::host::shutdown::Stop;
+    use crate::listener::DedicatedThreads;
     use crate::node::scripted::{Scripted, deferrable_frame};
 
     fn watched(socket: Socket) -> UnixStream {
@@ -222,6 +246,7 @@ mod tests {
             ConnectionState::default(),
             Arc::clone(&node),
             shutdown,
+            DedicatedThreads::new().watch(),
         ));
         (watched(client), node, stop, task)
     }

@@ -1,18 +1,24 @@
 //! Frames over a unix stream socket. [`answer_frames`] decides them.
 //!
-//! One read may bring many frames. Their checks form batches, and their replies go out in one write.
+//! One read may bring many frames. Their checks form batches, and their replies go out in one
+//! write.
 
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use limiter::BATCH_MAX;
+use rustix::buffer::spare_capacity;
+use rustix::io::{Errno, read};
+use rustix::net::send;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use wire::RequestFrame;
 
+use super::dedicated::{DedicatedThread, SEND_FLAGS, Traffic};
 use super::frame::{
     DEFERRED_FRAMES_MAX, DeferredReply, FrameOrigin, WRITE_BYTES, answer_frame, answer_frames,
     refuse_frame,
@@ -32,7 +38,10 @@ const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Stream);
 
 /// Serves connections until the shutdown closes them and all received frames are answered.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
-    serve_connections(socket, ListenerKind::Stream, context, serve_connection).await;
+    let threads = context.threads.clone();
+    let serve =
+        |io, state, node, shutdown| serve_connection(io, state, node, shutdown, threads.watch());
+    serve_connections(socket, ListenerKind::Stream, context, serve).await;
 }
 
 async fn serve_connection(
@@ -40,9 +49,10 @@ async fn serve_connection(
     state: ConnectionState,
     node: Arc<Node>,
     shutdown: Shutdown,
+    traffic: Traffic,
 ) -> Option<ParkedConnection> {
-    StreamConnection { input: state.input, ..StreamConnection::new(stream, &node) }
-        .run(shutdown)
+    StreamConnection { input: state.input, ..StreamConnection::new(&node) }
+        .run(stream, shutdown, traffic)
         .await
 }
 
@@ -63,7 +73,6 @@ impl From<io::Error> for StreamCloseReason {
 }
 
 struct StreamConnection<'n> {
-    stream: UnixStream,
     node: &'n Node,
     timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
@@ -77,9 +86,8 @@ struct StreamConnection<'n> {
 }
 
 impl<'n> StreamConnection<'n> {
-    fn new(stream: UnixStream, node: &'n Node) -> Self {
+    fn new(node: &'n Node) -> Self {
         Self {
-            stream,
             node,
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input: Vec::new(),
@@ -89,13 +97,24 @@ impl<'n> StreamConnection<'n> {
         }
     }
 
-    async fn run(mut self, mut shutdown: Shutdown) -> Option<ParkedConnection> {
-        let ended = tokio::select! {
-            ended = self.serve() => ended,
-            () = shutdown.reached(ShutdownPhase::Closing) => match shutdown.is_handover() {
-                true => return self.park().await,
-                false => self.finish().await,
-            },
+    async fn run(
+        mut self,
+        mut stream: UnixStream,
+        mut shutdown: Shutdown,
+        mut traffic: Traffic,
+    ) -> Option<ParkedConnection> {
+        let ended = loop {
+            let thread = tokio::select! {
+                served = self.serve_until_busy(&mut stream, &mut traffic) => match served {
+                    Ok(thread) => thread,
+                    Err(ended) => break ended,
+                },
+                () = shutdown.reached(ShutdownPhase::Closing) => match shutdown.is_handover() {
+                    true => return self.park(stream).await,
+                    false => break self.finish(&mut stream).await,
+                },
+            };
+            stream = thread.serve_connection(stream, &shutdown, |it| self.serve_read(it)).ok()?;
         };
         if matches!(ended, StreamCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Stream, ListenerFault::Timeout);
@@ -103,38 +122,70 @@ impl<'n> StreamConnection<'n> {
         None
     }
 
-    /// Reads and answers frames until the connection ends. This method is cancel safe.
-    async fn serve(&mut self) -> StreamCloseReason {
+    /// Reads and answers frames until the connection ends, or is busy and gets a thread. This
+    /// method is cancel safe.
+    async fn serve_until_busy(
+        &mut self,
+        stream: &mut UnixStream,
+        traffic: &mut Traffic,
+    ) -> Result<DedicatedThread, StreamCloseReason> {
         loop {
-            if let Err(end) = self.answer().await {
-                return end;
+            traffic.record_read(self.answer(stream).await?);
+            if self.waits_only_for_frames()
+                && let Some(thread) = traffic.claim_thread()
+            {
+                return Ok(thread);
             }
-            if let Err(end) = self.progress().await {
-                return end;
-            }
+            self.progress(stream).await?;
         }
+    }
+
+    /// Reads once from a blocking socket, and answers what it can. Returns whether nothing is left
+    /// to do. The runtime handles all the rest, including the end of the input.
+    fn serve_read(&mut self, socket: BorrowedFd<'_>) -> io::Result<bool> {
+        self.reserve_input();
+        if read(socket, spare_capacity(&mut self.input))? == 0 {
+            return Ok(false);
+        }
+        self.answer_until_full();
+        match send(socket, &self.output, SEND_FLAGS) {
+            Err(Errno::AGAIN) => {}
+            sent => drop(self.output.drain(..sent?)),
+        }
+        Ok(self.waits_only_for_frames())
+    }
+
+    fn waits_only_for_frames(&self) -> bool {
+        self.input.is_empty()
+            && self.output.is_empty()
+            && self.deferred.is_empty()
+            && !self.is_closing
     }
 
     /// Drains the input buffer and the socket at shutdown.
-    async fn finish(&mut self) -> StreamCloseReason {
-        if let Ok(end) = tokio::time::timeout(FINAL_READ, self.serve()).await {
-            return end;
-        }
-        match self.finish_frames().await {
-            Ok(()) => StreamCloseReason::Stop,
-            Err(end) => end,
-        }
+    async fn finish(&mut self, stream: &mut UnixStream) -> StreamCloseReason {
+        let drain = async {
+            loop {
+                self.answer(stream).await?;
+                self.progress(stream).await?;
+            }
+        };
+        let finished: Result<(), _> = match tokio::time::timeout(FINAL_READ, drain).await {
+            Ok(ended) => ended,
+            Err(_) => self.finish_frames(stream).await,
+        };
+        finished.err().unwrap_or(StreamCloseReason::Stop)
     }
 
     /// Answers the frames that were read, and passes the connection on.
-    async fn park(mut self) -> Option<ParkedConnection> {
-        self.finish_frames().await.ok()?;
+    async fn park(mut self, mut stream: UnixStream) -> Option<ParkedConnection> {
+        self.finish_frames(&mut stream).await.ok()?;
         let state = ConnectionState { input: self.input, ..ConnectionState::default() };
-        ParkedConnection::new(ListenerKind::Stream, self.stream.into_std(), state)
+        ParkedConnection::new(ListenerKind::Stream, stream.into_std(), state)
     }
 
     /// Waits for input or for a deferred reply.
-    async fn progress(&mut self) -> Result<(), StreamCloseReason> {
+    async fn progress(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
         self.reserve_input();
         loop {
             tokio::select! {
@@ -143,8 +194,8 @@ impl<'n> StreamConnection<'n> {
                     self.output.extend_from_slice(&reply);
                     return Ok(());
                 }
-                read = self.stream.read_buf(&mut self.input) => match read? {
-                    0 => return self.end().await,
+                read = stream.read_buf(&mut self.input) => match read? {
+                    0 => return self.end(stream).await,
                     _ => return Ok(()),
                 },
                 () = self.timeouts.next_poll() => {
@@ -158,24 +209,24 @@ impl<'n> StreamConnection<'n> {
 
     /// Handles the end of the input. A half-closed client still gets its replies. The deferred
     /// checks of a disconnected client are dropped and cost nothing.
-    async fn end(&mut self) -> Result<(), StreamCloseReason> {
-        if !has_disconnected(&self.stream).await {
-            self.finish_frames().await?;
+    async fn end(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
+        if !has_disconnected(stream).await {
+            self.finish_frames(stream).await?;
         }
         Err(StreamCloseReason::Client)
     }
 
     /// Answers every complete frame, including those with deferred checks.
-    async fn finish_frames(&mut self) -> Result<(), StreamCloseReason> {
-        self.answer().await?;
-        self.finish_deferred().await
+    async fn finish_frames(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
+        self.answer(stream).await?;
+        self.finish_deferred(stream).await
     }
 
     /// Writes each deferred reply as soon as it is ready.
-    async fn finish_deferred(&mut self) -> Result<(), StreamCloseReason> {
+    async fn finish_deferred(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
         while let Some(reply) = self.deferred.next().await {
             self.output.extend_from_slice(&reply);
-            self.write().await?;
+            self.write(stream).await?;
         }
         Ok(())
     }
@@ -189,24 +240,25 @@ impl<'n> StreamConnection<'n> {
     }
 
     /// Answers every complete frame in the input. Answered frames leave the buffer before any
-    /// await, so a cancellation at shutdown cannot decide a frame twice.
-    async fn answer(&mut self) -> Result<(), StreamCloseReason> {
+    /// await, so a cancellation at shutdown cannot decide a frame twice. Returns the time.
+    async fn answer(&mut self, stream: &mut UnixStream) -> Result<u64, StreamCloseReason> {
         loop {
             let answered = self.answer_until_full();
-            self.write().await?;
+            self.write(stream).await?;
             match answered {
                 InputOutcome::WantsMore => break,
                 InputOutcome::OutputFull => {}
                 InputOutcome::BrokenFraming => {
-                    self.finish_deferred().await?;
+                    self.finish_deferred(stream).await?;
                     return Err(StreamCloseReason::Client);
                 }
             }
         }
         // The frame timeout starts after the write, so a slow reader does not count as a slow
         // sender.
-        self.timeouts.record_progress(self.node.clock().now_ns(), !self.input.is_empty());
-        Ok(())
+        let now_ns = self.node.clock().now_ns();
+        self.timeouts.record_progress(now_ns, !self.input.is_empty());
+        Ok(now_ns)
     }
 
     /// Answers complete frames until the output buffer is full.
@@ -252,7 +304,7 @@ impl<'n> StreamConnection<'n> {
         answered
     }
 
-    async fn write(&mut self) -> Result<(), StreamCloseReason> {
+    async fn write(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
         while !self.output.is_empty() {
             tokio::select! {
                 biased;
@@ -260,7 +312,7 @@ impl<'n> StreamConnection<'n> {
                 Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
                     self.output.extend_from_slice(&reply);
                 }
-                written = self.stream.write(&self.output) => {
+                written = stream.write(&self.output) => {
                     let written = written?;
                     if written == 0 {
                         return Err(StreamCloseReason::Client);
@@ -314,6 +366,7 @@ mod tests {
 
     use super::*;
     use crate::host::shutdown::Stop;
+    use crate::listener::DedicatedThreads;
     use crate::node::scripted::{Scripted, deferrable_frame, virtual_now};
 
     const FRAMES: u64 = 1_000;
@@ -337,6 +390,7 @@ mod tests {
             ConnectionState::default(),
             Arc::clone(&node),
             shutdown,
+            DedicatedThreads::new().watch(),
         ));
         Served { client, node, stop, task }
     }

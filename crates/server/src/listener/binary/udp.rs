@@ -1,21 +1,25 @@
 //! Frames over UDP: one datagram in, at most a notice and a reply out.
 //!
-//! `answer_burst` receives each datagram and passes it to [`answer_frame`].
+//! `answer_datagram` receives each datagram and passes it to [`answer_frame`].
 //! That function decodes the frame, decides its checks and encodes the reply.
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::UdpSocket;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::net::UdpSocket;
+use rustix::net::{RecvFlags, SocketAddrAny, recvfrom, sendto};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
+use super::dedicated::{DedicatedThread, SEND_FLAGS, Traffic};
 use super::frame::{DEFERRED_FRAMES_MAX, FrameOrigin, answer_frame};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
+use crate::listener::ListenerContext;
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
 
@@ -31,122 +35,150 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 ///
 /// `is_exposed` means that other hosts can reach the socket. Source addresses can then be forged,
 /// so no reply is longer than its request.
-pub(crate) async fn serve(
-    socket: UdpSocket,
-    is_exposed: bool,
-    node: Arc<Node>,
-    mut shutdown: Shutdown,
-) {
-    let origin = FrameOrigin { is_forgeable: is_exposed, ..FrameOrigin::known(ListenerKind::Udp) };
-    let deferred = FuturesUnordered::new();
-    let mut service = UdpService { socket: &socket, node: &node, origin, deferred };
+pub(crate) async fn serve(socket: UdpSocket, is_exposed: bool, context: ListenerContext) {
+    let mut shutdown = context.shutdown.clone();
+    let mut service = UdpService::new(socket.as_fd(), is_exposed, &context);
     tokio::select! {
-        never = service.answer_all() => match never {},
+        biased;
         () = shutdown.reached(ShutdownPhase::Closing) => {}
+        never = service.answer_all() => match never {},
     }
     if !shutdown.is_handover() {
         // The timeout is the normal exit: the socket is drained by then.
         let _ = tokio::time::timeout(FINAL_READ, service.answer_all()).await;
     }
     while let Some((answer, sender)) = service.deferred.next().await {
-        service.send(&answer, sender);
+        service.send(&answer, &sender);
     }
 }
 
 /// A deferred reply and its destination.
-type DeferredDatagram<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddr)> + Send + 'n>>;
+type DeferredDatagram<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddrAny)> + Send + 'n>>;
 
 struct UdpService<'n> {
-    socket: &'n UdpSocket,
+    /// Another process shares this socket during a restart, and may have it in blocking mode. So
+    /// each call says whether it may wait.
+    socket: BorrowedFd<'n>,
     node: &'n Node,
     origin: FrameOrigin,
+    shutdown: &'n Shutdown,
+    traffic: Traffic,
+    datagram: Vec<u8>,
+    answer: Vec<u8>,
     /// Replies that wait for a deferred check, at most [`DEFERRED_FRAMES_MAX`].
     deferred: FuturesUnordered<DeferredDatagram<'n>>,
 }
 
-impl UdpService<'_> {
+impl<'n> UdpService<'n> {
+    fn new(socket: BorrowedFd<'n>, is_exposed: bool, context: &'n ListenerContext) -> Self {
+        Self {
+            socket,
+            node: &context.node,
+            origin: FrameOrigin {
+                is_forgeable: is_exposed,
+                ..FrameOrigin::known(ListenerKind::Udp)
+            },
+            shutdown: &context.shutdown,
+            traffic: context.threads.watch(),
+            datagram: vec![0; DATAGRAM_BYTES_MAX],
+            answer: Vec::with_capacity(wire::FRAME_BYTES_MAX),
+            deferred: FuturesUnordered::new(),
+        }
+    }
+
     /// Answers datagrams forever. This method is cancel safe.
     async fn answer_all(&mut self) -> Infallible {
-        let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
-        let mut answer = Vec::with_capacity(wire::FRAME_BYTES_MAX);
         loop {
-            let received = tokio::select! {
-                ready = self.socket.readable() => {
-                    ready.and_then(|()| self.answer_burst(&mut datagram, &mut answer))
-                }
-                Some((answer, sender)) = self.deferred.next(), if !self.deferred.is_empty() => {
-                    self.send(&answer, sender);
-                    Ok(ReceiveQueue::Empty)
-                }
-            };
-            self.send_ready();
-            match received {
-                Ok(ReceiveQueue::Empty) => {}
-                Ok(ReceiveQueue::MaybeMore) => tokio::task::yield_now().await,
-                Err(_) => {
-                    self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Receive);
-                    tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
-                }
+            let served = self.answer_until_busy().await.and_then(|it| self.answer_on(it));
+            if served.is_err() {
+                self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Receive);
+                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
             }
         }
     }
 
-    /// Answers up to [`BURST`] datagrams.
-    fn answer_burst(
-        &mut self,
-        datagram: &mut [u8],
-        answer: &mut Vec<u8>,
-    ) -> io::Result<ReceiveQueue> {
-        for _ in 0..BURST {
-            let (length, sender) = match self.socket.try_recv_from(datagram) {
-                Ok(received) => received,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Ok(ReceiveQueue::Empty);
+    /// Answers datagrams on a worker, until the socket is busy and gets a thread.
+    async fn answer_until_busy(&mut self) -> io::Result<DedicatedThread> {
+        #[expect(deprecated, reason = "it is unsound only for a descriptor that may be closed")]
+        let socket = AsyncFd::with_interest(self.socket, Interest::READABLE)?;
+        loop {
+            tokio::select! {
+                ready = socket.readable() => {
+                    let mut ready = ready?;
+                    match (0..BURST).try_for_each(|_| self.answer_on_worker()) {
+                        Err(error) if error.kind() == ErrorKind::WouldBlock => ready.clear_ready(),
+                        Err(error) => return Err(error),
+                        Ok(()) => tokio::task::yield_now().await,
+                    }
                 }
-                Err(error) => return Err(error),
-            };
-            answer.clear();
-            let frame = &datagram[..length];
-            let now_ns = self.node.clock().now_ns();
-            let may_defer = self.deferred.len() < DEFERRED_FRAMES_MAX;
-            let origin = FrameOrigin { may_defer, ..self.origin };
-            // The node counts any error and writes its error frame to `answer`.
-            let deferred = answer_frame(self.node, now_ns, frame, answer, origin);
-            if let Ok(Some(deferred)) = deferred {
-                self.deferred.push(Box::pin(async move { (deferred.await, sender) }));
+                Some((answer, sender)) = self.deferred.next(), if !self.deferred.is_empty() => {
+                    self.send(&answer, &sender);
+                }
             }
-            if !answer.is_empty() {
-                self.send(answer, sender);
+            self.send_ready();
+            if self.deferred.is_empty()
+                && let Some(thread) = self.traffic.claim_thread()
+            {
+                return Ok(thread);
             }
         }
-        Ok(ReceiveQueue::MaybeMore)
+    }
+
+    fn answer_on_worker(&mut self) -> io::Result<()> {
+        let now_ns = self.answer_datagram(RecvFlags::DONTWAIT)?;
+        self.traffic.record_read(now_ns);
+        Ok(())
+    }
+
+    /// Answers datagrams on `thread`, until one is deferred.
+    fn answer_on(&mut self, thread: DedicatedThread) -> io::Result<()> {
+        thread.serve(self.socket, self.shutdown, || {
+            self.answer_datagram(RecvFlags::empty())?;
+            Ok(self.deferred.is_empty())
+        })
+    }
+
+    /// Receives and answers one datagram. Returns the time of its receipt.
+    fn answer_datagram(&mut self, flags: RecvFlags) -> io::Result<u64> {
+        let (length, _, sender) = recvfrom(self.socket, &mut self.datagram[..], flags)?;
+        let sender = sender.expect("a UDP datagram has a sender");
+        self.answer.clear();
+        let (frame, now_ns) = (&self.datagram[..length], self.node.clock().now_ns());
+        let may_defer = self.deferred.len() < DEFERRED_FRAMES_MAX;
+        let origin = FrameOrigin { may_defer, ..self.origin };
+        // The node counts any error and writes its error frame to `answer`.
+        let deferred = answer_frame(self.node, now_ns, frame, &mut self.answer, origin);
+        if !self.answer.is_empty() {
+            self.send(&self.answer, &sender);
+        }
+        if let Ok(Some(deferred)) = deferred {
+            self.deferred.push(Box::pin(async move { (deferred.await, sender) }));
+        }
+        Ok(now_ns)
     }
 
     /// Sends every deferred reply that is ready. One reply per loop iteration would fall behind,
     /// because an iteration can defer a whole burst of datagrams.
     fn send_ready(&mut self) {
         while let Some(Some((answer, sender))) = self.deferred.next().now_or_never() {
-            self.send(&answer, sender);
+            self.send(&answer, &sender);
         }
     }
 
     /// Sends a reply, or drops and counts it: an unreachable client must not delay the others.
-    fn send(&self, answer: &[u8], to: SocketAddr) {
-        if self.socket.try_send_to(answer, to).is_err() {
+    fn send(&self, answer: &[u8], to: &SocketAddrAny) {
+        if sendto(self.socket, answer, SEND_FLAGS, to).is_err() {
             self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Send);
         }
     }
 }
 
-/// The state of the socket after a burst.
-enum ReceiveQueue {
-    Empty,
-    MaybeMore,
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use limiter::Request;
+    use tokio::net::UdpSocket;
     use tokio::task::JoinHandle;
     use wire::{RequestWriter, ServerFrame, decode_reply};
 
@@ -164,7 +196,11 @@ mod tests {
         let client = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
         client.connect(socket.local_addr().expect("an address")).await.expect("a route");
         let (stop, shutdown) = Stop::new();
-        let task = tokio::spawn(serve(socket, false, Arc::clone(&node), shutdown));
+        let task = tokio::spawn(serve(
+            socket.into_std().expect("a socket"),
+            false,
+            ListenerContext::for_test(&node, shutdown),
+        ));
         (client, node, stop, task)
     }
 
@@ -287,12 +323,12 @@ mod tests {
         let node = Node::with_burst(1);
         let deferred: FuturesUnordered<DeferredDatagram<'_>> = FuturesUnordered::new();
         for id in 0..BURST {
-            deferred.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to) }));
+            deferred.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to.into()) }));
         }
         deferred.push(Box::pin(std::future::pending()));
-        let origin = FrameOrigin::known(ListenerKind::Udp);
-        let mut service = UdpService { socket: &socket, node: &node, origin, deferred };
-        socket.writable().await.expect("a socket");
+        let context = ListenerContext::for_test(&node, Stop::new().1);
+        let mut service =
+            UdpService { deferred, ..UdpService::new(socket.as_fd(), false, &context) };
         service.send_ready();
         assert_eq!(service.deferred.len(), 1);
         let mut datagram = [0; 8];
