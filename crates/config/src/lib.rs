@@ -7,7 +7,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `explain` | the text of `rlnode explain` |
+//! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `warnings` | warnings about a valid file |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
@@ -30,9 +30,12 @@ mod table;
 mod tests;
 pub mod wait;
 mod warnings;
+mod write;
 
 pub use dialect::{Dialect, Dialects};
-pub use explain::{ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured};
+pub use explain::{
+    ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, worst_overshoot,
+};
 pub use file::{Config, FILE_BYTES_MAX, LiveSettings, load, parse, read};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use syntax::schema::{Applied, SettingValues};
@@ -51,3 +54,4 @@ pub use table::memory::{
 };
 pub use table::region::{PARTS_MAX, RegionPart};
 pub use warnings::forget_after_warning;
+pub use write::write_limits;

@@ -54,6 +54,8 @@ pub use jiff::civil::Weekday;
 pub use bucket::bound;
 pub use check::batch::BATCH_MAX;
 pub use check::service_limits::ServiceLimit;
+#[doc(hidden)]
+pub use check::why::AppliedRule;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, RuleCounts};

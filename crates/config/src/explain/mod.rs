@@ -17,6 +17,7 @@ use wire::path::Paths;
 pub use self::accuracy::{ClusterMeasurement, StatedCluster};
 use self::accuracy::{Deployment, describe_mode};
 use self::cost::describe_cost;
+pub use self::worst_found::worst_overshoot;
 use crate::display::count;
 use crate::file::Config;
 use crate::syntax::error::quoted;

@@ -36,12 +36,7 @@ pub(super) fn describe(
     counted: OvershootUnit,
     is_short: bool,
 ) -> Vec<String> {
-    let (undisturbed, disturbed): (FindSelector, FindSelector) = match accuracy {
-        Accuracy::Balanced => (|worst| worst.undisturbed, |worst| worst.disturbed),
-        Accuracy::Fast => (|worst| worst.fast_undisturbed, |worst| worst.fast_disturbed),
-    };
-    let (undisturbed, disturbed) =
-        (ScaledFind::new(undisturbed, members, burst), ScaledFind::new(disturbed, members, burst));
+    let [undisturbed, disturbed] = finds(accuracy, members, burst);
     let [unit, _, bound] = counted.words();
     if is_short {
         return vec![format!(
@@ -62,6 +57,20 @@ pub(super) fn describe(
         lines.push("the search used token buckets, which members share in the same way".into());
     }
     lines
+}
+
+/// The worst overshoot found for this burst and cluster size, in units: first while every member
+/// reached all others, and then with partitions, crashes, pauses and restarts.
+pub fn worst_overshoot(accuracy: Accuracy, members: usize, burst: u64) -> [u64; 2] {
+    finds(accuracy, members, burst).map(|find| find.units)
+}
+
+fn finds(accuracy: Accuracy, members: usize, burst: u64) -> [ScaledFind; 2] {
+    let selectors: [FindSelector; 2] = match accuracy {
+        Accuracy::Balanced => [|worst| worst.undisturbed, |worst| worst.disturbed],
+        Accuracy::Fast => [|worst| worst.fast_undisturbed, |worst| worst.fast_disturbed],
+    };
+    selectors.map(|select| ScaledFind::new(select, members, burst))
 }
 
 /// Selects one scenario from the search results for a cluster size.

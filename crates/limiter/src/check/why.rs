@@ -69,6 +69,33 @@ pub enum Counted {
     MissingAttribute,
 }
 
+/// A rule that applies to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppliedRule {
+    /// See [`crate::Rule::rule_number`].
+    pub rule_number: u16,
+    /// The request's cost in the rule's unit.
+    pub cost: u64,
+    /// The hash of the request's bucket. `None` means that the rule decides without one.
+    pub bucket: Option<u64>,
+}
+
+pub(crate) fn applied_rules(
+    state: &LimiterState,
+    request: &Request<'_>,
+) -> Result<Vec<AppliedRule>, RequestError> {
+    let (plan, mut applied) = (state.pin(), Vec::new());
+    Stages { state, plan: &plan, now_ns: 0 }.match_rules(request, |it| {
+        applied.push(AppliedRule {
+            rule_number: it.rule.rule_number,
+            cost: it.cost,
+            bucket: it.hash,
+        });
+    })?;
+    let is_listed = matches!(state.listing(0, &plan, request), Ok(Some(_)));
+    Ok(if is_listed { Vec::new() } else { applied })
+}
+
 pub(crate) fn explain<'l>(
     state: &'l LimiterState,
     now_ns: u64,

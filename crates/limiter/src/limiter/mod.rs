@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::bucket::SyncState;
 use crate::check::service_limits::{self, ServiceLimit};
-use crate::check::why::{self, Why};
+use crate::check::why::{self, AppliedRule, Why};
 use crate::check::{
     Answer, Ticket, TogetherAnswer, TogetherTicket, batch, deferred, stages, together,
 };
@@ -242,6 +242,16 @@ impl Limiter {
     /// Fails if the request violates a bound.
     pub fn why(&self, now_ns: u64, request: &Request<'_>) -> Result<Why<'_>, RequestError> {
         why::explain(&self.state, now_ns, request)
+    }
+
+    /// Returns the rules that would decide `request`, or none if a list decides it. It is much
+    /// faster than [`Limiter::why`], and serves our own tools.
+    ///
+    /// # Errors
+    /// Fails if the request violates a bound.
+    #[doc(hidden)]
+    pub fn applied_rules(&self, request: &Request<'_>) -> Result<Vec<AppliedRule>, RequestError> {
+        why::applied_rules(&self.state, request)
     }
 }
 

@@ -139,6 +139,15 @@ impl Plan {
         &self.limits
     }
 
+    /// Returns the allow and ban lists, sorted.
+    pub fn lists(&self) -> Lists {
+        let mut lists = Lists::default();
+        for (subject, is_banned) in self.lists.iter().flat_map(|it| it.sorted()) {
+            if is_banned { &mut lists.ban } else { &mut lists.allow }.push(subject);
+        }
+        lists
+    }
+
     /// What happens to a request that no limit matches.
     pub fn unmatched(&self) -> Unmatched {
         self.unmatched

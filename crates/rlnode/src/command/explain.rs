@@ -8,6 +8,7 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use config::{ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, display, parse_time};
 use server::node::labels::ListenerKind;
+use server::report::limits::limits_hash;
 use server::report::status::NodeStatusJson;
 
 use super::config_file::FILE_HELP;
@@ -125,7 +126,7 @@ fn runs(status: &NodeStatusJson, config: &Config) -> bool {
 }
 
 fn has_limits_of(status: &NodeStatusJson, config: &Config) -> bool {
-    u64::from_str_radix(&status.file.limits_hash, 16) == Ok(config.plan.fingerprint())
+    status.file.limits_hash == limits_hash(&config.plan)
 }
 
 /// Extracts the node's measurements, if it is a member of the cluster in `config`.

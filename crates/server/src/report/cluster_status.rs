@@ -41,6 +41,8 @@ pub struct ClusterStatusJson {
     /// the status of an earlier release.
     #[serde(default)]
     pub wait_needed_ms: u64,
+    /// The time between sync rounds. An earlier release reports none.
+    pub sync_interval_ms: Option<u64>,
     /// The settings that do not suit the distance to the peers, each with a remedy.
     #[serde(default)]
     pub warnings: Vec<String>,
@@ -158,6 +160,7 @@ impl ClusterStatusJson {
             round_trip_us: member.cluster_profile().round_trip_us,
             wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
                 .expect("a wait is a second at most"),
+            sync_interval_ms: Some(times.sync_interval_ns / 1_000_000),
             warnings: setting_warnings(member, plan),
             peers: status.peers.iter().map(PeerStatusJson::new).collect(),
             counts: ClusterCounts {

@@ -4,6 +4,7 @@
 pub mod cluster_status;
 pub mod decision;
 pub mod distance;
+pub mod limits;
 pub mod metrics;
 pub mod status;
 pub mod why;

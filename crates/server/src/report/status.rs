@@ -8,6 +8,7 @@ use limiter::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
 use super::cluster_status::ClusterStatusJson;
+use super::limits::limits_hash;
 use crate::disk::audit::AuditHandle;
 use crate::disk::storage::{Storage, StorageStatus};
 use crate::node::Node;
@@ -130,7 +131,7 @@ impl FileStatus {
     fn of(node: &Node, plan: &limiter::Plan) -> Self {
         let (reloads, state) = (node.reloads(), node.reloads().state());
         Self {
-            limits_hash: format!("{:016x}", plan.fingerprint()),
+            limits_hash: limits_hash(plan),
             in_force_at_ms: state.activated_unix_ms,
             reloads: reloads.successes(),
             failed_reloads: reloads.failures(),

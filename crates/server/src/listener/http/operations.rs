@@ -23,6 +23,7 @@ use super::routes::{self, ClientRole};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::report::decision::DecisionJson;
+use crate::report::limits::LimitsJson;
 
 /// The prefix of the admin token in the `Authorization` header.
 const BEARER: &[u8] = b"Bearer ";
@@ -45,6 +46,7 @@ pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
         .route("/v1/keys/end-override", command_route(KeyRoute::EndOverride))
         .route("/v1/keys/bans", get(bans))
         .route("/v1/keys/overrides", get(overrides))
+        .route("/v1/limits", get(limits))
         .route_layer(from_fn_with_state((Arc::clone(node), role), require_operator))
 }
 
@@ -342,6 +344,12 @@ impl SubjectJson {
 
 fn to_ms(ns: u64) -> u64 {
     ns.div_ceil(1_000_000)
+}
+
+async fn limits(State(node): State<Arc<Node>>) -> Response {
+    let describe = move || Json(LimitsJson::of(&node.limiter().plan())).into_response();
+    let described = tokio::task::spawn_blocking(describe).await;
+    described.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
 }
 
 async fn bans(State(node): State<Arc<Node>>) -> Response {

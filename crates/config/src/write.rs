@@ -1,0 +1,256 @@
+//! Writes compiled limits as a configuration file again. Parsing it gives the same fingerprint.
+
+use std::fmt::Write;
+
+use limiter::{
+    Accuracy, Calendar, CalendarSpan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan, Quota,
+    Selector, Subject, Unmatched, WhenIsolated, Window,
+};
+
+use crate::syntax::window::{CalendarUnit, WEEKDAYS};
+
+/// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
+/// complete, and already divided by the cluster's `share`. Further tables may follow the text.
+pub fn write_limits(plan: &Plan) -> String {
+    let mut toml = Toml::default();
+    toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
+    let lists = plan.lists();
+    toml.list("[allow]", &lists.allow);
+    toml.list("[ban]", &lists.ban);
+    for rule in plan.rules().iter().filter(|rule| !rule.is_carried()) {
+        let limit = &plan.limits()[rule.at().limit];
+        let Some(index) = rule.at().override_index else {
+            toml.limit(limit, rule.on_expiry());
+            continue;
+        };
+        let exception = &limit.overrides[index];
+        toml.table("[[limit.override]]");
+        exception.name.iter().for_each(|name| toml.text("name", name));
+        toml.selector(&exception.selector);
+        toml.quota(&exception.quota);
+    }
+    toml.0
+}
+
+#[derive(Default)]
+struct Toml(String);
+
+impl Toml {
+    fn limit(&mut self, limit: &Limit, on_expiry: OnExpiry) {
+        let default = Limit::new("", Quota::Deny);
+        self.table("[[limit]]");
+        self.text("name", &limit.name);
+        self.selector(&limit.selector);
+        self.text_if(limit.key != default.key, "key", &limit.key);
+        self.text_if(limit.unit != DEFAULT_UNIT, "unit", &limit.unit);
+        self.quota(&limit.quota);
+        self.text_if(limit.missing == Missing::Deny, "missing", "deny");
+        self.text_if(limit.accuracy == Accuracy::Fast, "accuracy", "fast");
+        self.text_if(on_expiry == OnExpiry::Return, "on_expiry", "return");
+        match limit.when_isolated {
+            WhenIsolated::Split => {}
+            WhenIsolated::Allow => self.text("when_isolated", "allow"),
+            WhenIsolated::Deny => self.text("when_isolated", "deny"),
+        }
+        if limit.ipv6_prefix != default.ipv6_prefix {
+            self.value("ipv6_prefix", limit.ipv6_prefix);
+        }
+        if limit.shadow {
+            self.value("shadow", true);
+        }
+    }
+
+    fn selector(&mut self, Selector { endpoint, attributes, keys }: &Selector) {
+        endpoint.iter().for_each(|endpoint| self.text("endpoint", endpoint));
+        if !attributes.is_empty() {
+            let pair =
+                |(name, value): &(String, String)| format!("{} = {}", string(name), string(value));
+            let pairs: Vec<_> = attributes.iter().map(pair).collect();
+            self.value("attributes", format_args!("{{ {} }}", pairs.join(", ")));
+        }
+        self.texts("keys", keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+    }
+
+    fn quota(&mut self, quota: &Quota) {
+        if !matches!(quota, Quota::Concurrency { .. }) {
+            quota.algorithm().iter().for_each(|name| self.text("algorithm", name));
+        }
+        match quota {
+            Quota::Deny => self.value("deny", true),
+            Quota::Unlimited => self.value("unlimited", true),
+            Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
+                self.text("rate", &format!("{}/{}", rate.count, time(rate.period_ns)));
+                self.value("burst", burst);
+            }
+            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+            | Quota::SlidingWindow { limit, period_ns }
+            | Quota::SlidingLog { limit, period_ns } => {
+                self.text("limit", &format!("{limit} per {}", time(*period_ns)));
+            }
+            Quota::FixedWindow { limit, window: Window::Calendar(it) } => self.calendar(*limit, it),
+            Quota::Concurrency { limit, lease_ns } => {
+                self.value("concurrency", limit);
+                self.text("lease", &time(*lease_ns));
+            }
+            Quota::Carried => unreachable!("no file has the per-request limit"),
+        }
+        if let Quota::LeakyBucket { queue, .. } = quota {
+            self.value("queue", queue);
+        }
+    }
+
+    fn calendar(&mut self, limit: u64, calendar: &Calendar) {
+        let unit = match calendar.span() {
+            CalendarSpan::Day => CalendarUnit::Day,
+            CalendarSpan::Month => CalendarUnit::Month,
+            CalendarSpan::Year => CalendarUnit::Year,
+            CalendarSpan::Week(start) => {
+                let day = WEEKDAYS.iter().find(|(_, day)| *day == start);
+                self.text("week_start", day.expect("WEEKDAYS lists every day").0);
+                CalendarUnit::Week
+            }
+        };
+        self.text("limit", &format!("{limit} per {}", unit.as_str()));
+        self.text("time_zone", calendar.zone());
+    }
+
+    fn list(&mut self, table: &str, subjects: &[Subject]) {
+        let (mut keys, mut ips) = (Vec::new(), Vec::new());
+        for subject in subjects {
+            match subject {
+                Subject::Key(key) => keys.push(String::from_utf8_lossy(key).into_owned()),
+                Subject::Network(network) => ips.push(network.to_string()),
+            }
+        }
+        if !subjects.is_empty() {
+            self.table(table);
+            self.texts("keys", keys);
+            self.texts("ips", ips);
+        }
+    }
+
+    fn table(&mut self, heading: &str) {
+        let gap = if self.0.is_empty() { "" } else { "\n" };
+        self.0.extend([gap, heading, "\n"]);
+    }
+
+    fn texts(&mut self, name: &str, texts: impl IntoIterator<Item = String>) {
+        let strings: Vec<_> = texts.into_iter().map(|text| string(&text)).collect();
+        if !strings.is_empty() {
+            self.value(name, format_args!("[{}]", strings.join(", ")));
+        }
+    }
+
+    fn text_if(&mut self, is_wanted: bool, name: &str, text: &str) {
+        if is_wanted {
+            self.text(name, text);
+        }
+    }
+
+    fn text(&mut self, name: &str, text: &str) {
+        self.value(name, string(text));
+    }
+
+    fn value(&mut self, name: &str, value: impl std::fmt::Display) {
+        // Writing to a string does not fail.
+        let _ = writeln!(self.0, "{name} = {value}");
+    }
+}
+
+/// A basic string of TOML.
+fn string(text: &str) -> String {
+    let escaped = text.chars().map(|c| match c {
+        '"' | '\\' => format!("\\{c}"),
+        _ if c.is_control() => format!("\\u{:04X}", u32::from(c)),
+        _ => c.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+/// A duration in the largest unit that divides it.
+fn time(mut count: u64) -> String {
+    for (unit, per_next) in
+        [("ns", 1000), ("us", 1000), ("ms", 1000), ("s", 60), ("m", 60), ("h", 24)]
+    {
+        if !count.is_multiple_of(per_next) {
+            return format!("{count}{unit}");
+        }
+        count /= per_next;
+    }
+    format!("{count}d")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::table::listen::HostContext;
+
+    const AWKWARD: &str = r#"
+        unmatched = "deny"
+        allow = { keys = ["a\"b\\c\n\u007Fé"], ips = ["10.0.0.0/8", "2001:db8::1"] }
+        ban = { keys = ["[[limit]]"] }
+        [cluster]
+        name = "c"
+        listen = "127.0.0.1:1"
+        peers = ["a:1"]
+        share = "1 of 3"
+        tls = { ca = "ca", cert = "cert", key = "key" }
+        [[limit]]
+        name = "queue"
+        algorithm = "leaky-bucket"
+        queue = true
+        rate = "10/1500us"
+        key = "{ip}"
+        ipv6_prefix = 48
+        missing = "deny"
+        accuracy = "fast"
+        when_isolated = "allow"
+        shadow = true
+        override = [
+          { keys = ["192.0.2.7"], queue = false, rate = "7/w" },
+          { endpoint = "GET /a/*", attributes = { "a.b" = "c d", e = "f" }, deny = true },
+          { name = "slots", endpoint = "/b", concurrency = 9, lease = "90s" },
+          { endpoint = "/c/{id}", algorithm = "sliding-log", limit = "30 per 15m" },
+          { endpoint = "/d", algorithm = "sliding-window", limit = "30 per 1ms" },
+        ]
+        [[limit]]
+        name = "weeks"
+        unit = "tokens"
+        on_expiry = "return"
+        when_isolated = "deny"
+        algorithm = "fixed-window"
+        limit = "900 per calendar-week"
+        week_start = "sunday"
+        time_zone = "Europe/Berlin"
+        override = [
+          { endpoint = "/a", limit = "90 per calendar-month", time_zone = "UTC" },
+          { endpoint = "/b", limit = "90 per 1d" },
+          { endpoint = "/c", algorithm = "token-bucket", rate = "9/s", burst = 30 },
+          { endpoint = "/d", unlimited = true },
+        ]
+    "#;
+
+    fn plan_of(text: &str) -> Plan {
+        let host = HostContext { name: "a".into(), environment: client::Environment::default() };
+        let config = crate::file::parse(text.as_bytes(), Path::new("test.toml"), &host);
+        config.unwrap_or_else(|errors| panic!("{errors}\n{text}")).plan
+    }
+
+    #[test]
+    fn written_limits_parse_to_the_same_plan() {
+        for text in
+            [AWKWARD, include_str!("../../../cluster.toml"), include_str!("tests/full.toml")]
+        {
+            let plan = plan_of(text);
+            let written = write_limits(&plan);
+            assert_eq!(plan_of(&written).fingerprint(), plan.fingerprint(), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_quota_is_written_as_this_cluster_enforces_it() {
+        assert!(write_limits(&plan_of(AWKWARD)).contains("limit = \"300 per calendar-week\"\n"));
+    }
+}
