@@ -1,4 +1,4 @@
-//! Runs `rlbench member`, `idle`, `storage` and `reservations` briefly on real nodes.
+//! Runs `rlbench load`, `member`, `idle`, `storage` and `reservations` briefly on real nodes.
 
 mod support;
 
@@ -62,5 +62,17 @@ fn measures_each_step_of_a_reservation() {
     let report = report_of("reservations --count 500");
     for figure in ["check_us", "reserve_us", "renew_us", "commit_us"] {
         assert_positive(&report, &["alone", "member", "peer"], figure);
+    }
+}
+
+#[test]
+fn measures_a_member_beside_an_echo_server_and_another_build() {
+    let load = "load --listener udp,seqpacket --keys 100 --runs 1 --duration 100ms --warmup 10ms";
+    let report = report_of(&format!("{load} --member --echo --before {}", rlnode().display()));
+    for cell in [&report["cells"][0], &report["cells"][1]] {
+        let medians = cell["medians"].as_array().expect("a list");
+        assert!(medians.iter().all(|it| it["errors"] == 0.0 && it["p50_us"] != 0.0), "{cell:#}");
+        let others: Vec<_> = cell["node_to"].as_object().expect("ratios").keys().collect();
+        assert_eq!(others, ["before", "echo", "standalone"]);
     }
 }

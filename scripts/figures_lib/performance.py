@@ -8,6 +8,10 @@ LOAD = (
     "rlbench load --batch 1,64 --redis --preload --pin 0:0"
     " --duration 1s --warmup 100ms --runs 3"
 )
+SINGLE = (
+    "rlbench load --listener udp,seqpacket,unix --member --echo --redis --keys 100000"
+    " --pin 0:0 --duration 1s --warmup 100ms"
+)
 THROUGHPUT = (
     "rlbench load --listener udp --batch 64 --window 8 --redis --preload --pin 0:1"
     " --duration 1s --warmup 100ms"
@@ -37,6 +41,13 @@ SECTIONS = [
         listener, and takes a batch of checks as a pipeline. Figures are medians of
         three runs, and latency is that of a whole batch.""",
         [LOAD],
+    ),
+    Section(
+        "Single checks",
+        """A member of three takes turns with a standalone node, Redis and a blocking
+        echo server, which is the floor for each socket. The client shares the server's
+        CPU. Figures are medians of five runs.""",
+        [SINGLE],
     ),
     Section(
         "Throughput",

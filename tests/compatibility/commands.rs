@@ -104,6 +104,11 @@ fn first_files_certificates_and_traces_are_as_they_were() {
     assert_run("commands/setup.toml");
 }
 
+#[test]
+fn saved_load_tests_are_judged_as_they_were() {
+    assert_run("commands/bench.toml");
+}
+
 /// Every option stands in the help of its command, every command in the manual and the completions.
 #[test]
 fn help_manual_and_completions_have_all_that_they_had() {

@@ -246,7 +246,7 @@ impl Outcome {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).expect("a test is short");
         let allowed = self.decided().filter(|it| it.is_allowed);
         let units: Vec<_> = allowed
-            .map(|it| DecisionInterval { from_ns: ns(it.sent), to_ns: ns(it.answered) })
+            .map(|it| DecisionInterval { from_ns: ns(it.sent), to_ns: ns(it.answered), units: 1 })
             .collect();
         let bound = RateBound::per_second(RATE, RATE);
         let window = WindowSearch::of_intervals(&bound, &units).unwrap_or_default();

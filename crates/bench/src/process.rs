@@ -1,19 +1,19 @@
 //! Child processes, their temporary folders, and free ports for them.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
+use tempfile::TempDir;
 
 use crate::clock;
 use crate::convert::to_ns;
@@ -204,40 +204,29 @@ fn last_lines(text: &str, count: usize) -> String {
 
 /// A private temporary folder. Dropping it removes the folder and its contents.
 #[derive(Debug)]
-pub struct Folder(PathBuf);
+pub struct Folder(TempDir);
 
 impl Folder {
     /// A new folder that only this user can enter.
     pub fn new() -> Result<Self, BenchError> {
-        static MADE: AtomicU32 = AtomicU32::new(0);
-        let number = MADE.fetch_add(1, Ordering::Relaxed);
-        let name = format!("rlbench-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
-            BenchError::because(format!("cannot create `{}`", path.display()), error)
-        })?;
-        Ok(Self(path))
+        let private = Permissions::from_mode(0o700);
+        let made = tempfile::Builder::new().prefix("rlbench-").permissions(private).tempdir();
+        made.map(Self)
+            .map_err(|error| BenchError::because("cannot create a temporary folder", error))
     }
 
     /// The folder's path.
     pub fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 
     /// Writes a file into the folder and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf, BenchError> {
-        let path = self.0.join(name);
+        let path = self.path().join(name);
         File::create(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(
             |error| BenchError::because(format!("cannot write `{}`", path.display()), error),
         )?;
         Ok(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // After a failure, the system's cleanup of temporary files removes the rest.
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -92,7 +92,7 @@ impl Svg {
 }
 
 /// Escapes `text` for use between tags or double quotes, in XML or HTML.
-pub(crate) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 

@@ -104,13 +104,15 @@ impl UsageWindow {
     }
 }
 
-/// One admitted unit as a client sees it: the node decided between the request and the response.
+/// Admitted units as a client sees them: the node decided between the request and the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecisionInterval {
     /// The earliest possible time of the decision, in nanoseconds.
     pub from_ns: u64,
     /// The latest possible time, from `from_ns` to `i64::MAX`.
     pub to_ns: u64,
+    /// The units.
+    pub units: u64,
 }
 
 /// The search for the worst window of one bucket.
@@ -189,21 +191,27 @@ impl WindowSearch {
             }
             open.extend_to(bound, to_ns);
             if from_ns >= open.from_ns {
-                open.add(bound, 1);
+                open.add(bound, unit.units.try_into().unwrap_or(i64::MAX));
             } else {
-                search.add_to_earlier(bound, &mut earlier, from_ns);
+                search.add_to_earlier(bound, &mut earlier, unit);
             }
             search.keep_if_worst();
         }
         search.worst
     }
 
-    /// Counts a unit whose interval starts at `from_ns`, before the open window.
-    fn add_to_earlier(&mut self, bound: &RateBound, earlier: &mut Vec<EarlierStart>, from_ns: i64) {
+    /// Counts units whose interval starts before the open window.
+    fn add_to_earlier(
+        &mut self,
+        bound: &RateBound,
+        earlier: &mut Vec<EarlierStart>,
+        unit: DecisionInterval,
+    ) {
+        let from_ns = unit.from_ns.cast_signed();
         // All starts up to `from_ns` gain the unit, so only the last of them changes its lag.
         // There is one, because the earliest start is never dropped.
         let last = earlier.partition_point(|start| start.from_ns <= from_ns) - 1;
-        earlier[last].lag -= bound.per_unit;
+        earlier[last].lag -= bound.ticks(unit.units);
         // A start that is overtaken never leads again: all earlier ones gain each unit it gains.
         while earlier[last].lag <= 0 && last + 1 < earlier.len() {
             earlier[last].lag += earlier.remove(last + 1).lag;
@@ -213,7 +221,7 @@ impl WindowSearch {
             open.from_ns = start.from_ns;
             open.ticks -= start.lag;
             let units = bound.units(open.ticks + bound.refill(open.length_ns()), false);
-            open.units = i64::try_from(units).expect("the units are elements of one slice");
+            open.units = i64::try_from(units).unwrap_or(i64::MAX);
         }
     }
 
@@ -284,7 +292,7 @@ mod tests {
     }
 
     fn between(from_ms: u64, to_ms: u64) -> DecisionInterval {
-        DecisionInterval { from_ns: from_ms * MS, to_ns: to_ms * MS }
+        DecisionInterval { from_ns: from_ms * MS, to_ns: to_ms * MS, units: 1 }
     }
 
     fn count_inside(units: &[DecisionInterval], from_ns: u64, to_ns: u64) -> u64 {
@@ -384,6 +392,21 @@ mod tests {
             }
             let found = worst(&bound, &spends).map(|window| bound.overshoot(&window));
             prop_assert_eq!(found, largest);
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn several_units_count_like_as_many_single_ones(
+            drawn in proptest::collection::vec((0..300_u64, 0..60_u64, 1..5_usize), 1..30),
+        ) {
+            let bound = RateBound::per_second(100, 5);
+            let single = |&(from, length, _): &(u64, u64, usize)| between(from, from + length);
+            let whole = drawn.iter().map(|it| DecisionInterval { units: it.2 as u64, ..single(it) });
+            let apart = drawn.iter().flat_map(|it| std::iter::repeat_n(single(it), it.2));
+            let [whole, apart] = [whole.collect::<Vec<_>>(), apart.collect()]
+                .map(|it| WindowSearch::of_intervals(&bound, &it).map(|it| bound.overshoot(&it)));
+            assert_eq!(whole, apart);
         }
     }
 }

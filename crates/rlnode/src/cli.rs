@@ -21,7 +21,9 @@ use crate::command::status::StatusArgs;
 use crate::command::validate::ValidateArgs;
 use crate::command::why::WhyArgs;
 #[cfg(feature = "lab")]
-use crate::command::{audit::AuditArgs, compare::CompareArgs, demo::DemoArgs, import::ImportArgs};
+use crate::command::{
+    audit::AuditArgs, bench::BenchArgs, compare::CompareArgs, demo::DemoArgs, import::ImportArgs,
+};
 use crate::exit::Exit;
 
 /// A clustered rate limiter that runs on every host. Without a command, it starts the node.
@@ -61,6 +63,8 @@ enum RootCommand {
     Reload(ReloadArgs),
     Restart(RestartArgs),
     #[cfg(feature = "lab")]
+    Bench(Box<BenchArgs>),
+    #[cfg(feature = "lab")]
     Demo(DemoArgs),
     #[cfg(feature = "lab")]
     Compare(CompareArgs),
@@ -90,6 +94,8 @@ impl CommandLine {
             Some(RootCommand::Node(node)) => node.run(output),
             Some(RootCommand::Reload(reload)) => reload.run(output),
             Some(RootCommand::Restart(restart)) => restart.run(output),
+            #[cfg(feature = "lab")]
+            Some(RootCommand::Bench(bench)) => bench.run(output),
             #[cfg(feature = "lab")]
             Some(RootCommand::Demo(demo)) => demo.run(output),
             #[cfg(feature = "lab")]

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use crate::time::PATIENCE;
 use crate::wait_until;
@@ -56,13 +57,19 @@ pub fn rlnode_in(folder: &Path, arguments: &[&str]) -> Command {
 
 /// Runs a command to completion, and captures its output.
 #[track_caller]
-pub fn finish(mut command: Command) -> Ended {
+pub fn finish(command: Command) -> Ended {
+    finish_within(command, PATIENCE)
+}
+
+/// Like [`finish`], for a command that takes longer.
+#[track_caller]
+pub fn finish_within(mut command: Command, timeout: Duration) -> Ended {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let stdout = read_whole(child.stdout.take().expect("it is piped"));
     let stderr = read_whole(child.stderr.take().expect("it is piped"));
     let mut status = None;
-    wait_until(&format!("{command:?} to exit"), PATIENCE, || {
+    wait_until(&format!("{command:?} to exit"), timeout, || {
         status = child.try_wait().expect("a child can be waited for");
         status.is_some()
     });

@@ -1,7 +1,7 @@
 //! `rlnode demo`, with and without a terminal.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Seek, Write};
+use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
-use testkit::process::{Background, rlnode, rlnode_path};
+use testkit::process::{Background, finish_within, rlnode, rlnode_in, rlnode_path};
 use testkit::{Ended, run_in, wait_until};
 
 /// The timeout of every wait in this module.
@@ -27,26 +27,7 @@ fn folder() -> tempfile::TempDir {
 /// Runs the demo to completion, with a longer timeout than other commands get.
 #[track_caller]
 fn run_long(folder: &Path, arguments: &[&str]) -> Ended {
-    let capture_file = || tempfile::tempfile().expect("a file");
-    let (mut stdout, mut stderr) = (capture_file(), capture_file());
-    let end = |file: &File| Stdio::from(file.try_clone().expect("a second descriptor"));
-    let mut command = rlnode(&["demo"]);
-    command.args(arguments).current_dir(folder).env("TMPDIR", folder);
-    command.stdin(Stdio::null()).stdout(end(&stdout)).stderr(end(&stderr));
-    let mut child = Background(command.spawn().expect("the program"));
-    let mut status = None;
-    wait_until("the demo to exit", PATIENCE, || {
-        status = child.0.try_wait().expect("a child can be waited for");
-        status.is_some()
-    });
-    let text = |file: &mut File| {
-        let mut text = String::new();
-        file.rewind().expect("the file is seekable");
-        file.read_to_string(&mut text).expect("commands print text");
-        text
-    };
-    let code = status.and_then(|status| status.code());
-    Ended { code, stdout: text(&mut stdout), stderr: text(&mut stderr) }
+    finish_within(rlnode_in(folder, &[&["demo"], arguments].concat()), PATIENCE)
 }
 
 #[track_caller]

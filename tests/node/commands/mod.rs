@@ -2,6 +2,7 @@
 
 mod any_listener;
 mod audit;
+mod bench;
 mod certificates;
 mod command_line;
 mod compare;

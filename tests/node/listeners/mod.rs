@@ -1,6 +1,7 @@
 //! The client protocols, each with a plain client.
 
 pub(crate) mod all_protocols;
+mod busy;
 mod datagrams;
 mod envoy;
 mod envoy_connections;

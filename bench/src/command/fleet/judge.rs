@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use bench::convert::to_usize;
+use bench::exact::ExactQuota;
 use bench::histogram::TimeHistogram;
 use bench::units::{ms, percent};
-use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
+use lab::worst_window::DecisionInterval;
 use limiter::Rate;
 use serde::Serialize;
 use sim::exact::Exact;
@@ -79,8 +79,12 @@ impl ClientFigures {
                 latency.record(received_ns - sent_ns);
                 denials.add(DeniedChecks { checks: 1, denied: u64::from(!is_admitted) });
                 if is_admitted {
-                    let unit = DecisionInterval { from_ns: sent_ns, to_ns: received_ns };
-                    admitted.extend(std::iter::repeat_n(unit, to_usize(cost)));
+                    admitted_units += cost;
+                    admitted.push(DecisionInterval {
+                        from_ns: sent_ns,
+                        to_ns: received_ns,
+                        units: cost,
+                    });
                 }
                 match exact.try_spend(sent_ns, cost) {
                     true => exact_units += cost,
@@ -94,7 +98,6 @@ impl ClientFigures {
             } else if is_within {
                 figures.borderline.add(denials);
             }
-            admitted_units += admitted.len() as u64;
             figures.note_overshoot(rate, admitted);
         }
         Self {
@@ -115,14 +118,7 @@ impl ClientFigures {
 
     /// Keeps the overshoot of one key's admitted units, if it is the worst so far.
     fn note_overshoot(&mut self, rate: Rate, mut units: Vec<DecisionInterval>) {
-        if units.len() as u64 <= rate.count {
-            return;
-        }
-        let bound = RateBound::new(rate, rate.count);
-        let overshoot = |units: &[DecisionInterval]| {
-            let window = WindowSearch::of_intervals(&bound, units).expect("there are units");
-            bound.overshoot(&window) as f64 / bound.ticks(1) as f64
-        };
+        let overshoot = |units: &[_]| ExactQuota::new(&rate.into(), 0).overshoot(units);
         self.overshoot_units = self.overshoot_units.max(overshoot(&units));
         units.iter_mut().for_each(|unit| unit.from_ns = unit.to_ns);
         self.overshoot_units_by_receipt = self.overshoot_units_by_receipt.max(overshoot(&units));
@@ -158,24 +154,14 @@ fn by_key(schedule: &TrafficSchedule, seen: &[FrameRecord]) -> BTreeMap<u64, Vec
 }
 
 /// Whether an exact bucket admits all `checks`, whenever it decides each between sending and receipt.
-///
-/// The worst timing for a check decides it as early as possible, and all others that were sent by
-/// then as late as possible. So the bucket pays for a check at its receipt, and must always cover
-/// the checks that are under way. A check without a decision stays under way.
 fn is_honest(rate: Rate, checks: &[SentCheck]) -> bool {
-    let mut receipts: Vec<_> =
-        checks.iter().filter_map(|check| Some((check.decision?.0, check.cost))).collect();
-    receipts.sort_unstable();
-    let mut receipts = receipts.into_iter().peekable();
-    let (mut exact, mut under_way) = (Exact::bucket(rate.count, rate), 0);
-    checks.iter().all(|check| {
-        while let Some((at_ns, cost)) = receipts.next_if(|&(at_ns, _)| at_ns < check.sent_ns) {
-            exact.charge(at_ns, cost);
-            under_way -= cost;
-        }
-        under_way += check.cost;
-        exact.level_at(check.sent_ns) >= exact.ticks(under_way)
-    })
+    let interval = |check: &SentCheck| DecisionInterval {
+        from_ns: check.sent_ns,
+        to_ns: check.decision.map_or(u64::MAX, |(received_ns, _)| received_ns),
+        units: check.cost,
+    };
+    let asked: Vec<_> = checks.iter().map(interval).collect();
+    ExactQuota::new(&rate.into(), 0).first_possible_denial_ns(&asked).is_none()
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use bench::clock::NS_PER_S;
 use bench::convert::to_usize;
+use bench::exact::{ExactQuota, most_within};
 use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
 use serde::Serialize;
-use sim::SimAlgorithm;
 
 use super::schedule::{LimitParameters, WorkloadSpec};
 use crate::traffic::playback::{FrameRecord, ScheduledFrame};
@@ -62,12 +62,9 @@ impl OvershootFigures {
         seen: &[FrameRecord],
     ) -> Self {
         let limit = spec.limit;
-        let over = |units: &[DecisionInterval]| match spec.algorithm {
-            SimAlgorithm::FixedWindow | SimAlgorithm::SlidingWindow => {
-                in_windows(spec, unix_ns, units)
-            }
-            SimAlgorithm::SlidingLog => in_periods(spec, units),
-            _ => over(limit, units),
+        let over = |units: &[DecisionInterval]| match spec.algorithm.is_bucket() {
+            true => over(limit, units),
+            false => in_period(spec, unix_ns, units),
         };
         // Only buckets bound every window by burst + rate × length.
         let is_of_length = |length: &u64| spec.algorithm.is_bucket() && *length <= spec.seconds;
@@ -98,7 +95,7 @@ fn by_key(frames: &[ScheduledFrame], seen: &[FrameRecord]) -> BTreeMap<u64, Vec<
     for (frame, seen) in frames.iter().zip(seen) {
         if let (Some(from_ns), Some(to_ns)) = (seen.sent_ns, seen.received_ns) {
             let count = to_usize(seen.answered.allowed);
-            let units = std::iter::repeat_n(DecisionInterval { from_ns, to_ns }, count);
+            let units = std::iter::repeat_n(DecisionInterval { from_ns, to_ns, units: 1 }, count);
             by_key.entry(frame.key).or_default().extend(units);
         }
     }
@@ -117,45 +114,22 @@ fn over(limit: LimitParameters, units: &[DecisionInterval]) -> Option<WindowOver
     })
 }
 
-/// A lower bound of the overshoot of a window algorithm. A unit counts only if it was sent and
-/// answered in the same window. It is charged at its receipt, when the previous window weighs
-/// least.
-fn in_windows(
+/// A lower bound of the overshoot of a window or log. Admitted units are rounded down.
+fn in_period(
     spec: &WorkloadSpec,
     unix_ns: u64,
     units: &[DecisionInterval],
 ) -> Option<WindowOvershoot> {
-    let mut exact = spec.exact(unix_ns);
-    let number = |at_ns: u64| (unix_ns + at_ns) / spec.period_ns();
-    let mut certain: Vec<_> = units
-        .iter()
-        .filter(|unit| number(unit.from_ns) == number(unit.to_ns))
-        .map(|unit| unit.to_ns)
-        .collect();
-    certain.sort_unstable();
-    certain.iter().for_each(|&to_ns| exact.charge(to_ns, 1));
-    (!certain.is_empty()).then(|| of_period(spec, -exact.least(), exact.per_unit()))
-}
-
-/// A lower bound of the overshoot of a sliding log.
-fn in_periods(spec: &WorkloadSpec, units: &[DecisionInterval]) -> Option<WindowOvershoot> {
-    // A unit expires exactly one period after its admission.
-    let most = most_within(units, spec.period_ns() - 1);
-    let beyond = i128::from(most) - i128::from(spec.limit.burst);
-    (!units.is_empty()).then(|| of_period(spec, beyond, 1))
-}
-
-/// Describes a window or period with an overshoot of `ticks`. Admitted units are rounded down.
-fn of_period(spec: &WorkloadSpec, ticks: i128, per_unit: u64) -> WindowOvershoot {
-    let burst = spec.limit.burst;
-    let passed = i128::from(burst) + ticks.div_euclid(per_unit.into());
-    let units = ticks as f64 / per_unit as f64;
-    WindowOvershoot {
+    let (burst, quota) = (spec.limit.burst as f64, spec.quota());
+    let above = ExactQuota::new(&quota, unix_ns).overshoot(units);
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count of units")]
+    let passed = (burst + above) as u64;
+    (above > -burst).then(|| WindowOvershoot {
         window_s: spec.period_ns() as f64 / NS_PER_S as f64,
-        passed: u64::try_from(passed).expect("a level never exceeds the burst"),
-        units,
-        percent_of_burst: units * 100.0 / burst as f64,
-    }
+        passed,
+        units: above,
+        percent_of_burst: above * 100.0 / burst,
+    })
 }
 
 fn worse(one: Option<WindowOvershoot>, other: Option<WindowOvershoot>) -> Option<WindowOvershoot> {
@@ -173,33 +147,11 @@ fn fixed(limit: LimitParameters, units: &[DecisionInterval], seconds: u64) -> Fi
     FixedLengthOvershoot { seconds, passed, may_pass, percent }
 }
 
-/// The most units that lie wholly in one window of this length. The interval from a to b lies in
-/// every window that starts between b - length and a.
-fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
-    let mut edges = Vec::with_capacity(2 * units.len());
-    for unit in units.iter().filter(|unit| unit.to_ns - unit.from_ns <= length_ns) {
-        let (from_ns, to_ns) = (i128::from(unit.from_ns), i128::from(unit.to_ns));
-        // Windows include both ends, so at equal times a start (0) sorts before an end (1).
-        edges.push((to_ns - i128::from(length_ns), 0));
-        edges.push((from_ns, 1));
-    }
-    edges.sort_unstable();
-    let (mut inside, mut most) = (0_u64, 0);
-    for (_, edge) in edges {
-        if edge == 0 {
-            inside += 1;
-        } else {
-            inside -= 1;
-        }
-        most = most.max(inside);
-    }
-    most
-}
-
 #[cfg(test)]
 mod tests {
     use bench::clock::NS_PER_MS;
     use rng::Rng;
+    use sim::SimAlgorithm;
 
     use super::super::workload::Workload;
     use super::*;
@@ -303,7 +255,7 @@ mod tests {
             let units: Vec<_> = (0..1 + rng.below(40))
                 .map(|_| {
                     let from_ns = rng.below(100);
-                    DecisionInterval { from_ns, to_ns: from_ns + rng.below(30) }
+                    DecisionInterval { from_ns, to_ns: from_ns + rng.below(30), units: 1 }
                 })
                 .collect();
             let length_ns = 1 + rng.below(60);

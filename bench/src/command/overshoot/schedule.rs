@@ -103,6 +103,12 @@ impl WorkloadSpec {
         u64::try_from(ns).expect("the options bound the burst").max(1)
     }
 
+    /// The quota of the limit.
+    pub(super) fn quota(&self) -> limiter::Quota {
+        let LimitParameters { per_s, burst } = self.limit;
+        LimitSpec::balanced(burst, per_s, NS_PER_S).by(self.algorithm).quota()
+    }
+
     /// An exact limiter for one key, for a run that begins at the Unix time `unix_ns`.
     pub(super) fn exact(&self, unix_ns: u64) -> Exact {
         let LimitParameters { per_s, burst } = self.limit;

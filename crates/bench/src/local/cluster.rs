@@ -204,11 +204,11 @@ fn cluster_text(
 ) -> String {
     let peers: Vec<String> = fronts.iter().map(|front| format!("'{front}'")).collect();
     format!(
-        "[cluster]\nname = 'bench'\nlisten = '{listen}'\nadvertise = '{front}'\npeers = [{}]\n\
-         tls = {{ ca = 'ca.pem', cert = '{{node}}.pem', key = '{{node}}.key' }}\n{}\n{}",
+        "{}\n[cluster]\nname = 'bench'\nlisten = '{listen}'\nadvertise = '{front}'\npeers = [{}]\n\
+         tls = {{ ca = 'ca.pem', cert = '{{node}}.pem', key = '{{node}}.key' }}\n{}",
+        config.limits,
         peers.join(", "),
         config.cluster,
-        config.limits,
     )
 }
 
@@ -231,10 +231,10 @@ mod tests {
         };
         assert_eq!(
             cluster_text(&config, listen, front, &[front, other]),
-            "[cluster]\nname = 'bench'\nlisten = '127.0.0.1:1'\nadvertise = '127.0.0.1:2'\n\
+            "[[limit]]\n\n[cluster]\nname = 'bench'\nlisten = '127.0.0.1:1'\nadvertise = '127.0.0.1:2'\n\
              peers = ['127.0.0.1:2', '127.0.0.1:3']\n\
              tls = { ca = 'ca.pem', cert = '{node}.pem', key = '{node}.key' }\n\
-             forget_after = '1h'\n\n[[limit]]\n"
+             forget_after = '1h'\n"
         );
     }
 }

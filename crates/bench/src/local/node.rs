@@ -37,7 +37,7 @@ pub struct NodeSpec<'s> {
     pub memory_mib: u64,
     /// The listeners besides UDP, HTTP and the unix sockets.
     pub optional: &'s [OptionalListener],
-    /// The rest of the configuration file.
+    /// The start of the configuration file.
     pub tables: &'s str,
 }
 
@@ -202,11 +202,11 @@ fn file_text(spec: &NodeSpec<'_>, listeners: &NodeListeners) -> String {
     };
     // Single quotes make TOML literal strings. The generated paths contain no quote.
     format!(
-        "[listen]\nudp = '{udp}'\nhttp = '{http}'\nunix = '{}'\n{}\n[memory]\nmax = '{}MiB'\n\n{}",
+        "{}\n[listen]\nudp = '{udp}'\nhttp = '{http}'\nunix = '{}'\n{}\n[memory]\nmax = '{}MiB'\n",
+        spec.tables,
         unix.display(),
         spec.optional.iter().map(line).collect::<String>(),
         spec.memory_mib,
-        spec.tables,
     )
 }
 
@@ -239,8 +239,8 @@ mod tests {
             NodeSpec { program: None, cpus: None, memory_mib: 256, optional, tables: "REST" };
         assert_eq!(
             file_text(&spec, &listeners),
-            "[listen]\nudp = '127.0.0.1:1'\nhttp = '127.0.0.1:2'\nunix = '/x/a.sock'\n\
-             redis = '127.0.0.1:4'\n\n[memory]\nmax = '256MiB'\n\nREST"
+            "REST\n[listen]\nudp = '127.0.0.1:1'\nhttp = '127.0.0.1:2'\nunix = '/x/a.sock'\n\
+             redis = '127.0.0.1:4'\n\n[memory]\nmax = '256MiB'\n"
         );
     }
 }

@@ -17,7 +17,7 @@ use sim::compare::{
     run_on_cluster,
 };
 
-use super::compare_trace::TraceArgs;
+use super::trace_args::TraceArgs;
 use super::{Console, load_config};
 use crate::exit::Exit;
 

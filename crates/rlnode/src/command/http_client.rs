@@ -103,6 +103,12 @@ impl Operator {
         Self { target, token: None }
     }
 
+    /// The node's HTTP listener.
+    #[cfg(feature = "lab")]
+    pub(super) fn target(&self) -> &HttpTarget {
+        &self.target
+    }
+
     /// Gets JSON from `path`.
     ///
     /// # Errors

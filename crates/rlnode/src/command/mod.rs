@@ -6,14 +6,14 @@
 mod address;
 #[cfg(feature = "lab")]
 pub(crate) mod audit;
+#[cfg(feature = "lab")]
+pub(crate) mod bench;
 pub(crate) mod cert;
 pub(crate) mod check;
 mod check_json;
 mod cluster_text;
 #[cfg(feature = "lab")]
 pub(crate) mod compare;
-#[cfg(feature = "lab")]
-mod compare_trace;
 pub(crate) mod completions;
 mod config_file;
 mod costs;
@@ -38,6 +38,8 @@ mod samples;
 pub(crate) mod settle;
 mod starter;
 pub(crate) mod status;
+#[cfg(feature = "lab")]
+mod trace_args;
 pub(crate) mod validate;
 pub(crate) mod why;
 mod why_text;

@@ -1,0 +1,233 @@
+//! Compares the answers for one bucket with an exact limiter. It does no I/O.
+//!
+//! A client knows only that a decision fell between sending and receipt. Every figure here holds for
+//! all such times, so a late request or a slow reply never counts against a cluster. The models
+//! share no arithmetic with the limiter.
+
+use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
+use limiter::{Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched, WhenFull, Window};
+use sim::exact::Exact;
+
+use crate::clock::NS_PER_S;
+
+/// Longer than any calendar window.
+const CALENDAR_PERIOD_NS: u64 = 400 * 86_400 * NS_PER_S;
+
+/// A quota that counts, in a run whose times count from its start.
+#[derive(Clone, Copy, Debug)]
+pub struct ExactQuota<'q> {
+    quota: &'q Quota,
+    /// A window's length, and the time since some window began at the start of the run.
+    window: Option<(u64, u64)>,
+}
+
+impl<'q> ExactQuota<'q> {
+    /// Describes `quota` in a run that starts at the Unix time `unix_ns` and is shorter than a day.
+    pub fn new(quota: &'q Quota, unix_ns: u64) -> Self {
+        let window = match quota {
+            Quota::FixedWindow { window: Window::Period(period_ns), .. }
+            | Quota::SlidingWindow { period_ns, .. } => Some((*period_ns, unix_ns)),
+            // The run meets at most one edge, so any long period with that edge will do.
+            Quota::FixedWindow { .. } => {
+                Some((CALENDAR_PERIOD_NS, CALENDAR_PERIOD_NS - window_left_ns(quota, unix_ns)))
+            }
+            _ => None,
+        };
+        Self { quota, window }
+    }
+
+    /// Whether the decisions depend on the wall clock.
+    pub fn has_windows(&self) -> bool {
+        self.window.is_some()
+    }
+
+    /// The units that were certainly admitted above the limit, in the worst window. The result is
+    /// negative if the bucket stayed below it. The interval of a slot is the time for which it was
+    /// certainly taken.
+    pub fn overshoot(&self, admitted: &[DecisionInterval]) -> f64 {
+        let capacity = capacity(self.quota) as f64;
+        match *self.quota {
+            Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
+                let bound = RateBound::new(rate, burst);
+                let worst = WindowSearch::of_intervals(&bound, admitted);
+                worst.map_or(-capacity, |it| bound.overshoot(&it) as f64 / bound.ticks(1) as f64)
+            }
+            // A unit expires exactly one period after its admission.
+            Quota::SlidingLog { period_ns, .. } => {
+                most_within(admitted, period_ns - 1) as f64 - capacity
+            }
+            Quota::Concurrency { .. } => {
+                let edges = |it: &DecisionInterval| {
+                    [(it.from_ns.into(), false, 1), (it.to_ns.into(), true, 1)]
+                };
+                highest(admitted.iter().flat_map(edges).collect()) as f64 - capacity
+            }
+            _ => self.window_overshoot(admitted),
+        }
+    }
+
+    /// A unit counts only if it was sent and answered in the same window. It is charged at its
+    /// receipt, when the previous window weighs least.
+    fn window_overshoot(&self, admitted: &[DecisionInterval]) -> f64 {
+        let (period_ns, offset_ns) = self.window.expect("the quota has windows");
+        let number = |at_ns: u64| (offset_ns + at_ns) / period_ns;
+        let mut certain: Vec<_> =
+            admitted.iter().filter(|it| number(it.from_ns) == number(it.to_ns)).collect();
+        certain.sort_unstable_by_key(|it| it.to_ns);
+        let mut exact = self.model().expect("a window has a model");
+        certain.iter().for_each(|it| exact.charge(it.to_ns, it.units));
+        -exact.least() as f64 / exact.per_unit() as f64
+    }
+
+    /// The time of the first of `asked` that an exact limiter might deny, if there is one. The
+    /// checks are in the order of sending. One without an answer ends at `u64::MAX`, and the
+    /// interval of a slot is the time for which it may have been taken.
+    ///
+    /// The worst timing for a check decides it as early as possible, and all others that were sent
+    /// by then as late as possible. So the bucket pays for a check at its receipt, and must always
+    /// cover the checks that are under way.
+    pub fn first_possible_denial_ns(&self, asked: &[DecisionInterval]) -> Option<u64> {
+        let mut ends = asked.to_vec();
+        ends.sort_unstable_by_key(|it| it.to_ns);
+        let mut ends = ends.into_iter().peekable();
+        let (mut model, mut under_way) = (self.model(), 0_u128);
+        let denied = asked.iter().find(|check| {
+            while let Some(ended) = ends.next_if(|it| it.to_ns < check.from_ns) {
+                model.iter_mut().for_each(|exact| exact.charge(ended.to_ns, ended.units));
+                under_way -= u128::from(ended.units);
+            }
+            under_way += u128::from(check.units);
+            let left = model.as_mut().map_or(capacity(self.quota).into(), |exact| {
+                exact.level_at(check.from_ns).div_euclid(exact.per_unit().into())
+            });
+            left < under_way.cast_signed()
+        });
+        denied.map(|check| check.from_ns)
+    }
+
+    /// `None` for slots, which keep nothing after their end.
+    fn model(&self) -> Option<Exact> {
+        Some(match (self.quota, self.window) {
+            (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }, _) => {
+                Exact::bucket(*burst, *rate)
+            }
+            (Quota::FixedWindow { limit, .. }, Some((period_ns, offset_ns))) => {
+                Exact::fixed_window(*limit, period_ns, offset_ns)
+            }
+            (Quota::SlidingWindow { limit, .. }, Some((period_ns, offset_ns))) => {
+                Exact::sliding_window(*limit, period_ns, offset_ns)
+            }
+            (Quota::SlidingLog { limit, period_ns }, _) => Exact::sliding_log(*limit, *period_ns),
+            _ => return None,
+        })
+    }
+}
+
+/// The units or slots of an unused bucket, or 0 if `quota` counts nothing.
+pub fn capacity(quota: &Quota) -> u64 {
+    match *quota {
+        Quota::TokenBucket { burst, .. } | Quota::LeakyBucket { burst, .. } => burst,
+        Quota::FixedWindow { limit, .. }
+        | Quota::SlidingWindow { limit, .. }
+        | Quota::SlidingLog { limit, .. }
+        | Quota::Concurrency { limit, .. } => limit,
+        Quota::Deny | Quota::Unlimited | Quota::Carried => 0,
+    }
+}
+
+/// A standalone limiter for `plan` with room for any run. Its time 0 is the Unix time `unix_ns`.
+pub(crate) fn standalone(plan: Plan, unix_ns: u64) -> Limiter {
+    let (memory_bytes, when_full) = (4 << 30, WhenFull::Deny);
+    let store = StoreConfig { memory_bytes, entries_max: None, when_full, secret: [0; 16] };
+    let limiter = Limiter::new(plan, store);
+    limiter.set_wall(0, unix_ns);
+    limiter
+}
+
+/// The time from `unix_ns` to the end of its calendar window. Only the limiter knows time zones.
+fn window_left_ns(quota: &Quota, unix_ns: u64) -> u64 {
+    let plan = Plan::compile(vec![Limit::new("calendar", quota.clone())], Unmatched::Deny);
+    let limiter = standalone(plan.expect("the quota has compiled before"), unix_ns);
+    let decision = limiter.decide(0, &Request::check(b"", b"key")).expect("a valid request");
+    decision.verdict.reset_after.to_ns()
+}
+
+/// The most units that lie wholly in one window of this length. The interval from a to b lies in
+/// every window that starts between b - length and a.
+pub fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
+    let mut edges = Vec::with_capacity(2 * units.len());
+    for unit in units.iter().filter(|unit| unit.to_ns - unit.from_ns <= length_ns) {
+        let (from_ns, to_ns) = (i128::from(unit.from_ns), i128::from(unit.to_ns));
+        // Windows include both ends, so at equal times a start sorts before an end.
+        edges.push((to_ns - i128::from(length_ns), false, unit.units));
+        edges.push((from_ns, true, unit.units));
+    }
+    highest(edges)
+}
+
+/// The highest sum of the units that have begun and not ended. An edge is its time, whether it is
+/// an end, and its units.
+fn highest(mut edges: Vec<(i128, bool, u64)>) -> u64 {
+    edges.sort_unstable();
+    let (mut inside, mut most) = (0_i128, 0);
+    for (_, is_end, units) in edges {
+        inside += if is_end { -i128::from(units) } else { units.into() };
+        most = most.max(inside);
+    }
+    most.try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use limiter::{Calendar, CalendarSpan, Rate};
+
+    use super::*;
+    use crate::clock::NS_PER_MS;
+
+    /// Ten seconds before a midnight of UTC.
+    const UNIX_NS: u64 = (20_000 * 86_400 - 10) * NS_PER_S;
+
+    /// Returns the overshoot, and the first possible denial in ms. A check is from, to and units.
+    fn judged(quota: &Quota, checks: &[(u64, u64, u64)]) -> (f64, Option<u64>) {
+        let interval = |&(from, to, units): &(u64, u64, u64)| DecisionInterval {
+            from_ns: from * NS_PER_MS,
+            to_ns: to * NS_PER_MS,
+            units,
+        };
+        let checks: Vec<_> = checks.iter().map(interval).collect();
+        let exact = ExactQuota::new(quota, UNIX_NS);
+        (exact.overshoot(&checks), exact.first_possible_denial_ns(&checks).map(|ns| ns / NS_PER_MS))
+    }
+
+    #[test]
+    fn a_slow_reply_neither_proves_an_overshoot_nor_that_the_key_was_honest() {
+        let quota = Rate::per_second(10).into();
+        assert_eq!(judged(&quota, &[(0, 0, 10), (500, 500, 5)]), (0.0, None));
+        assert_eq!(judged(&quota, &[(0, 0, 10), (300, 300, 5)]), (2.0, Some(300)));
+        assert_eq!(judged(&quota, &[(0, 0, 10), (300, 500, 5)]), (0.0, Some(300)));
+    }
+
+    #[test]
+    fn a_calendar_window_ends_at_its_midnight() {
+        let window = |zone| Window::Calendar(Calendar::new(CalendarSpan::Day, zone).unwrap());
+        let checks = [(9_000, 9_001, 10), (11_000, 11_001, 10)];
+        let of_zone =
+            |zone| judged(&Quota::FixedWindow { limit: 10, window: window(zone) }, &checks);
+        assert_eq!(of_zone("UTC"), (0.0, None));
+        assert_eq!(of_zone("Asia/Tokyo"), (10.0, Some(11_000)));
+    }
+
+    #[test]
+    fn logs_and_sliding_windows_remember_the_last_period() {
+        let (limit, period_ns, checks) = (10, NS_PER_S, [(900, 900, 10), (1_500, 1_500, 8)]);
+        assert_eq!(judged(&Quota::SlidingLog { limit, period_ns }, &checks), (8.0, Some(1_500)));
+        assert_eq!(judged(&Quota::SlidingWindow { limit, period_ns }, &checks), (3.0, Some(1_500)));
+    }
+
+    #[test]
+    fn slots_count_while_they_overlap() {
+        let quota = Quota::Concurrency { limit: 2, lease_ns: NS_PER_S };
+        assert_eq!(judged(&quota, &[(0, 5, 1), (1, 9, 1), (6, 9, 1)]), (0.0, None));
+        assert_eq!(judged(&quota, &[(0, 7, 1), (1, 9, 1), (6, 9, 1)]), (1.0, Some(6)));
+    }
+}

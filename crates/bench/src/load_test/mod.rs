@@ -1,0 +1,36 @@
+//! `rlnode bench`: tests whether a cluster holds its own limits.
+//!
+//! A test passes through these steps. Only `nodes` and `play` do I/O.
+//!
+//! | step | files |
+//! |---|---|
+//! | learn the limits and the nodes | `limits.rs`, `nodes.rs` |
+//! | find a request for each limit and override | `probe.rs`, with the names of `identity.rs` |
+//! | schedule the checks | `plan.rs`, from `traffic.rs` or `trace.rs` |
+//! | send them, and record the answers | `play.rs`, `recording.rs` |
+//! | compare the answers with an exact limiter | `judge.rs` |
+//! | apply the thresholds, and advise | `verdict.rs` |
+//! | present the result | `text.rs`, `html.rs` |
+
+mod html;
+mod identity;
+mod judge;
+mod limits;
+mod nodes;
+mod plan;
+mod play;
+mod probe;
+mod recording;
+#[cfg(test)]
+mod tests;
+mod text;
+mod trace;
+mod traffic;
+mod verdict;
+
+pub use self::limits::Limits;
+pub use self::nodes::{FrameListener, LocalTest, TestedNodes};
+pub use self::plan::{CHECKS_MAX, PlanOptions, TestPlan};
+pub use self::play::{Progress, play};
+pub use self::recording::Recording;
+pub use self::verdict::{Outcome, OvershootBound, Thresholds, Verdict};

@@ -1,0 +1,276 @@
+//! Sends the checks of a plan when they are due, injects its faults, and records the answers.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use std::{panic, thread};
+
+use limiter::{Costs, Freshness, Reason, ReservationId, ReserveOptions, Settlement};
+use wire::{DecodedAnswer, NeededWait, RequestWriter, ServerFrame};
+
+use super::limits::Limits;
+use super::nodes::{FrameListener, TestedNodes};
+use super::plan::TestPlan;
+use super::recording::{Answer, Check, Recording};
+use crate::clock::{self, NS_PER_MS, NS_PER_S};
+use crate::convert::to_usize;
+use crate::error::BenchError;
+use crate::generator::{Generator, Load, Outages, Pending, SENDS_IN_A_ROW, Wake};
+
+/// The time between connecting and the first check, in which a new cluster finishes its start.
+const LEAD_NS: u64 = 100 * NS_PER_MS;
+const PROGRESS_EVERY_NS: u64 = 200 * NS_PER_MS;
+/// A slot whose commit is lost, or whose test is killed, is free again after this time.
+const SLOT_TTL: Duration = Duration::from_secs(5);
+
+/// The state of a run that is under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// The time since the start. It is negative while a shared run waits for its start.
+    pub elapsed_ns: i64,
+    /// The length of the run.
+    pub length_ns: u64,
+    /// Checks admitted so far.
+    pub admitted: u64,
+    /// Checks denied so far.
+    pub denied: u64,
+}
+
+/// Runs `plan` on `nodes`, and reports its progress five times a second. Setting `stop` ends it.
+///
+/// # Errors
+/// Fails if a node does not answer at the start, a connection or a fault fails, the start of a
+/// shared run has passed, or the run is stopped.
+pub fn play(
+    plan: TestPlan<'_>,
+    nodes: &mut TestedNodes,
+    stop: &AtomicBool,
+    mut progress: impl FnMut(Progress),
+) -> Result<Recording, BenchError> {
+    let TestPlan { limits, start_unix_ns, mut recording, .. } = plan;
+    let started_ns = schedule_start(&mut recording, nodes, start_unix_ns)?;
+    let TestedNodes { listeners, local, .. } = nodes;
+    let mut generator = Generator::open(listeners.iter().map(|it| &it.address), Outages::Tolerate)?;
+    let (counts, length_ns) = (Counts::default(), recording.length_ns);
+    let mut player = Player::new(limits, &mut recording, listeners, started_ns, (stop, &counts));
+    let steps = local.iter().flat_map(|(_, faults)| faults.steps());
+    let mut steps = steps.collect::<Vec<_>>().into_iter().peekable();
+    let (running, has_ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        let sender = scope.spawn(move || {
+            let _running = running;
+            generator.run(&mut player)
+        });
+        // The sender must never wait for a process or a terminal, so this thread does both.
+        let performed = loop {
+            let now_ns = clock::now_ns();
+            if let Some(step) = steps.next_if(|it| started_ns + it.at_ns <= now_ns) {
+                let (cluster, _) = local.as_mut().expect("only a local cluster has faults");
+                if let Err(error) = cluster.perform(&step) {
+                    stop.store(true, Ordering::Relaxed);
+                    break Err(error);
+                }
+                continue;
+            }
+            let [admitted, denied] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
+            let elapsed_ns = now_ns.cast_signed() - started_ns.cast_signed();
+            progress(Progress { elapsed_ns, length_ns, admitted, denied });
+            let step_ns = steps.peek().map_or(u64::MAX, |it| started_ns + it.at_ns - now_ns);
+            let wait = Duration::from_nanos(step_ns.min(PROGRESS_EVERY_NS));
+            if has_ended.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
+                break Ok(());
+            }
+        };
+        performed.and(sender.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
+    })?;
+    Ok(recording)
+}
+
+/// Sets the start of `recording` by the nodes' clock, and returns it by ours.
+fn schedule_start(
+    recording: &mut Recording,
+    nodes: &TestedNodes,
+    start_unix_ns: Option<u64>,
+) -> Result<u64, BenchError> {
+    let first = recording.checks.first().ok_or_else(|| {
+        BenchError::new("these nodes would get no check; raise --rate or --duration")
+    })?;
+    let (offset_ns, clock_error_ns) = nodes.read_clock(&first.call)?;
+    let earliest_ns = clock::now_ns() + LEAD_NS;
+    let started_ns = start_unix_ns.map_or(earliest_ns.into(), |it| i128::from(it) - offset_ns);
+    let late = || {
+        let seconds = (i128::from(earliest_ns) - started_ns) / i128::from(NS_PER_S);
+        BenchError::new(format!("the time of --start passed {seconds} s ago; give a later one"))
+    };
+    recording.unix_ns = u64::try_from(started_ns + offset_ns).map_err(|_| late())?;
+    recording.clock_error_ns = clock_error_ns;
+    u64::try_from(started_ns).ok().filter(|ns| *ns >= earliest_ns).ok_or_else(late)
+}
+
+/// The checks that were admitted, and those that were denied.
+type Counts = [AtomicU64; 2];
+
+/// The tag of a request is twice the index of its check, plus one for a commit.
+struct Player<'p> {
+    checks: &'p mut [Check],
+    listeners: &'p [FrameListener],
+    max_wait_us: Option<u32>,
+    /// Only the details of an answer tell what a shadow limit would have done.
+    wants_details: bool,
+    rule_numbers: HashMap<&'p str, u16>,
+    started_ns: u64,
+    next: usize,
+    /// The commits that are not due yet, each with its time and its check.
+    commits: BinaryHeap<Reverse<(u64, usize, ReservationId)>>,
+    stop: &'p AtomicBool,
+    counts: &'p Counts,
+}
+
+impl Load for Player<'_> {
+    fn send_due(&mut self, now_ns: u64, generator: &mut Generator) -> Result<Wake, BenchError> {
+        if self.stop.load(Ordering::Relaxed) {
+            return Err(BenchError::new("the test was stopped"));
+        }
+        for _ in 0..SENDS_IN_A_ROW {
+            let check_ns = self.checks.get(self.next).map(|it| self.started_ns + it.due_ns);
+            let commit_ns = self.commits.peek().map(|Reverse((due_ns, ..))| *due_ns);
+            match check_ns.into_iter().chain(commit_ns).min() {
+                None => return Ok(generator.linger(now_ns)),
+                Some(due_ns) if due_ns > now_ns => return Ok(Wake::At(due_ns)),
+                due_ns if due_ns == commit_ns => self.send_commit(generator)?,
+                Some(_) => self.send_check(generator)?,
+            }
+        }
+        Ok(Wake::At(now_ns))
+    }
+
+    fn read_reply(
+        &mut self,
+        now_ns: u64,
+        bytes: &[u8],
+        pending: &mut Pending,
+    ) -> Result<Option<usize>, String> {
+        let length = wire::frame_length(bytes).map_err(|error| error.to_string())?;
+        let Some(frame) = length.and_then(|length| bytes.get(..length)) else { return Ok(None) };
+        let (id, answer) = match wire::decode_reply(frame).map_err(|error| error.to_string())? {
+            ServerFrame::Reply(reply) => (reply.id, reply.answers().next().and_then(Result::ok)),
+            ServerFrame::Error { id, .. } => (id, None),
+        };
+        if let (Some(request), Some(answer)) = (pending.take(Some(id))?, answer) {
+            let (index, received_ns) = (to_usize(request.tag / 2), now_ns - self.started_ns);
+            match request.tag % 2 {
+                0 => self.handle_answer(index, received_ns, &answer),
+                _ => self.checks[index].committed_ns = Some(received_ns),
+            }
+        }
+        Ok(length)
+    }
+}
+
+impl<'p> Player<'p> {
+    fn new(
+        limits: &'p Limits,
+        recording: &'p mut Recording,
+        listeners: &'p [FrameListener],
+        started_ns: u64,
+        (stop, counts): (&'p AtomicBool, &'p Counts),
+    ) -> Self {
+        Self {
+            checks: &mut recording.checks,
+            listeners,
+            max_wait_us: recording.max_wait_us,
+            wants_details: limits.limits().iter().any(|limit| limit.shadow),
+            rule_numbers: limits.rules().map(|it| (it.rule.name(), it.number())).collect(),
+            started_ns,
+            next: 0,
+            commits: BinaryHeap::new(),
+            stop,
+            counts,
+        }
+    }
+
+    fn send_check(&mut self, generator: &mut Generator) -> Result<(), BenchError> {
+        let (index, check) = (self.next, &self.checks[self.next]);
+        self.next += 1;
+        let request = limiter::Request { details: self.wants_details, ..check.call.to_request() };
+        let sent_ns = self.send(generator, check.node, 2 * index, |frame| {
+            // This is what the clients of rlnode ask for.
+            frame.want_wait(self.max_wait_us.is_none().then_some(NeededWait::AtMost(u32::MAX)));
+            // The padding for headers leaves room for the details too.
+            frame.want_headers(self.wants_details);
+            let options = ReserveOptions { ttl: Some(SLOT_TTL), ..ReserveOptions::default() };
+            match check.hold_ns {
+                Some(_) => frame.reserve(&request, &options, self.max_wait_us),
+                None => frame.check(&request, self.max_wait_us),
+            }
+        })?;
+        drop(request);
+        self.checks[index].sent_ns = sent_ns;
+        Ok(())
+    }
+
+    fn send_commit(&mut self, generator: &mut Generator) -> Result<(), BenchError> {
+        let Reverse((_, index, id)) = self.commits.pop().expect("a commit is due");
+        let commit =
+            |frame: &mut RequestWriter<'_>| frame.settle(id, &Settlement::Commit(Costs::new()));
+        let sent_ns = self.send(generator, self.checks[index].node, 2 * index + 1, commit)?;
+        let until_ns = &mut self.checks[index].slot_until_ns;
+        *until_ns = until_ns.iter().copied().chain(sent_ns).min();
+        Ok(())
+    }
+
+    /// Sends a frame with one record. Returns the time, unless the socket is full.
+    fn send(
+        &self,
+        generator: &mut Generator,
+        node: usize,
+        tag: usize,
+        write: impl FnOnce(&mut RequestWriter<'_>) -> Result<(), wire::WriteError>,
+    ) -> Result<Option<u64>, BenchError> {
+        if !generator.has_room(node, usize::MAX) {
+            return Ok(None);
+        }
+        let sent_ns = generator.send(node, tag as u64, |id, out| {
+            let mut frame = RequestWriter::new(out, id);
+            write(&mut frame).map_err(|_| BenchError::new("a call is too long for a frame"))?;
+            if self.listeners[node].address.needs_padding() {
+                frame.pad_for_reply()
+            } else {
+                frame
+            }
+            .finish();
+            Ok(())
+        })?;
+        Ok(Some(sent_ns - self.started_ns))
+    }
+
+    fn handle_answer(&mut self, index: usize, received_ns: u64, answer: &DecodedAnswer<'_>) {
+        self.counts[usize::from(!answer.allowed)].fetch_add(1, Ordering::Relaxed);
+        let word = |reason: Option<Reason>| reason.map_or("unknown", Reason::as_str).to_owned();
+        let shadows = answer.details.clone().filter(|it| it.shadow && !it.allowed);
+        let deniers = shadows
+            .map(|it| (it.limit_name, it.reason))
+            .chain((!answer.allowed).then_some((answer.limit_name, answer.reason)));
+        let check = &mut self.checks[index];
+        check.answer = Some(Answer {
+            received_ns,
+            denial: (!answer.allowed).then(|| word(answer.reason)),
+            denied_by: deniers
+                .filter_map(|(name, reason)| Some((*self.rule_numbers.get(name)?, word(reason))))
+                .collect(),
+            is_split: answer.freshness == Some(Freshness::Split),
+        });
+        if let (Some(reservation), Some(hold_ns), Some(sent_ns)) =
+            (answer.reservation(), check.hold_ns, check.sent_ns)
+        {
+            check.slot_until_ns = Some(sent_ns.saturating_add(reservation.ttl.to_ns()));
+            self.commits.push(Reverse((
+                self.started_ns + received_ns + hold_ns,
+                index,
+                reservation.id,
+            )));
+        }
+    }
+}

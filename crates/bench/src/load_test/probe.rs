@@ -1,0 +1,137 @@
+//! Finds calls that a given limit or override decides.
+
+use std::collections::BTreeSet;
+
+use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing};
+
+use super::identity::Identity;
+use super::limits::{Call, Limits, TestedRule};
+
+/// Stands for the variable parts of an endpoint. No pattern can have it in a literal.
+const VARIABLE: &str = "{}";
+/// A probe tries these if its patterns name no method.
+const METHODS: [&str; 4] = ["GET ", "POST ", "PUT ", ""];
+
+/// The shape of the calls for one rule.
+#[derive(Clone, Debug)]
+pub(super) struct Probe<'l> {
+    pub(super) target: TestedRule<'l>,
+    /// The endpoint, with [`VARIABLE`] where any text matches.
+    endpoint: String,
+    /// The attributes that some limit counts by, and that the selectors leave open.
+    counted: Vec<&'l str>,
+    identity: Identity,
+}
+
+impl<'l> Probe<'l> {
+    /// Returns the probes that reach `target`, and that no other rule denies outright.
+    pub(super) fn all(
+        limits: &'l Limits,
+        target: TestedRule<'l>,
+        identity: Identity,
+    ) -> impl Iterator<Item = Self> {
+        let counted = counted_attributes(limits, target);
+        let probe = move |endpoint| Self { target, endpoint, counted: counted.clone(), identity };
+        endpoints(target).into_iter().map(probe).filter(move |probe| {
+            let met = limits.met_by(&probe.call(0, 0, 1));
+            let mut others = met.iter().filter(|it| it.rule_number != target.number());
+            met.iter().any(|it| it.rule_number == target.number())
+                && !others
+                    .any(|it| limits.always_denies(it) && !limits.rule(it.rule_number).limit.shadow)
+        })
+    }
+
+    /// A call of `caller`, who has one bucket in the target. Everything that the target does not
+    /// count by comes from `serial`, so that other limits stay out of the way.
+    pub(super) fn call(&self, caller: u64, serial: u64, cost: u64) -> Call {
+        let (limit, listed) = (self.target.limit, self.target.listed_keys());
+        let value =
+            |source: &str| match (sources(limit).any(|it| it == source), listed.len() as u64) {
+                (true, 0) => self.identity.value(source, caller),
+                (true, count) => {
+                    String::from_utf8_lossy(&listed[crate::convert::to_usize(caller % count)])
+                        .into_owned()
+                }
+                (false, _) => self.identity.value(source, !serial),
+            };
+        let mut attributes: Vec<_> =
+            self.target.selectors().flat_map(|it| it.attributes.clone()).collect();
+        attributes.sort_unstable();
+        attributes.dedup();
+        attributes.extend(self.counted.iter().map(|name| ((*name).to_owned(), value(name))));
+        attributes.truncate(ATTRIBUTES_MAX);
+        Call {
+            endpoint: match limit.key == "{endpoint}" && !listed.is_empty() {
+                true => value("endpoint"),
+                false => self.endpoint.replace(VARIABLE, &value("endpoint")),
+            },
+            key: value("key"),
+            attributes,
+            cost: (cost != 1 || limit.unit != DEFAULT_UNIT).then(|| (limit.unit.clone(), cost)),
+        }
+    }
+
+    /// The rules in which its calls would share a bucket with real callers.
+    pub(super) fn shared_rules(&self, limits: &Limits) -> Vec<u16> {
+        let other = Self { identity: self.identity.other(), ..self.clone() };
+        shared_rules(limits, &self.call(0, 0, 1), &other.call(0, 0, 1))
+    }
+}
+
+/// The rules in which `call` has a bucket that is not the test's own, or that list its key. `twin`
+/// is the same call under other names.
+pub(super) fn shared_rules(limits: &Limits, call: &Call, twin: &Call) -> Vec<u16> {
+    let of_twin = limits.met_by(twin);
+    let shared = limits.met_by(call).into_iter().filter(|met| {
+        met.bucket.is_some() && of_twin.contains(met)
+            || !limits.rule(met.rule_number).listed_keys().is_empty()
+    });
+    shared.map(|met| met.rule_number).collect()
+}
+
+/// The names in the key template of `limit`.
+fn sources(limit: &Limit) -> impl Iterator<Item = &str> {
+    limit.key.split('{').skip(1).filter_map(|rest| rest.split('}').next())
+}
+
+/// A request has room for few attributes, so those of the target come first, and then those without
+/// which a limit denies.
+fn counted_attributes<'l>(limits: &'l Limits, target: TestedRule<'l>) -> Vec<&'l str> {
+    let fixed = target.selectors().flat_map(|it| &it.attributes).map(|(name, _)| name.as_str());
+    let mut seen: BTreeSet<_> = fixed.chain(["key", "endpoint"]).collect();
+    let demanding = limits.limits().iter().filter(|limit| limit.missing == Missing::Deny);
+    let all = std::iter::once(target.limit).chain(demanding).chain(limits.limits());
+    all.flat_map(sources).filter(|name| seen.insert(name)).take(ATTRIBUTES_MAX).collect()
+}
+
+/// Endpoints that may match both the limit's pattern and the override's.
+fn endpoints(target: TestedRule<'_>) -> Vec<String> {
+    let patterns = target.selectors().filter_map(|it| it.endpoint.as_deref());
+    let split =
+        |pattern: &'_ str| pattern.split_at(pattern.find(' ').map_or(0, |at| at + 1)).0.to_owned();
+    let named = patterns.clone().map(split).find(|method| !method.is_empty());
+    let methods = named.map_or_else(|| METHODS.map(String::from).to_vec(), |method| vec![method]);
+    let paths: Vec<_> =
+        patterns.map(|it| it.split_once(' ').map_or(it, |(_, path)| path)).collect();
+    let paths = match paths[..] {
+        [] => vec![format!("/{VARIABLE}"), VARIABLE.to_owned()],
+        [only] => vec![fill(only, "")],
+        [first, second, ..] => vec![fill(first, second), fill(second, first)],
+    };
+    paths
+        .iter()
+        .flat_map(|path| methods.iter().map(move |method| format!("{method}{path}")))
+        .collect()
+}
+
+/// Marks the variable parts of the pattern `path`. Where `other` has a literal, that takes the
+/// place of a variable segment.
+fn fill(path: &str, other: &str) -> String {
+    let mut others = other.split('/');
+    let segments = path.split('/').map(|segment| {
+        let literal = others.next().filter(|it| !it.is_empty() && !it.starts_with('{'));
+        let segment = if segment.starts_with('{') { literal.unwrap_or("*") } else { segment };
+        segment.replace('*', VARIABLE)
+    });
+    segments.collect::<Vec<_>>().join("/")
+}

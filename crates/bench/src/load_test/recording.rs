@@ -1,0 +1,233 @@
+//! What a test has sent, and what came back. Several hosts can each save a part of one test.
+//!
+//! The file is this module's structs as JSON. docs/tools/bench.md describes it.
+
+use serde::{Deserialize, Serialize};
+
+use super::limits::Call;
+use crate::clock::NS_PER_S;
+use crate::error::BenchError;
+
+pub(super) const FORMAT: &str = "rlnode-bench-recording-1";
+/// No time of a run is later, and no cluster's clocks are further apart.
+const TIME_NS_MAX: u64 = 86_400 * NS_PER_S;
+/// The year 2200.
+const UNIX_NS_MAX: u64 = 7_258_118_400 * NS_PER_S;
+
+/// One run of a test, or one host's part of it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Recording {
+    pub(super) format: String,
+    /// The number from which the keys and addresses derive.
+    pub(super) run: u64,
+    /// The limits, as TOML.
+    pub(super) limits: String,
+    pub(super) cluster: TestedCluster,
+    /// The start, by the clock of the nodes. All other times count from here.
+    pub(super) unix_ns: u64,
+    pub(super) length_ns: u64,
+    /// How far a node's wall clock may be from the one that timed its checks.
+    pub(super) clock_error_ns: u64,
+    /// Whether several clocks timed the checks.
+    pub(super) is_merged: bool,
+    /// How long a node might defer a check. `None` means the wait that the cluster needs.
+    pub(super) max_wait_us: Option<u32>,
+    /// The numbers of the rules to judge.
+    pub(super) rules: Vec<u16>,
+    /// What was not tested and why, as sentences.
+    pub(super) left_out: Vec<String>,
+    /// Reasons to distrust the answers, as sentences.
+    pub(super) doubts: Vec<String>,
+    /// In the order of their due times.
+    pub(super) checks: Vec<Check>,
+}
+
+/// The nodes, as they described themselves before the run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct TestedCluster {
+    /// Whether the test has started the nodes itself.
+    pub(super) is_local: bool,
+    pub(super) versions: Vec<String>,
+    /// The names of the nodes that got checks.
+    pub(super) loaded: Vec<String>,
+    /// The names of all members, sorted.
+    pub(super) members: Vec<String>,
+    /// Whether the nodes are members of one cluster, or there is only one.
+    pub(super) is_one_cluster: bool,
+    pub(super) sync_interval_ms: u64,
+    pub(super) round_trip_us: Option<u64>,
+    /// The wait that a deferred check needs. Release 0.2.0 knows none.
+    pub(super) wait_needed_ms: Option<u64>,
+    pub(super) faults: Vec<Fault>,
+}
+
+/// An injected fault.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Fault {
+    pub(super) kind: FaultKind,
+    /// The name of the node.
+    pub(super) node: String,
+    pub(super) from_ms: u64,
+    pub(super) to_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum FaultKind {
+    Partition,
+    Crash,
+    Pause,
+}
+
+impl Fault {
+    /// Whether the node at this index may leave checks unanswered because of the fault.
+    pub(super) fn stops(&self, node: usize) -> bool {
+        self.kind != FaultKind::Partition && self.node == crate::local::node_name(node)
+    }
+}
+
+/// One check, from its schedule to its answer.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Check {
+    pub(super) call: Call,
+    /// The index of its node.
+    pub(super) node: usize,
+    pub(super) due_ns: u64,
+    /// If set, the check reserves a slot and commits after this time.
+    pub(super) hold_ns: Option<u64>,
+    pub(super) sent_ns: Option<u64>,
+    /// `None` means that no decision came.
+    pub(super) answer: Option<Answer>,
+    /// The last time at which it certainly had its slot.
+    pub(super) slot_until_ns: Option<u64>,
+    /// The receipt of the answer to its commit.
+    pub(super) committed_ns: Option<u64>,
+}
+
+/// A node's decision.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Answer {
+    pub(super) received_ns: u64,
+    /// The reason of a denial, if it is one.
+    pub(super) denial: Option<String>,
+    /// The rule that denied, and the shadow rules that would have, each with its reason.
+    pub(super) denied_by: Vec<(u16, String)>,
+    /// Whether the node was missing members.
+    pub(super) is_split: bool,
+}
+
+impl Recording {
+    /// The bytes of its file.
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("every key is text")
+    }
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// Says why the bytes are no recording.
+    pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Header {
+            format: String,
+        }
+        let advice = "name a file that `rlnode bench --save` has written";
+        let invalid = |error| format!("it is not a recording: {error}; {advice}");
+        let Header { format } = serde_json::from_slice(bytes).map_err(invalid)?;
+        if format != FORMAT {
+            return Err(format!(
+                "it has the format {format:?}; merge it with the version that wrote it"
+            ));
+        }
+        let recording: Self = serde_json::from_slice(bytes).map_err(invalid)?;
+        let is_sound = (1..=TIME_NS_MAX).contains(&recording.length_ns)
+            && recording.clock_error_ns <= TIME_NS_MAX
+            && recording.unix_ns <= UNIX_NS_MAX
+            && (1..=config::MEMBERS_MAX).contains(&recording.cluster.members.len())
+            && recording.checks.iter().all(Check::is_sound);
+        if is_sound { Ok(recording) } else { Err(format!("it has impossible values; {advice}")) }
+    }
+
+    /// Joins the parts of one run. Each comes with the name of its file.
+    ///
+    /// # Errors
+    /// Fails unless the parts belong together and cover each member once.
+    pub fn merge(parts: Vec<(String, Self)>) -> Result<Self, BenchError> {
+        let mut parts = parts.into_iter();
+        let (first, mut whole) =
+            parts.next().ok_or(BenchError::new("there is nothing to merge"))?;
+        for (name, part) in parts {
+            whole.add(part).map_err(|why| {
+                BenchError::because(format!("`{name}` does not go with `{first}`"), why)
+            })?;
+        }
+        let TestedCluster { members, loaded, .. } = &whole.cluster;
+        // The keys of a missing part would look more honest than they were.
+        if let Some(missing) = members.iter().find(|it| !loaded.contains(it)) {
+            return Err(BenchError::new(format!(
+                "no file has the checks of `{missing}`; name the recordings of all members"
+            )));
+        }
+        whole.checks.sort_by_key(|check| check.due_ns);
+        Ok(whole)
+    }
+
+    fn add(&mut self, part: Self) -> Result<(), String> {
+        if (self.run, self.unix_ns) != (part.run, part.unix_ns) {
+            return Err(
+                "it comes from another run; give every host the same --start and --seed".into()
+            );
+        }
+        if (&self.limits, &self.rules) != (&part.limits, &part.rules) {
+            return Err(
+                "its limits differ; give all nodes one file, and every host the same --limit"
+                    .into(),
+            );
+        }
+        if let Some(twice) = part.cluster.loaded.iter().find(|it| self.cluster.loaded.contains(it))
+        {
+            return Err(format!("the checks of `{twice}` would count twice; name each file once"));
+        }
+        let cluster = &mut self.cluster;
+        cluster.is_one_cluster &=
+            part.cluster.is_one_cluster && cluster.members == part.cluster.members;
+        cluster.round_trip_us = cluster.round_trip_us.max(part.cluster.round_trip_us);
+        cluster.loaded.extend(part.cluster.loaded);
+        join(&mut cluster.members, part.cluster.members);
+        join(&mut cluster.versions, part.cluster.versions);
+        join(&mut self.left_out, part.left_out);
+        join(&mut self.doubts, part.doubts);
+        self.length_ns = self.length_ns.max(part.length_ns);
+        self.clock_error_ns = self.clock_error_ns.max(part.clock_error_ns);
+        self.is_merged = true;
+        self.checks.extend(part.checks);
+        Ok(())
+    }
+
+    /// Adds a reason to distrust the answers. The run then has no verdict.
+    pub fn doubt(&mut self, why: String) {
+        self.doubts.push(why);
+    }
+}
+
+impl Check {
+    fn is_sound(&self) -> bool {
+        let received_ns = self.answer.as_ref().map(|answer| answer.received_ns);
+        let times = [Some(self.due_ns), self.sent_ns, received_ns, self.committed_ns];
+        times.iter().flatten().is_sorted()
+            && times
+                .iter()
+                .chain([&self.hold_ns, &self.slot_until_ns])
+                .all(|ns| *ns <= Some(TIME_NS_MAX))
+            && (self.sent_ns.is_some() || self.answer.is_none())
+    }
+}
+
+/// Adds those of `more` that `all` lacks.
+pub(super) fn join(all: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+    for text in more {
+        if !all.contains(&text) {
+            all.push(text);
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! Plans tests, lets limiters answer them on virtual time, and judges the answers.
+
+use std::time::Duration;
+
+use limiter::{Request, ReserveOptions};
+use server::report::status::NodeStatusJson;
+
+use super::limits::Call;
+use super::recording::Answer;
+use super::verdict::Measure;
+use super::*;
+use crate::clock::{NS_PER_MS, NS_PER_S};
+use crate::error::BenchError;
+use crate::generator::ServerAddress;
+
+/// Two seconds before a midnight, so that every window ends during a run.
+const START_UNIX_NS: u64 = (20_000 * 86_400 - 2) * NS_PER_S;
+const REPLY_NS: u64 = 50_000;
+
+const EVERY_KIND: &str = r#"
+limit = [
+  { name = "token", endpoint = "/token", rate = "100/s" },
+  { name = "leaky", endpoint = "/leaky", algorithm = "leaky-bucket", rate = "50/s", burst = 20 },
+  { name = "fixed", endpoint = "PUT /fixed/*", algorithm = "fixed-window", limit = "50 per 2s" },
+  { name = "day", endpoint = "/day", algorithm = "fixed-window", limit = "1000 per day" },
+  { name = "sliding", endpoint = "/sliding", algorithm = "sliding-window", limit = "50 per 2s" },
+  { name = "log", endpoint = "/log/{id}", algorithm = "sliding-log", limit = "20 per 2s" },
+  { name = "slots", endpoint = "/slots", concurrency = 6 },
+  { name = "shadow", endpoint = "/shadow", rate = "30/min", shadow = true },
+  { name = "login", endpoint = "POST /login", key = "{ip}", rate = "5/15m" },
+  { name = "global", endpoint = "/global", key = "*", rate = "200/s" },
+  { name = "chat", endpoint = "/chat", unit = "tokens", key = "{org}:{model}", rate = "90000/min" },
+]
+"#;
+
+const WITH_CUSTOMERS: &str = r#"
+[[limit]]
+name = "per-key"
+endpoint = "/api/*"
+rate = "100/h"
+override = [
+  { name = "acme", keys = ["acme"], rate = "1000/h" },
+  { name = "pro", attributes = { plan = "pro" }, rate = "500/h" },
+]
+
+[[limit]]
+name = "search"
+endpoint = "/search"
+rate = "10/min"
+
+[[limit]]
+name = "all-searches"
+endpoint = "/search"
+key = "*"
+rate = "1000/min"
+"#;
+
+/// Members of one cluster, each with room for `entries`. Only those in `loaded` get checks.
+fn nodes(loaded: &[&str], entries: u64) -> TestedNodes {
+    let listener = |name: &&str| {
+        let mut status = NodeStatusJson { node: (*name).into(), ..NodeStatusJson::default() };
+        (status.store.entries_max, status.reservations.max) = (entries, entries);
+        FrameListener { address: ServerAddress::Unix(name.into()), status }
+    };
+    let mut nodes = TestedNodes::running(loaded.iter().map(listener).collect(), None);
+    nodes.description.members = ["a", "b", "c"].map(String::from).into();
+    nodes.description.is_one_cluster = true;
+    nodes
+}
+
+fn options(named: &[&str]) -> PlanOptions {
+    PlanOptions {
+        named: named.iter().map(|it| (*it).into()).collect(),
+        length_ns: 6 * NS_PER_S,
+        checks_per_s: 100,
+        keys: 1_000,
+        seed: 1,
+        max_wait_us: None,
+        start_unix_ns: None,
+    }
+}
+
+fn local_test(limits: &str) -> Recording {
+    let mut nodes = nodes(&["a", "b", "c"], 1 << 20);
+    nodes.description.is_local = true;
+    let limits = Limits::parse(limits).unwrap();
+    TestPlan::draw(&limits, &nodes, &options(&[])).unwrap().recording
+}
+
+fn running_test<'l>(limits: &'l Limits, named: &[&str]) -> Result<TestPlan<'l>, BenchError> {
+    TestPlan::draw(limits, &nodes(&["a", "b", "c"], 1 << 20), &options(named))
+}
+
+/// Lets `count` limiters with the limits `enforced` decide the checks. They share nothing.
+fn answered(mut recording: Recording, enforced: &str, count: usize) -> Recording {
+    let limits = Limits::parse(enforced).unwrap();
+    let limiters: Vec<_> = (0..count).map(|_| limits.exact(START_UNIX_NS)).collect();
+    let number = |name: &str| limits.rules().find(|it| it.rule.name() == name).unwrap().number();
+    recording.unix_ns = START_UNIX_NS;
+    for check in &mut recording.checks {
+        let (limiter, now_ns) = (&limiters[check.node % count], check.due_ns);
+        let request = Request { details: true, ..check.call.to_request() };
+        let ttl = check.hold_ns.map(Duration::from_nanos);
+        let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+        let decision = match ttl {
+            Some(_) => limiter.reserve(now_ns, &[request], &options).unwrap().decision,
+            None => limiter.decide(now_ns, &{ request }).unwrap(),
+        };
+        let (verdict, denying) =
+            (&decision.verdict, decision.details.iter().filter(|it| !it.allowed));
+        check.answer = Some(Answer {
+            received_ns: now_ns + REPLY_NS,
+            denial: (!verdict.allowed).then(|| verdict.reason.as_str().into()),
+            denied_by: denying
+                .map(|it| (number(it.limit_name), it.reason.as_str().into()))
+                .collect(),
+            is_split: false,
+        });
+        check.sent_ns = Some(now_ns);
+        check.slot_until_ns = check.hold_ns.filter(|_| verdict.allowed).map(|ns| now_ns + ns);
+        check.committed_ns = check.slot_until_ns.map(|ns| ns + REPLY_NS);
+    }
+    recording
+}
+
+fn judged(recording: &Recording) -> Verdict {
+    Verdict::of(recording, &Thresholds::default()).unwrap()
+}
+
+#[test]
+fn an_exact_limiter_holds_every_kind_of_limit_under_floods() {
+    let verdict = judged(&answered(local_test(EVERY_KIND), EVERY_KIND, 1));
+    assert_eq!((verdict.outcome, verdict.limits.len()), (Outcome::Holds, 11), "{verdict}");
+    for limit in &verdict.limits {
+        let (figures, above) = (&limit.figures, limit.figures.keys_above);
+        assert_eq!((figures.overshoot, figures.honest_denied), (0.0, 0), "{}", limit.name);
+        assert!(figures.honest_checks > 0 && above.asked > above.admitted, "{verdict}");
+    }
+}
+
+#[test]
+fn three_limiters_that_share_nothing_overshoot_every_kind_of_limit() {
+    let thresholds =
+        Thresholds { overshoot: Some(OvershootBound::Ppm(500_000)), ..Thresholds::default() };
+    let verdict =
+        Verdict::of(&answered(local_test(EVERY_KIND), EVERY_KIND, 3), &thresholds).unwrap();
+    assert_eq!((verdict.outcome, verdict.limits.len()), (Outcome::Fails, 11));
+    for limit in &verdict.limits {
+        assert_eq!(limit.exceeded, [Measure::Overshoot], "{}: {verdict}", limit.name);
+        assert!(!limit.advice.is_empty());
+    }
+}
+
+#[test]
+fn a_limiter_that_is_too_strict_denies_honest_checks() {
+    let limit = |rate| format!("[[limit]]\nname = 'a'\nrate = '{rate}'");
+    let verdict = judged(&answered(local_test(&limit("100/h")), &limit("33/h"), 1));
+    assert_eq!(verdict.limits[0].exceeded, [Measure::Denied], "{verdict}");
+    assert!(verdict.to_string().starts_with("FAILS: 1 of 1 limit did not hold"), "{verdict}");
+}
+
+#[test]
+fn a_run_that_is_late_or_unanswered_has_no_verdict() {
+    let good = answered(local_test(EVERY_KIND), EVERY_KIND, 1);
+    let (mut late, mut silent) = (good.clone(), good);
+    for check in late.checks.iter_mut().step_by(10) {
+        check.due_ns = check.due_ns.saturating_sub(60 * NS_PER_MS);
+    }
+    silent.checks.iter_mut().step_by(50).for_each(|check| check.answer = None);
+    for (recording, words) in [(late, "could not keep the schedule"), (silent, "no decision")] {
+        let verdict = judged(&recording);
+        assert_eq!(verdict.outcome, Outcome::Inconclusive);
+        assert!(verdict.problems[0].contains(words), "{verdict}");
+    }
+}
+
+#[test]
+fn running_nodes_get_no_call_that_meets_a_bucket_of_real_callers() {
+    let limits = Limits::parse(WITH_CUSTOMERS).unwrap();
+    let met = |named: &[&str]| {
+        let plan = running_test(&limits, named).unwrap();
+        let met = plan.recording.checks.iter().flat_map(|check| limits.met_by(&check.call));
+        let mut names: Vec<_> = met.map(|it| limits.rule(it.rule_number).name()).collect();
+        names.sort_unstable();
+        names.dedup();
+        (names.join(" "), plan.to_string().contains("REAL CALLERS"))
+    };
+    assert_eq!(met(&[]), ("per-key per-key/pro".into(), false));
+    assert_eq!(met(&["per-key"]), ("per-key per-key/pro".into(), false));
+    assert_eq!(met(&["per-key/acme"]), ("per-key/acme".into(), true));
+    assert_eq!(met(&["search", "all-searches"]), ("all-searches search".into(), true));
+    let refusal = running_test(&limits, &["search"]).unwrap_err().to_string();
+    assert!(refusal.contains("would spend from `all-searches`"), "{refusal}");
+}
+
+#[test]
+fn a_limit_whose_key_is_a_fixed_attribute_counts_as_shared() {
+    let text = "[[limit]]\nname = 'a'\nkey = '{plan}'\nattributes = { plan = 'pro' }\nrate = '9/s'";
+    let refusal = running_test(&Limits::parse(text).unwrap(), &[]).unwrap_err().to_string();
+    assert!(refusal.contains("real callers share its bucket"), "{refusal}");
+}
+
+#[test]
+fn callers_have_names_and_addresses_that_nobody_else_has() {
+    let limits = Limits::parse(EVERY_KIND).unwrap();
+    for check in &running_test(&limits, &[]).unwrap().recording.checks {
+        let Call { key, attributes, .. } = &check.call;
+        assert!(key.starts_with("rlnode-bench-"), "{key}");
+        for (name, value) in attributes {
+            assert!(
+                value.starts_with(if name == "ip" { "3fff:" } else { "rlnode-bench-" }),
+                "{value}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_plan_is_refused_if_it_is_too_large_or_names_no_limit() {
+    let limits = Limits::parse(WITH_CUSTOMERS).unwrap();
+    let refusal = |entries, options| {
+        TestPlan::draw(&limits, &nodes(&["a"], entries), &options).unwrap_err().to_string()
+    };
+    assert!(refusal(400, options(&[])).contains("more than half of the 400"));
+    assert!(refusal(1 << 20, options(&["nobody"])).contains("no limit is named `nobody`"));
+    let endless = PlanOptions { checks_per_s: CHECKS_MAX, ..options(&[]) };
+    assert!(refusal(1 << 30, endless).contains("at most 2,000,000 checks"));
+}
+
+fn part_of(node: &str, seed: u64) -> (String, Recording) {
+    let limits = Limits::parse(WITH_CUSTOMERS).unwrap();
+    let options = PlanOptions { start_unix_ns: Some(START_UNIX_NS), seed, ..options(&[]) };
+    let plan = TestPlan::draw(&limits, &nodes(&[node], 1 << 20), &options).unwrap();
+    let saved = answered(plan.recording, WITH_CUSTOMERS, 1).to_json();
+    (format!("{node}.json"), Recording::from_json(&saved).unwrap())
+}
+
+#[test]
+fn the_parts_of_all_hosts_load_the_same_keys() {
+    let whole = Recording::merge(["a", "b", "c"].map(|node| part_of(node, 1)).into()).unwrap();
+    // Each part had a limiter of its own, so a key that floods all three gets three bursts.
+    let overshoot = judged(&whole).limits[0].figures.overshoot;
+    assert!((199.0..=200.0).contains(&overshoot), "{overshoot}");
+}
+
+#[test]
+fn parts_that_do_not_make_one_run_are_refused() {
+    for (parts, words) in [
+        (&[("a", 1), ("b", 1)][..], "no file has the checks of `c`"),
+        (&[("a", 1), ("a", 1)], "would count twice"),
+        (&[("a", 1), ("b", 2)], "another run"),
+    ] {
+        let parts = parts.iter().map(|(node, seed)| part_of(node, *seed)).collect();
+        let refusal = Recording::merge(parts).unwrap_err().to_string();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
+
+#[test]
+fn a_recording_with_any_number_changed_is_refused_or_judged() {
+    let mut recording = answered(local_test(EVERY_KIND), EVERY_KIND, 1);
+    let slot = recording.checks.iter().find(|it| it.committed_ns.is_some()).cloned();
+    recording.checks.drain(..recording.checks.len() - 3);
+    recording.checks.extend(slot);
+    let text = String::from_utf8(recording.to_json()).unwrap();
+    let numbers = text.match_indices(['[', ':', ',']).map(|(at, _)| at + 1);
+    let mut changed = 0;
+    for from in numbers.filter(|at| text[*at..].starts_with(|it: char| it.is_ascii_digit())) {
+        let rest = text[from..].trim_start_matches(|it: char| it.is_ascii_digit());
+        for number in [0, 60_000, u64::MAX] {
+            let damaged = format!("{}{number}{rest}", &text[..from]);
+            if let Ok(recording) = Recording::from_json(damaged.as_bytes()) {
+                changed += usize::from(judged(&recording).to_html().ends_with("</html>\n"));
+            }
+        }
+    }
+    assert!(changed > 30, "{changed}");
+}
+
+#[test]
+fn text_from_a_node_stays_text() {
+    let mut recording = answered(local_test(WITH_CUSTOMERS), WITH_CUSTOMERS, 1);
+    recording.cluster.versions = vec!["<script>\u{1b}[2J".into()];
+    let verdict = judged(&recording);
+    assert!(!verdict.to_html().contains("<script") && !verdict.to_string().contains('\u{1b}'));
+}

@@ -1,0 +1,233 @@
+//! Puts a verdict into words. The terminal and the page show the same ones.
+
+use std::fmt;
+
+use config::display::count;
+use lab::number::grouped;
+
+use super::judge::KeysAbove;
+use super::recording::{Fault, FaultKind, TestedCluster};
+use super::verdict::{Measure, Outcome, Promise, RuleVerdict, Verdict};
+use crate::clock::{NS_PER_MS, NS_PER_S};
+use crate::units::percent;
+
+/// One line about a limit.
+pub(super) struct Finding {
+    pub(super) label: &'static str,
+    pub(super) text: String,
+    pub(super) is_bad: bool,
+}
+
+impl Outcome {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Holds => "HOLDS",
+            Self::Fails => "FAILS",
+            Self::Inconclusive => "INCONCLUSIVE",
+        }
+    }
+}
+
+impl Verdict {
+    /// What follows the word of the outcome.
+    pub(super) fn summary(&self) -> String {
+        let failed: Vec<_> = self.limits.iter().filter(|it| it.verdict == Outcome::Fails).collect();
+        let (all, reached) =
+            (self.limits.len(), self.limits.iter().filter(|it| !it.is_unreached()).count());
+        let limits = count(all, "limit");
+        match (self.outcome, &failed[..]) {
+            (Outcome::Inconclusive, _) => "this run cannot tell whether the limits hold".into(),
+            (Outcome::Holds, _) if reached == all => format!("{all} of {limits} held"),
+            (Outcome::Holds, _) => {
+                format!("{all} of {limits} held, but no key reached {} of them", all - reached)
+            }
+            (Outcome::Fails, []) => "the nodes are not one cluster".into(),
+            (Outcome::Fails, _) => format!("{} of {limits} did not hold", failed.len()),
+        }
+    }
+
+    /// The nodes and the load, as sentences.
+    pub(super) fn setting(&self) -> Vec<String> {
+        let TestedCluster { is_local, versions, loaded, members, round_trip_us, faults, .. } =
+            &self.cluster;
+        let nodes = count(members.len(), if *is_local { "local node" } else { "running node" });
+        let nodes = if loaded.len() < members.len() {
+            format!("{} of {nodes}", loaded.len())
+        } else {
+            nodes
+        };
+        let distance =
+            round_trip_us.map(|us| format!(", round trip {} ms", figure(us as f64 / 1e3)));
+        let mut lines = vec![format!(
+            "{} checks in {} on {nodes} (rlnode {}){}",
+            grouped(self.run.checks),
+            seconds(self.run.length_ms * NS_PER_MS),
+            versions.join(", "),
+            distance.unwrap_or_default()
+        )];
+        lines.extend(faults.iter().map(|it| format!("fault: {it}")));
+        let counts = [
+            (self.run.split, "were decided while members were missing"),
+            (self.run.unanswered, "got no decision"),
+        ];
+        let counts = counts.into_iter().filter(|(checks, _)| *checks > 0);
+        lines.extend(counts.map(|(checks, what)| format!("{} of them {what}", grouped(checks))));
+        lines
+    }
+}
+
+impl RuleVerdict {
+    /// Whether it counts, but no key asked for more than it allows.
+    fn is_unreached(&self) -> bool {
+        self.burst > 0 && self.figures.keys_above.keys == 0
+    }
+
+    pub(super) fn description(&self) -> String {
+        format!("{}{}", self.quota, if self.shadow { ", shadow" } else { "" })
+    }
+
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let (figures, bounds) = (&self.figures, &self.thresholds);
+        let finding = |label, measure: Option<Measure>, text: String, bound: Option<String>| {
+            let is_bad = measure.is_some_and(|it| self.exceeded.contains(&it));
+            let word = if is_bad { "ABOVE the threshold of" } else { "threshold" };
+            let bound = bound.map(|bound| format!("; {word} {bound}"));
+            Finding { label, text: text + &bound.unwrap_or_default(), is_bad }
+        };
+        let (denied, honest) = (figures.honest_denied, figures.honest_checks);
+        let denials = format!(
+            "{} of {} honest checks ({} %)",
+            grouped(denied),
+            grouped(honest),
+            figure(percent(denied, honest.max(1)))
+        );
+        let latency =
+            format!("p50 {} ms, p99 {} ms", figure(figures.p50_ms), figure(figures.p99_ms));
+        let mut findings = Vec::new();
+        if self.burst > 0 || figures.overshoot > 0.0 {
+            findings.push(finding(
+                "overshoot",
+                Some(Measure::Overshoot),
+                self.overshoot(),
+                bounds.overshoot.map(figure),
+            ));
+        }
+        findings.push(finding(
+            "denied",
+            Some(Measure::Denied),
+            denials,
+            bounds.denied_percent.map(|it| format!("{} %", figure(it))),
+        ));
+        if self.burst > 0 {
+            findings.push(finding("flooded", None, self.keys_above(), None));
+            findings.push(finding("promised", None, self.promise(), None));
+        }
+        findings.push(finding(
+            "latency",
+            Some(Measure::Latency),
+            latency,
+            bounds.p99_ms.map(|it| format!("{} ms", figure(it))),
+        ));
+        findings.extend(self.advice.iter().map(|it| finding("advice", None, it.clone(), None)));
+        findings
+    }
+
+    fn overshoot(&self) -> String {
+        let units = self.figures.overshoot;
+        let part = (self.burst > 0).then(|| {
+            format!(" ({} % of {})", figure(units * 100.0 / self.burst as f64), grouped(self.burst))
+        });
+        format!(
+            "{} {} above an exact limiter{}",
+            figure(units),
+            self.unit,
+            part.unwrap_or_default()
+        )
+    }
+
+    fn keys_above(&self) -> String {
+        let KeysAbove { keys, asked, admitted, exact } = self.figures.keys_above;
+        let [asked, admitted, exact] = [asked, admitted, exact].map(|it| figure(it as f64));
+        match keys {
+            0 => "no key reached this limit, so its overshoot is untested".into(),
+            _ => format!(
+                "{} asked for {asked} and got {admitted}; an exact limiter gives {exact}",
+                count(grouped(keys), "key")
+            ),
+        }
+    }
+
+    fn promise(&self) -> String {
+        let Some(promised) = self.promised else {
+            return "nothing, because no check waits for a shadow limit".into();
+        };
+        match promised {
+            Promise { proven: Some(0), .. } => "no overshoot".into(),
+            Promise { proven: Some(proven), worst_found } => format!(
+                "an overshoot of at most {}; the worst found is {}",
+                grouped(proven),
+                grouped(worst_found)
+            ),
+            Promise { proven: None, worst_found } => format!(
+                "no ceiling; the worst overshoot found in such a bucket is {}",
+                grouped(worst_found)
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.kind {
+            FaultKind::Partition => "partitioned",
+            FaultKind::Crash => "down after a crash",
+            FaultKind::Pause => "paused",
+        };
+        let [from, to] = [self.from_ms, self.to_ms].map(|ms| seconds(ms.saturating_mul(NS_PER_MS)));
+        write!(f, "node {} was {what} from {from} to {to}", self.node)
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut lines = vec![format!("{}: {}", self.outcome.word(), self.summary())];
+        lines.extend(self.problems.iter().map(|it| format!("** {it}")));
+        lines.extend(self.setting());
+        let mut limits: Vec<_> = self.limits.iter().collect();
+        limits.sort_by_key(|it| it.verdict == Outcome::Holds);
+        for limit in limits {
+            let word = if limit.verdict == Outcome::Holds { "holds" } else { limit.verdict.word() };
+            lines.extend([
+                String::new(),
+                format!("`{}` ({}) {word}", limit.name, limit.description()),
+            ]);
+            lines.extend(
+                limit.findings().iter().map(|it| format!("  {:<9}  {}", it.label, it.text)),
+            );
+        }
+        lines.extend(self.left_out.first().map(|_| String::new()));
+        lines.extend(self.left_out.iter().map(|it| format!("left out: {it}")));
+        f.write_str(&lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n"))
+    }
+}
+
+/// Keeps text from a node or a file from controlling the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+pub(super) fn seconds(ns: u64) -> String {
+    format!("{} s", figure(ns as f64 / NS_PER_S as f64))
+}
+
+/// A number that is not negative, with about three digits and no trailing zeros.
+pub(super) fn figure(number: f64) -> String {
+    let text = match number.abs() {
+        small @ ..10.0 => format!("{small:.2}"),
+        medium @ ..100.0 => format!("{medium:.1}"),
+        large => {
+            return format!("{large:.0}").parse().map_or_else(|_| format!("{large:.2e}"), grouped);
+        }
+    };
+    text.trim_end_matches('0').trim_end_matches('.').into()
+}

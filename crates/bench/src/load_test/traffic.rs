@@ -1,0 +1,180 @@
+//! Draws the default load for one limit or override.
+//!
+//! Honest callers come throughout the run: many keys by Zipf's law, a stream of new keys, and keys
+//! that spend half their burst on all nodes at once. After a third of the run, a few keys flood the
+//! limit, and others ask for twice their burst on all nodes at once.
+
+use limiter::{DEFAULT_UNIT, Quota, Window};
+use rng::Rng;
+
+use super::limits::Limits;
+use super::probe::Probe;
+use super::recording::Check;
+use crate::clock::{NS_PER_MS, NS_PER_S};
+use crate::exact::capacity;
+use crate::keys::Keys;
+
+/// One ordinary check in this many has a new key.
+const NEW_KEY_ONE_IN: u64 = 5;
+/// A large limit gets larger costs, so that about this many checks fill its burst.
+const CHECKS_PER_BURST: u64 = 100;
+/// A flooding key asks for this many times what its limit allows.
+const FLOOD_FACTOR: u64 = 4;
+const FLOODERS_MAX: u64 = 3;
+/// The floods of all rules stay near this rate. Many rules get fewer flooders and weaker floods.
+const FLOOD_CHECKS_PER_S: u64 = 3_000;
+/// The bursts of each kind per second, for all rules together.
+const BURSTS_PER_S: u64 = 4;
+/// The most checks at once. A node's UDP socket lets about this many wait.
+const AT_ONCE_MAX: u64 = 200;
+/// How long a call keeps its slot, unless the lease is shorter.
+const HOLD_NS: u64 = 200 * NS_PER_MS;
+
+/// What the loads of all rules have in common.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TrafficShape {
+    pub(super) nodes: usize,
+    /// The rules that share the load.
+    pub(super) rules: u64,
+    /// Ordinary checks per second, over all nodes and rules.
+    pub(super) checks_per_s: u64,
+    /// The keys of the Zipf load of each rule.
+    pub(super) keys: u64,
+    pub(super) length_ns: u64,
+}
+
+/// Draws the checks for `probe`. Different rules need different streams of `rng`.
+pub(super) fn draw(
+    limits: &Limits,
+    probe: &Probe<'_>,
+    shape: TrafficShape,
+    mut rng: Rng,
+) -> Vec<Check> {
+    let (target, length_ns) = (probe.target, shape.length_ns);
+    let hold_ns = match *target.quota() {
+        Quota::Concurrency { lease_ns, .. } => Some(HOLD_NS.min(lease_ns / 2)),
+        _ => None,
+    };
+    let cost = if hold_ns.is_some() { 1 } else { large_cost(limits, probe) };
+    // Each rule has callers of its own.
+    let first_caller = rng.next_u64() >> 1;
+    let next_caller = first_caller + shape.keys;
+    let mut load = RuleLoad { probe, shape, rng, hold_ns, cost, next_caller, checks: Vec::new() };
+    let ordinary = scaled(shape.checks_per_s, length_ns, NS_PER_S).div_ceil(shape.rules);
+    let burst = capacity(target.quota()) / cost;
+    if burst == 0 {
+        load.ordinary(ordinary, first_caller);
+    } else if probe.shared_rules(limits).contains(&target.number()) {
+        // Its few buckets have no room for many callers. They may serve other rules' calls too, so
+        // their flood comes last.
+        load.ordinary(ordinary.min(burst.div_ceil(2)), first_caller);
+        load.floods(length_ns * 2 / 3, 1);
+    } else {
+        load.ordinary(ordinary, first_caller);
+        // A burst reaches every node, as far as its size allows.
+        load.bursts(0, (burst / 2).max(shape.nodes as u64).min(burst));
+        load.bursts(length_ns / 3, (2 * burst).max(shape.nodes as u64));
+        load.floods(length_ns / 3, FLOODERS_MAX);
+    }
+    load.checks
+}
+
+struct RuleLoad<'p> {
+    probe: &'p Probe<'p>,
+    shape: TrafficShape,
+    rng: Rng,
+    hold_ns: Option<u64>,
+    /// The cost of a check in a burst or flood.
+    cost: u64,
+    next_caller: u64,
+    checks: Vec<Check>,
+}
+
+impl RuleLoad<'_> {
+    fn ordinary(&mut self, count: u64, first_caller: u64) {
+        let mut zipf = Keys::zipf(self.shape.keys, 1.0, self.rng.next_u64());
+        let cost = if self.probe.target.limit.unit == DEFAULT_UNIT { 1 } else { self.cost };
+        for _ in 0..count {
+            let caller = match self.rng.below(NEW_KEY_ONE_IN) {
+                0 => self.new_caller(),
+                _ => first_caller + zipf.next_number(),
+            };
+            let (due_ns, node) = (self.time_from(0), self.rng.index(self.shape.nodes));
+            self.push(due_ns, node, caller, cost);
+        }
+    }
+
+    /// From `from_ns` on, new keys send `size` checks at once, spread over all nodes.
+    fn bursts(&mut self, from_ns: u64, size: u64) {
+        let TrafficShape { nodes, rules, length_ns, .. } = self.shape;
+        let count = scaled(BURSTS_PER_S, length_ns - from_ns, NS_PER_S) / rules.max(BURSTS_PER_S);
+        for _ in 0..count.max(1) {
+            let (caller, due_ns) = (self.new_caller(), self.time_from(from_ns));
+            let nodes = (self.rng.index(nodes)..).map(|node| node % nodes);
+            for (_, node) in (0..size.min(AT_ONCE_MAX)).zip(nodes) {
+                self.push(due_ns, node, caller, self.cost);
+            }
+        }
+    }
+
+    fn floods(&mut self, from_ns: u64, flooders_max: u64) {
+        let length_ns = self.shape.length_ns - from_ns;
+        let allowed = self.allowance(length_ns).div_ceil(self.cost);
+        let all = scaled(FLOOD_CHECKS_PER_S, length_ns, NS_PER_S).max(1);
+        let budget = all / self.shape.rules;
+        let each = allowed
+            .saturating_mul(FLOOD_FACTOR)
+            .min(budget.max(allowed.saturating_mul(2)))
+            .min(all);
+        for _ in 0..(budget / each).clamp(1, flooders_max) {
+            let caller = self.new_caller();
+            for _ in 0..each {
+                let (due_ns, node) = (self.time_from(from_ns), self.rng.index(self.shape.nodes));
+                self.push(due_ns, node, caller, self.cost);
+            }
+        }
+    }
+
+    /// About how many units or calls the rule admits for one key in `length_ns`.
+    fn allowance(&self, length_ns: u64) -> u64 {
+        let quota = self.probe.target.quota();
+        let (count, period_ns) = match *quota {
+            Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
+                (rate.count, rate.period_ns)
+            }
+            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+            | Quota::SlidingWindow { limit, period_ns }
+            | Quota::SlidingLog { limit, period_ns } => (limit, period_ns),
+            _ => (capacity(quota), self.hold_ns.unwrap_or(u64::MAX)),
+        };
+        capacity(quota).saturating_add(scaled(count, length_ns, period_ns))
+    }
+
+    fn new_caller(&mut self) -> u64 {
+        self.next_caller += 1;
+        self.next_caller
+    }
+
+    fn time_from(&mut self, from_ns: u64) -> u64 {
+        self.rng.between(from_ns, self.shape.length_ns - 1)
+    }
+
+    fn push(&mut self, due_ns: u64, node: usize, caller: u64, cost: u64) {
+        let call = self.probe.call(caller, self.rng.next_u64() >> 1, cost);
+        self.checks.push(Check { call, node, due_ns, hold_ns: self.hold_ns, ..Check::default() });
+    }
+}
+
+/// The cost at which [`CHECKS_PER_BURST`] checks fill the burst, if the other rules can take it.
+fn large_cost(limits: &Limits, probe: &Probe<'_>) -> u64 {
+    let met = limits.met_by(&probe.call(0, 0, 1)).into_iter().map(|it| limits.rule(it.rule_number));
+    let of_unit = met.filter(|it| it.limit.unit == probe.target.limit.unit && !it.rule.has_slots());
+    let capacities = of_unit.map(|it| capacity(it.quota())).filter(|units| *units > 0);
+    capacities.fold(capacity(probe.target.quota()) / CHECKS_PER_BURST, u64::min).max(1)
+}
+
+/// `count` per `period_ns`, for `length_ns`.
+pub(super) fn scaled(count: u64, length_ns: u64, period_ns: u64) -> u64 {
+    let scaled = u128::from(count) * u128::from(length_ns) / u128::from(period_ns);
+    scaled.try_into().unwrap_or(u64::MAX)
+}

@@ -1,0 +1,244 @@
+//! `rlnode bench` on real nodes. The judge has its own tests on virtual time, in `crates/bench`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::{Mutex, PoisonError};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use testkit::fleet::{HUNDRED_PER_HOUR, left, spend};
+use testkit::process::{Background, finish_within, rlnode_in};
+use testkit::time::{PATIENCE, unix_ms};
+use testkit::{Config, Ended, Fleet, Node, wait_until};
+
+use super::operations::node_with_token;
+
+/// A short and light run. Its checks wait for the peers even if other tests fill the machine.
+const LIGHT: &str = "--duration 1500ms --rate 50 --max-wait 1s";
+/// Other tests share the machine, and a run that they have made late has no verdict.
+const ATTEMPTS: usize = 3;
+
+const WITH_SHARED_BUCKETS: &str = r#"
+[[limit]]
+name = "per-key"
+endpoint = "/api/*"
+rate = "20/h"
+override = [{ name = "acme", keys = ["acme"], rate = "50/h" }]
+
+[[limit]]
+name = "everyone"
+endpoint = "GET /"
+key = "*"
+rate = "100/d"
+"#;
+
+fn folder() -> tempfile::TempDir {
+    tempfile::tempdir().expect("a temporary directory")
+}
+
+#[track_caller]
+fn bench(folder: &Path, arguments: &str) -> Ended {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let arguments: Vec<_> = ["bench"].into_iter().chain(arguments.split(' ')).collect();
+    let mut runs =
+        (0..ATTEMPTS).map(|_| finish_within(rlnode_in(folder, &arguments), 4 * PATIENCE));
+    runs.find(|it| !it.stdout.contains("could not keep the schedule")).expect("a run on schedule")
+}
+
+#[track_caller]
+fn report(folder: &Path, arguments: &str, code: i32) -> Value {
+    let ended = bench(folder, &format!("{arguments} --json"));
+    let mut report: Value = serde_json::from_str(&ended.stdout).expect(&ended.stderr);
+    for limit in report["limits"].as_array_mut().expect("a list") {
+        assert_eq!(limit["timeline"].take().as_array().map(Vec::len), Some(60));
+    }
+    assert_eq!(ended.code, Some(code), "{report:#}");
+    report
+}
+
+fn names(report: &Value) -> Vec<&str> {
+    report["limits"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()).collect()
+}
+
+fn sockets(nodes: &[Node]) -> String {
+    nodes.iter().map(|it| it.http_path().display().to_string()).collect::<Vec<_>>().join(",")
+}
+
+#[test]
+fn the_shipped_file_holds_on_a_local_cluster() {
+    let folder = folder();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster.toml");
+    fs::copy(file, folder.path().join("cluster.toml")).expect("a writable folder");
+    let ended = bench(folder.path(), &format!("{LIGHT} --max-denied 100% --html page.html"));
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(ended.stdout.starts_with("HOLDS: 5 of 5 limits held\n"), "{}", ended.stdout);
+    assert!(ended.stderr.contains(" admitted, "), "no progress: {}", ended.stderr);
+    let page = fs::read_to_string(folder.path().join("page.html")).expect("a page");
+    assert!(page.contains("per-key/search") && page.contains("<svg") && !page.contains("http:"));
+    assert_eq!(fs::read_dir(folder.path()).expect("our folder").count(), 2, "something is left");
+}
+
+#[test]
+fn slots_and_shadow_limits_are_judged_on_real_answers() {
+    let folder = folder();
+    let limits = "[[limit]]\nname = 'slots'\nendpoint = '/a'\nconcurrency = 4\n\
+                  [[limit]]\nname = 'shadow'\nendpoint = '/b'\nrate = '10/h'\nshadow = true";
+    fs::write(folder.path().join("cluster.toml"), limits).expect("a writable folder");
+    let report = report(folder.path(), &format!("{LIGHT} --members 1"), 0);
+    assert_eq!(names(&report), ["slots", "shadow"]);
+    for limit in report["limits"].as_array().expect("a list") {
+        let units = |name: &str| limit["keys_above"][name].as_u64().expect("a number");
+        assert!(units("asked") > units("admitted") && units("admitted") > 0, "{limit:#}");
+        assert_eq!((&limit["overshoot"], &limit["honest_denied"]), (&0.0.into(), &0.into()));
+    }
+}
+
+#[test]
+fn a_partition_fails_a_limit_that_an_isolated_node_does_not_enforce() {
+    let folder = folder();
+    let limit = "[[limit]]\nname = 'a'\nrate = '30/h'\nwhen_isolated = 'allow'";
+    fs::write(folder.path().join("cluster.toml"), limit).expect("a writable folder");
+    let faults =
+        "--round-trip 10ms --partition a@0s..3s --pause b@100ms..200ms --crash c@2800ms..2900ms";
+    let report =
+        report(folder.path(), &format!("--duration 3s --rate 100 --max-overshoot 2 {faults}"), 1);
+    assert!(report["run"]["split"].as_u64() > Some(0), "{report:#}");
+    assert_eq!(report["cluster"]["faults"].as_array().map(Vec::len), Some(3));
+    assert!(report["limits"][0]["advice"][0].to_string().contains("when_isolated"), "{report:#}");
+}
+
+#[test]
+fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
+    let nodes = [(); 3].map(|()| Node::start(&Config::of_rate("20/h")));
+    let report = report(folder().path(), &format!("{LIGHT} --yes --nodes {}", sockets(&nodes)), 1);
+    assert!(report["limits"][0]["overshoot"].as_f64() > Some(30.0), "{report:#}");
+    assert!(report["problems"][0].to_string().contains("not members of one cluster"));
+}
+
+#[test]
+fn nodes_whose_limits_differ_get_no_check() {
+    let (folder, nodes) = (folder(), ["20/h", "30/h"].map(|it| Node::start(&Config::of_rate(it))));
+    fs::write(folder.path().join("mine.toml"), HUNDRED_PER_HOUR).expect("a writable folder");
+    for (arguments, words) in [
+        (
+            format!("--config mine.toml --nodes {}", sockets(&nodes[..1])),
+            "100/h burst 100 in the file",
+        ),
+        (format!("--nodes {}", sockets(&nodes)), "30/h burst 30 in node"),
+    ] {
+        let ended = bench(folder.path(), &format!("--yes {arguments}"));
+        assert_eq!(ended.code, Some(1), "{ended:?}");
+        assert!(ended.stdout.starts_with("FAILS: ") && ended.stdout.contains(words), "{ended:?}");
+    }
+    assert!(nodes.iter().all(|node| node.metrics().sum("rlnode_checks_total", &[]) == 0));
+}
+
+#[test]
+fn a_running_node_gets_no_check_without_the_token_and_consent() {
+    let node = node_with_token();
+    let (folder, nodes) = (node.fixture().folder(), format!("{LIGHT} --nodes {}", node.http()));
+    for (more, words) in [("--yes", "token"), ("--token-file token", "nothing was sent")] {
+        let ended = bench(folder, &format!("{nodes} {more}"));
+        assert!(ended.code == Some(2) && ended.stderr.contains(words), "{ended:?}");
+    }
+    assert_eq!(node.metrics().sum("rlnode_checks_total", &[]), 0);
+    let report = report(folder, &format!("{nodes} --token-file token --yes"), 0);
+    assert_eq!(names(&report), ["per-key", "log"]);
+}
+
+#[test]
+fn real_callers_keep_their_units_under_the_default_load_and_under_their_own_trace() {
+    let nodes = [Node::start(&Config::new(WITH_SHARED_BUCKETS))];
+    let (folder, running) = (folder(), format!("--yes --nodes {}", sockets(&nodes)));
+    let line = |at: usize| {
+        format!(
+            "1767571200.{at:03},{},{},1\n",
+            ["acme", "bob"][at % 2],
+            ["/api/x", "GET /"][at / 90]
+        )
+    };
+    let trace = format!("time,key,endpoint,cost\n{}", (0..99).map(line).collect::<String>());
+    fs::write(folder.path().join("log.csv"), trace).expect("a writable folder");
+    assert_eq!(spend(&nodes[0], "bob", 1), 1);
+
+    assert_eq!(names(&report(folder.path(), &format!("{LIGHT} {running}"), 0)), ["per-key"]);
+    let replayed = report(folder.path(), &format!("--trace log.csv {running}"), 0);
+    assert_eq!(replayed["limits"][0]["keys_above"]["admitted"], 40, "{replayed:#}");
+    assert_eq!(left(&nodes[0], "bob"), 99);
+    for (key, units) in [("acme", 50), ("bob", 20)] {
+        let peek = testkit::check("/api/x", key).with_op(limiter::Op::Peek);
+        assert_eq!(nodes[0].client(testkit::Listener::Udp).decide(&peek).remaining, Some(units));
+    }
+
+    report(folder.path(), &format!("{LIGHT} {running} --limit everyone"), 0);
+    assert_eq!(left(&nodes[0], "bob"), 0);
+}
+
+#[test]
+fn each_host_tests_its_own_node_and_the_parts_merge() {
+    let fleet = Fleet::new(&["a", "b"], "[[limit]]\nname = 'per-key'\nrate = '20/h'");
+    let (nodes, start) = (fleet.start(), unix_ms() / 1_000 + 5);
+    std::thread::scope(|scope| {
+        for (part, node) in nodes.chunks(1).enumerate() {
+            let line = format!(
+                "bench {LIGHT} --yes --start {start} --save {part}.json --nodes {}",
+                sockets(node)
+            );
+            let command = rlnode_in(fleet.folder(), &line.split(' ').collect::<Vec<_>>());
+            scope.spawn(move || {
+                let ended = finish_within(command, 4 * PATIENCE);
+                assert_eq!(ended.code, Some(0), "{ended:?}");
+            });
+        }
+    });
+    // The parts cannot be repeated, so this judges their figures even if they were late.
+    let merge = |files: &[&str]| {
+        testkit::run_in(fleet.folder(), &[&["bench", "--json", "--merge"], files].concat())
+    };
+    let report: Value = serde_json::from_str(&merge(&["0.json", "1.json"]).stdout).expect("JSON");
+    let limit = &report["limits"][0];
+    assert!(
+        limit["keys_above"]["keys"].as_u64() > Some(0) && limit["overshoot"].as_f64() < Some(15.0)
+    );
+    assert!(merge(&["0.json"]).stderr.contains("no file has the checks of `b`"));
+}
+
+#[test]
+fn mistakes_are_named_before_any_node_starts() {
+    for (arguments, words) in [
+        ("--config missing.toml", "missing.toml"),
+        ("--html no/page.html", "cannot be written"),
+        ("--crash d@1s..2s", "`d`"),
+        ("--nodes 127.0.0.1:1 --crash a@1s..2s", "cannot be used with"),
+        ("--max-overshoot much", "write whole units"),
+        ("--merge missing.json", "cannot be read"),
+    ] {
+        let ended = bench(folder().path(), arguments);
+        assert!(ended.code == Some(2) && ended.stderr.contains(words), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_trace_that_matches_no_limit_fails() {
+    let folder = folder();
+    fs::write(folder.path().join("cluster.toml"), WITH_SHARED_BUCKETS).expect("a writable folder");
+    fs::write(folder.path().join("log.csv"), "time,key,endpoint,cost\n1767571200,bob,/other,1\n")
+        .expect("file I/O");
+    let ended = bench(folder.path(), "--members 1 --trace log.csv");
+    assert!(ended.code == Some(2) && ended.stderr.contains("no request matches"), "{ended:?}");
+}
+
+#[test]
+fn an_interrupted_test_leaves_nothing_behind() {
+    let folder = folder();
+    let mut command = rlnode_in(folder.path(), &["bench", "--duration", "1m", "--rate", "10"]);
+    let mut bench = Background(command.stderr(Stdio::piped()).spawn().expect("the program"));
+    let log = testkit::log::Log::read(bench.0.stderr.take().expect("it is piped"));
+    let files = || fs::read_dir(folder.path()).expect("our folder").count();
+    wait_until("the nodes' folder", PATIENCE, || files() > 0);
+    kill_process(Pid::from_child(&bench.0), Signal::INT).expect("it runs");
+    wait_until("the test to end", 4 * PATIENCE, || bench.has_ended());
+    assert!(log.whole_text().contains("the test was stopped") && files() == 0, "{}", log.text());
+}
