@@ -164,12 +164,12 @@ impl RuleVerdict {
         match promised {
             Promise { proven: Some(0), .. } => "no overshoot".into(),
             Promise { proven: Some(proven), worst_found } => format!(
-                "an overshoot of at most {}; the worst found is {}",
+                "an overshoot of at most {} (proven); attacks have reached up to {}",
                 grouped(proven),
                 grouped(worst_found)
             ),
             Promise { proven: None, worst_found } => format!(
-                "no ceiling; the worst overshoot found in such a bucket is {}",
+                "no proven ceiling; attacks on such a bucket have reached up to {}",
                 grouped(worst_found)
             ),
         }

@@ -225,7 +225,7 @@ impl Context<'_> {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
-                None => promised.map(|it| it.worst_found.min(it.proven.unwrap_or(u64::MAX)) as f64),
+                None => promised.map(|it| it.worst_found as f64),
             },
             denied_percent: self
                 .thresholds
@@ -282,7 +282,9 @@ impl Context<'_> {
         let sync_interval_ns = cluster.sync_interval_ms.saturating_mul(NS_PER_MS);
         let profile =
             ClusterProfile { members, sync_interval_ns, round_trip_us: cluster.round_trip_us };
-        Some(Promise { proven: profile.ceiling(accuracy, rule.quota()), worst_found: undisturbed })
+        let proven = profile.ceiling(accuracy, rule.quota());
+        // One find stands for all small bursts, and the ceiling of the smallest is lower.
+        Some(Promise { proven, worst_found: undisturbed.min(proven.unwrap_or(u64::MAX)) })
     }
 
     fn advise_on_overshoot(&self, rule: TestedRule<'_>) -> String {
