@@ -37,7 +37,7 @@ pub(crate) struct Greeting {
     pub(crate) merges: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
-    /// The peer's limits, by slot.
+    /// The peer's limits, by rule number.
     pub(crate) limits: Vec<LimitParameters>,
     /// The peer's wall clock minus this node's in milliseconds, if both are known.
     pub(crate) skew_ms: Option<i64>,

@@ -36,7 +36,7 @@ pub enum ReserveAnswer<'p> {
 
 /// The state needed to retry a deferred reservation.
 #[derive(Debug)]
-#[must_use = "a ticket may stand for a share reservation: retry it or abandon it"]
+#[must_use = "a ticket may stand for an earmark: retry it or abandon it"]
 pub struct ReserveTicket(Box<DeferredReserve>);
 
 impl ReserveTicket {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::calendar::Calendar;
 
-/// The maximum total number of limits and overrides. Each has a 16-bit slot.
+/// The maximum total number of limits and overrides. Each has a 16-bit rule number.
 pub const RULES_MAX: usize = 65_535;
 /// The unit that limits count by default. A request costs one of it by default.
 pub const DEFAULT_UNIT: &str = "requests";

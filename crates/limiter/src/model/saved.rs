@@ -1,4 +1,5 @@
-//! The usage of a bucket in a form that outlives the process: it has no slot and no clock reading.
+//! The usage of a bucket in a form that outlives the process: it has no rule number and no clock
+//! reading.
 
 use super::request::Terms;
 

@@ -32,7 +32,7 @@ pub struct Hello {
     pub members: Vec<String>,
     /// The version of `members`, which the node increases with each change.
     pub members_version: u64,
-    /// The node's limits by slot, at most [`LIMITS_MAX`](super::LIMITS_MAX).
+    /// The node's limits by rule number, at most [`LIMITS_MAX`](super::LIMITS_MAX).
     pub limits: Vec<LimitParameters>,
     /// A digest keyed with the cluster's secret. It proves that both nodes have the same secret.
     pub digest: [u8; 16],

@@ -21,11 +21,11 @@ type ParameterEntry = (u64, [u64; 3]);
 /// A part of a node's table of limits. The complete table replaces the one in its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitsFrame {
-    /// The slot of the first limit.
+    /// The rule number of the first limit.
     pub first: u16,
     /// Whether this part completes the table.
     pub is_last: bool,
-    /// The limits of consecutive slots, starting at `first`.
+    /// The limits with consecutive rule numbers, starting at `first`.
     pub limits: Vec<LimitParameters>,
 }
 
@@ -37,7 +37,7 @@ pub struct TermsFrame {
     pub terms: Vec<(u64, Terms)>,
 }
 
-/// Appends a frame with up to [`LIMITS_PART_MAX`] of `limits`, which start at the slot `first`.
+/// Appends a frame with up to [`LIMITS_PART_MAX`] of `limits`, which start at the number `first`.
 /// `is_last` means that they complete the table.
 pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[LimitParameters]) {
     let mut frame = PeerFrameWriter::new(out, FrameType::Limits);

@@ -165,7 +165,7 @@ fn send_table(cx: &mut NodeContext, link: LinkId, limits: &[LimitParameters]) {
     // An empty table takes one frame too.
     for start in (0..limits.len().max(1)).step_by(LIMITS_PART_MAX) {
         let end = limits.len().min(start + LIMITS_PART_MAX);
-        let first = u16::try_from(start).expect("a slot has 16 bits");
+        let first = u16::try_from(start).expect("a rule number has 16 bits");
         cx.outbox
             .send(link, |out| write_limits(out, first, end == limits.len(), &limits[start..end]));
     }
