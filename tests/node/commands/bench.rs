@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use testkit::fleet::{HUNDRED_PER_HOUR, left, spend};
+use testkit::log::Log;
 use testkit::process::{Background, finish_within, rlnode_in};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Config, Ended, Fleet, Node, wait_until};
@@ -206,6 +207,21 @@ fn each_host_tests_its_own_node_and_the_parts_merge() {
 }
 
 #[test]
+fn a_reload_ends_a_test_that_waits_for_its_start() {
+    let (nodes, start) = ([Node::start(&Config::of_rate("20/h"))], unix_ms() / 1_000 + 600);
+    let line = format!("bench --yes --start {start} --save part.json --nodes {}", sockets(&nodes));
+    let fixture = nodes[0].fixture();
+    let mut command = rlnode_in(fixture.folder(), &line.split(' ').collect::<Vec<_>>());
+    let mut bench = Background(command.stderr(Stdio::piped()).spawn().expect("the program"));
+    let log = Log::read(bench.0.stderr.take().expect("it is piped"));
+    assert!(log.wait_for("starting in", PATIENCE), "{}", log.text());
+    fs::write(fixture.config_path(), Config::new(WITH_SHARED_BUCKETS).text()).expect("file I/O");
+    nodes[0].signal(Signal::HUP);
+    wait_until("the test to end", PATIENCE, || bench.has_ended());
+    assert!(log.whole_text().contains("have changed"), "{}", log.text());
+}
+
+#[test]
 fn mistakes_are_named_before_any_node_starts() {
     for (arguments, words) in [
         ("--config missing.toml", "missing.toml"),
@@ -235,7 +251,7 @@ fn an_interrupted_test_leaves_nothing_behind() {
     let folder = folder();
     let mut command = rlnode_in(folder.path(), &["bench", "--duration", "1m", "--rate", "10"]);
     let mut bench = Background(command.stderr(Stdio::piped()).spawn().expect("the program"));
-    let log = testkit::log::Log::read(bench.0.stderr.take().expect("it is piped"));
+    let log = Log::read(bench.0.stderr.take().expect("it is piped"));
     let files = || fs::read_dir(folder.path()).expect("our folder").count();
     wait_until("the nodes' folder", PATIENCE, || files() > 0);
     kill_process(Pid::from_child(&bench.0), Signal::INT).expect("it runs");

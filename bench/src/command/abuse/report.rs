@@ -246,15 +246,16 @@ impl Report for AbuseReport {
             self.machine
         );
         let holds = if self.holds() { "yes" } else { "NO" };
-        Page::new(method).table(self.ratio_table()).detail(self.phase_table()).detail(self.abuse_table()).notes([
- "A ratio is the median of the rounds. pooled: the ratio over all rounds.",
- "control: the abuse goes to another node, which shows the cost of sharing the CPUs.",
- "abused / control: the listener's own effect.",
- "reopened: garbage connections that the node closed and the sender opened again.",
- "abuse CPU: the garbage sender's time, which bench CPU includes.",
- "udp has no connections and gets only garbage.",
- &format!("the client keeps its p99 within {RATIO_MAX}x and loses no answer: {holds}"),
-])
+        let page = Page::new(method).table(self.ratio_table());
+        page.detail(self.phase_table()).detail(self.abuse_table()).notes([
+            "A ratio is the median of the rounds. pooled: the ratio over all rounds.",
+            "control: the abuse goes to another node, which shows the cost of sharing the CPUs.",
+            "abused / control: the listener's own effect.",
+            "reopened: garbage connections that the node closed and the sender opened again.",
+            "abuse CPU: the garbage sender's time, which bench CPU includes.",
+            "udp has no connections and gets only garbage.",
+            &format!("the client keeps its p99 within {RATIO_MAX}x and loses no answer: {holds}"),
+        ])
     }
 
     /// Whether the client kept its p99 and got every response at every listener.

@@ -118,7 +118,8 @@ impl Verdict {
             let (from, to, what) = (x(fault.from_ms), x(fault.to_ms), text(&fault.to_string()));
             let _ = writeln!(
                 html,
-                "<path class=\"fault\" d=\"M{from:.2} 0H{to:.2}V{HEIGHT}H{from:.2}z\"><title>{what}</title></path>"
+                "<path class=\"fault\" d=\"M{from:.2} 0H{to:.2}V{HEIGHT}H{from:.2}z\">\
+                 <title>{what}</title></path>"
             );
         }
         let _ =

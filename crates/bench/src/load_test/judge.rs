@@ -31,6 +31,9 @@ pub(super) struct RuleFigures {
     pub(super) overshoot: f64,
     pub(super) honest_checks: u64,
     pub(super) honest_denied: u64,
+    /// The checks that only another rule keeps from being honest.
+    #[serde(skip)]
+    pub(super) crowded_out: u64,
     /// The reasons that the nodes gave for these denials.
     pub(super) honest_denied_by_reason: BTreeMap<String, u64>,
     /// The keys that an exact limiter denies at least once.
@@ -185,16 +188,17 @@ impl<'r> Judge<'r> {
         (from_ns < to_ns).then_some(DecisionInterval { from_ns, to_ns, units })
     }
 
-    /// Whether the check is honest in `rule` and in every rule that is enforced.
-    fn is_honest(&self, sent: &Sent<'_>, answer: &Answer, rule: TestedRule<'_>) -> bool {
-        let counts = |it: &&AppliedRule| {
-            it.rule_number == rule.number() || !self.limits.rule(it.rule_number).limit.shadow
-        };
-        sent.met.iter().filter(counts).all(|met| {
+    /// Whether the check is honest in `rule`, and whether it is in all other enforced rules.
+    fn honesty(&self, sent: &Sent<'_>, answer: &Answer, rule: TestedRule<'_>) -> (bool, bool) {
+        let is_honest = |met: &AppliedRule| {
             let exhausted_ns = self.exhausted_ns.get(&(met.rule_number, met.bucket));
             !self.limits.always_denies(met)
                 && exhausted_ns.is_none_or(|ns| answer.received_ns + HONEST_MARGIN_NS < *ns)
-        })
+        };
+        let is_own = |met: &&AppliedRule| met.rule_number == rule.number();
+        let is_enforced = |met: &&AppliedRule| !self.limits.rule(met.rule_number).limit.shadow;
+        let mut others = sent.met.iter().filter(|it| !is_own(it) && is_enforced(it));
+        (sent.met.iter().filter(is_own).all(is_honest), others.all(is_honest))
     }
 
     fn figures(&self, rule: TestedRule<'_>) -> RuleFigures {
@@ -221,7 +225,9 @@ impl<'r> Judge<'r> {
                 let Some(answer) = &sent.check.answer else { continue };
                 let slice = to_usize((sent.sent_ns / step_ns).min(SLICES - 1));
                 latencies[slice].push(answer.received_ns - sent.sent_ns);
-                figures.count(slice, answer, rule, self.is_honest(sent, answer, rule));
+                let (in_own, in_others) = self.honesty(sent, answer, rule);
+                figures.crowded_out += u64::from(in_own && !in_others);
+                figures.count(slice, answer, rule, in_own && in_others);
                 if is_above {
                     let is_exact = sent.exact.1 && !sent.exact.0.contains(&rule.number());
                     figures.count_above(slice, units.into(), answer.admits(rule), is_exact);

@@ -8,7 +8,7 @@ use limiter::{AppliedRule, Limit, Limiter, Plan, Quota, Request, Rule, Selector}
 use serde::{Deserialize, Serialize};
 
 use crate::error::BenchError;
-use crate::exact::standalone;
+use crate::exact::{capacity, standalone};
 
 /// A request that owns its text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +127,11 @@ impl Limits {
     /// The rules that decide `call`. A call that no node would accept meets none.
     pub(super) fn met_by(&self, call: &Call) -> Vec<AppliedRule> {
         self.matcher.applied_rules(&call.to_request()).unwrap_or_default()
+    }
+
+    /// The entries of a node that a bucket takes when its key has asked for `units`.
+    pub(super) fn entries_for(&self, number: u16, units: u64) -> u64 {
+        self.matcher.entries_for(number, units.min(capacity(self.rule(number).quota())))
     }
 
     /// Whether `met` denies its call whatever came before.

@@ -6,12 +6,14 @@
 //! |---|---|
 //! | learn the limits and the nodes | `limits.rs`, `nodes.rs` |
 //! | find a request for each limit and override | `probe.rs`, with the names of `identity.rs` |
-//! | schedule the checks | `plan.rs`, from `traffic.rs` or `trace.rs` |
+//! | schedule the checks | `plan.rs`, from `traffic.rs` and `caps.rs`, or from `trace.rs` |
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
 //! | compare the answers with an exact limiter | `judge.rs` |
-//! | apply the thresholds, and advise | `verdict.rs` |
+//! | apply the thresholds, and advise | `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
+mod advice;
+mod caps;
 mod html;
 mod identity;
 mod judge;

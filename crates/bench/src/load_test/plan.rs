@@ -3,7 +3,7 @@
 //! On running nodes, a call may only use buckets that are the test's own, unless the user has named
 //! the limit. `probe::shared_rules` tells them apart.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::{fmt, io};
 
 use config::display::count;
@@ -17,7 +17,7 @@ use super::nodes::TestedNodes;
 use super::probe::{Probe, shared_rules};
 use super::recording::{Check, FORMAT, Recording};
 use super::traffic::{self, TrafficShape};
-use super::{text, trace};
+use super::{caps, text, trace};
 use crate::clock::{self, NS_PER_S};
 use crate::convert::to_usize;
 use crate::error::BenchError;
@@ -57,7 +57,7 @@ pub struct TestPlan<'l> {
     pub(super) recording: Recording,
     /// The named rules whose buckets real callers use too.
     shared: BTreeSet<u16>,
-    /// The buckets and the reservations that the run creates on every node.
+    /// The entries and the reservations that the run creates on every node.
     needs: [u64; 2],
 }
 
@@ -92,12 +92,14 @@ impl<'l> TestPlan<'l> {
             keys,
             length_ns,
         };
-        let mut checks = Vec::new();
+        let mut drawn = Vec::new();
         for probe in &probes {
             let rng = Rng::new(options.seed).fork(probe.target.number().into());
-            checks.extend(traffic::draw(limits, probe, shape, rng));
-            within_bound(checks.len() as u64)?;
+            drawn.extend(traffic::draw(limits, probe, shape, rng));
+            within_bound(drawn.len() as u64)?;
         }
+        let unix_ns = options.start_unix_ns.unwrap_or_else(clock::unix_ns);
+        let checks = caps::fit(limits, &probes, drawn, unix_ns);
         let mut plan = planner.finish(
             checks,
             probes.iter().map(|it| it.target.number()).collect(),
@@ -241,7 +243,10 @@ impl<'l, 'o> Planner<'l, 'o> {
             }
         }
         if surplus > 0 {
-            self.left_out.push(format!("{surplus} more limits and overrides: a run takes {RULES_MAX}; choose them with --limit"));
+            self.left_out.push(format!(
+                "{surplus} more limits and overrides: a run takes {RULES_MAX}; choose them with \
+                 --limit"
+            ));
         }
         probes
     }
@@ -273,10 +278,13 @@ impl<'l, 'o> Planner<'l, 'o> {
         length_ns: u64,
     ) -> Result<TestPlan<'l>, BenchError> {
         let met = checks.iter().flat_map(|check| self.limits.met_by(&check.call));
-        let (mut buckets, mut is_matched) = (HashSet::new(), false);
+        let (mut buckets, mut is_matched) = (HashMap::<_, u64>::new(), false);
         for met in met {
             is_matched |= rules.binary_search(&met.rule_number).is_ok();
-            buckets.extend(met.bucket);
+            if let Some(bucket) = met.bucket {
+                let units = buckets.entry((met.rule_number, bucket)).or_default();
+                *units = units.saturating_add(met.cost.max(1));
+            }
         }
         if !is_matched {
             let reasons: String = self.left_out.iter().map(|it| format!("\n  {it}")).collect();
@@ -287,10 +295,11 @@ impl<'l, 'o> Planner<'l, 'o> {
             };
             return Err(BenchError::new(format!("no request matches a limit to test{reasons}")));
         }
-        let needs =
-            [buckets.len() as u64, checks.iter().filter(|it| it.hold_ns.is_some()).count() as u64];
+        let entries =
+            buckets.iter().map(|((rule, _), units)| self.limits.entries_for(*rule, *units));
+        let needs = [entries.sum(), checks.iter().filter(|it| it.hold_ns.is_some()).count() as u64];
         for ((needed, room), what) in
-            needs.into_iter().zip(self.nodes.room()).zip(["entries", "reservations"])
+            needs.into_iter().zip(self.nodes.room(self.limits)).zip(["entries", "reservations"])
         {
             if needed > room / ROOM_ONE_IN {
                 return Err(BenchError::new(format!(
@@ -314,7 +323,6 @@ impl<'l, 'o> Planner<'l, 'o> {
             max_wait_us: self.options.max_wait_us,
             rules,
             left_out: self.left_out,
-            doubts: Vec::new(),
             checks,
         };
         Ok(TestPlan {
@@ -348,7 +356,7 @@ impl fmt::Display for TestPlan<'_> {
             .chunk_by(|a, b| a.due_ns / NS_PER_S == b.due_ns / NS_PER_S)
             .map(<[_]>::len)
             .fold(0, usize::max);
-        let [buckets, reservations] = self.needs.map(grouped);
+        let [entries, reservations] = self.needs.map(grouped);
         writeln!(f, "The test would send:")?;
         writeln!(f, "  to        {}", text::printable(&cluster.loaded.join(", ")))?;
         writeln!(
@@ -360,13 +368,14 @@ impl fmt::Display for TestPlan<'_> {
         )?;
         writeln!(f, "  limits    {}", names.join(", "))?;
         writeln!(f, "  callers   keys `rlnode-bench-...` and addresses in 3fff::/20")?;
-        write!(
-            f,
-            "  memory    {buckets} new buckets and {reservations} reservations on each member"
-        )?;
+        write!(f, "  memory    {entries} entries and {reservations} reservations on each member")?;
         left_out.iter().try_for_each(|it| write!(f, "\n  left out  {it}"))?;
         self.shared.iter().try_for_each(|it| {
-            write!(f, "\n  WARNING   it uses up {}, so REAL CALLERS WILL BE DENIED", name(it))
+            let harm = match self.limits.rule(*it).limit.shadow {
+                true => "its metrics will count real callers as denied",
+                false => "REAL CALLERS WILL BE DENIED",
+            };
+            write!(f, "\n  WARNING   it uses up {}, so {harm}", name(it))
         })
     }
 }

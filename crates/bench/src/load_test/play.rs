@@ -38,7 +38,8 @@ pub struct Progress {
     pub denied: u64,
 }
 
-/// Runs `plan` on `nodes`, and reports its progress five times a second. Setting `stop` ends it.
+/// Runs `plan` on `nodes`, and reports its progress five times a second. Setting `stop` ends it,
+/// and so does an error of `progress`.
 ///
 /// # Errors
 /// Fails if a node does not answer at the start, a connection or a fault fails, the start of a
@@ -47,7 +48,7 @@ pub fn play(
     plan: TestPlan<'_>,
     nodes: &mut TestedNodes,
     stop: &AtomicBool,
-    mut progress: impl FnMut(Progress),
+    mut progress: impl FnMut(Progress) -> Result<(), BenchError>,
 ) -> Result<Recording, BenchError> {
     let TestPlan { limits, start_unix_ns, mut recording, .. } = plan;
     let started_ns = schedule_start(&mut recording, nodes, start_unix_ns)?;
@@ -69,20 +70,22 @@ pub fn play(
             if let Some(step) = steps.next_if(|it| started_ns + it.at_ns <= now_ns) {
                 let (cluster, _) = local.as_mut().expect("only a local cluster has faults");
                 if let Err(error) = cluster.perform(&step) {
-                    stop.store(true, Ordering::Relaxed);
                     break Err(error);
                 }
                 continue;
             }
             let [admitted, denied] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
             let elapsed_ns = now_ns.cast_signed() - started_ns.cast_signed();
-            progress(Progress { elapsed_ns, length_ns, admitted, denied });
+            if let Err(error) = progress(Progress { elapsed_ns, length_ns, admitted, denied }) {
+                break Err(error);
+            }
             let step_ns = steps.peek().map_or(u64::MAX, |it| started_ns + it.at_ns - now_ns);
             let wait = Duration::from_nanos(step_ns.min(PROGRESS_EVERY_NS));
             if has_ended.recv_timeout(wait) == Err(RecvTimeoutError::Disconnected) {
                 break Ok(());
             }
         };
+        stop.fetch_or(performed.is_err(), Ordering::Relaxed);
         performed.and(sender.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
     })?;
     Ok(recording)

@@ -74,7 +74,11 @@ impl<'l> Probe<'l> {
     /// The rules in which its calls would share a bucket with real callers.
     pub(super) fn shared_rules(&self, limits: &Limits) -> Vec<u16> {
         let other = Self { identity: self.identity.other(), ..self.clone() };
-        shared_rules(limits, &self.call(0, 0, 1), &other.call(0, 0, 1))
+        // Each listed key may meet other rules.
+        let callers = 0..self.target.listed_keys().len().max(1) as u64;
+        let shared =
+            |caller| shared_rules(limits, &self.call(caller, 0, 1), &other.call(caller, 0, 1));
+        callers.flat_map(shared).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 

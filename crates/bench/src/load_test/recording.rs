@@ -5,12 +5,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::limits::Call;
-use crate::clock::NS_PER_S;
+use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::error::BenchError;
 
 pub(super) const FORMAT: &str = "rlnode-bench-recording-1";
 /// No time of a run is later, and no cluster's clocks are further apart.
 const TIME_NS_MAX: u64 = 86_400 * NS_PER_S;
+/// A crash takes the deferred checks with it, and the next process needs time to join.
+const OUTAGE_MARGIN_MS: u64 = 2_000;
 /// The year 2200.
 const UNIX_NS_MAX: u64 = 7_258_118_400 * NS_PER_S;
 
@@ -36,8 +38,6 @@ pub struct Recording {
     pub(super) rules: Vec<u16>,
     /// What was not tested and why, as sentences.
     pub(super) left_out: Vec<String>,
-    /// Reasons to distrust the answers, as sentences.
-    pub(super) doubts: Vec<String>,
     /// In the order of their due times.
     pub(super) checks: Vec<Check>,
 }
@@ -80,9 +80,13 @@ pub(super) enum FaultKind {
 }
 
 impl Fault {
-    /// Whether the node at this index may leave checks unanswered because of the fault.
-    pub(super) fn stops(&self, node: usize) -> bool {
-        self.kind != FaultKind::Partition && self.node == crate::local::node_name(node)
+    /// Whether `check` may get no answer because of the fault.
+    pub(super) fn stops(&self, check: &Check) -> bool {
+        let outage = self.from_ms.saturating_sub(OUTAGE_MARGIN_MS)
+            ..self.to_ms.saturating_add(OUTAGE_MARGIN_MS);
+        self.kind != FaultKind::Partition
+            && self.node == crate::local::node_name(check.node)
+            && outage.contains(&(check.due_ns / NS_PER_MS))
     }
 }
 
@@ -196,17 +200,11 @@ impl Recording {
         join(&mut cluster.members, part.cluster.members);
         join(&mut cluster.versions, part.cluster.versions);
         join(&mut self.left_out, part.left_out);
-        join(&mut self.doubts, part.doubts);
         self.length_ns = self.length_ns.max(part.length_ns);
         self.clock_error_ns = self.clock_error_ns.max(part.clock_error_ns);
         self.is_merged = true;
         self.checks.extend(part.checks);
         Ok(())
-    }
-
-    /// Adds a reason to distrust the answers. The run then has no verdict.
-    pub fn doubt(&mut self, why: String) {
-        self.doubts.push(why);
     }
 }
 

@@ -7,7 +7,7 @@ use server::report::status::NodeStatusJson;
 
 use super::limits::Call;
 use super::recording::Answer;
-use super::verdict::Measure;
+use super::verdict::{Measure, RuleVerdict};
 use super::*;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::error::BenchError;
@@ -198,6 +198,53 @@ fn a_limit_whose_key_is_a_fixed_attribute_counts_as_shared() {
     let text = "[[limit]]\nname = 'a'\nkey = '{plan}'\nattributes = { plan = 'pro' }\nrate = '9/s'";
     let refusal = running_test(&Limits::parse(text).unwrap(), &[]).unwrap_err().to_string();
     assert!(refusal.contains("real callers share its bucket"), "{refusal}");
+}
+
+#[test]
+fn every_listed_key_is_checked_for_further_limits() {
+    let text = "[[limit]]\nname = 'partners'\nkeys = ['p1', 'p2']\nrate = '9/s'\n\
+                [[limit]]\nname = 'contract'\nkeys = ['p2']\nrate = '20/d'";
+    let refusal = running_test(&Limits::parse(text).unwrap(), &["partners"]).unwrap_err();
+    assert!(refusal.to_string().contains("would spend from `contract`"), "{refusal}");
+}
+
+#[test]
+fn a_plan_counts_the_memory_of_windows_and_logs_as_a_node_does() {
+    for quota in [
+        "rate = '100/h'",
+        "algorithm = 'fixed-window'\nlimit = '100 per 1d'",
+        "algorithm = 'sliding-log'\nlimit = '100 per 1h'",
+    ] {
+        let limits = Limits::parse(&format!("[[limit]]\nname = 'a'\n{quota}")).unwrap();
+        let (checks, node) =
+            (running_test(&limits, &[]).unwrap().recording.checks, limits.exact(0));
+        let free = node.entries_free();
+        checks.iter().for_each(|it| drop(node.decide(it.due_ns, &it.call.to_request())));
+        let used = free - node.entries_free();
+        let fits =
+            |room| TestPlan::draw(&limits, &nodes(&["a", "b", "c"], room), &options(&[])).is_ok();
+        assert!(!fits(2 * used - 1) && fits(4 * used), "{quota}: {used}");
+    }
+}
+
+#[test]
+fn a_global_cap_and_a_limit_on_calls_leave_the_other_limits_tested() {
+    let limits = "[[limit]]\nname = 'calls'\nrate = '20/min'\n\
+                  [[limit]]\nname = 'tokens'\nunit = 'tokens'\nrate = '60000/min'\n\
+                  [[limit]]\nname = 'cap'\nkey = '*'\nrate = '100/s'";
+    let verdict = judged(&answered(local_test(limits), limits, 1));
+    let is_tested =
+        |it: &RuleVerdict| it.figures.honest_checks > 100 && it.figures.keys_above.keys > 0;
+    assert!(verdict.outcome == Outcome::Holds && verdict.limits.iter().all(is_tested), "{verdict}");
+}
+
+#[test]
+fn a_limit_that_another_has_crowded_out_has_no_verdict() {
+    let own = "[[limit]]\nname = 'a'\nrate = '20/min'\n";
+    let capped = format!("{own}[[limit]]\nname = 'cap'\nkey = '*'\nrate = '5/s'");
+    let recording = Recording { limits: capped.clone(), ..local_test(own) };
+    let verdict = judged(&answered(recording, &capped, 1));
+    assert_eq!(verdict.outcome, Outcome::Inconclusive, "{verdict}");
 }
 
 #[test]

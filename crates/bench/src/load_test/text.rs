@@ -71,7 +71,7 @@ impl Verdict {
             (self.run.unanswered, "got no decision"),
         ];
         let counts = counts.into_iter().filter(|(checks, _)| *checks > 0);
-        lines.extend(counts.map(|(checks, what)| format!("{} of them {what}", grouped(checks))));
+        lines.extend(counts.map(|(checks, what)| format!("{} checks {what}", grouped(checks))));
         lines
     }
 }

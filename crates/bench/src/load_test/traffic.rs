@@ -43,13 +43,23 @@ pub(super) struct TrafficShape {
     pub(super) length_ns: u64,
 }
 
+/// A check, and why it was drawn.
+#[derive(Debug)]
+pub(super) struct DrawnCheck {
+    pub(super) check: Check,
+    /// The number of the rule that it tests.
+    pub(super) target: u16,
+    /// Whether it is part of no burst or flood.
+    pub(super) is_ordinary: bool,
+}
+
 /// Draws the checks for `probe`. Different rules need different streams of `rng`.
 pub(super) fn draw(
     limits: &Limits,
     probe: &Probe<'_>,
     shape: TrafficShape,
     mut rng: Rng,
-) -> Vec<Check> {
+) -> Vec<DrawnCheck> {
     let (target, length_ns) = (probe.target, shape.length_ns);
     let hold_ns = match *target.quota() {
         Quota::Concurrency { lease_ns, .. } => Some(HOLD_NS.min(lease_ns / 2)),
@@ -87,7 +97,7 @@ struct RuleLoad<'p> {
     /// The cost of a check in a burst or flood.
     cost: u64,
     next_caller: u64,
-    checks: Vec<Check>,
+    checks: Vec<DrawnCheck>,
 }
 
 impl RuleLoad<'_> {
@@ -100,7 +110,7 @@ impl RuleLoad<'_> {
                 _ => first_caller + zipf.next_number(),
             };
             let (due_ns, node) = (self.time_from(0), self.rng.index(self.shape.nodes));
-            self.push(due_ns, node, caller, cost);
+            self.push(due_ns, node, caller, cost).is_ordinary = true;
         }
     }
 
@@ -159,18 +169,27 @@ impl RuleLoad<'_> {
         self.rng.between(from_ns, self.shape.length_ns - 1)
     }
 
-    fn push(&mut self, due_ns: u64, node: usize, caller: u64, cost: u64) {
+    fn push(&mut self, due_ns: u64, node: usize, caller: u64, cost: u64) -> &mut DrawnCheck {
         let call = self.probe.call(caller, self.rng.next_u64() >> 1, cost);
-        self.checks.push(Check { call, node, due_ns, hold_ns: self.hold_ns, ..Check::default() });
+        let check = Check { call, node, due_ns, hold_ns: self.hold_ns, ..Check::default() };
+        let target = self.probe.target.number();
+        self.checks.push_mut(DrawnCheck { check, target, is_ordinary: false })
     }
 }
 
-/// The cost at which [`CHECKS_PER_BURST`] checks fill the burst, if the other rules can take it.
+/// The cost at which [`CHECKS_PER_BURST`] checks fill the burst. It is higher if a rule of another
+/// unit admits fewer checks, and no higher than a rule of the same unit can take.
 fn large_cost(limits: &Limits, probe: &Probe<'_>) -> u64 {
     let met = limits.met_by(&probe.call(0, 0, 1)).into_iter().map(|it| limits.rule(it.rule_number));
-    let of_unit = met.filter(|it| it.limit.unit == probe.target.limit.unit && !it.rule.has_slots());
-    let capacities = of_unit.map(|it| capacity(it.quota())).filter(|units| *units > 0);
-    capacities.fold(capacity(probe.target.quota()) / CHECKS_PER_BURST, u64::min).max(1)
+    let (mut checks, mut cost_max) = (CHECKS_PER_BURST, u64::MAX);
+    for rule in met.filter(|it| !it.rule.has_slots()) {
+        match capacity(rule.quota()) {
+            0 => {}
+            units if rule.limit.unit == probe.target.limit.unit => cost_max = cost_max.min(units),
+            units => checks = checks.min((units / FLOOD_FACTOR).max(2)),
+        }
+    }
+    (capacity(probe.target.quota()) / checks).clamp(1, cost_max)
 }
 
 /// `count` per `period_ns`, for `length_ns`.

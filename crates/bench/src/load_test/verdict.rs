@@ -1,15 +1,14 @@
-//! Holds the figures against their thresholds, and advises on a bad result. The structs are the
-//! JSON report.
+//! Holds the figures against their thresholds. The structs are the JSON report.
 
 use std::time::Duration;
 
 use config::ceiling::ClusterProfile;
-use limiter::{Accuracy, WhenIsolated};
 use serde::Serialize;
 
+use super::advice;
 use super::judge::{self, RuleFigures};
 use super::limits::{Limits, TestedRule};
-use super::recording::{Recording, TestedCluster};
+use super::recording::{Check, Recording, TestedCluster};
 use crate::clock::NS_PER_MS;
 use crate::convert::to_ns;
 use crate::error::BenchError;
@@ -149,9 +148,17 @@ impl Verdict {
                 more.len()
             )),
         }
-        let context = Context { recording, run, thresholds };
+        let context = Context { recording, thresholds };
         let limits: Vec<_> = met.into_iter().map(|(rule, it)| context.judge(rule, it)).collect();
-        let mut problems = [recording.doubts.clone(), run.doubts(recording)].concat();
+        let mut problems = run.doubts(recording);
+        let untested = limits.iter().filter(|it| it.verdict == Outcome::Inconclusive);
+        problems.extend(untested.map(|it| {
+            format!(
+                "other limits left `{}` no honest check, so its denials are untested; choose \
+                 limits with --limit, or raise --duration",
+                it.name
+            )
+        }));
         problems.extend(
             limits.is_empty().then(|| "no request that matches a limit got a decision".into()),
         );
@@ -177,9 +184,8 @@ impl Verdict {
 
 impl RunFigures {
     fn of(recording: &Recording) -> Self {
-        let count = |is: fn(&super::recording::Check) -> bool| {
-            recording.checks.iter().filter(|it| is(it)).count() as u64
-        };
+        let count =
+            |is: fn(&Check) -> bool| recording.checks.iter().filter(|it| is(it)).count() as u64;
         Self {
             started_unix_ms: recording.unix_ns / NS_PER_MS,
             length_ms: recording.length_ns.div_ceil(NS_PER_MS),
@@ -191,28 +197,35 @@ impl RunFigures {
     }
 
     fn doubts(&self, recording: &Recording) -> Vec<String> {
-        let spared = recording
-            .checks
-            .iter()
-            .filter(|check| !recording.cluster.faults.iter().any(|it| it.stops(check.node)));
+        let is_stopped = |check: &&Check| recording.cluster.faults.iter().any(|it| it.stops(check));
+        let spared = recording.checks.iter().filter(|check| !is_stopped(check));
         let (spared, unanswered) = spared.fold((0, 0), |(all, none), it| {
             (all + 1, none + u64::from(it.sent_ns.is_some() && it.answer.is_none()))
         });
         let (late, unanswered) =
             (percent(self.late, self.checks.max(1)), percent(unanswered, spared.max(1)));
-        let late = (late > LATE_PERCENT_MAX).then(|| format!(
-            "this machine could not keep the schedule: {late:.0} % of the checks left more than \
-                 {} ms late; lower --rate, or use a machine with more idle CPUs", LATE_NS / NS_PER_MS));
-        let unanswered = (unanswered > UNANSWERED_PERCENT_MAX).then(|| format!(
-            "{unanswered:.1} % of the checks got no decision; lower --rate, and look for errors in \
-                 `rlnode status`"));
-        late.into_iter().chain(unanswered).collect()
+        let mut doubts = Vec::new();
+        if late > LATE_PERCENT_MAX {
+            doubts.push(format!(
+                "this machine could not keep the schedule: {late:.0} % of the checks left more \
+                 than {} ms late; lower --rate, or use a machine with more idle CPUs",
+                LATE_NS / NS_PER_MS
+            ));
+        }
+        if unanswered > UNANSWERED_PERCENT_MAX {
+            doubts.push(format!(
+                "{unanswered:.1} % of the checks got no decision; lower --rate, and look for \
+                 errors in `rlnode status`"
+            ));
+        } else if self.unanswered > self.checks / 2 {
+            doubts.push("the faults left most checks without a decision; shorten them".into());
+        }
+        doubts
     }
 }
 
 struct Context<'c> {
     recording: &'c Recording,
-    run: RunFigures,
     thresholds: &'c Thresholds,
 }
 
@@ -244,12 +257,10 @@ impl Context<'_> {
             .into_iter()
             .filter(|(_, figure, most)| most.is_some_and(|most| *figure > most));
         let exceeded: Vec<_> = exceeded.map(|(measure, ..)| measure).collect();
-        let advise = |measure: &Measure| {
-            match measure {
-            Measure::Overshoot => self.advise_on_overshoot(rule),
-            Measure::Denied => self.advise_on_denials(rule, &figures),
-            Measure::Latency => "checks near the limit wait for the peers; raise the burst, shorten --max-wait, or set `accuracy = \"fast\"`".into(),
-        }
+        let advise = |measure: &Measure| match measure {
+            Measure::Overshoot => advice::on_overshoot(self.recording, rule).into(),
+            Measure::Denied => advice::on_denials(self.recording, rule, &figures),
+            Measure::Latency => advice::ON_LATENCY.into(),
         };
         RuleVerdict {
             name: rule.name().into(),
@@ -257,7 +268,11 @@ impl Context<'_> {
             unit: if rule.rule.has_slots() { "slots".into() } else { rule.limit.unit.clone() },
             burst,
             shadow: rule.limit.shadow,
-            verdict: if exceeded.is_empty() { Outcome::Holds } else { Outcome::Fails },
+            verdict: match (&exceeded[..], figures.honest_checks, figures.crowded_out) {
+                ([], 0, 1..) => Outcome::Inconclusive,
+                ([], ..) => Outcome::Holds,
+                _ => Outcome::Fails,
+            },
             advice: exceeded.iter().map(advise).collect(),
             exceeded,
             promised,
@@ -285,44 +300,5 @@ impl Context<'_> {
         let proven = profile.ceiling(accuracy, rule.quota());
         // One find stands for all small bursts, and the ceiling of the smallest is lower.
         Some(Promise { proven, worst_found: undisturbed.min(proven.unwrap_or(u64::MAX)) })
-    }
-
-    fn advise_on_overshoot(&self, rule: TestedRule<'_>) -> String {
-        let (limit, is_split) = (rule.limit, self.run.split > 0);
-        if !self.recording.cluster.is_one_cluster {
-            "each node counts alone; join them in one cluster"
-        } else if limit.shadow {
-            "no check waits for a shadow limit; to test it as enforced, remove `shadow` in a copy of the file"
-        } else if is_split && limit.when_isolated == WhenIsolated::Allow {
-            "an isolated node admits everything; set `when_isolated = \"split\"`"
-        } else if limit.accuracy == Accuracy::Fast {
-            "each node may admit 8 extra units; set `accuracy = \"balanced\"`"
-        } else if is_split || !self.recording.cluster.faults.is_empty() {
-            "a node that fails takes its latest usage with it; lower the burst or `sync_interval`"
-        } else {
-            "usage reaches the peers late; look for lag in `rlnode status`, or lower `sync_interval`"
-        }
-        .into()
-    }
-
-    fn advise_on_denials(&self, rule: TestedRule<'_>, figures: &RuleFigures) -> String {
-        let TestedCluster { members, wait_needed_ms, .. } = &self.recording.cluster;
-        let reason = figures.honest_denied_by_reason.iter().max_by_key(|(_, count)| **count);
-        let wait_ms = self.recording.max_wait_us.map(|us| u64::from(us) / 1000);
-        match (reason.map_or("", |(reason, _)| reason), *wait_needed_ms) {
-            ("full", _) => "the nodes are full; raise `max` or `reservations` in [memory]".into(),
-            ("banned" | "deny", _) => "an operator's command covers the test's callers; see `rlnode key bans`".into(),
-            ("isolated", _) => "an isolated node denies everything; set `when_isolated = \"split\"`".into(),
-            _ if self.run.split > 0 => "nodes were missing peers, and then each has only its part of the limit; if that \
-                 was no planned fault, read `rlnode status` and raise `failure_timeout`".into(),
-            ("share", None) => "these nodes cannot wait for their peers as long as a check needs; upgrade them".into(),
-            ("share", Some(needed_ms)) if wait_ms.is_some_and(|ms| ms < needed_ms) => format!("a check needs up to {needed_ms} ms to ask the peers; let the callers wait that long"),
-            ("limit", _) if rule.rule.has_slots() => "a freed slot reaches the peers with the next sync round; raise `concurrency`, or \
-                 lower `sync_interval`".into(),
-            ("limit", _) => "other callers used these buckets, or usage arrived late; look for lag in `rlnode status`".into(),
-            _ if capacity(rule.quota()) < members.len() as u64 => "the burst is below the number of members, so most checks must ask the peers; raise \
-                 it, let the callers wait longer, or set `accuracy = \"fast\"`".into(),
-            _ => "the peers answered too late; give the nodes more CPU, or let the callers wait longer".into(),
-        }
     }
 }

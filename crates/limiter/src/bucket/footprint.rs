@@ -56,6 +56,17 @@ impl Footprint {
         let bytes = self.cells as usize * CELL_BYTES + self.heap_bytes as usize;
         self.entries <= space.entries && bytes <= space.cells as usize * CELL_BYTES
     }
+
+    /// Its cells, including those that its memory of variable size takes.
+    pub(crate) fn all_cells(self) -> u64 {
+        u64::from(self.cells) + u64::from(self.heap_bytes).div_ceil(CELL_BYTES as u64)
+    }
+
+    /// How many more levels fit beside it.
+    pub(crate) fn room(self, space: Space) -> u64 {
+        let entries = space.entries.saturating_sub(self.entries);
+        u64::from(space.cells).saturating_sub(self.all_cells()).min(entries.into())
+    }
 }
 
 impl Add for Footprint {

@@ -5,7 +5,7 @@ mod reservations;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::bucket::SyncState;
+use crate::bucket::{Spent, SyncState};
 use crate::check::service_limits::{self, ServiceLimit};
 use crate::check::why::{self, AppliedRule, Why};
 use crate::check::{
@@ -315,6 +315,21 @@ impl Limiter {
         let entries_max =
             self.state.store.shards() as u64 * u64::from(self.state.plan().space.entries);
         Usage { entries, entries_max, table_bytes }
+    }
+
+    /// Returns how many more token buckets fit. Like [`Self::usage`], it visits every shard.
+    pub fn entries_free(&self) -> u64 {
+        self.state.store.room(self.state.plan().space)
+    }
+
+    /// Returns how many of [`Self::entries_free`] a bucket takes that has admitted `units`. Windows
+    /// and logs take several.
+    pub fn entries_for(&self, rule_number: u16, units: u64) -> u64 {
+        let plan = self.plan();
+        let parameters = plan.rule(rule_number).and_then(|rule| rule.parameters());
+        // A log grows by a quarter at a time.
+        let units = units.saturating_add(units.div_ceil(4));
+        parameters.map_or(0, |it| Spent::Nothing.growth(it, units).all_cells())
     }
 
     /// Returns the counters since startup for the active plan.

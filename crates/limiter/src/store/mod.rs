@@ -252,6 +252,11 @@ impl Store {
         self.bounds.space(plan, self.shards())
     }
 
+    /// How many more levels fit, if each shard has `space`.
+    pub(crate) fn room(&self, space: Space) -> u64 {
+        self.shards.iter().map(|shard| shard.lock().used.room(space)).sum()
+    }
+
     /// The number of entries, and the bytes of all tables.
     pub(crate) fn usage(&self) -> (u64, u64) {
         self.shards.iter().map(|shard| shard.lock()).fold((0, 0), |(entries, bytes), shard| {

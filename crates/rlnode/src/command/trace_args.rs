@@ -1,4 +1,4 @@
-//! The options of `rlnode compare` and `rlnode bench` that describe a trace, and the opening of its files.
+//! The options of `rlnode compare` and `rlnode bench` that describe a trace.
 
 use std::collections::HashSet;
 use std::fs::File;

@@ -65,6 +65,9 @@ pub struct StoreStatus {
     pub entries: u64,
     /// The maximum number of entries.
     pub entries_max: u64,
+    /// How many more token buckets fit. Release 0.2.0 does not report it.
+    #[serde(default)]
+    pub entries_free: Option<u64>,
     /// Bytes of the tables.
     pub table_bytes: u64,
     /// Idle entries evicted for a new key.
@@ -259,6 +262,7 @@ impl NodeStatusJson {
             store: StoreStatus {
                 entries: usage.entries,
                 entries_max: usage.entries_max,
+                entries_free: Some(node.limiter().entries_free()),
                 table_bytes: usage.table_bytes,
                 evicted: counts.evicted,
                 expired: counts.expired,

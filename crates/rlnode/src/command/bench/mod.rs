@@ -10,6 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
+use bench::clock::NS_PER_S;
 use bench::error::BenchError;
 use bench::load_test::{
     Limits, LocalTest, Outcome, Recording, TestPlan, TestedNodes, Verdict, play,
@@ -18,6 +19,7 @@ use config::Config;
 use lab::compare::needs_endpoints;
 use lab::compare::trace::TraceOptions;
 use rustix::fs::{Access, access};
+use serde_json::json;
 
 pub(crate) use self::args::BenchArgs;
 use self::running::RunningNodes;
@@ -65,8 +67,9 @@ impl BenchArgs {
         match self.test(output) {
             Ok(exit) => exit,
             Err(BenchFailure::LimitsDiffer(why)) => {
+                let report = json!({ "verdict": Outcome::Fails, "problems": [why], "limits": [] });
                 output.print_line(&match self.report.json {
-                    true => format!("{:#}", serde_json::json!({ "verdict": Outcome::Fails, "problems": [why], "limits": [] })),
+                    true => format!("{report:#}"),
                     false => format!("FAILS: {why}"),
                 });
                 Exit::Refused
@@ -128,7 +131,10 @@ impl BenchArgs {
         let plan = self.plan(&limits, &nodes, &config, output)?;
         faults.verify(members, plan.length_ns())?;
         let mut line = ProgressLine::new(output);
-        Ok(play(plan, &mut nodes, &interruption.has_come, |it| line.show(it))?)
+        Ok(play(plan, &mut nodes, &interruption.has_come, |progress| {
+            line.show(progress);
+            Ok(())
+        })?)
     }
 
     fn test_running(&self, output: &mut Console<'_>) -> Result<Recording, BenchFailure> {
@@ -143,9 +149,18 @@ impl BenchArgs {
         if !self.running.yes && !confirm(output) {
             return Err("nothing was sent; answer `y`, or give --yes".to_owned().into());
         }
-        let mut line = ProgressLine::new(output);
-        let mut recording = play(plan, &mut nodes, &AtomicBool::new(false), |it| line.show(it))?;
-        running.reloaded(&limits).into_iter().for_each(|why| recording.doubt(why));
+        // Under other limits, the plan might harm real callers.
+        running.ensure_unchanged(&limits)?;
+        let (mut line, mut watched_s) = (ProgressLine::new(output), None);
+        let recording = play(plan, &mut nodes, &AtomicBool::new(false), |progress| {
+            line.show(progress);
+            let second = progress.elapsed_ns.div_euclid(NS_PER_S.cast_signed());
+            if watched_s.replace(second) == Some(second) {
+                return Ok(());
+            }
+            running.ensure_unchanged(&limits)
+        })?;
+        running.ensure_unchanged(&limits)?;
         Ok(recording)
     }
 

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
 
+use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::load_test::{FrameListener, Limits};
 use server::node::labels::ListenerKind;
@@ -15,6 +16,8 @@ use crate::command::http_client::{HttpTarget, Operator};
 
 /// Writing tens of thousands of limits takes a node some seconds.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// A silent node must not keep the test from watching the others.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The nodes of `--nodes`.
 pub(super) struct RunningNodes {
@@ -85,15 +88,16 @@ impl RunningNodes {
         )))
     }
 
-    /// Says which node no longer has `limits`, if any. One that does not answer has shown that in
-    /// the run.
-    pub(super) fn reloaded(&self, limits: &Limits) -> Option<String> {
+    /// Fails if a node no longer has `limits`. One that does not answer shows that in the run.
+    pub(super) fn ensure_unchanged(&self, limits: &Limits) -> Result<(), BenchError> {
+        let hash = limits.hash();
         let differs = |operator: &Operator| {
-            let status = operator.get::<NodeStatusJson>("/v1/status", TIMEOUT);
-            status.is_ok_and(|it| it.file.limits_hash != limits.hash())
+            let status = operator.get::<NodeStatusJson>("/v1/status", WATCH_TIMEOUT);
+            status.is_ok_and(|it| it.file.limits_hash != hash)
         };
-        let name = self.name(self.operators.iter().position(differs)?);
-        Some(format!("the limits of {name} changed during the run; run the test again"))
+        let Some(node) = self.operators.iter().position(differs) else { return Ok(()) };
+        let name = self.name(node);
+        Err(BenchError::new(format!("the limits of {name} have changed; run the test again")))
     }
 
     fn limits_of(&self, node: usize) -> Result<Limits, String> {

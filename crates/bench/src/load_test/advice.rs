@@ -1,0 +1,69 @@
+//! Says what to change when a figure exceeds its threshold. The likeliest cause comes first.
+
+use limiter::{Accuracy, WhenIsolated};
+
+use super::judge::RuleFigures;
+use super::limits::TestedRule;
+use super::recording::{Recording, TestedCluster};
+use crate::exact::capacity;
+
+pub(super) const ON_LATENCY: &str = "checks near the limit wait for the peers; raise the burst, \
+                                     shorten --max-wait, or set `accuracy = \"fast\"`";
+
+pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'static str {
+    let (limit, was_split) = (rule.limit, was_split(recording));
+    if !recording.cluster.is_one_cluster {
+        "each node counts alone; join them in one cluster"
+    } else if limit.shadow {
+        "no check waits for a shadow limit; test a copy of the file without `shadow`"
+    } else if was_split && limit.when_isolated == WhenIsolated::Allow {
+        "an isolated node admits everything; set `when_isolated = \"split\"`"
+    } else if limit.accuracy == Accuracy::Fast {
+        "each node may admit 8 extra units; set `accuracy = \"balanced\"`"
+    } else if was_split || !recording.cluster.faults.is_empty() {
+        "a node that fails takes its latest usage with it; lower the burst or `sync_interval`"
+    } else {
+        "usage reaches the peers late; look for lag in `rlnode status`, or lower `sync_interval`"
+    }
+}
+
+pub(super) fn on_denials(
+    recording: &Recording,
+    rule: TestedRule<'_>,
+    figures: &RuleFigures,
+) -> String {
+    let TestedCluster { members, wait_needed_ms, .. } = &recording.cluster;
+    let reason = figures.honest_denied_by_reason.iter().max_by_key(|(_, count)| **count);
+    let wait_ms = recording.max_wait_us.map(|us| u64::from(us) / 1000);
+    let advice = match (reason.map_or("", |(reason, _)| reason), *wait_needed_ms) {
+        ("full", _) => "the nodes are full; raise `max` or `reservations` in [memory]",
+        ("banned" | "deny", _) => "a ban covers the test's callers; see `rlnode key bans`",
+        ("isolated", _) => "an isolated node denies everything; set `when_isolated = \"split\"`",
+        _ if was_split(recording) => {
+            "nodes were missing peers, and then each has only its part of the limit; if that was \
+             no planned fault, read `rlnode status` and raise `failure_timeout`"
+        }
+        ("share", None) => "these nodes cannot wait as long as a check needs; upgrade them",
+        ("share", Some(needed_ms)) if wait_ms.is_some_and(|ms| ms < needed_ms) => {
+            return format!("a check needs up to {needed_ms} ms for the peers; let callers wait");
+        }
+        ("limit", _) if rule.rule.has_slots() => {
+            "a freed slot reaches the peers with the next sync round; raise `concurrency`, or \
+             lower `sync_interval`"
+        }
+        ("limit", _) => {
+            "other callers used these buckets, or usage arrived late; look for lag in \
+             `rlnode status`"
+        }
+        _ if capacity(rule.quota()) < members.len() as u64 => {
+            "the burst is below the number of members, so most checks must ask the peers; raise \
+             it, let the callers wait longer, or set `accuracy = \"fast\"`"
+        }
+        _ => "the peers answered too late; give the nodes more CPU, or let the callers wait longer",
+    };
+    advice.into()
+}
+
+fn was_split(recording: &Recording) -> bool {
+    recording.checks.iter().filter_map(|it| it.answer.as_ref()).any(|it| it.is_split)
+}

@@ -1,0 +1,56 @@
+//! Keeps the load for one rule below the *caps*: the buckets of other rules that its calls share.
+//!
+//! A used-up cap, such as that of `key = "*"`, would deny every call and leave the rule untested.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use limiter::{Op, Request, ReserveOptions};
+
+use super::limits::Limits;
+use super::probe::Probe;
+use super::recording::Check;
+use super::traffic::DrawnCheck;
+
+/// Returns the checks that fit, for a run that starts at about `unix_ns`.
+///
+/// Ordinary checks leave three quarters of each cap, so that bursts and floods find room. Those
+/// leave a quarter, which keeps every check honest as far as the cap is concerned.
+pub(super) fn fit(
+    limits: &Limits,
+    probes: &[Probe<'_>],
+    mut drawn: Vec<DrawnCheck>,
+    unix_ns: u64,
+) -> Vec<Check> {
+    let caps_of = |probe: &Probe<'_>| {
+        let shared = probe.shared_rules(limits).into_iter().map(|number| limits.rule(number));
+        let caps = shared.filter(|it| it.number() != probe.target.number() && !it.limit.shadow);
+        (probe.target.number(), caps.collect::<Vec<_>>())
+    };
+    let caps: HashMap<_, _> = probes.iter().map(caps_of).collect();
+    if caps.values().any(|it| !it.is_empty()) {
+        let exact = limits.exact(unix_ns);
+        drawn.sort_by_key(|it| it.check.due_ns);
+        drawn.retain(|DrawnCheck { check, target, is_ordinary }| {
+            let request = || Request { details: true, ..check.call.to_request() };
+            let Ok(peek) = exact.decide(check.due_ns, &request().with_op(Op::Peek)) else {
+                return true;
+            };
+            let quarters = if *is_ordinary { 3 } else { 1 };
+            let is_low = |it: &limiter::Verdict<'_>| {
+                caps[target].iter().any(|cap| cap.rule.name() == it.limit_name)
+                    && (!it.allowed || it.remaining < it.limit.map(|units| units / 4 * quarters))
+            };
+            if peek.details.iter().any(is_low) {
+                return false;
+            }
+            let ttl = check.hold_ns.map(Duration::from_nanos);
+            let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+            match ttl {
+                Some(_) => exact.reserve(check.due_ns, &[request()], &options).is_ok(),
+                None => exact.decide(check.due_ns, &request()).is_ok(),
+            }
+        });
+    }
+    drawn.into_iter().map(|it| it.check).collect()
+}
