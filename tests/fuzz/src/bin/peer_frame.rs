@@ -38,7 +38,13 @@ fn check(bytes: &[u8]) {
     let header = bytes.first_chunk().expect("a frame has a header");
     assert_eq!(peer_frame_length(header), Ok(bytes.len()));
     let written = rewritten(&frame);
-    assert!(written.len() <= bytes.len());
+    // A record may end after its returner, but the writer always adds the count of amendments.
+    let records = match &frame {
+        PeerFrame::Reservations(it) => it.clone().records(NOW_NS),
+        _ => Vec::new(),
+    };
+    let counts = records.iter().filter(|it| it.booking.returner != 0 && it.amendments.is_empty());
+    assert!(written.len() <= bytes.len() + counts.count());
     let again = match decode_peer(&written) {
         Ok(PeerDecoded::Frame(again)) => again,
         other => panic!("the encoded frame decodes as {other:?}"),
