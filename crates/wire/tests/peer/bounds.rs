@@ -272,7 +272,7 @@ fn the_maximum_number_of_deltas_always_fits_in_a_batch() {
 }
 
 #[test]
-fn timed_sums_take_as_many_frames_as_they_need() {
+fn a_timed_backlog_takes_as_many_frames_as_it_needs() {
     let longest = |hash: u64| BacklogEntry {
         when: LONGEST_WINDOW,
         ..backlog_entry(u16::MAX, hash, i64::MIN)
@@ -302,7 +302,7 @@ fn timed_sums_take_as_many_frames_as_they_need() {
 }
 
 #[test]
-fn timed_standings_take_as_many_frames_as_they_need() {
+fn a_timed_snapshot_takes_as_many_frames_as_it_needs() {
     let longest = |hash: u64| SnapshotEntry {
         others: u32::MAX,
         shift: SHIFT_MAX,

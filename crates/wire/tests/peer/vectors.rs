@@ -229,7 +229,7 @@ fn a_time_travels_as_an_age_in_whole_milliseconds() {
 }
 
 #[test]
-fn timed_sums_have_the_bytes_of_their_vector() {
+fn a_timed_backlog_has_the_bytes_of_its_vector() {
     let vector = bytes(TIMED_BACKLOG);
     let timed = |when: When, entry: BacklogEntry| BacklogEntry { when, ..entry };
     let backlog_entries = [
@@ -247,7 +247,7 @@ fn timed_sums_have_the_bytes_of_their_vector() {
 }
 
 #[test]
-fn timed_standings_have_the_bytes_of_their_vector() {
+fn a_timed_snapshot_has_the_bytes_of_its_vector() {
     let vector = bytes(TIMED_SNAPSHOT);
     let timed =
         |when: When, snapshot_entry: SnapshotEntry| SnapshotEntry { when, ..snapshot_entry };

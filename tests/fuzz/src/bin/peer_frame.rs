@@ -149,7 +149,7 @@ fn describe(frame: &PeerFrame<'_>) -> String {
         PeerFrame::TimedSnapshot(timed) => {
             let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();
             assert_eq!(snapshot_entries.len(), timed.len());
-            format!("timed standings {} {snapshot_entries:?}", timed.first)
+            format!("timed snapshot {} {snapshot_entries:?}", timed.first)
         }
         PeerFrame::SnapshotChunk(chunk) => {
             let snapshot_entries: Vec<SnapshotEntry> = chunk.snapshot_entries().collect();
