@@ -12,7 +12,7 @@ use crate::node::ClusterNode;
 use crate::output::{Effect, Output};
 use crate::repair::formation::Mismatch;
 use crate::repair::legacy::Restored;
-use crate::status::{Readiness, Status};
+use crate::status::{LinkedPeer, Readiness, Status};
 use crate::usage::deferred::WaiterQueue;
 
 /// The state machine of one cluster node.
@@ -218,6 +218,14 @@ impl<W> Cluster<W> {
     /// Returns the status of the node and its peers.
     pub fn status(&self, now_ns: u64) -> Status {
         self.node.status(now_ns, self.waiters.len())
+    }
+
+    /// Returns the peers whose handshake is complete.
+    pub fn linked_peers(&self) -> impl Iterator<Item = LinkedPeer<'_>> {
+        self.node.members().peers().filter_map(|(_, peer)| {
+            let (name, link) = (peer.name.as_deref()?, peer.link.as_ref()?);
+            Some(LinkedPeer { name, link: link.id, is_old: !link.greeting.merges })
+        })
     }
 
     /// Returns the numbers of all members and of reachable members. Both include this node.

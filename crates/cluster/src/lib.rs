@@ -54,7 +54,7 @@ pub use link::membership::ForgetError;
 pub use output::{Channel, Output};
 pub use repair::formation::Mismatch;
 pub use repair::legacy::Restored;
-pub use status::{Counts, PeerState, PeerStatus, Readiness, Refusals, Status};
+pub use status::{Counts, LinkedPeer, PeerState, PeerStatus, Readiness, Refusals, Status};
 pub use timeouts::{DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX};
 pub use usage::deferred::DEFERRED_CHECKS_MAX;
 pub use usage::flush::ack_delay_max_ns;

@@ -4,6 +4,8 @@ use limiter::Freshness;
 use limiter::replication::ShareCounts;
 use wire::peer::RefusalReason;
 
+use crate::config::LinkId;
+
 /// Whether a node is ready for checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
@@ -52,6 +54,17 @@ impl PeerState {
             Self::Counted => "counted",
         }
     }
+}
+
+/// A peer whose handshake is complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkedPeer<'c> {
+    /// The peer's name.
+    pub name: &'c str,
+    /// Its connection.
+    pub link: LinkId,
+    /// Whether it runs a release before 0.3.0.
+    pub is_old: bool,
 }
 
 /// One peer as a node sees it.

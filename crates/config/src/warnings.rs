@@ -29,8 +29,9 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
         let accuracy = accuracy.unwrap_or(Accuracy::Balanced);
-        let across = for_rule_across_regions(rule.name(), rule.quota(), accuracy, cluster, members);
-        for_rule(rule.name(), rule.quota(), accuracy, &profile).into_iter().chain(across)
+        let across =
+            for_rule_across_regions(rule.label(), rule.quota(), accuracy, cluster, members);
+        for_rule(rule.label(), rule.quota(), accuracy, &profile).into_iter().chain(across)
     });
     truncate(all.collect())
 }
@@ -48,7 +49,7 @@ pub(crate) fn for_paths(paths: Paths, plan: &Plan, envoy: &DescriptorMappings) -
             Some(index) => &limit.overrides[index].selector,
             None => &limit.selector,
         };
-        for_endpoint(paths, rule.name(), selector)
+        for_endpoint(paths, rule.label(), selector)
     });
     let entries = envoy.iter().flat_map(|mapping| &mapping.descriptor);
     let entry_warnings = entries.filter_map(|(name, values)| {

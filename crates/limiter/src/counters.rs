@@ -1,5 +1,5 @@
 //! Counts decisions by rule and outcome. Each thread counts in its own cache lines, and a reader
-//! adds them up.
+//! adds them up. The counters also pick the samples for the [heavy hitters](crate::top).
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -73,27 +73,44 @@ pub(crate) enum RuleEvent {
 
 /// One rule's counters. A reload hands them to the rule's successor.
 #[derive(Debug, Default)]
-pub(crate) struct RuleCounters(Striped<{ RuleEvent::ShareDenied as usize + 1 }>);
+pub(crate) struct RuleCounters {
+    events: Striped<{ RuleEvent::ShareDenied as usize + 1 }>,
+    allowed: Sampler,
+    denied: Sampler,
+}
 
 impl RuleCounters {
     #[inline(always)]
     pub(crate) fn add(&self, event: RuleEvent, n: u64) {
-        self.0.add(event as usize, n);
+        self.events.add(event as usize, n);
     }
 
-    /// Counts an admitted check that spent `units`.
+    /// Counts an admitted check that spent `units`, and may pick it as a sample.
     #[inline(always)]
-    pub(crate) fn add_allowed(&self, units: u64) {
-        if units == 1 {
-            self.add(RuleEvent::AllowedOne, 1);
+    pub(crate) fn add_allowed(&self, units: u64) -> Option<Sample<'_>> {
+        let event = if units == 1 {
+            RuleEvent::AllowedOne
         } else {
-            self.add(RuleEvent::Allowed, 1);
             self.add(RuleEvent::Units, units);
-        }
+            RuleEvent::Allowed
+        };
+        self.allowed.pick(self.events.increment(event as usize))
+    }
+
+    /// Counts a denied check as `event`, and may pick it as a sample.
+    #[inline(always)]
+    pub(crate) fn add_denied(&self, event: RuleEvent) -> Option<Sample<'_>> {
+        self.denied.pick(self.events.increment(event as usize))
+    }
+
+    /// Picks every check, until a [`Sample`] lowers the rate.
+    pub(crate) fn sample_all(&self) {
+        self.allowed.bound.store(u64::MAX, Ordering::Relaxed);
+        self.denied.bound.store(u64::MAX, Ordering::Relaxed);
     }
 
     pub(crate) fn read(&self) -> RuleCounts {
-        let sum = |event: RuleEvent| self.0.sum(event as usize);
+        let sum = |event: RuleEvent| self.events.sum(event as usize);
         let ones = sum(RuleEvent::AllowedOne);
         RuleCounts {
             allowed: sum(RuleEvent::Allowed).wrapping_add(ones),
@@ -105,6 +122,56 @@ impl RuleCounters {
             units: sum(RuleEvent::Units).wrapping_add(ones),
             share_denied: sum(RuleEvent::ShareDenied),
         }
+    }
+}
+
+/// Picks events by their number, without a clock or a further write to memory.
+#[derive(Debug)]
+struct Sampler {
+    /// The fraction of the events to pick, of 2^64.
+    bound: AtomicU64,
+}
+
+impl Default for Sampler {
+    fn default() -> Self {
+        Self { bound: AtomicU64::new(u64::MAX) }
+    }
+}
+
+impl Sampler {
+    /// The multiples of the golden ratio have no period. Picking every n-th event instead would
+    /// always hit the same one of n callers that take turns.
+    #[inline(always)]
+    fn pick(&self, number: u64) -> Option<Sample<'_>> {
+        const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+        let bound = self.bound.load(Ordering::Relaxed);
+        (number.wrapping_mul(GOLDEN_RATIO) < bound).then_some(Sample { sampler: self, bound })
+    }
+}
+
+/// An event that stands for itself and those that were not picked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample<'c> {
+    sampler: &'c Sampler,
+    bound: u64,
+}
+
+impl Sample<'_> {
+    /// The number of events that it stands for.
+    pub(crate) fn weight(self) -> u64 {
+        1 << self.bound.leading_zeros()
+    }
+
+    /// Sets the rate of the next samples. `events` is a power of two.
+    pub(crate) fn take_one_in(self, events: u64) {
+        // All threads read this cache line, so write it only for a change.
+        if events != self.weight() {
+            self.sampler.bound.store(u64::MAX / events, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn take_no_more(self) {
+        self.sampler.bound.store(0, Ordering::Relaxed);
     }
 }
 
@@ -164,6 +231,12 @@ impl<const N: usize> Striped<N> {
         if n > 0 {
             self.0[THREAD.with(|it| it % STRIPES)][counter].fetch_add(n, Ordering::Relaxed);
         }
+    }
+
+    /// Adds one, and returns the previous value of this thread's stripe.
+    #[inline(always)]
+    fn increment(&self, counter: usize) -> u64 {
+        self.0[THREAD.with(|it| it % STRIPES)][counter].fetch_add(1, Ordering::Relaxed)
     }
 
     fn sum(&self, counter: usize) -> u64 {

@@ -25,7 +25,7 @@
 //! | `keeper`, `saver` | the settlement and expiry of reservations; saving and loading |
 //! | `check`, `replica`, `operator` | requests, replication, operator commands |
 //! | `state` | the data that those modules share, and reloads |
-//! | `store`, `ledger`, `history` | shards, tables and the memory cap; reservations; the batches that buckets contain |
+//! | `store`, `ledger`, `history`, `top` | shards, tables and the memory cap; reservations; the batches that buckets contain; heavy hitters |
 //! | `plan` | compiled limits, matching, key hashing |
 //! | `bucket`, `counters` | one bucket and its operations; statistics |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
@@ -48,6 +48,7 @@ pub mod replication;
 mod saver;
 mod state;
 mod store;
+mod top;
 
 pub use jiff::civil::Weekday;
 
@@ -59,7 +60,7 @@ pub use check::why::AppliedRule;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, RuleCounts};
-pub use limiter::{Limiter, Usage};
+pub use limiter::{Limiter, PlanDigests, Usage};
 pub use model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Accuracy, Attributes,
     BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,
@@ -80,3 +81,4 @@ pub use plan::{
 #[doc(hidden)]
 pub use released::*;
 pub use state::StoreConfig;
+pub use top::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};

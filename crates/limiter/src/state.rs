@@ -16,6 +16,7 @@ use crate::plan::{
     ActivePlan, Bans, BucketHasher, Listing, Names, OpaqueAddress, Plan, ReplaceError, Replaced,
 };
 use crate::store::{LockedShard, LockedShards, Store};
+use crate::top::HeavyHitters;
 
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +71,7 @@ pub(crate) struct LimiterState {
     pub(crate) history: SharedHistory,
     pub(crate) when_full: WhenFull,
     pub(crate) counters: EventCounters,
+    pub(crate) top: HeavyHitters,
     /// `None` on a standalone node.
     pub(crate) sync: Option<Arc<SyncState>>,
     pub(crate) witness: Option<Arc<dyn Witness>>,
@@ -97,6 +99,7 @@ impl LimiterState {
             history: SharedHistory::new(config.memory_bytes),
             when_full: config.when_full,
             counters: EventCounters::default(),
+            top: HeavyHitters::default(),
             sync,
             witness: None,
         }

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `member/`, `deferred.rs` | the public handle, and deferred checks |
 //! | `settings.rs`, `status.rs` | a member's settings and status |
+//! | `query.rs` | the reports that members ask of each other |
 //! | `tls/` | credentials: certificates, keys and the cluster secret |
 //! | `transport/` | connections between peers, without cluster logic |
 //! | `sync/` | the thread that owns the state machine, dials, gossips and runs timers |
@@ -19,6 +20,7 @@
 mod alarm;
 mod deferred;
 mod member;
+mod query;
 mod settings;
 mod status;
 mod sync;
@@ -29,9 +31,10 @@ pub use cluster::Restored;
 pub use limiter;
 
 pub use member::{CheckError, ForgetFailure, Member};
+pub use query::{PeerQuery, PeerReply};
 pub use settings::{
     Clock, DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL,
     FAILURE_TIMEOUT_MAX, Settings, StartError, StartOptions,
 };
-pub use status::{AddressState, AddressStatus, GossipStatus, Status};
+pub use status::{AbsentHosts, AddressState, AddressStatus, ForgottenMember, GossipStatus, Status};
 pub use sync::RenewError;

@@ -21,6 +21,10 @@ pub struct Status {
     pub addresses: Vec<AddressStatus>,
     /// The entries of `peers` whose last lookup failed, each with the reason.
     pub unresolved: Vec<(String, String)>,
+    /// The entries of `peers` that lead to a host without a link.
+    pub absent: Vec<AbsentHosts>,
+    /// The members that were forgotten in the last hour without having left, and are not back.
+    pub forgotten: Vec<ForgottenMember>,
     /// The membership according to gossip. It never affects the member count.
     pub gossip: Vec<GossipStatus>,
     /// Gossip datagrams that were malformed or arrived while the node table was full.
@@ -30,6 +34,26 @@ pub struct Status {
     /// Why the node is still not ready after its startup wait, and how to fix it. `None` means that
     /// nothing blocks it.
     pub kept_out: Option<String>,
+}
+
+/// The hosts behind one entry of `peers` that have no link to this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AbsentHosts {
+    /// The entry, as it is written.
+    pub entry: String,
+    /// The number of absent hosts. A host may have an address in each family.
+    pub hosts: usize,
+    /// The entry's addresses without a link.
+    pub addresses: Vec<AddressStatus>,
+}
+
+/// A member that the cluster no longer counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForgottenMember {
+    /// Its name.
+    pub name: String,
+    /// Milliseconds since this node forgot it.
+    pub ago_ms: u64,
 }
 
 /// An address at which this node looks for a peer.

@@ -18,6 +18,7 @@ use crate::command::restart::RestartArgs;
 use crate::command::run::RunArgs;
 use crate::command::settle::{CommitArgs, ReleaseArgs, RenewArgs};
 use crate::command::status::StatusArgs;
+use crate::command::top::TopArgs;
 use crate::command::validate::ValidateArgs;
 use crate::command::why::WhyArgs;
 #[cfg(feature = "lab")]
@@ -52,6 +53,7 @@ enum RootCommand {
     Release(ReleaseArgs),
     Renew(RenewArgs),
     Status(StatusArgs),
+    Top(TopArgs),
     Validate(ValidateArgs),
     Explain(ExplainArgs),
     Why(WhyArgs),
@@ -84,6 +86,7 @@ impl CommandLine {
             Some(RootCommand::Release(release)) => release.run(output),
             Some(RootCommand::Renew(renew)) => renew.run(output),
             Some(RootCommand::Status(status)) => status.run(output),
+            Some(RootCommand::Top(top)) => top.run(output),
             Some(RootCommand::Validate(validate)) => validate.run(output),
             Some(RootCommand::Explain(explain)) => explain.run(output),
             Some(RootCommand::Why(why)) => why.run(output),

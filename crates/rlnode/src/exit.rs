@@ -7,7 +7,8 @@ use std::process::ExitCode;
 pub(crate) enum Exit {
     /// The command succeeded: a check was allowed, a file is valid, or the daemon stopped cleanly.
     Success,
-    /// A check was denied, a file is not valid, or the daemon could not start.
+    /// A check was denied, a file is not valid, a fleet needs attention, or the daemon could not
+    /// start.
     Refused,
     /// The request could not be sent or got no response, or the command line is invalid.
     Error,

@@ -11,6 +11,8 @@ mod haproxy;
 mod languages;
 mod middleware;
 mod nginx_lua;
+mod page;
+mod prometheus;
 mod proxy;
 mod redis;
 mod traefik;

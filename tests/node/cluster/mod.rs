@@ -6,6 +6,7 @@ mod distance;
 mod fault_injection;
 mod fault_injection_exact;
 mod fault_injection_network;
+pub(crate) mod fleet_views;
 mod lives;
 mod missing_members;
 mod peers;

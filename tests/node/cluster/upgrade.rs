@@ -172,6 +172,20 @@ fn a_partition_of_a_half_upgraded_cluster_counts_nothing_twice() {
     }
 }
 
+#[test]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn the_fleet_status_names_a_member_of_the_former_release() {
+    let fleet = Fleet::new(&["a", "b", "c"], KEY_LIMITS);
+    let nodes = [("a", Program::This), ("b", Program::Former), ("c", Program::This)];
+    let nodes = nodes.map(|(name, program)| spawn(&fleet, name, program)).map(Node::await_ready);
+    await_connected(&nodes);
+    let report = nodes[0].connection().get("/v1/fleet").json();
+    assert_eq!(report["members"][1]["no_report"], "old_release");
+    let mut attention = report["attention"].as_array().expect("a list").iter();
+    assert!(attention.any(|it| it["kind"] == "version" && it["subjects"][0] == "b"), "{report}");
+    assert_eq!(nodes[0].connection().get("/v1/top").json()["lacking"][0], "b");
+}
+
 /// Starts three nodes of the former release.
 #[track_caller]
 fn start_former(limits: &str) -> (Fleet, Vec<Node>) {

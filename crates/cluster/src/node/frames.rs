@@ -59,7 +59,8 @@ impl ClusterNode {
     ) -> Result<(), LinkRefusal> {
         let Self { cx, members, limits, preambles, replication, .. } = self;
         match frame {
-            PeerFrame::Ping => {}
+            // The owner of the connections answers queries.
+            PeerFrame::Ping | PeerFrame::Query(_) => {}
             PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
             PeerFrame::Ack { next } => replication.handle_ack(cx, members, peer, next),
             PeerFrame::Resync(frame) => self.handle_resync(peer, frame)?,

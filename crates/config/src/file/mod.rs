@@ -42,6 +42,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
     settings: &[
         Setting::reload("unmatched", r#"unmatched = "allow""#, |it| hash(&it.plan.unmatched())),
         Setting::reload("show_keys", "show_keys = false", |it| hash(&it.live.show_keys)),
+        Setting::reload("page", "page = true", |it| hash(&it.live.has_page)),
         Setting::reload("headers", r#"headers = ["x-ratelimit", "ratelimit"]"#, |it| {
             hash(&it.live.headers)
         }),
@@ -137,6 +138,8 @@ impl Config {
 pub struct LiveSettings {
     /// Whether logs show raw keys instead of hashes.
     pub show_keys: bool,
+    /// Whether the HTTP listener serves the live page.
+    pub has_page: bool,
     /// The rate limit headers in responses to gateways.
     pub headers: Dialects,
     /// Whether the paths that gateways send are normalised.
@@ -215,6 +218,7 @@ fn read_document(
     let unmatched_words = [("allow", Ok(Unmatched::Allow)), ("deny", Ok(Unmatched::Deny))];
     let unmatched = top.take_word("unmatched", &unmatched_words, problems);
     let show_keys = top.take_bool("show_keys", problems).is_some_and(Spanned::into_inner);
+    let has_page = top.take_bool("page", problems).is_none_or(Spanned::into_inner);
     let headers = read_headers(&mut top, problems);
     let paths = read_paths(&mut top, problems);
     let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
@@ -276,7 +280,7 @@ fn read_document(
         storage,
         audit,
         admin,
-        live: LiveSettings { show_keys, headers, paths, envoy },
+        live: LiveSettings { show_keys, has_page, headers, paths, envoy },
         plan,
         lists,
         limit_settings: limits.iter().map(|read| settings(read, lines)).collect(),

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
 use toml::Spanned;
 
-use crate::syntax::error::{Problems, SourceSpan, quoted};
+use crate::syntax::error::{Problems, SourceSpan};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::section::ConfigSection;
 
@@ -73,7 +73,7 @@ fn add(listed: &mut SubjectSpans, subject: Spanned<Subject>, name: &str, problem
 fn parse_key(text: &str) -> Result<Subject, String> {
     match text.len() {
         1..=KEY_BYTES_MAX => Ok(Subject::Key(text.as_bytes().to_vec())),
-        _ => Err(format!("the key {} is not 1 to {KEY_BYTES_MAX} bytes long", quoted(text))),
+        _ => Err(format!("this key is not 1 to {KEY_BYTES_MAX} bytes long")),
     }
 }
 
@@ -81,9 +81,10 @@ fn parse_network(text: &str) -> Result<Subject, String> {
     text.parse::<Network>().map(Subject::Network)
 }
 
+/// A key may be a secret, and the message may reach a log.
 fn shown(subject: &Subject) -> String {
     match subject {
-        Subject::Key(key) => format!("the key {}", quoted(&String::from_utf8_lossy(key))),
+        Subject::Key(_) => "this key".to_owned(),
         Subject::Network(network) => format!("`{network}`"),
     }
 }

@@ -1,5 +1,6 @@
 //! Retries or cancels a deferred check.
 
+use super::callers::Callers;
 use super::intent::{Intent, RuleMatch, RuleMatches};
 use super::stages::Stages;
 use super::ticket::{Answer, Ticket, TicketMatch};
@@ -19,7 +20,9 @@ pub(crate) fn retry(
     let intent = Intent { may_defer, is_retry: true, is_peek: false, ..ticket.0.intent };
     let matches: RuleMatches<'_> =
         ticket.0.matches.iter().filter_map(|it| rematch(&plan, it)).collect();
-    Stages { state, plan: &plan, now_ns }.decide(&intent, &matches).expect("the plan is pinned")
+    Stages { state, plan: &plan, now_ns }
+        .decide(&intent, Callers::Deferred(&ticket), &matches)
+        .expect("the plan is pinned")
 }
 
 /// Frees the check's places, and releases its earmarks.
@@ -35,7 +38,7 @@ pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: Ticket) {
 
 /// Finds a ticket's rule in `plan`. A rule that a reload has removed no longer applies.
 pub(super) fn rematch<'p>(plan: &'p Plan, matched: &TicketMatch) -> Option<RuleMatch<'p>> {
-    let TicketMatch { rule_number, rule_id, hash, cost, place } = *matched;
+    let TicketMatch { rule_number, rule_id, hash, cost, place, .. } = *matched;
     let rule = plan.rule(rule_number).filter(|rule| rule.id == rule_id)?;
     let hash = hash.filter(|_| rule.parameters().is_some() || rule.is_carried());
     Some(RuleMatch { rule, hash, cost, place })

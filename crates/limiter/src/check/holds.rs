@@ -1,5 +1,6 @@
 //! Changes what a reservation has in one bucket. The keeper decides when.
 
+use super::callers::Callers;
 use super::intent::{Intent, RuleMatch};
 use super::rule_check::{Counting, RuleCheck};
 use super::stages::Stages;
@@ -80,7 +81,14 @@ pub(crate) fn change(
         let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
         let mut verdict = None;
         let report = &mut |it| verdict = Some(it);
-        let ticket = stages.test_and_commit(&intent, &mut rule_checks, &mut shards, false, report);
+        let ticket = stages.test_and_commit(
+            &intent,
+            Callers::Requests(&[]),
+            &mut rule_checks,
+            &mut shards,
+            false,
+            report,
+        );
         debug_assert!(ticket.is_none(), "a debit is never deferred");
         let new =
             hold_of(stages, &rule_checks[0], &mut shards[0], &verdict.expect("one rule reports"));

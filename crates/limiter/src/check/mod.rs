@@ -4,6 +4,7 @@
 //! are other ways into the same stages.
 
 pub(crate) mod batch;
+mod callers;
 pub(crate) mod deferred;
 mod gather;
 pub(crate) mod holds;

@@ -3,6 +3,7 @@
 //! It calls the same bucket operations as [`super::stages`], but on the records in place. Anything
 //! else makes it return `None` before it has spent or counted, and the full stages take over.
 
+use super::callers::Callers;
 use super::intent::RuleMatch;
 use super::verdicts::{Verdicts, verdict};
 use crate::bucket::{
@@ -26,6 +27,7 @@ pub(super) fn decide_one<'l>(
     state: &'l LimiterState,
     plan: &ActivePlan,
     now_ns: u64,
+    request: &Request<'_>,
     matched: RuleMatch<'_>,
 ) -> Option<Verdict<'l>> {
     let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(&matched)?, matched);
@@ -45,9 +47,15 @@ pub(super) fn decide_one<'l>(
         shard.with_replicated_level(id, parameters, |bucket| check_replicated(bucket, cost))??
     };
     drop(shard);
-    match denial {
+    let sample = match denial {
         None => rule.counters().add_allowed(cost),
-        Some(_) => rule.counters().add(RuleEvent::Denied, 1),
+        Some(_) => rule.counters().add_denied(RuleEvent::Denied),
+    };
+    if let Some(sample) = sample {
+        let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);
+        // A copy made here keeps `matched` in registers on the way of all other checks.
+        let matched = RuleMatch { rule, hash: Some(id.hash), cost, place: None };
+        Callers::one(request).record(state, plan, &matched, reason, sample);
     }
     Some(verdict(&state.names, rule, denial, Some(reading)))
 }
@@ -86,6 +94,7 @@ pub(super) fn admit_all<'l>(
     state: &'l LimiterState,
     plan: &ActivePlan,
     now_ns: u64,
+    request: &Request<'_>,
     matches: &[RuleMatch<'_>],
 ) -> Option<Verdict<'l>> {
     if state.sync.is_some() || !matches.iter().all(|it| token_bucket(it).is_some()) {
@@ -105,14 +114,16 @@ pub(super) fn admit_all<'l>(
         }
     }
     let mut verdicts = Verdicts::new(false);
-    for (&RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
+    for (matched @ &RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
         let (hash, parameters) = hash.zip(rule.parameters()).expect("the bucket was tested");
         let id = BucketId { rule_number: rule.rule_number, hash };
         let reading = shard.with_plain_level(id, parameters, |bucket| {
             bucket.commit(Op::Check, cost);
             bucket.read()
         });
-        rule.counters().add_allowed(cost);
+        if let Some(sample) = rule.counters().add_allowed(cost) {
+            Callers::one(request).record(state, plan, matched, Reason::Ok, sample);
+        }
         verdicts.add(verdict(&state.names, rule, None, reading));
     }
     verdicts.strictest

@@ -3,6 +3,7 @@
 //! A deferred check takes a place in the queue of each of its limits, just as an exact limiter
 //! would charge them all.
 
+use super::callers::Callers;
 use super::intent::RuleMatch;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Ticket, TicketMatch, TicketState};
@@ -15,6 +16,7 @@ use crate::model::{BucketId, Reason, WhenIsolated};
 pub(super) fn handle_refusal<'p>(
     sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
+    callers: Callers<'_, '_>,
     rule_checks: &mut [RuleCheck<'p>],
 ) -> Option<Ticket> {
     if request.intent.may_defer && is_worth_waiting(rule_checks) {
@@ -28,7 +30,7 @@ pub(super) fn handle_refusal<'p>(
             rule_checks.iter_mut().for_each(|rule_check| rule_check.test_place(request));
         }
         if is_worth_waiting(rule_checks) {
-            return Some(defer(sync, request, rule_checks, blocked_in));
+            return Some(defer(sync, request, callers, rule_checks, blocked_in));
         }
     }
     deny(sync, request, rule_checks);
@@ -46,6 +48,7 @@ pub(super) fn is_worth_waiting(rule_checks: &[RuleCheck<'_>]) -> bool {
 fn defer<'p>(
     sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
+    callers: Callers<'_, '_>,
     rule_checks: &mut [RuleCheck<'p>],
     blocked_in: Option<BucketId>,
 ) -> Ticket {
@@ -67,7 +70,9 @@ fn defer<'p>(
             .queue(request)
             .and_then(|(mut bucket, share)| bucket.defer(share, check, has_other_limits));
         let RuleMatch { rule, hash, cost, .. } = rule_check.matched;
-        TicketMatch { rule_number: rule.rule_number, rule_id: rule.id, hash, cost, place }
+        let key = callers.key_of(request.state, request.plan, &rule_check.matched);
+        let key = key.unwrap_or_default().into();
+        TicketMatch { rule_number: rule.rule_number, rule_id: rule.id, hash, cost, place, key }
     });
     Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for }))
 }

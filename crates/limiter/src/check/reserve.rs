@@ -5,6 +5,7 @@ use std::time::Duration;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
+use super::callers::Callers;
 use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::holds::hold_of;
@@ -84,8 +85,8 @@ pub(crate) fn check<'l>(
     let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
     let (minimums, unsettled) = (by_id(&options.min_costs), unsettled(requests, &parts, &rules));
     let wanted = WantedUnits { ttl: options.ttl, granted, minimums, unsettled };
-    let mut listed = None;
-    for part in &parts {
+    let (callers, mut listed) = (Callers::Requests(requests), None);
+    for (at, part) in parts.iter().enumerate() {
         if let DecidedBy::Listing(listing) = part {
             let decision = stages.answer_listed(*listing);
             if matches!(listing, Listing::Banned(_)) {
@@ -95,11 +96,13 @@ pub(crate) fn check<'l>(
         } else if rules.is_unmatched(part) {
             state.counters.add(LimiterEvent::Unmatched, 1);
             if plan.unmatched() == Unmatched::Deny {
+                callers.count_refusal(state, at, Reason::Unmatched);
                 return Ok(denied(stages.decision(Verdict::uncounted("", Reason::Unmatched))));
             }
         }
     }
     if state.ledger.refuses() {
+        callers.count_refusal(state, 0, Reason::Full);
         let full = Verdict { retry_after: UNKNOWN_WAIT, ..Verdict::uncounted("", Reason::Full) };
         return Ok(denied(stages.decision(full)));
     }
@@ -108,7 +111,7 @@ pub(crate) fn check<'l>(
     }
     rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
     let details = requests.first().is_some_and(|first| first.details);
-    Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, rules, wanted))
+    Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, callers, rules, wanted))
 }
 
 /// The buckets of several requests that count another unit than their request's first. A commit
@@ -143,7 +146,7 @@ pub(crate) fn retry(
         }
     }
     let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
-    decide(Stages { state, plan: &plan, now_ns }, intent, rules, wanted)
+    decide(Stages { state, plan: &plan, now_ns }, intent, Callers::Deferred(&ticket), rules, wanted)
 }
 
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: ReserveTicket) {
@@ -154,6 +157,7 @@ pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: ReserveTicket) 
 fn decide<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     intent: Intent,
+    callers: Callers<'_, '_>,
     rules: GatheredRules<'p>,
     mut wanted: WantedUnits,
 ) -> ReserveAnswer<'l> {
@@ -173,7 +177,8 @@ fn decide<'l: 'p, 'p>(
 
     let (mut verdicts, mut all) = (Verdicts::new(intent.details), SmallVec::<[_; 4]>::new());
     let report = &mut |verdict| all.push(verdict);
-    let ticket = stages.test_and_commit(&intent, &mut rule_checks, &mut shards, false, report);
+    let ticket =
+        stages.test_and_commit(&intent, callers, &mut rule_checks, &mut shards, false, report);
     let mut new = NewReservation::default();
     if !rule_checks.iter().any(RuleCheck::refuses) {
         let is_held = |hash| !wanted.unsettled.contains(&hash);

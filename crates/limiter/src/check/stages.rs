@@ -16,6 +16,7 @@ use std::hint::cold_path;
 
 use smallvec::SmallVec;
 
+use super::callers::Callers;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::plain;
 use super::refusal::handle_refusal;
@@ -23,7 +24,7 @@ use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Answer, Ticket};
 use super::verdicts::{Verdicts, verdict};
 use crate::bucket::Allowance;
-use crate::counters::{LimiterEvent, RuleEvent};
+use crate::counters::{LimiterEvent, RuleEvent, Sample};
 use crate::model::{
     Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
 };
@@ -156,7 +157,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         {
             return plain::cold_none();
         }
-        plain::decide_one(state, plan, now_ns, matched)
+        plain::decide_one(state, plan, now_ns, request, matched)
     }
 
     /// Answers a matched request. One plan decides all of it: if a reload overtakes the request, it
@@ -203,28 +204,34 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         self.count_faults(faults);
         if matches.len() > 1
             && plain::is_plain(state, request)
-            && let Some(verdict) = plain::admit_all(state, plan, now_ns, matches)
+            && let Some(verdict) = plain::admit_all(state, plan, now_ns, request, matches)
         {
             return Ok(Answer::Decided(self.decision(verdict)));
         }
-        self.decide(&Intent::of(request, may_defer), matches)
+        self.decide(&Intent::of(request, may_defer), Callers::one(request), matches)
     }
 
     /// Stages 3 to 6.
     pub(super) fn decide(
         &self,
         intent: &Intent,
+        callers: Callers<'_, '_>,
         matches: &[RuleMatch<'p>],
     ) -> Result<Answer<'l>, StalePlan> {
         let is_unmatched = matches.iter().all(|it| it.rule.shadow);
         let is_refused = is_unmatched && self.plan.unmatched() == Unmatched::Deny;
         let mut verdicts = Verdicts::new(intent.details);
         if let Some(ticket) =
-            self.transact(intent, matches, is_refused, &mut |verdict| verdicts.add(verdict))?
+            self.transact(intent, callers, matches, is_refused, &mut |verdict| {
+                verdicts.add(verdict);
+            })?
         {
             return Ok(Answer::Held(ticket));
         }
         self.state.counters.add(LimiterEvent::Unmatched, is_unmatched.into());
+        if is_refused && intent.op == Op::Check {
+            callers.count_refusal(self.state, 0, Reason::Unmatched);
+        }
         Ok(Answer::Decided(self.answer(intent, verdicts)))
     }
 
@@ -233,6 +240,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     pub(super) fn transact(
         &self,
         intent: &Intent,
+        callers: Callers<'_, '_>,
         matches: &[RuleMatch<'p>],
         is_refused: bool,
         report: &mut dyn FnMut(Verdict<'l>),
@@ -241,15 +249,27 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             let store = &self.state.store;
             let mut rule_checks = [RuleCheck::new(matched)];
             let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
-            let ticket =
-                self.test_and_commit(intent, &mut rule_checks, &mut shards, is_refused, report);
+            let ticket = self.test_and_commit(
+                intent,
+                callers,
+                &mut rule_checks,
+                &mut shards,
+                is_refused,
+                report,
+            );
             self.unlock(intent.op, &rule_checks, shards);
             return Ok(ticket);
         }
         let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
         self.lock(matches, &mut rule_checks, &mut shards)?;
-        let ticket =
-            self.test_and_commit(intent, &mut rule_checks, &mut shards, is_refused, report);
+        let ticket = self.test_and_commit(
+            intent,
+            callers,
+            &mut rule_checks,
+            &mut shards,
+            is_refused,
+            report,
+        );
         self.unlock(intent.op, &rule_checks, shards);
         Ok(ticket)
     }
@@ -281,6 +301,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     pub(super) fn test_and_commit(
         &self,
         intent: &Intent,
+        callers: Callers<'_, '_>,
         rule_checks: &mut [RuleCheck<'p>],
         shards: &mut [LockedShard<'p>],
         mut is_refused: bool,
@@ -305,7 +326,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
         if is_refused
             && let Some(sync) = &self.state.sync
-            && let Some(ticket) = handle_refusal(sync, request, rule_checks)
+            && let Some(ticket) = handle_refusal(sync, request, callers, rule_checks)
         {
             rule_checks.iter_mut().for_each(|rule_check| rule_check.close(request));
             return Some(ticket);
@@ -321,7 +342,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             if !is_refused && rule_check.denial.is_none() {
                 rule_check.commit(request);
             }
-            count(intent, rule_check, is_refused);
+            if let Some(sample) = count(intent, rule_check, is_refused) {
+                let reason = rule_check.denial.map_or(Reason::Ok, |(reason, _)| reason);
+                callers.record(self.state, self.plan, &rule_check.matched, reason, sample);
+            }
             report(Verdict {
                 delay,
                 ..verdict(
@@ -395,6 +419,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
                 self.state.counters.add(LimiterEvent::OpaqueAddress, 1);
                 None
             });
+        if matches!((listing, op), (Some(Listing::Banned(_)), Op::Check)) {
+            Callers::one(request).count_refusal(self.state, 0, Reason::Banned);
+        }
         listing.filter(|listing| {
             !matches!((listing, op), (Listing::Banned(_), Op::Debit | Op::Refund) | (_, Op::Reset))
         })
@@ -417,16 +444,18 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 }
 
-/// Counts the outcome for one rule.
+/// Counts the outcome for one rule, and may pick a check as a sample.
 #[inline(always)]
-fn count(intent: &Intent, rule_check: &RuleCheck<'_>, is_refused: bool) {
+fn count<'p>(intent: &Intent, rule_check: &RuleCheck<'p>, is_refused: bool) -> Option<Sample<'p>> {
     let RuleMatch { rule, cost, .. } = rule_check.matched;
     let counters = rule.counters();
     match intent.op {
         _ if intent.is_peek => counters.add(RuleEvent::Peek, 1),
-        Op::Check if rule_check.refuses() => counters.add(RuleEvent::Denied, 1),
-        Op::Check if rule_check.denial.is_some() => counters.add(RuleEvent::ShadowDenied, 1),
-        Op::Check if !is_refused => counters.add_allowed(cost),
+        Op::Check if rule_check.refuses() => return counters.add_denied(RuleEvent::Denied),
+        Op::Check if rule_check.denial.is_some() => {
+            return counters.add_denied(RuleEvent::ShadowDenied);
+        }
+        Op::Check if !is_refused => return counters.add_allowed(cost),
         Op::Debit => {
             counters.add(RuleEvent::Debit, 1);
             if !matches!(rule_check.counting, Counting::Blocked { .. }) {
@@ -437,4 +466,5 @@ fn count(intent: &Intent, rule_check: &RuleCheck<'_>, is_refused: bool) {
         // A check that another rule refused counts only there.
         Op::Check | Op::Peek | Op::Reset => {}
     }
+    None
 }

@@ -34,7 +34,7 @@ pub(super) struct TicketState {
 }
 
 /// A [`RuleMatch`](super::intent::RuleMatch) that can outlive its plan.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct TicketMatch {
     pub(super) rule_number: RuleNumber,
     /// A reload may give the rule number to another rule.
@@ -42,4 +42,6 @@ pub(super) struct TicketMatch {
     pub(super) hash: Option<u64>,
     pub(super) cost: u64,
     pub(super) place: Option<PlaceId>,
+    /// The key for the heavy hitters. It is empty if the limiter keeps none.
+    pub(super) key: Box<[u8]>,
 }

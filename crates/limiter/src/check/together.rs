@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::callers::Callers;
 use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::intent::Intent;
@@ -9,7 +10,7 @@ use super::stages::{RuleChecks, Stages};
 use super::ticket::Ticket;
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
-use crate::model::{BucketId, Decision, Request, RequestError, Terms, Unmatched, Verdict};
+use crate::model::{BucketId, Decision, Reason, Request, RequestError, Terms, Unmatched, Verdict};
 use crate::plan::Listing;
 use crate::state::LimiterState;
 use crate::store::{LockedShards, StalePlan};
@@ -54,7 +55,7 @@ pub(crate) fn check<'l>(
         let checks = checks.collect::<Result<Vec<_>, _>>()?;
         let is_peek = rules.matches.iter().all(|it| it.cost == 0);
         let intent = Intent { is_peek, may_defer, ..Intent::CHECK };
-        if let Ok(answer) = attempt(stages, intent, &rules, checks) {
+        if let Ok(answer) = attempt(stages, intent, Callers::Requests(requests), &rules, checks) {
             return Ok(answer);
         }
     }
@@ -80,8 +81,14 @@ pub(crate) fn retry(
         }
     }
     let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
-    attempt(Stages { state, plan: &plan, now_ns }, intent, &rules, checks)
-        .expect("the plan is pinned")
+    attempt(
+        Stages { state, plan: &plan, now_ns },
+        intent,
+        Callers::Deferred(&ticket),
+        &rules,
+        checks,
+    )
+    .expect("the plan is pinned")
 }
 
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: TogetherTicket) {
@@ -91,6 +98,7 @@ pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: TogetherTicket)
 fn attempt<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     mut intent: Intent,
+    callers: Callers<'_, '_>,
     rules: &GatheredRules<'p>,
     checks: Vec<DecidedBy>,
 ) -> Result<TogetherAnswer<'l>, StalePlan> {
@@ -103,13 +111,18 @@ fn attempt<'l: 'p, 'p>(
     rules.lock(stages, &mut rule_checks, &mut shards)?;
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
     let report = &mut |verdict| all.push(verdict);
-    let ticket = stages.test_and_commit(&intent, &mut rule_checks, &mut shards, is_refused, report);
+    let ticket =
+        stages.test_and_commit(&intent, callers, &mut rule_checks, &mut shards, is_refused, report);
     stages.unlock(intent.op, &rule_checks, shards);
     if let Some(ticket) = ticket {
         let terms = rules.terms.to_vec();
         return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, terms, checks }));
     }
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
+    if stages.plan.unmatched() == Unmatched::Deny {
+        let refused = (0..checks.len()).filter(|at| rules.is_unmatched(&checks[*at]));
+        refused.for_each(|at| callers.count_refusal(stages.state, at, Reason::Unmatched));
+    }
 
     let decisions = checks.iter().map(|check| match check {
         DecidedBy::Listing(listing) => stages.answer_listed(*listing),

@@ -1,10 +1,12 @@
 //! The public handle. Each method hands over to the module that does the work.
 
+mod insight;
 mod reservations;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+pub use self::insight::PlanDigests;
 use crate::bucket::{Spent, SyncState};
 use crate::check::service_limits::{self, ServiceLimit};
 use crate::check::why::{self, AppliedRule, Why};
@@ -272,6 +274,7 @@ impl Limiter {
         self.commands.expire(&self.state, now_ns);
         self.state.make_space_on_demand(now_ns);
         keeper::sweep(&self.state, now_ns);
+        self.state.top.advance(now_ns, &self.state.plan());
         let expired = self.state.store.sweep(now_ns, buckets, &self.state.pin());
         self.state.counters.add(LimiterEvent::Expired, expired);
     }

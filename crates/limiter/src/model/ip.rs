@@ -1,5 +1,6 @@
 //! Address keys: one form for every spelling of an address, and one key per IPv6 network.
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr};
 
 use smallvec::SmallVec;
@@ -32,10 +33,25 @@ pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
         }
         None => {
             out.push(TAG_OPAQUE);
-            out.extend_from_slice(if text.contains(&b',') { last_element(text) } else { text });
+            out.extend_from_slice(opaque(text));
         }
     }
     out
+}
+
+/// Like [`normalise`], but readable: `192.0.2.7` or `2001:db8::/64`.
+pub(crate) fn to_text(text: &[u8], ipv6_prefix: u8) -> Cow<'_, [u8]> {
+    match parse(text).map(|address| caller_network(address, ipv6_prefix)) {
+        Some((address @ IpAddr::V4(_), _) | (address, 128)) => {
+            address.to_string().into_bytes().into()
+        }
+        Some((network, prefix)) => format!("{network}/{prefix}").into_bytes().into(),
+        None => opaque(text).into(),
+    }
+}
+
+fn opaque(text: &[u8]) -> &[u8] {
+    if text.contains(&b',') { last_element(text) } else { text }
 }
 
 /// Returns the addresses of the caller that has `address`, as a network and its prefix length.

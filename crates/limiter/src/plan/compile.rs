@@ -325,8 +325,10 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
     let twice =
         values.windows(2).find(|two| two[0].0 == two[1].0 && is_duplicate(two[0].1, two[1].1));
     if let Some(pair) = twice {
-        let key = String::from_utf8_lossy(pair[0].1);
-        return Err(format!("the key `{}` is listed twice", key.escape_debug()));
+        // The key may be a secret, so the message gives its place.
+        let again = selector.keys.iter().rposition(|key| key == pair[0].1 || key == pair[1].1);
+        let number = again.expect("the pair comes from the list") + 1;
+        return Err(format!("entry {number} of `keys` is listed twice; drop it"));
     }
     let mut values: Vec<_> = values.into_iter().map(|(value, _)| value).collect();
     values.dedup();

@@ -28,7 +28,15 @@ pub struct Plan {
     /// The allow and ban lists, unless both are empty.
     pub(crate) lists: Option<Box<CompiledLists>>,
     /// Computed on first use.
-    pub(crate) fingerprint: OnceLock<u64>,
+    pub(crate) fingerprints: OnceLock<Fingerprints>,
+}
+
+/// The hash of [`Plan::fingerprint`], and those of its two parts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fingerprints {
+    pub(crate) all: u64,
+    pub(crate) limits: u64,
+    pub(crate) lists: u64,
 }
 
 impl Plan {
@@ -49,7 +57,7 @@ impl Plan {
             per_request: None,
             is_per_request_idle: AtomicBool::new(false),
             lists: None,
-            fingerprint: OnceLock::new(),
+            fingerprints: OnceLock::new(),
         })
     }
 
@@ -100,7 +108,7 @@ impl Plan {
     pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
         let lists = CompiledLists::new(lists)?;
         self.lists = (!lists.is_empty()).then(|| Box::new(lists));
-        self.fingerprint = OnceLock::new();
+        self.fingerprints = OnceLock::new();
         Ok(self)
     }
 
@@ -115,7 +123,7 @@ impl Plan {
         for rule in self.rules[first..].iter_mut().take_while(|rule| rule.at.limit == index) {
             rule.on_expiry = on_expiry;
         }
-        self.fingerprint = OnceLock::new();
+        self.fingerprints = OnceLock::new();
         Ok(self)
     }
 

@@ -1,6 +1,6 @@
 //! Hashes of plans and rules, which detect changes at a reload and differences between nodes.
 
-use super::compiled::Plan;
+use super::compiled::{Fingerprints, Plan};
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
@@ -13,7 +13,11 @@ impl Plan {
     /// have the same hash regardless of their order. The hash excludes the per-request limit, which
     /// depends on the listeners.
     pub fn fingerprint(&self) -> u64 {
-        *self.fingerprint.get_or_init(|| {
+        self.fingerprints().all
+    }
+
+    pub(crate) fn fingerprints(&self) -> Fingerprints {
+        *self.fingerprints.get_or_init(|| {
             let rules = self.rules().iter().zip(self.rule_digests());
             let rules = rules.filter(|(rule, _)| !rule.is_carried());
             let mut rules: Vec<_> = rules.map(|(rule, digest)| (rule.id(), digest)).collect();
@@ -24,11 +28,13 @@ impl Plan {
                 encoder.number(id);
                 encoder.number(of_rule);
             }
+            let (limits, limits_len) = (encoder.hash(), encoder.0.len());
             for (subject, is_banned) in self.lists.iter().flat_map(|listed| listed.sorted()) {
                 encoder.number(u64::from(is_banned));
                 encoder.subject(&subject);
             }
-            encoder.hash()
+            let lists = unkeyed_hash(&encoder.0[limits_len..]);
+            Fingerprints { all: encoder.hash(), limits, lists }
         })
     }
 

@@ -34,7 +34,12 @@ impl Digester {
     /// The form of `key` that operators and peers see. A key longer than
     /// [`OPERATION_KEY_BYTES_MAX`] becomes a prefix and a digest.
     pub(crate) fn name<'k>(&self, key: &'k [u8]) -> Cow<'k, [u8]> {
-        if key.len() <= OPERATION_KEY_BYTES_MAX {
+        self.abbreviate(key, OPERATION_KEY_BYTES_MAX)
+    }
+
+    /// Like [`Self::name`], for a key longer than `bytes_max`, which is at least 100.
+    pub(crate) fn abbreviate<'k>(&self, key: &'k [u8], bytes_max: usize) -> Cow<'k, [u8]> {
+        if key.len() <= bytes_max {
             return Cow::Borrowed(key);
         }
         let digest = u128::from_be_bytes(self.digest(key));

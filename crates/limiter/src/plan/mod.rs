@@ -19,6 +19,7 @@ pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
 pub(crate) use identity::{BucketHasher, unit_id};
 pub(crate) use lists::{Bans, Listing, OpaqueAddress};
+pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, RuleIndex};
 pub(crate) use names::Names;

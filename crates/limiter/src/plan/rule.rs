@@ -95,7 +95,13 @@ impl Rule {
         &self.name
     }
 
-    /// Returns the name for metrics. It has a hash in place of a derived name that lists keys.
+    /// Returns the name of the limit, also for one of its overrides.
+    pub fn limit_name(&self) -> &str {
+        self.name.split_once('/').map_or(&self.name, |(limit, _)| limit)
+    }
+
+    /// Returns the name for metrics, logs and callers who are not operators. It has a hash in
+    /// place of a derived name that lists keys.
     pub fn label(&self) -> &str {
         self.masked_name.as_deref().unwrap_or(&self.name)
     }

@@ -1,5 +1,6 @@
 //! Key templates, which select a request's bucket within a rule.
 
+use std::borrow::Cow;
 use std::hash::Hasher;
 
 use super::long::Digester;
@@ -171,6 +172,31 @@ impl KeyTemplate {
             }
         }
         Ok(HasOpaqueAddress(has_opaque_address))
+    }
+
+    /// The template with the values of `request`, for a person to read. A missing attribute keeps
+    /// its braces.
+    pub(crate) fn fill<'a>(&self, request: &Request<'a>) -> Cow<'a, [u8]> {
+        let text_of = |source: &KeySource| match source {
+            KeySource::Key => Cow::Borrowed(request.key),
+            KeySource::Endpoint => Cow::Borrowed(request.endpoint),
+            KeySource::Attribute(name) => match request.attribute(name) {
+                Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.ipv6_prefix),
+                Some(value) => Cow::Borrowed(value),
+                None => Cow::Owned(format!("{{{name}}}").into_bytes()),
+            },
+        };
+        match self.parts.as_slice() {
+            [] => Cow::Borrowed(b"*"),
+            [KeyPart::KeySource(source)] => text_of(source),
+            parts => Cow::Owned(parts.iter().fold(Vec::new(), |mut text, part| {
+                match part {
+                    KeyPart::Literal(literal) => text.extend_from_slice(literal),
+                    KeyPart::KeySource(source) => text.extend_from_slice(&text_of(source)),
+                }
+                text
+            })),
+        }
     }
 
     /// The value of `source` in `request`, or `None` if the attribute is missing.

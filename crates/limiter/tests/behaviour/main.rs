@@ -24,6 +24,7 @@ mod service_limits;
 mod share;
 mod support;
 mod together;
+mod top;
 mod wall_clock;
 mod why;
 mod witness;

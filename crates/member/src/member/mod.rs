@@ -1,5 +1,6 @@
 //! The public handle of a member.
 
+mod queries;
 mod reservations;
 mod wait;
 

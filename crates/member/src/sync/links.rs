@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer};
+use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer, is_query};
 
 use super::gossip::Gossip;
 use super::run::SyncLoop;
@@ -28,6 +28,12 @@ impl SyncLoop {
                 self.handle_connected(now_ns, link, identity);
                 // A finished dial frees a slot for the next one.
                 self.dial(now_ns);
+            }
+            Event::Frame { link, bytes, .. } if is_query(&bytes) => {
+                // The state machine closes the link for a malformed frame.
+                if !self.handle_query(link, &bytes) {
+                    self.machine.received(now_ns, link, &bytes);
+                }
             }
             Event::Frame { link, bytes, .. } => {
                 self.shared.advance();

@@ -1,15 +1,17 @@
 //! The messages and the state that member handles share with the sync thread.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use cluster::{ForgetError, Readiness};
 use limiter::{BucketId, Limiter, Operated, OperationError};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::grant::OwnedGrant;
 use super::renewal::RenewError;
+use crate::query::PeerQuery;
 use crate::settings::Clock;
 use crate::status::Status;
 use crate::tls::{Credentials, TlsTrust};
@@ -30,8 +32,20 @@ pub(crate) struct AckWaiter {
     pub(crate) waker: oneshot::Sender<()>,
 }
 
+/// A linked peer, and its reply to a query.
+#[derive(Debug)]
+pub(crate) struct AskedPeer {
+    pub(crate) name: String,
+    /// `None` means that its release knows no queries.
+    pub(crate) reply: Option<oneshot::Receiver<Bytes>>,
+}
+
 #[derive(Debug)]
 pub(crate) enum SyncCommand {
+    AskPeers {
+        body: Vec<u8>,
+        reply: oneshot::Sender<Vec<AskedPeer>>,
+    },
     Forget {
         node: String,
         reply: oneshot::Sender<Result<(), ForgetError>>,
@@ -70,6 +84,8 @@ pub(crate) struct MemberShared {
     status: Mutex<Arc<Status>>,
     /// The certificates in use.
     pub(crate) trust: Mutex<TlsTrust>,
+    /// Takes the queries of peers, if the program serves them.
+    pub(crate) query_server: OnceLock<mpsc::Sender<PeerQuery>>,
     progress: AtomicU64,
     deferrals_refused: AtomicU64,
 }
@@ -85,6 +101,7 @@ impl MemberShared {
             readiness: watch::Sender::new(status.cluster.readiness),
             status: Mutex::new(Arc::new(status)),
             trust: Mutex::default(),
+            query_server: OnceLock::new(),
             progress: AtomicU64::new(0),
             deferrals_refused: AtomicU64::new(0),
         }

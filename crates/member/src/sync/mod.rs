@@ -5,11 +5,13 @@
 
 mod dialer;
 mod event_log;
+mod forgotten;
 mod gossip;
 mod grant;
 mod links;
 mod mailbox;
 mod pace;
+mod queries;
 mod renewal;
 mod resolve;
 mod run;
@@ -29,7 +31,9 @@ use limiter::{Limiter, Plan, StoreConfig, Witness};
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use self::grant::OwnedGrant;
-pub(crate) use self::mailbox::{AckWaiter, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX};
+pub(crate) use self::mailbox::{
+    AckWaiter, AskedPeer, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX,
+};
 pub use self::renewal::RenewError;
 use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;

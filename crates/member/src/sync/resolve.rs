@@ -8,6 +8,8 @@ use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::status::{AbsentHosts, AddressStatus};
+
 /// The timeout of a lookup. The next round retries a name that timed out.
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
@@ -55,6 +57,18 @@ impl AddressCache {
         let answered = all.iter().filter(|address| has_answered(**address)).count();
         let by_name: usize = self.0.values().map(hosts).sum();
         answered < by_name.min(all.len())
+    }
+
+    /// The entries with fewer hosts than they should have. `silent` has the addresses at which
+    /// neither this node nor a linked peer is.
+    pub(super) fn absent_hosts(&self, silent: &[&AddressStatus]) -> Vec<AbsentHosts> {
+        let of_entry = |(entry, all): (&String, &BTreeSet<SocketAddr>)| {
+            let own = silent.iter().filter(|it| all.contains(&it.address));
+            let addresses: Vec<_> = own.map(|it| (*it).clone()).collect();
+            let hosts = hosts(all).saturating_sub(all.len() - addresses.len());
+            (hosts > 0).then(|| AbsentHosts { entry: entry.clone(), hosts, addresses })
+        };
+        self.0.iter().filter_map(of_entry).collect()
     }
 
     pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {

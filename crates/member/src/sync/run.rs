@@ -15,9 +15,11 @@ use wire::peer::RefusalReason;
 
 use super::dialer::Dialer;
 use super::event_log::EventLog;
+use super::forgotten::ForgottenLog;
 use super::gossip::Gossip;
 use super::links::OpenLink;
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
+use super::queries::OpenQueries;
 use super::resolve::{AddressCache, PeerLookup};
 use super::upkeep::RESOLVE_MISSING_NS;
 use super::{StateMachine, SyncInbox};
@@ -71,6 +73,8 @@ pub(super) struct SyncLoop {
     pub(super) links: HashMap<LinkId, OpenLink>,
     /// The peers that the state machine has reported as linked.
     pub(super) linked: HashSet<String>,
+    pub(super) forgotten: ForgottenLog,
+    pub(super) queries: OpenQueries,
     pub(super) dialer: Dialer,
     /// Addresses from which the endpoint refuses connections.
     pub(super) shunned: BTreeSet<SocketAddr>,
@@ -117,6 +121,8 @@ impl SyncLoop {
             transport: parts.endpoint.counts().snapshot(),
             addresses: Vec::new(),
             unresolved: parts.resolved.failed.clone(),
+            absent: Vec::new(),
+            forgotten: Vec::new(),
             gossip: Vec::new(),
             gossip_refused: 0,
             deferrals_refused: 0,
@@ -135,6 +141,8 @@ impl SyncLoop {
             inbox: parts.inbox,
             links: HashMap::new(),
             linked: HashSet::new(),
+            forgotten: ForgottenLog::default(),
+            queries: OpenQueries::default(),
             dialer,
             shunned: BTreeSet::new(),
             gossip: None,
@@ -300,6 +308,9 @@ impl SyncLoop {
         let now_ns = self.now_ns();
         // A reply fails only if the caller has stopped waiting.
         match command {
+            SyncCommand::AskPeers { body, reply } => {
+                let _ = reply.send(self.ask_peers(&body));
+            }
             SyncCommand::Forget { node, reply } => {
                 let result = self.machine.forget(now_ns, &node);
                 self.deliver(now_ns);
@@ -361,6 +372,7 @@ impl SyncLoop {
         match event {
             ClusterEvent::Linked { peer } => {
                 self.linked.insert(peer.clone());
+                self.forgotten.remove(peer);
                 let remote = self.link_to(peer).map(|open| open.link.remote());
                 if let (Some(gossip), Some(remote)) = (&mut self.gossip, remote) {
                     gossip.greet(now_ns, peer, remote);
@@ -372,8 +384,11 @@ impl SyncLoop {
                     self.linked.remove(peer);
                 }
             }
-            ClusterEvent::Forgotten { peer: Some(peer), .. } => {
+            ClusterEvent::Forgotten { peer: Some(peer), left, .. } => {
                 self.linked.remove(peer);
+                if !left {
+                    self.forgotten.add(now_ns, peer);
+                }
                 self.gossip.iter_mut().for_each(|gossip| gossip.forget(now_ns, peer));
             }
             _ => {}

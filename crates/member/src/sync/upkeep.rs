@@ -11,7 +11,7 @@ use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
 use super::resolve::{PeerLookup, is_own, resolve};
 use super::run::SyncLoop;
-use crate::status::Status;
+use crate::status::{AddressState, AddressStatus, Status};
 
 /// The interval while the cluster is not steady.
 const UPKEEP_EVERY_NS: u64 = DIAL_EVERY_NS / 4;
@@ -122,13 +122,21 @@ impl SyncLoop {
 
     pub(super) fn refresh_status(&mut self, now_ns: u64) {
         self.status_at_ns = now_ns + STATUS_EVERY_NS;
-        let linked = &self.linked;
+        let addresses = self.dialer.status(|node| self.linked.contains(node));
+        let is_silent = |it: &&AddressStatus| {
+            !matches!(it.state, AddressState::Linked | AddressState::Itself)
+                && self.settings.advertise != Some(it.address)
+                && !is_own(it.address, self.endpoint.local())
+        };
+        let silent: Vec<_> = addresses.iter().filter(is_silent).collect();
         let status = Status {
+            absent: self.found.absent_hosts(&silent),
+            forgotten: self.forgotten.status(now_ns),
             cluster: self.machine.status(now_ns),
             listen: self.endpoint.local(),
             certificate_expiry: self.certificate_expiry,
             transport: self.endpoint.counts().snapshot(),
-            addresses: self.dialer.status(|node| linked.contains(node)),
+            addresses,
             unresolved: self.unresolved.clone(),
             gossip: self.gossip.as_ref().map(Gossip::status).unwrap_or_default(),
             gossip_refused: self.gossip.as_ref().map_or(0, Gossip::refused),

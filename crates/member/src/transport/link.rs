@@ -170,6 +170,12 @@ impl Link {
         (stats.udp_tx.bytes, stats.udp_rx.bytes)
     }
 
+    /// Returns the bytes that wait for the bulk stream.
+    #[must_use]
+    pub fn bulk_backlog_bytes(&self) -> usize {
+        self.0.bulk.waiting_bytes.load(Ordering::Relaxed)
+    }
+
     /// Queues a frame for immediate transmission, without waiting.
     ///
     /// # Errors

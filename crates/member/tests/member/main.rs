@@ -7,5 +7,6 @@ mod commands;
 mod deferred;
 mod joining;
 mod membership;
+mod queries;
 mod refusals;
 mod transport;

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use config::display;
 use server::host::certificate::expiry_warning;
 use server::report::cluster_status::{ClusterStatusJson, PeerStatusJson};
+use server::report::fleet::attention::of_former_members;
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
@@ -34,6 +35,9 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
     }
     if let Some(advice) = &cluster.advice {
         let _ = writeln!(text, "** {advice}");
+    }
+    for host in of_former_members(cluster) {
+        let _ = writeln!(text, "** {host}");
     }
     for warning in &cluster.warnings {
         let _ = writeln!(text, "** {warning}");

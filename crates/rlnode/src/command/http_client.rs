@@ -20,6 +20,8 @@ use super::address::NodeAddress;
 
 /// How long a request that changes nothing waits for its response.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a request that the node passes on to its peers.
+pub(super) const FLEET_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a command waits for its outcome. A reload of the largest file takes seconds, and may
 /// queue behind another.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);

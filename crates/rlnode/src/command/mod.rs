@@ -12,6 +12,7 @@ pub(crate) mod cert;
 pub(crate) mod check;
 mod check_json;
 mod cluster_text;
+mod columns;
 #[cfg(feature = "lab")]
 pub(crate) mod compare;
 pub(crate) mod completions;
@@ -21,6 +22,7 @@ mod delivery;
 #[cfg(feature = "lab")]
 pub(crate) mod demo;
 pub(crate) mod explain;
+mod fleet_text;
 mod http_client;
 #[cfg(feature = "lab")]
 pub(crate) mod import;
@@ -38,9 +40,11 @@ mod samples;
 pub(crate) mod settle;
 mod starter;
 pub(crate) mod status;
+pub(crate) mod top;
 #[cfg(feature = "lab")]
 mod trace_args;
 pub(crate) mod validate;
+mod watch;
 pub(crate) mod why;
 mod why_text;
 

@@ -1,4 +1,4 @@
-//! `rlnode status`: shows the state and the counters of a running node.
+//! `rlnode status`: shows the state and the counters of a running node, or of its whole fleet.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use clap::Args;
 use config::display;
 use server::disk::storage::StorageStatus;
 use server::host::clock;
+use server::report::fleet::FleetJson;
 use server::report::status::{
     FileStatus, LimitStatus, ListenerStatus, NodeStatusJson, ReservationStatus,
 };
@@ -14,7 +15,9 @@ use server::report::status::{
 use super::Console;
 use super::address::ADDRESS_HELP;
 use super::cluster_text::format_cluster;
-use super::http_client::fetch_json;
+use super::fleet_text::format_fleet;
+use super::http_client::{FLEET_TIMEOUT, Operator, fetch_json};
+use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
 /// Show the state and counters of a running node; exit 2 if it does not answer
@@ -22,6 +25,11 @@ use crate::exit::Exit;
 pub(crate) struct StatusArgs {
     #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
     addr: Option<String>,
+    /// Show every member and what needs attention; exit 1 if anything does
+    #[arg(long)]
+    fleet: bool,
+    #[arg(long, help = WATCH_HELP)]
+    watch: bool,
     /// Print the node's JSON response
     #[arg(long)]
     json: bool,
@@ -30,14 +38,14 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     /// Fetches and prints the status.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        let shown = fetch(self.addr.as_deref()).and_then(|status| {
-            if self.json {
-                serde_json::to_string_pretty(&status).map_err(|error| error.to_string())
-            } else {
-                Ok(format_status(&status))
-            }
-        });
-        output.print_result(shown)
+        let (address, is_json) = (self.addr.as_deref(), self.json);
+        let presentation = Presentation { is_json, is_watching: self.watch };
+        if !self.fleet {
+            return presentation.show(output, || fetch(address), |it| (true, format_status(it)));
+        }
+        let fetch = || Operator::new(address, None)?.get("/v1/fleet", FLEET_TIMEOUT);
+        presentation
+            .show(output, fetch, |it: &FleetJson| (it.attention.is_empty(), format_fleet(it)))
     }
 }
 

@@ -1,8 +1,9 @@
-//! The tasks that run next to the listeners: the clock, the sweep, reloads and warnings.
+//! The tasks that run next to the listeners: the clock, the sweep, reloads, reports and warnings.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use member::Member;
 use tokio::task::JoinSet;
 
 use super::{LOG_TARGET, audit};
@@ -11,8 +12,10 @@ use crate::host::clock;
 use crate::host::log::Throttle;
 use crate::host::shutdown::{FINISH, Shutdown, ShutdownPhase, Stop};
 use crate::node::labels::{ListenerAddress, ListenerKind};
+use crate::node::traffic::TRAFFIC_STEP_S;
 use crate::node::{Node, sweep};
 use crate::report::distance::{latency_warning, setting_warnings};
+use crate::report::query;
 
 /// How often the node checks whether its tables are full.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +38,8 @@ impl Upkeep {
         tasks.spawn(warn_when_full(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_when_far(Arc::clone(node), shutdown.clone()));
         tasks.spawn(warn_of_expiry(Arc::clone(node), shutdown.clone()));
+        tasks.spawn(record_traffic(Arc::clone(node), shutdown.clone()));
+        tasks.spawn(answer_peers(Arc::clone(node), shutdown.clone()));
         if node.audit().is_some() {
             tasks.spawn(audit::watch(Arc::clone(node), shutdown.clone()));
         }
@@ -87,6 +92,34 @@ async fn refresh_clock(node: Arc<Node>, mut shutdown: Shutdown) {
         tokio::select! {
             _ = ticks.tick() => node.refresh_clock(),
             () = shutdown.reached(ShutdownPhase::Closing) => return,
+        }
+    }
+}
+
+/// Ends a step of the traffic whenever the wall clock passes a multiple of its length.
+async fn record_traffic(node: Arc<Node>, mut shutdown: Shutdown) {
+    const STEP_MS: u64 = TRAFFIC_STEP_S * 1_000;
+    loop {
+        let unix_ms = clock::unix_ms();
+        let into_step_ms = unix_ms % STEP_MS;
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(STEP_MS - into_step_ms)) => {}
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
+        }
+        node.end_traffic_step((unix_ms - into_step_ms) / 1_000);
+    }
+}
+
+/// Answers the queries of peers, one at a time.
+async fn answer_peers(node: Arc<Node>, mut shutdown: Shutdown) {
+    let Some(mut queries) = node.member().and_then(Member::take_queries) else { return };
+    loop {
+        let query = tokio::select! {
+            Some(query) = queries.recv() => query,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
+        };
+        if let Some(body) = query::answer(&node, query.body()).await {
+            query.reply(&body);
         }
     }
 }

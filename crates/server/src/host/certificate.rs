@@ -110,14 +110,19 @@ pub fn new_authority(
 
 /// Returns a warning if a node's certificate that ends at `ends_s` needs renewing at `unix_s`.
 pub fn expiry_warning(ends_s: i64, unix_s: i64) -> Option<String> {
-    let state = match ends_s.saturating_sub(unix_s) {
-        ..=0 => "has expired".to_owned(),
-        left_s if left_s > WARNING_DAYS * 86_400 => return None,
-        left_s => format!("expires in {}", display::count(left_s / 86_400, "day")),
-    };
+    let state = expiry_state(ends_s, unix_s)?;
     Some(format!(
         "the certificate of this node {state}: renew it with `rlnode cert renew`, and reload"
     ))
+}
+
+/// Returns `has expired` or `expires in 9 days`, if [`expiry_warning`] would warn.
+pub(crate) fn expiry_state(ends_s: i64, unix_s: i64) -> Option<String> {
+    match ends_s.saturating_sub(unix_s) {
+        ..=0 => Some("has expired".to_owned()),
+        left_s if left_s > WARNING_DAYS * 86_400 => None,
+        left_s => Some(format!("expires in {}", display::count(left_s / 86_400, "day"))),
+    }
 }
 
 /// An authority that signs for nodes.

@@ -6,6 +6,7 @@
 //! | a batch of independent checks | `batch.rs` |
 //! | a reservation or its settlement | `reservation.rs` |
 //! | an operator command | `operation.rs`, once [`admin`] has authenticated it |
+//! | a report of the whole fleet | `queries.rs` asks the peers |
 //! | a reload or a restart | [`reloads`] and [`restarts`] pass it to the daemon |
 //!
 //! The node owns no socket and spawns no task.
@@ -19,6 +20,7 @@ pub mod histogram;
 pub mod labels;
 pub mod member_report;
 mod operation;
+mod queries;
 mod readiness;
 pub mod reloads;
 pub(crate) mod reservation;
@@ -27,6 +29,7 @@ pub mod restarts;
 pub(crate) mod scripted;
 mod submission;
 pub(crate) mod sweep;
+pub mod traffic;
 mod undecided;
 mod waiting;
 
@@ -46,12 +49,14 @@ use self::engine::Engine;
 use self::labels::{ListenerAddress, ListenerKind};
 use self::member_report::MemberReport;
 use self::operation::OperationCounters;
+use self::queries::QueryRounds;
 pub use self::readiness::NodeReadiness;
 use self::reloads::Reloads;
 use self::reservation::SettlementCounters;
 use self::restarts::Restarts;
 pub use self::submission::{BatchSubmission, Submission};
 use self::sweep::ExpiryAlarm;
+use self::traffic::TrafficLog;
 pub use self::undecided::Undecided;
 use self::waiting::BucketWaiters;
 use crate::disk::audit::AuditHandle;
@@ -82,6 +87,8 @@ pub struct Node {
     settlements: SettlementCounters,
     expiries: ExpiryAlarm,
     reloads: Reloads,
+    traffic: TrafficLog,
+    queries: QueryRounds,
     /// Hashes keys for the log. Its random secret never leaves the process.
     key_hasher: RandomState,
 }
@@ -109,9 +116,12 @@ impl Node {
             settlements: SettlementCounters::default(),
             expiries: ExpiryAlarm::default(),
             reloads: Reloads::new(started_ns, clock::unix_ms()),
+            traffic: TrafficLog::default(),
+            queries: QueryRounds::default(),
             key_hasher: RandomState::new(),
         };
         node.refresh_clock();
+        node.limiter().enable_top(started_ns);
         node
     }
 
@@ -282,7 +292,7 @@ impl Node {
         tracing::debug!(
             target: LOG_TARGET,
             door = listener.as_str(),
-            limit = decision.verdict.limit_name,
+            limit = self.shown_limit(decision.verdict.limit_name),
             reason = decision.verdict.reason.as_str(),
             key = %self.shown_key(key),
             "denied"
@@ -296,6 +306,14 @@ impl Node {
         } else {
             Vec::new()
         }
+    }
+
+    /// The name of a rule as logs may show it. An override's name may have keys.
+    pub(crate) fn shown_limit(&self, name: &str) -> String {
+        let plan =
+            (name.contains('/') && !self.settings().show_keys).then(|| self.limiter().plan());
+        let rule = plan.iter().flat_map(|plan| plan.rules()).find(|rule| rule.name() == name);
+        rule.map_or(name, limiter::Rule::label).to_owned()
     }
 
     /// `key` as logs may show it.

@@ -199,6 +199,8 @@ pub(crate) fn sample() -> MemberReport {
         transport: member::transport::Snapshot { authority: 3, ..Default::default() },
         addresses: Vec::new(),
         unresolved: vec![("edge-9:7401".into(), "no such name".into())],
+        absent: Vec::new(),
+        forgotten: Vec::new(),
         gossip: Vec::new(),
         gossip_refused: 0,
         deferrals_refused: 4,

@@ -1,11 +1,12 @@
 //! The part of `GET /v1/status` about the node's cluster.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::PeerState;
 use config::wait::wait_needed;
 use limiter::Plan;
+use member::{AbsentHosts, AddressState};
 use serde::{Deserialize, Serialize};
 
 use super::distance::setting_warnings;
@@ -32,6 +33,12 @@ pub struct ClusterStatusJson {
     pub certificate_ends_s: i64,
     /// Entries of `peers` that do not resolve, each with the reason.
     pub unresolved: BTreeMap<String, String>,
+    /// The entries of `peers` that lead to a host without a link, member or not.
+    #[serde(default)]
+    pub absent: Vec<AbsentJson>,
+    /// The members that were forgotten in the last hour without having left, and are not back.
+    #[serde(default)]
+    pub forgotten_members: Vec<ForgottenJson>,
     /// How the cluster recovers and what the operator can do. `None` means that no member is
     /// missing.
     pub advice: Option<String>,
@@ -55,6 +62,30 @@ pub struct ClusterStatusJson {
     pub refused: BTreeMap<Cow<'static, str>, u64>,
     /// Connections of this node that peers refused, by reason. Zero counts are omitted.
     pub refused_by_peers: BTreeMap<Cow<'static, str>, u64>,
+}
+
+/// The hosts behind one entry of `peers` that have no link to this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbsentJson {
+    /// The entry, as it is written.
+    pub entry: String,
+    /// The number of absent hosts.
+    pub hosts: u64,
+    /// The entry's addresses without a link.
+    pub addresses: Vec<String>,
+    /// The nodes that were last seen there.
+    pub nodes: Vec<String>,
+    /// Why one side refuses the other. `None` means that no node answers.
+    pub refused: Option<String>,
+}
+
+/// A member that the cluster no longer counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgottenJson {
+    /// Its name.
+    pub name: String,
+    /// Milliseconds since this node forgot it.
+    pub ago_ms: u64,
 }
 
 /// Cluster counters since the node started, and current gauges.
@@ -156,6 +187,10 @@ impl ClusterStatusJson {
             isolated: status.isolated,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             unresolved: member.status.unresolved.iter().cloned().collect(),
+            absent: member.status.absent.iter().map(AbsentJson::new).collect(),
+            forgotten_members: (member.status.forgotten.iter())
+                .map(|it| ForgottenJson { name: it.name.clone(), ago_ms: it.ago_ms })
+                .collect(),
             advice: member.status.kept_out.clone().or_else(|| advice(status, *times)),
             round_trip_us: member.cluster_profile().round_trip_us,
             wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
@@ -189,7 +224,33 @@ impl ClusterStatusJson {
     }
 }
 
+impl AbsentJson {
+    fn new(absent: &AbsentHosts) -> Self {
+        let nodes: BTreeSet<_> = absent.addresses.iter().filter_map(|it| it.node.clone()).collect();
+        Self {
+            entry: absent.entry.clone(),
+            hosts: absent.hosts as u64,
+            addresses: absent.addresses.iter().map(|it| it.address.to_string()).collect(),
+            nodes: nodes.into_iter().collect(),
+            refused: absent.addresses.iter().find_map(|it| match &it.state {
+                AddressState::Refused(reason) => Some(reason.clone()),
+                _ => None,
+            }),
+        }
+    }
+}
+
 impl PeerStatusJson {
+    /// Whether the peer is a member without a link.
+    pub fn is_missing(&self) -> bool {
+        self.state == PeerState::Missing.as_str()
+    }
+
+    /// Whether each side has the other's usage.
+    pub fn is_reachable(&self) -> bool {
+        self.state == PeerState::Counted.as_str()
+    }
+
     pub(super) fn new(peer: &cluster::PeerStatus) -> Self {
         Self {
             name: peer.name.clone(),

@@ -4,7 +4,29 @@
 pub mod cluster_status;
 pub mod decision;
 pub mod distance;
+pub mod fleet;
 pub mod limits;
 pub mod metrics;
+pub mod query;
 pub mod status;
+pub mod top;
 pub mod why;
+
+/// Who reads a report that anyone may request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// An operator, who may see keys.
+    Operator,
+    /// Anyone else.
+    Public,
+}
+
+impl Audience {
+    /// The name of `rule`. That of an unnamed override may have keys.
+    fn name_of(self, rule: &limiter::Rule) -> &str {
+        match self {
+            Self::Operator => rule.name(),
+            Self::Public => rule.label(),
+        }
+    }
+}

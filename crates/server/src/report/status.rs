@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use limiter::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
+use super::Audience;
 use super::cluster_status::ClusterStatusJson;
 use super::limits::limits_hash;
 use crate::disk::audit::AuditHandle;
@@ -209,11 +210,11 @@ pub struct LimitStatus {
 }
 
 impl LimitStatus {
-    fn new(rule: &Rule, counts: &RuleCounts) -> Self {
+    fn new(rule: &Rule, counts: &RuleCounts, audience: Audience) -> Self {
         let RuleCounts { allowed, denied, shadow_denied, peeks, .. } = *counts;
         let RuleCounts { debits, refunds, units, share_denied, .. } = *counts;
         Self {
-            name: rule.name().to_owned(),
+            name: audience.name_of(rule).to_owned(),
             algorithm: rule.quota().algorithm().map(str::to_owned),
             allowed,
             denied,
@@ -247,7 +248,7 @@ pub struct ListenerStatus {
 
 impl NodeStatusJson {
     /// Collects the current status of `node`.
-    pub async fn of(node: &Node) -> Self {
+    pub async fn of(node: &Node, audience: Audience) -> Self {
         let member = node.member_report().await;
         let limiter = node.limiter();
         let (usage, plan) = (limiter.usage(), limiter.plan());
@@ -277,7 +278,7 @@ impl NodeStatusJson {
             process: node.restarts().status(),
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),
-            limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts)).collect(),
+            limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts, audience)).collect(),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }
     }

@@ -6,6 +6,7 @@ use limiter::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::Audience;
 use super::cluster_status::PeerStatusJson;
 use crate::node::member_report::MemberReport;
 use crate::node::{Node, NodeReadiness};
@@ -189,7 +190,11 @@ impl WhyJson {
     ///
     /// # Errors
     /// The request exceeds a bound.
-    pub async fn of(node: &Node, request: &Request<'_>) -> Result<Self, RequestError> {
+    pub async fn of(
+        node: &Node,
+        request: &Request<'_>,
+        audience: Audience,
+    ) -> Result<Self, RequestError> {
         let member = node.member_report().await;
         let (limiter, now_ns, readiness) =
             (node.limiter(), node.clock().now_ns(), node.readiness());
@@ -213,7 +218,11 @@ impl WhyJson {
             configuration_age_ms: age_ns / NS_PER_MS,
             now_ms: node.clock().unix_ms(now_ns, Wait::ZERO),
             next: (readiness != NodeReadiness::Starting).then_some(next),
-            limits: why.limits.iter().map(|limit| limit_of(node, &why.plan, limit)).collect(),
+            limits: why
+                .limits
+                .iter()
+                .map(|limit| limit_of(node, &why.plan, limit, audience))
+                .collect(),
             other_limits: why.others as u64,
             cluster: member.as_ref().map(ClusterWhy::new),
         })
@@ -233,7 +242,7 @@ impl ClusterWhy {
     }
 }
 
-fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
+fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>, audience: Audience) -> LimitOfWhy {
     let rules = limit.rules.iter().map(|rule| {
         let compiled = &plan.rules()[usize::from(rule.index)];
         let (fit, lacks) = match &rule.fit {
@@ -241,9 +250,17 @@ fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
             Fit::LessSpecific => ("less_specific", &[][..]),
             Fit::Lacks(lacks) => ("lacks", lacks.as_slice()),
         };
-        let describe = |lack| describe_mismatch(plan, compiled, lack);
+        // A check's answer names the rules that match it, so only the others have secrets.
+        let name = if lacks.is_empty() { compiled.name() } else { audience.name_of(compiled) };
+        let is_secret = name != compiled.name();
+        let describe = |lack: &Lack| match lack {
+            Lack::Attribute(name) if is_secret => {
+                format!("the attribute `{}` has another value", name.escape_debug())
+            }
+            _ => describe_mismatch(plan, compiled, lack),
+        };
         let lacks = lacks.iter().map(describe).collect();
-        RuleWhy { name: compiled.name().to_owned(), fit: fit.to_owned(), lacks }
+        RuleWhy { name: name.to_owned(), fit: fit.to_owned(), lacks }
     });
     let rules: Vec<_> = rules.collect();
     LimitOfWhy {

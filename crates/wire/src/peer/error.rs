@@ -92,7 +92,7 @@ impl std::error::Error for PeerFrameError {}
 pub enum PeerWriteError {
     /// A name is longer than [`PEER_NAME_BYTES_MAX`], or the name of a node is empty.
     Name,
-    /// A list has more entries than a frame can carry.
+    /// A list has more entries, or a body more bytes, than a frame can carry.
     TooMany,
     /// A number is out of range: an incarnation of 0, a range that ends before it starts, or more
     /// members than [`limiter::replication::MEMBERS_MAX`].

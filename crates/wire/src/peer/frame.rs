@@ -8,6 +8,7 @@ use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
 use super::merge::MergeFrame;
+use super::query::{self, QueryFrame};
 use super::reservations::{self, ReservationsFrame};
 use super::resync::ResyncFrame;
 use super::snapshot::SnapshotChunk;
@@ -36,6 +37,7 @@ pub(super) enum FrameType {
     Credits = 0x06,
     Stored = 0x09,
     Reservations = 0x0a,
+    Query = 0x0b,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -52,7 +54,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 24] = [
         Self::Ping,
         Self::TimedBacklog,
         Self::TimedSnapshot,
@@ -63,6 +65,7 @@ impl FrameType {
         Self::Credits,
         Self::Stored,
         Self::Reservations,
+        Self::Query,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -96,6 +99,7 @@ impl FrameType {
             | Self::Commands
             | Self::Stored
             | Self::Reservations
+            | Self::Query
             | Self::Parameters => BATCH_BYTES_MAX,
             Self::SnapshotRequest => SNAPSHOT_REQUEST_BYTES_MAX,
             Self::Ping
@@ -171,6 +175,8 @@ pub enum PeerFrame<'b> {
     Reservations(ReservationsFrame),
     /// A step of a merge. Only a peer that announces the capability may get one.
     Merge(MergeFrame<'b>),
+    /// A request for a report, or its reply.
+    Query(QueryFrame<'b>),
 }
 
 /// The result of decoding a frame.
@@ -290,6 +296,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
         FrameType::Merge => PeerFrame::Merge(MergeFrame::read(payload)?),
+        FrameType::Query => PeerFrame::Query(query::read(payload)?),
         FrameType::Clock => PeerFrame::Clock { unix_ms: signal::read_number(payload)? },
     })
 }

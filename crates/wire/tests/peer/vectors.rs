@@ -44,10 +44,12 @@ pub(crate) const RESERVATIONS: &str = include_str!("vectors/reservations.hex");
 pub(crate) const MERGE_REPORT: &str = include_str!("vectors/merge_report.hex");
 pub(crate) const MERGE_ROWS: &str = include_str!("vectors/merge_rows.hex");
 const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
+const QUERY: &str = include_str!("vectors/query.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 25] = [
+pub(crate) const WRITTEN: [&str; 26] = [
+    QUERY,
     MERGE_REPORT,
     MERGE_ROWS,
     MERGE_CHUNK,
@@ -406,6 +408,20 @@ fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
         let row = format!("| {} | `{}` |", refusal.to_u8(), refusal.as_str());
         assert!(document.contains(&row), "{row}");
     }
+}
+
+#[test]
+fn a_query_is_written_and_read_up_to_its_bound() {
+    use wire::peer::{QUERY_BODY_BYTES_MAX, QueryFrame, is_query, write_query};
+
+    let reply = QueryFrame { is_reply: true, id: 7, body: b"{}" };
+    assert_eq!(written(|out| write_query(out, reply).unwrap()), bytes(QUERY));
+    assert!(is_query(&bytes(QUERY)) && !is_query(&bytes(PING)));
+    let body = vec![1; QUERY_BODY_BYTES_MAX + 1];
+    assert!(write_query(&mut Vec::new(), QueryFrame { body: &body, ..reply }).is_err());
+    let largest = QueryFrame { is_reply: false, id: u64::MAX, body: &body[1..] };
+    let encoded = written(|out| write_query(out, largest).unwrap());
+    assert!(matches!(frame(&encoded), PeerFrame::Query(read) if read == largest));
 }
 
 #[test]

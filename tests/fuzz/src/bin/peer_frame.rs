@@ -116,6 +116,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             let records = frame.clone().records(1 << 63);
             assert_eq!(write_ledger_step(&mut out, frame.step, 1 << 63, &records), records.len());
         }
+        PeerFrame::Query(query) => written = wire::peer::write_query(&mut out, *query),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }
     written.expect("a decoded frame is within its bounds");
@@ -144,7 +145,7 @@ fn describe(frame: &PeerFrame<'_>) -> String {
         PeerFrame::TimedBacklog(timed) => {
             let backlog_entries: Vec<BacklogEntry> = timed.backlog_entries(NOW_NS).collect();
             assert_eq!(backlog_entries.len(), timed.len());
-            format!("timed sums {} {backlog_entries:?}", timed.seq)
+            format!("timed backlog {} {backlog_entries:?}", timed.seq)
         }
         PeerFrame::TimedSnapshot(timed) => {
             let snapshot_entries: Vec<SnapshotEntry> = timed.snapshot_entries(NOW_NS).collect();

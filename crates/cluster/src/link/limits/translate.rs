@@ -37,7 +37,7 @@ impl OwnLimits {
                 true => LimitParameters { id, ..PER_REQUEST },
                 false => LimitParameters { id, burst, per_ns, per_unit },
             };
-            own.names[rule_number] = rule.name().to_owned();
+            own.names[rule_number] = rule.label().to_owned();
             own.by_id.insert(id, rule.rule_number());
         }
         own

@@ -1,10 +1,11 @@
 //! The HTTP/1.1 listener, on TCP or a unix socket: checks, reservations, forward authentication
-//! for gateways, operator commands, status and metrics.
+//! for gateways, operator commands, status, metrics and the live page.
 //!
 //! This file serves connections and bounds the size and duration of request headers. `routes.rs`
 //! has the handlers and bounds the body. `response_headers.rs` builds the rate limit headers.
 
 pub mod check;
+mod fleet;
 mod forwarded;
 mod operations;
 mod problem;

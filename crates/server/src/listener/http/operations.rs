@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Request as HttpRequest, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -22,6 +22,7 @@ use super::problem::ProblemDetails;
 use super::routes::{self, ClientRole};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::report::Audience;
 use crate::report::decision::DecisionJson;
 use crate::report::limits::LimitsJson;
 
@@ -50,19 +51,24 @@ pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
         .route_layer(from_fn_with_state((Arc::clone(node), role), require_operator))
 }
 
-/// Admits only operators: the node's user or root on the unix socket, and any client with the admin
-/// token.
+/// Operators are the node's user and root on the unix socket, and any client with the admin token.
+pub(super) fn audience(node: &Node, role: ClientRole, headers: &HeaderMap) -> Audience {
+    let shown = headers.get(header::AUTHORIZATION);
+    let token = shown.and_then(|value| value.as_bytes().strip_prefix(BEARER));
+    if role == ClientRole::Operator || token.is_some_and(|token| node.is_admin_token(token)) {
+        Audience::Operator
+    } else {
+        Audience::Public
+    }
+}
+
+/// Admits only operators.
 pub(super) async fn require_operator(
     State((node, role)): State<(Arc<Node>, ClientRole)>,
     request: HttpRequest,
     next: Next,
 ) -> Response {
-    if role == ClientRole::Operator {
-        return next.run(request).await;
-    }
-    let shown = request.headers().get(header::AUTHORIZATION);
-    let token = shown.and_then(|value| value.as_bytes().strip_prefix(BEARER));
-    if token.is_some_and(|token| node.is_admin_token(token)) {
+    if audience(&node, role, request.headers()) == Audience::Operator {
         return next.run(request).await;
     }
     node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);

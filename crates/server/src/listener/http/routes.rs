@@ -23,7 +23,7 @@ use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse
 use super::forwarded::{Forwarded, parse_forwarded, parse_why};
 use super::problem::ProblemDetails;
 use super::response_headers::rate_limit_headers;
-use super::{operations, reservations};
+use super::{fleet, operations, reservations};
 use crate::host::log::Throttle;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::reloads::Reloaded;
@@ -60,11 +60,12 @@ pub(super) fn router(node: Arc<Node>, role: ClientRole) -> Router {
         .route("/v1/reload", post(reload).route_layer(require_operator))
         .merge(operations::router(&node, role))
         .merge(reservations::router())
+        .merge(fleet::router(&node, role))
         .route("/v1/check", post(check))
         // Refuse HEAD, because axum would handle it as a GET and charge the check.
         .route("/v1/auth", get(auth).head(refuse_all_but_get).fallback(refuse_all_but_get))
-        .route("/v1/status", get(status))
-        .route("/v1/why", get(why))
+        .route("/v1/status", get(move |node, headers| status(node, role, headers)))
+        .route("/v1/why", get(move |node, headers, query| why(node, role, headers, query)))
         .route("/v1/openapi.json", get(openapi))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -250,8 +251,12 @@ pub(super) async fn await_decision<'n>(
     }
 }
 
-async fn status(State(node): State<Arc<Node>>) -> Json<NodeStatusJson> {
-    Json(NodeStatusJson::of(&node).await)
+async fn status(
+    State(node): State<Arc<Node>>,
+    role: ClientRole,
+    headers: HeaderMap,
+) -> Json<NodeStatusJson> {
+    Json(NodeStatusJson::of(&node, operations::audience(&node, role, &headers)).await)
 }
 
 /// Serves the OpenAPI description of this listener.
@@ -262,12 +267,18 @@ async fn openapi() -> Response {
 }
 
 /// Explains the decision that a request would get, without counting or changing anything.
-async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Response {
+async fn why(
+    State(node): State<Arc<Node>>,
+    role: ClientRole,
+    headers: HeaderMap,
+    RawQuery(query): RawQuery,
+) -> Response {
     let check = match parse_why(query.as_deref().unwrap_or_default()) {
         Ok(check) => check.with_paths(node.settings().paths),
         Err(error) => return refuse_invalid(&node, error),
     };
-    match WhyJson::of(&node, &check.to_request()).await {
+    match WhyJson::of(&node, &check.to_request(), operations::audience(&node, role, &headers)).await
+    {
         Ok(why) => Json(why).into_response(),
         Err(error) => {
             node.counters().count_fault(ListenerKind::Http, ListenerFault::BadCheck);
@@ -358,9 +369,9 @@ async fn refuse_path() -> Response {
     ProblemDetails::new(
         StatusCode::NOT_FOUND,
         "unknown path; use POST /v1/check, POST /v1/reserve, POST /v1/commit, POST /v1/release, \
-         POST /v1/renew, GET /v1/auth, GET /v1/status, GET /v1/why, GET /v1/openapi.json, \
-         GET /livez, GET /readyz, GET /metrics, POST /v1/reload, POST /v1/nodes/NAME/forget or \
-         the operator commands below /v1/keys",
+         POST /v1/renew, GET /v1/auth, GET /v1/status, GET /v1/fleet, GET /v1/top, GET /v1/why, \
+         GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, \
+         POST /v1/nodes/NAME/forget or the operator commands below /v1/keys",
     )
     .into_response()
 }

@@ -59,9 +59,13 @@ async fn the_contract_has_every_path_and_method_and_no_other() {
         serde_json::from_str(include_str!("../../../../../docs/openapi.json")).expect("json");
     let paths = contract["paths"].as_object().expect("paths");
     // An axum router cannot list its routes, so read them from the source.
-    let source =
-        [include_str!("routes.rs"), include_str!("operations.rs"), include_str!("reservations.rs")]
-            .concat();
+    let source = [
+        include_str!("routes.rs"),
+        include_str!("operations.rs"),
+        include_str!("reservations.rs"),
+        include_str!("fleet.rs"),
+    ]
+    .concat();
     let routed: BTreeSet<_> = source
         .split(".route(\"")
         .skip(1)

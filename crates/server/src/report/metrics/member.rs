@@ -27,6 +27,15 @@ pub(super) fn encode(
         "Unix time at which the node's certificate expires",
         u64::try_from(member.status.certificate_expiry.unix_s).unwrap_or(0),
     )?;
+    let absent: usize = member.status.absent.iter().map(|entry| entry.hosts).sum();
+    let is_counted = |entry: &String| member.status.absent.iter().any(|it| it.entry == *entry);
+    let unresolved = member.status.unresolved.iter().filter(|(entry, _)| !is_counted(entry));
+    gauge(
+        encoder,
+        "rlnode_cluster_absent_hosts",
+        "Hosts of `peers` without a link, also after they are forgotten",
+        (absent + unresolved.count()) as u64,
+    )?;
     counter(
         encoder,
         "rlnode_cluster_stored_dropped",

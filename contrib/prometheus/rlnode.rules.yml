@@ -1,0 +1,124 @@
+# Alerts for rlnode. They expect one scrape job per cluster, whose name starts with `rlnode`.
+# docs/operate/monitoring.md explains them. To test them: promtool test rules rlnode.test.yml
+groups:
+  - name: rlnode-fleet
+    rules:
+      - alert: RlnodeDown
+        expr: up{job=~"rlnode.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start its node."
+      # This ends when the member is forgotten, by default after a minute. So it must not wait long.
+      - alert: RlnodeMemberMissing
+        expr: max by (job) (rlnode_cluster_members - rlnode_cluster_reachable) > 0
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: "A member of {{ $labels.job }} is missing. Run rlnode status --fleet."
+      - alert: RlnodeHostAbsent
+        expr: max by (job) (rlnode_cluster_absent_hosts) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A host in the peers of {{ $labels.job }} has no link. Run rlnode status --fleet."
+      # This also covers a host that is in no list of peers, or that has left the DNS.
+      - alert: RlnodeMemberForgotten
+        expr: max by (job) (increase(rlnode_cluster_forgotten_total[30m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has forgotten a member. Run rlnode status --fleet."
+      - alert: RlnodeIsolated
+        expr: rlnode_cluster_isolated == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches too few members. Repair its network."
+      - alert: RlnodeVersionsDiffer
+        expr: count by (job) (count by (job, version) (rlnode_build_info)) > 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} run different versions. Finish the upgrade."
+      - alert: RlnodeFilesDiffer
+        expr: count by (job) (count by (job, hash) (rlnode_config_info)) > 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have different limits or lists. Run rlnode status --fleet."
+      - alert: RlnodeCustomersDiffer
+        expr: count by (job, limit) (count by (job, limit, digest) (rlnode_customers_info)) > 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have different customers in {{ $labels.limit }}. Copy the table again."
+
+  - name: rlnode-node
+    rules:
+      - alert: RlnodeReloadFailed
+        expr: rlnode_config_in_force == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} keeps its previous limits. Run rlnode validate there."
+      - alert: RlnodeCertificateExpires
+        expr: rlnode_cluster_certificate_end_time_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days. Run rlnode cert renew."
+      - alert: RlnodeStorageBehind
+        expr: time() - rlnode_storage_last_success_timestamp_seconds > 120
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not save its usage. Look at its disk."
+      - alert: RlnodeMemoryFull
+        expr: rate(rlnode_full_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "New keys do not fit on {{ $labels.instance }}. Raise max in [memory]."
+      - alert: RlnodeMemorySoonFull
+        expr: rlnode_entries / rlnode_entries_max > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80 % of its entries. Raise max in [memory]."
+      - alert: RlnodeRefusesConnections
+        expr: sum by (job, instance) (rate(rlnode_errors_total{kind=~"accept|connection_limit"}[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections. Look at its open files and its clients."
+      - alert: RlnodeAttributeMissing
+        expr: rate(rlnode_missing_attribute_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Checks at {{ $labels.instance }} lack an attribute that a limit needs. Look at the gateway."
+      - alert: RlnodeSlow
+        expr: >
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(rlnode_frame_duration_seconds_bucket[5m]))) > 0.001
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes over 1 ms for 1 % of its frames. Look at its CPU."
+
+  - name: rlnode-accuracy
+    rules:
+      - alert: RlnodeAboveCeiling
+        expr: rlnode_cluster_debt_units / rlnode_cluster_ceiling_units > 1 and delta(rlnode_cluster_debt_units[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.limit }} has admitted more than its ceiling. See Too lenient in the page on metrics."
+      - alert: RlnodeRefusesForShare
+        expr: >
+          sum by (job, instance, limit) (rate(rlnode_cluster_share_denied_total[10m]))
+          / sum by (job, instance, limit) (rate(rlnode_decisions_total{outcome="denied"}[10m])) > 0.5
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.limit }} denies checks although it has units. See Too strict in the page on metrics."
+      - alert: RlnodePeerFar
+        expr: >
+          max by (job, instance) (rlnode_cluster_peer_round_trip_seconds) > 0.004
+          and sum by (job, instance) (rate(rlnode_short_wait_denials_total[10m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The callers of {{ $labels.instance }} cannot wait for its peers. Let them opt in to the longer wait."

@@ -1,0 +1,193 @@
+# Each alert is quiet before its fault, and fires after it.
+rule_files: [rlnode.rules.yml]
+evaluation_interval: 15s
+tests:
+  - name: a host dies after five minutes, and is forgotten a minute later
+    interval: 15s
+    input_series:
+      - {series: 'up{job="rlnode", instance="a"}', values: 1x19 0x60}
+      - {series: 'rlnode_cluster_members{job="rlnode", instance="b"}', values: 3x23 2x56}
+      - {series: 'rlnode_cluster_reachable{job="rlnode", instance="b"}', values: 3x19 2x60}
+      - {series: 'rlnode_cluster_absent_hosts{job="rlnode", instance="b"}', values: 0x19 1x60}
+      - {series: 'rlnode_cluster_forgotten_total{job="rlnode", instance="b"}', values: 0x23 1x56}
+    alert_rule_test:
+      - {alertname: RlnodeDown, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeDown
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a does not answer. Start its node."
+      - {alertname: RlnodeMemberMissing, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeMemberMissing
+        eval_time: 5m30s
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode}
+            exp_annotations:
+              summary: "A member of rlnode is missing. Run rlnode status --fleet."
+      - {alertname: RlnodeHostAbsent, eval_time: 6m, exp_alerts: []}
+      - alertname: RlnodeHostAbsent
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode}
+            exp_annotations:
+              summary: "A host in the peers of rlnode has no link. Run rlnode status --fleet."
+      - {alertname: RlnodeMemberForgotten, eval_time: 5m, exp_alerts: []}
+      - alertname: RlnodeMemberForgotten
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode}
+            exp_annotations:
+              summary: "rlnode has forgotten a member. Run rlnode status --fleet."
+  - name: a node is cut off
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_isolated{job="rlnode", instance="a"}', values: 0x4 1x5}
+    alert_rule_test:
+      - {alertname: RlnodeIsolated, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeIsolated
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a reaches too few members. Repair its network."
+  - name: a rollout stops half way
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_build_info{job="rlnode", instance="a", version="0.2.0"}', values: 1x70}
+      - {series: 'rlnode_build_info{job="rlnode", instance="b", version="0.3.0"}', values: 1x70}
+      - {series: 'rlnode_config_info{job="rlnode", instance="a", hash="1"}', values: 1x70}
+      - {series: 'rlnode_config_info{job="rlnode", instance="b", hash="2"}', values: 1x70}
+      - {series: 'rlnode_customers_info{job="rlnode", instance="a", limit="api", digest="1"}', values: 1x70}
+      - {series: 'rlnode_customers_info{job="rlnode", instance="b", limit="api", digest="2"}', values: 1x70}
+      - {series: 'rlnode_customers_info{job="rlnode", instance="a", limit="same", digest="3"}', values: 1x70}
+      - {series: 'rlnode_customers_info{job="rlnode", instance="b", limit="same", digest="3"}', values: 1x70}
+      - {series: 'rlnode_config_in_force{job="rlnode", instance="a"}', values: 1x4 0x5}
+    alert_rule_test:
+      - {alertname: RlnodeVersionsDiffer, eval_time: 50m, exp_alerts: []}
+      - alertname: RlnodeVersionsDiffer
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode}
+            exp_annotations:
+              summary: "The nodes of rlnode run different versions. Finish the upgrade."
+      - {alertname: RlnodeFilesDiffer, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeFilesDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode}
+            exp_annotations:
+              summary: "The nodes of rlnode have different limits or lists. Run rlnode status --fleet."
+      - {alertname: RlnodeCustomersDiffer, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeCustomersDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, limit: api}
+            exp_annotations:
+              summary: "The nodes of rlnode have different customers in api. Copy the table again."
+      - {alertname: RlnodeReloadFailed, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeReloadFailed
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a keeps its previous limits. Run rlnode validate there."
+  - name: a certificate and a disk age
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_certificate_end_time_seconds{job="rlnode", instance="a"}', values: 2592300x10}
+      - {series: 'rlnode_storage_last_success_timestamp_seconds{job="rlnode", instance="a"}', values: 0+60x5 300x5}
+    alert_rule_test:
+      - {alertname: RlnodeCertificateExpires, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeCertificateExpires
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "The certificate of a expires within 30 days. Run rlnode cert renew."
+      - {alertname: RlnodeStorageBehind, eval_time: 6m, exp_alerts: []}
+      - alertname: RlnodeStorageBehind
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a does not save its usage. Look at its disk."
+  - name: a node is overloaded
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_full_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
+      - {series: 'rlnode_entries{job="rlnode", instance="a"}', values: 70x4 90x20}
+      - {series: 'rlnode_entries_max{job="rlnode", instance="a"}', values: 100x25}
+      - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="accept"}', values: 0x4 1+1x20}
+      - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="malformed"}', values: 0+1x25}
+      - {series: 'rlnode_missing_attribute_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+100x10 1000x15}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+100x26}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="+Inf"}', values: 0+100x26}
+    alert_rule_test:
+      - {alertname: RlnodeMemoryFull, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeMemoryFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "New keys do not fit on a. Raise max in [memory]."
+      - {alertname: RlnodeMemorySoonFull, eval_time: 12m, exp_alerts: []}
+      - alertname: RlnodeMemorySoonFull
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a uses over 80 % of its entries. Raise max in [memory]."
+      - {alertname: RlnodeRefusesConnections, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeRefusesConnections
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a refuses connections. Look at its open files and its clients."
+      - {alertname: RlnodeAttributeMissing, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeAttributeMissing
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "Checks at a lack an attribute that a limit needs. Look at the gateway."
+      - {alertname: RlnodeSlow, eval_time: 11m, exp_alerts: []}
+      - alertname: RlnodeSlow
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a takes over 1 ms for 1 % of its frames. Look at its CPU."
+  - name: a cluster is too lenient and too strict
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_debt_units{job="rlnode", instance="a", limit="api"}', values: 10x4 200x70}
+      - {series: 'rlnode_cluster_ceiling_units{job="rlnode", instance="a", limit="api"}', values: 175x75}
+      - {series: 'rlnode_cluster_share_denied_total{job="rlnode", instance="a", limit="api"}', values: 0+6x75}
+      - {series: 'rlnode_decisions_total{job="rlnode", instance="a", limit="api", outcome="denied"}', values: 0+10x75}
+      - {series: 'rlnode_cluster_peer_round_trip_seconds{job="rlnode", instance="a", peer="b"}', values: 0.08x75}
+      - {series: 'rlnode_short_wait_denials_total{job="rlnode", instance="a", door="udp"}', values: 0+1x75}
+    alert_rule_test:
+      - {alertname: RlnodeAboveCeiling, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeAboveCeiling
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a, limit: api}
+            exp_annotations:
+              summary: "api has admitted more than its ceiling. See Too lenient in the page on metrics."
+      - {alertname: RlnodeRefusesForShare, eval_time: 20m, exp_alerts: []}
+      - alertname: RlnodeRefusesForShare
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a, limit: api}
+            exp_annotations:
+              summary: "api denies checks although it has units. See Too strict in the page on metrics."
+      - {alertname: RlnodePeerFar, eval_time: 50m, exp_alerts: []}
+      - alertname: RlnodePeerFar
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "The callers of a cannot wait for its peers. Let them opt in to the longer wait."

@@ -1,0 +1,81 @@
+//! Finds the key behind a sampled check, and passes it to the [heavy hitters](crate::top).
+
+use std::borrow::Cow;
+
+use super::intent::RuleMatch;
+use super::ticket::Ticket;
+use crate::counters::{RuleEvent, Sample};
+use crate::model::{Reason, Request};
+use crate::plan::{Matched, Plan};
+use crate::state::LimiterState;
+use crate::top::SampledCheck;
+
+/// Where the keys of a decision's rules come from.
+#[derive(Clone, Copy)]
+pub(super) enum Callers<'a, 'r> {
+    /// The requests that are decided together.
+    Requests(&'a [Request<'r>]),
+    /// The requests are gone, and their ticket has kept the keys.
+    Deferred(&'a Ticket),
+}
+
+impl<'a, 'r> Callers<'a, 'r> {
+    #[inline(always)]
+    pub(super) fn one(request: &'a Request<'r>) -> Self {
+        Self::Requests(std::slice::from_ref(request))
+    }
+
+    /// Records that the rule of `matched` has decided for `reason`.
+    #[cold]
+    pub(super) fn record(
+        self,
+        state: &LimiterState,
+        plan: &Plan,
+        matched: &RuleMatch<'_>,
+        reason: Reason,
+        sample: Sample<'_>,
+    ) {
+        let key = self.key_of(state, plan, matched).unwrap_or_default();
+        let check = SampledCheck { rule: Some(matched.rule), key: &key, reason };
+        state.top.record(state.hasher.digester(), &check, sample);
+    }
+
+    /// Counts that the request at `index` is denied, although no limit denies it.
+    #[cold]
+    pub(super) fn count_refusal(self, state: &LimiterState, index: usize, reason: Reason) {
+        if let Self::Requests(requests) = self
+            && let Some(request) = requests.get(index).filter(|it| !it.is_peek())
+            && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)
+        {
+            let check = SampledCheck { rule: None, key: request.key, reason };
+            state.top.record(state.hasher.digester(), &check, sample);
+        }
+    }
+
+    /// The filled-in key template of `matched`. `None` means that nobody keeps heavy hitters.
+    pub(super) fn key_of(
+        self,
+        state: &LimiterState,
+        plan: &Plan,
+        matched: &RuleMatch<'_>,
+    ) -> Option<Cow<'a, [u8]>> {
+        let RuleMatch { rule, hash, .. } = *matched;
+        let is_caller = |request: &&Request<'_>| {
+            let has_rule =
+                |rules: &[_]| rules.iter().any(|it| std::ptr::eq(plan.rule_at(*it), rule));
+            let own = state.hasher.hash(rule.id, &rule.template, request);
+            plan.deciding(request, &mut Matched::new()).is_ok_and(has_rule)
+                && hash.is_none_or(|hash| own.is_ok_and(|(own, _)| own == hash))
+        };
+        match self {
+            _ if !state.top.is_enabled() => None,
+            Self::Requests([only]) => Some(rule.template.fill(only)),
+            Self::Requests(all) => all.iter().find(is_caller).map(|it| rule.template.fill(it)),
+            Self::Deferred(ticket) => {
+                let mut matches = ticket.0.matches.iter();
+                let same = matches.find(|it| it.rule_id == rule.id && it.hash == hash)?;
+                Some(Cow::Borrowed(&same.key))
+            }
+        }
+    }
+}

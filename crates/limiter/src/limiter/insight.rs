@@ -1,0 +1,39 @@
+//! The calls that tell an operator who uses the limits, and whether nodes agree on them.
+
+use super::Limiter;
+use crate::top::Top;
+
+/// Hashes of the active plan. They are keyed with the secret, so only the members of one cluster
+/// can compare them, and they reveal no listed key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlanDigests {
+    /// Covers the limits, their overrides and the `unmatched` policy.
+    pub limits: u64,
+    /// Covers the allow and ban lists.
+    pub lists: u64,
+}
+
+impl Limiter {
+    /// Starts to keep the heavy hitters. Their minutes advance with [`Self::sweep`].
+    pub fn enable_top(&self, now_ns: u64) {
+        self.state.top.enable(now_ns, &self.state.plan());
+    }
+
+    /// Returns the `keys_max` keys with the most checks and denials in each limit. The counts cover
+    /// the last `minutes`, at most [`crate::TOP_MINUTES_MAX`], and up to a minute before them. They
+    /// are empty without [`Self::enable_top`].
+    pub fn top(&self, now_ns: u64, minutes: u8, keys_max: usize) -> Top {
+        self.state.top.advance(now_ns, &self.state.plan());
+        self.state.top.read(now_ns, minutes, keys_max, &self.state.names)
+    }
+
+    /// Returns the digests of the active plan.
+    pub fn plan_digests(&self) -> PlanDigests {
+        let unkeyed = self.state.plan().fingerprints();
+        let keyed = |hash: u64| {
+            let digest = self.state.hasher.digester().digest(&hash.to_le_bytes());
+            u64::from_le_bytes(*digest.first_chunk().expect("a digest has 16 bytes"))
+        };
+        PlanDigests { limits: keyed(unkeyed.limits), lists: keyed(unkeyed.lists) }
+    }
+}

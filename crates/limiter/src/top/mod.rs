@@ -1,0 +1,196 @@
+//! The heavy hitters: for each limit, the keys with the most checks and the most denials.
+//!
+//! [`crate::counters`] picks a sample of the checks, so that the others cost next to nothing. Each
+//! minute counts its samples in a [`Summary`] per limit. A reader adds the last minutes up.
+
+mod ranking;
+mod summary;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+
+pub use self::ranking::{KeyCount, KeyRanking, LimitTop, Top};
+use self::summary::{Occurrence, Summary};
+use crate::counters::{RuleCounters, Sample};
+use crate::model::Reason;
+use crate::plan::{Digester, Names, Plan, Rule};
+
+/// The number of whole minutes that a limiter remembers.
+pub const TOP_MINUTES_MAX: u8 = 5;
+/// A longer key is abbreviated to a prefix and a digest.
+const KEY_BYTES_MAX: usize = 256;
+/// The limits per minute that have a summary of their checks, and those that have one of their
+/// denials. With the longest keys, all summaries together then take about 35 MB.
+const LIMITS_MAX: usize = 128;
+/// A summary takes one event in two once it has counted twice this many, one in four at four
+/// times as many, and so on.
+const SAMPLES_PER_STEP: u64 = 4_096;
+/// A sample costs as much as two or three checks, so this many checks hide its cost.
+const ONE_IN_MAX: u64 = 256;
+const MINUTE_NS: u64 = 60_000_000_000;
+
+/// The summaries of the last minutes.
+#[derive(Debug, Default)]
+pub(crate) struct HeavyHitters {
+    is_enabled: AtomicBool,
+    /// When the current minute is over.
+    due_ns: AtomicU64,
+    minutes: Mutex<Minutes>,
+    /// Samples the denials that belong to no limit, such as those of a ban.
+    pub(crate) refusals: RuleCounters,
+}
+
+#[derive(Debug, Default)]
+struct Minutes {
+    current: Minute,
+    /// The newest comes first.
+    past: VecDeque<Arc<Minute>>,
+}
+
+#[derive(Debug, Default)]
+struct Minute {
+    began_ns: u64,
+    checks: Summaries,
+    denials: Summaries,
+}
+
+/// A summary for each limit, by its name.
+#[derive(Debug, Default)]
+struct Summaries {
+    by_limit: HashMap<String, Summary>,
+    /// The events of the limits beyond [`LIMITS_MAX`].
+    untracked: u64,
+}
+
+/// A check that was picked as a sample.
+pub(crate) struct SampledCheck<'a> {
+    /// `None` means that no limit decided.
+    pub(crate) rule: Option<&'a Rule>,
+    pub(crate) key: &'a [u8],
+    /// [`Reason::Ok`] if the rule admitted the check.
+    pub(crate) reason: Reason,
+}
+
+impl HeavyHitters {
+    /// Starts the first minute.
+    pub(crate) fn enable(&self, now_ns: u64, plan: &Plan) {
+        let mut minutes = self.minutes.lock();
+        if !self.is_enabled.swap(true, Ordering::Relaxed) {
+            self.begin(&mut minutes, now_ns, plan);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed)
+    }
+
+    /// Counts a sample, and sets the rate at which its rule picks the next ones.
+    #[cold]
+    pub(crate) fn record(&self, digester: &Digester, check: &SampledCheck<'_>, sample: Sample<'_>) {
+        if !self.is_enabled() {
+            return sample.take_no_more();
+        }
+        let key = digester.abbreviate(check.key, KEY_BYTES_MAX);
+        let occurrence = Occurrence {
+            hash: u128::from_le_bytes(digester.digest(&key)),
+            key: &key,
+            weight: sample.weight(),
+            name_at: check.rule.map(|rule| rule.name_at),
+            is_shadow: check.rule.is_some_and(|rule| rule.shadow),
+            reason: check.reason,
+        };
+        let limit = check.rule.map_or("", Rule::limit_name);
+        let Minute { checks, denials, .. } = &mut self.minutes.lock().current;
+        let mut one_in = checks.add(limit, &occurrence);
+        if check.reason != Reason::Ok {
+            one_in = denials.add(limit, &occurrence);
+        }
+        sample.take_one_in(one_in);
+    }
+
+    /// Starts a new minute if one is due.
+    pub(crate) fn advance(&self, now_ns: u64, plan: &Plan) {
+        let is_due = || self.is_enabled() && now_ns >= self.due_ns.load(Ordering::Relaxed);
+        if !is_due() {
+            return;
+        }
+        let mut minutes = self.minutes.lock();
+        if is_due() {
+            let mut ended = std::mem::take(&mut minutes.current);
+            let Minute { checks, denials, .. } = &mut ended;
+            let summaries = checks.by_limit.values_mut().chain(denials.by_limit.values_mut());
+            summaries.for_each(Summary::close);
+            minutes.past.push_front(Arc::new(ended));
+            minutes.past.truncate(TOP_MINUTES_MAX.into());
+            self.begin(&mut minutes, now_ns, plan);
+        }
+    }
+
+    fn begin(&self, minutes: &mut Minutes, now_ns: u64, plan: &Plan) {
+        minutes.current.began_ns = now_ns;
+        self.due_ns.store(now_ns.saturating_add(MINUTE_NS), Ordering::Relaxed);
+        let counters = plan.rules().iter().map(Rule::counters);
+        counters.chain([&self.refusals]).for_each(RuleCounters::sample_all);
+    }
+
+    /// Adds up the minutes that overlap the last `minutes`.
+    pub(crate) fn read(&self, now_ns: u64, minutes: u8, keys_max: usize, names: &Names) -> Top {
+        let mut top = Top::default();
+        if !self.is_enabled() {
+            return top;
+        }
+        let to_top = |minute: &Minute| minute.to_top(now_ns, keys_max > 0, names);
+        let (current, past) = {
+            let Minutes { current, past } = &*self.minutes.lock();
+            (to_top(current), past.clone())
+        };
+        let span_ns = (u64::from(minutes) + 1) * MINUTE_NS;
+        let past = past.iter().filter(|it| now_ns.saturating_sub(it.began_ns) < span_ns);
+        past.map(|minute| to_top(minute)).chain([current]).for_each(|minute| top.add(minute));
+        top.truncate(keys_max);
+        top
+    }
+}
+
+impl Minute {
+    fn to_top(&self, now_ns: u64, has_keys: bool, names: &Names) -> Top {
+        let mut limits = BTreeMap::<String, LimitTop>::new();
+        let names = has_keys.then_some(names);
+        for (name, summary) in &self.checks.by_limit {
+            let limit = limits.entry(name.clone()).or_default();
+            (limit.checks, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow());
+        }
+        for (name, summary) in &self.denials.by_limit {
+            let limit = limits.entry(name.clone()).or_default();
+            (limit.denials, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow());
+        }
+        Top {
+            window_ns: now_ns.saturating_sub(self.began_ns),
+            limits,
+            untracked_checks: self.checks.untracked,
+            untracked_denials: self.denials.untracked,
+        }
+    }
+}
+
+impl Summaries {
+    /// Counts `occurrence`, and returns how many events the next sample should stand for.
+    fn add(&mut self, limit: &str, occurrence: &Occurrence<'_>) -> u64 {
+        if self.by_limit.len() >= LIMITS_MAX && !self.by_limit.contains_key(limit) {
+            self.untracked += occurrence.weight;
+            return one_in(self.untracked);
+        }
+        let summary = self.by_limit.entry_ref(limit).or_default();
+        summary.add(occurrence);
+        one_in(summary.total())
+    }
+}
+
+fn one_in(events: u64) -> u64 {
+    1 << (events / SAMPLES_PER_STEP).clamp(1, ONE_IN_MAX).ilog2()
+}

@@ -1,0 +1,125 @@
+//! The heavy hitters as a reader gets them, and their sum over minutes and nodes.
+
+use std::collections::BTreeMap;
+
+use hashbrown::HashMap;
+
+use crate::model::Reason;
+
+/// The keys with the most checks and the most denials of the last minutes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Top {
+    /// The time that the counts cover, in nanoseconds.
+    pub window_ns: u64,
+    /// The limits that had checks, by name. Overrides count in their limit. The empty name has the
+    /// checks that no limit denied, but a ban, `unmatched = "deny"` or the bound on reservations.
+    pub limits: BTreeMap<String, LimitTop>,
+    /// The checks that count nowhere, because too many other limits had checks in their minute.
+    pub untracked_checks: u64,
+    /// The same for denials.
+    pub untracked_denials: u64,
+}
+
+/// The heavy hitters of one limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LimitTop {
+    /// Whether the limit was in shadow mode, so that its denials stopped no request.
+    pub is_shadow: bool,
+    /// The checks that it admitted or denied.
+    pub checks: KeyRanking,
+    /// The checks that it denied.
+    pub denials: KeyRanking,
+}
+
+/// The most frequent keys among some events.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyRanking {
+    /// The events of all keys.
+    pub total: u64,
+    /// The most events that a key outside `keys` can have, apart from the error of sampling.
+    pub unlisted_max: u64,
+    /// The keys, by descending count.
+    pub keys: Vec<KeyCount>,
+}
+
+/// The events of one key. Their true number is between `count` and `count + missed_max`, give or
+/// take `sampling_error`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyCount {
+    /// The limit's key template, filled in.
+    pub key: Vec<u8>,
+    /// The limit or override that decided, as in [`crate::Verdict::limit_name`].
+    pub rule: String,
+    /// The most frequent reason, if it has a majority.
+    pub reason: Reason,
+    /// The events that were counted for the key.
+    pub count: u64,
+    /// The most events that it can have had while a summary did not list it.
+    pub missed_max: u64,
+    /// Two standard deviations of `count`. It is 0 if every event was counted.
+    pub sampling_error: u64,
+}
+
+impl Top {
+    /// Adds the counts of another node.
+    pub fn add(&mut self, other: Self) {
+        self.window_ns = self.window_ns.max(other.window_ns);
+        self.untracked_checks = self.untracked_checks.saturating_add(other.untracked_checks);
+        self.untracked_denials = self.untracked_denials.saturating_add(other.untracked_denials);
+        for (name, other) in other.limits {
+            let limit = self.limits.entry(name).or_default();
+            limit.is_shadow |= other.is_shadow;
+            limit.checks.add(other.checks);
+            limit.denials.add(other.denials);
+        }
+    }
+
+    /// Keeps the first `keys` of each ranking.
+    pub fn truncate(&mut self, keys: usize) {
+        for limit in self.limits.values_mut() {
+            limit.checks.truncate(keys);
+            limit.denials.truncate(keys);
+        }
+    }
+}
+
+impl KeyRanking {
+    /// Adds the ranking of other events. A key that only one side lists may have had that side's
+    /// `unlisted_max` on the other.
+    pub(super) fn add(&mut self, other: Self) {
+        let mut others: HashMap<_, _> =
+            other.keys.into_iter().map(|it| (it.key.clone(), it)).collect();
+        for own in &mut self.keys {
+            match others.remove(&own.key) {
+                Some(same) => own.add(same),
+                None => own.missed_max = own.missed_max.saturating_add(other.unlisted_max),
+            }
+        }
+        self.keys.extend(others.into_values().map(|new| KeyCount {
+            missed_max: new.missed_max.saturating_add(self.unlisted_max),
+            ..new
+        }));
+        self.keys.sort_unstable_by(|a, b| b.count.cmp(&a.count).then_with(|| a.key.cmp(&b.key)));
+        self.total = self.total.saturating_add(other.total);
+        self.unlisted_max = self.unlisted_max.saturating_add(other.unlisted_max);
+    }
+
+    pub(super) fn truncate(&mut self, keys: usize) {
+        let dropped = self.keys.drain(keys.min(self.keys.len())..);
+        let counts_max = dropped.map(|it| it.count.saturating_add(it.missed_max));
+        self.unlisted_max = counts_max.fold(self.unlisted_max, u64::max);
+    }
+}
+
+impl KeyCount {
+    fn add(&mut self, other: Self) {
+        if other.count > self.count {
+            (self.rule, self.reason) = (other.rule, other.reason);
+        }
+        self.count = self.count.saturating_add(other.count);
+        self.missed_max = self.missed_max.saturating_add(other.missed_max);
+        // The samples are independent, so their variances add up.
+        let squares = [self.sampling_error, other.sampling_error].map(|it| it.saturating_pow(2));
+        self.sampling_error = squares[0].saturating_add(squares[1]).isqrt();
+    }
+}

@@ -1,0 +1,198 @@
+//! The most frequent keys of one stream, in bounded memory.
+//!
+//! This is Filtered Space-Saving (Homem and Carvalho, "Finding top-k elements in data streams",
+//! 2010). A key without an entry counts in a cell that it shares with other keys. It replaces the
+//! smallest entry only when that cell has grown beyond it. A flood of distinct keys thus raises all
+//! cells evenly, and displaces no frequent key.
+
+use super::ranking::{KeyCount, KeyRanking};
+use crate::model::Reason;
+use crate::plan::Names;
+
+const ENTRIES_MAX: usize = 64;
+/// A flood of `n` distinct keys raises each cell to about `n / CELLS`.
+const CELLS: usize = 4_096;
+
+#[derive(Debug, Default)]
+pub(super) struct Summary {
+    entries: Vec<Entry>,
+    /// For each cell, the most that one of its keys without an entry can have. It stays empty while
+    /// all keys have an entry.
+    cells: Vec<u32>,
+    /// The largest cell.
+    unlisted_max: u64,
+    total: u64,
+    is_shadow: bool,
+}
+
+#[derive(Debug)]
+struct Entry {
+    hash: u128,
+    key: Box<[u8]>,
+    /// The weights since the key got this entry.
+    count: u64,
+    /// The key's cell at that time.
+    missed_max: u64,
+    /// What sampling has added to the variance of `count`.
+    variance: u64,
+    name_at: Option<usize>,
+    /// The reason of the majority, if there is one (Boyer and Moore's vote).
+    reason: Reason,
+    lead: u32,
+}
+
+/// A key that stands for `weight` events.
+pub(super) struct Occurrence<'k> {
+    /// A keyed hash, so that callers cannot choose their cell.
+    pub(super) hash: u128,
+    pub(super) key: &'k [u8],
+    pub(super) weight: u64,
+    /// The interned name of the rule.
+    pub(super) name_at: Option<usize>,
+    pub(super) is_shadow: bool,
+    pub(super) reason: Reason,
+}
+
+impl Summary {
+    pub(super) fn add(&mut self, occurrence: &Occurrence<'_>) {
+        self.total += occurrence.weight;
+        self.is_shadow = occurrence.is_shadow;
+        if let Some(entry) = self.entries.iter_mut().find(|it| it.hash == occurrence.hash) {
+            return entry.add(occurrence);
+        }
+        if self.entries.len() < ENTRIES_MAX {
+            return self.entries.push(Entry::new(occurrence, 0));
+        }
+        self.cells.resize(CELLS, 0);
+        let cell = u64::from(self.cells[cell_of(occurrence.hash)]);
+        let smallest = self.entries.iter_mut().min_by_key(|it| it.count_max());
+        let smallest = smallest.expect("the entries are full");
+        let (hash, count_max) = if cell + occurrence.weight > smallest.count_max() {
+            let replaced = std::mem::replace(smallest, Entry::new(occurrence, cell));
+            (replaced.hash, replaced.count_max())
+        } else {
+            (occurrence.hash, cell + occurrence.weight)
+        };
+        let cell = &mut self.cells[cell_of(hash)];
+        // No node decides 2^32 checks in a minute.
+        *cell = u32::try_from(count_max).unwrap_or(u32::MAX).max(*cell);
+        self.unlisted_max = self.unlisted_max.max(count_max);
+    }
+
+    /// The sum of all weights.
+    pub(super) fn total(&self) -> u64 {
+        self.total
+    }
+
+    pub(super) fn is_shadow(&self) -> bool {
+        self.is_shadow
+    }
+
+    /// Frees the cells, which only [`Self::add`] needs.
+    pub(super) fn close(&mut self) {
+        self.cells = Vec::new();
+    }
+
+    /// Returns an unsorted ranking. It lists no keys without the `names` of their rules.
+    pub(super) fn to_ranking(&self, names: Option<&Names>) -> KeyRanking {
+        let Some(names) = names else {
+            return KeyRanking { total: self.total, unlisted_max: self.total, keys: Vec::new() };
+        };
+        let count_of = |entry: &Entry| KeyCount {
+            key: entry.key.to_vec(),
+            rule: entry.name_at.map_or("", |at| names.get(at)).to_owned(),
+            reason: entry.reason,
+            count: entry.count,
+            missed_max: entry.missed_max,
+            sampling_error: entry.variance.saturating_mul(4).isqrt(),
+        };
+        let keys = self.entries.iter().map(count_of).collect();
+        KeyRanking { total: self.total, unlisted_max: self.unlisted_max, keys }
+    }
+}
+
+impl Entry {
+    fn new(occurrence: &Occurrence<'_>, missed_max: u64) -> Self {
+        let Occurrence { hash, key, name_at, reason, .. } = *occurrence;
+        let key = key.into();
+        let mut entry =
+            Self { hash, key, count: 0, missed_max, variance: 0, name_at, reason, lead: 0 };
+        entry.add(occurrence);
+        entry
+    }
+
+    fn add(&mut self, occurrence: &Occurrence<'_>) {
+        let Occurrence { weight, name_at, reason, .. } = *occurrence;
+        self.count += weight;
+        self.variance += weight * (weight - 1);
+        self.name_at = name_at;
+        if self.lead == 0 {
+            self.reason = reason;
+        }
+        self.lead = self.lead.saturating_add_signed(if self.reason == reason { 1 } else { -1 });
+    }
+
+    fn count_max(&self) -> u64 {
+        self.count + self.missed_max
+    }
+}
+
+fn cell_of(hash: u128) -> usize {
+    usize::try_from(hash % CELLS as u128).expect("the remainder is below `CELLS`")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Keys that differ by 64 share a cell.
+    fn add(summary: &mut Summary, key: u16, weight: u64, reason: Reason) {
+        let (hash, key) = (u128::from(key) * 64, &key.to_le_bytes());
+        summary.add(&Occurrence { hash, key, weight, name_at: None, is_shadow: false, reason });
+    }
+
+    fn any_stream() -> impl Strategy<Value = Vec<(u16, u64)>> {
+        prop::collection::vec((prop_oneof![0..5_u16, 0..400_u16], 1..4_u64), 0..1_500)
+    }
+
+    proptest! {
+        #[test]
+        fn the_bounds_hold_for_every_key_of_summed_and_cut_rankings(
+            streams in prop::collection::vec(any_stream(), 1..4),
+            kept in 0..100_usize,
+        ) {
+            let (mut sum, mut truth) = (KeyRanking::default(), HashMap::<u16, u64>::new());
+            for stream in streams {
+                let mut summary = Summary::default();
+                for (key, weight) in stream {
+                    add(&mut summary, key, weight, Reason::Ok);
+                    *truth.entry(key).or_default() += weight;
+                }
+                prop_assert!(summary.entries.len() <= ENTRIES_MAX);
+                sum.add(summary.to_ranking(Some(&Names::default())));
+                sum.truncate(kept);
+            }
+            prop_assert_eq!(sum.total, truth.values().sum::<u64>());
+            for (key, count) in truth {
+                let bounds = match sum.keys.iter().find(|it| it.key == key.to_le_bytes()) {
+                    Some(listed) => listed.count..=listed.count + listed.missed_max,
+                    None => 0..=sum.unlisted_max,
+                };
+                prop_assert!(bounds.contains(&count), "{key}: {count} is not in {bounds:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_has_the_reason_of_most_of_its_denials() {
+        let mut summary = Summary::default();
+        for reason in [Reason::Share, Reason::Limit, Reason::Limit, Reason::Limit, Reason::Share] {
+            add(&mut summary, 1, 1, reason);
+        }
+        assert_eq!(summary.to_ranking(Some(&Names::default())).keys[0].reason, Reason::Limit);
+    }
+}

@@ -1,0 +1,228 @@
+//! The heavy hitters: who has the most checks and denials, and how exact the counts are.
+
+use limiter::{
+    KeyRanking, Limit, Limiter, Missing, Op, Operation, Plan, Quota, Reason, Request,
+    ReserveOptions, StoreConfig, Subject, Top, Unmatched,
+};
+
+use crate::support::{HOUR, SECOND, START, at, bucket, check, keys, limiter, over, passes, submit};
+
+const MINUTE: u64 = 60 * SECOND;
+
+fn watched(limits: Vec<Limit>) -> Limiter {
+    let limiter = limiter(limits);
+    limiter.enable_top(START);
+    limiter
+}
+
+fn five_per_hour(name: &str) -> Limit {
+    Limit::new(name, bucket(5, 5, HOUR))
+}
+
+fn counts(ranking: &KeyRanking) -> Vec<(&str, u64)> {
+    ranking.keys.iter().map(|it| (str::from_utf8(&it.key).unwrap(), it.count)).collect()
+}
+
+#[test]
+fn a_limiter_keeps_no_keys_unless_it_is_asked_to() {
+    let limiter = limiter(vec![five_per_hour("l")]);
+    passes(&limiter, START, "alice", 9);
+    assert_eq!(limiter.top(START, 5, 64), Top::default());
+    limiter.enable_top(START);
+    passes(&limiter, START, "alice", 2);
+    assert_eq!(counts(&limiter.top(START, 5, 64).limits["l"].denials), [("alice", 2)]);
+}
+
+#[test]
+fn few_checks_are_counted_exactly_and_other_operations_not_at_all() {
+    let limiter = watched(vec![five_per_hour("l")]);
+    for (key, calls) in [("alice", 9), ("bob", 30), ("carol", 2)] {
+        passes(&limiter, START, key, calls);
+    }
+    for op in [Op::Peek, Op::Debit, Op::Refund] {
+        submit(&limiter, START, &Request::check(b"", b"bob").with_op(op));
+    }
+    let top = limiter.top(START + SECOND, 5, 64);
+    let limit = &top.limits["l"];
+    assert_eq!(counts(&limit.checks), [("bob", 30), ("alice", 9), ("carol", 2)]);
+    assert_eq!(counts(&limit.denials), [("bob", 25), ("alice", 4)]);
+    let bob = &limit.denials.keys[0];
+    assert_eq!((bob.reason, bob.missed_max, bob.sampling_error), (Reason::Limit, 0, 0));
+    assert_eq!((limit.checks.total, limit.denials.total, top.window_ns), (41, 29, SECOND));
+}
+
+#[test]
+fn each_limit_names_its_own_kind_of_key() {
+    let keyed = |name, key: &str| Limit { key: key.into(), ..five_per_hour(name) };
+    let strict = Limit { missing: Missing::Deny, shadow: true, ..keyed("tenant", "t-{tenant}") };
+    let limiter = watched(vec![
+        keyed("ip", "{ip}"),
+        keyed("both", "{key} at {endpoint}"),
+        keyed("all", "*"),
+        strict,
+    ]);
+    for ip in ["[2001:db8::1]:443", "2001:DB8::2", "::ffff:192.0.2.7"] {
+        submit(&limiter, START, &Request::check(b"/a", b"k").with_attribute(b"ip", ip.as_bytes()));
+    }
+    let top = limiter.top(START, 5, 64);
+    assert_eq!(counts(&top.limits["ip"].checks), [("2001:db8::/64", 2), ("192.0.2.7", 1)]);
+    assert_eq!(counts(&top.limits["both"].checks), [("k at /a", 3)]);
+    assert_eq!(counts(&top.limits["all"].checks), [("*", 3)]);
+    assert_eq!(counts(&top.limits["tenant"].denials), [("t-{tenant}", 3)]);
+}
+
+#[test]
+fn a_shadow_limit_and_an_override_report_their_denials() {
+    let shadow = Limit { shadow: true, ..Limit::new("trial", bucket(1, 1, HOUR)) };
+    let overrides = vec![over(keys(&["mallory"]), Quota::Deny)];
+    let limiter = watched(vec![shadow, Limit { overrides, ..five_per_hour("l") }]);
+    assert_eq!(
+        (passes(&limiter, START, "alice", 3), passes(&limiter, START, "mallory", 2)),
+        (3, 0)
+    );
+    let top = limiter.top(START, 5, 64);
+    assert_eq!(counts(&top.limits["trial"].denials), [("alice", 2)]);
+    assert_eq!((top.limits["trial"].is_shadow, top.limits["l"].is_shadow), (true, false));
+    let mallory = &top.limits["l"].denials.keys[0];
+    assert_eq!((&*mallory.rule, mallory.reason, mallory.count), ("l/key=mallory", Reason::Deny, 2));
+}
+
+#[test]
+fn denials_without_a_limit_have_the_empty_name() {
+    let limit = Limit { selector: at("/a"), ..five_per_hour("l") };
+    let plan = Plan::compile(vec![limit], Unmatched::Deny).unwrap();
+    let limiter = Limiter::new(plan, StoreConfig::new(1 << 20, [1; 16]));
+    limiter.enable_top(START);
+    let ban = Operation::Ban { subject: Subject::Key(b"evil".to_vec()), for_ns: None };
+    limiter.operate(START, &ban).unwrap();
+    for (key, endpoint) in [("evil", "/a"), ("lost", "/b")] {
+        let request = Request::check(endpoint.as_bytes(), key.as_bytes());
+        let requests = [Request::check(b"/a", b"fine"), request.clone()];
+        submit(&limiter, START, &request.clone().with_op(Op::Peek));
+        submit(&limiter, START, &request);
+        limiter.decide_together(START, &requests).unwrap();
+        drop(limiter.check_reserve(START, &requests, &ReserveOptions::default(), false).unwrap());
+    }
+    let top = limiter.top(START, 5, 64);
+    let denials = &top.limits[""].denials;
+    assert_eq!(counts(denials), [("evil", 3), ("lost", 3)]);
+    assert_eq!(
+        [denials.keys[0].reason, denials.keys[1].reason],
+        [Reason::Banned, Reason::Unmatched]
+    );
+}
+
+#[test]
+fn checks_that_are_decided_together_keep_their_own_keys() {
+    let closed = Limit { selector: at("/b"), ..Limit::new("closed", Quota::Deny) };
+    let limiter = watched(vec![five_per_hour("l"), closed]);
+    passes(&limiter, START, "bob", 5);
+    let requests = [("/a", "alice"), ("/a", "bob"), ("/b", "carol")]
+        .map(|(endpoint, key)| Request::check(endpoint.as_bytes(), key.as_bytes()));
+    limiter.decide_together(START, &requests).unwrap();
+    let top = limiter.top(START, 5, 64);
+    assert_eq!(counts(&top.limits["l"].denials), [("bob", 1)]);
+    assert_eq!(counts(&top.limits["closed"].denials), [("carol", 1)]);
+}
+
+#[test]
+fn a_long_key_is_abbreviated_and_stays_distinct() {
+    let limiter = watched(vec![five_per_hour("l")]);
+    for last in ["a", "b"] {
+        check(&limiter, START, &format!("{}{last}", "x".repeat(5_000)));
+    }
+    let keys = &limiter.top(START, 5, 64).limits["l"].checks.keys;
+    assert_eq!(keys.iter().map(|it| it.key.len()).collect::<Vec<_>>(), [99, 99]);
+}
+
+#[test]
+fn counts_leave_after_their_minutes_and_survive_a_reload() {
+    let limiter = watched(vec![five_per_hour("l")]);
+    for minute in 0..8 {
+        limiter.sweep(START + minute * MINUTE, 0);
+        check(&limiter, START + minute * MINUTE, &format!("minute-{minute}"));
+    }
+    let now_ns = START + 7 * MINUTE + SECOND;
+    let plan = Plan::compile(vec![five_per_hour("new"), five_per_hour("l")], Unmatched::Allow);
+    limiter.replace(now_ns, plan.unwrap()).unwrap();
+    let top = limiter.top(now_ns, 1, 64);
+    assert_eq!(counts(&top.limits["l"].checks), [("minute-6", 1), ("minute-7", 1)]);
+    assert_eq!(top.window_ns, MINUTE + SECOND);
+    assert_eq!(limiter.top(now_ns, u8::MAX, 64).limits["l"].checks.total, 6);
+    // No sweep runs while a host is suspended.
+    assert!(limiter.top(now_ns + HOUR, 5, 64).limits.is_empty());
+}
+
+#[test]
+fn a_flood_costs_neither_another_limit_nor_the_next_minute_its_exactness() {
+    let at = |name, endpoint| Limit { selector: at(endpoint), ..five_per_hour(name) };
+    let limiter = watched(vec![at("api", "/api"), at("login", "/login")]);
+    let send = |now_ns, endpoint: &str, calls| {
+        for _ in 0..calls {
+            submit(&limiter, now_ns, &Request::check(endpoint.as_bytes(), b"k"));
+        }
+    };
+    send(START, "/api", 100_000);
+    send(START, "/login", 7);
+    let top = limiter.top(START, 5, 64);
+    let flood = &top.limits["api"].checks.keys[0];
+    assert!(flood.sampling_error > 0 && flood.count.abs_diff(100_000) <= flood.sampling_error);
+    assert_eq!(counts(&top.limits["login"].denials), [("k", 2)]);
+    limiter.sweep(START + MINUTE, 0);
+    send(START + MINUTE, "/api", 7);
+    assert_eq!(counts(&limiter.top(START + MINUTE, 0, 64).limits["api"].denials), [("k", 7)]);
+}
+
+#[test]
+fn callers_that_take_turns_are_all_sampled() {
+    let limiter = watched(vec![Limit::new("l", Quota::Unlimited)]);
+    for turn in 0..400_000 {
+        check(&limiter, START, ["a", "b", "c", "d"][turn % 4]);
+    }
+    for key in &limiter.top(START, 5, 64).limits["l"].checks.keys {
+        assert!(key.count.abs_diff(100_000) <= key.sampling_error, "{key:?}");
+    }
+}
+
+#[test]
+fn limits_beyond_the_bound_are_counted_as_untracked() {
+    let own = |n| Limit { selector: at(&format!("/{n}")), ..five_per_hour(&format!("l{n}")) };
+    let limiter = watched((0..130).map(own).collect());
+    for n in (0..130).chain([129; 5]) {
+        submit(&limiter, START, &Request::check(format!("/{n}").as_bytes(), b"k"));
+    }
+    let top = limiter.top(START, 5, 64);
+    assert_eq!((top.untracked_checks, top.untracked_denials), (7, 0));
+    assert_eq!(counts(&top.limits["l129"].denials), [("k", 1)]);
+}
+
+/// Each abuser has one check in 500, spread over five nodes. With `Quota::Deny`, the flood fills
+/// the summary of denials too.
+#[test]
+fn ten_abusers_stand_out_among_a_million_keys_on_five_nodes() {
+    for quota in [bucket(5, 5, HOUR), Quota::Deny] {
+        let nodes = [(); 5].map(|()| watched(vec![Limit::new("l", quota.clone())]));
+        for number in 0..1_000_000_usize {
+            check(&nodes[number % 5], START, &format!("key-{number}"));
+            if number % 50 == 0 {
+                let turn = number / 50;
+                check(&nodes[turn / 10 % 5], START, &format!("abuser-{}", turn % 10));
+            }
+        }
+        let mut top = Top::default();
+        nodes.iter().for_each(|node| top.add(node.top(START, 5, 64)));
+        top.truncate(10);
+        let limit = &top.limits["l"];
+        assert!(limit.checks.total.abs_diff(1_020_000) < 2_000, "{}", limit.checks.total);
+        for key in limit.checks.keys.iter().chain(&limit.denials.keys) {
+            assert!(key.key.starts_with(b"abuser-"), "{limit:?}");
+        }
+        assert_eq!([limit.checks.keys.len(), limit.denials.keys.len()], [10, 10]);
+        let is_in_range = |it: &&limiter::KeyCount| {
+            let most = it.count + it.missed_max + it.sampling_error;
+            (it.count - it.sampling_error..=most).contains(&2_000)
+        };
+        // The range has two standard deviations, so one key in twenty may be outside.
+        assert!(limit.checks.keys.iter().filter(is_in_range).count() >= 9, "{limit:?}");
+    }
+}

@@ -1,0 +1,138 @@
+//! Formats the status of the whole fleet for the terminal.
+
+use std::fmt::Write;
+
+use config::display::{self, escaped};
+use server::report::fleet::attention::Severity;
+use server::report::fleet::{FleetJson, FleetMember, Health, MemberState};
+use server::report::query::NoReport;
+
+use super::columns::align;
+
+const COLUMNS: [&str; 10] = [
+    "member",
+    "state",
+    "version",
+    "limits",
+    "lists",
+    "reload",
+    "lag",
+    "storage",
+    "certificate",
+    "up",
+];
+/// Enough of a digest to tell two files apart.
+const DIGEST_CHARS: usize = 8;
+const LIMITS_MAX: usize = 5;
+
+/// Formats what needs attention, the members, and the limits that deny most.
+pub(super) fn format_fleet(fleet: &FleetJson) -> String {
+    let verdict = match fleet.attention.len() {
+        0 => "nothing needs attention".to_owned(),
+        1 => "1 problem needs attention".to_owned(),
+        count => format!("{count} problems need attention"),
+    };
+    let node = escaped(&fleet.node);
+    let mut text = match &fleet.cluster {
+        Some(cluster) => format!("cluster {}, seen from {node}: {verdict}\n", escaped(cluster)),
+        None => format!("standalone node {node}: {verdict}\n"),
+    };
+    for it in &fleet.attention {
+        let severity = if it.severity == Severity::Critical { "CRITICAL" } else { "warning " };
+        let [subjects, problem, remedy] =
+            [&it.subjects.join(", "), &it.problem, &it.remedy].map(|it| escaped(it));
+        let _ = write!(text, "\n{severity} {subjects}: {problem}\n         -> {remedy}\n");
+    }
+    let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
+    rows.extend(fleet.members.iter().map(|member| member_row(member, fleet.at_ms / 1_000)));
+    let unnamed = fleet.absent.iter().filter(|it| it.nodes.is_empty());
+    rows.extend(unnamed.map(|it| vec![it.entry.clone(), "absent".to_owned()]));
+    text.push('\n');
+    text.push_str(&align("", &rows, &[]));
+    text.push_str(&format_limits(fleet));
+    text
+}
+
+fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
+    let since = member.since_ms.map(whole_seconds).unwrap_or_default();
+    let state = match member.state {
+        MemberState::Reachable => "reachable".to_owned(),
+        MemberState::Linked => "linked".to_owned(),
+        MemberState::Missing => format!("missing for {since}"),
+        MemberState::Forgotten => format!("forgotten {since} ago"),
+    };
+    let no_report = member.no_report.map(|why| match why {
+        NoReport::OldRelease => "no report: a release before 0.3.0",
+        NoReport::Declined => "no report: it is embedded in a program",
+        NoReport::Silent => "no report: it did not reply in time",
+    });
+    let mut row = vec![member.name.clone(), state];
+    row.extend(no_report.map(str::to_owned));
+    row.extend(member.health.iter().flat_map(|health| health_cells(health, unix_s)));
+    row
+}
+
+fn health_cells(health: &Health, unix_s: u64) -> [String; 8] {
+    let short = |digest: &str| digest.chars().take(DIGEST_CHARS).collect();
+    let reload = match (&health.reload_error, health.failed_reloads) {
+        (Some(_), _) => "FAILING".to_owned(),
+        (None, 0) => "ok".to_owned(),
+        (None, failed) => format!("ok, {failed} failed"),
+    };
+    let storage = health.storage.as_ref().map(|it| match it.error {
+        Some(_) => "FAILING".to_owned(),
+        None => display::bytes(it.bytes),
+    });
+    let certificate = health.certificate_ends_s.map(|ends_s| {
+        match u64::try_from(ends_s).ok().and_then(|ends_s| ends_s.checked_sub(unix_s)) {
+            Some(left_s @ 1..) => display::count(left_s / 86_400, "day"),
+            _ => "EXPIRED".to_owned(),
+        }
+    });
+    [
+        health.version.clone(),
+        short(&health.limits_digest),
+        short(&health.lists_digest),
+        reload,
+        display::duration_ms(health.lag_ms),
+        storage.unwrap_or_else(|| "off".to_owned()),
+        certificate.unwrap_or_else(|| "-".to_owned()),
+        whole_seconds(health.uptime_ms),
+    ]
+}
+
+fn format_limits(fleet: &FleetJson) -> String {
+    let window = whole_seconds(fleet.window_ms);
+    let denying = fleet.limits.iter().filter(|limit| limit.denied > 0).take(LIMITS_MAX);
+    let lines = denying
+        .map(|it| format!("  {}\n", format_denials(&it.name, it.shadow, it.denied, it.checks)));
+    match lines.collect::<String>() {
+        lines if lines.is_empty() => format!("\nno denials in the last {window}\n"),
+        lines => {
+            format!("\nmost denials in the last {window}; `rlnode top` lists the keys:\n{lines}")
+        }
+    }
+}
+
+/// Formats `per-key: denied 30 of 100 checks (30 %)`.
+pub(super) fn format_denials(limit: &str, is_shadow: bool, denied: u64, checks: u64) -> String {
+    if limit.is_empty() {
+        return format!(
+            "(bans and other denials without a limit): {}",
+            display::count(denied, "check")
+        );
+    }
+    let verb = if is_shadow { "in shadow mode, would have denied" } else { "denied" };
+    // The two totals are samples, so the checks may lag behind the denials.
+    let checks = checks.max(denied);
+    let percent = denied.saturating_mul(100).checked_div(checks).unwrap_or(0);
+    format!(
+        "{}: {verb} {denied} of {} ({percent} %)",
+        escaped(limit),
+        display::count(checks, "check")
+    )
+}
+
+pub(super) fn whole_seconds(ms: u64) -> String {
+    display::duration_ms(ms.div_ceil(1_000).saturating_mul(1_000))
+}

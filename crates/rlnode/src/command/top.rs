@@ -1,0 +1,163 @@
+//! `rlnode top`: lists the most denied and the busiest keys of the whole fleet.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use clap::{Args, value_parser};
+use config::display::{self, escaped};
+use limiter::TOP_MINUTES_MAX;
+use server::report::top::{KeyCountJson, RankingJson, TOP_COUNT_MAX, TopJson};
+
+use super::Console;
+use super::address::ADDRESS_HELP;
+use super::columns::align;
+use super::fleet_text::{format_denials, whole_seconds};
+use super::http_client::{FLEET_TIMEOUT, Operator};
+use super::watch::{Presentation, WATCH_HELP};
+use crate::exit::Exit;
+
+/// List the most denied and the busiest keys of the last minutes, over the whole fleet
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Show only this limit
+    #[arg(long, value_name = "NAME")]
+    limit: Option<String>,
+    /// Keys per list
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    #[arg(value_parser = value_parser!(u8).range(1..=i64::from(TOP_COUNT_MAX)))]
+    count: u8,
+    /// Minutes to look back; the counts begin up to a minute earlier
+    #[arg(long, value_name = "N", default_value_t = TOP_MINUTES_MAX)]
+    #[arg(value_parser = value_parser!(u8).range(1..=i64::from(TOP_MINUTES_MAX)))]
+    minutes: u8,
+    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
+    addr: Option<String>,
+    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
+    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
+    token_file: Option<PathBuf>,
+    #[arg(long, help = WATCH_HELP)]
+    watch: bool,
+    /// Print the node's JSON response
+    #[arg(long)]
+    json: bool,
+}
+
+impl TopArgs {
+    /// Fetches and prints the keys.
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let mut path = format!("/v1/top?count={}&minutes={}", self.count, self.minutes);
+        if let Some(limit) = &self.limit {
+            path.push_str("&limit=");
+            path.extend(limit.bytes().map(|byte| format!("%{byte:02X}")));
+        }
+        let fetch = || {
+            Operator::new(self.addr.as_deref(), self.token_file.as_deref())?
+                .get(&path, FLEET_TIMEOUT)
+        };
+        let presentation = Presentation { is_json: self.json, is_watching: self.watch };
+        presentation.show(output, fetch, |top| (true, format_top(top)))
+    }
+}
+
+fn format_top(top: &TopJson) -> String {
+    let (window, nodes) = (whole_seconds(top.window_ms), display::count(top.nodes.len(), "node"));
+    let mut text = format!("the last {window} on {nodes}\n");
+    if !top.lacking.is_empty() {
+        let _ = writeln!(text, "** without the counts of {}", escaped(&top.lacking.join(", ")));
+    }
+    if top.untracked_checks > 0 || top.untracked_denials > 0 {
+        let _ = writeln!(
+            text,
+            "** too many limits were in use: {} checks and {} denials are in no list",
+            top.untracked_checks, top.untracked_denials
+        );
+    }
+    if top.limits.is_empty() {
+        text.push_str("no checks\n");
+    }
+    for limit in &top.limits {
+        let (denied, checks) = (limit.denials.total, limit.checks.total);
+        let _ = writeln!(text, "\n{}", format_denials(&limit.name, limit.shadow, denied, checks));
+        let why = |it: &KeyCountJson| match it.limit_name.split_once('/') {
+            Some((_, name)) => format!("{} in {name}", it.reason),
+            None => it.reason.clone(),
+        };
+        text.push_str(&format_ranking(&limit.denials, ["denied", "why"], why));
+        if !limit.name.is_empty() {
+            let rule = |it: &KeyCountJson| it.limit_name.clone();
+            text.push_str(&format_ranking(&limit.checks, ["checks", "under"], rule));
+        }
+    }
+    text
+}
+
+/// The key comes last, so that a long one shifts no column.
+fn format_ranking(
+    ranking: &RankingJson,
+    [counted, detail]: [&str; 2],
+    detail_of: impl Fn(&KeyCountJson) -> String,
+) -> String {
+    if ranking.keys.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![[counted, "range", detail, "key"].map(str::to_owned).to_vec()];
+    rows.extend(ranking.keys.iter().map(|it| {
+        let key = it.key.clone().unwrap_or_else(|| it.key_bytes().escape_ascii().to_string());
+        vec![it.count.to_string(), format_range(it), detail_of(it), key]
+    }));
+    if ranking.unlisted_max > 0 {
+        rows.push(vec![
+            String::new(),
+            format!("any other key has at most {}", ranking.unlisted_max),
+        ]);
+    }
+    align("  ", &rows, &[0])
+}
+
+fn format_range(key: &KeyCountJson) -> String {
+    let least = key.count.saturating_sub(key.sampling_error).max(1);
+    match key.count.saturating_add(key.missed_max).saturating_add(key.sampling_error) {
+        most if most == least => "exact".to_owned(),
+        most => format!("{least}-{most}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use server::report::top::LimitTopJson;
+
+    use super::*;
+
+    #[test]
+    fn a_row_states_its_error_and_its_key_stays_text() {
+        let row = |key: Option<&str>, count, missed_max, sampling_error| KeyCountJson {
+            key: key.map(str::to_owned),
+            key_b64: key.is_none().then(|| "/wA=".to_owned()),
+            limit_name: "api/pro".into(),
+            reason: "limit".into(),
+            count,
+            missed_max,
+            sampling_error,
+        };
+        let keys = vec![row(Some("a\x1b[2J\nb"), 900, 50, 100), row(None, 7, 0, 0)];
+        let denials = RankingJson { total: 1_000, unlisted_max: 6, keys };
+        let checks = RankingJson { total: 4_000, ..RankingJson::default() };
+        let top = TopJson {
+            window_ms: 61_500,
+            nodes: vec!["a".into()],
+            lacking: vec!["b".into()],
+            limits: vec![LimitTopJson { name: "api".into(), shadow: true, denials, checks }],
+            ..TopJson::default()
+        };
+        let want = r"the last 62 s on 1 node
+** without the counts of b
+
+api: in shadow mode, would have denied 1000 of 4000 checks (25 %)
+  denied  range     why           key
+     900  800-1050  limit in pro  a\u{1b}[2J\nb
+       7  exact     limit in pro  \xff\x00
+          any other key has at most 6
+";
+        assert_eq!(format_top(&top), want);
+    }
+}

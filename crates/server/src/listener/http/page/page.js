@@ -1,0 +1,430 @@
+// The live page. It polls `v1/fleet`, and `v1/top` once it has the admin token.
+//
+// Keys and names come from users. They reach the document only as text nodes, never as markup. The
+// token stays in a variable, so closing or reloading the page forgets it.
+
+/**
+ * The parts of the responses that the page reads. docs/openapi.json describes them.
+ *
+ * @typedef {{ severity: string, kind: string, subjects: string[], problem: string, remedy: string }} Attention
+ * @typedef {{ bytes: number, error: string | null }} StorageHealth
+ * @typedef {{ version: string, uptime_ms: number, limits_digest: string, lists_digest: string,
+ *   reload_error: string | null, lag_ms: number, storage: StorageHealth | null,
+ *   certificate_ends_s: number | null }} Health
+ * @typedef {{ name: string, state: string, since_ms: number | null, health: Health | null,
+ *   no_report: string | null }} Member
+ * @typedef {{ name: string, shadow: boolean, checks: number, denied: number }} LimitTotals
+ * @typedef {{ node: string, cluster: string | null, at_ms: number, has_admin_token: boolean,
+ *   attention: Attention[], members: Member[], absent: { entry: string, nodes: string[] }[],
+ *   window_ms: number, limits: LimitTotals[], step_s: number, traffic: Step[] }} Fleet
+ * @typedef {{ key?: string, key_b64?: string, limit_name: string, reason: string, count: number,
+ *   missed_max: number, sampling_error: number }} KeyCount
+ * @typedef {{ name: string, shadow: boolean, denials: { keys: KeyCount[] }, checks: { keys: KeyCount[] } }} LimitKeys
+ * @typedef {{ lacking: string[], limits: LimitKeys[] }} TopKeys
+ */
+
+const POLL_MS = 2000;
+const TIMEOUT_MS = 8000;
+const ROWS_MAX = 10;
+const NO_LIMIT = "(no limit)";
+/** No limit's name has a slash. */
+const ALL_LIMITS = "/";
+
+/** @type {Record<string, string | undefined>} */
+const REASONS = {
+  limit: "over the limit",
+  share: "the node's share was spent",
+  isolated: "the node was isolated",
+  deny: "the rule denies it",
+  banned: "banned",
+  unmatched: "no limit matches",
+  full: "the node is full",
+};
+
+/** @type {Record<string, string | undefined>} */
+const NO_REPORTS = {
+  old_release: "no report: a release before 0.3.0",
+  declined: "no report: it is embedded in a program",
+  silent: "no report: it did not reply in time",
+};
+
+/** @type {{ token: string, isPaused: boolean, fleet?: Fleet, keys?: TopKeys }} */
+const state = { token: "", isPaused: false };
+const chart = new Chart(byId("chart"), byId("reading"));
+
+// Building elements
+
+/** @param {string} id */
+function byId(id) {
+  return /** @type {HTMLElement} */ (document.getElementById(id));
+}
+
+/** @param {string} id */
+function field(id) {
+  return /** @type {HTMLInputElement | HTMLSelectElement} */ (byId(id));
+}
+
+/**
+ * @param {string} tag
+ * @param {string} className
+ * @param {...(Node | string)} children
+ */
+function element(tag, className, ...children) {
+  const made = document.createElement(tag);
+  if (className) made.className = className;
+  made.append(...children);
+  return made;
+}
+
+/**
+ * @param {string} text
+ * @param {string} [className]
+ */
+function cell(text, className = "") {
+  return element("td", className, text);
+}
+
+/**
+ * @param {string[]} titles one that starts with `#` heads a column of numbers
+ * @param {HTMLElement[][]} rows
+ */
+function table(titles, rows) {
+  const heads = titles.map((title) => element("th", title.startsWith("#") ? "number" : "", title.replace("#", "")));
+  const body = rows.map((cells) => element("tr", "", ...cells));
+  return element("table", "", element("thead", "", element("tr", "", ...heads)), element("tbody", "", ...body));
+}
+
+/**
+ * Replaces the content of a part, unless the reader is selecting text in it.
+ * @param {string} id
+ * @param {...(Node | string)} children
+ */
+function fill(id, ...children) {
+  const selection = getSelection();
+  if (selection && !selection.isCollapsed && byId(id).contains(selection.anchorNode)) return;
+  byId(id).replaceChildren(...children);
+}
+
+/**
+ * @param {string} id
+ * @param {string} className
+ * @param {string} text
+ */
+function answer(id, className, text) {
+  byId(id).className = className;
+  byId(id).textContent = text;
+}
+
+// Formatting
+
+/**
+ * Shows control characters and marks of the writing direction as escapes.
+ * @param {string} text
+ */
+function visible(text) {
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (it) => `\\u{${it.codePointAt(0)?.toString(16)}}`);
+}
+
+/**
+ * The node's messages put names in backticks.
+ * @param {string} message
+ */
+function withCode(message) {
+  const parts = visible(message).split("`");
+  return parts.map((part, at) => (at % 2 ? element("code", "", part) : part));
+}
+
+/** @param {number} count */
+function grouped(count) {
+  return count.toLocaleString("en");
+}
+
+/** @param {number} ms */
+function duration(ms) {
+  const seconds = Math.ceil(ms / 1000);
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  return seconds < 172800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86400)} days`;
+}
+
+/** @param {number} bytes */
+function size(bytes) {
+  return bytes < 2 ** 20 ? `${Math.ceil(bytes / 2 ** 10)} KiB` : `${grouped(Math.ceil(bytes / 2 ** 20))} MiB`;
+}
+
+/** @param {string[]} names */
+function listed(names) {
+  const distinct = [...new Set(names)];
+  return distinct.slice(0, 3).join(", ") + (distinct.length > 3 ? ` and ${distinct.length - 3} more` : "");
+}
+
+/**
+ * @param {string} name
+ * @param {boolean} isShadow
+ */
+function limitName(name, isShadow) {
+  return (name || NO_LIMIT) + (isShadow ? " (shadow)" : "");
+}
+
+/** @param {KeyCount} row */
+function keyText(row) {
+  return row.key === undefined ? `base64: ${row.key_b64}` : visible(row.key);
+}
+
+/** @param {KeyCount} row */
+function range(row) {
+  const least = Math.max(row.count - row.sampling_error, 1);
+  const most = row.count + row.missed_max + row.sampling_error;
+  return least === most ? "exact" : `${grouped(least)}–${grouped(most)}`;
+}
+
+// The answers
+
+/**
+ * The members that have a problem of one of the `kinds`.
+ * @param {Fleet} fleet
+ * @param {...string} kinds
+ */
+function concerned(fleet, ...kinds) {
+  return fleet.attention.filter((it) => kinds.includes(it.kind)).flatMap((it) => it.subjects);
+}
+
+/** @param {Fleet} fleet */
+function showAnswers(fleet) {
+  const gone = concerned(fleet, "missing", "absent", "forgotten", "partition");
+  const count = fleet.members.length;
+  if (gone.length) answer("whole", "critical", `No: see ${listed(gone)}`);
+  else if (fleet.cluster === null) answer("whole", "good", "Yes, one standalone node");
+  else answer("whole", "good", `Yes, ${count} ${count === 1 ? "member" : "members"}`);
+
+  const differing = concerned(fleet, "version", "limits", "lists", "customers", "reload");
+  const unknown = fleet.members.filter((it) => it.no_report).map((it) => it.name);
+  if (differing.length) answer("same", "critical", `No: see ${listed(differing)}`);
+  else if (unknown.length) answer("same", "warning", `Unknown for ${listed(unknown)}`);
+  else answer("same", "good", `Yes, ${fleet.members.find((it) => it.health)?.health?.version}`);
+
+  const strictest = fleet.limits.find((it) => it.denied > 0 && !it.shadow);
+  if (strictest) answer("strictest", "", `${limitName(strictest.name, false)}: ${grouped(strictest.denied)}`);
+  else answer("strictest", "good", "None");
+}
+
+/** @param {Fleet} fleet */
+function showAttention(fleet) {
+  const items = fleet.attention.map((it) => {
+    const severity = element("span", `severity ${it.severity}`, it.severity);
+    const problem = element(
+      "p",
+      "",
+      severity,
+      element("strong", "", it.subjects.join(", ")),
+      ": ",
+      ...withCode(it.problem),
+    );
+    return element("li", "", problem, element("p", "quiet", "→ ", ...withCode(it.remedy)));
+  });
+  fill("attention", ...(items.length ? items : [element("li", "good", "Nothing.")]));
+}
+
+/** @param {Fleet} fleet */
+function showLimits(fleet) {
+  const rows = fleet.limits.slice(0, ROWS_MAX).map((it) => {
+    const checks = Math.max(it.checks, it.denied, 1);
+    const numbers = [grouped(it.denied), grouped(checks), `${Math.floor((100 * it.denied) / checks)} %`];
+    return [cell(limitName(it.name, it.shadow), "text"), ...numbers.map((text) => cell(text, "number"))];
+  });
+  const more = fleet.limits.length - rows.length;
+  fill("window", `The last ${duration(fleet.window_ms)}${more ? `, without ${more} quieter limits` : ""}`);
+  fill("limits", rows.length ? table(["Limit", "#Denied", "#Checks", "#Part"], rows) : "No checks.");
+}
+
+/**
+ * @param {Fleet} fleet
+ * @param {Member} member
+ */
+function memberCells(fleet, { name, state, since_ms, health, no_report }) {
+  const marked = (/** @type {string} */ kind, /** @type {string} */ text, className = "") => {
+    const found = fleet.attention.find((it) => it.kind === kind && it.subjects.includes(name));
+    return found ? cell(`${text} (!)`, `${className} ${found.severity}`) : cell(text, className);
+  };
+  const since = since_ms === null ? "" : ` for ${duration(since_ms)}`;
+  const cells = [cell(name), cell(state + since, state === "reachable" ? "good" : "critical")];
+  if (!health) {
+    const rest = cell(NO_REPORTS[no_report ?? ""] ?? "", "quiet");
+    rest.setAttribute("colspan", "8");
+    return [...cells, rest];
+  }
+  const { storage, certificate_ends_s: endsS } = health;
+  const days = endsS === null ? undefined : Math.floor((endsS - fleet.at_ms / 1000) / 86400);
+  return [
+    ...cells,
+    marked("version", health.version),
+    marked("limits", health.limits_digest.slice(0, 8)),
+    marked("lists", health.lists_digest.slice(0, 8)),
+    marked("reload", health.reload_error === null ? "ok" : "failing"),
+    marked("lag", `${grouped(health.lag_ms)} ms`, "number"),
+    marked("storage", storage === null ? "off" : storage.error === null ? size(storage.bytes) : "failing"),
+    marked("certificate", days === undefined ? "–" : days < 0 ? "expired" : `${grouped(days)} days`, "number"),
+    cell(duration(health.uptime_ms), "number"),
+  ];
+}
+
+/** @param {Fleet} fleet */
+function showMembers(fleet) {
+  const absent = fleet.absent.filter((it) => !it.nodes.length);
+  const hosts = absent.map((it) => ({
+    name: it.entry,
+    state: "absent",
+    since_ms: null,
+    health: null,
+    no_report: null,
+  }));
+  const titles = ["Member", "State", "Version", "Limits", "Lists", "Reload", "#Lag", "Storage", "#Certificate", "#Up"];
+  fill(
+    "members",
+    table(
+      titles,
+      [...fleet.members, ...hosts].map((member) => memberCells(fleet, member)),
+    ),
+  );
+}
+
+/**
+ * The keys of all `limits`, by descending count.
+ * @param {LimitKeys[]} limits
+ * @param {"denials" | "checks"} ranking
+ */
+function ranked(limits, ranking) {
+  const rows = limits.flatMap((limit) => limit[ranking].keys.map((row) => ({ ...row, shadow: limit.shadow })));
+  return rows.sort((a, b) => b.count - a.count).slice(0, ROWS_MAX);
+}
+
+/** @param {LimitKeys[]} limits */
+function offerLimits(limits) {
+  const select = /** @type {HTMLSelectElement} */ (field("limit"));
+  if (!select.options.length) select.add(new Option("All limits", ALL_LIMITS));
+  const offered = [...select.options].map((option) => option.value);
+  for (const { name } of limits.filter((it) => !offered.includes(it.name))) {
+    select.add(new Option(name || NO_LIMIT, name));
+  }
+}
+
+function showKeys() {
+  const { fleet, keys } = state;
+  const hasToken = fleet?.has_admin_token ?? false;
+  byId("unlock").hidden = !hasToken || keys !== undefined;
+  byId("choices").hidden = byId("keys").hidden = keys === undefined;
+  if (!keys) {
+    byId("keys").replaceChildren();
+    answer("who", "quiet", hasToken ? "Needs the token" : "Needs rlnode top");
+    if (!hasToken) {
+      fill(
+        "keys-note",
+        ...withCode("Keys can be secrets, and this node has no `[admin]` token. Run `rlnode top` on its host."),
+      );
+    }
+    return;
+  }
+  const [first] = ranked(
+    keys.limits.filter((it) => !it.shadow),
+    "denials",
+  );
+  answer("who", first ? "" : "good", first ? keyText(first) : "Nobody");
+
+  offerLimits(keys.limits);
+  const chosen = keys.limits.filter((it) => [ALL_LIMITS, it.name].includes(field("limit").value));
+  const isDenials = field("ranking").value === "denials";
+  const rows = ranked(chosen, isDenials ? "denials" : "checks").map((row) => [
+    cell(keyText(row), "key"),
+    cell(grouped(row.count), "number"),
+    ...(isDenials ? [cell(REASONS[row.reason] ?? row.reason)] : []),
+    cell(limitName(row.limit_name, row.shadow), "text"),
+    cell(range(row), "number quiet"),
+  ]);
+  const titles = ["Key", ...(isDenials ? ["#Denied", "Why"] : ["#Checks"]), "Limit", "#Range"];
+  fill("keys", rows.length ? table(titles, rows) : "No keys.");
+  fill("keys-note", keys.lacking.length ? `Without the counts of ${listed(keys.lacking)}.` : "");
+}
+
+// Polling
+
+/**
+ * @param {string} path relative to the page, so that a proxy may serve it under a prefix
+ * @param {Record<string, string>} [headers]
+ */
+function request(path, headers) {
+  return fetch(path, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
+}
+
+async function loadFleet() {
+  const response = await request("v1/fleet");
+  if (!response.ok) throw new Error(`it answered ${response.status}`);
+  const fleet = /** @type {Fleet} */ (await response.json());
+  state.fleet = fleet;
+  const title = `rlnode · ${fleet.cluster ?? fleet.node}`;
+  document.title = fleet.attention.length ? `(${fleet.attention.length}) ${title}` : title;
+  fill("title", title);
+  fill("updated", `Seen from ${fleet.node} at ${clockTime(fleet.at_ms / 1000)}`);
+  for (const show of [showAnswers, showAttention, showLimits, showMembers, showKeys]) show(fleet);
+  chart.show(fleet.traffic, fleet.step_s);
+}
+
+async function loadKeys() {
+  const { token } = state;
+  if (!token) return;
+  const response = await request("v1/top", { Authorization: `Bearer ${token}` });
+  const keys = response.ok ? /** @type {TopKeys} */ (await response.json()) : undefined;
+  // The reader may have hidden the keys meanwhile.
+  if (token !== state.token) return;
+  if ([401, 403].includes(response.status)) return lock("The node does not accept this token.");
+  if (!keys) throw new Error(`it answered ${response.status}`);
+  state.keys = keys;
+  showKeys();
+}
+
+/** @param {string} note */
+function lock(note) {
+  state.token = "";
+  state.keys = undefined;
+  showKeys();
+  fill("keys-note", note);
+}
+
+async function refresh() {
+  let failure = "";
+  try {
+    await Promise.all([loadFleet(), loadKeys()]);
+  } catch (error) {
+    const why = error instanceof Error ? error.message : String(error);
+    failure = `The node does not answer (${why}). What you see is out of date; try another node.`;
+  }
+  // A screen reader announces each change.
+  if (byId("stale").textContent !== failure) byId("stale").textContent = failure;
+  byId("stale").hidden = !failure;
+  document.body.classList.toggle("is-stale", Boolean(failure));
+}
+
+async function poll() {
+  if (!state.isPaused && (!document.hidden || !state.fleet)) await refresh();
+  setTimeout(poll, POLL_MS);
+}
+
+byId("pause").addEventListener("click", () => {
+  state.isPaused = !state.isPaused;
+  byId("pause").textContent = state.isPaused ? "Resume" : "Pause";
+});
+byId("unlock").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  const token = field("token").value.trim();
+  field("token").value = "";
+  // `fetch` throws for some characters, and no token has them.
+  if (!/^[!-~]+$/.test(token)) return lock("A token has only printable ASCII characters.");
+  state.token = token;
+  await refresh();
+  if (state.keys) byId("ranking").focus();
+});
+byId("lock").addEventListener("click", () => {
+  lock("");
+  byId("token").focus();
+});
+byId("choices").addEventListener("change", showKeys);
+void poll();

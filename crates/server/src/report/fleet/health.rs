@@ -1,0 +1,107 @@
+//! What a member tells the fleet about itself.
+
+use cluster::{PeerState, PeerStatus};
+use serde::{Deserialize, Serialize};
+
+use crate::host::clock;
+use crate::node::Node;
+use crate::node::member_report::MemberReport;
+
+/// A message is cut to this many characters, so that a report always fits in a reply.
+const MESSAGE_CHARS_MAX: usize = 500;
+
+/// The state of one member. Fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// Version of the program.
+    pub version: String,
+    /// Its region, or empty if none is configured.
+    pub region: String,
+    /// `starting`, `ready` or `stopping`.
+    pub readiness: String,
+    /// Milliseconds since it started.
+    pub uptime_ms: u64,
+    /// A digest of its limits, which only members of one cluster can compare.
+    pub limits_digest: String,
+    /// The same for `[allow]` and `[ban]`.
+    pub lists_digest: String,
+    /// Failed reloads since the start.
+    pub failed_reloads: u64,
+    /// The first line of the reason why its file is not active. `None` means that it is active.
+    pub reload_error: Option<String>,
+    /// The names of changed settings that need a restart.
+    pub needs_restart: Vec<String>,
+    /// Why the last reload kept the previous token or certificate, if it did.
+    pub not_renewed: Vec<String>,
+    /// Why the last restart failed, if it did.
+    pub restart_error: Option<String>,
+    /// The members that it counts but does not reach.
+    pub unreached: Vec<String>,
+    /// The age of its oldest batch that a linked peer has not acknowledged, in milliseconds.
+    pub lag_ms: u64,
+    /// Whether that exceeds two sync intervals and two round trips.
+    pub is_lagging: bool,
+    /// Its storage, if that is enabled.
+    pub storage: Option<StorageHealth>,
+    /// When its certificate expires, in Unix seconds. A standalone node has none.
+    pub certificate_ends_s: Option<i64>,
+    /// The number of its entries.
+    pub entries: u64,
+    /// The maximum number of entries.
+    pub entries_max: u64,
+}
+
+/// The state of a member's storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StorageHealth {
+    /// The size of the journal.
+    pub bytes: u64,
+    /// Milliseconds since it was last up to date.
+    pub saved_ago_ms: u64,
+    /// Why the latest attempt failed. `None` means that it succeeded.
+    pub error: Option<String>,
+}
+
+impl Health {
+    pub(super) fn of(node: &Node, member: Option<&MemberReport>) -> Self {
+        let (digests, usage) = (node.limiter().plan_digests(), node.limiter().usage());
+        let file = node.reloads().state();
+        let peers = || member.into_iter().flat_map(|member| &member.status.cluster.peers);
+        let unreached = peers().filter(|peer| peer.state != PeerState::Counted);
+        let linked = peers().filter(|peer| peer.heard_ms.is_some());
+        let lag_ms = linked.map(|peer: &PeerStatus| peer.lag_ms).max().unwrap_or(0);
+        let usual_ms = |it: &MemberReport| {
+            2 * (it.times.sync_interval_ns + it.round_trip.smoothed_ns) / 1_000_000
+        };
+        Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            region: member.map(|it| it.status.cluster.region.clone()).unwrap_or_default(),
+            readiness: node.readiness().as_str().to_owned(),
+            uptime_ms: node.uptime_ns() / 1_000_000,
+            limits_digest: format!("{:016x}", digests.limits),
+            lists_digest: format!("{:016x}", digests.lists),
+            failed_reloads: node.reloads().failures(),
+            reload_error: file.failure.map(|failure| first_line(&failure.error)),
+            needs_restart: file.needs_restart,
+            not_renewed: file.not_renewed.iter().map(|why| first_line(why)).collect(),
+            restart_error: node.restarts().status().restart_error.as_deref().map(first_line),
+            unreached: unreached.filter_map(|peer| peer.name.clone()).collect(),
+            lag_ms,
+            is_lagging: member.is_some_and(|member| lag_ms > usual_ms(member)),
+            storage: node.storage().map(|it| it.status()).map(|it| StorageHealth {
+                bytes: it.bytes,
+                saved_ago_ms: clock::unix_ms().saturating_sub(it.saved_at_ms),
+                error: it.error.as_deref().map(first_line),
+            }),
+            certificate_ends_s: member.map(|it| it.status.certificate_expiry.unix_s),
+            entries: usage.entries,
+            entries_max: usage.entries_max,
+        }
+    }
+}
+
+fn first_line(message: &str) -> String {
+    message.chars().take_while(|it| *it != '\n').take(MESSAGE_CHARS_MAX).collect()
+}

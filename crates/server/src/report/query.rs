@@ -1,0 +1,64 @@
+//! The reports that members ask of each other. Queries and replies are JSON, so that a later
+//! release can add fields.
+
+use std::sync::Arc;
+
+use member::PeerReply;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::fleet::MemberReply;
+use super::top::{TopJson, TopOptions};
+use crate::node::Node;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "report", rename_all = "snake_case")]
+pub(super) enum Query {
+    /// Asks for a [`MemberReply`].
+    Member,
+    /// Asks for a [`TopJson`] of the peer alone.
+    Top(TopOptions),
+}
+
+/// Why a linked peer gave no report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NoReport {
+    /// It runs a release before 0.3.0.
+    OldRelease,
+    /// It is a program that embeds a member, or its report cannot be read.
+    Declined,
+    /// It did not reply in time.
+    #[serde(other)]
+    Silent,
+}
+
+/// Returns the report of each linked peer, with its name.
+pub(super) async fn ask<T: DeserializeOwned>(
+    node: &Node,
+    query: &Query,
+) -> Vec<(String, Result<T, NoReport>)> {
+    let read = |reply| match reply {
+        PeerReply::Body(body) => serde_json::from_slice(&body).map_err(|_| NoReport::Declined),
+        PeerReply::Declined => Err(NoReport::Declined),
+        PeerReply::OldRelease => Err(NoReport::OldRelease),
+        PeerReply::Silent => Err(NoReport::Silent),
+    };
+    let replies = node.ask_peers(to_body(query)).await;
+    replies.into_iter().map(|(name, reply)| (name, read(reply))).collect()
+}
+
+/// Returns this node's reply to a peer's query. `None` declines it.
+pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
+    match serde_json::from_slice(body).ok()? {
+        Query::Member => Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref()))),
+        Query::Top(options) => {
+            let node = Arc::clone(node);
+            tokio::task::spawn_blocking(move || TopJson::reply(&node, &options)).await.ok()
+        }
+    }
+}
+
+pub(super) fn to_body(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("reports have only maps with text keys")
+}

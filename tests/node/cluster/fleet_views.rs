@@ -1,0 +1,285 @@
+//! `rlnode status --fleet` and `rlnode top` on real clusters, and the keys that they keep secret.
+
+use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use testkit::fleet::{HUNDRED_PER_HOUR, await_all_reachable, await_connected, await_reachable};
+use testkit::time::PATIENCE;
+use testkit::{
+    Config, Ended, Fleet, HttpConnection, Listener, Node, check, process, run, wait_until,
+};
+
+use crate::commands::operations::TOKEN;
+
+/// The most denied key of a [`TroubledFleet`].
+pub(crate) const ABUSER: &str = "<img src=x onerror=\"document.title='run'\">\x1b[2J";
+
+const LIMITS: &str = r#"
+[admin]
+token_file = "token"
+[storage]
+dir = "{node}.data"
+[[limit]]
+name = "per-key"
+rate = "100/h"
+[[limit]]
+name = "trial"
+rate = "20/h"
+shadow = true
+"#;
+
+/// Five nodes. `b` bans a key that the others do not, the reload of `c` fails, the certificate of
+/// `d` expires soon, and `e` has died and is forgotten.
+pub(crate) struct TroubledFleet {
+    pub(crate) fleet: Fleet,
+    /// Those that run.
+    pub(crate) nodes: Vec<Node>,
+}
+
+impl TroubledFleet {
+    pub(crate) fn start() -> Self {
+        let names = ["a", "b", "c", "d", "e"];
+        let fleet = Fleet::with(&names, "name = \"edge\"\nforget_after = \"3s\"", LIMITS);
+        let folder = fleet.folder();
+        fs::write(folder.join("token"), TOKEN).expect("a writable folder");
+        fs::set_permissions(folder.join("token"), Permissions::from_mode(0o600)).expect("a mode");
+        fleet.run_cert(&["cert", "renew", "--node", "d", "--days", "9"]);
+        let text = fs::read_to_string(folder.join("cluster.toml")).expect("the file");
+        let write = |name: &str, more: &str| {
+            fs::write(folder.join(format!("{name}.toml")), format!("{text}{more}"))
+                .expect("a file");
+        };
+        let nodes = names.map(|name| {
+            write(name, if name == "b" { "[ban]\nkeys = [\"secret-banned\"]\n" } else { "" });
+            let arguments = ["--config", &format!("{name}.toml"), "--node", name];
+            Node::spawn_unready(fleet.fixture(name), process::rlnode_in(folder, &arguments))
+        });
+        let mut nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
+        await_connected(&nodes);
+        write("c", "[allow]\nkeys = [\"secret-twice\", \"secret-twice\"]\n");
+        nodes.pop().expect("e").crash();
+        nodes.iter().for_each(|node| await_all_reachable(node, 4));
+        await_attention(&nodes[0], &["absent e", "lists b", "reload c", "certificate d"]);
+        let troubled = Self { fleet, nodes };
+        troubled.send_traffic();
+        troubled
+    }
+
+    /// Sends the same checks to each node: 200 of [`ABUSER`], 10 of `alice` and 3 of the banned key.
+    pub(crate) fn send_traffic(&self) {
+        for node in &self.nodes {
+            for (key, count) in [(ABUSER, 200), ("alice", 10), ("secret-banned", 3)] {
+                node.client(Listener::Stream).decide_all(&vec![check("GET /", key); count]);
+            }
+        }
+    }
+}
+
+fn command(node: &Node, arguments: &[&str]) -> Ended {
+    run(&[arguments, &["--addr", &node.stream_path().display().to_string()]].concat())
+}
+
+fn over_tcp(node: &Node, path: &str) -> testkit::Response {
+    HttpConnection::tcp(node.http()).expect("the node listens").get(path)
+}
+
+/// Waits until `node` reports exactly these kinds of problems and subjects, and returns the report.
+#[track_caller]
+fn await_attention(node: &Node, want: &[&str]) -> Value {
+    let mut fleet = Value::Null;
+    wait_until(&format!("attention to {want:?}"), 2 * PATIENCE, || {
+        fleet = over_tcp(node, "/v1/fleet").json();
+        let attention = fleet["attention"].as_array().expect("a list").iter();
+        let text = |it: &Value| it.as_str().expect("text").to_owned();
+        let found =
+            attention.map(|it| format!("{} {}", text(&it["kind"]), text(&it["subjects"][0])));
+        found.eq(want.iter().copied())
+    });
+    fleet
+}
+
+fn top(node: &Node, arguments: &[&str]) -> Value {
+    let ended = command(node, &[&["top", "--json"], arguments].concat());
+    serde_json::from_str(&ended.stdout).unwrap_or_else(|_| panic!("{ended:?}"))
+}
+
+#[test]
+fn every_node_names_the_planted_problems_and_who_is_denied() {
+    let TroubledFleet { nodes, fleet: _fleet } = TroubledFleet::start();
+    for node in &nodes {
+        let fleet = await_attention(node, &["absent e", "lists b", "reload c", "certificate d"]);
+        assert_eq!(fleet["members"][4]["state"], "forgotten");
+        assert_eq!(node.metrics().sum("rlnode_cluster_absent_hosts", &[]), 1);
+    }
+    let status = command(&nodes[3], &["status", "--fleet"]);
+    assert_eq!(status.code, Some(1), "{status:?}");
+    for words in [
+        "cluster edge, seen from d: 4 problems need attention",
+        "CRITICAL b: has other `[allow]` or `[ban]` lists than a and 2 more",
+        "has this key twice",
+        "warning  d: the certificate expires in 8 days",
+        "trial: in shadow mode, would have denied",
+    ] {
+        assert!(status.stdout.contains(words), "{words}: {}", status.stdout);
+    }
+    // A minute after a host had died, the plain status had no warning.
+    let plain = command(&nodes[0], &["status"]);
+    assert_eq!(plain.code, Some(0));
+    assert!(plain.stdout.contains("** e: no node answers at `127."), "{}", plain.stdout);
+
+    let keys = top(&nodes[2], &[]);
+    assert_eq!((&keys["nodes"], &keys["lacking"]), (&json!(["a", "b", "c", "d"]), &json!([])));
+    let limit = |name: &str| {
+        let mut limits = keys["limits"].as_array().expect("a list").iter();
+        limits.find(|it| it["name"] == name).expect(name)
+    };
+    let first = |ranking: &Value| json!([ranking["keys"][0]["key"], ranking["keys"][0]["count"]]);
+    let denied =
+        nodes.iter().map(|it| it.status()["limits"][0]["denied"].as_u64().expect("a count"));
+    assert_eq!(limit("per-key")["denials"]["total"], denied.sum::<u64>());
+    assert_eq!(limit("per-key")["denials"]["keys"][0]["key"], ABUSER);
+    assert_eq!(first(&limit("per-key")["checks"]), json!([ABUSER, 800]));
+    assert_eq!(first(&limit("")["denials"]), json!(["secret-banned", 3]));
+    assert_eq!(limit("trial")["shadow"], true);
+    let text = command(&nodes[0], &["top", "--limit", "per-key", "--count", "1"]).stdout;
+    assert!(
+        text.contains(r"\u{1b}[2J") && !text.contains(['\x1b']) && !text.contains("alice"),
+        "{text}"
+    );
+
+    for node in &nodes {
+        let public =
+            ["/v1/fleet", "/v1/status", "/metrics", "/"].map(|it| over_tcp(node, it).text());
+        for text in public.iter().chain([&node.log().text()]) {
+            assert!(
+                !["secret-", "onerror", "alice"].iter().any(|key| text.contains(key)),
+                "{text}"
+            );
+        }
+        assert_eq!(over_tcp(node, "/v1/top").status, 401);
+    }
+}
+
+#[test]
+fn a_fleet_is_fine_again_after_a_pause_a_crash_and_a_restart() {
+    let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
+    let mut nodes = fleet.start();
+    await_attention(&nodes[0], &[]);
+    wait_until("exit code 0", PATIENCE, || {
+        command(&nodes[1], &["status", "--fleet"]).code == Some(0)
+    });
+
+    nodes[2].suspend();
+    await_attention(&nodes[0], &["missing c"]);
+    assert_eq!(top(&nodes[0], &[])["lacking"], json!(["c"]));
+    nodes[2].signal(Signal::CONT);
+    await_attention(&nodes[0], &[]);
+
+    nodes.pop().expect("c").crash();
+    await_reachable(&nodes[0], 2);
+    assert_eq!(command(&nodes[0], &["node", "forget", "c"]).code, Some(0));
+    await_attention(&nodes[1], &["absent c"]);
+    nodes.push(fleet.spawn("c").await_ready());
+    nodes[1].restart();
+    for node in &nodes {
+        let members = &await_attention(node, &[])["members"];
+        assert!((0..3).all(|at| members[at]["health"]["readiness"] == "ready"), "{members}");
+    }
+    let gone = nodes[0].stream_path().with_extension("gone").display().to_string();
+    assert_eq!(run(&["status", "--fleet", "--addr", &gone]).code, Some(2));
+}
+
+#[test]
+fn a_node_sees_a_partition_between_two_others() {
+    let (fleet, relay) =
+        Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", HUNDRED_PER_HOUR, 1);
+    let nodes = fleet.start();
+    await_attention(&nodes[0], &[]);
+    relay.block(1, 2);
+    relay.block(2, 1);
+    await_attention(&nodes[0], &["partition b", "partition c"]);
+}
+
+/// Each abuser has one check in 500, and sends a third of them to each node.
+#[test]
+fn top_finds_ten_abusers_in_a_flood_of_keys_on_all_nodes() {
+    const KEYS: usize = 150_000;
+    let fleet = Fleet::new(&["a", "b", "c"], "[[limit]]\nname = \"l\"\nrate = \"30/h\"\n");
+    let nodes = fleet.start();
+    let mut clients: Vec<_> = nodes.iter().map(|node| node.client(Listener::Stream)).collect();
+    for frame in 0..KEYS / 250 {
+        let honest = (0..250).map(|at| format!("key-{frame}-{at}"));
+        let abusers = (0..5).map(|at| format!("abuser-{}", at + frame % 2 * 5));
+        let keys: Vec<_> = honest.chain(abusers).collect();
+        let checks: Vec<_> = keys.iter().map(|key| check("", key)).collect();
+        clients[frame % 3].decide_all(&checks);
+    }
+    wait_until("counts of all nodes", PATIENCE, || {
+        top(&nodes[1], &[])["nodes"] == json!(["a", "b", "c"])
+    });
+    let top = top(&nodes[1], &[]);
+    for ranking in ["denials", "checks"] {
+        let keys = top["limits"][0][ranking]["keys"].as_array().expect("keys");
+        let is_abuser =
+            |it: &&Value| it["key"].as_str().is_some_and(|key| key.starts_with("abuser"));
+        assert_eq!(keys.iter().filter(is_abuser).count(), 10, "{top}");
+    }
+}
+
+#[test]
+fn a_standalone_node_reports_itself_and_a_watch_repeats() {
+    let node = Node::start(&Config::of_rate("1/h"));
+    node.client(Listener::Udp).decide_all(&vec![check("", "alice"); 3]);
+    let status = command(&node, &["status", "--fleet"]);
+    assert_eq!(status.code, Some(0));
+    assert!(status.stdout.contains("denied 2 of 3 checks (66 %)"), "{}", status.stdout);
+    wait_until("a step of traffic", 2 * PATIENCE, || {
+        let fleet = over_tcp(&node, "/v1/fleet").json();
+        fleet["traffic"].as_array().expect("steps").iter().any(|step| step["denied"] == 2)
+    });
+    let unknown = command(&node, &["top", "--limit", "no & such"]);
+    assert!(unknown.code == Some(2) && unknown.stderr.contains("no such limit"), "{unknown:?}");
+    assert_eq!(node.connection().get("/v1/top?count=51").status, 400);
+
+    let address = node.stream_path().display().to_string();
+    let mut watch =
+        process::rlnode(&["status", "--fleet", "--watch", "--json", "--addr", &address]);
+    let mut watch = process::Background(watch.stdout(Stdio::piped()).spawn().expect("it starts"));
+    let lines = BufReader::new(watch.0.stdout.take().expect("a pipe")).lines().take(2);
+    let time_of =
+        |line: String| serde_json::from_str::<Value>(&line).expect("JSON")["at_ms"].as_u64();
+    let times: Vec<_> = lines.map(|line| time_of(line.expect("a line"))).collect();
+    assert!(times[0] < times[1], "{times:?}");
+    wait_until("the end of a watch that nobody reads", PATIENCE, || watch.has_ended());
+}
+
+#[test]
+fn only_an_operator_sees_the_keys_in_the_name_of_an_override() {
+    let node = Node::start(&Config::new(
+        "[[limit]]\nname = \"l\"\nrate = \"1/h\"\n\
+         [[limit.override]]\nkeys = [\"secret-1\"]\nrate = \"2/h\"\n\
+         [[limit.override]]\nattributes = { api_key = \"secret-2\" }\nrate = \"3/h\"\n",
+    ));
+    for path in ["/v1/status", "/v1/why?key=alice&attr.api_key=other"] {
+        let public = over_tcp(&node, path).text();
+        assert!(public.contains("l/~") && !public.contains("secret"), "{public}");
+        assert!(node.connection().get(path).text().contains("secret-2"));
+    }
+}
+
+#[test]
+fn the_page_loads_nothing_from_elsewhere_and_a_reload_turns_it_off() {
+    let config = Config::of_rate("1/h");
+    let node = Node::start(&config);
+    let page = over_tcp(&node, "/");
+    let policy = page.header("Content-Security-Policy").expect("a policy");
+    assert!(policy.starts_with("default-src 'none'") && !page.text().contains("://"));
+    assert_ne!(Some(policy), over_tcp(&node, "/").header("Content-Security-Policy"));
+    fs::write(node.fixture().config_path(), config.top("page = false").text()).expect("a file");
+    assert_eq!(command(&node, &["reload"]).code, Some(0));
+    assert_eq!([over_tcp(&node, "/").status, over_tcp(&node, "/v1/fleet").status], [404, 200]);
+}
