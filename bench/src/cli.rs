@@ -5,8 +5,8 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::command::in_process::InProcessOptions;
 use crate::command::{
-    abuse, added, fleet, flood, growth, idle, in_process, load, member, memory, overshoot,
-    reservations, storage, sync,
+    abuse, added, customers, fleet, flood, growth, idle, in_process, load, member, memory,
+    overshoot, reservations, storage, sync,
 };
 use crate::report::{Output, OutputOptions, Report};
 use crate::server::EchoOptions;
@@ -37,6 +37,8 @@ pub(crate) enum Command {
     Storage(Measured<storage::StorageOptions>),
     /// CPU and memory per reservation, on a standalone node, a member and its peer
     Reservations(Measured<reservations::ReservationOptions>),
+    /// Load time, memory, CPU per check and the longest check for a table of customers
+    Customers(Measured<customers::CustomersOptions>),
     /// The longest check while tables grow, in CPU time and wall time
     Growth(Measured<growth::GrowthOptions>),
     /// Table memory and resident memory per key under each algorithm
@@ -93,6 +95,7 @@ impl Command {
             Self::Idle(it) => it.by(idle::run),
             Self::Storage(it) => it.by(storage::run),
             Self::Reservations(it) => it.by(reservations::run),
+            Self::Customers(it) => it.by(customers::run),
             Self::Growth(it) => it.by(growth::run),
             Self::Memory(it) => it.by(memory::run),
             Self::Flood(it) => it.by(flood::run),

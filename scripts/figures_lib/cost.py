@@ -8,6 +8,7 @@ MEMBER = "rlbench member --pin 0:1"
 IDLE = "rlbench idle"
 STORAGE = "rlbench storage --rate 20000 --pin 0:1"
 RESERVATIONS = "rlbench reservations --pin 0:1"
+CUSTOMERS = "rlbench customers"
 
 SECTIONS = [
     Section(
@@ -45,5 +46,14 @@ SECTIONS = [
         Times are the CPU time of the whole process per call, at 20,000 calls per
         second in frames of 64.""",
         [RESERVATIONS],
+    ),
+    Section(
+        "Customers",
+        """One limiter has a table with three plans and unsorted keys of 20 bytes. Every
+        customer has a bucket. A limiter without a table takes turns with it under the
+        same random keys. During a reload, another thread checks without a pause.
+        [bench/README.md](../../bench/README.md#customers) has the method.""",
+        [CUSTOMERS],
+        programs=["rlbench"],
     ),
 ]

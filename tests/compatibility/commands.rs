@@ -90,6 +90,11 @@ fn operators_act_as_they_did() {
 }
 
 #[test]
+fn customers_are_read_and_listed_as_they_were() {
+    assert_run("commands/customers.toml");
+}
+
+#[test]
 fn files_are_read_and_made_as_they_were() {
     assert_run("commands/files.toml");
 }

@@ -135,6 +135,11 @@ fn operators_are_answered_as_they_were() {
 }
 
 #[test]
+fn usage_is_listed_as_it_was() {
+    assert_answered("http/customers.toml");
+}
+
+#[test]
 fn the_node_tells_of_itself_as_it_did() {
     assert_answered("http/node.toml");
 }

@@ -1,4 +1,4 @@
-//! Formats durations, counts and sizes for the terminal.
+//! Formats durations, counts, sizes and foreign text for the terminal.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -80,6 +80,40 @@ pub fn bytes(bytes: u64) -> String {
         .iter()
         .find(|(_, shift)| bytes >> shift >= 1)
         .map_or_else(|| format!("{bytes} B"), |(unit, shift)| format!("{} {unit}", bytes >> shift))
+}
+
+/// Escapes the control and invisible characters of `text`, which may come from a caller.
+pub fn escaped(text: &str) -> String {
+    printable(text, usize::MAX)
+}
+
+/// Truncates `text` to `chars_max` characters and escapes its control and invisible characters.
+pub(crate) fn printable(text: &str, chars_max: usize) -> String {
+    let mut chars = text.chars();
+    let mut out = String::new();
+    for c in chars.by_ref().take(chars_max) {
+        if c.is_control() {
+            out.extend(c.escape_debug());
+        } else if is_invisible(c) {
+            out.extend(c.escape_unicode());
+        } else {
+            out.push(c);
+        }
+    }
+    if chars.next().is_some() {
+        out.push('…');
+    }
+    out
+}
+
+/// Whether `c` is outside ASCII, and looks like a plain space or like nothing.
+pub(crate) fn is_invisible(c: char) -> bool {
+    match c {
+        // The soft hyphen, characters without width, and marks of the writing direction.
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' => true,
+        '\u{2060}'..='\u{2069}' | '\u{feff}' => true,
+        _ => !c.is_ascii() && c.is_whitespace(),
+    }
 }
 
 #[cfg(test)]

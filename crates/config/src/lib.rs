@@ -1,7 +1,7 @@
 //! Reads, validates and compiles the configuration file, and reports errors with line and caret.
 #![doc = include_str!("../README.md")]
 //!
-//! Nothing here opens a socket or reads a clock or the environment. Only [`read`] touches the disk.
+//! Nothing here opens a socket or reads a clock or the environment. Only `file/read.rs` touches the disk.
 //!
 //! Each module imports only those below it:
 //!
@@ -9,15 +9,19 @@
 //! |---|---|
 //! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
+//! | `customers` | a limit's table of customers, from CSV |
 //! | `warnings` | warnings about a valid file |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
 //! | `syntax` | what all tables share: schemas, typed values and error messages |
 //! | [`descriptor`], `dialect` | how Envoy's descriptors map to checks; the conventions for rate limit headers |
-//! | [`attack_results`], [`wait`], [`display`], [`encoding`] | measured overshoots; the bounds of `max_wait`; text for people; text from editors |
+//! | [`attack_results`], [`wait`], [`csv`], [`encoding`] | measured overshoots; the bounds of `max_wait`; rows and cells; text from editors |
+//! | [`display`] | text for people |
 
 pub mod attack_results;
 pub mod ceiling;
+pub mod csv;
+mod customers;
 pub mod descriptor;
 mod dialect;
 pub mod display;
@@ -32,16 +36,20 @@ pub mod wait;
 mod warnings;
 mod write;
 
+pub use customers::{CUSTOMER_FILE_BYTES_MAX, parse_customers, parse_keys};
 pub use dialect::{Dialect, Dialects};
 pub use explain::{
     ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, worst_overshoot,
 };
-pub use file::{Config, FILE_BYTES_MAX, LiveSettings, load, parse, read};
+pub use file::{
+    Config, FILE_BYTES_MAX, LiveSettings, load, parse, read, read_customers, read_table,
+};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use syntax::schema::{Applied, SettingValues};
 pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
 pub use table::audit::{AUDIT_BYTES_MAX, AUDIT_BYTES_MIN, AuditSettings, KeySample};
 pub use table::cluster::{ClusterConfig, MEMBERS_MAX};
+pub use table::customers::CustomerSource;
 pub use table::key_override::{OverrideParameters, describe_override, parse_time};
 pub use table::limits::LimitSettings;
 pub use table::listen::{

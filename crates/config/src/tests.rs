@@ -13,6 +13,7 @@ use crate::syntax::schema::Names;
 use crate::table::admin::ADMIN;
 use crate::table::audit::AUDIT;
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
+use crate::table::customers::PLAN;
 use crate::table::envoy::ENVOY;
 use crate::table::limits::{LIMIT, OVERRIDE};
 use crate::table::listen::{LISTEN, NODE_LISTEN};
@@ -111,6 +112,10 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
         title if title == OVERRIDE.title => {
             let own = without(&["keys = [\"k\"]", "rate = \"1/s\""]);
             format!("{ONE_LIMIT}[[limit.override]]\n{own}")
+        }
+        title if title == PLAN.title => {
+            let own = without(&["name = \"p\"", "rate = \"1/s\""]);
+            format!("{ONE_LIMIT}customers = \"c.csv\"\n[[limit.plan]]\n{own}")
         }
         title if title == CLUSTER.title => {
             format!("{ONE_LIMIT}[cluster]\n{}", without(&CLUSTER_LINES))

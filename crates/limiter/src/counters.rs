@@ -8,6 +8,9 @@ use crossbeam_utils::CachePadded;
 /// Threads take these sets of counters in turn. More threads than this share sets.
 const STRIPES: usize = 8;
 
+/// A check passes near its limit if the key has then used more than this part of its capacity.
+pub const NEAR_LIMIT_PERCENT: u64 = 80;
+
 /// One rule's counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RuleCounts {
@@ -61,6 +64,9 @@ pub struct Counts {
 pub(crate) enum RuleEvent {
     /// An admitted check of one unit. It counts as `Allowed` and `Units` with one atomic addition.
     AllowedOne,
+    /// The same, and `NearLimit` too.
+    AllowedOneNearLimit,
+    NearLimit,
     Allowed,
     Denied,
     ShadowDenied,
@@ -81,20 +87,30 @@ impl RuleCounters {
         self.0.add(event as usize, n);
     }
 
-    /// Counts an admitted check that spent `units`.
+    /// Counts an admitted check that spent `units`, and left `remaining` of `limit`.
     #[inline(always)]
-    pub(crate) fn add_allowed(&self, units: u64) {
+    pub(crate) fn add_allowed(&self, units: u64, (remaining, limit): (u64, u64)) {
+        let is_near = remaining.saturating_mul(100 / (100 - NEAR_LIMIT_PERCENT)) < limit;
         if units == 1 {
-            self.add(RuleEvent::AllowedOne, 1);
+            self.add(
+                if is_near { RuleEvent::AllowedOneNearLimit } else { RuleEvent::AllowedOne },
+                1,
+            );
         } else {
+            self.add(RuleEvent::NearLimit, is_near.into());
             self.add(RuleEvent::Allowed, 1);
             self.add(RuleEvent::Units, units);
         }
     }
 
+    pub(crate) fn near_limit(&self) -> u64 {
+        let sum = |event: RuleEvent| self.0.sum(event as usize);
+        sum(RuleEvent::NearLimit).wrapping_add(sum(RuleEvent::AllowedOneNearLimit))
+    }
+
     pub(crate) fn read(&self) -> RuleCounts {
         let sum = |event: RuleEvent| self.0.sum(event as usize);
-        let ones = sum(RuleEvent::AllowedOne);
+        let ones = sum(RuleEvent::AllowedOne).wrapping_add(sum(RuleEvent::AllowedOneNearLimit));
         RuleCounts {
             allowed: sum(RuleEvent::Allowed).wrapping_add(ones),
             denied: sum(RuleEvent::Denied),

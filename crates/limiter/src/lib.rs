@@ -53,12 +53,13 @@ pub use jiff::civil::Weekday;
 
 pub use bucket::bound;
 pub use check::batch::BATCH_MAX;
+pub use check::key_usage::{KeyStanding, KeyUsage, UsageReader};
 pub use check::service_limits::ServiceLimit;
 #[doc(hidden)]
 pub use check::why::AppliedRule;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
-pub use counters::{Counts, RuleCounts};
+pub use counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
 pub use limiter::{Limiter, Usage};
 pub use model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Accuracy, Attributes,
@@ -74,8 +75,10 @@ pub use model::{
 };
 pub use operator::{Banned, Overridden};
 pub use plan::{
-    CONSIDERED_MAX, Consideration, Considered, Fit, Lack, OVERRIDES_MAX, Plan, PlanError,
-    ReplaceError, Replaced, Rule, RuleAt, endpoint_elsewhere,
+    CONSIDERED_MAX, CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, Consideration,
+    Considered, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder,
+    Fit, Lack, OVERRIDES_MAX, OtherBuckets, Plan, PlanError, ReplaceError, Replaced, Rule, RuleAt,
+    endpoint_elsewhere,
 };
 #[doc(hidden)]
 pub use released::*;

@@ -143,7 +143,7 @@ impl Saver<'_> {
                     let is_in = |it: Option<&Parameters>| it.is_none_or(|it| it.is_in(scope));
                     let is_saved = match has_own {
                         true => is_in(self.plan.lock(0, id.hash).parameters_of(id)),
-                        false => is_in(self.plan.parameters(id.rule_number)),
+                        false => is_in(self.plan.parameters_of(id)),
                     };
                     self.plan.rule(id.rule_number).filter(|_| is_saved).map(|rule| rule.id)
                 };

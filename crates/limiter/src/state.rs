@@ -13,7 +13,8 @@ use crate::history::SharedHistory;
 use crate::ledger::Ledger;
 use crate::model::{BucketId, Freshness, Request, StorePart, View, WhenFull, Witness, part_of};
 use crate::plan::{
-    ActivePlan, Bans, BucketHasher, Listing, Names, OpaqueAddress, Plan, ReplaceError, Replaced,
+    ActivePlan, Bans, BucketHasher, CustomerTable, Listing, Names, OpaqueAddress, Plan,
+    ReplaceError, Replaced,
 };
 use crate::store::{LockedShard, LockedShards, Store};
 
@@ -82,16 +83,17 @@ impl LimiterState {
         let cluster = share.map(|it| it.view).zip(sync.clone());
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
         let (space, names) = (store.space_for(&plan), Names::default());
+        let hasher = BucketHasher::new(&config.secret);
         Self {
             has_per_request_space: AtomicBool::new(plan.uses_per_request()),
-            plan: ArcSwap::from_pointee(ActivePlan::first(plan, space, &names)),
+            plan: ArcSwap::from_pointee(ActivePlan::first(plan, space, &names, &hasher)),
             generation: AtomicU64::new(0),
             pin: RecursiveRwLock::new(()),
             reloading: Mutex::new(()),
             bans: ArcSwap::default(),
             has_bans: AtomicBool::new(false),
             names,
-            hasher: BucketHasher::new(&config.secret),
+            hasher,
             store,
             ledger: Ledger::new(&config.secret, member),
             history: SharedHistory::new(config.memory_bytes),
@@ -128,10 +130,18 @@ impl LimiterState {
             plan.mark_per_request_used();
         }
         let (uses_per_request, space) = (plan.uses_per_request(), self.store.space_for(&plan));
-        let (new, replaced) = old.next(plan, space, &self.names)?;
+        let (new, replaced) = old.next(plan, space, &self.names, &self.hasher)?;
         if let Some(sync) = &self.sync {
-            let kept = old.rules().iter().filter_map(|rule| {
-                Some((rule.rule_number, rule.parameters()?, new.parameters(rule.rule_number)?))
+            let kept = old.rules().iter().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
+            let kept = kept.flat_map(|(old, new)| {
+                // In another table, any customer may have come from the largest plan.
+                let (number, widest) = (old.rule_number, old.widest());
+                let is_same = old.customers_digest() == new.customers_digest()
+                    && old.customers().map(CustomerTable::plans)
+                        == new.customers().map(CustomerTable::plans);
+                let before = old.all_parameters().filter(move |_| is_same);
+                let before = before.chain(widest.into_iter().cycle());
+                before.zip(new.all_parameters()).map(move |(old, new)| (number, old, new))
             });
             sync.larger.handle_reload(now_ns, kept);
         }

@@ -18,6 +18,7 @@ use crate::command::restart::RestartArgs;
 use crate::command::run::RunArgs;
 use crate::command::settle::{CommitArgs, ReleaseArgs, RenewArgs};
 use crate::command::status::StatusArgs;
+use crate::command::usage::UsageArgs;
 use crate::command::validate::ValidateArgs;
 use crate::command::why::WhyArgs;
 #[cfg(feature = "lab")]
@@ -59,6 +60,7 @@ enum RootCommand {
     Audit(AuditArgs),
     Cert(CertArgs),
     Key(KeyArgs),
+    Usage(UsageArgs),
     Node(NodeArgs),
     Reload(ReloadArgs),
     Restart(RestartArgs),
@@ -91,6 +93,7 @@ impl CommandLine {
             Some(RootCommand::Audit(audit)) => audit.run(output),
             Some(RootCommand::Cert(cert)) => cert.run(output),
             Some(RootCommand::Key(key)) => key.run(output),
+            Some(RootCommand::Usage(usage)) => usage.run(output),
             Some(RootCommand::Node(node)) => node.run(output),
             Some(RootCommand::Reload(reload)) => reload.run(output),
             Some(RootCommand::Restart(restart)) => restart.run(output),

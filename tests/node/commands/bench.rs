@@ -119,6 +119,16 @@ fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
 }
 
 #[test]
+fn the_customers_of_a_table_keep_their_quota() {
+    let fixture = testkit::Fixture::new(&Config::new(super::customers::LIMIT));
+    super::customers::export(fixture.folder(), "ann,pro\nbob,\n");
+    let nodes = [fixture.start()];
+    report(folder().path(), &format!("{LIGHT} --yes --limit api --nodes {}", sockets(&nodes)), 0);
+    assert!(nodes[0].metrics().sum("rlnode_decisions_total", &[("outcome", "denied")]) > 0);
+    assert_eq!(["ann", "bob"].map(|key| left(&nodes[0], key)), [100, 10]);
+}
+
+#[test]
 fn nodes_whose_limits_differ_get_no_check() {
     let (folder, nodes) = (folder(), ["20/h", "30/h"].map(|it| Node::start(&Config::of_rate(it))));
     fs::write(folder.path().join("mine.toml"), HUNDRED_PER_HOUR).expect("a writable folder");

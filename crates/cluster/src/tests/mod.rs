@@ -5,6 +5,7 @@ mod bounds;
 mod clocks;
 mod commands;
 mod corrections;
+mod customers;
 mod disk;
 mod faults;
 mod handshake;

@@ -4,6 +4,7 @@
 
 mod accuracy;
 mod cost;
+mod customers;
 mod worst_found;
 
 use std::fmt;
@@ -17,6 +18,7 @@ use wire::path::Paths;
 pub use self::accuracy::{ClusterMeasurement, StatedCluster};
 use self::accuracy::{Deployment, describe_mode};
 use self::cost::describe_cost;
+use self::customers::describe_customers;
 pub use self::worst_found::worst_overshoot;
 use crate::display::count;
 use crate::file::Config;
@@ -170,6 +172,8 @@ struct ExplainedRule<'c> {
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionPart, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
+    /// The lines about the rule's table.
+    customers: Vec<(&'static str, String)>,
     paths: Paths,
     is_short: bool,
 }
@@ -193,6 +197,8 @@ impl<'c> ExplainedRule<'c> {
         let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
         let share = config.share().map(|share| (share, whole));
         let paths = config.live.paths;
+        let table = settings.customers.as_ref().zip(rule.customers());
+        let customers = table.map_or_else(Vec::new, |(source, it)| describe_customers(source, it));
         Some(Self {
             name,
             limit,
@@ -202,6 +208,7 @@ impl<'c> ExplainedRule<'c> {
             on_expiry,
             share,
             deployment,
+            customers,
             paths,
             is_short,
         })
@@ -273,6 +280,7 @@ impl fmt::Display for ExplainedRule<'_> {
             }
         }
         row("key", &self.key())?;
+        self.customers.iter().try_for_each(|(what, words)| row(what, words))?;
         match self.quota {
             Quota::Concurrency { .. } => {
                 row("counts", "one slot for each reservation; a plain check takes none")?;

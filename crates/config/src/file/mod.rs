@@ -12,7 +12,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 use wire::path::Paths;
 
-pub use self::read::{load, read};
+pub use self::read::{load, read, read_customers, read_table};
 use crate::descriptor::DescriptorMappings;
 use crate::dialect::Dialects;
 use crate::syntax::characters::{string_warnings, syntax_cause};
@@ -22,6 +22,7 @@ use crate::syntax::section::ConfigSection;
 use crate::table::admin::{ADMIN, read_admin};
 use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
+use crate::table::customers::{CustomerSource, PLAN};
 use crate::table::envoy::{ENVOY, read_mappings, with_descriptor_limits};
 use crate::table::headers::read_headers;
 use crate::table::limits::{
@@ -62,7 +63,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
 };
 
 /// Every table of the file.
-pub(crate) const SCHEMAS: [&dyn Names; 16] = [
+pub(crate) const SCHEMAS: [&dyn Names; 17] = [
     &TOP,
     &LISTEN,
     &MEMORY,
@@ -72,6 +73,7 @@ pub(crate) const SCHEMAS: [&dyn Names; 16] = [
     &AUDIT,
     &LIMIT,
     &OVERRIDE,
+    &PLAN,
     &CLUSTER,
     &CLUSTER_TLS,
     &NODE,
@@ -126,6 +128,12 @@ impl Config {
         self.cluster.as_ref()?.share
     }
 
+    /// The table of each limit that has one, with the index of that limit.
+    pub fn customer_sources(&self) -> impl Iterator<Item = (usize, &CustomerSource)> {
+        let settings = self.limit_settings.iter().enumerate();
+        settings.filter_map(|(index, it)| Some((index, it.customers.as_ref()?)))
+    }
+
     /// The values of all settings but the limits, to compare them with those of another file.
     pub fn setting_values(&self) -> SettingValues {
         TOP.values(self)
@@ -148,6 +156,7 @@ pub struct LiveSettings {
 /// Parses and validates the configuration in `bytes` for `node`.
 ///
 /// `file` is not opened. Messages name it, and relative paths are resolved against its folder.
+/// The plan lacks the tables of customers until [`read_customers`] adds them.
 ///
 /// # Errors
 /// Returns all errors in the file, up to [`ERRORS_MAX`](crate::ERRORS_MAX). No input causes a
@@ -233,7 +242,7 @@ fn read_document(
     let envoy = read_mappings(mappings, problems);
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
     let has_limits = !sections.is_empty();
-    let mut limits = read_limits(sections, problems);
+    let mut limits = read_limits(sections, folder, problems);
     let lists = read_lists(&mut top, problems);
     top.finish(problems);
     if !problems.is_empty() {
@@ -243,7 +252,8 @@ fn read_document(
         problems.add_about_file(MINIMAL_FILE);
         return None;
     }
-    if let Some(share) = cluster.as_ref().and_then(|cluster| cluster.share) {
+    let share = cluster.as_ref().and_then(|cluster| cluster.share);
+    if let Some(share) = share {
         limits.iter_mut().for_each(|limit| limit.divide(share, problems));
         if !problems.is_empty() {
             return None;
@@ -279,7 +289,7 @@ fn read_document(
         live: LiveSettings { show_keys, headers, paths, envoy },
         plan,
         lists,
-        limit_settings: limits.iter().map(|read| settings(read, lines)).collect(),
+        limit_settings: limits.iter().map(|read| settings(read, share, lines, problems)).collect(),
     })
 }
 
@@ -337,10 +347,16 @@ fn with_per_request_limit(
     Some(plan)
 }
 
-fn settings(read: &ParsedLimit<'_>, lines: &LineIndex<'_>) -> LimitSettings {
+fn settings(
+    read: &ParsedLimit<'_>,
+    share: Option<RegionPart>,
+    lines: &LineIndex<'_>,
+    problems: &mut Problems,
+) -> LimitSettings {
     LimitSettings {
         line: lines.line_at(read.span.start),
         override_lines: read.override_spans.iter().map(|span| lines.line_at(span.start)).collect(),
         undivided_quotas: read.undivided_quotas.clone(),
+        customers: read.customer_source(share, problems),
     }
 }

@@ -6,6 +6,8 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+pub(crate) use crate::display::{is_invisible, printable};
+
 /// The byte range of the file that a message refers to.
 pub(crate) type SourceSpan = Range<usize>;
 
@@ -40,9 +42,16 @@ pub struct ConfigErrors {
 
 impl ConfigErrors {
     /// One error about the file as a whole.
-    pub(crate) fn about_file(file: &Path, message: impl Into<String>) -> Self {
+    pub fn about_file(file: &Path, message: impl Into<String>) -> Self {
         let error = ConfigError { message: message.into(), at: None, with: None };
         Self { file: file.display().to_string(), errors: vec![error], omitted: 0 }
+    }
+
+    /// The errors of a table, which must not be quoted. Each message has its own position.
+    pub(crate) fn about_rows(file: &Path, messages: Vec<String>) -> Self {
+        let errors =
+            messages.into_iter().map(|message| ConfigError { message, at: None, with: None });
+        Self { file: file.display().to_string(), errors: errors.collect(), omitted: 0 }
     }
 
     /// The errors in line order: at least one, at most [`ERRORS_MAX`].
@@ -253,35 +262,6 @@ pub(crate) fn quoted(value: &str) -> String {
 /// Puts `value` in backticks in its full length, because the user is meant to copy it.
 pub(crate) fn proposed(value: &str) -> String {
     format!("`{}`", printable(value, usize::MAX))
-}
-
-/// Truncates `text` to `chars_max` characters and escapes its control and invisible characters.
-pub(crate) fn printable(text: &str, chars_max: usize) -> String {
-    let mut chars = text.chars();
-    let mut out = String::new();
-    for c in chars.by_ref().take(chars_max) {
-        if c.is_control() {
-            out.extend(c.escape_debug());
-        } else if is_invisible(c) {
-            out.extend(c.escape_unicode());
-        } else {
-            out.push(c);
-        }
-    }
-    if chars.next().is_some() {
-        out.push('…');
-    }
-    out
-}
-
-/// Whether `c` is outside ASCII, and looks like a plain space or like nothing.
-pub(crate) fn is_invisible(c: char) -> bool {
-    match c {
-        // The soft hyphen, characters without width, and marks of the writing direction.
-        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' => true,
-        '\u{2060}'..='\u{2069}' | '\u{feff}' => true,
-        _ => !c.is_ascii() && c.is_whitespace(),
-    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,15 @@
 //! The limiter validates names, patterns, key templates and ties. This module only adds
 //! positions to those errors.
 
+use std::path::Path;
+
 use limiter::{
     Accuracy, Limit, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, Selector, WhenIsolated,
 };
 use toml::Spanned;
 use toml::de::DeTable;
 
+use super::customers::{CustomerSettings, CustomerSource};
 use super::locate::{RefusedRule, value_span};
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
@@ -44,6 +47,9 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
         Setting::plain("shadow", "shadow = true"),
         Setting::plain("share", r#"share = "all""#),
+        Setting::plain("customers", r#"customers = "customers.csv""#),
+        Setting::plain("columns", r#"columns = { key = "api_key" }"#),
+        Setting::plain("plan", "[[limit.plan]]"),
         Setting::plain("override", "[[limit.override]]"),
     ],
     refused: QUOTA_REFUSED,
@@ -107,6 +113,8 @@ pub struct LimitSettings {
     /// The quotas of the limit and then of its overrides, before `share` divided them. Empty if
     /// this cluster enforces the whole limit.
     pub undivided_quotas: Vec<Quota>,
+    /// The limit's table, if it has one.
+    pub customers: Option<CustomerSource>,
 }
 
 /// A limit with its positions in the file.
@@ -121,9 +129,21 @@ pub(crate) struct ParsedLimit<'v> {
     is_undivided: bool,
     /// See [`LimitSettings::undivided_quotas`].
     pub(crate) undivided_quotas: Vec<Quota>,
+    customers: Option<CustomerSettings>,
 }
 
 impl ParsedLimit<'_> {
+    /// Checks the settings about the limit's table, once the limit has compiled.
+    pub(crate) fn customer_source(
+        &self,
+        share: Option<RegionPart>,
+        problems: &mut Problems,
+    ) -> Option<CustomerSource> {
+        let base = self.undivided_quotas.first().unwrap_or(&self.limit.quota);
+        let share = share.filter(|_| !self.is_undivided);
+        Some(self.customers.as_ref()?.to_source((&self.limit, base), share, problems))
+    }
+
     /// Reduces the quotas of the limit and its overrides to `share`.
     pub(crate) fn divide(&mut self, share: RegionPart, problems: &mut Problems) {
         if self.is_undivided {
@@ -168,9 +188,10 @@ impl ParsedLimit<'_> {
 /// Reads every limit. Invalid ones are reported and left out.
 pub(crate) fn read_limits<'v>(
     sections: Vec<ConfigSection<'v, '_>>,
+    folder: &Path,
     problems: &mut Problems,
 ) -> Vec<ParsedLimit<'v>> {
-    sections.into_iter().filter_map(|section| read_limit(section, problems)).collect()
+    sections.into_iter().filter_map(|section| read_limit(section, folder, problems)).collect()
 }
 
 /// Reports the limiter's error at its position in the file.
@@ -200,6 +221,7 @@ pub(crate) fn report_plan_error(
 
 fn read_limit<'v>(
     mut section: ConfigSection<'v, '_>,
+    folder: &Path,
     problems: &mut Problems,
 ) -> Option<ParsedLimit<'v>> {
     let name = section.take_string("name", problems);
@@ -218,6 +240,7 @@ fn read_limit<'v>(
     let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
     let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
+    let customers = CustomerSettings::read(&mut section, (&options, folder), problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
     check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), problems);
     let tables = std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
@@ -250,6 +273,7 @@ fn read_limit<'v>(
         tables,
         is_undivided,
         undivided_quotas: Vec::new(),
+        customers,
     })
 }
 

@@ -4,6 +4,7 @@
 pub(crate) mod admin;
 pub(crate) mod audit;
 pub(crate) mod cluster;
+pub(crate) mod customers;
 pub(crate) mod envoy;
 pub(crate) mod headers;
 pub(crate) mod key_override;

@@ -163,6 +163,7 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
     for limit in &cluster.unjudged {
         let (counted, why) = match limit.algorithm.as_str() {
             "concurrency" => ("slots taken", "the records do not say how long a slot was held"),
+            "customers" => ("units admitted", "the records do not have the quota of each customer"),
             _ => (
                 "units admitted",
                 "only token and leaky buckets have a rate and a burst to compare a window with",

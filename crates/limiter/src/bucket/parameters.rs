@@ -263,7 +263,7 @@ impl Parameters {
 
     /// Converts `ticks` of the parameters `from` to as many units here. It rounds up, so that a
     /// change of parameters gives nothing away.
-    pub(super) fn convert_ticks(&self, from: &Self, ticks: i128) -> i128 {
+    pub(crate) fn convert_ticks(&self, from: &Self, ticks: i128) -> i128 {
         if from.per_unit == self.per_unit {
             return ticks;
         }

@@ -8,6 +8,7 @@ pub(crate) mod deferred;
 mod gather;
 pub(crate) mod holds;
 mod intent;
+pub(crate) mod key_usage;
 mod plain;
 mod range;
 mod refusal;

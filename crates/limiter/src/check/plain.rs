@@ -46,7 +46,7 @@ pub(super) fn decide_one<'l>(
     };
     drop(shard);
     match denial {
-        None => rule.counters().add_allowed(cost),
+        None => rule.counters().add_allowed(cost, (reading.remaining, reading.limit)),
         Some(_) => rule.counters().add(RuleEvent::Denied, 1),
     }
     Some(verdict(&state.names, rule, denial, Some(reading)))
@@ -100,19 +100,20 @@ pub(super) fn admit_all<'l>(
     )?;
     for (&RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
         let id = BucketId { rule_number: rule.rule_number, hash: hash? };
-        if shard.with_plain_level(id, rule.parameters()?, |it| it.test(cost).is_some())? {
+        if shard.with_plain_level(id, rule.parameters_of(id.hash)?, |it| it.test(cost).is_some())? {
             return None;
         }
     }
     let mut verdicts = Verdicts::new(false);
     for (&RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
-        let (hash, parameters) = hash.zip(rule.parameters()).expect("the bucket was tested");
+        let found = hash.and_then(|hash| Some((hash, rule.parameters_of(hash)?)));
+        let (hash, parameters) = found.expect("the bucket was tested");
         let id = BucketId { rule_number: rule.rule_number, hash };
         let reading = shard.with_plain_level(id, parameters, |bucket| {
             bucket.commit(Op::Check, cost);
             bucket.read()
         });
-        rule.counters().add_allowed(cost);
+        rule.counters().add_allowed(cost, reading.map_or((0, 0), |it| (it.remaining, it.limit)));
         verdicts.add(verdict(&state.names, rule, None, reading));
     }
     verdicts.strictest
@@ -122,14 +123,15 @@ pub(super) fn admit_all<'l>(
 #[inline(always)]
 fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters)> {
     let RuleMatch { rule, hash, cost, .. } = *matched;
-    let parameters = rule.parameters().or_else(cold_none)?;
+    let hash = hash.or_else(cold_none)?;
+    let parameters = rule.allowance_of(hash).parameters().or_else(cold_none)?;
     if rule.shadow
         || rule.is_queue()
         || !(1..=parameters.level().or_else(cold_none)?.burst()).contains(&cost)
     {
         return cold_none();
     }
-    Some((BucketId { rule_number: rule.rule_number, hash: hash? }, parameters))
+    Some((BucketId { rule_number: rule.rule_number, hash }, parameters))
 }
 
 /// Leaves the short path. The compiler assumes that every unmarked exit is taken half of the time,

@@ -33,6 +33,8 @@ pub(super) struct RuleCheck<'p> {
     /// The index of the bucket's shard in [`LockedRequest::shards`].
     pub(super) shard: usize,
     pub(super) bucket: OpenBucket<'p>,
+    /// The quota that the rule or its table gives the key.
+    allowance: &'p Allowance,
     /// The bucket's record must go back into the table.
     is_open: bool,
     pub(super) counting: Counting,
@@ -81,9 +83,20 @@ impl<'p> RuleCheck<'p> {
         };
         // A rule check without a hash never opens its bucket.
         let id = BucketId { rule_number: rule.rule_number, hash: hash.unwrap_or_default() };
-        let bucket = OpenBucket::new(id, rule.parameters());
+        let allowance = hash.map_or(&rule.allowance, |hash| rule.allowance_of(hash));
+        let bucket = OpenBucket::new(id, allowance.parameters().or_else(|| rule.parameters()));
         let (denial, terms) = (None, None);
-        Self { matched, shard: 0, bucket, is_open: false, counting, denial, committed: 0, terms }
+        Self {
+            matched,
+            shard: 0,
+            bucket,
+            allowance,
+            is_open: false,
+            counting,
+            denial,
+            committed: 0,
+            terms,
+        }
     }
 
     /// The parameters that came with the request, if any.
@@ -106,7 +119,7 @@ impl<'p> RuleCheck<'p> {
         }
         let (shard, intent) = (&mut request.shards[self.shard], request.intent);
         self.look_up(shard);
-        let is_denied = || matches!(self.bucket.record.own.as_deref(), Some(Allowance::Deny));
+        let is_denied = || matches!(self.allowance(), Allowance::Deny);
         if !(intent.is_settlement && is_denied()) && self.follow_operator() {
             return;
         }
@@ -292,12 +305,19 @@ impl<'p> RuleCheck<'p> {
         self.is_short() && self.bucket.parameters().is_some_and(Parameters::may_wait)
     }
 
-    /// Applies an operator's `deny` or `unlimited` for this key. Returns whether there is one.
+    /// The key's quota. An operator's comes before that of the table.
+    #[inline]
+    fn allowance(&self) -> &Allowance {
+        self.bucket.record.own.as_deref().unwrap_or(self.allowance)
+    }
+
+    /// Applies the `deny` or `unlimited` that an operator or the table gives this key. Returns
+    /// whether there is one.
     #[inline]
     pub(super) fn follow_operator(&mut self) -> bool {
-        self.counting = match self.bucket.record.own.as_deref() {
-            Some(Allowance::Deny) => Counting::denied(0),
-            Some(Allowance::Unlimited) => Counting::Unlimited,
+        self.counting = match self.allowance() {
+            Allowance::Deny => Counting::denied(0),
+            Allowance::Unlimited => Counting::Unlimited,
             _ => return false,
         };
         true

@@ -22,7 +22,7 @@ use super::refusal::handle_refusal;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Answer, Ticket};
 use super::verdicts::{Verdicts, verdict};
-use crate::bucket::Allowance;
+use crate::bucket::{Allowance, BucketReading};
 use crate::counters::{LimiterEvent, RuleEvent};
 use crate::model::{
     Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
@@ -116,7 +116,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         match self.state.hasher.hash(rule.id, &rule.template, request) {
             Ok((hash, HasOpaqueAddress(is_opaque))) => {
-                self.state.store.prefetch(hash);
+                self.state.store.prefetch_in(rule, hash);
                 faults.opaque_addresses += u32::from(is_opaque);
                 Some(matched(Some(hash)))
             }
@@ -321,15 +321,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             if !is_refused && rule_check.denial.is_none() {
                 rule_check.commit(request);
             }
-            count(intent, rule_check, is_refused);
+            let reading = rule_check.read(request);
+            count(intent, rule_check, is_refused, reading);
             report(Verdict {
                 delay,
-                ..verdict(
-                    &self.state.names,
-                    rule_check.matched.rule,
-                    rule_check.denial,
-                    rule_check.read(request),
-                )
+                ..verdict(&self.state.names, rule_check.matched.rule, rule_check.denial, reading)
             });
             rule_check.close(request);
         }
@@ -419,14 +415,21 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
 /// Counts the outcome for one rule.
 #[inline(always)]
-fn count(intent: &Intent, rule_check: &RuleCheck<'_>, is_refused: bool) {
+fn count(
+    intent: &Intent,
+    rule_check: &RuleCheck<'_>,
+    is_refused: bool,
+    reading: Option<BucketReading>,
+) {
     let RuleMatch { rule, cost, .. } = rule_check.matched;
     let counters = rule.counters();
     match intent.op {
         _ if intent.is_peek => counters.add(RuleEvent::Peek, 1),
         Op::Check if rule_check.refuses() => counters.add(RuleEvent::Denied, 1),
         Op::Check if rule_check.denial.is_some() => counters.add(RuleEvent::ShadowDenied, 1),
-        Op::Check if !is_refused => counters.add_allowed(cost),
+        Op::Check if !is_refused => {
+            counters.add_allowed(cost, reading.map_or((0, 0), |it| (it.remaining, it.limit)));
+        }
         Op::Debit => {
             counters.add(RuleEvent::Debit, 1);
             if !matches!(rule_check.counting, Counting::Blocked { .. }) {

@@ -125,7 +125,8 @@ impl LedgerHandle<'_> {
     pub fn load(self, now_ns: u64, mut records: Vec<ReservationRecord>, scope: SaveScope) {
         let plan = self.0.plan();
         for hold in records.iter_mut().flat_map(ReservationRecord::holds_mut) {
-            let parameters = plan.rule_by_id(hold.rule).and_then(|rule| rule.parameters());
+            let parameters =
+                plan.rule_by_id(hold.rule).and_then(|rule| rule.parameters_of(hold.hash));
             if scope != SaveScope::All && !parameters.is_some_and(|it| it.is_in(scope)) {
                 hold.when = When::Untimed;
             }

@@ -1,5 +1,6 @@
 //! The public handle. Each method hands over to the module that does the work.
 
+mod key_usage;
 mod reservations;
 
 use std::ops::ControlFlow;
@@ -490,7 +491,7 @@ impl Limiter {
         self.state.sync.as_ref()?;
         let plan = self.state.pin();
         plan.lock(now_ns, bucket.hash).with(bucket, |shard, open| {
-            let mut copy = OpenBucket::new(bucket, plan.parameters(bucket.rule_number));
+            let mut copy = OpenBucket::new(bucket, plan.parameters_of(bucket));
             copy.record = open.record.clone();
             shard.state(&mut copy)
         })

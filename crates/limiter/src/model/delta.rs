@@ -95,7 +95,7 @@ pub struct SnapshotEntry {
 }
 
 /// The bucket parameters that another node needs to convert ticks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TickParameters {
     /// Capacity, in units.
     pub burst: u64,

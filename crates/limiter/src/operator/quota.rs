@@ -16,8 +16,7 @@ pub(crate) fn set_quota(
 ) -> Result<(), String> {
     let plan = state.pin();
     let own = compile(&plan, id, quota)?.map(Arc::new);
-    let of_rule =
-        plan.parameters(id.rule_number).expect("`compile` accepts only a rule that counts");
+    let of_rule = plan.parameters_of(id).expect("`compile` accepts only a rule that counts");
     plan.lock(now_ns, id.hash).with(id, |shard, bucket| {
         if let Some((sync, old)) = state.sync.as_ref().zip(bucket.parameters()) {
             let new = own.as_deref().and_then(Allowance::parameters).unwrap_or(of_rule);

@@ -6,10 +6,12 @@ use std::sync::{Arc, OnceLock};
 use hashbrown::HashMap;
 
 use super::compiled::Plan;
+use super::customers::CustomerMoves;
+use super::identity::BucketHasher;
 use super::names::Names;
 use super::rule::Rule;
 use crate::bucket::{Parameters, Space};
-use crate::model::{RULES_MAX, RuleNumber};
+use crate::model::{BucketId, RULES_MAX, RuleNumber};
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
 #[derive(Debug)]
@@ -19,10 +21,16 @@ pub(crate) struct ActivePlan {
     pub(crate) generation: u64,
     /// The longest time that a level may go unread before its ticks become ambiguous.
     pub(crate) horizon_ns: u64,
+    /// The same for the previous plan.
+    pub(crate) previous_horizon_ns: u64,
+    /// The longest time that the usage of any rule can count.
+    pub(crate) lifetime_ns: u64,
     /// The capacity of each shard, which depends on the algorithms in use.
     pub(crate) space: Space,
     /// The rules of the previous plan whose buckets must change.
     pub(crate) changes: HashMap<RuleNumber, RuleChange>,
+    /// The customers whose buckets must change.
+    pub(crate) moves: CustomerMoves,
     /// The number of each rule, by its id. Only a load needs it.
     rule_numbers: OnceLock<HashMap<u64, RuleNumber>>,
 }
@@ -36,14 +44,34 @@ pub(crate) enum RuleChange {
 }
 
 impl ActivePlan {
-    pub(crate) fn first(mut plan: Plan, space: Space, names: &Names) -> Self {
+    pub(crate) fn first(
+        mut plan: Plan,
+        space: Space,
+        names: &Names,
+        hasher: &BucketHasher,
+    ) -> Self {
         for rule in plan.rules_mut() {
             rule.name_at = names.intern(&rule.name).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
+            activate_customers(rule, hasher);
         }
+        Self::unchanged(Arc::new(plan), 0, space)
+    }
+
+    /// A plan for which no bucket must change.
+    fn unchanged(plan: Arc<Plan>, generation: u64, space: Space) -> Self {
         let horizon_ns = plan.horizon_ns();
-        let (changes, rule_numbers) = (HashMap::new(), OnceLock::new());
-        Self { plan: Arc::new(plan), generation: 0, horizon_ns, space, changes, rule_numbers }
+        Self {
+            lifetime_ns: plan.all_parameters().map(Parameters::lifetime_ns).max().unwrap_or(0),
+            plan,
+            generation,
+            horizon_ns,
+            previous_horizon_ns: horizon_ns,
+            space,
+            changes: HashMap::new(),
+            moves: CustomerMoves::default(),
+            rule_numbers: OnceLock::new(),
+        }
     }
 
     /// Makes `plan` the successor of this one. A rule that stays keeps its rule number and its
@@ -53,6 +81,7 @@ impl ActivePlan {
         mut plan: Plan,
         space: Space,
         names: &Names,
+        hasher: &BucketHasher,
     ) -> Result<(Self, Replaced), ReplaceError> {
         let previous = self.rules().iter().zip(self.rule_digests());
         let mut previous: HashMap<_, _> =
@@ -63,9 +92,10 @@ impl ActivePlan {
             (0..=RuleNumber::MAX).filter(|rule_number| self.rule(*rule_number).is_none());
         let (mut rule_numbers, mut changes, mut replaced) =
             (Vec::new(), HashMap::new(), Replaced::default());
-        let digests = plan.rule_digests();
+        let (digests, mut moves) = (plan.rule_digests(), CustomerMoves::default());
         for (rule, digest) in plan.rules_mut().iter_mut().zip(digests) {
             rule.name_at = names.intern(&rule.name).ok_or(ReplaceError::Names)?;
+            activate_customers(rule, hasher);
             let Some((old, old_digest)) = previous.remove(&rule.id) else {
                 replaced.added += 1;
                 rule.counters = Some(Arc::default());
@@ -74,10 +104,13 @@ impl ActivePlan {
             };
             rule_numbers.push(old.rule_number);
             rule.counters.clone_from(&old.counters);
-            *(if digest == old_digest { &mut replaced.kept } else { &mut replaced.changed }) += 1;
-            if let Some(from) = old.parameters()
-                && (rule.quota != old.quota || rule.accuracy != old.accuracy)
-            {
+            let is_kept = digest == old_digest && rule.customers_digest() == old.customers_digest();
+            *(if is_kept { &mut replaced.kept } else { &mut replaced.changed }) += 1;
+            let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
+            if rule.parameters().is_some() {
+                moves.add(old, rule, has_changed);
+            }
+            if let Some(from) = old.parameters().filter(|_| has_changed) {
                 let change = match rule.parameters() {
                     Some(_) => RuleChange::From(from.clone()),
                     None => RuleChange::Removed,
@@ -88,16 +121,14 @@ impl ActivePlan {
         replaced.removed = previous.len();
         changes.extend(previous.values().map(|(rule, _)| (rule.rule_number, RuleChange::Removed)));
         plan.assign_numbers(&rule_numbers);
-        let (generation, horizon_ns) = (self.generation + 1, plan.horizon_ns());
-        let (plan, rule_numbers) = (Arc::new(plan), OnceLock::new());
-        Ok((Self { plan, generation, horizon_ns, space, changes, rule_numbers }, replaced))
+        moves.sort();
+        let next = Self::unchanged(Arc::new(plan), self.generation + 1, space);
+        Ok((Self { previous_horizon_ns: self.horizon_ns, changes, moves, ..next }, replaced))
     }
 
     /// The successor of this plan that differs only in the capacity of the shards.
     pub(crate) fn with_space(&self, space: Space) -> Self {
-        let (plan, generation) = (Arc::clone(&self.plan), self.generation + 1);
-        let (changes, rule_numbers) = (HashMap::new(), OnceLock::new());
-        Self { plan, generation, horizon_ns: self.horizon_ns, space, changes, rule_numbers }
+        Self::unchanged(Arc::clone(&self.plan), self.generation + 1, space)
     }
 
     /// The rule with this [`Rule::id`].
@@ -106,13 +137,13 @@ impl ActivePlan {
         self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id)?)
     }
 
-    /// The parameters that `rule_number` had in the previous plan, unless its buckets are gone.
-    pub(crate) fn previous_parameters(&self, rule_number: RuleNumber) -> Option<&Parameters> {
-        match self.changes.get(&rule_number) {
-            None => self.parameters(rule_number),
+    /// The parameters that the bucket `id` had in the previous plan, unless it is gone.
+    pub(crate) fn previous_parameters(&self, id: BucketId) -> Option<&Parameters> {
+        self.moves.find(id.hash).or_else(|| match self.changes.get(&id.rule_number) {
+            None => self.parameters_of(id),
             Some(RuleChange::Removed) => None,
             Some(RuleChange::From(parameters)) => Some(parameters),
-        }
+        })
     }
 
     pub(crate) fn is_removed(&self, rule_number: RuleNumber) -> bool {
@@ -122,6 +153,12 @@ impl ActivePlan {
     /// The rule numbers whose buckets are gone.
     pub(crate) fn removed(&self) -> impl Iterator<Item = RuleNumber> {
         self.changes.keys().copied().filter(|rule_number| self.is_removed(*rule_number))
+    }
+}
+
+fn activate_customers(rule: &mut Rule, hasher: &BucketHasher) {
+    if let Some(customers) = &mut rule.customers {
+        customers.activate(hasher, rule.id, &rule.template);
     }
 }
 
@@ -138,7 +175,7 @@ impl Deref for ActivePlan {
 pub struct Replaced {
     /// Unchanged rules.
     pub kept: usize,
-    /// Rules whose parameters, matching or behaviour changed. They keep their usage.
+    /// Rules whose parameters, table, matching or behaviour changed. They keep their usage.
     pub changed: usize,
     /// New rules, which start without usage.
     pub added: usize,

@@ -4,13 +4,14 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::compile::{PlanError, compile, per_request_rule};
+use super::customers::{CustomerTable, Customers};
 use super::lists::CompiledLists;
 use super::matching::{Consideration, Matched, Matcher, RuleIndex};
 use super::rule::Rule;
 use crate::algorithm::TokenBucket;
 use crate::bucket::Parameters;
 use crate::model::{
-    Limit, Lists, OnExpiry, RULES_MAX, Request, RequestError, RuleNumber, Unmatched,
+    BucketId, Limit, Lists, OnExpiry, RULES_MAX, Request, RequestError, RuleNumber, Unmatched,
 };
 
 /// An immutable set of compiled limits.
@@ -119,6 +120,34 @@ impl Plan {
         Ok(self)
     }
 
+    /// Gives the keys in `table` their plans in the limit `name`. A key keeps its usage when a
+    /// reload changes its plan. An override of the limit still decides in the limit's place.
+    ///
+    /// # Errors
+    /// Fails if there is no such limit, or if the table does not suit it.
+    pub fn with_customers(mut self, name: &str, table: CustomerTable) -> Result<Self, String> {
+        let index = self.limits.iter().position(|limit| limit.name == name);
+        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let limit = &self.limits[index];
+        CustomerTable::builder(limit)?;
+        table.plans().iter().try_for_each(|plan| plan.validate(limit))?;
+        let first = self.rules.partition_point(|rule| rule.at.limit < index);
+        self.rules[first].customers = Some(Box::new(Customers::new(table, limit.accuracy)?));
+        Ok(self)
+    }
+
+    /// The override that takes all requests of one key from the limit `rule`, or else `rule`.
+    pub(crate) fn rule_of_key<'p>(&'p self, rule: &'p Rule, request: &Request<'_>) -> &'p Rule {
+        let limit = &self.limits[rule.at.limit];
+        let only_lists_keys = |it: &&Rule| {
+            let selector = it.at.override_index.map(|index| &limit.overrides[index].selector);
+            selector.is_some_and(|it| it.endpoint.is_none() && it.attributes.is_empty())
+        };
+        let listing = self.matcher.listing(request).map(|index| self.rule_at(index));
+        let own = listing.filter(|it| it.at.limit == rule.at.limit).find(only_lists_keys);
+        own.filter(|_| rule.at.override_index.is_none()).unwrap_or(rule)
+    }
+
     /// The per-request limit, if any.
     pub(crate) fn per_request(&self) -> Option<&Rule> {
         self.per_request.map(|index| self.rule_at(index))
@@ -224,9 +253,20 @@ impl Plan {
         self.rule(rule_number)?.parameters()
     }
 
+    /// The parameters of the bucket `id`, unless an operator or a request gave it its own.
+    #[inline]
+    pub(crate) fn parameters_of(&self, id: BucketId) -> Option<&Parameters> {
+        self.rule(id.rule_number)?.parameters_of(id.hash)
+    }
+
+    /// The parameters of all rules, and of all plans in their tables.
+    pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &Parameters> {
+        self.rules.iter().flat_map(Rule::all_parameters)
+    }
+
     /// Longest time for which a shard may go unswept: see [`TokenBucket::horizon_ns`].
     pub(crate) fn horizon_ns(&self) -> u64 {
-        let levels = self.rules.iter().filter_map(|rule| rule.parameters()?.level());
+        let levels = self.all_parameters().filter_map(Parameters::level);
         levels.map(TokenBucket::horizon_ns).min().unwrap_or(u64::MAX)
     }
 }

@@ -1,6 +1,7 @@
 //! Hashes of plans and rules, which detect changes at a reload and differences between nodes.
 
 use super::compiled::Plan;
+use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
@@ -11,7 +12,7 @@ use crate::model::{
 impl Plan {
     /// Returns a hash of the limits, overrides, lists and the `unmatched` policy. Equivalent plans
     /// have the same hash regardless of their order. The hash excludes the per-request limit, which
-    /// depends on the listeners.
+    /// depends on the listeners, and the tables, which have [`Rule::customers_digest`].
     pub fn fingerprint(&self) -> u64 {
         *self.fingerprint.get_or_init(|| {
             let rules = self.rules().iter().zip(self.rule_digests());
@@ -67,6 +68,14 @@ impl Plan {
         };
         self.rules().iter().map(of_rule).collect()
     }
+}
+
+/// A hash of the name and the quota of `plan`, which is equal on all nodes.
+pub(super) fn customer_plan_digest(plan: &CustomerPlan) -> u64 {
+    let mut encoder = SettingsEncoder::default();
+    encoder.bytes(plan.name.as_deref().unwrap_or_default().as_bytes());
+    encoder.quota(&plan.quota);
+    encoder.hash()
 }
 
 /// An unambiguous encoding of settings: eight-byte integers and length-prefixed byte strings.

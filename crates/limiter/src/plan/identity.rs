@@ -105,6 +105,13 @@ impl BucketHasher {
         Ok((hasher.finish(), has_opaque_address))
     }
 
+    /// Hashes a row of a table. The input has 16 bytes, and that of a bucket with a key has more.
+    pub(crate) fn hash_row(&self, bucket: u64, plan_digest: u64) -> u64 {
+        let mut hasher = self.start(bucket);
+        hasher.write_u64(plan_digest.to_le());
+        hasher.finish()
+    }
+
     /// Identifies the secret. The input has 13 bytes, and that of a bucket has 8 or at least 16, so
     /// the result reveals no bucket's hash.
     pub(crate) fn fingerprint(&self) -> u64 {

@@ -3,6 +3,7 @@
 mod active;
 mod compile;
 mod compiled;
+mod customers;
 mod fingerprint;
 mod identity;
 mod lists;
@@ -10,6 +11,7 @@ mod long;
 mod matching;
 mod names;
 mod naming;
+mod other_buckets;
 mod rule;
 mod template;
 
@@ -17,10 +19,15 @@ pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
 pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
+pub use customers::{
+    CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
+    CustomerPlanId, CustomerTable, CustomerTableBuilder,
+};
 pub(crate) use identity::{BucketHasher, unit_id};
 pub(crate) use lists::{Bans, Listing, OpaqueAddress};
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, RuleIndex};
 pub(crate) use names::Names;
+pub use other_buckets::OtherBuckets;
 pub use rule::{Rule, RuleAt};
 pub(crate) use template::{HasOpaqueAddress, MissingAttribute};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::unit_id;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
@@ -36,6 +37,8 @@ pub struct Rule {
     pub(crate) quota: Quota,
     pub(crate) id: u64,
     pub(crate) allowance: Allowance,
+    /// The quotas of single keys. Only a limit that counts has them.
+    pub(crate) customers: Option<Box<Customers>>,
     pub(crate) template: KeyTemplate,
     pub(crate) unit: String,
     pub(crate) missing: Missing,
@@ -69,6 +72,7 @@ impl Rule {
             quota: limit.quota.clone(),
             id,
             allowance,
+            customers: None,
             template,
             unit: limit.unit.clone(),
             missing: limit.missing,
@@ -123,9 +127,37 @@ impl Rule {
     }
 
     /// Returns the bucket parameters, or `None` if the rule counts nothing or is the per-request
-    /// limit.
+    /// limit. With a table, they are those with the largest capacity.
     pub fn tick_parameters(&self) -> Option<TickParameters> {
-        self.parameters().map(Parameters::tick_parameters)
+        self.widest().map(Parameters::tick_parameters)
+    }
+
+    /// Returns the rule's table, if it has one.
+    pub fn customers(&self) -> Option<&CustomerTable> {
+        self.customers.as_ref().map(|it| &it.table)
+    }
+
+    /// Returns a digest of the keys and plans in the rule's table, once the plan is active.
+    ///
+    /// It does not depend on the order of the rows. It is keyed with the limiter's secret, so it
+    /// reveals no key, and only limiters with the same secret can compare it.
+    pub fn customers_digest(&self) -> Option<u64> {
+        self.customers.as_ref()?.digest
+    }
+
+    /// Returns the plan of the bucket `hash`, if the rule is active and its table lists the key.
+    pub fn customer_plan(&self, hash: u64) -> Option<&CustomerPlan> {
+        self.customers.as_ref()?.plan(hash)
+    }
+
+    /// Returns whether one value, such as `{key}` or `{tenant}`, selects the bucket.
+    pub fn is_by_single_key(&self) -> bool {
+        self.template.single_source().is_some() && !self.is_carried()
+    }
+
+    /// Returns how many checks passed, and left the key above [`crate::NEAR_LIMIT_PERCENT`].
+    pub fn near_limit_count(&self) -> u64 {
+        self.counters.as_ref().map_or(0, |it| it.near_limit())
     }
 
     /// Returns whether this is a concurrency limit.
@@ -157,13 +189,42 @@ impl Rule {
     }
 
     /// Returns how long a spent bucket takes to become full, in nanoseconds, or 0 without a bucket.
+    /// With a table, this is the longest such time.
     pub fn refill_ns(&self) -> u64 {
-        self.parameters().map_or(0, |it| it.refill_ns(it.capacity()))
+        self.all_parameters().map(|it| it.refill_ns(it.capacity())).max().unwrap_or(0)
     }
 
     /// `None` if the rule counts nothing or is the per-request limit.
     pub(crate) fn parameters(&self) -> Option<&Parameters> {
         self.allowance.parameters()
+    }
+
+    /// The quota of the bucket `hash`: that of its row in the table, or else the rule's.
+    #[inline(always)]
+    pub(crate) fn allowance_of(&self, hash: u64) -> &Allowance {
+        match &self.customers {
+            None => &self.allowance,
+            Some(customers) => customers.allowance(hash).unwrap_or(&self.allowance),
+        }
+    }
+
+    /// The parameters of the bucket `hash`. In a plan that counts nothing, usage ages by the rule's.
+    #[inline]
+    pub(crate) fn parameters_of(&self, hash: u64) -> Option<&Parameters> {
+        self.allowance_of(hash).parameters().or_else(|| self.parameters())
+    }
+
+    /// The rule's own parameters, and those of every plan in its table.
+    pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &Parameters> {
+        self.parameters().into_iter().chain(self.customers.iter().flat_map(|it| it.parameters()))
+    }
+
+    /// Of [`Self::all_parameters`], those with the largest capacity. Nodes exchange the usage of
+    /// all buckets in their ticks, because those can express any of it.
+    pub(crate) fn widest(&self) -> Option<&Parameters> {
+        let (own, listed) =
+            (self.parameters()?, self.customers.as_ref().and_then(|it| it.widest()));
+        Some(listed.filter(|it| it.capacity() > own.capacity()).unwrap_or(own))
     }
 
     /// The cost of `request` in this rule's unit. Only a reservation takes a slot, so the cost in a

@@ -136,6 +136,25 @@ impl KeyTemplate {
         }
     }
 
+    /// The sources of all parts.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &KeySource> {
+        self.parts.iter().filter_map(|part| match part {
+            KeyPart::KeySource(source) => Some(source),
+            KeyPart::Literal(_) => None,
+        })
+    }
+
+    /// A request in which the [single source](Self::single_source) has `value`.
+    pub(crate) fn request_of<'a>(&'a self, value: &'a [u8]) -> Request<'a> {
+        match self.single_source() {
+            Some(KeySource::Endpoint) => Request::check(value, b""),
+            Some(KeySource::Attribute(name)) => {
+                Request::check(b"", b"").with_attribute(name.as_bytes(), value)
+            }
+            Some(KeySource::Key) | None => Request::check(b"", value),
+        }
+    }
+
     /// The request's key, if it is the only part and needs no digest.
     #[inline(always)]
     pub(crate) fn whole_key<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {

@@ -36,7 +36,7 @@ impl Replica<'_> {
                 self.plan.lock(now_ns, row.bucket.hash).read_replicated(row.bucket, ticks)?;
             (ticks != 0).then(|| BacklogEntry {
                 bucket: row.bucket,
-                ticks: saturated(ticks),
+                ticks: self.to_rule_ticks(now_ns, row.bucket, saturated(ticks)),
                 when: row.when,
             })
         };
@@ -46,9 +46,13 @@ impl Replica<'_> {
     /// Applies a part of a peer's backlog. It gets no rows, because other nodes have the same usage
     /// in those of its batches.
     pub fn receive_backlog(&self, now_ns: u64, backlog_entries: &[BacklogEntry]) {
+        let to_bucket = |entry: &BacklogEntry| BacklogEntry {
+            ticks: self.to_bucket_ticks(now_ns, entry.bucket, entry.ticks),
+            ..*entry
+        };
         self.visit(
             now_ns,
-            backlog_entries,
+            &backlog_entries.iter().map(to_bucket).collect::<Vec<_>>(),
             |entry| entry.bucket,
             |shard, &BacklogEntry { bucket, ticks, when }| {
                 shard.with_room(bucket, ticks, |bucket| {

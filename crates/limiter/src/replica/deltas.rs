@@ -116,7 +116,7 @@ impl Replica<'_> {
         let (id, spent) = (delta.bucket, delta.spent.unsigned_abs());
         let exceeded = self
             .plan
-            .parameters(id.rule_number)
+            .parameters_of(id)
             .filter(|it| spent > it.capacity() && spent > it.spent_max());
         let Some(of_rule) = exceeded else { return delta };
         // An operator may have given the key larger parameters.
@@ -136,6 +136,6 @@ impl Replica<'_> {
         id: BucketId,
         act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
     ) -> Option<R> {
-        shard.with_replicated_level(id, self.plan.parameters(id.rule_number)?, act)
+        shard.with_replicated_level(id, self.plan.parameters_of(id)?, act)
     }
 }

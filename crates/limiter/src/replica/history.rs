@@ -8,7 +8,6 @@ use crate::model::{
     BatchPlace, BucketId, Delta, ORIGINS_MAX, OriginVersion, PARTS, PartSet, RuleNumber, TailRow,
     VersionVector, part_of,
 };
-use crate::plan::Rule;
 use crate::state::PinnedPlan;
 
 /// An origin counts for at least a day, because a key may have a longer limit than any rule.
@@ -89,9 +88,7 @@ impl Replica<'_> {
     }
 
     fn active_since_ns(&self, now_ns: u64, horizons: u8) -> u64 {
-        let lifetimes =
-            self.plan.rules().iter().filter_map(Rule::parameters).map(|it| it.lifetime_ns());
-        let horizon_ns = lifetimes.fold(HORIZON_NS_MIN, u64::max).saturating_mul(horizons.into());
+        let horizon_ns = self.plan.lifetime_ns.max(HORIZON_NS_MIN).saturating_mul(horizons.into());
         let count = ORIGINS_MAX / 4 * usize::from(horizons);
         let by_count_ns = self.history.with(|history| history.origins.active_since_ns(count));
         now_ns.saturating_sub(horizon_ns).max(by_count_ns)
@@ -129,7 +126,7 @@ fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) 
     let has_own = plan.has_own_quotas(part);
     let lifetime_ns = |id: BucketId| match has_own {
         true => plan.lock(0, id.hash).parameters_of(id).map(|it| it.lifetime_ns()),
-        false => plan.parameters(id.rule_number).map(|it| it.lifetime_ns()),
+        false => plan.parameters_of(id).map(|it| it.lifetime_ns()),
     };
     // A bucket of the per-request limit loses its parameters when it is full.
     let fallback_ns = |id: BucketId| plan.rule(id.rule_number).map_or(0, |_| HORIZON_NS_MIN / 24);

@@ -42,6 +42,10 @@ impl Replica<'_> {
             chunk.parts.end = step.end;
             searched += self.read_parts(now_ns, &step, theirs, &mut chunk);
         }
+        for entry in &mut chunk.states {
+            entry.missing = self.to_rule_ticks(now_ns, entry.bucket, entry.missing);
+            entry.unreplicated = self.to_rule_ticks(now_ns, entry.bucket, entry.unreplicated);
+        }
         chunk
     }
 
@@ -113,6 +117,10 @@ impl Replica<'_> {
         is_shared: impl Fn(RuleNumber) -> bool,
         mut choose: impl FnMut(MergeBase) -> Option<MergeBase>,
     ) {
+        for entry in &mut chunk.states {
+            entry.missing = self.to_bucket_ticks(now_ns, entry.bucket, entry.missing);
+            entry.unreplicated = self.to_bucket_ticks(now_ns, entry.bucket, entry.unreplicated);
+        }
         chunk.states.sort_by_key(|entry| entry.bucket.hash);
         sum_rows(&mut chunk.rows);
         let (mut parts, since_ns) = (chunk.parts.clone(), self.horizon_ns(now_ns));

@@ -3,8 +3,9 @@
 use hashbrown::HashSet;
 
 use super::handle::Replica;
-use crate::bucket::SyncEvent;
+use crate::bucket::{Parameters, SyncEvent, saturated};
 use crate::model::{BucketId, RuleNumber, Terms, TickParameters};
+use crate::plan::Rule;
 
 impl Replica<'_> {
     /// Returns the hash and parameters of each of `buckets` that belongs to the per-request limit.
@@ -46,17 +47,39 @@ impl Replica<'_> {
 
     /// Returns whether `bucket` has its own parameters instead of its rule's.
     pub fn has_own_parameters(&self, now_ns: u64, bucket: BucketId) -> bool {
-        self.plan
-            .lock(now_ns, bucket.hash)
-            .with(bucket, |_, it| it.record.parameters(None).is_some())
+        self.plan.lock(now_ns, bucket.hash).has_own_parameters(bucket)
+    }
+
+    /// Converts `ticks` of `bucket` to those of [`Rule::tick_parameters`], in which they travel. A
+    /// peer can then read them even if its table gives the key another plan.
+    pub(super) fn to_rule_ticks(&self, now_ns: u64, bucket: BucketId, ticks: i64) -> i64 {
+        let scales = self.customer_scales(now_ns, bucket).filter(|_| ticks != 0);
+        scales.map_or(ticks, |[own, widest]| saturated(widest.convert_ticks(own, ticks.into())))
+    }
+
+    /// The inverse of [`Self::to_rule_ticks`].
+    pub(super) fn to_bucket_ticks(&self, now_ns: u64, bucket: BucketId, ticks: i64) -> i64 {
+        let scales = self.customer_scales(now_ns, bucket).filter(|_| ticks != 0);
+        scales.map_or(ticks, |[own, widest]| saturated(own.convert_ticks(widest, ticks.into())))
+    }
+
+    /// The parameters of `bucket` and the widest of its rule, if a table makes their ticks differ.
+    fn customer_scales(&self, now_ns: u64, bucket: BucketId) -> Option<[&Parameters; 2]> {
+        let rule = self.plan.rule(bucket.rule_number).filter(|rule| rule.customers.is_some())?;
+        let (own, widest) = rule.parameters_of(bucket.hash).zip(rule.widest())?;
+        let is_overridden = || self.plan.lock(now_ns, bucket.hash).has_own_parameters(bucket);
+        (own.per_unit() != widest.per_unit() && !is_overridden()).then_some([own, widest])
     }
 
     /// Records the linked peers' parameters that differ from this node's, by local rule number.
     /// Call this when a peer links and whenever either side's limits change, before applying that
     /// peer's usage.
     pub fn set_peer_parameters(&self, now_ns: u64, others: &[(u16, TickParameters)]) {
-        let rules = others.iter().filter_map(|&(rule_number, theirs)| {
-            Some((rule_number, self.plan.parameters(rule_number)?, theirs))
+        // Peers mostly agree with each other, and a table may have thousands of plans.
+        let others: HashSet<_> = others.iter().copied().collect();
+        let rules = others.into_iter().flat_map(|(rule_number, theirs)| {
+            let local = self.plan.rule(rule_number).into_iter().flat_map(Rule::all_parameters);
+            local.map(move |local| (rule_number, local, theirs))
         });
         self.sync.larger.handle_peers(now_ns, rules);
     }
@@ -77,7 +100,8 @@ impl Replica<'_> {
     fn clamp_debts(&self, now_ns: u64, rule_numbers: &HashSet<RuleNumber>) {
         rule_numbers
             .iter()
-            .filter_map(|rule_number| self.plan.parameters(*rule_number))
+            .filter_map(|rule_number| self.plan.rule(*rule_number))
+            .flat_map(Rule::all_parameters)
             .for_each(|it| it.larger.set(0));
         for mut shard in self.plan.lock_each(now_ns) {
             let (members, now_ns) = (shard.members(), shard.now.ns);

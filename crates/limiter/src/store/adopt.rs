@@ -1,20 +1,36 @@
 //! Brings all buckets of a shard up to date at once: after a reload, or after a long pause.
 
+use super::Store;
 use super::own::horizon_ns;
 use super::shard::Shard;
 use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{Allowance, BucketUsage, Parameters, Spent};
-use crate::model::RuleNumber;
+use crate::model::BucketId;
 use crate::plan::{ActivePlan, RuleChange};
 
 /// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units.
 #[cold]
-pub(super) fn adopt(shard: &mut Shard, now: Now, plan: &ActivePlan) {
+pub(super) fn adopt(
+    shard: &mut Shard,
+    (store, index): (&Store, usize),
+    now: Now,
+    plan: &ActivePlan,
+) {
     shard.generation = plan.generation;
+    let own_horizon_ns = shard.own.as_ref().map_or(u64::MAX, |own| own.horizon_ns);
+    let horizon_ns = plan.horizon_ns.min(plan.previous_horizon_ns).min(own_horizon_ns);
+    if !plan.changes.is_empty() || now.ns - shard.swept_ns > horizon_ns {
+        catch_up(shard, now, |id| plan.previous_parameters(id));
+    }
+    for (id, from) in plan.moves.in_shard(index, |hash| store.shard_of(hash)) {
+        // A change of the whole rule converts the bucket below.
+        if !plan.changes.contains_key(&id.rule_number) {
+            move_customer(shard, now, (id, from), plan);
+        }
+    }
     if plan.changes.is_empty() {
         return;
     }
-    catch_up(shard, now, |rule_number| plan.previous_parameters(rule_number));
     if let Some(changes) = &mut shard.changes {
         changes.mark_whole();
     }
@@ -29,12 +45,36 @@ pub(super) fn adopt(shard: &mut Shard, now: Now, plan: &ActivePlan) {
                 record.usage = BucketUsage::default();
                 shard.replace_own(record, None);
             }),
-            Some(RuleChange::From(from)) if follows_rule => shard.update(id, |shard, record| {
-                let to = plan.parameters(id.rule_number).expect("a changed rule still counts");
+            Some(RuleChange::From(_)) if follows_rule => shard.update(id, |shard, record| {
+                let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
+                let (from, to) = both.expect("a changed rule still counts");
                 record.usage.convert(from, to, shard.group(), now);
             }),
             Some(RuleChange::From(_)) | None => {}
         }
+    }
+}
+
+/// Converts the bucket of a customer whose plan has changed, if it has a record.
+fn move_customer(
+    shard: &mut Shard,
+    now: Now,
+    (id, from): (BucketId, &Parameters),
+    plan: &ActivePlan,
+) {
+    let Some((_, record)) = shard.table.find(id.hash) else { return };
+    if record.own.and_then(Allowance::parameters).is_some() {
+        return;
+    }
+    let to = plan.parameters_of(id).expect("a rule with moves still counts");
+    shard.update(id, |shard, record| {
+        if let Some(group) = shard.group() {
+            record.usage.drain(from, group, now);
+        }
+        record.usage.convert(from, to, shard.group(), now);
+    });
+    if let Some(changes) = &mut shard.changes {
+        changes.mark_whole();
     }
 }
 
@@ -44,7 +84,7 @@ pub(super) fn adopt(shard: &mut Shard, now: Now, plan: &ActivePlan) {
 pub(super) fn catch_up<'p>(
     shard: &mut Shard,
     now: Now,
-    of_rule: impl Fn(RuleNumber) -> Option<&'p Parameters>,
+    of_rule: impl Fn(BucketId) -> Option<&'p Parameters>,
 ) {
     let pause_ns = now.ns - shard.now_ns;
     let then = Now { ns: shard.now_ns, unix_ns: now.unix_ns.saturating_sub(pause_ns) };
@@ -52,15 +92,14 @@ pub(super) fn catch_up<'p>(
     for position in 0..shard.table.positions() {
         let Some((id, record)) = shard.table.peek(position) else { continue };
         own_horizon_ns = own_horizon_ns.min(record.own.map_or(u64::MAX, horizon_ns));
-        let parameters =
-            record.own.and_then(Allowance::parameters).or_else(|| of_rule(id.rule_number));
+        let parameters = record.own.and_then(Allowance::parameters).or_else(|| of_rule(id));
         let has_filled = |full_at| {
             parameters.and_then(Parameters::level).is_none_or(|level| {
                 level.elapsed(pause_ns) >= TokenBucket::missing(full_at, level.tick(then.ns)).into()
             })
         };
         if record.unreplicated.is_some() || record.full_at.is_some_and(has_filled) {
-            shard.update(id, |shard, record| match record.split(of_rule(id.rule_number)) {
+            shard.update(id, |shard, record| match record.split(of_rule(id)) {
                 Some((parameters, usage)) => usage.skip(parameters, shard.group(), then, now.ns),
                 None => record.usage.spent = Spent::Nothing,
             });

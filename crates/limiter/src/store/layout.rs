@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::Shard;
 use super::table::{POSITION_BYTES, POSITIONS_MAX, entries_of};
-use crate::bucket::{CELL_BYTES, COUNT_CELLS, Space};
+use crate::bucket::{CELL_BYTES, COUNT_CELLS, Parameters, Space};
 use crate::plan::{Plan, Rule};
 
 const SHARD_ENTRIES_MAX: usize = entries_of(POSITIONS_MAX);
@@ -88,7 +88,7 @@ fn is_mixed(plan: &Plan) -> bool {
 
 /// The most cells that one bucket of `plan` can take.
 fn bucket_cells_max(plan: &Plan) -> usize {
-    let counters = plan.rules().iter().filter_map(|rule| rule.parameters()?.counter());
+    let counters = plan.all_parameters().filter_map(Parameters::counter);
     let counts = counters.map(|counter| {
         // A log grows by a quarter at a time.
         let log_bytes = counter.bytes_to_grow(None, counter.limit()) * 5 / 4;

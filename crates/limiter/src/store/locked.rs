@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::MutexGuard;
 
+use super::Store;
 use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
@@ -37,20 +38,20 @@ impl<'s> LockedShard<'s> {
     #[inline(always)]
     pub(super) fn enter(
         mut shard: MutexGuard<'s, Shard>,
-        address: &'s AtomicU64,
+        (store, index): (&'s Store, usize),
         plan: &'s ActivePlan,
         now: Now,
     ) -> Self {
         if shard.generation != plan.generation {
-            adopt(&mut shard, now, plan);
+            adopt(&mut shard, (store, index), now, plan);
         }
         let horizon_ns =
             shard.own.as_ref().map_or(plan.horizon_ns, |own| own.horizon_ns.min(plan.horizon_ns));
         if now.ns - shard.swept_ns > horizon_ns {
-            catch_up(&mut shard, now, |rule_number| plan.parameters(rule_number));
+            catch_up(&mut shard, now, |id| plan.parameters_of(id));
         }
         shard.now_ns = now.ns;
-        Self { shard, address, plan, now, evicted: 0 }
+        Self { shard, address: &store.addresses[index], plan, now, evicted: 0 }
     }
 
     /// Takes the bucket's record out of the table. [`Self::close`] must follow.
@@ -89,7 +90,7 @@ impl<'s> LockedShard<'s> {
 
     #[inline(always)]
     fn open_by_id(&mut self, id: BucketId) -> OpenBucket<'s> {
-        let mut bucket = OpenBucket::new(id, self.plan.parameters(id.rule_number));
+        let mut bucket = OpenBucket::new(id, self.plan.parameters_of(id));
         if let Some(rule_number) =
             self.shard.open(&mut bucket).filter(|rule_number| *rule_number != id.rule_number)
         {
@@ -112,10 +113,24 @@ impl<'s> LockedShard<'s> {
         result
     }
 
+    /// A detached copy of the bucket `id`. The bucket is not saved again.
+    pub(crate) fn copy(&mut self, id: BucketId) -> OpenBucket<'s> {
+        let mut bucket = self.open_by_id(id);
+        let copy = bucket.record.clone();
+        self.shard.close(&mut bucket);
+        (bucket.record, bucket.booked) = (copy, Footprint::NONE);
+        bucket
+    }
+
     /// The parameters of the bucket `id`, which may be its own.
     pub(crate) fn parameters_of(&self, id: BucketId) -> Option<&Parameters> {
         let own = self.shard.table.find(id.hash).and_then(|(_, record)| record.own?.parameters());
-        own.or_else(|| self.plan.parameters(id.rule_number))
+        own.or_else(|| self.plan.parameters_of(id))
+    }
+
+    pub(crate) fn has_own_parameters(&self, id: BucketId) -> bool {
+        let found = self.shard.table.find(id.hash);
+        found.is_some_and(|(_, record)| record.own.and_then(Allowance::parameters).is_some())
     }
 
     pub(crate) fn has_own_quotas(&self) -> bool {

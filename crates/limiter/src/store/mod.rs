@@ -31,7 +31,7 @@ use smallvec::SmallVec;
 use crate::algorithm::Now;
 use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
 use crate::model::{PARTS, ShareCounts, View};
-use crate::plan::{ActivePlan, Plan};
+use crate::plan::{ActivePlan, Plan, Rule};
 use layout::{StoreBounds, rows_of};
 pub(crate) use locked::LockedShard;
 pub(crate) use overflow::OverflowBuckets;
@@ -109,6 +109,15 @@ impl Store {
         prefetch::prefetch_value(&self.shards[index]);
     }
 
+    /// Like [`Self::prefetch`], and starts loading the key's row in the table of `rule`.
+    #[inline(always)]
+    pub(crate) fn prefetch_in(&self, rule: &Rule, hash: u64) {
+        if let Some(customers) = &rule.customers {
+            prefetch::prefetch(customers.address(hash));
+        }
+        self.prefetch(hash);
+    }
+
     /// Starts loading what checks of `hashes` touch on a member beyond their entries. It skips busy
     /// shards. Each pass follows one level of pointers, so that the misses of all checks overlap.
     #[inline]
@@ -135,12 +144,12 @@ impl Store {
         now_ns: u64,
         plan: &'s ActivePlan,
     ) -> Result<LockedShard<'s>, StalePlan> {
-        let (address, shard) = (&self.addresses[index], self.shards[index].lock());
+        let shard = self.shards[index].lock();
         if shard.generation > plan.generation {
             return Err(StalePlan);
         }
         let now = self.now(now_ns.max(shard.now_ns));
-        Ok(LockedShard::enter(shard, address, plan, now))
+        Ok(LockedShard::enter(shard, (self, index), plan, now))
     }
 
     /// Locks the shards at the ascending `indices` into `shards`, all at the same time.
@@ -189,7 +198,7 @@ impl Store {
         shards.extend(
             guards
                 .drain(..)
-                .map(|(index, shard)| LockedShard::enter(shard, &self.addresses[index], plan, now)),
+                .map(|(index, shard)| LockedShard::enter(shard, (self, index), plan, now)),
         );
         Ok(())
     }

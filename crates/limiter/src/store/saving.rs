@@ -59,10 +59,7 @@ impl LockedShard<'_> {
         let table = &self.shard.table;
         for (id, record) in (0..table.positions()).filter_map(|position| table.peek(position)) {
             let own = record.own.and_then(Allowance::parameters);
-            if own
-                .or_else(|| self.plan.parameters(id.rule_number))
-                .is_some_and(|it| it.is_in(scope))
-            {
+            if own.or_else(|| self.plan.parameters_of(id)).is_some_and(|it| it.is_in(scope)) {
                 out.extend(
                     self.save(id, record, part).filter(|it| it.usage != SavedUsage::Nothing),
                 );
@@ -78,7 +75,8 @@ impl LockedShard<'_> {
         let unreplicated = unreplicated.filter(|_| part != SavedPart::Common);
         let unpublished = hot.filter(|_| part == SavedPart::Published);
         let parts = UsageParts { full_at, count, unreplicated, unpublished };
-        let parameters = own.and_then(Allowance::parameters).or(rule.parameters());
+        let parameters =
+            own.and_then(Allowance::parameters).or_else(|| rule.parameters_of(id.hash));
         let usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, self.now));
         let terms = own.and_then(Allowance::terms);
         Some(SavedBucket { rule: rule.id, hash: id.hash, terms, usage })

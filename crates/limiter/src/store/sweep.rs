@@ -61,8 +61,7 @@ pub(super) fn could_evict(shard: &Shard, now_ns: u64, plan: &Plan) -> bool {
 #[inline]
 fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<BucketId> {
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
-    let parameters =
-        own.and_then(Allowance::parameters).or_else(|| plan.parameters(id.rule_number));
+    let parameters = own.and_then(Allowance::parameters).or_else(|| plan.parameters_of(id));
     let is_idle = match (full_at, count, parameters.map(|it| &it.algorithm)) {
         (None, None, _) => hot.is_none() && own.and_then(Allowance::terms).is_some(),
         (Some(full_at), _, Some(Algorithm::Level(level))) => {
@@ -78,7 +77,7 @@ fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<B
 /// Ages all unreplicated usage up to `now`.
 pub(super) fn drain(shard: &mut Shard, now: Now, plan: &Plan) {
     shard.update_unreplicated(|id, record, group| {
-        if let Some((parameters, usage)) = record.split(plan.parameters(id.rule_number)) {
+        if let Some((parameters, usage)) = record.split(plan.parameters_of(id)) {
             usage.drain(parameters, group, now);
         }
     });

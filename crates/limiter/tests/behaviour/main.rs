@@ -9,6 +9,7 @@ mod algorithms;
 mod arithmetic;
 mod batch;
 mod concurrency;
+mod customers;
 mod key_overrides;
 mod limits;
 mod long_values;

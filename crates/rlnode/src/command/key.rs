@@ -12,6 +12,7 @@ use super::Console;
 use super::address::ADDRESS_HELP;
 use super::check::{parse_attribute, parse_positive_units, parse_units};
 use super::http_client::{Operator, READ_TIMEOUT};
+use super::key_buckets::KeyOutcome;
 use crate::exit::Exit;
 
 /// Manage keys across the cluster: peek, reset, grant, refund, ban, override
@@ -24,7 +25,7 @@ pub(crate) struct KeyArgs {
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
     /// Show the units that a key has left in each matching limit; changes nothing
-    Peek(BucketArgs),
+    Peek(AllBucketArgs),
     /// Clear the usage of a key
     Reset(ScopedBucketArgs),
     /// Add units to the buckets of a key, up to their capacity
@@ -74,9 +75,18 @@ struct BucketArgs {
 }
 
 #[derive(Debug, Args)]
+struct AllBucketArgs {
+    #[command(flatten)]
+    selected: BucketArgs,
+    /// Also cover the key's buckets that need another endpoint or other attributes
+    #[arg(long)]
+    all: bool,
+}
+
+#[derive(Debug, Args)]
 struct ScopedBucketArgs {
     #[command(flatten)]
-    bucket: BucketArgs,
+    bucket: AllBucketArgs,
     /// Apply to this limit only [default: all matching limits]
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
@@ -137,7 +147,7 @@ struct Unban {
 #[derive(Debug, Args)]
 struct OverrideArgs {
     #[command(flatten)]
-    bucket: BucketArgs,
+    bucket: AllBucketArgs,
     /// Name of the limit
     #[arg(long, value_name = "NAME")]
     limit: String,
@@ -176,7 +186,7 @@ struct QuotaArgs {
 #[derive(Debug, Args)]
 struct EndOverride {
     #[command(flatten)]
-    bucket: BucketArgs,
+    bucket: AllBucketArgs,
     /// Name of the limit
     #[arg(long, value_name = "NAME")]
     limit: String,
@@ -185,14 +195,19 @@ struct EndOverride {
 impl KeyArgs {
     /// Sends the command to the node and prints the result.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let notes = &mut Vec::new();
         let result = match self.command {
-            KeyCommand::Peek(bucket) => bucket.send_check("peek", Map::new()),
+            KeyCommand::Peek(bucket) => bucket.send_check("peek", Map::new(), notes),
             KeyCommand::Refund(Refund { bucket, cost, unit }) => {
-                bucket.send_check("refund", fields([("costs", json!({ unit: cost }))]))
+                AllBucketArgs { selected: bucket, all: false }.send_check(
+                    "refund",
+                    fields([("costs", json!({ unit: cost }))]),
+                    notes,
+                )
             }
-            KeyCommand::Reset(scope) => scope.send("reset", Map::new()),
+            KeyCommand::Reset(scope) => scope.send("reset", Map::new(), notes),
             KeyCommand::Grant(Grant { scope, units }) => {
-                scope.send("grant", fields([("units", units.into())]))
+                scope.send("grant", fields([("units", units.into())]), notes)
             }
             KeyCommand::Ban(Ban { subject, for_ns, node }) => {
                 let mut body = subject.body();
@@ -204,10 +219,14 @@ impl KeyArgs {
                 let mut body = parameters.body();
                 body.extend(burst.map(|burst| ("burst".to_owned(), burst.into())));
                 body.extend(duration_field(for_ns));
-                ScopedBucketArgs { bucket, limit: Some(limit) }.send("override", body)
+                ScopedBucketArgs { bucket, limit: Some(limit) }.send("override", body, notes)
             }
             KeyCommand::EndOverride(EndOverride { bucket, limit }) => {
-                ScopedBucketArgs { bucket, limit: Some(limit) }.send("end-override", Map::new())
+                ScopedBucketArgs { bucket, limit: Some(limit) }.send(
+                    "end-override",
+                    Map::new(),
+                    notes,
+                )
             }
             KeyCommand::Bans(node) => node.list("bans", format_ban),
             KeyCommand::Overrides(node) => node.list("overrides", format_override),
@@ -215,6 +234,7 @@ impl KeyArgs {
         match result {
             Ok(text) => {
                 output.print_line(&text);
+                notes.iter().for_each(|note| output.print_error(note));
                 Exit::Success
             }
             Err(error) => {
@@ -244,10 +264,14 @@ impl NodeAccessArgs {
     fn send(self, route: &str, body: JsonFields) -> Result<String, String> {
         let answer: Value =
             self.operator()?.command(&format!("/v1/keys/{route}"), &Value::Object(body))?;
+        self.format_changes(route, &answer)
+    }
+
+    fn format_changes(&self, route: &str, answer: &Value) -> Result<String, String> {
         if self.json {
             return Ok(answer.to_string());
         }
-        let number = |name| super::number_field(&answer, name);
+        let number = |name| super::number_field(answer, name);
         let (changed, units) = (number("changed")?, number("units")?);
         Ok(match route {
             "reset" | "grant" => {
@@ -288,18 +312,27 @@ impl BucketArgs {
         }
         Ok(body)
     }
+}
 
+impl AllBucketArgs {
     /// Sends a peek or a refund, and formats the level of each matching limit.
-    fn send_check(self, route: &str, more: JsonFields) -> Result<String, String> {
-        let mut body = self.body()?;
+    fn send_check(
+        self,
+        route: &str,
+        more: JsonFields,
+        notes: &mut Vec<String>,
+    ) -> Result<String, String> {
+        let mut body = self.selected.body()?;
         body.extend(more);
         let path = format!("/v1/keys/{route}");
-        let (operator, body) = (self.node.operator()?, Value::Object(body));
-        let answer: Value = match route {
-            "peek" => operator.post(&path, &body, READ_TIMEOUT).map_err(|error| error.message)?,
-            _ => operator.command(&path, &body)?,
-        };
-        if self.node.json {
+        let operator = self.selected.node.operator()?;
+        let KeyOutcome { answer, notes: left_out } =
+            KeyOutcome::of(&body, self.all, |body| match route {
+                "peek" => operator.post(&path, &body.into(), READ_TIMEOUT).map_err(|it| it.message),
+                _ => operator.command(&path, &body.into()),
+            })?;
+        *notes = left_out;
+        if self.selected.node.json {
             return Ok(answer.to_string());
         }
         let details = answer.get("details").and_then(Value::as_array).cloned().unwrap_or_default();
@@ -312,13 +345,23 @@ impl BucketArgs {
 }
 
 impl ScopedBucketArgs {
-    fn send(self, route: &str, more: JsonFields) -> Result<String, String> {
-        let mut body = self.bucket.body()?;
+    fn send(
+        self,
+        route: &str,
+        more: JsonFields,
+        notes: &mut Vec<String>,
+    ) -> Result<String, String> {
+        let mut body = self.bucket.selected.body()?;
         if let Some(limit) = self.limit {
             body.extend(fields([("limit_name", limit.into())]));
         }
         body.extend(more);
-        self.bucket.node.send(route, body)
+        let (node, path) = (&self.bucket.selected.node, format!("/v1/keys/{route}"));
+        let operator = node.operator()?;
+        let outcome =
+            KeyOutcome::of(&body, self.bucket.all, |body| operator.command(&path, &body.into()))?;
+        *notes = outcome.notes;
+        node.format_changes(route, &outcome.answer)
     }
 }
 

@@ -26,6 +26,7 @@ mod http_client;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod key;
+mod key_buckets;
 mod local_node;
 pub(crate) mod man;
 pub(crate) mod node;
@@ -40,6 +41,7 @@ mod starter;
 pub(crate) mod status;
 #[cfg(feature = "lab")]
 mod trace_args;
+pub(crate) mod usage;
 pub(crate) mod validate;
 pub(crate) mod why;
 mod why_text;

@@ -63,6 +63,10 @@ impl ReloadArgs {
         {
             output.print_error(&format_args!("keeping the previous credentials: {error}"));
         }
+        for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
+        {
+            output.print_error(&format_args!("warning: {warning}"));
+        }
         Ok(line)
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use config::Config;
 use server::ConfigSource;
+use server::daemon::reload::customers::TableWatcher;
 use server::daemon::reload::watch::Watcher;
 use server::host::environment;
 use server::host::log::{self, LogFormat, Logger};
@@ -118,9 +119,12 @@ impl RunArgs {
         };
         // Create the watcher first, so that it notices an edit made while the file is loading.
         let watcher = Watcher::new(&file);
-        let mut config = config::load(&file, &host).map_err(|errors| errors.to_string())?;
+        let mut tables = TableWatcher::default();
+        let parsed = config::read(&file).and_then(|bytes| config::parse(&bytes, &file, &host));
+        let mut config =
+            parsed.and_then(|it| tables.read(it)).map_err(|errors| errors.to_string())?;
         warn_of_host_name(&mut config, self.node.as_deref());
-        Ok((config, Some(ConfigSource { file, host, watcher })))
+        Ok((config, Some(ConfigSource { file, host, watcher, tables })))
     }
 }
 

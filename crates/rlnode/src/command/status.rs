@@ -99,6 +99,10 @@ fn format_status(status: &NodeStatusJson) -> String {
     for limit in &status.limits {
         let _ = writeln!(text, "limit {}", format_limit(limit));
     }
+    for table in &status.customers {
+        let (name, rows) = (&table.limit_name, display::count(table.rows, "customer"));
+        let _ = writeln!(text, "table of {name}: {rows}, digest {}", table.digest);
+    }
     for listener in status.listeners.iter().filter(|listener| !listener.addresses.is_empty()) {
         let _ = writeln!(text, "listener {}", format_listener(listener));
     }
@@ -150,6 +154,9 @@ fn format_reload_warnings(file: &FileStatus) -> String {
     }
     for error in &file.not_renewed {
         let _ = writeln!(text, "** keeping the previous credentials: {error}");
+    }
+    for warning in &file.warnings {
+        let _ = writeln!(text, "** {warning}");
     }
     if !file.needs_restart.is_empty() {
         let settings = file.needs_restart.join(", ");

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use config::Config;
+use config::display::count;
 use server::host::credentials;
 
 use super::config_file::FILE_HELP;
@@ -51,12 +52,13 @@ impl ValidateArgs {
                     format!(" of cluster `{}`", cluster.member.cluster)
                 });
                 output.print_line(&format_args!(
-                    "{}: valid for node `{}`{cluster}; limits and overrides: {}{}{}",
+                    "{}: valid for node `{}`{cluster}; limits and overrides: {}{}{}{}",
                     file.display(),
                     config.node,
                     config.plan.rules().iter().filter(|rule| !rule.is_carried()).count(),
                     format_slots(&config.plan),
-                    format_lists(&config.lists)
+                    format_lists(&config.lists),
+                    format_tables(&config.plan)
                 ));
                 Exit::Success
             }
@@ -85,6 +87,13 @@ fn format_slots(plan: &limiter::Plan) -> String {
         0 => String::new(),
         rules => format!(" ({rules} with slots, which only reservations take)"),
     }
+}
+
+/// Formats the size of each table of customers.
+fn format_tables(plan: &limiter::Plan) -> String {
+    let tables =
+        plan.rules().iter().filter_map(|rule| Some((rule.name(), rule.customers()?.len())));
+    tables.map(|(name, rows)| format!("; {} in `{name}`", count(rows, "customer"))).collect()
 }
 
 /// Formats the sizes of the allow and ban lists, unless both are empty.

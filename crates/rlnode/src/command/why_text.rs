@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 
 use config::display;
 use server::report::why::{
-    AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, WhyJson,
+    AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, NextWhy, RuleWhy, WhyJson,
 };
 
 use super::cluster_text::format_peer;
@@ -105,6 +105,9 @@ fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
     }
     if let Some(applied) = &limit.applied {
         write_row(&mut text, "counts", &format_counted(applied));
+        if let Some(customer) = &applied.customer {
+            write_row(&mut text, "customer", &format_customer(customer));
+        }
         if let Some(ms) = applied.lease_ms {
             write_row(
                 &mut text,
@@ -141,6 +144,14 @@ fn format_rule(rule: &RuleWhy) -> String {
         "decides" => format!("`{}` decides", rule.name),
         "less_specific" => format!("`{}` matches too, and is less specific", rule.name),
         _ => format!("`{}` does not match: {}", rule.name, rule.lacks.join(", ")),
+    }
+}
+
+fn format_customer(CustomerWhy { is_listed, plan, quota }: &CustomerWhy) -> String {
+    match (is_listed, plan) {
+        (false, _) => format!("not in the table, so the limit's own quota applies: {quota}"),
+        (true, Some(plan)) => format!("in the table with the plan `{plan}`: {quota}"),
+        (true, None) => format!("in the table: {quota}"),
     }
 }
 
@@ -282,6 +293,7 @@ mod tests {
             ],
             left_out: 3,
             applied: Some(AppliedWhy {
+                customer: None,
                 limit_name: "per-key/pro".into(),
                 key: "{key}".into(),
                 unit: "requests".into(),

@@ -34,6 +34,8 @@ pub struct FileState {
     pub needs_restart: Vec<String>,
     /// Why the previous token or certificate stays active, if one does.
     pub not_renewed: Vec<String>,
+    /// Warnings about customers that vanished from a table.
+    pub warnings: Vec<String>,
 }
 
 /// One or more consecutive failed reloads.
@@ -86,6 +88,7 @@ impl Reloads {
                     failure: None,
                     needs_restart: reloaded.needs_restart.clone(),
                     not_renewed: reloaded.not_renewed.clone(),
+                    warnings: reloaded.warnings.clone(),
                 };
             }
             Err(error) => {
@@ -129,6 +132,8 @@ pub struct Reloaded {
     pub needs_restart: Vec<String>,
     /// Why the previous token or certificate stays active, if one does.
     pub not_renewed: Vec<String>,
+    /// Warnings about customers that vanished from a table.
+    pub warnings: Vec<String>,
 }
 
 /// The reason why a reload failed. The previous configuration stays active.

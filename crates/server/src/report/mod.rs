@@ -2,6 +2,7 @@
 //! commands read them back.
 
 pub mod cluster_status;
+pub mod customers;
 pub mod decision;
 pub mod distance;
 pub mod limits;

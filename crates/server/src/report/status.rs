@@ -8,6 +8,7 @@ use limiter::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
 use super::cluster_status::ClusterStatusJson;
+use super::customers::CustomersStatus;
 use super::limits::limits_hash;
 use crate::disk::audit::AuditHandle;
 use crate::disk::storage::{Storage, StorageStatus};
@@ -53,6 +54,9 @@ pub struct NodeStatusJson {
     pub audit: Option<AuditStatus>,
     /// Each limit and override, in the order of the file.
     pub limits: Vec<LimitStatus>,
+    /// The table of each limit that has one.
+    #[serde(default)]
+    pub customers: Vec<CustomersStatus>,
     /// One entry per kind of listener.
     #[serde(rename = "doors")]
     pub listeners: Vec<ListenerStatus>,
@@ -128,6 +132,9 @@ pub struct FileStatus {
     /// Why the last reload kept the previous token or certificate, if it did.
     #[serde(default)]
     pub not_renewed: Vec<String>,
+    /// The warnings of the last successful reload about customers that vanished from a table.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 impl FileStatus {
@@ -142,6 +149,7 @@ impl FileStatus {
             error: state.failure.map(|failure| failure.error),
             needs_restart: state.needs_restart,
             not_renewed: state.not_renewed,
+            warnings: state.warnings,
         }
     }
 }
@@ -278,6 +286,7 @@ impl NodeStatusJson {
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),
             limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts)).collect(),
+            customers: CustomersStatus::of(&plan),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }
     }

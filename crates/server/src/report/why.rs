@@ -1,8 +1,8 @@
 //! The response of `GET /v1/why`, which explains a decision. `rlnode why` also reads it.
 
 use limiter::{
-    Applied, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota, Request,
-    RequestError, Selector, Wait,
+    Applied, AppliedRule, BucketState, Counted, Fit, Lack, LimitWhy, OnExpiry, Plan, Quota,
+    Request, RequestError, Selector, Wait,
 };
 use serde::{Deserialize, Serialize};
 
@@ -125,9 +125,23 @@ pub struct AppliedWhy {
     pub counted: String,
     /// Identity of the bucket, in hexadecimal digits: the same on every node of the cluster.
     pub hash: Option<String>,
+    /// The key's row, if the rule has a table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub customer: Option<CustomerWhy>,
     /// The state of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketWhy>,
+}
+
+/// What a limit's table says about a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CustomerWhy {
+    /// Whether the table has the key.
+    pub is_listed: bool,
+    /// The name of its plan, if its row has one.
+    pub plan: Option<String>,
+    /// The quota of its row or else of the limit, as text. An operator's override comes before it.
+    pub quota: String,
 }
 
 /// The node's view of a bucket. Amounts are in the limit's unit and rounded down, unless stated
@@ -203,6 +217,7 @@ impl WhyJson {
             delay_ms: verdict.delay.to_ms(),
             may_wait: why.may_wait,
         };
+        let applied = limiter.applied_rules(request)?;
         let (age_ns, read_s) = node.limits_since();
         Ok(Self {
             node: node.name().to_owned(),
@@ -213,7 +228,11 @@ impl WhyJson {
             configuration_age_ms: age_ns / NS_PER_MS,
             now_ms: node.clock().unix_ms(now_ns, Wait::ZERO),
             next: (readiness != NodeReadiness::Starting).then_some(next),
-            limits: why.limits.iter().map(|limit| limit_of(node, &why.plan, limit)).collect(),
+            limits: why
+                .limits
+                .iter()
+                .map(|limit| limit_of(node, &why.plan, limit, &applied))
+                .collect(),
             other_limits: why.others as u64,
             cluster: member.as_ref().map(ClusterWhy::new),
         })
@@ -233,7 +252,7 @@ impl ClusterWhy {
     }
 }
 
-fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
+fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>, met: &[AppliedRule]) -> LimitOfWhy {
     let rules = limit.rules.iter().map(|rule| {
         let compiled = &plan.rules()[usize::from(rule.index)];
         let (fit, lacks) = match &rule.fit {
@@ -250,7 +269,7 @@ fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
         name: rules.last().expect("the limit itself is the last of its rules").name.clone(),
         rules,
         left_out: limit.left_out as u64,
-        applied: limit.applied.as_ref().map(|applied| applied_of(node, plan, applied)),
+        applied: limit.applied.as_ref().map(|applied| applied_of(node, plan, applied, met)),
     }
 }
 
@@ -283,7 +302,7 @@ fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
     }
 }
 
-fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
+fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>, met: &[AppliedRule]) -> AppliedWhy {
     let rule = &plan.rules()[usize::from(applied.index)];
     // The rule for per-request limits has no entry among the configured limits.
     let limit = plan.limits().get(rule.at().limit);
@@ -295,6 +314,10 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
         Counted::Nothing => ("nothing", None, None),
         Counted::MissingAttribute => ("missing_attribute", None, None),
     };
+    // A plan that denies or admits everything has no bucket in `counted`.
+    let with_table =
+        rule.customers().and_then(|_| met.iter().find(|it| it.rule_number == rule.rule_number()));
+    let hash = with_table.and_then(|it| it.bucket);
     let deferred = bucket.map_or(0, |bucket| node.waiting().count(bucket));
     AppliedWhy {
         limit_name: rule.name().to_owned(),
@@ -315,7 +338,17 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
         limit: verdict.and_then(|verdict| verdict.limit),
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
+        customer: hash.map(|hash| customer_of(rule, hash)),
         bucket: state.map(|state| bucket_of(&state, deferred)),
+    }
+}
+
+fn customer_of(rule: &limiter::Rule, hash: u64) -> CustomerWhy {
+    let row = rule.customer_plan(hash);
+    CustomerWhy {
+        is_listed: row.is_some(),
+        plan: row.and_then(|plan| plan.name.clone()),
+        quota: config::describe_override(row.map_or(rule.quota(), |plan| &plan.quota)),
     }
 }
 

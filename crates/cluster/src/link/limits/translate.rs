@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, TickParameters};
 use limiter::{BucketId, Plan};
-use wire::peer::LimitParameters;
+use wire::peer::{LIMITS_MAX, LimitParameters};
 
 /// The rule number of a limit that a reload removed.
 const VACANT: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, per_unit: 0 };
@@ -12,17 +12,32 @@ const VACANT: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, pe
 /// The per-request limit. Each bucket's parameters precede its usage, so ticks need no conversion.
 const PER_REQUEST: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 0, per_unit: 1 };
 
+/// Marks an entry that has the digest of a limit's table in place of its burst. Such entries follow
+/// the rules. To an earlier release they are limits without buckets, whose parameters differ.
+const CUSTOMERS: LimitParameters = LimitParameters { id: 0, burst: 0, per_ns: 1, per_unit: 0 };
+
+fn is_customers(entry: &LimitParameters) -> bool {
+    (entry.per_ns, entry.per_unit) == (CUSTOMERS.per_ns, CUSTOMERS.per_unit)
+}
+
+/// The digests of the tables in `limits`, by the identity of their limit.
+fn customer_digests(limits: &[LimitParameters]) -> BTreeMap<u64, u64> {
+    limits.iter().filter(|it| is_customers(it)).map(|it| (it.id, it.burst)).collect()
+}
+
 /// This node's limits, by rule number.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct OwnLimits {
     pub(super) parameters: Vec<LimitParameters>,
     names: Vec<String>,
     by_id: BTreeMap<u64, u16>,
+    /// See [`customer_digests`].
+    digests: BTreeMap<u64, u64>,
 }
 
 impl OwnLimits {
     pub(super) fn of(plan: &Plan) -> Self {
-        let mut own = Self { parameters: Vec::new(), names: Vec::new(), by_id: BTreeMap::new() };
+        let mut own = Self::default();
         for rule in plan.rules() {
             let rule_number = usize::from(rule.rule_number());
             if own.parameters.len() <= rule_number {
@@ -39,7 +54,15 @@ impl OwnLimits {
             };
             own.names[rule_number] = rule.name().to_owned();
             own.by_id.insert(id, rule.rule_number());
+            own.digests.extend(rule.customers_digest().map(|digest| (id, digest)));
         }
+        // Without room for a digest, the nodes treat their tables as different.
+        let digests = own.digests.iter().take(LIMITS_MAX.saturating_sub(own.parameters.len()));
+        own.parameters.extend(digests.map(|(&id, &burst)| LimitParameters {
+            id,
+            burst,
+            ..CUSTOMERS
+        }));
         own
     }
 }
@@ -70,16 +93,17 @@ impl RuleMap {
     pub(super) fn new(own: &OwnLimits, limits: &[LimitParameters]) -> Self {
         let mut map = Self { rule_numbers: vec![None; limits.len()], ..Self::default() };
         let mut is_missing: Vec<_> = own.parameters.iter().map(|ours| *ours != VACANT).collect();
-        for (theirs, local) in
-            limits.iter().zip(&mut map.rule_numbers).filter(|(it, _)| **it != VACANT)
-        {
+        let digests = customer_digests(limits);
+        let entries = limits.iter().zip(&mut map.rule_numbers);
+        for (theirs, local) in entries.filter(|(it, _)| **it != VACANT && !is_customers(it)) {
             let Some(&rule_number) = own.by_id.get(&theirs.id) else {
                 map.unknown_here += 1;
                 continue;
             };
             let ours = &own.parameters[usize::from(rule_number)];
             is_missing[usize::from(rule_number)] = false;
-            if ours != theirs {
+            let differs = ours != theirs || own.digests.get(&ours.id) != digests.get(&ours.id);
+            if differs {
                 map.differing_limits.push(own.names[usize::from(rule_number)].clone());
             }
             // A limit without buckets on either side has no usage to translate.
@@ -87,7 +111,7 @@ impl RuleMap {
                 continue;
             }
             let LimitParameters { burst, per_ns, per_unit, .. } = *theirs;
-            let scale = (ours != theirs).then_some((per_unit, ours.per_unit));
+            let scale = differs.then_some((per_unit, ours.per_unit));
             if scale.is_some() {
                 map.differing.push((rule_number, TickParameters { burst, per_ns, per_unit }));
             }

@@ -1,9 +1,9 @@
 //! Splits the rows of a table: CSV with any common separator, or a W3C extended log.
-//!
-//! Unlike RFC 4180, it ignores spaces around a cell. Spaces inside quotes count.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+
+use config::csv::{SEPARATORS, UNCLOSED, cells};
 
 use super::TraceOptions;
 use super::fields::{LineFields, listed};
@@ -108,61 +108,8 @@ fn is_time_and_key(time: &str, key: &str, options: &TraceOptions) -> bool {
     !is_fraction && !is_level && options.times.parse_date(key).is_none()
 }
 
-/// Splits a row. A quoted cell may contain separators, line breaks and doubled quotes.
-fn cells(row: &str, separator: char) -> Result<Vec<Cow<'_, str>>, &'static str> {
-    // Exports of fixed-width records pad with zeros.
-    let is_padding = |c: char| (c.is_whitespace() || c == '\0') && c != separator;
-    let (mut cells, mut rest) = (Vec::new(), row);
-    loop {
-        let (cell, after) = match rest.trim_start_matches(is_padding).strip_prefix('"') {
-            Some(quoted) => unquote(quoted)?,
-            None => {
-                let (cell, after) = rest.split_at(rest.find(separator).unwrap_or(rest.len()));
-                (cell.trim_matches(is_padding).into(), after)
-            }
-        };
-        cells.push(cell);
-        rest = match after.trim_start_matches(is_padding) {
-            "" => return Ok(cells),
-            after => after.strip_prefix(separator).ok_or("there is text after a closing quote")?,
-        };
-    }
-}
-
-/// Splits `text` at its closing quote.
-fn unquote(mut text: &str) -> Result<(Cow<'_, str>, &str), &'static str> {
-    let mut cell = Cow::from("");
-    loop {
-        let (part, after) = text.split_once('"').ok_or(UNCLOSED)?;
-        cell += part;
-        let Some(more) = after.strip_prefix('"') else { return Ok((cell, after)) };
-        cell += "\"";
-        text = more;
-    }
-}
-
 const POSITIONS: [&str; 4] = ["time", "key", "endpoint", "cost"];
 /// A column with such a word in its name is no key, endpoint or cost.
 const FOREIGN_WORDS: [&str; 7] =
     ["status", "method", "bytes", "size", "duration", "latency", "level"];
-/// The comma comes last, because tables with other separators may have decimal commas.
-const SEPARATORS: [char; 4] = ['\t', ';', '|', ','];
 const LOG_LEVELS: [&str; 5] = ["debug", "info", "warn", "warning", "error"];
-const UNCLOSED: &str = "a quoted field has no closing quote";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quotes_keep_separators_and_spaces() {
-        let parse = |text| cells(text, ',').expect(text);
-        assert_eq!(parse("a,\"b,\"\"c\"\"\",d"), ["a", "b,\"c\"", "d"]);
-        assert_eq!(parse("\"\",,"), ["", "", ""]);
-        assert_eq!(parse(" 5\0 , \" a,b\" "), ["5", " a,b"]);
-        assert_eq!(cells("a\t\t\"b\"\t", '\t').unwrap(), ["a", "", "b", ""]);
-        for text in ["\"a", "\"a\"b,c", "a,\""] {
-            assert!(cells(text, ',').is_err(), "{text}");
-        }
-    }
-}

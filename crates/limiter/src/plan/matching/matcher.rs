@@ -84,6 +84,15 @@ struct KeyAnchors {
     values: HashMap<Vec<u8>, Vec<RuleIndex>>,
 }
 
+impl KeyAnchors {
+    #[inline]
+    fn find(&self, request: &Request<'_>) -> &[RuleIndex] {
+        let source = self.template.single_source();
+        let value = source.and_then(|source| self.template.value(source, request));
+        value.and_then(|value| self.values.get(value.as_slice())).map_or(&[], Vec::as_slice)
+    }
+}
+
 impl Matcher {
     /// Indexes `rules`, which must be in configuration order.
     pub(crate) fn new(rules: Vec<Conditions>, patterns: Vec<Pattern>) -> Self {
@@ -150,6 +159,11 @@ impl Matcher {
         buffer
     }
 
+    /// The rules that list a key of `request`, whatever their other conditions are.
+    pub(crate) fn listing(&self, request: &Request<'_>) -> impl Iterator<Item = RuleIndex> {
+        self.by_key.iter().flat_map(|anchors| anchors.find(request)).copied()
+    }
+
     fn search(&self, request: &Request<'_>, found: &mut Matched) {
         let endpoint = self.index.matches(request);
         found.clear();
@@ -173,11 +187,7 @@ impl Matcher {
             }
         }
         for anchors in &self.by_key {
-            let source = anchors.template.single_source();
-            let value = source.and_then(|source| anchors.template.value(source, request));
-            if let Some(indices) = value.and_then(|value| anchors.values.get(value.as_slice())) {
-                add(indices);
-            }
+            add(anchors.find(request));
         }
         if found.len() > self.always.len() {
             self.keep_most_specific(found);

@@ -1,5 +1,6 @@
 //! Reloads the configuration file while the node runs. A reload that fails changes nothing.
 
+pub mod customers;
 mod renewal;
 pub mod watch;
 
@@ -11,6 +12,7 @@ use limiter::{CARRIED, Plan, Replaced, Rule};
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 
+use self::customers::{TableWatcher, vanished_rows};
 use self::watch::{FileContent, POLL_INTERVAL, Watcher, hash_content};
 use crate::host::clock;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
@@ -29,6 +31,8 @@ pub struct ConfigSource {
     pub host: HostContext,
     /// Detects changes. Create it before reading the file, so that it misses none.
     pub watcher: Watcher,
+    /// Has read the file's tables of customers, and detects their changes.
+    pub tables: TableWatcher,
 }
 
 /// Reloads the configuration file of a node, one reload at a time.
@@ -83,32 +87,41 @@ impl Reloader {
         self.finish(node, content, config).await
     }
 
-    /// Reloads if the file has new content that is stable.
+    /// Reloads if the file or one of its tables has new content that is stable.
     async fn reload_if_changed(&mut self, node: &Arc<Node>) {
         let (file, mut watcher) = (self.source.file.clone(), self.source.watcher.clone());
         // Polling reads the file, and the worker threads must not block on a disk.
-        let poll = tokio::task::spawn_blocking(move || (watcher.poll(&file), watcher));
-        let Ok((stable, watcher)) = poll.await else { return };
-        self.source.watcher = watcher;
+        let mut tables = self.source.tables.clone();
+        let poll = tokio::task::spawn_blocking(move || {
+            (watcher.poll(&file), tables.poll(clock::node_ns()), watcher, tables)
+        });
+        let Ok((stable, has_new_table, watcher, tables)) = poll.await else { return };
+        (self.source.watcher, self.source.tables) = (watcher, tables);
         // If the file has changed again, the watcher reports it once it is stable.
-        if let Some(stable) = stable.filter(|it| *it != self.content)
-            && let Ok((content, config)) = self.read().await
-            && content == stable
-        {
-            drop(self.finish(node, content, config).await);
+        let Some(stable) = stable.filter(|it| has_new_table || *it != self.content) else { return };
+        let unread = self.source.tables.clone();
+        match self.read().await {
+            Ok((content, config)) if content == stable => {
+                drop(self.finish(node, content, config).await);
+            }
+            _ => self.source.tables = unread,
         }
     }
 
     /// Reads and parses the file off the worker threads: the disk may be slow and the file large.
-    async fn read(&self) -> Result<(FileContent, Result<Config, ConfigErrors>), ReloadError> {
+    async fn read(&mut self) -> Result<(FileContent, Result<Config, ConfigErrors>), ReloadError> {
         let (file, host) = (self.source.file.clone(), self.source.host.clone());
+        let mut tables = self.source.tables.clone();
         let read = tokio::task::spawn_blocking(move || {
             let bytes = config::read(&file);
             let config = bytes.as_ref().map_err(Clone::clone);
             let config = config.and_then(|bytes| config::parse(bytes, &file, &host));
-            (hash_content(bytes.ok().as_deref()), config)
+            let config = config.inspect_err(|_| tables.skip()).and_then(|it| tables.read(it));
+            (hash_content(bytes.ok().as_deref()), config, tables)
         });
-        read.await.map_err(|_| ReloadError::Stopping)
+        let (content, config, tables) = read.await.map_err(|_| ReloadError::Stopping)?;
+        self.source.tables = tables;
+        Ok((content, config))
     }
 
     /// Activates a valid file, and logs and records the outcome.
@@ -158,9 +171,11 @@ impl Reloader {
             if has_per_request_limit {
                 config.plan = with_per_request_limit(&task_node, config.plan)?;
             }
-            Ok((activate(&task_node, config)?, values))
+            let warnings = vanished_rows(&task_node.limiter().plan(), &config.plan);
+            config.warnings.extend_from_slice(&warnings);
+            Ok((activate(&task_node, config)?, values, warnings))
         });
-        let (limits, values) = task.await.map_err(|_| ReloadError::Stopping)??;
+        let (limits, values, warnings) = task.await.map_err(|_| ReloadError::Stopping)??;
         let (peers, tls) = member.map(|it| (it.peers, it.tls)).unzip();
         if let (Some(member), Some(peers)) = (node.member(), peers) {
             // A member that has left needs no peers.
@@ -170,7 +185,7 @@ impl Reloader {
         let also_changed = self.active.differing(&values, Applied::AtReload);
         self.active = values;
         let not_renewed = renewal::renew(node, token_file, tls).await;
-        Ok(Reloaded { limits, also_changed, needs_restart, not_renewed })
+        Ok(Reloaded { limits, also_changed, needs_restart, not_renewed, warnings })
     }
 }
 

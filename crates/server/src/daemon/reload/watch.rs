@@ -20,7 +20,7 @@ const STABLE_AFTER_S: i64 = 2;
 
 /// The metadata that reveals a change without reading the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct FileStamp {
+pub(super) struct FileStamp {
     device: u64,
     inode: u64,
     bytes: u64,
@@ -28,6 +28,14 @@ struct FileStamp {
     mtime_ns: i64,
     ctime_s: i64,
     ctime_ns: i64,
+}
+
+impl FileStamp {
+    /// The time from the last write until `unix_ns`. A rename does not count as a write.
+    pub(super) fn age_ns(self, unix_ns: u64) -> u64 {
+        let written_ns = i128::from(self.mtime_s) * 1_000_000_000 + i128::from(self.mtime_ns);
+        u64::try_from((i128::from(unix_ns) - written_ns).max(0)).unwrap_or(u64::MAX)
+    }
 }
 
 /// Identifies the content of a file.
@@ -71,7 +79,7 @@ impl Watcher {
     }
 }
 
-fn stamp(file: &Path) -> Option<FileStamp> {
+pub(super) fn stamp(file: &Path) -> Option<FileStamp> {
     let metadata = fs::metadata(file).ok()?;
     Some(FileStamp {
         device: metadata.dev(),

@@ -396,6 +396,11 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
     let fast = limit.is_some_and(|limit| limit.accuracy == Accuracy::Fast);
     Some(match *rule.quota() {
         Quota::Deny | Quota::Unlimited => return None,
+        // The limit's own rate would misjudge its customers.
+        _ if rule.customers().is_some() => {
+            let algorithm = "customers".to_owned();
+            AuditRecord::Other(OtherRecord { rule_number, id, shadow, fast, algorithm, name })
+        }
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             let Rate { count, period_ns } = rate;
             AuditRecord::Limit(LimitRecord {

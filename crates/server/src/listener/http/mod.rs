@@ -13,6 +13,7 @@ mod reservations;
 mod response_headers;
 mod routes;
 mod turns;
+mod usage;
 
 use std::future::poll_fn;
 use std::pin::Pin;

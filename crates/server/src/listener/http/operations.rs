@@ -22,6 +22,7 @@ use super::problem::ProblemDetails;
 use super::routes::{self, ClientRole};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::report::customers::LeftOutJson;
 use crate::report::decision::DecisionJson;
 use crate::report::limits::LimitsJson;
 
@@ -46,6 +47,7 @@ pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
         .route("/v1/keys/end-override", command_route(KeyRoute::EndOverride))
         .route("/v1/keys/bans", get(bans))
         .route("/v1/keys/overrides", get(overrides))
+        .route("/v1/usage", post(super::usage::usage))
         .route("/v1/limits", get(limits))
         .route_layer(from_fn_with_state((Arc::clone(node), role), require_operator))
 }
@@ -247,14 +249,17 @@ async fn run_command(
     struct Done {
         changed: usize,
         units: u64,
+        #[serde(flatten)]
+        left_out: LeftOutJson,
     }
 
     let body = match routes::read_body(&node, request).await {
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
     };
-    match execute(&node, route, &body).await {
-        Ok(Operated { changed, units }) => Json(Done { changed, units }).into_response(),
+    let mut left_out = LeftOutJson::default();
+    match execute(&node, route, &body, &mut left_out).await {
+        Ok(Operated { changed, units }) => Json(Done { changed, units, left_out }).into_response(),
         Err(KeyRouteError::Invalid(error)) => routes::refuse_invalid(&node, error),
         Err(KeyRouteError::Operation(error)) => {
             let status = match &error {
@@ -263,12 +268,22 @@ async fn run_command(
                 OperationError::Full | OperationError::NoRoom => StatusCode::CONFLICT,
                 OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
             };
-            ProblemDetails::new(status, error.to_string()).into_response()
+            let hint = match error == OperationError::NoLimit && !left_out.left_out.is_empty() {
+                true => "; give the endpoint or the attributes that the limit needs",
+                false => "",
+            };
+            ProblemDetails::new(status, format!("{error}{hint}")).into_response()
         }
     }
 }
 
-async fn execute(node: &Node, route: KeyRoute, body: &Bytes) -> Result<Operated, KeyRouteError> {
+/// Runs the command, and notes in `left_out` the buckets of its key that it does not reach.
+async fn execute(
+    node: &Node,
+    route: KeyRoute,
+    body: &Bytes,
+    left_out: &mut LeftOutJson,
+) -> Result<Operated, KeyRouteError> {
     let mut raw = RawKeyCommand::read(body, route)?;
     let check;
     let operation = match route {
@@ -296,11 +311,29 @@ async fn execute(node: &Node, route: KeyRoute, body: &Bytes) -> Result<Operated,
             Operation::EndOverride { request: check.to_request(), limit }
         }
     };
+    if let Operation::Reset { request, .. }
+    | Operation::Grant { request, .. }
+    | Operation::Override { request, .. }
+    | Operation::EndOverride { request, .. } = &operation
+    {
+        let (plan, limit) = (node.limiter().plan(), raw.limit_name.as_deref());
+        // Only its reservation frees a slot.
+        let has_slots = matches!(route, KeyRoute::Override | KeyRoute::EndOverride);
+        *left_out = LeftOutJson::of(&plan, request, limit, has_slots);
+    }
     Ok(node.operate(&operation).await?)
 }
 
 /// Runs a peek or a refund, and responds like `POST /v1/check` with details.
 async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Response {
+    #[derive(Serialize)]
+    struct Peeked<'d> {
+        #[serde(flatten)]
+        decision: DecisionJson<'d>,
+        #[serde(flatten)]
+        left_out: LeftOutJson,
+    }
+
     let body = match routes::read_body(&node, request).await {
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
@@ -318,7 +351,15 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
     let submitted = routes::submit(&node, node.clock().now_ns(), &check, Duration::ZERO);
     match routes::await_decision(&node, submitted).await {
         (at_ns, Ok(decision)) => {
-            Json(DecisionJson::new(&decision, true, node.clock(), at_ns)).into_response()
+            let decision = DecisionJson::new(&decision, true, node.clock(), at_ns);
+            // A refund belongs to one request, so it leaves nothing out.
+            let left_out = match op {
+                Op::Peek => {
+                    LeftOutJson::of(&node.limiter().plan(), &check.to_request(), None, true)
+                }
+                _ => LeftOutJson::default(),
+            };
+            Json(Peeked { decision, left_out }).into_response()
         }
         (_, Err(undecided)) => routes::refuse_undecided(undecided),
     }

@@ -313,13 +313,23 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
         also_changed: Vec<String>,
         needs_restart: Vec<String>,
         not_renewed: Vec<String>,
+        warnings: Vec<String>,
     }
 
     match node.reloads().request().await {
-        Ok(Reloaded { limits, also_changed, needs_restart, not_renewed }) => {
+        Ok(Reloaded { limits, also_changed, needs_restart, not_renewed, warnings }) => {
             let Replaced { kept, changed, added, removed } = limits;
-            Json(Done { kept, changed, added, removed, also_changed, needs_restart, not_renewed })
-                .into_response()
+            Json(Done {
+                kept,
+                changed,
+                added,
+                removed,
+                also_changed,
+                needs_restart,
+                not_renewed,
+                warnings,
+            })
+            .into_response()
         }
         Err(error) => ProblemDetails::new(StatusCode::CONFLICT, error.to_string()).into_response(),
     }

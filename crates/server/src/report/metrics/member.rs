@@ -285,7 +285,9 @@ fn encode_limits(
     let debts = node.limiter().deepest_debts(&plan);
     let ceiling_of = |rule: &Rule| {
         let accuracy = plan.limits().get(rule.at().limit)?.accuracy;
-        profile.ceiling(accuracy, rule.quota())
+        let plans = rule.customers().into_iter().flat_map(|table| table.plans());
+        let quotas = plans.map(|plan| &plan.quota).chain([rule.quota()]);
+        quotas.filter_map(|quota| profile.ceiling(accuracy, quota)).max()
     };
     let counted: Vec<_> = plan
         .rules()

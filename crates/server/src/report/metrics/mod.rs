@@ -4,6 +4,7 @@
 //! never a key or an endpoint. Every series starts at 0, so that a rate never begins with a gap.
 
 mod audit;
+mod customers;
 mod member;
 mod reservations;
 mod storage;
@@ -81,6 +82,7 @@ impl Collector for NodeCollector {
         let plan = node.limiter().plan();
         let counts = node.limiter().counts_of(&plan);
         encode_limits(&mut encoder, &plan, &counts)?;
+        customers::encode(&mut encoder, &plan)?;
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
         encode_listeners(&mut encoder, node)?;
         reservations::encode(&mut encoder, node)?;

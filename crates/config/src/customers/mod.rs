@@ -1,0 +1,219 @@
+//! Reads a limit's table of customers, or a list of keys, from CSV as people export it.
+//!
+//! Keys can be secrets, and in a file with shifted columns any cell may be one. So no message
+//! quotes the file. It gives the line and the column instead.
+
+mod rows;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::path::Path;
+
+use limiter::{
+    CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder, Limit, Quota,
+};
+
+use self::rows::{Column, Fault, Rows, key_of, value_of};
+use crate::syntax::error::ConfigErrors;
+use crate::table::customers::{CustomerSource, divide, quota_columns};
+use crate::table::key_override::OverrideParameters;
+
+/// The size limit of a file of customers or keys. It leaves 268 bytes for each of a million rows.
+pub const CUSTOMER_FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// The positions of the columns in [`Rows`].
+const KEY: usize = 0;
+const PLAN: usize = 1;
+const QUOTA: usize = 2;
+const BURST: usize = 3;
+
+/// The most plans that a message lists.
+const PLANS_SHOWN_MAX: usize = 8;
+/// The most spellings of a quota to remember. Further ones are parsed in each row.
+const SPELLINGS_MAX: usize = 100_000;
+
+/// Parses the content of the file of `source`, which belongs to `limit`.
+///
+/// # Errors
+/// Returns the first faulty rows, up to [`ERRORS_MAX`](crate::ERRORS_MAX). No input causes a panic.
+pub fn parse_customers(
+    bytes: &[u8],
+    source: &CustomerSource,
+    limit: &Limit,
+) -> Result<CustomerTable, ConfigErrors> {
+    let refuse = |why: String| ConfigErrors::about_file(&source.file, why);
+    let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
+    let mut rows = Rows::after_header(&text, &columns(source)).map_err(refuse)?;
+    let mut reader = TableReader {
+        source,
+        limit,
+        builder: CustomerTable::builder(limit).map_err(refuse)?,
+        spellings: HashMap::new(),
+        spelling: String::new(),
+        lines: Vec::new(),
+    };
+    rows.read_each(&source.file, |line, cells| reader.add(line, cells))?;
+    Ok(reader.builder.finish())
+}
+
+/// Parses a list of keys: the column `column` of CSV, or else one key on each line.
+///
+/// # Errors
+/// As [`parse_customers`].
+pub fn parse_keys(
+    bytes: &[u8],
+    file: &Path,
+    column: Option<&str>,
+) -> Result<Vec<String>, ConfigErrors> {
+    let refuse = |why: String| ConfigErrors::about_file(file, why);
+    let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
+    let columns = [Some(Column { role: "key", name: column.unwrap_or("key"), is_required: true })];
+    let mut rows = match Rows::after_header(&text, &columns) {
+        Ok(rows) => rows,
+        Err(_) if column.is_none() => Rows::without_header(&text, columns),
+        Err(_) => {
+            return Err(refuse("no header has the column of --column; check its name".into()));
+        }
+    };
+    let mut keys = Vec::new();
+    rows.read_each(file, |_, [key]| {
+        keys.push(key_of(key).map_err(|why| Fault::at(KEY, why))?.to_owned());
+        Ok(())
+    })?;
+    Ok(keys)
+}
+
+/// The columns that the limit of `source` reads.
+fn columns(source: &CustomerSource) -> [Option<Column<'_>>; 4] {
+    let column = |role: &'static str, is_required: bool| {
+        let named = source.columns.iter().find(|(it, _)| it == role).map(|(_, name)| name.as_str());
+        Column { role, name: named.unwrap_or(role), is_required: is_required || named.is_some() }
+    };
+    let (has_plans, quota) = (!source.plans.is_empty(), quota_columns(&source.base));
+    [
+        Some(column("key", true)),
+        has_plans.then(|| column("plan", true)),
+        Some(column(quota[0], !has_plans)),
+        quota.get(1).map(|role| column(role, false)),
+    ]
+}
+
+struct TableReader<'s> {
+    source: &'s CustomerSource,
+    limit: &'s Limit,
+    builder: CustomerTableBuilder<'s>,
+    /// The plan for each combination of cells seen so far.
+    spellings: HashMap<String, CustomerPlanId>,
+    /// The buffer for a key of `spellings`.
+    spelling: String,
+    /// The line of each row in `builder`.
+    lines: Vec<u32>,
+}
+
+impl TableReader<'_> {
+    fn add(&mut self, line: u32, [key, plan, quota, burst]: [&str; 4]) -> Result<(), Fault> {
+        let key = key_of(key).map_err(|why| Fault::at(KEY, why))?;
+        let cells = [plan, quota, burst].map(value_of);
+        self.spelling.clear();
+        self.spelling.extend(cells.iter().flat_map(|cell| [cell, "\0"]));
+        let id = match self.spellings.get(&self.spelling) {
+            Some(id) => *id,
+            None => self.add_plan(cells)?,
+        };
+        match self.builder.add_row(key.as_bytes(), id) {
+            Ok(is_new) => self.lines.extend(is_new.then_some(line)),
+            Err(CustomerError::Conflict { row }) => {
+                let other = self.lines[row];
+                let why =
+                    format!("line {other} gives the same key another quota; drop one of them");
+                return Err(Fault::at(KEY, why));
+            }
+            Err(error @ CustomerError::TooManyRows) => return Err(Fault::last(error.to_string())),
+            Err(error) => return Err(Fault::at(KEY, error.to_string())),
+        }
+        Ok(())
+    }
+
+    fn add_plan(&mut self, [name, quota, burst]: [&str; 3]) -> Result<CustomerPlanId, Fault> {
+        let mut plan = match name {
+            "" => CustomerPlan { name: None, quota: self.limit.quota.clone() },
+            name => self.named_plan(name)?,
+        };
+        if !quota.is_empty() {
+            let whole = parse_quota(&self.source.base, quota, burst)?;
+            plan.quota = divide(&whole, self.source.share).map_err(|why| Fault::at(QUOTA, why))?;
+        } else if !burst.is_empty() {
+            return Err(Fault::at(
+                BURST,
+                "a burst has no effect without a rate; give the row both",
+            ));
+        }
+        let id = self.builder.add_plan(plan).map_err(|error| match error {
+            CustomerError::Plan(_) => {
+                Fault::at(QUOTA, "this quota is too large to be counted exactly; lower or round it")
+            }
+            error => Fault::last(error.to_string()),
+        })?;
+        if self.spellings.len() < SPELLINGS_MAX {
+            self.spellings.insert(self.spelling.clone(), id);
+        }
+        Ok(id)
+    }
+
+    fn named_plan(&self, name: &str) -> Result<CustomerPlan, Fault> {
+        let plans = &self.source.plans;
+        let is_named =
+            |it: &&CustomerPlan| it.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
+        plans.iter().find(is_named).cloned().ok_or_else(|| {
+            let names = plans.iter().filter_map(|it| it.name.as_deref());
+            let names = names.take(PLANS_SHOWN_MAX).collect::<Vec<_>>().join("`, `");
+            let more = if plans.len() > PLANS_SHOWN_MAX { " and more" } else { "" };
+            let remedy = "correct the row, or add a `[[limit.plan]]`";
+            Fault::at(PLAN, format!("the limit has no such plan, only `{names}`{more}; {remedy}"))
+        })
+    }
+}
+
+/// Parses the quota of a row for the algorithm of `base`.
+fn parse_quota(base: &Quota, text: &str, burst: &str) -> Result<Quota, Fault> {
+    let is_word = |word: &str| text.eq_ignore_ascii_case(word);
+    let (deny, unlimited) = (is_word("deny"), is_word("unlimited"));
+    let mut given = OverrideParameters { deny, unlimited, ..OverrideParameters::default() };
+    let example: Cow<'_, str> = match quota_columns(base)[0] {
+        _ if deny || unlimited => return Ok(if deny { Quota::Deny } else { Quota::Unlimited }),
+        "rate" => {
+            given.rate = Some(text);
+            "a rate such as `1000/h`".into()
+        }
+        "limit" => {
+            given.limit = Some(text);
+            format!(
+                "a count per window such as `{}`",
+                crate::table::key_override::describe_override(base)
+            )
+            .into()
+        }
+        _ => {
+            given.concurrency = whole_number(text);
+            format!("a number of slots up to {}", limiter::LOG_MAX).into()
+        }
+    };
+    if !burst.is_empty() {
+        let why = "this is no burst; write a whole number above 0 in plain digits, or nothing";
+        given.burst = Some(whole_number(burst).ok_or_else(|| Fault::at(BURST, why))?);
+    }
+    given.quota(base).map_err(|_| {
+        Fault::at(
+            QUOTA,
+            format!("this is no quota for the limit; write {example}, `unlimited` or `deny`"),
+        )
+    })
+}
+
+/// Parses a positive number. Tools write `5.0` in a column that has empty cells.
+fn whole_number(text: &str) -> Option<u64> {
+    let digits = text.strip_suffix(".0").or(text.strip_suffix(",0")).unwrap_or(text);
+    digits.parse().ok().filter(|number| *number > 0)
+}

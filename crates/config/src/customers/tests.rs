@@ -1,0 +1,205 @@
+//! Tables as people save them, and the messages for those that cannot be read.
+
+use std::path::Path;
+
+use limiter::{Limiter, Request, StoreConfig};
+use proptest::prelude::*;
+
+use super::*;
+use crate::{Config, HostContext};
+
+const LIMIT: &str = r#"
+[[limit]]
+name = "api"
+rate = "10/h"
+customers = "c.csv"
+plan = [{ name = "pro", rate = "100/h" }, { name = "off", deny = true }]
+"#;
+const TABLE: &str = "key,plan,rate,burst\nann,pro,,\nbob,,5/s,7\ncy,off,,\nzoë,,,\n";
+/// Stands for a key in a faulty row.
+const SECRET: &str = "sk_live_51";
+
+fn config(text: &str) -> Result<Config, ConfigErrors> {
+    let host = HostContext { name: "a".into(), environment: Default::default() };
+    crate::parse(text.as_bytes(), Path::new("cluster.toml"), &host)
+}
+
+fn start(file: &str, table: &[u8]) -> Result<Limiter, String> {
+    let config = config(file).map_err(|it| it.to_string())?;
+    let (_, source) = config.customer_sources().next().expect("a table");
+    let table =
+        parse_customers(table, source, &config.plan.limits()[0]).map_err(|it| it.to_string())?;
+    Ok(Limiter::new(config.plan.with_customers("api", table)?, StoreConfig::new(0, [1; 16])))
+}
+
+fn capacity(limiter: &Limiter, key: &str) -> Option<u64> {
+    limiter.decide(0, &Request::check(b"", key.as_bytes())).unwrap().verdict.limit
+}
+
+fn digest(table: &[u8]) -> Result<u64, String> {
+    Ok(start(LIMIT, table)?.plan().rules()[0].customers_digest().unwrap())
+}
+
+#[test]
+fn a_row_has_its_plan_its_own_rate_or_the_limits() {
+    let limiter = start(LIMIT, TABLE.as_bytes()).unwrap();
+    let capacities = ["ann", "bob", "cy", "zoë", "new"].map(|key| capacity(&limiter, key));
+    assert_eq!(capacities, [100, 7, 0, 10, 10].map(Some));
+}
+
+#[test]
+fn every_way_to_save_a_table_gives_the_same_customers() {
+    let quoted = |line: &str| format!("\"{}\"\r\n", line.replace(',', "\",\""));
+    let texts = [
+        TABLE.replace(',', ";"),
+        TABLE.replace(',', "\t"),
+        TABLE.replace(',', " | "),
+        TABLE.replace('\n', "\r\n"),
+        TABLE.replace('\n', "\r"),
+        TABLE.replace('\n', "\r\r\n"),
+        TABLE.replace('\n', ",,\n\n,,,\n"),
+        TABLE.lines().map(quoted).collect(),
+        TABLE.trim_end().into(),
+        TABLE.replace(",,\n", "\n").replace("zoë,", "zoë,,"),
+        TABLE.replace("key,plan,rate,burst", "KEY, Plan ,Rate,BURST").replace("pro", "Pro"),
+        TABLE.replace(",,", ",NULL,").replace(",7", ",7.0").replace("cy,off,NULL", "cy,off,\\N"),
+        TABLE.replace("ann", "=\"ann\""),
+        format!("\u{feff}{TABLE}"),
+        format!("sep=,\nCustomers \"of May,,\n\n{TABLE}# end\n"),
+        format!("{TABLE}{TABLE}"),
+        "note,burst,plan,key,rate\n\"a,\n\"\"b\",,,zoë,\n,,off,cy,\n,7,,bob,5/s\n,,pro,ann,\n"
+            .into(),
+    ];
+    let utf16 = |to_bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+        format!("\u{feff}{TABLE}").encode_utf16().flat_map(to_bytes).collect()
+    };
+    let files = texts
+        .map(String::into_bytes)
+        .into_iter()
+        .chain([u16::to_le_bytes, u16::to_be_bytes].map(utf16));
+    for file in files {
+        assert_eq!(digest(&file), Ok(digest(TABLE.as_bytes()).unwrap()), "{}", file.escape_ascii());
+    }
+}
+
+#[test]
+fn a_bad_row_is_reported_by_line_and_column_and_never_quoted() {
+    let long = "k".repeat(1_025);
+    let cases = [
+        ("KEY,gold,,", "line 7, column 2 (`plan`): the limit has no such plan, only `pro`, `off`"),
+        ("pro,KEY,,", "line 7, column 2 (`plan`): the limit has no such plan"),
+        ("x,,KEY,", "line 7, column 3 (`rate`): this is no quota for the limit; write a rate"),
+        ("KEY,,1000,", "line 7, column 3 (`rate`): this is no quota"),
+        ("KEY,,7/300d,9999999999", "line 7, column 3 (`rate`): this quota is too large"),
+        ("x,,5/s,KEY", "line 7, column 4 (`burst`): this is no burst"),
+        ("KEY,pro,,5", "line 7, column 4 (`burst`): a burst has no effect without a rate"),
+        (",pro,,", "line 7, column 1 (`key`): the row has no key"),
+        ("1.2E+15,pro,,", "line 7, column 1 (`key`): a spreadsheet has turned this key"),
+        ("\"1,23457E+15\",pro,,", "line 7, column 1 (`key`): a spreadsheet has turned this key"),
+        ("4711.0,pro,,", "line 7, column 1 (`key`): a tool has turned this key"),
+        (&format!("{long},pro,,"), "line 7, column 1 (`key`): the key is not 1 to 1024 bytes"),
+        ("KEY,pro,,\nKEY,off,,", "line 8, column 1 (`key`): line 7 gives the same key another"),
+        ("\"a\nb\",pro,,\nKEY", "line 9, column 2: the row ends early"),
+        ("KEY,pro,,,x", "line 7, column 5: the row has more cells than the header"),
+        ("KEY,\"pro,,", "line 7, column 2: a quoted field has no closing quote"),
+    ];
+    for (row, expected) in cases {
+        let error = digest(format!("Title\n{TABLE}{}\n", row.replace("KEY", SECRET)).as_bytes())
+            .unwrap_err();
+        assert!(error.starts_with(&format!("c.csv: {expected}")), "{row}: {error}");
+        assert!(!error.contains(SECRET), "{error}");
+    }
+}
+
+#[test]
+fn a_file_that_is_no_table_is_refused_with_the_cause() {
+    let cases: [(&[u8], _); 6] = [
+        (b"", "the file is empty"),
+        (b"sk_live_51,pro\n", "no header in the first 50 lines has the column `key`"),
+        (b"key;tier\n", "has the column `plan`; add it, or name the right one"),
+        (b"key,plan,Plan\n", "line 1, column 3: column 2 is `plan` too"),
+        (b"key,plan\nzo\xEB,pro\n", "line 2 has the byte `0xEB`, which is not UTF-8"),
+        (&[b"key,plan\n", &b"k,gold\n".repeat(1_000)[..]].concat(), "line 21, column 2"),
+    ];
+    for (file, expected) in cases {
+        let error = digest(file).unwrap_err();
+        assert!(
+            error.contains(expected) && !error.contains(SECRET) && !error.contains("line 22"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn columns_may_have_other_names_and_follow_the_algorithm() {
+    let file = |quota: &str, column: &str| {
+        let columns = format!("columns = {{ key = 'api_key', {column} = 'quota' }}");
+        format!("[[limit]]\nname = 'api'\ncustomers = 'c.csv'\n{quota}\n{columns}")
+    };
+    let monthly = "algorithm = 'fixed-window'\nlimit = '5 per calendar-month'";
+    for (file, quota) in [
+        (file(monthly, "limit"), "30 per calendar-month"),
+        (file("concurrency = 5", "concurrency"), "30"),
+    ] {
+        let table = format!("Quota,API Key\n{quota},ann\nUnlimited,bob\n");
+        let limiter = start(&file, table.as_bytes()).unwrap();
+        assert_eq!(
+            ["ann", "bob", "cy"].map(|key| capacity(&limiter, key)),
+            [Some(30), None, Some(5)]
+        );
+    }
+}
+
+#[test]
+fn a_region_gets_its_share_of_plans_and_rows() {
+    let cluster = "[cluster]\nname = 'c'\npeers = ['a:1']\nshare = '1 of 2'\nlisten = '127.0.0.1:1'\n\
+                   tls = { ca = 'a', cert = 'b', key = 'c' }";
+    let limiter =
+        start(&format!("{LIMIT}{cluster}"), b"key,plan,rate\nann,pro,\nbob,,8/s\ncy,,\n").unwrap();
+    assert_eq!(["ann", "bob", "cy"].map(|key| capacity(&limiter, key)), [50, 4, 5].map(Some));
+    let error = start(&format!("{LIMIT}{cluster}"), b"key,plan,rate\nann,,1/s\n").unwrap_err();
+    assert!(
+        error.contains("line 2, column 3 (`rate`): the share `1 of 2` of this quota rounds"),
+        "{error}"
+    );
+}
+
+#[test]
+fn settings_that_cannot_work_are_refused() {
+    let cases = [
+        (LIMIT.replace("customers = \"c.csv\"", ""), "`plan` has no effect without a table"),
+        (LIMIT.replace("rate = \"10/h\"", "deny = true"), "a table needs a limit that counts"),
+        (format!("{LIMIT}key = '*'"), "a table needs a limit whose key is a single"),
+        (
+            format!("{LIMIT}columns = {{ limit = 'x' }}"),
+            "reads no column `limit`, only `key`, `plan`",
+        ),
+        (LIMIT.replace("\"off\"", "\"PRO\""), "two plans have this name"),
+        (LIMIT.replace("deny = true", "concurrency = 3"), "usage cannot move to a concurrency"),
+    ];
+    for (file, expected) in cases {
+        let error = config(&file).expect_err(&file).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_list_of_keys_has_one_on_each_line_or_a_column() {
+    let keys = |text: &str, column| {
+        parse_keys(text.as_bytes(), Path::new("k"), column).map_err(|it| it.to_string())
+    };
+    let expected = Ok(vec!["ann".to_owned(), "bob".to_owned()]);
+    assert_eq!(keys("ann\r\n\r\nbob", None), expected);
+    assert_eq!(keys("plan;Key\npro;ann\n;bob\n", None), expected);
+    assert_eq!(keys("id,plan\nann,pro\nbob,\n", Some("id")), expected);
+    assert!(keys("id,plan\nann,pro\n", None).unwrap_err().contains("name it with --column"));
+    assert!(keys("ann\n1.2E+15\n", None).unwrap_err().contains("line 2, column 1"));
+}
+
+proptest! {
+    #[test]
+    fn no_text_causes_a_panic(rows in "([a-c1,;\"\r\n #=é]|pro|5/s){0,40}") {
+        let _ = digest(format!("key,plan,rate,burst\n{rows}").as_bytes());
+        let _ = parse_keys(rows.as_bytes(), Path::new("k"), None);
+    }
+}

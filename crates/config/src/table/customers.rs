@@ -1,0 +1,172 @@
+//! `customers`, `columns` and `[[limit.plan]]`: where a limit finds the quotas of single keys.
+//!
+//! This module opens no files.
+
+use std::path::{Path, PathBuf};
+
+use limiter::{CustomerPlan, CustomerTable, Limit, Quota};
+use toml::Spanned;
+
+use super::quota::{AlgorithmOptions, read_quota};
+use super::region::{DivideError, RegionPart};
+use crate::syntax::error::{Problems, SourceSpan, quoted};
+use crate::syntax::schema::{Schema, Setting};
+use crate::syntax::section::ConfigSection;
+
+pub(crate) const PLAN: Schema<()> = Schema {
+    title: "in [[limit.plan]]",
+    settings: &[
+        Setting::plain("name", r#"name = "pro""#),
+        Setting::plain("algorithm", r#"algorithm = "token-bucket""#),
+        Setting::plain("rate", r#"rate = "10/s""#),
+        Setting::plain("burst", "burst = 100"),
+        Setting::plain("queue", "queue = true"),
+        Setting::plain("limit", r#"limit = "5 per 15m""#),
+        Setting::plain("time_zone", r#"time_zone = "Europe/Berlin""#),
+        Setting::plain("week_start", r#"week_start = "monday""#),
+        Setting::plain("concurrency", "concurrency = 10"),
+        Setting::plain("lease", r#"lease = "2m""#),
+        Setting::plain("deny", "deny = true"),
+        Setting::plain("unlimited", "unlimited = true"),
+    ],
+    refused: &[],
+};
+
+/// The file with the customers of one limit, and how to read it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CustomerSource {
+    /// The path of the CSV file.
+    pub file: PathBuf,
+    /// The columns that the file names otherwise, each with its name there.
+    pub(crate) columns: Vec<(String, String)>,
+    /// The plans that a row may name, already divided by `share`.
+    pub(crate) plans: Vec<CustomerPlan>,
+    /// This cluster's part of a quota in a row.
+    pub(crate) share: Option<RegionPart>,
+    /// The limit's own quota, before `share` divided it.
+    pub(crate) base: Quota,
+}
+
+/// The settings of a limit about its customers, with their positions.
+pub(crate) struct CustomerSettings {
+    file: Spanned<PathBuf>,
+    columns: Vec<(Spanned<String>, String)>,
+    plans: Vec<Spanned<CustomerPlan>>,
+}
+
+impl CustomerSettings {
+    /// Reads the settings of the limit `section`. `None` means that it has no table, or that a
+    /// problem was reported.
+    pub(crate) fn read<'v>(
+        section: &mut ConfigSection<'v, '_>,
+        (options, folder): (&AlgorithmOptions<'v>, &Path),
+        problems: &mut Problems,
+    ) -> Option<Self> {
+        let parse = |text: &str| match text {
+            "" => Err("`customers` is empty; name a CSV file".to_owned()),
+            path => Ok(folder.join(path)),
+        };
+        let file = section.take_parsed("customers", parse, problems);
+        let columns = section.take_string_table("columns", problems).unwrap_or_default();
+        let plans = section.take_sections("plan", &PLAN, problems).unwrap_or_default();
+        for name in ["columns", "plan"].into_iter().filter(|_| !section.has("customers")) {
+            if let Some(span) = section.name_span(name) {
+                let remedy = "write `customers = \"customers.csv\"` in the limit, or drop it";
+                problems.add(&span, format!("`{name}` has no effect without a table; {remedy}"));
+            }
+        }
+        let plans = plans.into_iter().filter_map(|it| read_plan(it, options, problems)).collect();
+        let column = |(role, name): (Spanned<&str>, Spanned<&str>)| {
+            (Spanned::new(role.span(), role.into_inner().to_owned()), name.into_inner().to_owned())
+        };
+        Some(Self { file: file?, columns: columns.into_iter().map(column).collect(), plans })
+    }
+
+    /// Checks the settings against their compiled `limit`, whose quota was `base` before `share`
+    /// divided it.
+    pub(crate) fn to_source(
+        &self,
+        (limit, base): (&Limit, &Quota),
+        share: Option<RegionPart>,
+        problems: &mut Problems,
+    ) -> CustomerSource {
+        match CustomerTable::builder(limit) {
+            Ok(_) => self.check_columns(base, problems),
+            Err(why) => problems.add(&self.file.span(), why),
+        }
+        let mut plans = Vec::new();
+        let mut names = std::collections::HashMap::<_, SourceSpan>::new();
+        for plan in &self.plans {
+            let CustomerPlan { name, quota } = plan.get_ref();
+            if let Some(other) =
+                names.insert(name.as_deref().map(str::to_ascii_lowercase), plan.span())
+            {
+                let message =
+                    "two plans have this name, whose letter case does not count; rename one";
+                problems.add_pair(&plan.span(), &other, message);
+            }
+            let divided =
+                divide(quota, share).map(|quota| CustomerPlan { name: name.clone(), quota });
+            match divided.and_then(|plan| plan.validate(limit).map(|()| plan)) {
+                Ok(plan) => plans.push(plan),
+                Err(why) => problems.add(&plan.span(), why),
+            }
+        }
+        let columns =
+            self.columns.iter().map(|(role, name)| (role.get_ref().clone(), name.clone()));
+        let (file, base) = (self.file.get_ref().clone(), base.clone());
+        CustomerSource { file, columns: columns.collect(), plans, share, base }
+    }
+
+    fn check_columns(&self, base: &Quota, problems: &mut Problems) {
+        let mut known = vec!["key"];
+        known.extend((!self.plans.is_empty()).then_some("plan"));
+        known.extend(quota_columns(base));
+        for (role, _) in self.columns.iter().filter(|it| !known.contains(&it.0.get_ref().as_str()))
+        {
+            let (shown, known) = (quoted(role.get_ref()), known.join("`, `"));
+            problems
+                .add(&role.span(), format!("this limit reads no column {shown}, only `{known}`"));
+        }
+    }
+}
+
+/// The columns that give a row its own quota in a limit like `base`. The first one is essential.
+pub(crate) fn quota_columns(base: &Quota) -> &'static [&'static str] {
+    match base {
+        Quota::FixedWindow { .. } | Quota::SlidingWindow { .. } | Quota::SlidingLog { .. } => {
+            &["limit"]
+        }
+        Quota::Concurrency { .. } => &["concurrency"],
+        _ => &["rate", "burst"],
+    }
+}
+
+/// This cluster's part of the quota of a plan or a row.
+pub(crate) fn divide(quota: &Quota, share: Option<RegionPart>) -> Result<Quota, String> {
+    let Some(share) = share else { return Ok(quota.clone()) };
+    share.divide(quota).map_err(|error| {
+        let why = match error {
+            DivideError::NoUnits(_) => {
+                format!("rounds to zero; raise it to at least {}", share.units_min())
+            }
+            DivideError::Rate => "cannot be counted exactly; write a rounder rate".into(),
+        };
+        format!("the share `{share}` of this quota {why}, or write `share = \"all\"` in the limit")
+    })
+}
+
+fn read_plan<'v>(
+    mut section: ConfigSection<'v, '_>,
+    inherited: &AlgorithmOptions<'v>,
+    problems: &mut Problems,
+) -> Option<Spanned<CustomerPlan>> {
+    let name = section.take_string("name", problems);
+    if !section.has("name") {
+        problems.add(section.span(), "this plan has no name; write `name = \"pro\"`");
+    }
+    let (_, quota) = read_quota(&mut section, inherited, problems);
+    section.finish(problems);
+    let (name, quota) = name.zip(quota)?;
+    Some(Spanned::new(name.span(), CustomerPlan { name: Some(name.into_inner().into()), quota }))
+}

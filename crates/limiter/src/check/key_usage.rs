@@ -1,0 +1,127 @@
+//! Reads how much of a limit one key has used. It changes and counts nothing.
+
+use std::sync::Arc;
+
+use crate::bucket::Allowance;
+use crate::model::{BucketId, Quota, Request, Wait};
+use crate::plan::{Listing, Plan, Rule};
+use crate::state::{LimiterState, PinnedPlan};
+
+/// The usage of one key in one limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyUsage<'p> {
+    /// The limit, or its override that lists the key.
+    pub limit_name: &'p str,
+    /// The name of the key's plan in the limit's table.
+    pub plan: Option<&'p str>,
+    /// What decides the key's checks.
+    pub standing: KeyStanding,
+    /// The capacity, in units.
+    pub limit: u64,
+    /// The units that count against the capacity, rounded up. They exceed it in debt.
+    pub used: u64,
+    /// The whole units that a check would report as left.
+    pub remaining: u64,
+    /// The time until no usage counts any more.
+    pub reset_after: Wait,
+}
+
+/// What decides the checks of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyStanding {
+    /// Its bucket.
+    Counted,
+    /// Its plan, an override or the allow list admits everything.
+    Unlimited,
+    /// Its plan, an override or a ban denies everything.
+    Denied,
+}
+
+/// Reads the usage of keys in one limit. See [`crate::Limiter::usage_reader`].
+///
+/// A reload waits for this handle, so keep it only for some thousand keys.
+#[derive(Debug)]
+pub struct UsageReader<'l> {
+    state: &'l LimiterState,
+    plan: PinnedPlan<'l>,
+    /// The index of the rule.
+    index: usize,
+}
+
+impl<'l> UsageReader<'l> {
+    pub(crate) fn new(state: &'l LimiterState, name: &str) -> Option<Self> {
+        let plan = state.pin();
+        let is_named = |rule: &Rule| rule.name() == name && rule.is_by_single_key();
+        let index = plan.rules().iter().position(is_named)?;
+        Some(Self { state, plan, index })
+    }
+
+    /// The active plan.
+    pub fn plan(&self) -> &Arc<Plan> {
+        &(*self.plan).plan
+    }
+
+    /// The limit or override.
+    pub fn rule(&self) -> &Rule {
+        &self.plan.rules()[self.index]
+    }
+
+    /// Returns the usage at `now_ns` of `key`, which is the value of the limit's one `{name}`.
+    pub fn read(&self, now_ns: u64, key: &[u8]) -> KeyUsage<'_> {
+        let request = self.rule().template.request_of(key);
+        let rule = self.plan.rule_of_key(self.rule(), &request);
+        let hashed = self.state.hasher.hash(rule.id, &rule.template, &request);
+        let (hash, _) = hashed.expect("the request has the key's only source");
+        let mut usage = self.read_bucket(now_ns, rule, hash);
+        if let Some(standing) = self.listed(now_ns, &request) {
+            usage.standing = standing;
+        }
+        usage
+    }
+
+    fn read_bucket<'p>(&'p self, now_ns: u64, rule: &'p Rule, hash: u64) -> KeyUsage<'p> {
+        let mut usage = KeyUsage {
+            limit_name: rule.name(),
+            plan: rule.customer_plan(hash).and_then(|plan| plan.name.as_deref()),
+            standing: match rule.quota {
+                Quota::Unlimited => KeyStanding::Unlimited,
+                _ => KeyStanding::Denied,
+            },
+            limit: 0,
+            used: 0,
+            remaining: 0,
+            reset_after: Wait::ZERO,
+        };
+        let mut shard = self.plan.lock(now_ns, hash);
+        let mut bucket = shard.copy(BucketId { rule_number: rule.rule_number, hash });
+        let Some(state) = shard.state(&mut bucket) else { return usage };
+        usage.standing = match bucket.record.own.as_deref().unwrap_or(rule.allowance_of(hash)) {
+            Allowance::Deny => KeyStanding::Denied,
+            Allowance::Unlimited => KeyStanding::Unlimited,
+            Allowance::Counted(_) | Allowance::PerRequest => KeyStanding::Counted,
+        };
+        let reading = match shard.advance(&mut bucket) {
+            Some(replicated) => replicated.read_after(&replicated.share(), 0, None),
+            None => shard.local(&mut bucket).read(),
+        };
+        let limit = bucket.parameters().expect("the bucket has a state").capacity();
+        let used = i128::from(limit) - state.level.div_euclid(state.per_unit.into());
+        KeyUsage {
+            limit,
+            used: u64::try_from(used.max(0)).unwrap_or(u64::MAX),
+            remaining: reading.remaining,
+            reset_after: reading.reset_after,
+            ..usage
+        }
+    }
+
+    fn listed(&self, now_ns: u64, request: &Request<'_>) -> Option<KeyStanding> {
+        if !self.state.has_listings(&self.plan) {
+            return None;
+        }
+        Some(match self.state.listing(now_ns, &self.plan, request).ok()?? {
+            Listing::Allowed => KeyStanding::Unlimited,
+            Listing::Banned(_) => KeyStanding::Denied,
+        })
+    }
+}

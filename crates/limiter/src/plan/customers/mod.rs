@@ -1,0 +1,86 @@
+//! Gives the keys of one limit the quotas that a table lists for them.
+//!
+//! A customer's bucket is an ordinary bucket of the limit. Only its parameters differ, and they
+//! follow from the bucket's hash. Deltas, saved usage and reservations therefore need not know the
+//! table, and a change of plan is a change of parameters like any other.
+
+mod index;
+mod moves;
+mod table;
+
+use self::index::CustomerIndex;
+pub(crate) use self::moves::CustomerMoves;
+pub use self::table::{
+    CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
+    CustomerPlanId, CustomerTable, CustomerTableBuilder,
+};
+use super::fingerprint::customer_plan_digest;
+use super::identity::BucketHasher;
+use super::template::KeyTemplate;
+use crate::bucket::{Allowance, Parameters};
+use crate::model::Accuracy;
+
+/// A limit's table, compiled for checks.
+#[derive(Debug)]
+pub(crate) struct Customers {
+    pub(super) table: CustomerTable,
+    /// One for each plan of the table.
+    allowances: Vec<Allowance>,
+    /// The plan with the largest capacity, if any counts.
+    widest: Option<usize>,
+    /// Empty until the plan becomes active, because the hashes depend on the limiter's secret.
+    index: CustomerIndex,
+    /// See [`super::Rule::customers_digest`].
+    pub(super) digest: Option<u64>,
+}
+
+impl Customers {
+    pub(super) fn new(table: CustomerTable, accuracy: Accuracy) -> Result<Self, String> {
+        let allowances = table.plans().iter().map(|plan| Allowance::new(&plan.quota, accuracy));
+        let allowances: Vec<_> = allowances.collect::<Result<_, _>>()?;
+        let capacities = allowances.iter().map(|it| it.parameters().map(Parameters::capacity));
+        let widest = (0..).zip(capacities).filter_map(|(at, units)| Some((units?, at))).max();
+        let widest = widest.map(|(_, at)| at);
+        Ok(Self { table, allowances, widest, index: CustomerIndex::new(0), digest: None })
+    }
+
+    /// Hashes every key as a check of the rule `id` would.
+    pub(super) fn activate(&mut self, hasher: &BucketHasher, id: u64, template: &KeyTemplate) {
+        let plan_digests: Vec<_> = self.table.plans().iter().map(customer_plan_digest).collect();
+        let (mut index, mut digest) = (CustomerIndex::new(self.table.len()), 0_u64);
+        for (key, plan) in self.table.rows() {
+            let hashed = hasher.hash(id, template, &template.request_of(key));
+            let (hash, _) = hashed.expect("the request has the key's only source");
+            index.insert(hash, plan);
+            digest = digest.wrapping_add(hasher.hash_row(hash, plan_digests[plan.index()]));
+        }
+        (self.index, self.digest) = (index, Some(digest));
+    }
+
+    /// The quota of the bucket `hash`, if the table lists its key.
+    #[inline]
+    pub(super) fn allowance(&self, hash: u64) -> Option<&Allowance> {
+        self.index.find(hash).map(|plan| &self.allowances[plan.index()])
+    }
+
+    /// The plan of the bucket `hash`, if the table lists its key.
+    pub(super) fn plan(&self, hash: u64) -> Option<&CustomerPlan> {
+        self.index.find(hash).map(|plan| &self.table.plans()[plan.index()])
+    }
+
+    /// Where the lookup of `hash` begins, for a prefetch.
+    #[inline]
+    pub(crate) fn address(&self, hash: u64) -> usize {
+        self.index.address(hash)
+    }
+
+    /// The parameters of every plan that counts.
+    pub(super) fn parameters(&self) -> impl Iterator<Item = &Parameters> {
+        self.allowances.iter().filter_map(Allowance::parameters)
+    }
+
+    /// The parameters with the largest capacity.
+    pub(super) fn widest(&self) -> Option<&Parameters> {
+        self.allowances[self.widest?].parameters()
+    }
+}

@@ -1,0 +1,112 @@
+//! Finds the buckets of a key that one request does not reach. Only operator commands use this.
+
+use super::compiled::Plan;
+use super::matching::Matched;
+use super::rule::Rule;
+use super::template::KeySource;
+use crate::model::{ATTRIBUTES_MAX, Request, Selector};
+
+/// A limit or override in which a key can have buckets that a request does not reach.
+#[derive(Clone, Debug)]
+pub struct OtherBuckets<'a> {
+    /// The limit or override.
+    pub rule: &'a Rule,
+    /// A request that reaches the key's one bucket there. `None` means that the key may have
+    /// several, or that no such request is known.
+    pub request: Option<Request<'a>>,
+}
+
+impl Plan {
+    /// Returns the rules that count the key of `request` under other endpoints or attributes, in
+    /// configuration order. `limit` selects one limit or override. This evaluates every rule.
+    pub fn other_buckets<'a>(
+        &'a self,
+        request: &Request<'a>,
+        limit: Option<&'a str>,
+    ) -> impl Iterator<Item = OtherBuckets<'a>> + use<'a> {
+        let request = request.clone();
+        let reached: Vec<_> =
+            self.matched(&request, &mut Matched::new()).map(|rule| rule.rule_number).collect();
+        let is_selected = move |rule: &&Rule| {
+            rule.parameters().is_some() && limit.is_none_or(|name| self.has_name(rule, name))
+        };
+        self.rules().iter().filter(is_selected).filter_map(move |rule| {
+            self.find_other(rule, &request, reached.contains(&rule.rule_number))
+        })
+    }
+
+    fn find_other<'a>(
+        &'a self,
+        rule: &'a Rule,
+        given: &Request<'a>,
+        is_matched: bool,
+    ) -> Option<OtherBuckets<'a>> {
+        let mut request = Request::check(given.endpoint, given.key);
+        request.attributes = given.attributes.clone();
+        let is_given = |source: &KeySource| match source {
+            KeySource::Key => true,
+            KeySource::Endpoint => !given.endpoint.is_empty(),
+            KeySource::Attribute(name) => given.attribute(name).is_some(),
+        };
+        let is_complete = rule.template.sources().all(is_given);
+        if is_matched && is_complete {
+            return None;
+        }
+        match rule.template.single_source() {
+            // A limit by `{tenant}` counts this key only if its table says that it is a tenant.
+            Some(KeySource::Attribute(name)) if !is_complete => {
+                rule.customers().filter(|table| table.contains(given.key))?;
+                set_attribute(&mut request, name.as_bytes(), given.key);
+            }
+            _ if !rule.template.sources().any(|it| *it == KeySource::Key) => return None,
+            _ if !is_complete => return Some(OtherBuckets { rule, request: None }),
+            _ => {}
+        }
+        for selector in self.selectors(rule) {
+            if !selector.keys.is_empty() && !selector.keys.iter().any(|key| key == given.key) {
+                return None;
+            }
+            // A pattern matches its own text.
+            request.endpoint =
+                selector.endpoint.as_ref().map_or(request.endpoint, |it| it.as_bytes());
+        }
+        // An attribute that the operator gave may select another override of the same limit.
+        let is_counted = |name: &[u8]| {
+            let is_source =
+                |it: &KeySource| matches!(it, KeySource::Attribute(own) if own.as_bytes() == name);
+            rule.template.sources().any(is_source)
+        };
+        request.attributes.retain(|(name, _)| is_counted(name));
+        for (name, value) in self.selectors(rule).flat_map(|it| &it.attributes) {
+            set_attribute(&mut request, name.as_bytes(), value.as_bytes());
+        }
+        if self.selectors(rule).all(|it| it.endpoint.is_none())
+            && rule.template.sources().all(|it| *it != KeySource::Endpoint)
+        {
+            request.endpoint = b"";
+        }
+        let deciding =
+            self.matched(&request, &mut Matched::new()).find(|it| it.at.limit == rule.at.limit);
+        match deciding {
+            Some(it) if it.id == rule.id => Some(OtherBuckets { rule, request: Some(request) }),
+            // An override that lists the key takes all of its requests from this rule.
+            Some(it) if self.selectors(it).skip(1).any(|it| !it.keys.is_empty()) => None,
+            _ => Some(OtherBuckets { rule, request: None }),
+        }
+    }
+
+    /// The selector of the rule's limit, and then that of the override if it is one.
+    fn selectors(&self, rule: &Rule) -> impl Iterator<Item = &Selector> + use<'_> {
+        let limit = &self.limits()[rule.at.limit];
+        let own = rule.at.override_index.map(|index| &limit.overrides[index].selector);
+        std::iter::once(&limit.selector).chain(own)
+    }
+}
+
+/// Sets an attribute. Without room for it the request stays as it is, and fails to match.
+fn set_attribute<'a>(request: &mut Request<'a>, name: &'a [u8], value: &'a [u8]) {
+    request.attributes.retain(|(other, _)| *other != name);
+    if request.attributes.len() < ATTRIBUTES_MAX {
+        request.attributes.push((name, value));
+    }
+}

@@ -1,0 +1,43 @@
+//! `POST /v1/usage`: the usage of customers, one page at a time. It shows keys, so the router
+//! admits only operators. The keys travel in the body, where no access log sees them.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use limiter::OperationError;
+
+use super::check::{JsonObject, parse_json};
+use super::problem::ProblemDetails;
+use super::routes;
+use crate::node::{Node, NodeReadiness};
+use crate::report::customers::{UsageError, UsagePage, UsageQuery};
+
+pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Response {
+    let body = match routes::read_body(&node, request).await {
+        Ok(body) => body,
+        Err(problem) => return (*problem).into_response(),
+    };
+    let query = match parse_json::<JsonObject<UsageQuery>>(&body) {
+        Ok(JsonObject(query)) => query,
+        Err(error) => return routes::refuse_invalid(&node, error),
+    };
+    if node.readiness() == NodeReadiness::Starting {
+        let detail = OperationError::Starting.to_string();
+        return ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail).into_response();
+    }
+    // A page takes longer than a check may wait for a worker thread.
+    let read = tokio::task::spawn_blocking(move || match UsagePage::of(&node, &query) {
+        Ok(page) => Json(page).into_response(),
+        Err(error) => {
+            let status = match error {
+                UsageError::NoLimit | UsageError::NoTable => StatusCode::NOT_FOUND,
+                UsageError::TooManyKeys => StatusCode::BAD_REQUEST,
+            };
+            ProblemDetails::new(status, error.to_string()).into_response()
+        }
+    });
+    read.await.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
+}

@@ -1,0 +1,231 @@
+//! What a node tells about its customers: the tables in the status, the response of
+//! `POST /v1/usage`, and the buckets that an operator command left out.
+
+use limiter::{KeyStanding, KeyUsage, OtherBuckets, Plan, Request};
+use serde::{Deserialize, Serialize};
+
+use crate::node::Node;
+
+/// The most keys that one page of usage reads. That takes about a millisecond, and the longest
+/// keys still fit into the response that a command accepts.
+pub const USAGE_KEYS_MAX: usize = 2_000;
+/// The most limits and overrides that a response lists as left out. The rest are counted.
+const LEFT_OUT_MAX: usize = 100;
+
+/// The active table of one limit. It reveals no key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CustomersStatus {
+    /// The name of the limit.
+    pub limit_name: String,
+    /// The number of customers.
+    pub rows: u64,
+    /// [`limiter::Rule::customers_digest`], in 16 hexadecimal digits. Members with the same
+    /// customers and plans have the same digest.
+    pub digest: String,
+}
+
+impl CustomersStatus {
+    /// Describes each table of the active `plan`, in the order of the file.
+    pub fn of(plan: &Plan) -> Vec<Self> {
+        let tables = plan.rules().iter().filter_map(|rule| {
+            let (table, digest) = rule.customers().zip(rule.customers_digest())?;
+            let (limit_name, digest) = (rule.name().to_owned(), format!("{digest:016x}"));
+            Some(Self { limit_name, rows: table.len() as u64, digest })
+        });
+        tables.collect()
+    }
+}
+
+/// The body of `POST /v1/usage`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UsageQuery {
+    /// The limit, or an override as `name/override`.
+    pub limit_name: String,
+    /// The keys to read. `None` means the next page of the limit's table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Vec<String>>,
+    /// The `next` of the previous page. It has no effect with `keys`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// Lists only the keys that have used more than this part of their capacity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub above_percent: Option<u8>,
+}
+
+/// One page of usage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsagePage {
+    /// The keys that pass the filter. A page may have none, and still not be the last.
+    pub usage: Vec<UsageRow>,
+    /// The `after` of the next page. `None` means that this is the last one.
+    pub next: Option<String>,
+}
+
+/// The usage of one key in one limit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageRow {
+    /// The key.
+    pub key: String,
+    /// The limit, or its override that lists the key.
+    pub limit_name: String,
+    /// The key's plan, if its row names one.
+    pub plan: Option<String>,
+    /// `counted`, `unlimited` or `denied`. Only a counted key has the numbers below.
+    pub standing: String,
+    /// The capacity, in units.
+    pub limit: Option<u64>,
+    /// The units that count against it, rounded up. They exceed it in debt.
+    pub used: Option<u64>,
+    /// The whole units left.
+    pub remaining: Option<u64>,
+    /// Milliseconds until no usage counts any more.
+    pub reset_after_ms: Option<u64>,
+    /// That moment, in milliseconds of Unix time.
+    pub reset_at_ms: Option<u64>,
+}
+
+/// Why a query has no page. The caller is at fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UsageError {
+    /// No limit has the name, or one value does not select its bucket.
+    NoLimit,
+    /// The query has no keys, and the limit has no table.
+    NoTable,
+    /// The query has more than [`USAGE_KEYS_MAX`] keys.
+    TooManyKeys,
+}
+
+impl std::fmt::Display for UsageError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::NoLimit => f.write_str(
+                "there is no limit of that name whose key is a single `{name}`; `rlnode status` \
+                 lists the limits",
+            ),
+            Self::NoTable => f.write_str("the limit has no table of customers; give the keys"),
+            Self::TooManyKeys => write!(f, "there are more than {USAGE_KEYS_MAX} keys; send fewer"),
+        }
+    }
+}
+
+impl std::error::Error for UsageError {}
+
+impl UsagePage {
+    /// Reads the page of `query`. It changes and counts nothing, but may wait for a reload.
+    ///
+    /// # Errors
+    /// See [`UsageError`].
+    pub fn of(node: &Node, query: &UsageQuery) -> Result<Self, UsageError> {
+        let reader = node.limiter().usage_reader(&query.limit_name).ok_or(UsageError::NoLimit)?;
+        let (keys, has_more): (Vec<&[u8]>, _) = match (&query.keys, reader.rule().customers()) {
+            (Some(keys), _) if keys.len() > USAGE_KEYS_MAX => return Err(UsageError::TooManyKeys),
+            (Some(keys), _) => (keys.iter().map(String::as_bytes).collect(), false),
+            (None, Some(table)) => {
+                let keys = table.keys_after(query.after.as_deref().unwrap_or_default().as_bytes());
+                let has_more = keys.len() > USAGE_KEYS_MAX;
+                (keys.take(USAGE_KEYS_MAX).collect(), has_more)
+            }
+            (None, None) => return Err(UsageError::NoTable),
+        };
+        let now_ns = node.clock().now_ns();
+        let is_above = |usage: &KeyUsage<'_>, percent: u8| {
+            usage.standing == KeyStanding::Counted
+                && u128::from(usage.used) * 100 > u128::from(usage.limit) * u128::from(percent)
+        };
+        let rows = keys.iter().filter_map(|key| {
+            let usage = reader.read(now_ns, key);
+            let is_listed = query.above_percent.is_none_or(|percent| is_above(&usage, percent));
+            is_listed.then(|| {
+                UsageRow::new(key, &usage, node.clock().unix_ms(now_ns, usage.reset_after))
+            })
+        });
+        Ok(Self {
+            usage: rows.collect(),
+            next: keys.last().filter(|_| has_more).map(|key| text(key)),
+        })
+    }
+}
+
+impl UsageRow {
+    fn new(key: &[u8], usage: &KeyUsage<'_>, reset_at_ms: Option<u64>) -> Self {
+        let counted = |number| (usage.standing == KeyStanding::Counted).then_some(number);
+        let standing = match usage.standing {
+            KeyStanding::Counted => "counted",
+            KeyStanding::Unlimited => "unlimited",
+            KeyStanding::Denied => "denied",
+        };
+        Self {
+            key: text(key),
+            limit_name: usage.limit_name.to_owned(),
+            plan: usage.plan.map(str::to_owned),
+            standing: standing.to_owned(),
+            limit: counted(usage.limit),
+            used: counted(usage.used),
+            remaining: counted(usage.remaining),
+            reset_after_ms: usage.reset_after.to_ms().and_then(counted),
+            reset_at_ms: reset_at_ms.and_then(counted),
+        }
+    }
+}
+
+/// The buckets of a key that an operator command did not reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LeftOutJson {
+    /// The limits and overrides that have them, in the order of the file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOutRule>,
+    /// The number of further ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more_left_out: Option<usize>,
+}
+
+/// A limit or override that an operator command did not reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftOutRule {
+    /// `name` or `name/override`.
+    pub limit_name: String,
+    /// The key template, as written in the configuration.
+    pub key_template: String,
+    /// What a command needs to reach the key's bucket there. `None` means that the key may have
+    /// several, or that the node knows no such command.
+    pub reached_by: Option<ReachedBy>,
+}
+
+/// The fields of an operator command that select a bucket, besides the key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachedBy {
+    /// The endpoint, which may be empty.
+    pub endpoint: String,
+    /// The attributes.
+    pub attributes: std::collections::BTreeMap<String, String>,
+}
+
+impl LeftOutJson {
+    /// Finds what a command for `request` leaves out, in `limit` or in all limits. Concurrency
+    /// limits count only if the command `has_slots`.
+    pub fn of(plan: &Plan, request: &Request<'_>, limit: Option<&str>, has_slots: bool) -> Self {
+        let describe = |OtherBuckets { rule, request }: OtherBuckets<'_>| LeftOutRule {
+            limit_name: rule.name().to_owned(),
+            key_template: plan.limits()[rule.at().limit].key.clone(),
+            reached_by: request.map(|it| ReachedBy {
+                endpoint: text(it.endpoint),
+                attributes: it
+                    .attributes
+                    .iter()
+                    .map(|(name, value)| (text(name), text(value)))
+                    .collect(),
+            }),
+        };
+        let mut others =
+            plan.other_buckets(request, limit).filter(|it| has_slots || !it.rule.has_slots());
+        let left_out = others.by_ref().take(LEFT_OUT_MAX).map(describe).collect();
+        Self { left_out, more_left_out: Some(others.count()).filter(|more| *more > 0) }
+    }
+}
+
+/// These bytes come from JSON, TOML or CSV, so they are text.
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

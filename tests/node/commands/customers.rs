@@ -1,0 +1,234 @@
+//! Tables of customers on running nodes: reloads, `rlnode usage`, and the `key` commands.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use testkit::fleet::{await_left, left, spend};
+use testkit::time::PATIENCE;
+use testkit::{Config, Ended, Fixture, Fleet, HttpConnection, Node, pause, run_in, wait_until};
+
+/// Nothing refills while a test runs.
+pub(super) const LIMIT: &str = r#"
+[[limit]]
+name = "api"
+rate = "10/30d"
+customers = "customers.csv"
+plan = [{ name = "pro", rate = "100/30d" }, { name = "gold", rate = "700/30d" }]
+"#;
+
+/// Puts a table in place that was finished long ago, so that no reload waits for it.
+pub(super) fn export(folder: &Path, rows: &str) {
+    let draft = folder.join("draft");
+    let mut file = File::create(&draft).expect("a writable folder");
+    write!(file, "key,plan\n{rows}").expect("file I/O");
+    file.set_modified(UNIX_EPOCH).expect("file I/O");
+    fs::rename(draft, folder.join("customers.csv")).expect("file I/O");
+}
+
+fn start(tables: &str, rows: &str) -> Node {
+    let fixture = Fixture::new(&Config::new(tables));
+    export(fixture.folder(), rows);
+    fixture.start()
+}
+
+#[track_caller]
+fn command(node: &Node, words: &str, code: i32) -> Ended {
+    let address = node.http_path().display().to_string();
+    let words: Vec<_> = words.split(' ').chain(["--addr", &address]).collect();
+    let ended = run_in(node.fixture().folder(), &words);
+    assert_eq!(ended.code, Some(code), "{words:?}: {ended:?}");
+    ended
+}
+
+fn rows(node: &Node) -> u64 {
+    node.status()["customers"][0]["rows"].as_u64().expect("a table")
+}
+
+#[test]
+fn a_changed_table_applies_by_itself_and_a_bad_one_changes_nothing() {
+    let node = start(LIMIT, "secret-ann,pro\n");
+    let folder = node.fixture().folder();
+    assert_eq!(spend(&node, "secret-ann", 30), 30);
+    export(folder, "secret-ann,gold\nsecret-bob,pro\n");
+    await_left(&node, "secret-ann", 670);
+
+    export(folder, "secret-ann,pro\nsecret-bob,secret-cy\n");
+    let error = command(&node, "reload", 1).stderr;
+    assert!(error.contains("customers.csv: line 3, column 2 (`plan`)"), "{error}");
+    assert_eq!((left(&node, "secret-ann"), rows(&node)), (670, 2));
+    assert!(node.status()["file"]["error"].as_str().is_some_and(|it| it.contains("line 3")));
+    let (status, metrics) = (command(&node, "status", 0).stdout, node.metrics());
+    assert!(status.contains("table of api: 2 customers, digest "), "{status}");
+    assert_eq!(metrics.get("rlnode_customers", &[("limit", "api")]), Some(2));
+    assert_eq!(metrics.get("rlnode_config_in_force", &[]), Some(0));
+    for text in [&error, &status, &node.status().to_string(), metrics.text(), &node.log().text()] {
+        assert!(!text.contains("secret-"), "{text}");
+    }
+
+    export(folder, "secret-ann,pro\nsecret-bob,pro\n");
+    await_left(&node, "secret-ann", 70);
+    let why = command(&node, "why / secret-ann", 0).stdout;
+    assert!(why.contains("in the table with the plan `pro`"), "{why}");
+    let explained = run_in(folder, &["explain"]).stdout;
+    assert!(explained.contains("2 in `pro`") && !explained.contains("secret-"), "{explained}");
+    assert!(run_in(folder, &["validate"]).stdout.contains("2 customers in `api`"));
+}
+
+#[test]
+fn an_export_in_progress_is_not_loaded_even_on_request() {
+    let node = start(LIMIT, "ann,pro\n");
+    let mut file = File::create(node.fixture().folder().join("customers.csv")).expect("a file");
+    writeln!(file, "key,plan\nann,gold").expect("file I/O");
+    let mut written = 1;
+    std::thread::scope(|scope| {
+        let reload = scope.spawn(|| command(&node, "reload", 1).stderr);
+        while !reload.is_finished() {
+            writeln!(file, "k{written},pro").expect("file I/O");
+            written += 1;
+            pause(Duration::from_millis(50));
+        }
+        assert!(reload.join().expect("it ends").contains("still being written"));
+    });
+    assert_eq!(left(&node, "ann"), 100);
+    wait_until("the whole table", PATIENCE, || rows(&node) == written);
+    wait_until("a successful reload", PATIENCE, || node.status()["file"]["reloads"] == 1);
+}
+
+#[test]
+fn a_reload_warns_when_more_than_a_tenth_of_the_rows_vanish() {
+    let table =
+        |keys: std::ops::Range<u32>| keys.map(|n| format!("k{n},pro\n")).collect::<String>();
+    let node = start(LIMIT, &table(0..100));
+    export(node.fixture().folder(), &table(10..110));
+    assert_eq!(command(&node, "reload", 0).stderr, "");
+    export(node.fixture().folder(), &table(21..200));
+    let warning = "11 of 100 customers have vanished from the table of `api`";
+    assert!(command(&node, "reload", 0).stderr.contains(warning));
+    assert!(command(&node, "status", 0).stdout.contains(warning));
+    assert!(node.log().wait_for(warning, PATIENCE));
+}
+
+#[test]
+fn a_file_above_the_size_limit_is_refused_unread() {
+    let fixture = Fixture::new(&Config::new(LIMIT));
+    let file = File::create(fixture.folder().join("customers.csv")).expect("a writable folder");
+    file.set_len(1 << 40).expect("a sparse file");
+    let ended = run_in(fixture.folder(), &["validate"]);
+    assert!(ended.code == Some(1) && ended.stderr.contains("larger than 256 MiB"), "{ended:?}");
+}
+
+#[test]
+fn usage_survives_a_new_plan_at_a_stop_and_at_a_handover() {
+    let node = start(&format!("[storage]\ndir = 'usage'\n{LIMIT}"), "ann,pro\n");
+    let fixture = node.fixture().clone();
+    assert_eq!(spend(&node, "ann", 60), 60);
+    node.stop();
+    export(fixture.folder(), "ann,gold\n");
+    let mut node = fixture.start();
+    assert_eq!(left(&node, "ann"), 640);
+    export(fixture.folder(), "ann,pro\n");
+    node.restart();
+    assert_eq!(left(&node, "ann"), 40);
+    node.stop();
+}
+
+#[test]
+fn members_share_the_usage_and_the_digest_of_a_table() {
+    let fleet = Fleet::new(&["a", "b"], LIMIT);
+    export(fleet.folder(), "ann,pro\nbob,gold\n");
+    let nodes = fleet.start();
+    let digests = || [0, 1].map(|at| nodes[at].status()["customers"][0]["digest"].clone());
+    let before = digests();
+    assert_eq!(spend(&nodes[0], "ann", 40), 40);
+    export(fleet.folder(), "ann,gold\nbob,gold\n");
+    nodes.iter().for_each(|node| await_left(node, "ann", 660));
+    let after = digests();
+    assert!(
+        before[0] == before[1] && after[0] == after[1] && before != after,
+        "{before:?} {after:?}"
+    );
+    assert!(
+        command(&nodes[1], "usage --csv", 0).stdout.contains("\nann,api,gold,counted,700,40,660,")
+    );
+}
+
+#[test]
+fn usage_lists_every_customer_once_and_only_for_operators() {
+    let many: String = (0..4_500).map(|n| format!("k{n:04},pro\n")).collect();
+    let node = start(LIMIT, &format!("{many}=cmd,pro\n\"a\u{1b}[2Jb\",\n"));
+    for (key, units) in
+        [("k0007", 80), ("k4499", 81), ("=cmd", 100), ("a\u{1b}[2Jb", 9), ("new", 3)]
+    {
+        assert_eq!(spend(&node, key, units), units);
+    }
+    assert_eq!(node.metrics().get("rlnode_near_limit_total", &[("limit", "api")]), Some(22));
+    let listed = |words| {
+        let all: Value = serde_json::from_str(&command(&node, words, 0).stdout).expect("JSON");
+        let rows = all["usage"].as_array().expect("a list").iter();
+        rows.map(|row| (row["key"].as_str().expect("text").to_owned(), row["used"].as_u64()))
+            .collect::<Vec<_>>()
+    };
+    let all = listed("usage --json");
+    assert!(all.len() == 4_502 && all.is_sorted_by(|a, b| a.0 < b.0));
+
+    let csv = command(&node, "usage --above 80% --csv", 0).stdout;
+    let starts: Vec<_> = csv.lines().map(|it| it.rsplitn(3, ',').last().expect("cells")).collect();
+    let expected = [
+        "'=cmd,api,pro,counted,100,100,0",
+        "a\\u{1b}[2Jb,api,,counted,10,9,1",
+        "k4499,api,pro,counted,100,81,19",
+    ];
+    assert_eq!(starts[1..], expected);
+    let text = command(&node, "usage --above 80", 0).stdout;
+    assert!(text.lines().count() == 4 && !text.contains('\u{1b}'), "{text}");
+
+    fs::write(node.fixture().folder().join("keys.txt"), "new\nk0007\n").expect("file I/O");
+    let expected = [("new".into(), Some(3)), ("k0007".into(), Some(80))];
+    assert_eq!(listed("usage --keys keys.txt --json"), expected);
+    assert!(command(&node, "usage --limit other", 2).stderr.contains("no limit of that name"));
+
+    let post = |mut connection: HttpConnection, body: Value| {
+        connection.request("POST", "/v1/usage", &[], body.to_string().as_bytes()).status
+    };
+    let tcp = HttpConnection::tcp(node.http()).expect("a connection");
+    assert_eq!(post(tcp, json!({ "limit_name": "api" })), 403);
+    let unix = HttpConnection::unix(&node.http_path()).expect("a connection");
+    assert_eq!(post(unix, json!({ "limit_name": "api", "keys": vec!["k"; 2_001] })), 400);
+}
+
+/// An override of a customer whose plan came as an attribute said `done`, and changed nothing.
+#[test]
+fn key_commands_name_the_buckets_that_they_leave_out_or_cover_them() {
+    let pro = "override = [{ name = 'pro', attributes = { plan = 'pro' }, rate = '50/30d' }]";
+    let each = "[[limit]]\nname = 'each'\nkey = '{key}:{endpoint}'\nrate = '999/30d'";
+    let node = start(&format!("{LIMIT}{pro}\n{each}"), "ann,gold\n");
+    let check = ["check", "/", "pia", "--attribute", "plan=pro", "--cost", "20", "--addr"];
+    let address = node.stream_path().display().to_string();
+    assert_eq!(run_in(node.fixture().folder(), &[&check[..], &[&address]].concat()).code, Some(0));
+
+    let ended = command(&node, "key override pia --limit api --rate 90/30d", 0);
+    assert_eq!(ended.stdout, "done\n");
+    assert!(ended.stderr.contains("left out `api/pro`: add --all, or give --attribute plan=pro"));
+    assert_eq!(command(&node, "key override pia --limit api --rate 80/30d --all", 0).stderr, "");
+    let ended = command(&node, "key peek pia --all", 0);
+    assert!(
+        ended.stdout.contains("api: 80 of 80") && ended.stdout.contains("api/pro: 60 of 80"),
+        "{ended:?}"
+    );
+    assert!(ended.stderr.contains("left out `each`: it counts by `{key}:{endpoint}`"), "{ended:?}");
+    assert_eq!(
+        command(&node, "key reset pia --limit api --all", 0).stdout,
+        "2 buckets, 20 units given back\n"
+    );
+
+    // A customer of the table has one bucket, whatever the plan is.
+    assert_eq!(spend(&node, "ann", 25), 25);
+    assert!(command(&node, "key peek ann", 0).stdout.contains("api: 675 of 700"));
+    assert_eq!(
+        command(&node, "key reset ann --limit api", 0).stdout,
+        "1 bucket, 25 units given back\n"
+    );
+}
