@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use testkit::fleet::{await_left, left, spend};
+use testkit::fleet::{left, spend};
 use testkit::time::PATIENCE;
 use testkit::{Config, Ended, Fixture, Fleet, HttpConnection, Node, pause, run_in, wait_until};
 
@@ -41,6 +41,12 @@ fn command(node: &Node, words: &str, code: i32) -> Ended {
     let ended = run_in(node.fixture().folder(), &words);
     assert_eq!(ended.code, Some(code), "{words:?}: {ended:?}");
     ended
+}
+
+/// Waits for the pause after an export, and for the reload that follows.
+#[track_caller]
+fn await_left(node: &Node, key: &str, units: u64) {
+    wait_until("the new table", PATIENCE, || left(node, key) == units);
 }
 
 fn rows(node: &Node) -> u64 {

@@ -250,7 +250,7 @@ fn other_buckets_of_a_key_are_named_with_a_request_that_reaches_them() {
     ];
     let limits = vec![
         Limit { overrides, ..limit("api", "{key}") },
-        Limit { selector: at("GET /users/{id}/*"), ..limit("users", "{key}") },
+        Limit { selector: at("GET /users/{id}"), ..limit("users", "{key}") },
         limit("each", "{key}:{endpoint}"),
         limit("ip", "{ip}"),
         limit("all", "*"),

@@ -35,7 +35,7 @@ impl KeyOutcome {
                     body.insert("attributes".into(), json!(by.attributes));
                     // A peek takes no limit.
                     if answer.get("changed").is_some() {
-                        body.insert("limit_name".into(), json!(rule.limit_name));
+                        body.entry("limit_name").or_insert(json!(rule.limit_name));
                     }
                     match send(body) {
                         Ok(more) => {
