@@ -115,7 +115,11 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
         }
         title if title == PLAN.title => {
             let own = without(&["name = \"p\"", "rate = \"1/s\""]);
-            format!("{ONE_LIMIT}customers = \"c.csv\"\n[[limit.plan]]\n{own}")
+            // A plan needs a limit with the same algorithm.
+            let table = "customers = \"c.csv\"\n";
+            let same = format!("{}{line}\n{table}", limit(&["name = \"a\"", "rate = \"1/s\""]));
+            let limit = if read(&same).is_ok() { same } else { format!("{ONE_LIMIT}{table}") };
+            format!("{limit}[[limit.plan]]\n{own}")
         }
         title if title == CLUSTER.title => {
             format!("{ONE_LIMIT}[cluster]\n{}", without(&CLUSTER_LINES))

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use limiter::{CustomerPlan, CustomerTable, Limit, Quota};
 use toml::Spanned;
 
+use super::locate::{value_span, with_smallest_burst};
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use crate::syntax::error::{Problems, SourceSpan, quoted};
@@ -51,7 +52,25 @@ pub struct CustomerSource {
 pub(crate) struct CustomerSettings {
     file: Spanned<PathBuf>,
     columns: Vec<(Spanned<String>, String)>,
-    plans: Vec<Spanned<CustomerPlan>>,
+    plans: Vec<ParsedPlan>,
+}
+
+/// A plan with the positions of its values.
+struct ParsedPlan {
+    plan: Spanned<CustomerPlan>,
+    quota_span: Option<SourceSpan>,
+    burst_span: Option<SourceSpan>,
+}
+
+impl ParsedPlan {
+    /// The position of the value that makes the plan unfit for `limit`.
+    fn faulty_value(&self, limit: &Limit) -> SourceSpan {
+        let CustomerPlan { name, quota } = self.plan.get_ref();
+        let fails = |quota| CustomerPlan { name: name.clone(), quota }.validate(limit).is_err();
+        let burst = self.burst_span.clone().filter(|_| !fails(with_smallest_burst(quota)));
+        let value = burst.or(self.quota_span.clone()).filter(|_| !fails(Quota::Deny));
+        value.unwrap_or(self.plan.span())
+    }
 }
 
 impl CustomerSettings {
@@ -96,7 +115,7 @@ impl CustomerSettings {
         }
         let mut plans = Vec::new();
         let mut names = std::collections::HashMap::<_, SourceSpan>::new();
-        for plan in &self.plans {
+        for parsed @ ParsedPlan { plan, .. } in &self.plans {
             let CustomerPlan { name, quota } = plan.get_ref();
             if let Some(other) =
                 names.insert(name.as_deref().map(str::to_ascii_lowercase), plan.span())
@@ -109,7 +128,7 @@ impl CustomerSettings {
                 divide(quota, share).map(|quota| CustomerPlan { name: name.clone(), quota });
             match divided.and_then(|plan| plan.validate(limit).map(|()| plan)) {
                 Ok(plan) => plans.push(plan),
-                Err(why) => problems.add(&plan.span(), why),
+                Err(why) => problems.add(&parsed.faulty_value(limit), why),
             }
         }
         let columns =
@@ -160,13 +179,17 @@ fn read_plan<'v>(
     mut section: ConfigSection<'v, '_>,
     inherited: &AlgorithmOptions<'v>,
     problems: &mut Problems,
-) -> Option<Spanned<CustomerPlan>> {
+) -> Option<ParsedPlan> {
     let name = section.take_string("name", problems);
     if !section.has("name") {
         problems.add(section.span(), "this plan has no name; write `name = \"pro\"`");
     }
     let (_, quota) = read_quota(&mut section, inherited, problems);
+    let quota_span = value_span(section.table(), &["rate", "limit", "concurrency"]);
+    let burst_span = value_span(section.table(), &["burst"]);
     section.finish(problems);
     let (name, quota) = name.zip(quota)?;
-    Some(Spanned::new(name.span(), CustomerPlan { name: Some(name.into_inner().into()), quota }))
+    let plan =
+        Spanned::new(name.span(), CustomerPlan { name: Some(name.into_inner().into()), quota });
+    Some(ParsedPlan { plan, quota_span, burst_span })
 }

@@ -95,7 +95,7 @@ pub(crate) fn value_span(table: &DeTable<'_>, names: &[&str]) -> Option<SourceSp
     names.iter().find_map(|name| Some(table.get(*name)?.span()))
 }
 
-fn with_smallest_burst(quota: &Quota) -> Quota {
+pub(super) fn with_smallest_burst(quota: &Quota) -> Quota {
     let mut quota = quota.clone();
     if let Quota::TokenBucket { burst, .. } | Quota::LeakyBucket { burst, .. } = &mut quota {
         *burst = 1;

@@ -43,8 +43,8 @@ impl CustomerPlan {
             && own != other
         {
             return Err(format!(
-                "the limit is a {own}, and usage cannot move to a {other}; give the plan {own} \
-                 parameters, `unlimited` or `deny`"
+                "the limit is a {own}, and usage cannot move to a {other}; give the plan the \
+                 algorithm of its limit"
             ));
         }
         let differs = match (&limit.quota, &self.quota) {
