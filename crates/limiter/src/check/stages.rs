@@ -23,7 +23,7 @@ use super::refusal::handle_refusal;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Answer, Ticket};
 use super::verdicts::{Verdicts, verdict};
-use crate::bucket::Allowance;
+use crate::bucket::{Allowance, BucketReading};
 use crate::counters::{LimiterEvent, RuleEvent, Sample};
 use crate::model::{
     Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
@@ -117,7 +117,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         match self.state.hasher.hash(rule.id, &rule.template, request) {
             Ok((hash, HasOpaqueAddress(is_opaque))) => {
-                self.state.store.prefetch(hash);
+                self.state.store.prefetch_in(rule, hash);
                 faults.opaque_addresses += u32::from(is_opaque);
                 Some(matched(Some(hash)))
             }
@@ -342,18 +342,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             if !is_refused && rule_check.denial.is_none() {
                 rule_check.commit(request);
             }
-            if let Some(sample) = count(intent, rule_check, is_refused) {
+            let reading = rule_check.read(request);
+            if let Some(sample) = count(intent, rule_check, is_refused, reading) {
                 let reason = rule_check.denial.map_or(Reason::Ok, |(reason, _)| reason);
                 callers.record(self.state, self.plan, &rule_check.matched, reason, sample);
             }
             report(Verdict {
                 delay,
-                ..verdict(
-                    &self.state.names,
-                    rule_check.matched.rule,
-                    rule_check.denial,
-                    rule_check.read(request),
-                )
+                ..verdict(&self.state.names, rule_check.matched.rule, rule_check.denial, reading)
             });
             rule_check.close(request);
         }
@@ -446,7 +442,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
 /// Counts the outcome for one rule, and may pick a check as a sample.
 #[inline(always)]
-fn count<'p>(intent: &Intent, rule_check: &RuleCheck<'p>, is_refused: bool) -> Option<Sample<'p>> {
+fn count<'p>(
+    intent: &Intent,
+    rule_check: &RuleCheck<'p>,
+    is_refused: bool,
+    reading: Option<BucketReading>,
+) -> Option<Sample<'p>> {
     let RuleMatch { rule, cost, .. } = rule_check.matched;
     let counters = rule.counters();
     match intent.op {
@@ -455,7 +456,10 @@ fn count<'p>(intent: &Intent, rule_check: &RuleCheck<'p>, is_refused: bool) -> O
         Op::Check if rule_check.denial.is_some() => {
             return counters.add_denied(RuleEvent::ShadowDenied);
         }
-        Op::Check if !is_refused => return counters.add_allowed(cost),
+        Op::Check if !is_refused => {
+            return counters
+                .add_allowed(cost, reading.map_or((0, 0), |it| (it.remaining, it.limit)));
+        }
         Op::Debit => {
             counters.add(RuleEvent::Debit, 1);
             if !matches!(rule_check.counting, Counting::Blocked { .. }) {

@@ -1,6 +1,7 @@
 //! The public handle. Each method hands over to the module that does the work.
 
 mod insight;
+mod key_usage;
 mod reservations;
 
 use std::ops::ControlFlow;
@@ -493,7 +494,7 @@ impl Limiter {
         self.state.sync.as_ref()?;
         let plan = self.state.pin();
         plan.lock(now_ns, bucket.hash).with(bucket, |shard, open| {
-            let mut copy = OpenBucket::new(bucket, plan.parameters(bucket.rule_number));
+            let mut copy = OpenBucket::new(bucket, plan.parameters_of(bucket));
             copy.record = open.record.clone();
             shard.state(&mut copy)
         })

@@ -28,6 +28,7 @@ mod http_client;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod key;
+mod key_buckets;
 mod local_node;
 pub(crate) mod man;
 pub(crate) mod node;
@@ -43,6 +44,7 @@ pub(crate) mod status;
 pub(crate) mod top;
 #[cfg(feature = "lab")]
 mod trace_args;
+pub(crate) mod usage;
 pub(crate) mod validate;
 mod watch;
 pub(crate) mod why;
