@@ -103,6 +103,7 @@ impl TestedNodes {
         let views: Vec<_> = statuses().map(members_of).collect();
         let is_one_cluster = loaded.len() == 1
             || clusters().count() == loaded.len()
+                && clusters().zip(clusters().skip(1)).all(|(a, b)| a.name == b.name)
                 && views.iter().all(|view| loaded.iter().all(|it| view.contains(it)));
         let of_file = config.and_then(|it| it.cluster.as_ref()).map(|it| it.member.sync_interval);
         let of_file = of_file.unwrap_or(member::DEFAULT_SYNC_INTERVAL);

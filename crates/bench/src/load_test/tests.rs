@@ -151,6 +151,24 @@ fn three_limiters_that_share_nothing_overshoot_every_kind_of_limit() {
     }
 }
 
+/// The worst attack on a small limit exceeds what three separate limiters admit, so they held.
+#[test]
+fn the_default_threshold_fails_a_small_limit_that_nobody_shares() {
+    let small = "[[limit]]\nname = 'login'\nrate = '5/15m'\n";
+    let verdict = judged(&answered(local_test(small), small, 3));
+    assert_eq!(verdict.limits[0].exceeded, [Measure::Overshoot], "{verdict}");
+}
+
+#[test]
+fn a_run_in_which_no_key_reaches_a_limit_has_no_verdict() {
+    let [planned, wide] =
+        ["20/min", "1000000/min"].map(|it| format!("[[limit]]\nname = 'a'\nrate = '{it}'\n"));
+    let recording = Recording { limits: wide.clone(), ..local_test(&planned) };
+    let verdict = judged(&answered(recording, &wide, 1));
+    assert_eq!(verdict.outcome, Outcome::Inconclusive, "{verdict}");
+    assert!(verdict.problems[0].starts_with("no key reached a limit"), "{verdict}");
+}
+
 #[test]
 fn a_limiter_that_is_too_strict_denies_honest_checks() {
     let limit = |rate| format!("[[limit]]\nname = 'a'\nrate = '{rate}'");

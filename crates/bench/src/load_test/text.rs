@@ -78,7 +78,7 @@ impl Verdict {
 
 impl RuleVerdict {
     /// Whether it counts, but no key asked for more than it allows.
-    fn is_unreached(&self) -> bool {
+    pub(super) fn is_unreached(&self) -> bool {
         self.burst > 0 && self.figures.keys_above.keys == 0
     }
 

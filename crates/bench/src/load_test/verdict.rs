@@ -162,6 +162,15 @@ impl Verdict {
         problems.extend(
             limits.is_empty().then(|| "no request that matches a limit got a decision".into()),
         );
+        if problems.is_empty()
+            && limits.iter().all(|it| it.is_unreached() && it.exceeded.is_empty())
+        {
+            problems.push(
+                "no key reached a limit, so no overshoot was tested; remove stricter limits on the \
+                 same key from a copy of the file, or raise --rate or --duration"
+                    .into(),
+            );
+        }
         let is_whole = recording.cluster.is_one_cluster;
         let outcome = match limits.iter().all(|it| it.verdict == Outcome::Holds) && is_whole {
             _ if !problems.is_empty() => Outcome::Inconclusive,
@@ -238,7 +247,7 @@ impl Context<'_> {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
-                None => promised.map(|it| it.worst_found as f64),
+                None => promised.map(|it| it.worst_found.min(self.unshared_half(rule)) as f64),
             },
             denied_percent: self
                 .thresholds
@@ -279,6 +288,18 @@ impl Context<'_> {
             thresholds,
             figures,
         }
+    }
+
+    /// Half the overshoot of members that share nothing. The worst attack on a small limit comes
+    /// close to all of it, so it could not tell a cluster from such members. Faults and `fast`
+    /// limits have no such bound, because they do act alone for a while.
+    fn unshared_half(&self, rule: TestedRule<'_>) -> u64 {
+        let cluster = &self.recording.cluster;
+        if !cluster.faults.is_empty() || rule.limit.accuracy == limiter::Accuracy::Fast {
+            return u64::MAX;
+        }
+        let others = cluster.members.len().saturating_sub(1) as u64;
+        capacity(rule.quota()).saturating_mul(others) / 2
     }
 
     fn promise(&self, rule: TestedRule<'_>) -> Option<Promise> {
