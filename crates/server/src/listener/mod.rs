@@ -19,6 +19,7 @@ pub mod bind;
 pub mod envoy;
 pub mod http;
 pub mod redis;
+mod redis_session;
 mod timeouts;
 pub(crate) mod transfer;
 mod write_timeout;

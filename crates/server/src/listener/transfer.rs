@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc};
 
-use super::redis::SavedSession;
+use super::redis_session::SavedSession;
 use crate::node::labels::{ListenerAddress, ListenerKind};
 
 /// A connection on which every request so far has its answer.

@@ -10,7 +10,6 @@ mod session;
 mod stall;
 #[cfg(test)]
 mod tests;
-mod transaction;
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,7 +31,6 @@ use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use command::{AfterReply, Execution};
 use session::RedisSession;
-pub(crate) use session::SavedSession;
 
 const LOG_TARGET: &str = "rlnode::endpoint::redis";
 

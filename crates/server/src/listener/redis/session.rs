@@ -2,11 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde::{Deserialize, Serialize};
 use wire::resp::RespVersion;
 
 use super::stall::Stall;
-use super::transaction::Transaction;
+use crate::listener::redis_session::{SavedSession, Transaction};
 
 /// Longest name that a client may give itself, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 64;
@@ -24,15 +23,6 @@ pub(super) struct RedisSession {
     was_operator: bool,
     pub(super) transaction: Transaction,
     pub(super) stall: Stall,
-}
-
-/// The part of a session that survives a restart.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SavedSession {
-    is_resp3: bool,
-    name: Vec<u8>,
-    is_operator: bool,
-    transaction: Transaction,
 }
 
 impl RedisSession {

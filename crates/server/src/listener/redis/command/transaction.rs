@@ -1,7 +1,7 @@
 //! Transaction commands: `MULTI`, `EXEC` and `DISCARD`. `WATCH` is not supported.
 
-use super::super::transaction::Transaction;
 use super::{AfterReply, CommandContext, Execution};
+use crate::listener::redis_session::Transaction;
 
 /// `MULTI`: starts queueing commands.
 pub(super) fn multi<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {

@@ -1,4 +1,5 @@
-//! The state of a transaction: the commands queued between `MULTI` and `EXEC`.
+//! The state of a Redis connection that survives a restart, including the commands that are queued
+//! between `MULTI` and `EXEC`. The listener and the transfer of connections both need it.
 
 use std::fmt;
 
@@ -8,6 +9,15 @@ use serde::{Deserialize, Serialize};
 pub(super) const COMMANDS_MAX: usize = 1_024;
 /// The maximum total size of the raw queued commands: twice the longest command.
 pub(super) const BYTES_MAX: usize = 2 * wire::resp::COMMAND_BYTES_MAX;
+
+/// The part of a session that survives a restart.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SavedSession {
+    pub(super) is_resp3: bool,
+    pub(super) name: Vec<u8>,
+    pub(super) is_operator: bool,
+    pub(super) transaction: Transaction,
+}
 
 /// The transaction of a connection.
 #[derive(Debug, Default, Serialize, Deserialize)]
