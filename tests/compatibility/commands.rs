@@ -114,6 +114,11 @@ fn saved_load_tests_are_judged_as_they_were() {
     assert_run("commands/bench.toml");
 }
 
+#[test]
+fn the_commands_that_watch_a_fleet_work() {
+    assert_run("commands/fleet.toml");
+}
+
 /// Every option stands in the help of its command, every command in the manual and the completions.
 #[test]
 fn help_manual_and_completions_have_all_that_they_had() {

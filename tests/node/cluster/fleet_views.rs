@@ -26,6 +26,7 @@ dir = "{node}.data"
 [[limit]]
 name = "per-key"
 rate = "100/h"
+customers = "customers.csv"
 [[limit]]
 name = "trial"
 rate = "20/h"
@@ -47,6 +48,8 @@ impl TroubledFleet {
         let folder = fleet.folder();
         fs::write(folder.join("token"), TOKEN).expect("a writable folder");
         fs::set_permissions(folder.join("token"), Permissions::from_mode(0o600)).expect("a mode");
+        fs::write(folder.join("customers.csv"), "key,rate\nsecret-customer,5/s\n")
+            .expect("a table");
         fleet.run_cert(&["cert", "renew", "--node", "d", "--days", "9"]);
         let text = fs::read_to_string(folder.join("cluster.toml")).expect("the file");
         let write = |name: &str, more: &str| {

@@ -9,12 +9,13 @@ use server::report::query::NoReport;
 
 use super::columns::align;
 
-const COLUMNS: [&str; 10] = [
+const COLUMNS: [&str; 11] = [
     "member",
     "state",
     "version",
     "limits",
     "lists",
+    "customers",
     "reload",
     "lag",
     "storage",
@@ -72,7 +73,7 @@ fn member_row(member: &FleetMember, unix_s: u64) -> Vec<String> {
     row
 }
 
-fn health_cells(health: &Health, unix_s: u64) -> [String; 8] {
+fn health_cells(health: &Health, unix_s: u64) -> [String; 9] {
     let short = |digest: &str| digest.chars().take(DIGEST_CHARS).collect();
     let reload = match (&health.reload_error, health.failed_reloads) {
         (Some(_), _) => "FAILING".to_owned(),
@@ -93,6 +94,12 @@ fn health_cells(health: &Health, unix_s: u64) -> [String; 8] {
         health.version.clone(),
         short(&health.limits_digest),
         short(&health.lists_digest),
+        health
+            .customers
+            .iter()
+            .map(|it| it.rows)
+            .reduce(u64::saturating_add)
+            .map_or_else(|| "-".to_owned(), |rows| rows.to_string()),
         reload,
         display::duration_ms(health.lag_ms),
         storage.unwrap_or_else(|| "off".to_owned()),

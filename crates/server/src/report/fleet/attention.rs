@@ -1,5 +1,6 @@
 //! Finds what needs an operator's attention in a fleet, and says what to do about it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use config::display;
@@ -61,6 +62,8 @@ const NO_REPORT: Kind = (Severity::Warning, "no_report");
 const VERSION: Kind = (Severity::Warning, "version");
 const LIMITS: Kind = (Severity::Critical, "limits");
 const LISTS: Kind = (Severity::Critical, "lists");
+const CUSTOMERS: Kind = (Severity::Critical, "customers");
+const VANISHED: Kind = (Severity::Warning, "vanished");
 const RELOAD: Kind = (Severity::Critical, "reload");
 const RESTART: Kind = (Severity::Warning, "restart");
 const CREDENTIALS: Kind = (Severity::Warning, "credentials");
@@ -217,9 +220,29 @@ impl Findings {
                 remedy,
             );
         }
+        let tables = |it: &FleetMember| {
+            let tables = it.health.as_ref()?.customers.iter();
+            Some(
+                tables
+                    .map(|it| (it.limit_name.clone(), it.digest.clone()))
+                    .collect::<BTreeSet<_>>(),
+            )
+        };
+        for (name, _, usual) in outliers(members, tables) {
+            let remedy = "give all nodes the same table and plans; each reloads them by itself";
+            self.add(CUSTOMERS, name, format!("has other customers or plans than {usual}"), remedy);
+        }
     }
 
     fn of_files(&mut self, name: &str, health: &Health) {
+        for warning in &health.reload_warnings {
+            self.add(
+                VANISHED,
+                name,
+                warning,
+                "if that is intended, `rlnode reload` ends this notice",
+            );
+        }
         if let Some(error) = &health.reload_error {
             let problem = format!("the reload failed, so the previous limits stay active: {error}");
             self.add(RELOAD, name, problem, "correct the file; `rlnode validate` shows all errors");
@@ -297,6 +320,7 @@ fn outliers<'m, T: PartialEq>(
 mod tests {
     use super::*;
     use crate::report::cluster_status::{ForgottenJson, PeerStatusJson};
+    use crate::report::customers::CustomersStatus;
     use crate::report::fleet::StorageHealth;
 
     const NOW_S: i64 = 1_800_000_000;
@@ -324,7 +348,15 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 14] = [
+        let faults: [(&str, Fault); 16] = [
+            ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
+            ("customers", |it| {
+                it.customers.push(CustomersStatus {
+                    limit_name: "l".into(),
+                    rows: 1,
+                    digest: "1".into(),
+                });
+            }),
             ("version", |it| it.version = "9".into()),
             ("limits", |it| it.limits_digest = "1".into()),
             ("lists", |it| it.lists_digest = "1".into()),

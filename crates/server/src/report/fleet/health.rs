@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::host::clock;
 use crate::node::Node;
 use crate::node::member_report::MemberReport;
+use crate::report::customers::CustomersStatus;
 
 /// A message is cut to this many characters, so that a report always fits in a reply.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -26,10 +27,14 @@ pub struct Health {
     pub limits_digest: String,
     /// The same for `[allow]` and `[ban]`.
     pub lists_digest: String,
+    /// Its tables of customers.
+    pub customers: Vec<CustomersStatus>,
     /// Failed reloads since the start.
     pub failed_reloads: u64,
     /// The first line of the reason why its file is not active. `None` means that it is active.
     pub reload_error: Option<String>,
+    /// The warnings of its last reload about customers that vanished.
+    pub reload_warnings: Vec<String>,
     /// The names of changed settings that need a restart.
     pub needs_restart: Vec<String>,
     /// Why the last reload kept the previous token or certificate, if it did.
@@ -82,6 +87,8 @@ impl Health {
             uptime_ms: node.uptime_ns() / 1_000_000,
             limits_digest: format!("{:016x}", digests.limits),
             lists_digest: format!("{:016x}", digests.lists),
+            customers: CustomersStatus::of(&node.limiter().plan()),
+            reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
             failed_reloads: node.reloads().failures(),
             reload_error: file.failure.map(|failure| first_line(&failure.error)),
             needs_restart: file.needs_restart,

@@ -9,7 +9,7 @@
  * @typedef {{ severity: string, kind: string, subjects: string[], problem: string, remedy: string }} Attention
  * @typedef {{ bytes: number, error: string | null }} StorageHealth
  * @typedef {{ version: string, uptime_ms: number, limits_digest: string, lists_digest: string,
- *   reload_error: string | null, lag_ms: number, storage: StorageHealth | null,
+ *   customers: { rows: number }[], reload_error: string | null, lag_ms: number, storage: StorageHealth | null,
  *   certificate_ends_s: number | null }} Health
  * @typedef {{ name: string, state: string, since_ms: number | null, health: Health | null,
  *   no_report: string | null }} Member
@@ -250,16 +250,18 @@ function memberCells(fleet, { name, state, since_ms, health, no_report }) {
   const cells = [cell(name), cell(state + since, state === "reachable" ? "good" : "critical")];
   if (!health) {
     const rest = cell(NO_REPORTS[no_report ?? ""] ?? "", "quiet");
-    rest.setAttribute("colspan", "8");
+    rest.setAttribute("colspan", "9");
     return [...cells, rest];
   }
   const { storage, certificate_ends_s: endsS } = health;
+  const rows = health.customers.reduce((sum, it) => sum + it.rows, 0);
   const days = endsS === null ? undefined : Math.floor((endsS - fleet.at_ms / 1000) / 86400);
   return [
     ...cells,
     marked("version", health.version),
     marked("limits", health.limits_digest.slice(0, 8)),
     marked("lists", health.lists_digest.slice(0, 8)),
+    marked("customers", health.customers.length ? grouped(rows) : "–", "number"),
     marked("reload", health.reload_error === null ? "ok" : "failing"),
     marked("lag", `${grouped(health.lag_ms)} ms`, "number"),
     marked("storage", storage === null ? "off" : storage.error === null ? size(storage.bytes) : "failing"),
@@ -278,7 +280,19 @@ function showMembers(fleet) {
     health: null,
     no_report: null,
   }));
-  const titles = ["Member", "State", "Version", "Limits", "Lists", "Reload", "#Lag", "Storage", "#Certificate", "#Up"];
+  const titles = [
+    "Member",
+    "State",
+    "Version",
+    "Limits",
+    "Lists",
+    "#Customers",
+    "Reload",
+    "#Lag",
+    "Storage",
+    "#Certificate",
+    "#Up",
+  ];
   fill(
     "members",
     table(
