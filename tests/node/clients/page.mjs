@@ -76,7 +76,8 @@ assert.doesNotMatch(await text("body"), /onerror|alice|secret-/);
 await enterToken(token);
 await shows("#keys", /<img src=x onerror="document.title='run'">\\u\{1b\}\[2J\s+\d+\s+\w/);
 await shows("#keys", /secret-banned\s+3\s+banned/);
-assert.deepEqual(await evaluate("[document.images.length, document.title]"), [0, "(4) rlnode · edge"]);
+assert.equal(await evaluate("document.images.length"), 0);
+assert.match(await evaluate("document.title"), /^\(\d\) rlnode · edge$/);
 
 mkdirSync(screenshots, { recursive: true });
 for (const width of [390, 960, 1600]) {

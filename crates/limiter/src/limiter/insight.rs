@@ -1,6 +1,8 @@
-//! The calls that tell an operator who uses the limits, and whether nodes agree on them.
+//! The calls that tell an operator what the limits decide, for whom, and whether nodes agree on them.
 
 use super::Limiter;
+use crate::counters::Counts;
+use crate::plan::Plan;
 use crate::top::Top;
 
 /// Hashes of the active plan. They are keyed with the secret, so only the members of one cluster
@@ -14,6 +16,17 @@ pub struct PlanDigests {
 }
 
 impl Limiter {
+    /// Returns the counters since startup for the active plan.
+    pub fn counts(&self) -> Counts {
+        self.counts_of(&self.state.plan())
+    }
+
+    /// Returns the counters since startup for `plan`, which must be or have been active here.
+    pub fn counts_of(&self, plan: &Plan) -> Counts {
+        let rules = plan.rules().iter().map(|rule| rule.counters.as_ref().map(|it| it.read()));
+        self.state.counters.read(rules.map(Option::unwrap_or_default).collect())
+    }
+
     /// Starts to keep the heavy hitters. Their minutes advance with [`Self::sweep`].
     pub fn enable_top(&self, now_ns: u64) {
         self.state.top.enable(now_ns, &self.state.plan());

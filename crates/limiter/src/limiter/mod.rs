@@ -14,7 +14,7 @@ use crate::check::why::{self, AppliedRule, Why};
 use crate::check::{
     Answer, Ticket, TogetherAnswer, TogetherTicket, batch, deferred, stages, together,
 };
-use crate::counters::{Counts, LimiterEvent};
+use crate::counters::LimiterEvent;
 use crate::history::HistoryGuard;
 use crate::keeper;
 use crate::model::{
@@ -334,17 +334,6 @@ impl Limiter {
         // A log grows by a quarter at a time.
         let units = units.saturating_add(units.div_ceil(4));
         parameters.map_or(0, |it| Spent::Nothing.growth(it, units).all_cells())
-    }
-
-    /// Returns the counters since startup for the active plan.
-    pub fn counts(&self) -> Counts {
-        self.counts_of(&self.state.plan())
-    }
-
-    /// Returns the counters since startup for `plan`, which must be or have been active here.
-    pub fn counts_of(&self, plan: &Plan) -> Counts {
-        let rules = plan.rules().iter().map(|rule| rule.counters.as_ref().map(|it| it.read()));
-        self.state.counters.read(rules.map(Option::unwrap_or_default).collect())
     }
 }
 

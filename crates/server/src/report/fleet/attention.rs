@@ -71,7 +71,6 @@ const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const LAG: Kind = (Severity::Warning, "lag");
 const CLOCK: Kind = (Severity::Warning, "clock");
-const SETTINGS: Kind = (Severity::Warning, "settings");
 
 /// Judges the fleet that the node `own_name` sees at `unix_s`.
 pub(super) fn find(
@@ -158,9 +157,6 @@ impl Findings {
         for (entry, why) in &cluster.unresolved {
             let remedy = "repair the name, or remove it from `peers`";
             self.add(ABSENT, entry, format!("cannot be looked up: {why}"), remedy);
-        }
-        for (problem, remedy) in cluster.warnings.iter().filter_map(|it| it.rsplit_once("; ")) {
-            self.add(SETTINGS, own_name, problem, remedy);
         }
     }
 
