@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn rejects_duplicates_and_names_both_lines() {
         for (lists, lines, why) in [
-            ("[ban]\nkeys = [\"a\",\n\"b\",\n\"a\"]\n", (4, 2), "`[ban]` has the key `a` twice"),
+            ("[ban]\nkeys = [\"a\",\n\"b\",\n\"a\"]\n", (4, 2), "`[ban]` has this key twice"),
             ("[allow]\nips = [\"10.0.0.7\",\n\"10.0.0.7/32\"]\n", (3, 2), "has `10.0.0.7` twice"),
             (
                 "[allow]\nips = [\"10.0.0.0/8\",\n\"::ffff:10.0.0.0/104\"]\n",

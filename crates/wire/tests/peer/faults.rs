@@ -39,6 +39,8 @@ fn every_prefix_with_a_fixed_length_is_malformed() {
             if let Some(deltas) = deltas {
                 let PeerFrame::Batch(batch) = frame(&prefix) else { panic!("no batch") };
                 assert_eq!(batch.deltas(NOW_NS).len(), deltas);
+            } else if vector == vectors::QUERY && cut >= 17 {
+                assert_eq!(rewritten(&frame(&prefix)), prefix, "a shorter body");
             } else if (vector, cut) == (vectors::RESERVATIONS, 9) {
                 assert!(matches!(frame(&prefix), PeerFrame::Reservations(_)), "an empty list");
             } else if [(vectors::MERGE_REPORT, 11), (vectors::MERGE_ROWS, 9)]
@@ -103,7 +105,7 @@ fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
     for frame_type in 0..=u8::MAX {
         let bytes = framed(frame_type, b"whatever it says");
         match frame_type {
-            0x01..=0x0a | 0x80..=0x8c => {
+            0x01..=0x0b | 0x80..=0x8c => {
                 assert!(!matches!(decode_peer(&bytes), Ok(PeerDecoded::Skipped(_))));
             }
             0x80.. => assert_eq!(fault(&bytes), PeerFrameError::Type(frame_type)),
@@ -122,6 +124,8 @@ fn bytes_after_a_control_message_are_skipped_and_after_any_other_refused() {
         let longer = with_fixed_length([&whole[..], b"\0new"].concat());
         match whole[0] {
             0x80..=0x83 | 0x88 | 0x8b => assert_eq!(rewritten(&frame(&longer)), whole),
+            // A query's body is the rest of its frame.
+            0x0b => assert_eq!(rewritten(&frame(&longer)), longer),
             _ => assert_eq!(fault(&longer), PeerFrameError::Malformed(whole[0])),
         }
     }

@@ -44,7 +44,7 @@ pub(crate) const RESERVATIONS: &str = include_str!("vectors/reservations.hex");
 pub(crate) const MERGE_REPORT: &str = include_str!("vectors/merge_report.hex");
 pub(crate) const MERGE_ROWS: &str = include_str!("vectors/merge_rows.hex");
 const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
-const QUERY: &str = include_str!("vectors/query.hex");
+pub(crate) const QUERY: &str = include_str!("vectors/query.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
