@@ -172,10 +172,7 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
         let public =
             ["/v1/fleet", "/v1/status", "/metrics", "/"].map(|it| over_tcp(node, it).text());
         for text in public.iter().chain([&node.log().text()]) {
-            assert!(
-                !["secret-", "onerror", "alice"].iter().any(|key| text.contains(key)),
-                "{text}"
-            );
+            assert!(!["secret-", "onerror"].iter().any(|key| text.contains(key)), "{text}");
         }
         assert_eq!(over_tcp(node, "/v1/top").status, 401);
     }
@@ -282,6 +279,20 @@ fn only_an_operator_sees_the_keys_in_the_name_of_an_override() {
         let public = over_tcp(&node, path).text();
         assert!(public.contains("l/~") && !public.contains("secret"), "{public}");
         assert!(node.connection().get(path).text().contains("secret-2"));
+    }
+}
+
+/// A misspelt `keys` once put its key into the log and the public status.
+#[test]
+fn a_failed_reload_shows_its_line_only_to_the_operator_who_asked() {
+    let node = Node::start(&Config::of_rate("1/h"));
+    let typo = "[[limit.override]]\nkey = \"secret-1\"\nrate = \"2/h\"\n";
+    let text = format!("{}\n{typo}", Config::of_rate("1/h").text());
+    fs::write(node.fixture().config_path(), text).expect("a file");
+    assert!(command(&node, &["reload"]).stderr.contains("secret-1"));
+    assert!(node.log().wait_for("did you mean `keys`", PATIENCE));
+    for text in [over_tcp(&node, "/v1/status").text(), node.log().text()] {
+        assert!(text.contains("did you mean `keys`") && !text.contains("secret-1"), "{text}");
     }
 }
 

@@ -238,3 +238,15 @@ fn key_commands_name_the_buckets_that_they_leave_out_or_cover_them() {
         "1 bucket, 25 units given back\n"
     );
 }
+
+/// `--all` once needed a first bucket that the key reached without it.
+#[test]
+fn all_reaches_a_named_limit_that_needs_an_endpoint() {
+    let limit = "[[limit]]\nname = \"export\"\nendpoint = \"/export\"\nrate = \"9/30d\"\n";
+    let node = Node::start(&testkit::Config::new(limit));
+    command(&node, "check /export pia --cost 4", 0);
+    let reset = command(&node, "key reset pia --limit export --all", 0);
+    assert_eq!((&*reset.stdout, &*reset.stderr), ("1 bucket, 4 units given back\n", ""));
+    command(&node, "key override pia --limit export --deny --all", 0);
+    command(&node, "check /export pia", 1);
+}

@@ -60,6 +60,16 @@ impl ConfigErrors {
         &self.errors
     }
 
+    /// Returns the errors without the lines of the file, which may have keys.
+    #[must_use]
+    pub fn without_source(&self) -> Self {
+        let of_error = |error: &ConfigError| {
+            let at = error.at.clone().map(|at| Excerpt { text: None, ..at });
+            ConfigError { message: error.message.clone(), at, with: None }
+        };
+        Self { errors: self.errors.iter().map(of_error).collect(), ..self.clone() }
+    }
+
     /// The number of errors that [`ConfigErrors::errors`] leaves out.
     pub fn omitted(&self) -> usize {
         self.omitted
@@ -128,8 +138,8 @@ impl ConfigError {
 struct Excerpt {
     line: usize,
     column: usize,
-    /// The line, or the part of it around the caret, without control characters.
-    text: String,
+    /// The line, or the part of it around the caret, without control characters. `None` hides it.
+    text: Option<String>,
     /// Characters of `text` before the caret.
     caret_start: usize,
     caret_len: usize,
@@ -143,8 +153,8 @@ impl Excerpt {
         mark: char,
         label: &str,
     ) -> fmt::Result {
-        let blank = "";
-        write!(f, "\n{blank:gutter$} |\n{:>gutter$} | {}", self.line, self.text)?;
+        let (Some(text), blank) = (&self.text, "") else { return Ok(()) };
+        write!(f, "\n{blank:gutter$} |\n{:>gutter$} | {text}", self.line)?;
         let start = self.caret_start;
         let marks = String::from(mark).repeat(self.caret_len);
         write!(f, "\n{blank:gutter$} | {blank:start$}{marks}{label}")
@@ -187,7 +197,13 @@ impl<'t> LineIndex<'t> {
         let caret_start = first - skipped;
         let caret_len_max = text.chars().count().saturating_sub(caret_start).max(1);
         let caret_len = last.saturating_sub(first).clamp(1, caret_len_max);
-        Excerpt { line, column: first + 1, text: text.trim_end().into(), caret_start, caret_len }
+        Excerpt {
+            line,
+            column: first + 1,
+            text: Some(text.trim_end().into()),
+            caret_start,
+            caret_len,
+        }
     }
 }
 

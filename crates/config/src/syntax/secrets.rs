@@ -1,4 +1,4 @@
-//! Hides listed keys in the line that an error shows, because errors reach the log and the status.
+//! Hides listed keys in the line that an error shows, because the errors of a start reach the log.
 //!
 //! The file may not be valid TOML, so this reads only as much syntax as it must. If in doubt, it
 //! hides too much.

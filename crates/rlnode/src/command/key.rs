@@ -12,7 +12,7 @@ use super::Console;
 use super::address::ADDRESS_HELP;
 use super::check::{parse_attribute, parse_positive_units, parse_units};
 use super::http_client::{Operator, READ_TIMEOUT};
-use super::key_buckets::KeyOutcome;
+use super::key_buckets::{KeyOutcome, aim_at_limit};
 use crate::exit::Exit;
 
 /// Manage keys across the cluster: peek, reset, grant, refund, ban, override
@@ -358,6 +358,11 @@ impl ScopedBucketArgs {
         body.extend(more);
         let (node, path) = (&self.bucket.selected.node, format!("/v1/keys/{route}"));
         let operator = node.operator()?;
+        if self.bucket.all && body.contains_key("limit_name") {
+            let request = self.bucket.selected.body()?.into();
+            let peek = operator.post("/v1/keys/peek", &request, READ_TIMEOUT);
+            aim_at_limit(&mut body, &peek.map_err(|it| it.message)?);
+        }
         let outcome =
             KeyOutcome::of(&body, self.bucket.all, |body| operator.command(&path, &body.into()))?;
         *notes = outcome.notes;

@@ -59,6 +59,21 @@ impl KeyOutcome {
     }
 }
 
+/// Points `body` at a bucket of its limit, if the `peek` of the key shows that it reaches none.
+pub(super) fn aim_at_limit(body: &mut Map<String, Value>, peek: &Value) {
+    let Some(limit) = body.get("limit_name").and_then(Value::as_str) else { return };
+    let is_of_limit = |name: &str| name == limit || name.split('/').next() == Some(limit);
+    let details = peek["details"].as_array().into_iter().flatten();
+    if details.filter_map(|it| it["limit_name"].as_str()).any(is_of_limit) {
+        return;
+    }
+    let others = LeftOutJson::deserialize(peek).unwrap_or_default().left_out.into_iter();
+    if let Some(by) = others.filter(|it| is_of_limit(&it.limit_name)).find_map(|it| it.reached_by) {
+        body.insert("endpoint".into(), json!(by.endpoint));
+        body.insert("attributes".into(), json!(by.attributes));
+    }
+}
+
 /// Adds to `answer` what `more` says about the rule `name`.
 fn add(answer: &mut Value, more: &Value, name: &str) {
     for field in ["changed", "units"] {

@@ -95,7 +95,7 @@ impl Reloads {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 let since_unix_ms =
                     state.failure.as_ref().map_or(unix_ms, |failure| failure.since_unix_ms);
-                state.failure = Some(ReloadFailure { since_unix_ms, error: error.to_string() });
+                state.failure = Some(ReloadFailure { since_unix_ms, error: error.public_text() });
             }
         }
     }
@@ -150,6 +150,16 @@ pub enum ReloadError {
     NoFile,
     /// The node is stopping.
     Stopping,
+}
+
+impl ReloadError {
+    /// The message for the log and the status. It shows no line of the file.
+    pub(crate) fn public_text(&self) -> String {
+        match self {
+            Self::Config(errors) => errors.without_source().to_string(),
+            other => other.to_string(),
+        }
+    }
 }
 
 impl fmt::Display for ReloadError {

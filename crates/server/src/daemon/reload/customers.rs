@@ -38,7 +38,7 @@ impl TableWatcher {
     /// seconds while one is being written.
     ///
     /// # Errors
-    /// A table is invalid or keeps changing. [`Self::poll`] reports its next change.
+    /// A table is invalid or keeps changing. The next poll after a change reports it.
     pub fn read(&mut self, config: Config) -> Result<Config, ConfigErrors> {
         let files: Vec<_> = config.customer_sources().map(|(_, it)| it.file.clone()).collect();
         if files != self.files {

@@ -150,7 +150,8 @@ impl Reloader {
             ),
             Err(error) => tracing::error!(
                 target: LOG_TARGET,
-                "reload failed, keeping the previous limits: {error}"
+                "reload failed, keeping the previous limits: {}",
+                error.public_text()
             ),
         }
         outcome

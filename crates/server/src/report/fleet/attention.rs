@@ -236,7 +236,7 @@ impl Findings {
                 VANISHED,
                 name,
                 warning,
-                "if that is intended, `rlnode reload` ends this notice",
+                "if that is intended, the next reload ends this notice",
             );
         }
         if let Some(error) = &health.reload_error {
