@@ -19,6 +19,8 @@ pub(super) struct Summary {
     /// For each cell, the most that one of its keys without an entry can have. It stays empty while
     /// all keys have an entry.
     cells: Vec<u32>,
+    /// No entry is smaller, so most keys of a flood need not search for the smallest.
+    entry_min: u64,
     /// The largest cell.
     unlisted_max: u64,
     total: u64,
@@ -65,14 +67,16 @@ impl Summary {
         }
         self.cells.resize(CELLS, 0);
         let cell = u64::from(self.cells[cell_of(occurrence.hash)]);
-        let smallest = self.entries.iter_mut().min_by_key(|it| it.count_max());
-        let smallest = smallest.expect("the entries are full");
-        let (hash, count_max) = if cell + occurrence.weight > smallest.count_max() {
-            let replaced = std::mem::replace(smallest, Entry::new(occurrence, cell));
-            (replaced.hash, replaced.count_max())
-        } else {
-            (occurrence.hash, cell + occurrence.weight)
-        };
+        let (mut hash, mut count_max) = (occurrence.hash, cell + occurrence.weight);
+        if count_max > self.entry_min {
+            let smallest = self.entries.iter_mut().min_by_key(|it| it.count_max());
+            let smallest = smallest.expect("the entries are full");
+            self.entry_min = smallest.count_max();
+            if count_max > self.entry_min {
+                let replaced = std::mem::replace(smallest, Entry::new(occurrence, cell));
+                (hash, count_max) = (replaced.hash, replaced.count_max());
+            }
+        }
         let cell = &mut self.cells[cell_of(hash)];
         // No node decides 2^32 checks in a minute.
         *cell = u32::try_from(count_max).unwrap_or(u32::MAX).max(*cell);
