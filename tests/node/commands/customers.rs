@@ -243,7 +243,7 @@ fn key_commands_name_the_buckets_that_they_leave_out_or_cover_them() {
 #[test]
 fn all_reaches_a_named_limit_that_needs_an_endpoint() {
     let limit = "[[limit]]\nname = \"export\"\nendpoint = \"/export\"\nrate = \"9/30d\"\n";
-    let node = Node::start(&testkit::Config::new(limit));
+    let node = Node::start(&Config::new(limit));
     command(&node, "check /export pia --cost 4", 0);
     let reset = command(&node, "key reset pia --limit export --all", 0);
     assert_eq!((&*reset.stdout, &*reset.stderr), ("1 bucket, 4 units given back\n", ""));
