@@ -15,7 +15,7 @@ use crate::node::labels::{ListenerAddress, ListenerKind};
 use crate::node::traffic::TRAFFIC_STEP_S;
 use crate::node::{Node, sweep};
 use crate::report::distance::{latency_warning, setting_warnings};
-use crate::report::query;
+use crate::report::reply;
 
 /// How often the node checks whether its tables are full.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ async fn answer_peers(node: Arc<Node>, mut shutdown: Shutdown) {
             Some(query) = queries.recv() => query,
             () = shutdown.reached(ShutdownPhase::Closing) => return,
         };
-        if let Some(body) = query::answer(&node, query.body()).await {
+        if let Some(body) = reply::answer(&node, query.body()).await {
             query.reply(&body);
         }
     }

@@ -9,6 +9,7 @@ pub mod fleet;
 pub mod limits;
 pub mod metrics;
 pub mod query;
+pub(crate) mod reply;
 pub mod status;
 pub mod top;
 pub mod why;

@@ -1,23 +1,28 @@
 //! The reports that members ask of each other. Queries and replies are JSON, so that a later
 //! release can add fields.
 
-use std::sync::Arc;
-
 use member::PeerReply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::fleet::MemberReply;
-use super::top::{TopJson, TopOptions};
 use crate::node::Node;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "report", rename_all = "snake_case")]
 pub(super) enum Query {
-    /// Asks for a [`MemberReply`].
+    /// Asks for the peer's part of the fleet's status.
     Member,
-    /// Asks for a [`TopJson`] of the peer alone.
+    /// Asks for the heavy hitters of the peer alone.
     Top(TopOptions),
+}
+
+/// What to rank.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopOptions {
+    /// 1 to [`limiter::TOP_MINUTES_MAX`].
+    pub minutes: u8,
+    /// The name of a limit. `None` means all of them.
+    pub limit: Option<String>,
 }
 
 /// Why a linked peer gave no report.
@@ -46,17 +51,6 @@ pub(super) async fn ask<T: DeserializeOwned>(
     };
     let replies = node.ask_peers(to_body(query)).await;
     replies.into_iter().map(|(name, reply)| (name, read(reply))).collect()
-}
-
-/// Returns this node's reply to a peer's query. `None` declines it.
-pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
-    match serde_json::from_slice(body).ok()? {
-        Query::Member => Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref()))),
-        Query::Top(options) => {
-            let node = Arc::clone(node);
-            tokio::task::spawn_blocking(move || TopJson::reply(&node, &options)).await.ok()
-        }
-    }
 }
 
 pub(super) fn to_body(value: &impl Serialize) -> Vec<u8> {

@@ -9,7 +9,7 @@ use limiter::{KeyCount, KeyRanking, LimitTop, Reason, TOP_MINUTES_MAX, Top};
 use serde::{Deserialize, Serialize};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 
-use super::query::{Query, ask, to_body};
+use super::query::{Query, TopOptions, ask, to_body};
 use crate::node::Node;
 
 /// The most keys per ranking that a client can ask for.
@@ -17,15 +17,6 @@ pub const TOP_COUNT_MAX: u8 = 50;
 /// A node contributes more keys than anyone sees, because a key that is spread over the fleet may
 /// lead on no single node.
 const CONTRIBUTED_KEYS: usize = 128;
-
-/// What to rank.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopOptions {
-    /// 1 to [`TOP_MINUTES_MAX`].
-    pub minutes: u8,
-    /// The name of a limit. `None` means all of them.
-    pub limit: Option<String>,
-}
 
 /// The keys with the most denials and the most checks. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,7 +18,8 @@ use super::problem::ProblemDetails;
 use super::routes::{ClientRole, refuse_invalid};
 use crate::node::Node;
 use crate::report::fleet::FleetJson;
-use crate::report::top::{TOP_COUNT_MAX, TopJson, TopOptions};
+use crate::report::query::TopOptions;
+use crate::report::top::{TOP_COUNT_MAX, TopJson};
 
 pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
     let require_operator = from_fn_with_state((Arc::clone(node), role), require_operator);

@@ -1,0 +1,19 @@
+//! Answers the [queries](super::query) of peers.
+
+use std::sync::Arc;
+
+use super::fleet::MemberReply;
+use super::query::{Query, to_body};
+use super::top::TopJson;
+use crate::node::Node;
+
+/// Returns this node's reply to a peer's query. `None` declines it.
+pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
+    match serde_json::from_slice(body).ok()? {
+        Query::Member => Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref()))),
+        Query::Top(options) => {
+            let node = Arc::clone(node);
+            tokio::task::spawn_blocking(move || TopJson::reply(&node, &options)).await.ok()
+        }
+    }
+}
