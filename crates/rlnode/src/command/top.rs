@@ -12,7 +12,7 @@ use super::Console;
 use super::address::ADDRESS_HELP;
 use super::columns::align;
 use super::fleet_text::{format_denials, whole_seconds};
-use super::http_client::{FLEET_TIMEOUT, Operator};
+use super::http_client::{FLEET_TIMEOUT, Operator, percent_encoded};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
@@ -48,7 +48,7 @@ impl TopArgs {
         let mut path = format!("/v1/top?count={}&minutes={}", self.count, self.minutes);
         if let Some(limit) = &self.limit {
             path.push_str("&limit=");
-            path.extend(limit.bytes().map(|byte| format!("%{byte:02X}")));
+            path.push_str(&percent_encoded(limit));
         }
         let fetch = || {
             Operator::new(self.addr.as_deref(), self.token_file.as_deref())?

@@ -8,7 +8,7 @@ use server::report::why::WhyJson;
 use super::Console;
 use super::address::ADDRESS_HELP;
 use super::check::parse_attribute;
-use super::http_client::fetch_json;
+use super::http_client::{fetch_json, percent_encoded};
 use super::why_text::format_why;
 use crate::exit::Exit;
 
@@ -63,19 +63,6 @@ impl WhyArgs {
         }
         path
     }
-}
-
-/// Encodes every byte except letters, digits and `-._~` as `%XX`.
-fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::handover::{Inheritance, check_fitness};
 use super::{ServerError, audit};
 use crate::disk::audit::AuditHandle;
 use crate::disk::storage::StorageStart;
-use crate::host::clock;
+use crate::host::{clock, random};
 use crate::listener::bind::Bound;
 use crate::node::Node;
 use crate::node::admin::Admin;
@@ -143,8 +143,5 @@ fn start_engine(
 }
 
 fn random<const N: usize>() -> Result<[u8; N], ServerError> {
-    let mut bytes = [0; N];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
-        .map_err(|error| ServerError::System(error.into()))?;
-    Ok(bytes)
+    random::bytes().map_err(ServerError::System)
 }

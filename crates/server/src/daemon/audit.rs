@@ -9,6 +9,7 @@ use config::AuditSettings;
 use crate::disk::audit::record::{Begin, ClusterStateRecord, PeerRecord};
 use crate::disk::audit::recorder::AuditReceiver;
 use crate::disk::audit::writer::{self, AuditError, Clocks};
+use crate::host::random;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::host::{clock, environment};
 use crate::node::Node;
@@ -50,9 +51,7 @@ pub(super) fn start(
 }
 
 fn random() -> io::Result<u64> {
-    let mut bytes = [0; 8];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(u64::from_le_bytes(bytes).max(1))
+    Ok(u64::from_le_bytes(random::bytes()?).max(1))
 }
 
 /// Reports the cluster status to the audit until the node stops. Returns early if the node has no

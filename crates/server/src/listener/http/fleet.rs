@@ -16,6 +16,7 @@ use super::check::InvalidHttpRequest;
 use super::operations::require_operator;
 use super::problem::ProblemDetails;
 use super::routes::{ClientRole, refuse_invalid};
+use crate::host::random;
 use crate::node::Node;
 use crate::report::fleet::FleetJson;
 use crate::report::query::TopOptions;
@@ -81,10 +82,7 @@ async fn page(State(node): State<Arc<Node>>) -> Response {
         let detail = "the live page is turned off by `page = false`";
         return ProblemDetails::new(StatusCode::NOT_FOUND, detail).into_response();
     }
-    let mut nonce = [0; 16];
-    if rustix::rand::getrandom(&mut nonce, rustix::rand::GetRandomFlags::empty()).is_err() {
-        return StatusCode::SERVICE_UNAVAILABLE.into_response();
-    }
+    let Ok(nonce) = random::bytes() else { return StatusCode::SERVICE_UNAVAILABLE.into_response() };
     let nonce = format!("{:032x}", u128::from_le_bytes(nonce));
     let document = include_str!("page/page.html")
         .replacen("<!-- styles -->", &format!("<style nonce=\"{nonce}\">\n{STYLES}</style>"), 1)

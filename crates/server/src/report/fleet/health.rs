@@ -1,6 +1,6 @@
 //! What a member tells the fleet about itself.
 
-use cluster::{PeerState, PeerStatus};
+use cluster::PeerState;
 use serde::{Deserialize, Serialize};
 
 use crate::host::clock;
@@ -76,7 +76,7 @@ impl Health {
         let peers = || member.into_iter().flat_map(|member| &member.status.cluster.peers);
         let unreached = peers().filter(|peer| peer.state != PeerState::Counted);
         let linked = peers().filter(|peer| peer.heard_ms.is_some());
-        let lag_ms = linked.map(|peer: &PeerStatus| peer.lag_ms).max().unwrap_or(0);
+        let lag_ms = linked.map(|peer| peer.lag_ms).max().unwrap_or(0);
         let usual_ms = |it: &MemberReport| {
             2 * (it.times.sync_interval_ns + it.round_trip.smoothed_ns) / 1_000_000
         };
