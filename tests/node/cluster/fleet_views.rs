@@ -136,6 +136,8 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
     assert_eq!(status.code, Some(1), "{status:?}");
     for words in [
         "cluster edge, seen from d: ",
+        // A busy machine may add a problem for a moment, such as lag.
+        " problems need attention",
         "CRITICAL b: has other `[allow]` or `[ban]` lists than a and 2 more",
         "has this key twice",
         "warning  d: the certificate expires in 8 days",
@@ -174,6 +176,8 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
         for text in public.iter().chain([&node.log().text()]) {
             assert!(!["secret-", "onerror"].iter().any(|key| text.contains(key)), "{text}");
         }
+        // The log suggests a first check for `alice`, so only the routes must lack her.
+        assert!(!public.concat().contains("alice"), "{public:?}");
         assert_eq!(over_tcp(node, "/v1/top").status, 401);
     }
 }
