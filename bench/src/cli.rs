@@ -6,7 +6,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::command::in_process::InProcessOptions;
 use crate::command::{
     abuse, added, customers, fleet, flood, growth, idle, in_process, load, member, memory,
-    overshoot, reservations, storage, sync,
+    overshoot, reservations, storage, sync, top,
 };
 use crate::report::{Output, OutputOptions, Report};
 use crate::server::EchoOptions;
@@ -39,6 +39,8 @@ pub(crate) enum Command {
     Reservations(Measured<reservations::ReservationOptions>),
     /// Load time, memory, CPU per check and the longest check for a table of customers
     Customers(Measured<customers::CustomersOptions>),
+    /// CPU per check with and without the heavy hitters of `rlnode top`
+    Top(Measured<top::TopOptions>),
     /// The longest check while tables grow, in CPU time and wall time
     Growth(Measured<growth::GrowthOptions>),
     /// Table memory and resident memory per key under each algorithm
@@ -96,6 +98,7 @@ impl Command {
             Self::Storage(it) => it.by(storage::run),
             Self::Reservations(it) => it.by(reservations::run),
             Self::Customers(it) => it.by(customers::run),
+            Self::Top(it) => it.by(top::run),
             Self::Growth(it) => it.by(growth::run),
             Self::Memory(it) => it.by(memory::run),
             Self::Flood(it) => it.by(flood::run),

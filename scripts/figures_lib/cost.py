@@ -9,6 +9,7 @@ IDLE = "rlbench idle"
 STORAGE = "rlbench storage --rate 20000 --pin 0:1"
 RESERVATIONS = "rlbench reservations --pin 0:1"
 CUSTOMERS = "rlbench customers"
+TOP = "rlbench top"
 
 SECTIONS = [
     Section(
@@ -54,6 +55,13 @@ SECTIONS = [
         same random keys. During a reload, another thread checks without a pause.
         [bench/README.md](../../bench/README.md#customers) has the method.""",
         [CUSTOMERS],
+        programs=["rlbench"],
+    ),
+    Section(
+        "Top",
+        """Two limiters take turns in one process, and one keeps the heavy hitters of
+        `rlnode top`. [bench/README.md](../../bench/README.md#top) has the method.""",
+        [TOP],
         programs=["rlbench"],
     ),
 ]

@@ -15,3 +15,4 @@ pub(crate) mod overshoot;
 pub(crate) mod reservations;
 pub(crate) mod storage;
 pub(crate) mod sync;
+pub(crate) mod top;

@@ -6,11 +6,23 @@
 use std::borrow::Cow;
 use std::fmt;
 
+/// The first bytes of the files that people take for text, and their names.
+const CONTAINERS: [(&[u8], &str); 5] = [
+    (b"PK\x03\x04", "a ZIP archive, such as an `.xlsx` or `.ods` workbook"),
+    (b"\xD0\xCF\x11\xE0", "an `.xls` workbook or another Office document"),
+    (b"\x1F\x8B", "compressed with gzip"),
+    (b"\x28\xB5\x2F\xFD", "compressed with zstd"),
+    (b"\xFD7zXZ\0", "compressed with xz"),
+];
+
 /// Decodes a whole file in UTF-8 or UTF-16, and removes its byte order mark.
 ///
 /// # Errors
 /// The bytes are not valid in the encoding that [`TextEncoding::detect`] finds, or are UTF-32.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, DecodeTextError> {
+    if let Some((_, kind)) = CONTAINERS.iter().find(|(start, _)| bytes.starts_with(start)) {
+        return Err(DecodeTextError::Container(kind));
+    }
     let encoding = TextEncoding::detect(bytes);
     let body = bytes.strip_prefix(encoding.byte_order_mark()).unwrap_or(bytes);
     match encoding {
@@ -80,6 +92,8 @@ pub enum DecodeTextError {
     },
     /// The file is in UTF-32.
     Utf32,
+    /// The file is this kind of archive or workbook.
+    Container(&'static str),
 }
 
 impl fmt::Display for DecodeTextError {
@@ -91,6 +105,9 @@ impl fmt::Display for DecodeTextError {
             ),
             Self::InvalidUtf16 { line } => write!(f, "line {line} has half a UTF-16 character"),
             Self::Utf32 => write!(f, "line 1 starts with the byte order mark of UTF-32"),
+            Self::Container(kind) => {
+                return write!(f, "the file is {kind}; unpack it, or export it as UTF-8 text");
+            }
         }?;
         f.write_str("; save the file as UTF-8")
     }

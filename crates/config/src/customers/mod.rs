@@ -46,6 +46,7 @@ pub fn parse_customers(
     let refuse = |why: String| ConfigErrors::about_file(&source.file, why);
     let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
     let mut rows = Rows::after_header(&text, &columns(source)).map_err(refuse)?;
+    refuse_foreign_quota(&rows, source).map_err(refuse)?;
     let mut reader = TableReader {
         source,
         limit,
@@ -98,6 +99,23 @@ fn columns(source: &CustomerSource) -> [Option<Column<'_>>; 4] {
         Some(column(quota[0], !has_plans)),
         quota.get(1).map(|role| column(role, false)),
     ]
+}
+
+/// Refuses a table whose only quotas suit another algorithm. Its rows would silently get less, or
+/// more, than their author means.
+fn refuse_foreign_quota(rows: &Rows<'_, 4>, source: &CustomerSource) -> Result<(), String> {
+    let own = quota_columns(&source.base)[0];
+    let is_settled = rows.has_column(own) || source.columns.iter().any(|(role, _)| role == own);
+    let is_unread = |name: &&str| {
+        rows.has_column(name) && !source.columns.iter().any(|(_, it)| it.eq_ignore_ascii_case(name))
+    };
+    match ["rate", "limit", "concurrency"].into_iter().find(is_unread).filter(|_| !is_settled) {
+        None => Ok(()),
+        Some(other) => Err(format!(
+            "the table has a column `{other}`, but this limit takes its quotas from `{own}`; write \
+             `columns = {{ {own} = \"{other}\" }}` in the limit, or rename or drop the column"
+        )),
+    }
 }
 
 struct TableReader<'s> {

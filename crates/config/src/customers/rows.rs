@@ -99,6 +99,11 @@ impl<'t, const N: usize> Rows<'t, N> {
         Self { rest: text, line: 1, line_end, separator: ',', header: Vec::new(), columns }
     }
 
+    /// Whether the header has a column `name`.
+    pub(super) fn has_column(&self, name: &str) -> bool {
+        self.header.iter().any(|it| is_same_name(it, name))
+    }
+
     fn refuse_repeated_columns(&self) -> Result<(), String> {
         for (column, first) in self.columns.iter().flatten() {
             let mut later = self.header.iter().enumerate().skip(first + 1);
@@ -219,19 +224,37 @@ pub(super) fn key_of(cell: &str) -> Result<&str, &'static str> {
     let is_decimal = |text: &str| text.splitn(2, ['.', ',']).all(is_digits);
     if value_of(cell).is_empty() {
         Err(NO_KEY)
+    } else if cell.strip_prefix('\'').is_some_and(is_digits) {
+        Err("this number begins with the `'` that marks text in a spreadsheet; drop it, or write \
+             the key as `=\"KEY\"`")
     } else if !cell.starts_with(|c: char| c.is_ascii_digit()) {
         Ok(cell)
-    } else if cell.split_once('+').is_some_and(|(number, exponent)| {
-        is_digits(exponent) && number.strip_suffix(['E', 'e']).is_some_and(is_decimal)
+    } else if cell.split_once(['E', 'e']).is_some_and(|(number, exponent)| {
+        // `12e15` may be a hexadecimal key, but `1.2e15` and `1E+15` are numbers.
+        is_decimal(number)
+            && exponent
+                .strip_prefix('+')
+                .map_or(is_digits(exponent) && !is_digits(number), is_digits)
     }) {
         Err("a spreadsheet has turned this key into a number like `1.2E+15`, and lost digits; \
              export it again, and import that column as text")
     } else if cell.strip_suffix(".0").is_some_and(is_digits) {
         Err("a tool has turned this key into a decimal number like `42.0`; export it again, with \
              that column as text")
+    } else if has_thousands(cell) {
+        Err("a spreadsheet has grouped the digits of this key, like `1,234,567`; export it again, \
+             with that column as text, or write the key as `=\"KEY\"`")
     } else {
         Ok(cell)
     }
+}
+
+/// Whether `cell` is a number in groups of three. Dots do not count, because an address has them.
+fn has_thousands(cell: &str) -> bool {
+    let mut groups = cell.split([',', '\'', '’', '\u{a0}', '\u{202f}']);
+    let is_digits = |group: &str| group.bytes().all(|byte| byte.is_ascii_digit());
+    groups.next().is_some_and(|first| first.len() <= 3 && first != cell && is_digits(first))
+        && groups.all(|group| group.len() == 3 && is_digits(group))
 }
 
 const NO_KEY: &str = "the row has no key; fill it in, or drop the row";

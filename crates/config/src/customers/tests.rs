@@ -96,6 +96,9 @@ fn a_bad_row_is_reported_by_line_and_column_and_never_quoted() {
         (",pro,,", "line 7, column 1 (`key`): the row has no key"),
         ("1.2E+15,pro,,", "line 7, column 1 (`key`): a spreadsheet has turned this key"),
         ("\"1,23457E+15\",pro,,", "line 7, column 1 (`key`): a spreadsheet has turned this key"),
+        ("1.2e15,pro,,", "line 7, column 1 (`key`): a spreadsheet has turned this key"),
+        ("\"1,234,567\",pro,,", "line 7, column 1 (`key`): a spreadsheet has grouped the digits"),
+        ("'007,pro,,", "line 7, column 1 (`key`): this number begins with the `'`"),
         ("4711.0,pro,,", "line 7, column 1 (`key`): a tool has turned this key"),
         (&format!("{long},pro,,"), "line 7, column 1 (`key`): the key is not 1 to 1024 bytes"),
         ("KEY,pro,,\nKEY,off,,", "line 8, column 1 (`key`): line 7 gives the same key another"),
@@ -112,8 +115,20 @@ fn a_bad_row_is_reported_by_line_and_column_and_never_quoted() {
 }
 
 #[test]
+fn a_key_that_only_resembles_a_changed_number_is_read() {
+    let keys = ["12e15", "192.168.100.200", "1,23", "'a", "1,234"];
+    let table =
+        "key;plan\n12e15;pro\n192.168.100.200;pro\n1,23;pro\n'a;pro\n\"=\"\"1,234\"\"\";pro\n";
+    let limiter = start(LIMIT, table.as_bytes()).unwrap();
+    assert_eq!(keys.map(|key| capacity(&limiter, key)), [Some(100); 5]);
+}
+
+#[test]
 fn a_file_that_is_no_table_is_refused_with_the_cause() {
-    let cases: [(&[u8], _); 6] = [
+    let cases: [(&[u8], _); 9] = [
+        (b"PK\x03\x04\x14\0", "the file is a ZIP archive, such as an `.xlsx`"),
+        (b"\x1F\x8B\x08\0", "the file is compressed with gzip"),
+        (b"key,plan,limit\nann,pro,5/s\n", "write `columns = { rate = \"limit\" }`"),
         (b"", "the file is empty"),
         (b"sk_live_51,pro\n", "no header in the first 50 lines has the column `key`"),
         (b"key;tier\n", "has the column `plan`; add it, or name the right one"),

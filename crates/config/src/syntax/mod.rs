@@ -3,7 +3,7 @@
 pub(crate) mod characters;
 pub(crate) mod error;
 pub(crate) mod schema;
-mod secrets;
+pub(crate) mod secrets;
 pub(crate) mod section;
 pub(crate) mod value;
 pub(crate) mod window;

@@ -3,30 +3,70 @@
 //! The file may not be valid TOML, so this reads only as much syntax as it must. If in doubt, it
 //! hides too much.
 
-const KEYS: &str = "keys";
+/// Only so much of a name counts.
+const NAME_BYTES_MAX: usize = 32;
+
+/// A list that may have keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SecretList {
+    /// `keys`, or a list whose name is a slip for that.
+    Keys,
+    /// `ips`, where a key lands by mistake.
+    Addresses,
+}
 
 /// Returns `line` with a `*` for each character of a key. `before` is the text above the line.
 pub(super) fn hide_keys(before: &str, line: &str) -> String {
     // A list begins at the last line that names a setting or a table.
     let first = before.lines().rev().find(|it| begins_item(it)).filter(|_| !begins_item(line));
-    let mut is_in_list = first.is_some_and(|it| list_start(it).is_some() && !is_closed(it));
-    let start = list_start(line);
-    let mut shown = String::with_capacity(line.len());
+    let mut list = first.filter(|it| !is_closed(it)).and_then(last_list);
+    let is_in_word = |it: char| it.is_alphanumeric() || "-_.+/:@~%=$!*&".contains(it);
+    let mut starts = list_starts(line).peekable();
+    let (mut shown, mut hides_word) = (String::with_capacity(line.len()), None);
     for (at, character) in line.char_indices() {
-        is_in_list |= Some(at) == start;
-        let is_key = character.is_alphanumeric() || "-_.+/:@~%=$!*&".contains(character);
-        shown.push(if is_in_list && is_key { '*' } else { character });
+        // The rest of a line stays hidden after `keys`, because its end is uncertain.
+        if let Some((_, next)) = starts.next_if(|(start, _)| *start <= at) {
+            list = list.filter(|it| *it == SecretList::Keys).or(Some(next));
+            hides_word = None;
+        }
+        let is_hidden = || match list {
+            Some(SecretList::Keys) => true,
+            Some(SecretList::Addresses) => {
+                !resembles_address(line[at..].split(|it| !is_in_word(it)).next().unwrap_or(""))
+            }
+            None => false,
+        };
+        hides_word = is_in_word(character).then(|| hides_word.unwrap_or_else(is_hidden));
+        shown.push(if hides_word == Some(true) { '*' } else { character });
     }
     shown
 }
 
-/// The offset after `keys =`, in any of TOML's spellings.
-fn list_start(line: &str) -> Option<usize> {
-    line.match_indices(KEYS).find_map(|(at, _)| {
-        let is_whole = !line[..at].ends_with(|it: char| it.is_alphanumeric() || it == '_');
-        let rest = line[at + KEYS.len()..].trim_start_matches(['"', '\'', ' ', '\t']);
-        let value = rest.strip_prefix(['=', ':']).filter(|_| is_whole)?;
-        Some(line.len() - value.len())
+/// Whether `text` is an address or a network, or would be one without a slip.
+pub(crate) fn resembles_address(text: &str) -> bool {
+    let is_part = |it: &str| it.len() <= 5 && it.chars().all(|it| it.is_ascii_hexdigit());
+    text.contains(['.', ':']) && text.split(['.', ':', '/', ',', ' ', '[', ']']).all(is_part)
+}
+
+fn last_list(line: &str) -> Option<SecretList> {
+    list_starts(line).last().map(|(_, list)| list)
+}
+
+/// The offset after each `keys =` or `ips =`, in any of TOML's spellings.
+fn list_starts(line: &str) -> impl Iterator<Item = (usize, SecretList)> {
+    line.match_indices(['=', ':']).filter_map(|(at, _)| {
+        let before = line[..at].trim_end_matches(['"', '\'', ' ', '\t']);
+        let in_name =
+            before.chars().rev().take_while(|it| it.is_ascii_alphanumeric() || *it == '_');
+        let name =
+            before[before.len() - in_name.take(NAME_BYTES_MAX).count()..].to_ascii_lowercase();
+        let is_slip = || name.contains("key") || strsim::damerau_levenshtein(&name, "keys") <= 1;
+        let is_list = line[at + 1..].trim_start().starts_with('[');
+        match name.as_str() {
+            "ips" => Some((at + 1, SecretList::Addresses)),
+            name if name == "keys" || is_list && is_slip() => Some((at + 1, SecretList::Keys)),
+            _ => None,
+        }
     })
 }
 
@@ -34,7 +74,7 @@ fn begins_item(line: &str) -> bool {
     let line = line.trim_start();
     let after_name =
         line.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "_-. ".contains(it));
-    line.starts_with('[') || after_name.starts_with('=') || list_start(line).is_some()
+    line.starts_with('[') || after_name.starts_with('=') || last_list(line).is_some()
 }
 
 fn is_closed(line: &str) -> bool {
@@ -55,6 +95,9 @@ mod tests {
             ("keys = [\n  \"a\",\n]\n", r#"rate = "1/x""#, r#"rate = "1/x""#),
             ("keys = [\"a\"]\n", "rate 5", "rate 5"),
             ("ips = [\n", r#"  "10.0.0.300","#, r#"  "10.0.0.300","#),
+            ("", r#"ips = ["10.0.0.1", "sk_1"]"#, r#"ips = ["10.0.0.1", "****"]"#),
+            ("", r#"kyes = ["sk_1"]"#, r#"kyes = ["****"]"#),
+            ("API_Keys = [\n", r#"  "sk_1""#, r#"  "****""#),
             ("", "show_keys = yes", "show_keys = yes"),
         ] {
             assert_eq!(hide_keys(before, line), want);

@@ -7,6 +7,7 @@ use toml::Spanned;
 
 use crate::syntax::error::{Problems, SourceSpan};
 use crate::syntax::schema::{Schema, Setting};
+use crate::syntax::secrets::resembles_address;
 use crate::syntax::section::ConfigSection;
 
 /// The settings of both `[allow]` and `[ban]`.
@@ -78,7 +79,12 @@ fn parse_key(text: &str) -> Result<Subject, String> {
 }
 
 fn parse_network(text: &str) -> Result<Subject, String> {
-    text.parse::<Network>().map(Subject::Network)
+    text.parse::<Network>().map(Subject::Network).map_err(|message| match resembles_address(text) {
+        true => message,
+        false => "this entry is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or \
+                  `2001:db8::/32`, or move a key to `keys`"
+            .into(),
+    })
 }
 
 /// A key may be a secret, and the message may reach a log.

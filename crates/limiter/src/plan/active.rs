@@ -51,7 +51,7 @@ impl ActivePlan {
         hasher: &BucketHasher,
     ) -> Self {
         for rule in plan.rules_mut() {
-            rule.name_at = names.intern(&rule.name).expect("the names of one plan fit");
+            rule.name_at = names.intern(rule.answer_name()).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
             activate_customers(rule, hasher);
         }
@@ -94,7 +94,7 @@ impl ActivePlan {
             (Vec::new(), HashMap::new(), Replaced::default());
         let (digests, mut moves) = (plan.rule_digests(), CustomerMoves::default());
         for (rule, digest) in plan.rules_mut().iter_mut().zip(digests) {
-            rule.name_at = names.intern(&rule.name).ok_or(ReplaceError::Names)?;
+            rule.name_at = names.intern(rule.answer_name()).ok_or(ReplaceError::Names)?;
             activate_customers(rule, hasher);
             let Some((old, old_digest)) = previous.remove(&rule.id) else {
                 replaced.added += 1;

@@ -113,7 +113,7 @@ impl Compiler {
             }
             ties.add(own);
             let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
-            let masked = masked_name(limit, over, &name);
+            let masked = masked_name(limit, override_index);
             self.push(at, limit, &template, &over.quota, allowance, Some(name), merged)?;
             self.rules.last_mut().expect("the rule is pushed").masked_name = masked;
         }

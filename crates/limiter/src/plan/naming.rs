@@ -48,16 +48,28 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
 /// An attribute with one of these in its name probably has a credential.
 const SECRET_WORDS: [&str; 5] = ["key", "token", "secret", "auth", "password"];
 
-/// Returns what stands for the derived `name` of `over` in metrics, if that has a caller's key.
-pub(crate) fn masked_name(limit: &Limit, over: &Override, name: &str) -> Option<String> {
+/// What stands for a derived name that has a caller's key.
+#[derive(Debug)]
+pub(crate) struct MaskedName {
+    /// It has the override's position. A hash would let anybody test guesses of the key.
+    pub(crate) text: String,
+    /// The name has several keys, so even a caller that matches must not see it.
+    pub(crate) hides_from_caller: bool,
+}
+
+/// Returns the mask for the override of `limit` at `index`, if it needs one.
+pub(crate) fn masked_name(limit: &Limit, index: usize) -> Option<MaskedName> {
+    let over = &limit.overrides[index];
     let is_key = |(name, _): &(String, String)| {
         let lower = name.to_ascii_lowercase();
         limit.key.contains(&format!("{{{name}}}"))
             || SECRET_WORDS.iter().any(|it| lower.contains(it))
     };
     let has_key = !over.selector.keys.is_empty() || over.selector.attributes.iter().any(is_key);
-    (over.name.is_none() && has_key)
-        .then(|| format!("{}/~{:016x}", limit.name, unkeyed_hash(name.as_bytes())))
+    (over.name.is_none() && has_key).then(|| MaskedName {
+        text: format!("{}/~{}", limit.name, index + 1),
+        hides_from_caller: over.selector.keys.len() > 1,
+    })
 }
 
 /// Percent-encodes separators and all bytes outside printable ASCII.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::customers::{CustomerPlan, CustomerTable, Customers};
 use super::identity::unit_id;
+use super::naming::MaskedName;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
@@ -26,8 +27,8 @@ pub struct RuleAt {
 pub struct Rule {
     pub(crate) name: String,
     /// See [`Self::label`].
-    pub(crate) masked_name: Option<String>,
-    /// The index of the name in [`super::Names`].
+    pub(crate) masked_name: Option<MaskedName>,
+    /// The index of [`Self::answer_name`] in [`super::Names`].
     pub(crate) name_at: usize,
     /// See [`Self::rule_number`].
     pub(crate) rule_number: RuleNumber,
@@ -104,10 +105,16 @@ impl Rule {
         self.name.split_once('/').map_or(&self.name, |(limit, _)| limit)
     }
 
-    /// Returns the name for metrics, logs and callers who are not operators. It has a hash in
-    /// place of a derived name that lists keys.
+    /// Returns the name for metrics, logs and callers who are not operators. It has the override's
+    /// position in place of a derived name that lists keys.
     pub fn label(&self) -> &str {
-        self.masked_name.as_deref().unwrap_or(&self.name)
+        self.masked_name.as_ref().map_or(&self.name, |it| &it.text)
+    }
+
+    /// Returns the name in the answer to a check. It has no key but the caller's own.
+    pub fn answer_name(&self) -> &str {
+        let mask = self.masked_name.as_ref().filter(|it| it.hides_from_caller);
+        mask.map_or(&self.name, |it| &it.text)
     }
 
     /// Returns the number by which buckets, usage and peers refer to the rule. It is stable across

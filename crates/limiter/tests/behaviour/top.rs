@@ -1,8 +1,8 @@
 //! The heavy hitters: who has the most checks and denials, and how exact the counts are.
 
 use limiter::{
-    KeyRanking, Limit, Limiter, Missing, Op, Operation, Plan, Quota, Reason, Request,
-    ReserveOptions, StoreConfig, Subject, Top, Unmatched,
+    KeyRanking, Limit, Limiter, Missing, Op, Operation, Override, Plan, Quota, Reason, Request,
+    ReserveOptions, Selector, StoreConfig, Subject, Top, Unmatched,
 };
 
 use crate::support::{HOUR, SECOND, START, at, bucket, check, keys, limiter, over, passes, submit};
@@ -85,6 +85,21 @@ fn a_shadow_limit_and_an_override_report_their_denials() {
     assert_eq!((top.limits["trial"].is_shadow, top.limits["l"].is_shadow), (true, false));
     let mallory = &top.limits["l"].denials.keys[0];
     assert_eq!((&*mallory.rule, mallory.reason, mallory.count), ("l/key=mallory", Reason::Deny, 2));
+}
+
+#[test]
+fn an_answer_has_no_key_of_another_caller() {
+    let listing = |keys: &[&str]| {
+        let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
+        let selector = Selector { keys, ..Selector::default() };
+        Override { name: None, selector, quota: Quota::Unlimited }
+    };
+    let overrides = vec![listing(&["ann"]), listing(&["bob", "cy"])];
+    let limiter = watched(vec![Limit { overrides, ..five_per_hour("l") }]);
+    let name = |key| limiter.decide(START, &Request::check(b"", key)).unwrap().verdict.limit_name;
+    assert_eq!([name(b"ann"), name(b"bob")], ["l/key=ann", "l/~2"]);
+    let plan = limiter.plan();
+    assert_eq!(plan.rules().iter().map(|it| it.label()).collect::<Vec<_>>(), ["l", "l/~1", "l/~2"]);
 }
 
 #[test]
