@@ -44,7 +44,8 @@ pub(super) fn hide_keys(before: &str, line: &str) -> String {
 
 /// Whether `text` is an address or a network, or would be one without a slip.
 pub(crate) fn resembles_address(text: &str) -> bool {
-    let is_part = |it: &str| it.len() <= 5 && it.chars().all(|it| it.is_ascii_hexdigit());
+    let is_part =
+        |it: &str| it.len() <= 5 && it.chars().all(|it| it.is_ascii_hexdigit() || it == '+');
     text.contains(['.', ':']) && text.split(['.', ':', '/', ',', ' ', '[', ']']).all(is_part)
 }
 
