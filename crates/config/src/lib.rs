@@ -46,6 +46,7 @@ pub use file::{
 };
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use syntax::schema::{Applied, SettingValues};
+pub use syntax::secrets::hide_secrets;
 pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
 pub use table::audit::{AUDIT_BYTES_MAX, AUDIT_BYTES_MIN, AuditSettings, KeySample};
 pub use table::cluster::{ClusterConfig, MEMBERS_MAX};

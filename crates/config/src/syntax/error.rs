@@ -2,7 +2,7 @@
 //!
 //! The other modules do the validation.
 
-use super::secrets::hide_keys;
+use super::secrets::{hide_keys, hide_secrets};
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
@@ -60,12 +60,14 @@ impl ConfigErrors {
         &self.errors
     }
 
-    /// Returns the errors without the lines of the file, which may have keys.
+    /// Returns the errors without the lines of the file, and without their words that may be keys.
     #[must_use]
     pub fn without_source(&self) -> Self {
         let of_error = |error: &ConfigError| {
             let at = error.at.clone().map(|at| Excerpt { text: None, ..at });
-            ConfigError { message: error.message.clone(), at, with: None }
+            let line = error.at.as_ref().and_then(|at| at.text.as_deref()).unwrap_or_default();
+            let message = hide_secrets(&error.message, |word| line.contains(word));
+            ConfigError { message, at, with: None }
         };
         Self { errors: self.errors.iter().map(of_error).collect(), ..self.clone() }
     }

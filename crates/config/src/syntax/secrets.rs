@@ -1,10 +1,12 @@
-//! Hides listed keys in the line that an error shows, because the errors of a start reach the log.
+//! Hides keys in the line that an error shows, and in its message, because errors reach the log.
 //!
 //! The file may not be valid TOML, so this reads only as much syntax as it must. If in doubt, it
 //! hides too much.
 
 /// Only so much of a name counts.
 const NAME_BYTES_MAX: usize = 32;
+/// A shorter word is too easy to guess to be a secret.
+const SECRET_CHARS_MIN: usize = 9;
 
 /// A list that may have keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +22,6 @@ pub(super) fn hide_keys(before: &str, line: &str) -> String {
     // A list begins at the last line that names a setting or a table.
     let first = before.lines().rev().find(|it| begins_item(it)).filter(|_| !begins_item(line));
     let mut list = first.filter(|it| !is_closed(it)).and_then(last_list);
-    let is_in_word = |it: char| it.is_alphanumeric() || "-_.+/:@~%=$!*&".contains(it);
     let mut starts = list_starts(line).peekable();
     let (mut shown, mut hides_word) = (String::with_capacity(line.len()), None);
     for (at, character) in line.char_indices() {
@@ -40,6 +41,28 @@ pub(super) fn hide_keys(before: &str, line: &str) -> String {
         shown.push(if hides_word == Some(true) { '*' } else { character });
     }
     shown
+}
+
+/// Returns `message` with `***` for each word that `is_foreign` and could be a secret. A short word
+/// cannot, and neither can a name like those of the settings.
+pub fn hide_secrets(message: &str, is_foreign: impl Fn(&str) -> bool) -> String {
+    let (mut shown, mut rest) = (String::with_capacity(message.len()), message);
+    while let Some(start) = rest.find(is_in_word) {
+        let end = rest[start..].find(|it| !is_in_word(it)).map_or(rest.len(), |len| start + len);
+        let word = &rest[start..end];
+        let is_name =
+            word.trim_end_matches([':', '.']).chars().all(|it| matches!(it, 'a'..='z' | '_'));
+        // A message cuts a long value, so only the start of a word counts.
+        let head = word.char_indices().nth(SECRET_CHARS_MIN - 1).map(|(at, it)| at + it.len_utf8());
+        let is_hidden = !is_name && head.is_some_and(|len| is_foreign(&word[..len]));
+        shown.extend([&rest[..start], if is_hidden { "***" } else { word }]);
+        rest = &rest[end..];
+    }
+    shown + rest
+}
+
+fn is_in_word(character: char) -> bool {
+    character.is_alphanumeric() || "-_.+/:@~%=$!*&".contains(character)
 }
 
 /// Whether `text` is an address or a network, or would be one without a slip.
@@ -85,6 +108,16 @@ fn is_closed(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_loses_only_long_words_of_the_line_that_are_no_names() {
+        let line = r#""sk-live-51" = "10/x" # sync_intervall"#;
+        let message = "`sk-live-51`, `10/x` or `sync_intervall`; write `calendar-day`";
+        assert_eq!(
+            hide_secrets(message, |word| line.contains(word)),
+            "`***`, `10/x` or `sync_intervall`; write `calendar-day`"
+        );
+    }
 
     #[test]
     fn a_list_is_hidden_on_its_own_line_and_on_the_following_ones() {

@@ -431,6 +431,11 @@ pub(super) async fn read_body(
 pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
     static THROTTLE: Throttle = Throttle::new();
     if let Some(held_back) = THROTTLE.pass(node.clock().now_ns()) {
+        // A key with an unescaped `&` ends as the name of an unknown parameter.
+        let why = why.to_string();
+        let name = why.split_once("unknown parameter `").and_then(|it| it.1.split('`').next());
+        let name = name.filter(|_| !node.settings().show_keys).unwrap_or_default();
+        let why = config::hide_secrets(&why, |word| name.contains(word));
         tracing::warn!(
             target: LOG_TARGET,
             held_back,
