@@ -9,7 +9,7 @@ use crate::{Findings, assert_finds, assert_holds};
 const TESTKIT: &str = "rlnode-testkit";
 
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 21] = [
+const MAY_IMPORT: [(&str, &[&str]); 22] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),
@@ -18,6 +18,8 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
     ("rlnode-cluster", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-persist", &["rlnode-limiter", "rlnode-wire"]),
     ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster", TESTKIT]),
+    // Only its tests import the simulator, for its independent models.
+    ("rlnode-exact", &["rlnode-limiter", "rlnode-wire", "rlnode-rng", "rlnode-sim"]),
     ("rlnode-tower", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-member"]),
     (
         "rlnode-config",
@@ -33,6 +35,7 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
             "rlnode-cluster",
             "rlnode-persist",
             "rlnode-member",
+            "rlnode-exact",
             "rlnode-config",
         ],
     ),
@@ -135,7 +138,7 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
 
 /// Third-party packages, each with the only packages of ours that may import it. A name covers its
 /// family: `tokio` also matches `tokio-util`.
-const CONFINED: [(&str, &[&str]); 11] = [
+const CONFINED: [(&str, &[&str]); 12] = [
     // Only the wire crate encodes and decodes frames.
     ("bincode", &["rlnode-wire"]),
     ("wincode", &["rlnode-wire"]),
@@ -144,6 +147,7 @@ const CONFINED: [(&str, &[&str]); 11] = [
         &[
             "rlnode-client",
             "rlnode-member",
+            "rlnode-exact",
             "rlnode-tower",
             "rlnode-server",
             "rlnode-lab",
@@ -158,6 +162,7 @@ const CONFINED: [(&str, &[&str]); 11] = [
     ("tonic", &["rlnode-server"]),
     ("clap", &["rlnode", "rlbench", "rlbench-core", "rlbench-rateguard"]),
     ("ratatui", &["rlnode-lab"]),
+    ("openraft", &["rlnode-exact"]),
     ("foca", &["rlnode-member"]),
     ("quinn", &["rlnode-member"]),
     // Only `rlnode import` reads YAML; the server does not.

@@ -51,6 +51,7 @@ pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate
 pub use table::audit::{AUDIT_BYTES_MAX, AUDIT_BYTES_MIN, AuditSettings, KeySample};
 pub use table::cluster::{ClusterConfig, MEMBERS_MAX};
 pub use table::customers::CustomerSource;
+pub use table::exact::ExactConfig;
 pub use table::key_override::{OverrideParameters, describe_override, parse_time};
 pub use table::limits::LimitSettings;
 pub use table::listen::{

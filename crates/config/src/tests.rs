@@ -378,7 +378,7 @@ fn exactly_one_of_rate_limit_deny_and_unlimited_is_taken() {
 fn rejects_unsupported_modes_with_a_reason() {
     let limit = |line: &str| format!("{ONE_LIMIT}{line}\n");
     let cases = [
-        (limit("accuracy = \"exact\""), "no mode is exact in a cluster"),
+        (limit("accuracy = \"exact\""), "write `exact = true`"),
         (limit("accuracy = \"strict\""), "no such mode any more"),
         (limit("when_isolated = \"open\""), "write `split` or `allow` or `deny`"),
     ];

@@ -25,7 +25,7 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let Some(members) = cluster.expected_members() else { return Vec::new() };
     let sync_interval_ns = cluster.sync_interval_ns();
     let profile = ClusterProfile { members, sync_interval_ns, round_trip_us: None };
-    let all = plan.rules().iter().flat_map(|rule| {
+    let all = plan.rules().iter().filter(|rule| !rule.is_exact()).flat_map(|rule| {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
         let accuracy = accuracy.unwrap_or(Accuracy::Balanced);
@@ -221,6 +221,7 @@ pub fn forget_after_warning(forget_after: Duration, plan: &Plan) -> Option<Strin
     let admits_isolated = plan.rules().iter().any(|rule| {
         let limit = plan.limits().get(rule.at().limit);
         rule.quota().algorithm().is_some()
+            && !rule.is_exact()
             && limit.is_some_and(|limit| limit.when_isolated == WhenIsolated::Split)
     });
     (admits_isolated && forget_after < FORGET_AFTER_MIN).then(|| {

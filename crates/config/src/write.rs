@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use limiter::{
-    Accuracy, Calendar, CalendarSpan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan, Quota,
+    Accuracy, Calendar, CalendarSpan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan, Quota, Rule,
     Selector, Subject, Unmatched, WhenIsolated, Window,
 };
 
@@ -20,7 +20,7 @@ pub fn write_limits(plan: &Plan) -> String {
     for rule in plan.rules().iter().filter(|rule| !rule.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
         let Some(index) = rule.at().override_index else {
-            toml.limit(limit, rule.on_expiry());
+            toml.limit(limit, rule);
             continue;
         };
         let exception = &limit.overrides[index];
@@ -36,7 +36,7 @@ pub fn write_limits(plan: &Plan) -> String {
 struct Toml(String);
 
 impl Toml {
-    fn limit(&mut self, limit: &Limit, on_expiry: OnExpiry) {
+    fn limit(&mut self, limit: &Limit, rule: &Rule) {
         let default = Limit::new("", Quota::Deny);
         self.table("[[limit]]");
         self.text("name", &limit.name);
@@ -46,9 +46,12 @@ impl Toml {
         self.quota(&limit.quota);
         self.text_if(limit.missing == Missing::Deny, "missing", "deny");
         self.text_if(limit.accuracy == Accuracy::Fast, "accuracy", "fast");
-        self.text_if(on_expiry == OnExpiry::Return, "on_expiry", "return");
+        self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
+        if rule.is_exact() {
+            self.value("exact", true);
+        }
         match limit.when_isolated {
-            WhenIsolated::Split => {}
+            WhenIsolated::Split => self.text_if(rule.is_exact(), "when_isolated", "split"),
             WhenIsolated::Allow => self.text("when_isolated", "allow"),
             WhenIsolated::Deny => self.text("when_isolated", "deny"),
         }

@@ -13,7 +13,7 @@
 //!
 //! # Reading the source
 //!
-//! Start with `check/stages.rs`, which follows one request. `check/rule_check.rs` passes each stage
+//! Start with `check/stages.rs`, which follows one request. `check/rule_check/` passes each stage
 //! to a bucket: to `bucket/local.rs` on a standalone node, and to `bucket/replicated/` on a member.
 //!
 //! Each module imports only those below it:
@@ -25,7 +25,7 @@
 //! | `keeper`, `saver` | the settlement and expiry of reservations; saving and loading |
 //! | `check`, `replica`, `operator` | requests, replication, operator commands |
 //! | `state` | the data that those modules share, and reloads |
-//! | `store`, `ledger`, `history`, `top` | shards, tables and the memory cap; reservations; the batches that buckets contain; heavy hitters |
+//! | `store`, `ledger`, `history`, `top`, `uplink` | shards, tables and the memory cap; reservations; the batches that buckets contain; heavy hitters; the way to the leader of exact limits |
 //! | `plan` | compiled limits, matching, key hashing |
 //! | `bucket`, `counters` | one bucket and its operations; statistics |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
@@ -49,6 +49,7 @@ mod saver;
 mod state;
 mod store;
 mod top;
+mod uplink;
 
 pub use jiff::civil::Weekday;
 

@@ -1,16 +1,18 @@
-//! What the crates `cluster`, `persist` and `member` need to replicate and store a limiter's usage.
+//! What the crates `cluster`, `persist`, `member` and `exact` need to replicate and store a limiter's usage.
 //!
 //! A program that decides requests needs none of it, and it may change in any release.
 
 pub use crate::bucket::SyncState;
+pub use crate::check::leader::TakeClock;
 pub use crate::history::HistoryGuard;
 pub use crate::keeper::{LedgerHandle, SlotRestoration};
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
-    ChunkScope, Closing, Delta, HOLDS_MAX, LedgerPart, LedgerReader, LoadCounts, LoadMode, Loss,
-    MEMBERS_MAX, Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, PARTS, PartSet,
-    ReservationExpiry, ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope, SavedBucket,
-    SavedHistory, SavedUsage, Sender, ShareCounts, SnapshotEntry, StorePart, TailRow,
+    ChunkScope, Closing, Delta, EXACT_LOG_MAX, ExactTable, ExactUsage, HOLDS_MAX, LedgerPart,
+    LedgerReader, LoadCounts, LoadMode, Loss, MEMBERS_MAX, Members, MergeBase, MergeChunk,
+    ORIGINS_MAX, OriginVersion, PARTS, PartSet, ReservationExpiry, ReservationRecord, RoundTrip,
+    SEGMENT_BITS, SaveScope, SavedBucket, SavedHistory, SavedUsage, Sender, ShareCounts,
+    SnapshotEntry, StorePart, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket, TakeOp, TakenBucket,
     TickParameters, VersionVector, View, ViewMember, When, member_id, part_of, rendezvous,
     segment_end, segment_start,
 };
@@ -18,3 +20,4 @@ pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorC
 pub use crate::replica::Replica;
 pub use crate::saver::Saver;
 pub use crate::state::ShareConfig;
+pub use crate::uplink::{CALLS_MAX, Call, PendingReply, Uplink, UplinkCounts};

@@ -18,6 +18,7 @@ use crate::plan::{
 };
 use crate::store::{LockedShard, LockedShards, Store};
 use crate::top::HeavyHitters;
+use crate::uplink::Uplink;
 
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
@@ -76,10 +77,13 @@ pub(crate) struct LimiterState {
     /// `None` on a standalone node.
     pub(crate) sync: Option<Arc<SyncState>>,
     pub(crate) witness: Option<Arc<dyn Witness>>,
+    /// Only a member with exact limits uses it.
+    pub(crate) uplink: Box<Uplink>,
 }
 
 impl LimiterState {
     pub(crate) fn new(plan: Plan, config: StoreConfig, share: Option<ShareConfig>) -> Self {
+        let plan = if share.is_some() { plan.for_member() } else { plan };
         let sync = share.as_ref().map(|it| Arc::new(SyncState::new(it.sync_interval_ns.max(1))));
         let member = share.as_ref().map(|it| it.view.own_id().unwrap_or(0));
         let cluster = share.map(|it| it.view).zip(sync.clone());
@@ -104,6 +108,7 @@ impl LimiterState {
             top: HeavyHitters::default(),
             sync,
             witness: None,
+            uplink: Box::default(),
         }
     }
 
@@ -126,6 +131,7 @@ impl LimiterState {
     }
 
     pub(crate) fn reload(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
+        let plan = if self.sync.is_some() { plan.for_member() } else { plan };
         let _reloading = self.reloading.lock();
         // With tens of thousands of limits this takes long, so replication continues meanwhile.
         let old = self.plan();

@@ -1,7 +1,10 @@
-//! Deferred checks, which wait for an acknowledgement of their bucket or for their deadline.
+//! Deferred checks. Until their deadline, they wait for an acknowledgement of their bucket, or for
+//! the leader of an exact limit.
 
+use std::future::poll_fn;
 use std::time::Duration;
 
+use limiter::replication::PendingReply;
 use limiter::{
     Answer, BucketId, Decision, Limiter, ReserveAnswer, ReserveTicket, Reserved, Ticket,
     TogetherAnswer, TogetherTicket,
@@ -57,10 +60,20 @@ impl Deferrals {
             let seen = shared.progress();
             let left_ns = deadline_ns.saturating_sub(now_ns());
             is_last |= left_ns == 0;
+            if let Some(reply) = guard.leader_reply() {
+                let ended = poll_fn(|context| reply.poll_end(context));
+                tokio::select! {
+                    biased;
+                    _ = timeout(Duration::from_nanos(left_ns), ended) => {}
+                    _ = has_ended.wait_for(|has_ended| *has_ended) => {}
+                }
+            }
             let decision = guard.retry(is_last);
             shared.wake_if_wanted();
             if let Some(decision) = decision {
                 return decision;
+            } else if guard.leader_reply().is_some() {
+                continue;
             }
             let ticket = guard.ticket.as_ref().expect("an undecided check has a ticket");
             let (waker, woken) = oneshot::channel();
@@ -89,6 +102,8 @@ pub(crate) trait Deferrable: Send + Sized {
 
     fn bucket(&self) -> BucketId;
 
+    fn leader_reply(&self) -> Option<&PendingReply>;
+
     /// Returns the decision, or the new ticket if it is deferred again.
     fn retry(
         self,
@@ -105,6 +120,10 @@ impl Deferrable for Ticket {
 
     fn bucket(&self) -> BucketId {
         self.bucket()
+    }
+
+    fn leader_reply(&self) -> Option<&PendingReply> {
+        self.leader_reply()
     }
 
     fn retry(self, limiter: &Limiter, now_ns: u64, is_last: bool) -> Result<Decision<'_>, Self> {
@@ -126,6 +145,10 @@ impl Deferrable for ReserveTicket {
         self.bucket()
     }
 
+    fn leader_reply(&self) -> Option<&PendingReply> {
+        self.leader_reply()
+    }
+
     fn retry(self, limiter: &Limiter, now_ns: u64, is_last: bool) -> Result<Reserved<'_>, Self> {
         match limiter.retry_reserve(now_ns, self, is_last) {
             ReserveAnswer::Decided(reserved) => Ok(reserved),
@@ -143,6 +166,10 @@ impl Deferrable for TogetherTicket {
 
     fn bucket(&self) -> BucketId {
         self.bucket()
+    }
+
+    fn leader_reply(&self) -> Option<&PendingReply> {
+        self.leader_reply()
     }
 
     fn retry(
@@ -170,6 +197,10 @@ struct TicketGuard<'m, T: Deferrable> {
 }
 
 impl<'m, T: Deferrable> TicketGuard<'m, T> {
+    fn leader_reply(&self) -> Option<&PendingReply> {
+        self.ticket.as_ref()?.leader_reply()
+    }
+
     /// Retries the check. Returns `None` and keeps the new ticket if it is deferred again.
     fn retry(&mut self, is_last: bool) -> Option<T::Decided<'m>> {
         let ticket = self.ticket.take().expect("an undecided check has a ticket");

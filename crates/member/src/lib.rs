@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `member/`, `deferred.rs` | the public handle, and deferred checks |
 //! | `settings.rs`, `status.rs` | a member's settings and status |
-//! | `query.rs` | the reports that members ask of each other |
+//! | `query.rs`, `exact.rs` | the reports that members ask of each other; the messages of exact limits |
 //! | `tls/` | credentials: certificates, keys and the cluster secret |
 //! | `transport/` | connections between peers, without cluster logic |
 //! | `sync/` | the thread that owns the state machine, dials, gossips and runs timers |
@@ -19,6 +19,7 @@
 
 mod alarm;
 mod deferred;
+mod exact;
 mod member;
 mod query;
 mod settings;
@@ -30,6 +31,8 @@ pub mod transport;
 pub use cluster::Restored;
 pub use limiter;
 
+#[doc(hidden)]
+pub use exact::ExactLinks;
 pub use member::{CheckError, ForgetFailure, Member};
 pub use query::{PeerQuery, PeerReply};
 pub use settings::{

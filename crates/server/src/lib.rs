@@ -12,7 +12,7 @@
 //! | [`listener`] | one module for each client protocol, with its routes or commands |
 //! | [`report`] | what the node tells about itself: status, metrics and explanations |
 //! | [`node`] | checks, reservations and operator commands, whichever listener brings them |
-//! | [`disk`] | the files that the node writes: stored usage and audit records |
+//! | [`disk`] | the files that the node writes: stored usage, audit records and a voter's log |
 //! | [`host`] | the machine: clock, environment, log, socket files and certificates |
 
 pub mod daemon;

@@ -10,10 +10,12 @@
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see
 //!   `docs/reference/http.md`.
 //! - [`peer`]: the protocol between the nodes of a cluster; see `docs/internals/peer-protocol.md`.
+//! - [`exact`]: the messages and the records of exact limits; see `docs/internals/exact.md`.
 //! - [`saved`] and [`history`]: saved buckets, and the batches that they contain; see
 //!   `docs/internals/storage-format.md`.
 
 mod cursor;
+pub mod exact;
 pub mod frame;
 pub mod history;
 pub mod path;

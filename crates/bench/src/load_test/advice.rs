@@ -14,6 +14,10 @@ pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'sta
     let (limit, was_split) = (rule.limit, was_split(recording));
     if !recording.cluster.is_one_cluster {
         "each node counts alone; join them in one cluster"
+    } else if rule.rule.is_exact() && limit.when_isolated != WhenIsolated::Deny {
+        "without a leader this limit is not exact; drop `when_isolated`, which then denies"
+    } else if rule.rule.is_exact() {
+        "an exact limit broke; look in `rlnode status` for a new group, and at the voters' clocks"
     } else if limit.shadow {
         "no check waits for a shadow limit; test a copy of the file without `shadow`"
     } else if was_split && limit.when_isolated == WhenIsolated::Allow {
@@ -38,6 +42,10 @@ pub(super) fn on_denials(
     let advice = match (reason.map_or("", |(reason, _)| reason), *wait_needed_ms) {
         ("full", _) => "the nodes are full; raise `max` or `reservations` in [memory]",
         ("banned" | "deny", _) => "a ban covers the test's callers; see `rlnode key bans`",
+        ("isolated", _) if rule.rule.is_exact() => "the voters had no leader; read `rlnode status`",
+        ("share", _) if rule.rule.is_exact() => {
+            "the leader answered too late; give the voters faster disks, or let the callers wait longer"
+        }
         ("isolated", _) => "an isolated node denies everything; set `when_isolated = \"split\"`",
         _ if was_split(recording) => {
             "nodes were missing peers, and then each has only its part of the limit; if that was \

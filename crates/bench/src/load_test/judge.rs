@@ -307,7 +307,7 @@ fn decide_exactly(
         decision
             .details
             .iter()
-            .any(|it| !it.allowed && it.limit_name == limits.rule(*number).rule.name())
+            .any(|it| !it.allowed && it.limit_name == limits.rule(*number).rule.answer_name())
     };
     (met.iter().map(|it| it.rule_number).filter(denies).collect(), decision.verdict.allowed)
 }

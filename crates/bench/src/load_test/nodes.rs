@@ -14,7 +14,7 @@ use super::recording::{Fault, FaultKind, TestedCluster, join};
 use crate::clock::{self, NS_PER_MS};
 use crate::error::BenchError;
 use crate::generator::ServerAddress;
-use crate::local::{InjectedFaults, LocalCluster, LocalClusterConfig};
+use crate::local::{InjectedFaults, LocalCluster, LocalClusterConfig, exact_table};
 
 /// A node gets this many peeks before a run, and the quickest tells its time.
 const PEEKS: u64 = 3;
@@ -65,7 +65,7 @@ impl TestedNodes {
             relay: faults.needs_relay().then_some((0, faults.link)),
             memory_mib: config.memory.max_bytes.div_ceil(1 << 20),
             optional: &[],
-            cluster: &cluster_times(config),
+            cluster: &(cluster_times(config) + &voters(config, limits, members)?),
             limits: limits.text(),
         })?;
         let listeners = cluster.nodes().iter().map(|node| {
@@ -177,6 +177,18 @@ fn members_of(status: &NodeStatusJson) -> Vec<String> {
     names.sort_unstable();
     names.dedup();
     names
+}
+
+/// The table `[exact]` with the first of `members` nodes, if a limit needs it.
+fn voters(config: &Config, limits: &Limits, members: usize) -> Result<String, BenchError> {
+    match members {
+        _ if !limits.rules().any(|it| it.rule.is_exact()) => Ok(String::new()),
+        ..3 => {
+            Err(BenchError::new("exact limits need three voters; test them on three nodes or more"))
+        }
+        3 | 4 => Ok(exact_table(3)),
+        _ => Ok(exact_table(config.exact.as_ref().map_or(3, |it| it.voters.len()))),
+    }
 }
 
 /// The times of the file's `[cluster]` that differ from the defaults. An earlier release knows only

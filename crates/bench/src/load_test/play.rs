@@ -185,7 +185,12 @@ impl<'p> Player<'p> {
             listeners,
             max_wait_us: recording.max_wait_us,
             wants_details: limits.limits().iter().any(|limit| limit.shadow),
-            rule_numbers: limits.rules().map(|it| (it.rule.name(), it.number())).collect(),
+            rule_numbers: limits
+                .rules()
+                .flat_map(|it| {
+                    [it.rule.name(), it.rule.answer_name()].map(|name| (name, it.number()))
+                })
+                .collect(),
             started_ns,
             next: 0,
             commits: BinaryHeap::new(),

@@ -305,7 +305,7 @@ impl Context<'_> {
     fn promise(&self, rule: TestedRule<'_>) -> Option<Promise> {
         let (cluster, burst) = (&self.recording.cluster, capacity(rule.quota()));
         let (members, accuracy) = (cluster.members.len(), rule.limit.accuracy);
-        if members < 2 || burst == 0 {
+        if members < 2 || burst == 0 || rule.rule.is_exact() {
             return Some(Promise { proven: Some(0), worst_found: 0 });
         }
         if rule.limit.shadow {

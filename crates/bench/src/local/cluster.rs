@@ -36,7 +36,7 @@ pub struct LocalClusterConfig<'c> {
     pub memory_mib: u64,
     /// The listeners besides UDP, HTTP and the unix sockets.
     pub optional: &'c [OptionalListener],
-    /// Further lines of `[cluster]`.
+    /// Further lines of `[cluster]`, and then further tables.
     pub cluster: &'c str,
     /// The limits, as TOML.
     pub limits: &'c str,
@@ -139,15 +139,19 @@ impl LocalCluster {
         )
     }
 
-    /// Waits until each node is ready and reaches all others.
+    /// Waits until each node is ready, reaches all others, and knows the leader of any exact limits.
     ///
     /// # Errors
     /// Fails if they do not in time, or one exits.
     pub fn wait_until_formed(&self) -> Result<(), BenchError> {
         let (deadline_ns, size) = (clock::now_ns() + FORMATION_TIMEOUT_NS, self.nodes.len());
         let has_formed = |node: &LocalNode| {
-            let is_whole =
-                || node.cluster().is_ok_and(|it| (it.members, it.reached) == (size, size));
+            let is_whole = || {
+                node.status().is_ok_and(|it| {
+                    it.cluster.is_some_and(|it| (it.members, it.reached) == (size, size))
+                        && it.exact.is_none_or(|it| it.leader.is_some())
+                })
+            };
             node.listeners.is_ready() && (self.is_independent || is_whole())
         };
         while let Some(node) = self.nodes.iter().find(|node| !has_formed(node)) {
@@ -192,6 +196,12 @@ fn start_relay(seed: u64, peers: &[SocketAddr], link: LinkProfile) -> Result<Rel
         }
     }
     Ok(relay)
+}
+
+/// The table `[exact]` that makes the first nodes the `voters`.
+pub fn exact_table(voters: usize) -> String {
+    let names: Vec<_> = (0..voters).map(|node| format!("'{}'", node_name(node))).collect();
+    format!("\n[exact]\nvoters = [{}]\ndir = 'exact-{{node}}'\n", names.join(", "))
 }
 
 /// The tables of a member that listens at `listen`. Its peers dial `front`, so that none of them

@@ -8,7 +8,7 @@ mod listeners;
 mod node;
 mod status;
 
-pub use self::cluster::{LocalCluster, LocalClusterConfig, delaying_relay};
+pub use self::cluster::{LocalCluster, LocalClusterConfig, delaying_relay, exact_table};
 pub use self::faults::{
     FaultAction, FaultStep, InjectedFaults, LinkProfile, NodeOutage, node_name, parse_outage,
     parse_percent,

@@ -1,6 +1,7 @@
 //! What the harness reads of a node's status and metrics.
 
 use serde::Deserialize;
+use server::report::exact::ExactJson;
 
 use crate::error::BenchError;
 
@@ -19,6 +20,8 @@ pub struct StatusExcerpt {
     pub evicted: u64,
     /// The node's cluster, if any.
     pub cluster: Option<ClusterExcerpt>,
+    /// The voters, if the node has any.
+    pub exact: Option<ExactJson>,
 }
 
 /// The fields of `cluster` in `/v1/status` that the bench reads.

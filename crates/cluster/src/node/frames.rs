@@ -60,7 +60,7 @@ impl ClusterNode {
         let Self { cx, members, limits, preambles, replication, .. } = self;
         match frame {
             // The owner of the connections answers queries.
-            PeerFrame::Ping | PeerFrame::Query(_) => {}
+            PeerFrame::Ping | PeerFrame::Query(_) | PeerFrame::Exact(_) => {}
             PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
             PeerFrame::Ack { next } => replication.handle_ack(cx, members, peer, next),
             PeerFrame::Resync(frame) => self.handle_resync(peer, frame)?,

@@ -162,6 +162,9 @@ impl TableReader<'_> {
         if !quota.is_empty() {
             let whole = parse_quota(&self.source.base, quota, burst)?;
             plan.quota = divide(&whole, self.source.share).map_err(|why| Fault::at(QUOTA, why))?;
+            if self.source.is_exact {
+                plan.quota.check_exact().map_err(|why| Fault::at(QUOTA, why))?;
+            }
         } else if !burst.is_empty() {
             return Err(Fault::at(
                 BURST,

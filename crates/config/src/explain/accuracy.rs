@@ -17,6 +17,8 @@ const UNKNOWN_SIZE: &str = "depends on how many members there are, which the fil
 /// Facts about a cluster that a running node knows and the file does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMeasurement {
+    /// The leader of the exact limits, if the node knows one.
+    pub leader: Option<String>,
     /// Name of the node.
     pub node: String,
     /// The number of members, the node included.
@@ -281,7 +283,7 @@ mod tests {
     const UNSTATED: StatedCluster = StatedCluster { members: None, round_trip_us: None };
 
     fn measured(round_trip_us: Option<u64>) -> ClusterMeasurement {
-        ClusterMeasurement { node: "a".into(), members: 3, round_trip_us }
+        ClusterMeasurement { node: "a".into(), members: 3, round_trip_us, leader: None }
     }
 
     fn render(deployment: &Deployment<'_>, limit: &Limit, is_short: bool) -> String {

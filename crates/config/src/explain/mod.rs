@@ -5,6 +5,7 @@
 mod accuracy;
 mod cost;
 mod customers;
+mod exact;
 mod worst_found;
 
 use std::fmt;
@@ -19,6 +20,7 @@ pub use self::accuracy::{ClusterMeasurement, StatedCluster};
 use self::accuracy::{Deployment, describe_mode};
 use self::cost::describe_cost;
 use self::customers::describe_customers;
+use self::exact::{describe_exact_limit, describe_voters};
 pub use self::worst_found::worst_overshoot;
 use crate::display::count;
 use crate::file::Config;
@@ -92,12 +94,15 @@ pub fn explain_measured(
     let explained = |rule| ExplainedRule::new(config, rule, deployment, is_short);
     let rules: Vec<_> = config.plan.rules().iter().filter_map(explained).collect();
     let bounds = deployment.describe_assumptions(measured, stated);
+    let leader = measured.and_then(|it| it.leader.as_deref());
+    let voters = config.exact.as_ref().map(|exact| describe_voters(exact, leader));
     let Some(name) = limit else {
         let unmatched = match config.plan.unmatched() {
             Unmatched::Allow => "allowed",
             Unmatched::Deny => "denied",
         };
         let mut text = config.cluster.as_ref().map_or_else(String::new, describe_cluster);
+        text.extend(voters);
         if let Some(share) = config.share() {
             text.push_str(&format!(
                 "Several clusters divide the limits, and this one has the share `{share}`.\n\n"
@@ -140,7 +145,8 @@ pub fn explain_measured(
         });
     }
     let blank = if bounds.is_empty() { "" } else { "\n" };
-    Ok(format!("{bounds}{blank}{}", selected.join("\n")))
+    let voters = voters.filter(|_| rules.iter().filter(is_selected).any(|rule| rule.is_exact));
+    Ok(format!("{}{bounds}{blank}{}", voters.unwrap_or_default(), selected.join("\n")))
 }
 
 /// Describes the built-in per-request limit, [`limiter::CARRIED`].
@@ -169,6 +175,7 @@ struct ExplainedRule<'c> {
     line: usize,
     quota: &'c Quota,
     on_expiry: OnExpiry,
+    is_exact: bool,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionPart, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
@@ -206,6 +213,7 @@ impl<'c> ExplainedRule<'c> {
             line,
             quota,
             on_expiry,
+            is_exact: rule.is_exact(),
             share,
             deployment,
             customers,
@@ -220,7 +228,12 @@ impl<'c> ExplainedRule<'c> {
         let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
         let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
         let mut lines = Vec::new();
-        if let Deployment::Cluster(cluster, profile) = &self.deployment {
+        if self.is_exact {
+            let counts = quota.algorithm().map(|_| self.deployment.cluster().is_some());
+            lines.extend(
+                counts.into_iter().flat_map(|it| describe_exact_limit(it, limit.when_isolated)),
+            );
+        } else if let Deployment::Cluster(cluster, profile) = &self.deployment {
             // No check waits for a shadow limit.
             if !limit.shadow {
                 lines = describe_cost(profile, limit.accuracy, quota, is_short);
@@ -234,7 +247,9 @@ impl<'c> ExplainedRule<'c> {
                 profile.members,
             ));
         }
-        lines.extend(accuracy::describe_accuracy(&self.deployment, limit, quota, is_short));
+        if !self.is_exact {
+            lines.extend(accuracy::describe_accuracy(&self.deployment, limit, quota, is_short));
+        }
         lines.extend(warned.into_iter().map(|words| ("warning:", words)));
         lines
     }
@@ -308,7 +323,7 @@ impl fmt::Display for ExplainedRule<'_> {
             (Some(_), WhenIsolated::Deny) => "denies everything",
         };
         for (what, words) in [("accuracy", accuracy), ("isolated", isolated)] {
-            if !words.is_empty() {
+            if !words.is_empty() && !self.is_exact {
                 row(what, words)?;
             }
         }

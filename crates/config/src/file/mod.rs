@@ -24,6 +24,9 @@ use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
 use crate::table::customers::{CustomerSource, PLAN};
 use crate::table::envoy::{ENVOY, read_mappings, with_descriptor_limits};
+use crate::table::exact::{
+    EXACT, ExactConfig, read_exact, report_missing_voters, standalone_warning,
+};
 use crate::table::headers::read_headers;
 use crate::table::limits::{
     LIMIT, LimitSettings, OVERRIDE, ParsedLimit, read_limits, report_plan_error,
@@ -57,6 +60,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
         Setting::table("audit", "[audit]", |it| AUDIT.values_if_present(it.audit.as_ref())),
         Setting::table("storage", "[storage]", |it| STORAGE.values(&it.storage)),
         Setting::table("cluster", "[cluster]", |it| CLUSTER.values_if_present(it.cluster.as_ref())),
+        Setting::table("exact", "[exact]", |it| EXACT.values(&it.exact)),
         Setting::plain("limit", "[[limit]]"),
         Setting::plain("node", "[node.NAME.listen]"),
     ],
@@ -64,7 +68,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
 };
 
 /// Every table of the file.
-pub(crate) const SCHEMAS: [&dyn Names; 17] = [
+pub(crate) const SCHEMAS: [&dyn Names; 18] = [
     &TOP,
     &LISTEN,
     &MEMORY,
@@ -82,6 +86,7 @@ pub(crate) const SCHEMAS: [&dyn Names; 17] = [
     &NODE_CLUSTER,
     &ALLOW,
     &BAN,
+    &EXACT,
 ];
 
 /// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::RULES_MAX`]
@@ -101,6 +106,8 @@ pub struct Config {
     pub listen: Listen,
     /// The node's cluster. `None` means that the node is standalone.
     pub cluster: Option<ClusterConfig>,
+    /// The voters of the exact limits. Only a member has them.
+    pub exact: Option<ExactConfig>,
     /// The size limits of the bucket tables and of the reservations.
     pub memory: MemoryConfig,
     /// The folder in which the node keeps its usage. `None` means that it stores nothing.
@@ -238,6 +245,8 @@ fn read_document(
     let folder = file.parent().unwrap_or(Path::new(""));
     let storage = top.take_section("storage", &STORAGE, problems);
     let storage = storage.and_then(|section| read_storage(section, folder, &node.name, problems));
+    let exact = read_exact(&mut top, (folder, storage.as_deref()), &node.name, problems);
+    let lacks_voters = top.has("cluster") && !top.has("exact");
     let audit = top.take_section("audit", &AUDIT, problems);
     let audit = audit.map(|section| read_audit(section, folder, &node.name, problems));
     let admin = top.take_section("admin", &ADMIN, problems);
@@ -247,6 +256,9 @@ fn read_document(
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
     let has_limits = !sections.is_empty();
     let mut limits = read_limits(sections, folder, problems);
+    if let Some(span) = limits.iter().find_map(|it| it.exact.as_ref()).filter(|_| lacks_voters) {
+        report_missing_voters(span, problems);
+    }
     let lists = read_lists(&mut top, problems);
     top.finish(problems);
     if !problems.is_empty() {
@@ -277,6 +289,7 @@ fn read_document(
     let (paths, path_warnings) = choose_paths(paths, &plan, &envoy);
     let mut warnings = listen.warnings();
     warnings.extend(envoy_warning);
+    warnings.extend(standalone_warning(&plan).filter(|_| cluster.is_none()));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
     warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
@@ -286,6 +299,7 @@ fn read_document(
         host_name_warning: host_name_warning(root, &node.name),
         listen,
         cluster,
+        exact,
         memory,
         storage,
         audit,
@@ -320,6 +334,9 @@ fn compile(
     let list = limits.iter().map(|read| read.limit.clone()).collect();
     let plan = Plan::compile(list, unmatched);
     let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
+    limits.iter().for_each(|read| read.check_exact(problems));
+    let mut exact = limits.iter().filter(|read| read.exact.is_some());
+    let plan = exact.try_fold(plan, |plan, read| plan.with_exact(&read.limit.name)).ok()?;
     let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
     Some(others.fold(plan, |plan, read| {
         plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")

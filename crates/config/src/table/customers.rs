@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use limiter::{CustomerPlan, CustomerTable, Limit, Quota};
 use toml::Spanned;
 
+use super::exact::check_exact_quota;
 use super::locate::{value_span, with_smallest_burst};
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
@@ -46,6 +47,8 @@ pub struct CustomerSource {
     pub(crate) share: Option<RegionPart>,
     /// The limit's own quota, before `share` divided it.
     pub(crate) base: Quota,
+    /// Whether the limit is exact, which bounds the quota of a row.
+    pub(crate) is_exact: bool,
 }
 
 /// The settings of a limit about its customers, with their positions.
@@ -106,7 +109,7 @@ impl CustomerSettings {
     pub(crate) fn to_source(
         &self,
         (limit, base): (&Limit, &Quota),
-        share: Option<RegionPart>,
+        (share, is_exact): (Option<RegionPart>, bool),
         problems: &mut Problems,
     ) -> CustomerSource {
         match CustomerTable::builder(limit) {
@@ -127,6 +130,14 @@ impl CustomerSettings {
             let divided =
                 divide(quota, share).map(|quota| CustomerPlan { name: name.clone(), quota });
             match divided.and_then(|plan| plan.validate(limit).map(|()| plan)) {
+                Ok(plan) if is_exact => {
+                    check_exact_quota(
+                        &plan.quota,
+                        parsed.quota_span.as_ref().unwrap_or(&parsed.plan.span()),
+                        problems,
+                    );
+                    plans.push(plan);
+                }
                 Ok(plan) => plans.push(plan),
                 Err(why) => problems.add(&parsed.faulty_value(limit), why),
             }
@@ -134,7 +145,7 @@ impl CustomerSettings {
         let columns =
             self.columns.iter().map(|(role, name)| (role.get_ref().clone(), name.clone()));
         let (file, base) = (self.file.get_ref().clone(), base.clone());
-        CustomerSource { file, columns: columns.collect(), plans, share, base }
+        CustomerSource { file, columns: columns.collect(), plans, share, base, is_exact }
     }
 
     fn check_columns(&self, base: &Quota, problems: &mut Problems) {

@@ -12,6 +12,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::customers::{CustomerSettings, CustomerSource};
+use super::exact::{check_exact_quota, read_exact_flag};
 use super::locate::{RefusedRule, value_span};
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
@@ -42,6 +43,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("unlimited", "unlimited = true"),
         Setting::plain("on_expiry", r#"on_expiry = "charge""#),
         Setting::plain("accuracy", r#"accuracy = "balanced""#),
+        Setting::plain("exact", "exact = true"),
         Setting::plain("when_isolated", r#"when_isolated = "split""#),
         Setting::plain("missing", r#"missing = "skip""#),
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
@@ -121,6 +123,8 @@ pub struct LimitSettings {
 pub(crate) struct ParsedLimit<'v> {
     pub(crate) limit: Limit,
     pub(crate) on_expiry: OnExpiry,
+    /// The position of `exact = true`.
+    pub(crate) exact: Option<SourceSpan>,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
     /// The tables of the limit and then of its overrides.
@@ -141,7 +145,21 @@ impl ParsedLimit<'_> {
     ) -> Option<CustomerSource> {
         let base = self.undivided_quotas.first().unwrap_or(&self.limit.quota);
         let share = share.filter(|_| !self.is_undivided);
-        Some(self.customers.as_ref()?.to_source((&self.limit, base), share, problems))
+        Some(self.customers.as_ref()?.to_source(
+            (&self.limit, base),
+            (share, self.exact.is_some()),
+            problems,
+        ))
+    }
+
+    /// Reports the quotas of an exact limit and its overrides that cannot be exact.
+    pub(crate) fn check_exact(&self, problems: &mut Problems) {
+        let quotas = std::iter::once(&self.limit.quota)
+            .chain(self.limit.overrides.iter().map(|it| &it.quota));
+        for (quota, table) in quotas.zip(&self.tables).filter(|_| self.exact.is_some()) {
+            let span = value_span(table, &["limit", "concurrency"]);
+            check_exact_quota(quota, span.as_ref().unwrap_or(&self.span), problems);
+        }
     }
 
     /// Reduces the quotas of the limit and its overrides to `share`.
@@ -234,7 +252,8 @@ fn read_limit<'v>(
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
     let reservations = ReservationSettings::read(&mut section, problems);
     let accuracy = read_accuracy(&mut section, problems);
-    let when_isolated = read_when_isolated(&mut section, problems);
+    let exact = read_exact_flag(&mut section, problems);
+    let when_isolated = read_when_isolated(&mut section, exact.is_some(), problems);
     let missing_words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
     let missing = section.take_word("missing", &missing_words, problems);
     let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
@@ -268,6 +287,7 @@ fn read_limit<'v>(
     Some(ParsedLimit {
         limit,
         on_expiry: reservations.on_expiry,
+        exact,
         span: name.span(),
         override_spans: spans,
         tables,
@@ -305,7 +325,7 @@ fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -
     let words = [
         ("balanced", Ok(Accuracy::Balanced)),
         ("fast", Ok(Accuracy::Fast)),
-        ("exact", Err("no mode is exact in a cluster; write `balanced`")),
+        ("exact", Err("this is a setting of its own; write `exact = true`")),
         ("strict", Err("there is no such mode any more; write `balanced`")),
     ];
     section.take_word("accuracy", &words, problems).unwrap_or(Accuracy::Balanced)
@@ -313,6 +333,7 @@ fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -
 
 fn read_when_isolated(
     section: &mut ConfigSection<'_, '_>,
+    is_exact: bool,
     problems: &mut Problems,
 ) -> WhenIsolated {
     let words = [
@@ -320,7 +341,8 @@ fn read_when_isolated(
         ("allow", Ok(WhenIsolated::Allow)),
         ("deny", Ok(WhenIsolated::Deny)),
     ];
-    section.take_word("when_isolated", &words, problems).unwrap_or(WhenIsolated::Split)
+    let default = if is_exact { WhenIsolated::Deny } else { WhenIsolated::Split };
+    section.take_word("when_isolated", &words, problems).unwrap_or(default)
 }
 
 /// Rejects settings that refer to placeholders which the key template lacks.

@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod cluster;
 pub(crate) mod customers;
 pub(crate) mod envoy;
+pub(crate) mod exact;
 pub(crate) mod headers;
 pub(crate) mod key_override;
 pub(crate) mod limits;

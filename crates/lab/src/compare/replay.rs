@@ -100,7 +100,7 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     let plan = node.limiter().plan();
     let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.shadow);
     let rules = plan.rules().iter();
-    replay.rules = rules.map(|rule| (rule.name().to_owned(), is_shadow(rule))).collect();
+    replay.rules = rules.map(|rule| (rule.answer_name().to_owned(), is_shadow(rule))).collect();
     let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
     replay.concurrency_rules = with_slots.map(|rule| rule.name().to_owned()).collect();
     let counts = plan.rules().iter().zip(&replay.counts.rules);

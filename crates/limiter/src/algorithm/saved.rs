@@ -11,6 +11,11 @@ const MS: u64 = 1_000_000;
 impl Counter {
     /// Describes `count` as of `now`.
     pub(crate) fn save(&self, count: &Count, now: Now) -> SavedUsage {
+        self.save_in(MS, count, now)
+    }
+
+    /// Like [`Self::save`], with the ages of a log in units of `unit_ns`.
+    pub(crate) fn save_in(&self, unit_ns: u64, count: &Count, now: Now) -> SavedUsage {
         match (self, count) {
             _ if self.is_idle(count, now.ns) => SavedUsage::Nothing,
             (Self::Window(window), Count::Window(count)) => {
@@ -21,9 +26,10 @@ impl Counter {
                 SavedUsage::Window { start_ms, length_ms, left_ns, units }
             }
             (Self::Log(algorithm), Count::Log(log)) => {
-                let groups = algorithm.groups(log, now.ns, MS);
-                let mut ages: Vec<_> =
-                    groups.map(|(ns, units)| (now.ns.saturating_sub(ns) / MS, units)).collect();
+                let groups = algorithm.groups(log, now.ns, unit_ns);
+                let mut ages: Vec<_> = groups
+                    .map(|(ns, units)| (now.ns.saturating_sub(ns) / unit_ns, units))
+                    .collect();
                 ages.reverse();
                 SavedUsage::Log(ages)
             }
@@ -33,6 +39,16 @@ impl Counter {
 
     /// The count that was saved `age_ns` ago, unless all of it has expired.
     pub(crate) fn load(&self, saved: &SavedUsage, age_ns: u64, now: Now) -> Option<Count> {
+        self.load_in(MS, (saved, age_ns), now)
+    }
+
+    /// Like [`Self::load`], for the result of [`Self::save_in`].
+    pub(crate) fn load_in(
+        &self,
+        unit_ns: u64,
+        (saved, age_ns): (&SavedUsage, u64),
+        now: Now,
+    ) -> Option<Count> {
         let count = match (self, saved) {
             (Self::Window(window), &SavedUsage::Window { start_ms, length_ms, left_ns, units }) => {
                 let [previous, current, next] = units;
@@ -43,7 +59,7 @@ impl Counter {
                 Count::Window(load_window(window, count, length_ms, now))
             }
             (Self::Log(algorithm), SavedUsage::Log(ages)) => {
-                Count::Log(load_log(algorithm, ages, age_ns, now.ns))
+                Count::Log(load_log(algorithm, (ages, unit_ns), age_ns, now.ns))
             }
             _ => return None,
         };
@@ -79,12 +95,17 @@ fn load_window(
     WindowCount { current, ..window.count_at(None, now) }
 }
 
-fn load_log(algorithm: &SlidingLog, ages: &[(u64, u64)], age_ns: u64, now_ns: u64) -> Log {
+fn load_log(
+    algorithm: &SlidingLog,
+    (ages, unit_ns): (&[(u64, u64)], u64),
+    age_ns: u64,
+    now_ns: u64,
+) -> Log {
     // The input may claim any number. This is the largest log with its deepest debt.
     let mut room = 2 * LOG_MAX;
     let mut groups = Vec::with_capacity(ages.len());
-    for &(age_ms, units) in ages {
-        let (age_ns, units) = (age_ms.saturating_mul(MS).saturating_add(age_ns), units.min(room));
+    for &(age, units) in ages {
+        let (age_ns, units) = (age.saturating_mul(unit_ns).saturating_add(age_ns), units.min(room));
         if age_ns < algorithm.period_ns() {
             groups.push((now_ns.saturating_sub(age_ns), units));
             room -= units;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::intent::RuleMatch;
-use super::ticket::Ticket;
+use super::ticket::{Ticket, TicketMatch};
 use crate::counters::{RuleEvent, Sample};
 use crate::model::{Reason, Request};
 use crate::plan::{Matched, Plan};
@@ -52,8 +52,20 @@ impl<'a, 'r> Callers<'a, 'r> {
         }
     }
 
+    /// What a ticket keeps of `matched`.
+    pub(super) fn to_ticket_match(
+        self,
+        state: &LimiterState,
+        plan: &Plan,
+        matched: RuleMatch<'_>,
+    ) -> TicketMatch {
+        let RuleMatch { rule, hash, cost, place } = matched;
+        let key = self.key_of(state, plan, &matched).unwrap_or_default().into();
+        TicketMatch { rule_number: rule.rule_number, rule_id: rule.id, hash, cost, place, key }
+    }
+
     /// The filled-in key template of `matched`. `None` means that nobody keeps heavy hitters.
-    pub(super) fn key_of(
+    fn key_of(
         self,
         state: &LimiterState,
         plan: &Plan,

@@ -6,7 +6,7 @@ use super::rule_check::{Counting, RuleCheck};
 use super::stages::Stages;
 use crate::bucket::LocalBucket;
 use crate::counters::RuleEvent;
-use crate::model::{BucketHold, BucketId, Op, Spend, SpendKind, Terms, Verdict, When};
+use crate::model::{BucketHold, BucketId, Op, Spend, SpendKind, Terms, Verdict, Wait, When};
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
 use crate::store::LockedShard;
@@ -16,13 +16,13 @@ pub(super) fn hold_of(
     stages: Stages<'_, '_>,
     rule_check: &RuleCheck<'_>,
     shard: &mut LockedShard<'_>,
-    verdict: &Verdict<'_>,
+    reset_after: Wait,
 ) -> BucketHold {
     let rule = rule_check.matched.rule;
-    let refilled = When::At { ns: shard.now.ns.saturating_add(verdict.reset_after.to_ns()) };
+    let refilled = When::At { ns: shard.now.ns.saturating_add(reset_after.to_ns()) };
     let is_level = rule.parameters().is_none_or(|it| it.level().is_some());
     let when = match rule_check.counting {
-        _ if rule_check.committed == 0 => When::Untimed,
+        _ if rule_check.committed == 0 || rule.is_remote => When::Untimed,
         _ if is_level => refilled,
         Counting::Overflow { .. } => {
             in_overflow(stages, shard, rule, rule_check.terms, |it| it.when())
@@ -79,8 +79,8 @@ pub(crate) fn change(
     if debited > 0 {
         rule_checks[0].terms = hold.terms.as_deref().copied();
         let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
-        let mut verdict = None;
-        let report = &mut |it| verdict = Some(it);
+        let mut reset_after = None;
+        let report = &mut |it: Verdict<'_>| reset_after = Some(it.reset_after);
         let ticket = stages.test_and_commit(
             &intent,
             Callers::Requests(&[]),
@@ -90,20 +90,45 @@ pub(crate) fn change(
             report,
         );
         debug_assert!(ticket.is_none(), "a debit is never deferred");
-        let new =
-            hold_of(stages, &rule_checks[0], &mut shards[0], &verdict.expect("one rule reports"));
+        let new = hold_of(
+            stages,
+            &rule_checks[0],
+            &mut shards[0],
+            reset_after.expect("one rule reports"),
+        );
         (changed.when, changed.overflow_weight) = (new.when, new.overflow_weight);
     }
     stages.unlock(Op::Debit, &rule_checks, shards);
 
-    if units > 0 {
-        rule.counters().add(RuleEvent::Refund, 1);
-        if let Some(witness) = &state.witness {
-            let (rule_number, hash, kind) = (rule.rule_number, hold.hash, SpendKind::Refund);
-            witness.handle_spend(Spend { at_ns, rule_number, hash, kind, units });
-        }
-    }
+    rule.counters().add(RuleEvent::Refund, (units > 0).into());
+    witness_return(state, at_ns, (rule, hold), units);
     changed
+}
+
+/// Returns up to `units` that a check has spent before the leader denied it, and says how many.
+pub(super) fn undo(
+    stages: Stages<'_, '_>,
+    plan: &PinnedPlan<'_>,
+    hold: (&Rule, &BucketHold),
+    units: u64,
+) -> u64 {
+    let mut shard = plan.lock(stages.now_ns, hold.1.hash);
+    let (units, at_ns) = (give_back(stages, &mut shard, hold, units), shard.now.ns);
+    drop(shard);
+    witness_return(stages.state, at_ns, hold, units);
+    units
+}
+
+fn witness_return(
+    state: &LimiterState,
+    at_ns: u64,
+    (rule, hold): (&Rule, &BucketHold),
+    units: u64,
+) {
+    if let Some(witness) = state.witness.as_ref().filter(|_| units > 0) {
+        let (rule_number, hash, kind) = (rule.rule_number, hold.hash, SpendKind::Refund);
+        witness.handle_spend(Spend { at_ns, rule_number, hash, kind, units });
+    }
 }
 
 /// Returns up to `units` of `hold`, and says how many.

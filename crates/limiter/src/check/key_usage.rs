@@ -69,14 +69,25 @@ impl<'l> UsageReader<'l> {
     /// Returns the usage at `now_ns` of `key`, which is the value of the limit's one `{name}`.
     pub fn read(&self, now_ns: u64, key: &[u8]) -> KeyUsage<'_> {
         let request = self.rule().template.request_of(key);
-        let rule = self.plan.rule_of_key(self.rule(), &request);
-        let hashed = self.state.hasher.hash(rule.id, &rule.template, &request);
-        let (hash, _) = hashed.expect("the request has the key's only source");
+        let (rule, hash) = self.find(&request);
         let mut usage = self.read_bucket(now_ns, rule, hash);
         if let Some(standing) = self.listed(now_ns, &request) {
             usage.standing = standing;
         }
         usage
+    }
+
+    /// Returns the bucket of `key`. An exact one must be [refreshed](crate::Limiter::ask_leader)
+    /// before it is read.
+    pub fn bucket(&self, key: &[u8]) -> BucketId {
+        let (rule, hash) = self.find(&self.rule().template.request_of(key));
+        BucketId { rule_number: rule.rule_number, hash }
+    }
+
+    fn find(&self, request: &Request<'_>) -> (&Rule, u64) {
+        let rule = self.plan.rule_of_key(self.rule(), request);
+        let hashed = self.state.hasher.hash(rule.id, &rule.template, request);
+        (rule, hashed.expect("the request has the key's only source").0)
     }
 
     fn read_bucket<'p>(&'p self, now_ns: u64, rule: &'p Rule, hash: u64) -> KeyUsage<'p> {
@@ -94,13 +105,21 @@ impl<'l> UsageReader<'l> {
         };
         let mut shard = self.plan.lock(now_ns, hash);
         let mut bucket = shard.copy(BucketId { rule_number: rule.rule_number, hash });
-        let Some(state) = shard.state(&mut bucket) else { return usage };
+        let state = match bucket.parameters().filter(|_| rule.is_remote) {
+            Some(parameters) => {
+                let spent = self.state.uplink.mirror.read(hash, parameters, shard.now, true);
+                bucket.record.usage.spent = spent;
+                shard.local_state(&bucket)
+            }
+            None => shard.state(&mut bucket),
+        };
+        let Some(state) = state else { return usage };
         usage.standing = match bucket.record.own.as_deref().unwrap_or(rule.allowance_of(hash)) {
             Allowance::Deny => KeyStanding::Denied,
             Allowance::Unlimited => KeyStanding::Unlimited,
             Allowance::Counted(_) | Allowance::PerRequest => KeyStanding::Counted,
         };
-        let reading = match shard.advance(&mut bucket) {
+        let reading = match (!rule.is_remote).then(|| shard.advance(&mut bucket)).flatten() {
             Some(replicated) => replicated.read_after(&replicated.share(), 0, None),
             None => shard.local(&mut bucket).read(),
         };

@@ -1,15 +1,17 @@
 //! Decides requests. Start with [`stages`], which takes one request from matching to its answer.
 //!
 //! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`holds`]
-//! are other ways into the same stages.
+//! are other ways into the same stages. For exact limits, [`exact`] asks and [`leader`] decides.
 
 pub(crate) mod batch;
 mod callers;
 pub(crate) mod deferred;
+pub(crate) mod exact;
 mod gather;
 pub(crate) mod holds;
 mod intent;
 pub(crate) mod key_usage;
+pub(crate) mod leader;
 mod plain;
 mod range;
 mod refusal;

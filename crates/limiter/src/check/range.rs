@@ -17,6 +17,10 @@ pub(super) struct RangeCut<'a, 'l, 'p> {
 impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
     /// Lowers the costs in the unit to what is left, but not below `minimum`. Returns that bound.
     pub(super) fn fit(&mut self, minimum: u64, may_defer: bool) -> u64 {
+        self.rule_checks
+            .iter_mut()
+            .filter(|it| counts(it, self.unit))
+            .for_each(|it| it.least = minimum);
         let left = self.least(|probe, locked| probe.read(locked).map(|it| it.remaining));
         let most = left.max(minimum);
         self.cut(most);

@@ -6,7 +6,7 @@
 use super::callers::Callers;
 use super::intent::RuleMatch;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
-use super::ticket::{Ticket, TicketMatch, TicketState};
+use super::ticket::{Ticket, TicketState};
 use crate::bucket::{CheckTurn, RefusedCheck, ReplicatedBucket, Share, SyncEvent, SyncState};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, Reason, WhenIsolated};
@@ -69,12 +69,13 @@ fn defer<'p>(
         let place = rule_check
             .queue(request)
             .and_then(|(mut bucket, share)| bucket.defer(share, check, has_other_limits));
-        let RuleMatch { rule, hash, cost, .. } = rule_check.matched;
-        let key = callers.key_of(request.state, request.plan, &rule_check.matched);
-        let key = key.unwrap_or_default().into();
-        TicketMatch { rule_number: rule.rule_number, rule_id: rule.id, hash, cost, place, key }
+        callers.to_ticket_match(
+            request.state,
+            request.plan,
+            RuleMatch { place, ..rule_check.matched },
+        )
     });
-    Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for }))
+    Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for, question: None }))
 }
 
 fn deny<'p>(

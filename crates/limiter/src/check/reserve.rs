@@ -6,14 +6,15 @@ use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
 use super::callers::Callers;
-use super::deferred::{self, rematch};
+use super::deferred;
+use super::exact::{self, ConcludedRule};
 use super::gather::{DecidedBy, GatheredRules};
 use super::holds::hold_of;
 use super::intent::Intent;
 use super::range::RangeCut;
 use super::rule_check::{RuleCheck, UNKNOWN_WAIT};
 use super::stages::{RuleChecks, Stages};
-use super::ticket::Ticket;
+use super::ticket::{Ticket, rematch};
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
 use crate::ledger::NewReservation;
@@ -24,6 +25,7 @@ use crate::model::{
 use crate::plan::{Listing, Rule, unit_id};
 use crate::state::LimiterState;
 use crate::store::LockedShards;
+use crate::uplink::PendingReply;
 
 /// The result of a reservation that may be deferred.
 #[derive(Debug)]
@@ -45,6 +47,12 @@ impl ReserveTicket {
     pub fn bucket(&self) -> BucketId {
         self.0.ticket.bucket()
     }
+
+    /// See [`Ticket::leader_reply`].
+    #[doc(hidden)]
+    pub fn leader_reply(&self) -> Option<&PendingReply> {
+        self.0.ticket.leader_reply()
+    }
 }
 
 #[derive(Debug)]
@@ -64,6 +72,13 @@ struct WantedUnits {
     minimums: ArrayVec<(u64, u64), COSTS_MAX>,
     /// The hashes of the buckets that no settlement may change.
     unsettled: Vec<u64>,
+}
+
+impl WantedUnits {
+    fn cut(&mut self, unit: u64, most: u64) {
+        let granted = self.granted.iter_mut().filter(|(of, _)| *of == unit);
+        granted.for_each(|(_, units)| *units = most.min(*units));
+    }
 }
 
 pub(crate) fn check<'l>(
@@ -138,7 +153,12 @@ pub(crate) fn retry(
     ticket: ReserveTicket,
     may_defer: bool,
 ) -> ReserveAnswer<'_> {
-    let (plan, DeferredReserve { ticket, terms, wanted }) = (state.pin(), *ticket.0);
+    let (plan, DeferredReserve { mut ticket, terms, wanted }) = (state.pin(), *ticket.0);
+    let stages = Stages { state, plan: &plan, now_ns };
+    if let Some(question) = ticket.0.question.take() {
+        let rules = exact::conclude(stages, &plan, &ticket, question).into_iter().flatten();
+        return conclude(stages, &ticket.0.intent, rules, wanted);
+    }
     let mut rules = GatheredRules::default();
     for (matched, terms) in ticket.0.matches.iter().zip(terms) {
         if let Some(matched) = rematch(&plan, matched) {
@@ -146,7 +166,29 @@ pub(crate) fn retry(
         }
     }
     let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
-    decide(Stages { state, plan: &plan, now_ns }, intent, Callers::Deferred(&ticket), rules, wanted)
+    decide(stages, intent, Callers::Deferred(&ticket), rules, wanted)
+}
+
+/// Grants or denies a reservation that has asked the leader.
+fn conclude<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    intent: &Intent,
+    rules: impl Iterator<Item = ConcludedRule<'l, 'p>>,
+    mut wanted: WantedUnits,
+) -> ReserveAnswer<'l> {
+    let (mut verdicts, mut new) = (Verdicts::new(intent.details), NewReservation::default());
+    for ConcludedRule { matched, verdict, hold } in rules {
+        verdicts.add(verdict);
+        let unit = matched.rule.unit_id;
+        if matched.rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == unit) {
+            wanted.cut(unit, matched.cost);
+        }
+        if let Some(hold) = hold.filter(|hold| !wanted.unsettled.contains(&hold.hash)) {
+            new.add(matched.rule, hold);
+        }
+    }
+    let decision = stages.answer(intent, verdicts);
+    if decision.verdict.allowed { grant(stages, decision, new, &wanted) } else { denied(decision) }
 }
 
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: ReserveTicket) {
@@ -163,16 +205,10 @@ fn decide<'l: 'p, 'p>(
 ) -> ReserveAnswer<'l> {
     let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
     rules.lock(stages, &mut rule_checks, &mut shards).expect("the plan is pinned");
-    for (unit, minimum) in &wanted.minimums {
-        let range = &mut RangeCut {
-            stages,
-            rule_checks: &mut rule_checks,
-            shards: &mut shards,
-            unit: *unit,
-        };
-        let most = range.fit(*minimum, intent.may_defer);
-        let granted = wanted.granted.iter_mut().filter(|(of, _)| of == unit);
-        granted.for_each(|(_, units)| *units = most.min(*units));
+    for (unit, minimum) in wanted.minimums.clone() {
+        let range =
+            &mut RangeCut { stages, rule_checks: &mut rule_checks, shards: &mut shards, unit };
+        wanted.cut(unit, range.fit(minimum, intent.may_defer));
     }
 
     let (mut verdicts, mut all) = (Verdicts::new(intent.details), SmallVec::<[_; 4]>::new());
@@ -186,7 +222,7 @@ fn decide<'l: 'p, 'p>(
             if rule_check.matched.hash.is_some_and(is_held) {
                 new.add(
                     rule_check.matched.rule,
-                    hold_of(stages, rule_check, &mut shards[rule_check.shard], verdict),
+                    hold_of(stages, rule_check, &mut shards[rule_check.shard], verdict.reset_after),
                 );
             }
         }

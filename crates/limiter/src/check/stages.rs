@@ -18,11 +18,11 @@ use smallvec::SmallVec;
 
 use super::callers::Callers;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
-use super::plain;
 use super::refusal::handle_refusal;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Answer, Ticket};
 use super::verdicts::{Verdicts, verdict};
+use super::{exact, plain};
 use crate::bucket::{Allowance, BucketReading};
 use crate::counters::{LimiterEvent, RuleEvent, Sample};
 use crate::model::{
@@ -314,15 +314,24 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             shards,
             overflow: None,
         };
+        let mut needs_leader = false;
         for rule_check in &mut *rule_checks {
             rule_check.open(request);
             if intent.can_be_denied() {
                 rule_check.test(request);
             }
             is_refused |= rule_check.refuses();
+            needs_leader |= rule_check.needs_leader(intent);
         }
         // Only a check is all or nothing. A peek changes nothing, and the other operations apply.
         is_refused &= intent.op == Op::Check;
+
+        if needs_leader && !is_refused {
+            is_refused = exact::decide_without_wait(request, rule_checks) && intent.op == Op::Check;
+            if !is_refused && let Some(ticket) = exact::ask(*self, request, callers, rule_checks) {
+                return Some(ticket);
+            }
+        }
 
         if is_refused
             && let Some(sync) = &self.state.sync
@@ -442,7 +451,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
 /// Counts the outcome for one rule, and may pick a check as a sample.
 #[inline(always)]
-fn count<'p>(
+pub(super) fn count<'p>(
     intent: &Intent,
     rule_check: &RuleCheck<'p>,
     is_refused: bool,

@@ -1,8 +1,10 @@
 //! What the caller keeps of a deferred check.
 
-use super::intent::Intent;
-use crate::bucket::PlaceId;
-use crate::model::{BucketId, Decision, RuleNumber};
+use super::intent::{Intent, RuleMatch};
+use crate::bucket::{BucketDenial, BucketReading, PlaceId};
+use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Wait};
+use crate::plan::Plan;
+use crate::uplink::PendingReply;
 
 /// The result of a check that may be deferred.
 #[derive(Debug)]
@@ -24,6 +26,13 @@ impl Ticket {
     pub fn bucket(&self) -> BucketId {
         self.0.waits_for
     }
+
+    /// Returns the answer that the check waits for instead, if it has asked the leader of an exact
+    /// limit. The next retry then decides it.
+    #[doc(hidden)]
+    pub fn leader_reply(&self) -> Option<&PendingReply> {
+        self.0.question.as_ref().map(|it| &it.reply)
+    }
 }
 
 #[derive(Debug)]
@@ -31,9 +40,30 @@ pub(super) struct TicketState {
     pub(super) intent: Intent,
     pub(super) matches: Vec<TicketMatch>,
     pub(super) waits_for: BucketId,
+    pub(super) question: Option<LeaderQuestion>,
 }
 
-/// A [`RuleMatch`](super::intent::RuleMatch) that can outlive its plan.
+/// What a request has asked the leader, and what it has done in its other limits meanwhile.
+#[derive(Debug)]
+pub(super) struct LeaderQuestion {
+    pub(super) reply: PendingReply,
+    /// For each match of the ticket.
+    pub(super) rules: Vec<AskedRule>,
+}
+
+/// A rule's result so far.
+#[derive(Debug)]
+pub(super) struct AskedRule {
+    /// Whether the rule's bucket is in the take.
+    pub(super) is_asked: bool,
+    pub(super) denial: Option<BucketDenial>,
+    pub(super) reading: Option<BucketReading>,
+    pub(super) delay: Wait,
+    /// What a check has in the rule's bucket.
+    pub(super) hold: Option<BucketHold>,
+}
+
+/// A [`RuleMatch`] that can outlive its plan.
 #[derive(Debug)]
 pub(super) struct TicketMatch {
     pub(super) rule_number: RuleNumber,
@@ -44,4 +74,12 @@ pub(super) struct TicketMatch {
     pub(super) place: Option<PlaceId>,
     /// The key for the heavy hitters. It is empty if the limiter keeps none.
     pub(super) key: Box<[u8]>,
+}
+
+/// Finds a ticket's rule in `plan`. A rule that a reload has removed no longer applies.
+pub(super) fn rematch<'p>(plan: &'p Plan, matched: &TicketMatch) -> Option<RuleMatch<'p>> {
+    let TicketMatch { rule_number, rule_id, hash, cost, place, .. } = *matched;
+    let rule = plan.rule(rule_number).filter(|rule| rule.id == rule_id)?;
+    let hash = hash.filter(|_| rule.parameters().is_some() || rule.is_carried());
+    Some(RuleMatch { rule, hash, cost, place })
 }

@@ -3,17 +3,18 @@
 use smallvec::SmallVec;
 
 use super::callers::Callers;
-use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::intent::Intent;
 use super::stages::{RuleChecks, Stages};
-use super::ticket::Ticket;
+use super::ticket::{Ticket, rematch};
 use super::verdicts::Verdicts;
+use super::{deferred, exact};
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Decision, Reason, Request, RequestError, Terms, Unmatched, Verdict};
 use crate::plan::Listing;
 use crate::state::LimiterState;
 use crate::store::{LockedShards, StalePlan};
+use crate::uplink::PendingReply;
 
 /// The result of several checks that may be deferred as one.
 #[derive(Debug)]
@@ -38,6 +39,12 @@ impl TogetherTicket {
     /// Returns the bucket whose acknowledgement may let the checks pass.
     pub fn bucket(&self) -> BucketId {
         self.ticket.bucket()
+    }
+
+    /// See [`Ticket::leader_reply`].
+    #[doc(hidden)]
+    pub fn leader_reply(&self) -> Option<&PendingReply> {
+        self.ticket.leader_reply()
     }
 }
 
@@ -65,7 +72,7 @@ pub(crate) fn check<'l>(
 pub(crate) fn retry(
     state: &LimiterState,
     now_ns: u64,
-    TogetherTicket { ticket, terms, mut checks }: TogetherTicket,
+    TogetherTicket { mut ticket, terms, mut checks }: TogetherTicket,
     may_defer: bool,
 ) -> TogetherAnswer<'_> {
     let (plan, mut rules) = (state.pin(), GatheredRules::default());
@@ -81,14 +88,17 @@ pub(crate) fn retry(
         }
     }
     let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
-    attempt(
-        Stages { state, plan: &plan, now_ns },
-        intent,
-        Callers::Deferred(&ticket),
-        &rules,
-        checks,
-    )
-    .expect("the plan is pinned")
+    let stages = Stages { state, plan: &plan, now_ns };
+    if let Some(question) = ticket.0.question.take() {
+        let concluded = exact::conclude(stages, &plan, &ticket, question).into_iter().flatten();
+        return answer(
+            stages,
+            &intent,
+            &checks,
+            &concluded.map(|it| it.verdict).collect::<Vec<_>>(),
+        );
+    }
+    attempt(stages, intent, Callers::Deferred(&ticket), &rules, checks).expect("the plan is pinned")
 }
 
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: TogetherTicket) {
@@ -123,14 +133,23 @@ fn attempt<'l: 'p, 'p>(
         let refused = (0..checks.len()).filter(|at| rules.is_unmatched(&checks[*at]));
         refused.for_each(|at| callers.count_refusal(stages.state, at, Reason::Unmatched));
     }
+    Ok(answer(stages, &intent, &checks, &all))
+}
 
+/// Gives each check the strictest of its verdicts among `all`.
+fn answer<'l>(
+    stages: Stages<'l, '_>,
+    intent: &Intent,
+    checks: &[DecidedBy],
+    all: &[Verdict<'l>],
+) -> TogetherAnswer<'l> {
     let decisions = checks.iter().map(|check| match check {
         DecidedBy::Listing(listing) => stages.answer_listed(*listing),
         DecidedBy::Rules(own) => {
             let mut verdicts = Verdicts::new(false);
             own.iter().for_each(|at| verdicts.add(all[*at]));
-            stages.answer(&intent, verdicts)
+            stages.answer(intent, verdicts)
         }
     });
-    Ok(TogetherAnswer::Decided(decisions.collect()))
+    TogetherAnswer::Decided(decisions.collect())
 }

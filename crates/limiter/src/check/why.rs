@@ -8,7 +8,7 @@ use super::refusal::is_worth_waiting;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::stages::{RuleChecks, Stages};
 use super::verdicts::{Verdicts, verdict};
-use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
+use crate::model::{BucketId, BucketState, Decision, Reason, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Plan};
 use crate::state::LimiterState;
 use crate::store::LockedShards;
@@ -175,6 +175,17 @@ pub(super) fn find_counting<'p>(
             .rule
             .parameters()
             .map_or(Counted::Nothing, |_| Counted::MissingAttribute);
+    }
+    if rule_check.matched.rule.is_remote {
+        rule_check.open_mirrored(request);
+        let state = request.shards[rule_check.shard].local_state(&rule_check.bucket);
+        return match (state, &rule_check.counting) {
+            (None, _)
+            | (_, Counting::Unlimited | Counting::Blocked { denial: (Reason::Deny, _), .. }) => {
+                Counted::Nothing
+            }
+            (Some(state), _) => Counted::Bucket(rule_check.bucket.id, state),
+        };
     }
     let (shard, id) = (&mut request.shards[rule_check.shard], rule_check.bucket.id);
     rule_check.look_up(shard);

@@ -1,12 +1,13 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
+use crate::check::exact;
 use crate::check::holds::{self, ChangedHold, HoldChange};
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
     Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
-    ReservationRecord,
+    ReservationRecord, When,
 };
-use crate::plan::Rule;
+use crate::plan::{Rule, unkeyed_hash};
 use crate::state::{LimiterState, PinnedPlan};
 
 /// Changes the buckets at one moment. The caller holds the ledger's lock meanwhile, so a reader
@@ -16,6 +17,19 @@ pub(super) struct Bookkeeper<'a> {
     pub(super) state: &'a LimiterState,
     pub(super) plan: &'a PinnedPlan<'a>,
     pub(super) now_ns: u64,
+}
+
+/// What the leader of an exact limit needs to know of the reservation that returns units.
+#[derive(Clone, Copy)]
+struct Returner {
+    tag: u64,
+    forgotten_ns: u64,
+}
+
+impl Returner {
+    fn of(record: &ReservationRecord) -> Self {
+        Self { tag: unkeyed_hash(&record.id.to_bytes()), forgotten_ns: record.forgotten_ns() }
+    }
 }
 
 impl<'a> Bookkeeper<'a> {
@@ -52,7 +66,9 @@ impl<'a> Bookkeeper<'a> {
     pub(super) fn correct(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
         while let Some((mut correction, author)) = record.due_correction().zip(ledger.member) {
             for (rule, hold) in self.with_rules(std::slice::from_mut(&mut correction.hold)) {
-                if hold.is_charged {
+                if hold.is_charged && rule.is_remote {
+                    exact::debit(self.state, (rule, hold), hold.granted);
+                } else if hold.is_charged {
                     let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
                     let units = i64::try_from(hold.granted).unwrap_or(i64::MAX);
                     ledger.feeds.add_bucket(id);
@@ -61,7 +77,7 @@ impl<'a> Bookkeeper<'a> {
                     });
                 } else {
                     let change = HoldChange { returned: hold.granted, debited: 0 };
-                    self.change(ledger, (rule, hold), change);
+                    self.change(ledger, Returner::of(record), (rule, hold), change);
                 }
             }
             let known = record.amendments.len();
@@ -74,7 +90,7 @@ impl<'a> Bookkeeper<'a> {
     }
 
     fn close(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
-        let mut changes = Vec::new();
+        let (mut changes, returner) = (Vec::new(), Returner::of(record));
         for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
             let cost = match &record.closing {
                 Some(Closing::Commit(costs)) if !rule.has_slots() => {
@@ -83,7 +99,7 @@ impl<'a> Bookkeeper<'a> {
                 }
                 _ => 0,
             };
-            let change = self.set_charge(ledger, (rule, hold), cost);
+            let change = self.set_charge(ledger, returner, (rule, hold), cost);
             changes.extend(change.filter(|_| record.booking.takeovers() > 0));
         }
         record.booking.settle();
@@ -98,11 +114,11 @@ impl<'a> Bookkeeper<'a> {
     /// An isolated node returns no units, because another keeper may have applied a commit. It
     /// gives the record up, and takes it over again once it has the records of all members.
     fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) -> bool {
-        let mut changes = Vec::new();
+        let (mut changes, returner) = (Vec::new(), Returner::of(record));
         let is_connected = self.state.sync.as_ref().is_none_or(|it| it.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
-                changes.extend(self.set_charge(ledger, (rule, hold), 0));
+                changes.extend(self.set_charge(ledger, returner, (rule, hold), 0));
                 hold.is_charged = false;
             }
         }
@@ -118,13 +134,13 @@ impl<'a> Bookkeeper<'a> {
 
     /// Moves each slot to now, where its lease begins again.
     fn renew(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
-        let max_ns = record.ttl_max_ns(self.plan);
+        let (max_ns, returner) = (record.ttl_max_ns(self.plan), Returner::of(record));
         let (booking, expiry) = (&mut record.booking, &mut record.expiry);
         for (rule, hold) in self.with_rules(&mut booking.holds) {
             if rule.has_slots() && hold.is_charged {
                 let change = HoldChange { returned: 1, debited: 1 };
                 let ChangedHold { when, overflow_weight, .. } =
-                    self.change(ledger, (rule, hold), change);
+                    self.change(ledger, returner, (rule, hold), change);
                 (hold.when, hold.overflow_weight) = (when, overflow_weight);
             }
         }
@@ -143,6 +159,7 @@ impl<'a> Bookkeeper<'a> {
     fn set_charge(
         self,
         ledger: &mut LedgerTable,
+        returner: Returner,
         (rule, hold): (&Rule, &BucketHold),
         cost: u64,
     ) -> Option<BucketHold> {
@@ -152,7 +169,7 @@ impl<'a> Bookkeeper<'a> {
         }
         let (returned, debited) = (charged.saturating_sub(cost), cost.saturating_sub(charged));
         let ChangedHold { returned, when, overflow_weight } =
-            self.change(ledger, (rule, hold), HoldChange { returned, debited });
+            self.change(ledger, returner, (rule, hold), HoldChange { returned, debited });
         if rule.has_slots() {
             // Calls on other nodes may be waiting for the slot.
             self.flush_early();
@@ -169,9 +186,21 @@ impl<'a> Bookkeeper<'a> {
     fn change(
         self,
         ledger: &mut LedgerTable,
+        returner: Returner,
         hold: (&Rule, &BucketHold),
         change: HoldChange,
     ) -> ChangedHold {
+        if hold.0.is_remote {
+            let mark =
+                (returner.tag ^ hold.1.hash, returner.forgotten_ns.saturating_sub(self.now_ns));
+            exact::give_back(self.state, hold, change.returned, mark);
+            exact::debit(self.state, hold, change.debited);
+            return ChangedHold {
+                returned: change.returned,
+                when: When::Untimed,
+                overflow_weight: 0,
+            };
+        }
         ledger.feeds.add_bucket(BucketId { rule_number: hold.0.rule_number(), hash: hold.1.hash });
         holds::change(self.state, self.plan, self.now_ns, hold, change)
     }

@@ -24,7 +24,8 @@ impl NewReservation {
     pub(crate) fn add(&mut self, rule: &Rule, hold: BucketHold) {
         if self.holds.len() < HOLDS_MAX {
             self.lease_ns = self.lease_ns.into_iter().chain(rule.enforced_lease_ns()).min();
-            self.buckets.push(BucketId { rule_number: rule.rule_number(), hash: hold.hash });
+            let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
+            self.buckets.extend((!rule.is_remote).then_some(id));
             self.holds.push(hold);
         }
     }

@@ -1,5 +1,6 @@
 //! The public handle. Each method hands over to the module that does the work.
 
+mod exact;
 mod insight;
 mod key_usage;
 mod reservations;

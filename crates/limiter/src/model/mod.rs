@@ -14,6 +14,7 @@ mod request;
 mod reservation;
 mod round_trip;
 mod saved;
+mod take;
 mod view;
 mod witness;
 
@@ -31,5 +32,6 @@ pub use request::*;
 pub use reservation::*;
 pub use round_trip::*;
 pub use saved::*;
+pub use take::*;
 pub use view::*;
 pub use witness::*;

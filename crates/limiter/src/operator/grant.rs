@@ -29,6 +29,11 @@ pub(super) fn grant(
             )));
         }
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
+        if rule.is_remote {
+            // The caller asks the leader for these units.
+            operated.changed += 1;
+            continue;
+        }
         let (id, mut shard) =
             (BucketId { rule_number: rule.rule_number, hash }, plan.lock(now_ns, hash));
         let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);

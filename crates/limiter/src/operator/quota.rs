@@ -48,6 +48,6 @@ pub(super) fn compile(
             rule.name()
         ));
     }
-
+    quota.filter(|_| rule.is_exact).map_or(Ok(()), Quota::check_exact)?;
     quota.map(|quota| Allowance::new(quota, rule.accuracy)).transpose()
 }

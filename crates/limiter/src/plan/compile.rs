@@ -52,18 +52,18 @@ pub(super) fn per_request_rule(limits: usize, rule_number: RuleNumber) -> Rule {
     let limit = Limit::new(CARRIED, Quota::Carried);
     let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).expect("the default is valid");
     let at = RuleAt { limit: limits, override_index: None };
-    let id = rule_id(&limit, "", &limit.quota);
+    let id = rule_id(&limit, "", &limit.quota, false);
     Rule::new(at, rule_number, (limit.name.clone(), id), &limit, template, Allowance::PerRequest)
 }
 
-fn rule_id(limit: &Limit, override_name: &str, quota: &Quota) -> u64 {
+pub(super) fn rule_id(limit: &Limit, override_name: &str, quota: &Quota, exact: bool) -> u64 {
     let identity = RuleIdentity {
         name: &limit.name,
         override_name,
         key_template: &limit.key,
         unit: &limit.unit,
         algorithm: quota.algorithm().unwrap_or(ALGORITHM),
-        exact: false,
+        exact,
     };
     identity.id()
 }
@@ -143,7 +143,7 @@ impl Compiler {
             );
             return Err(PlanError { at, with: None, message });
         }
-        let id = rule_id(limit, override_name.as_deref().unwrap_or_default(), quota);
+        let id = rule_id(limit, override_name.as_deref().unwrap_or_default(), quota, false);
         let name = match &override_name {
             Some(override_name) => format!("{}/{override_name}", limit.name),
             None => limit.name.clone(),

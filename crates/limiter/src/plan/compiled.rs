@@ -120,12 +120,15 @@ impl Plan {
     pub fn with_on_expiry(mut self, name: &str, on_expiry: OnExpiry) -> Result<Self, String> {
         let index = self.limits.iter().position(|limit| limit.name == name);
         let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
-        let first = self.rules.partition_point(|rule| rule.at.limit < index);
-        for rule in self.rules[first..].iter_mut().take_while(|rule| rule.at.limit == index) {
-            rule.on_expiry = on_expiry;
-        }
-        self.fingerprints = OnceLock::new();
+        self.rules_of_mut(index).for_each(|rule| rule.on_expiry = on_expiry);
         Ok(self)
+    }
+
+    /// The rules of the limit at `index`, for a change of their settings.
+    pub(super) fn rules_of_mut(&mut self, index: usize) -> impl Iterator<Item = &mut Rule> {
+        self.fingerprints = OnceLock::new();
+        let first = self.rules.partition_point(|rule| rule.at.limit < index);
+        self.rules[first..].iter_mut().take_while(move |rule| rule.at.limit == index)
     }
 
     /// Gives the keys in `table` their plans in the limit `name`. A key keeps its usage when a
@@ -140,6 +143,9 @@ impl Plan {
         CustomerTable::builder(limit)?;
         table.plans().iter().try_for_each(|plan| plan.validate(limit))?;
         let first = self.rules.partition_point(|rule| rule.at.limit < index);
+        if self.rules[first].is_exact {
+            table.plans().iter().try_for_each(|plan| plan.quota.check_exact())?;
+        }
         self.rules[first].customers = Some(Box::new(Customers::new(table, limit.accuracy)?));
         Ok(self)
     }

@@ -4,6 +4,7 @@ mod active;
 mod compile;
 mod compiled;
 mod customers;
+mod exact;
 mod fingerprint;
 mod identity;
 mod lists;
@@ -23,7 +24,7 @@ pub use customers::{
     CUSTOMER_KEY_BYTES_MAX, CUSTOMER_PLANS_MAX, CUSTOMERS_MAX, CustomerError, CustomerPlan,
     CustomerPlanId, CustomerTable, CustomerTableBuilder,
 };
-pub(crate) use identity::{BucketHasher, unit_id};
+pub(crate) use identity::{BucketHasher, unit_id, unkeyed_hash};
 pub(crate) use lists::{Bans, Listing, OpaqueAddress};
 pub(crate) use long::Digester;
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};

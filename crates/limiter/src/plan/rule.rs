@@ -47,6 +47,10 @@ pub struct Rule {
     pub(crate) when_isolated: WhenIsolated,
     pub(crate) accuracy: Accuracy,
     pub(crate) on_expiry: OnExpiry,
+    /// See [`Self::is_exact`].
+    pub(crate) is_exact: bool,
+    /// The rule is exact and this node is a member, so the leader has its buckets.
+    pub(crate) is_remote: bool,
     /// The [`unit_id`] of `unit`.
     pub(crate) unit_id: u64,
     /// The cost of a request that names no costs.
@@ -81,6 +85,8 @@ impl Rule {
             when_isolated: limit.when_isolated,
             accuracy: limit.accuracy,
             on_expiry: OnExpiry::default(),
+            is_exact: false,
+            is_remote: false,
             unit_id: unit_id(limit.unit.as_bytes()),
             default_cost: u64::from(limit.unit == DEFAULT_UNIT),
         }
@@ -189,6 +195,11 @@ impl Rule {
     /// Returns what the rule does with the estimate of a reservation that expires.
     pub fn on_expiry(&self) -> OnExpiry {
         self.on_expiry
+    }
+
+    /// Returns whether the rule belongs to an exact limit. See [`crate::Plan::with_exact`].
+    pub fn is_exact(&self) -> bool {
+        self.is_exact
     }
 
     /// Whether admitted requests get a delay.

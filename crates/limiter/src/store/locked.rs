@@ -261,6 +261,11 @@ impl<'s> LockedShard<'s> {
         if let Some(replicated) = self.advance(bucket) {
             return Some(replicated.state());
         }
+        self.local_state(bucket)
+    }
+
+    /// Like [`Self::state`], for a bucket that this node does not replicate.
+    pub(crate) fn local_state(&self, bucket: &OpenBucket<'_>) -> Option<BucketState> {
         let (parameters, spent) = (bucket.parameters()?, &bucket.record.usage.spent);
         let level = parameters.full() - i128::from(spent.missing(parameters, self.now));
         let allowance = saturated(level.div_euclid(parameters.ticks(1)));

@@ -20,6 +20,7 @@ use limiter::{
 use tokio::sync::{mpsc, oneshot};
 
 use crate::deferred::Deferrals;
+use crate::exact::ExactLinks;
 use crate::settings::{Clock, Settings, StartError, StartOptions};
 use crate::status::Status;
 use crate::sync::{self, MemberShared, OwnedGrant, RenewError, SyncCommand};
@@ -185,6 +186,13 @@ impl Member {
     #[must_use]
     pub fn limiter(&self) -> &Limiter {
         &self.0.shared.limiter
+    }
+
+    /// Returns the links on which the program `rlnode` exchanges the messages of exact limits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exact_links(&self) -> &ExactLinks {
+        &self.0.shared.exact_links
     }
 
     /// Returns the certificates with which this member makes new links.

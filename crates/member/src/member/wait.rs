@@ -19,7 +19,7 @@ impl Member {
     /// that gets it is not denied merely because the peers are far away.
     #[must_use]
     pub fn wait_needed(&self) -> Duration {
-        Duration::from_nanos(self.round_trip().wait_needed_ns())
+        Duration::from_nanos(self.limiter().round_trip().wait_needed_ns())
     }
 
     /// Returns whether the peers can acknowledge a check within `max_wait`. If not, a wait would
@@ -27,7 +27,7 @@ impl Member {
     /// retry.
     #[must_use]
     pub fn may_defer(&self, max_wait: Duration) -> bool {
-        self.round_trip().fits(u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX))
+        self.limiter().round_trip().fits(u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Ends the wait of every deferred check, now and in future, as if its `max_wait` had passed.

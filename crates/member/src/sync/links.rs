@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer, is_query};
+use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer, is_exact, is_query};
 
 use super::gossip::Gossip;
 use super::run::SyncLoop;
@@ -28,6 +28,9 @@ impl SyncLoop {
                 self.handle_connected(now_ns, link, identity);
                 // A finished dial frees a slot for the next one.
                 self.dial(now_ns);
+            }
+            Event::Frame { link, bytes, .. } if is_exact(&bytes) => {
+                return self.shared.exact_links.handle_frame(link, &bytes);
             }
             Event::Frame { link, bytes, .. } if is_query(&bytes) => {
                 // The state machine closes the link for a malformed frame.
@@ -117,6 +120,7 @@ impl SyncLoop {
     fn handle_closed(&mut self, now_ns: u64, id: LinkId, why: &Failure) {
         let open = self.links.remove(&id).expect("`Closed` follows `Connected` exactly once");
         self.machine.closed(now_ns, id);
+        self.publish_links();
         if why.is_persistent() {
             let remote = open.link.remote();
             self.event_log.refused(now_ns, format!("connection to {remote}: {why}"));
@@ -130,6 +134,14 @@ impl SyncLoop {
             };
             self.handle_failed_dial(now_ns, address, node.map(String::as_str), refusal, why);
         }
+    }
+
+    /// Call this whenever a peer may have gained or lost its link.
+    pub(super) fn publish_links(&self) {
+        let peers = self.machine.linked_peers().filter(|peer| !peer.is_old);
+        let links =
+            peers.filter_map(|it| Some((it.name.into(), self.links.get(&it.link)?.link.clone())));
+        self.shared.exact_links.replace(links.collect());
     }
 
     pub(super) fn link_to(&self, node: &str) -> Option<&OpenLink> {

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::grant::OwnedGrant;
 use super::renewal::RenewError;
+use crate::exact::ExactLinks;
 use crate::query::PeerQuery;
 use crate::settings::Clock;
 use crate::status::Status;
@@ -86,6 +87,7 @@ pub(crate) struct MemberShared {
     pub(crate) trust: Mutex<TlsTrust>,
     /// Takes the queries of peers, if the program serves them.
     pub(crate) query_server: OnceLock<mpsc::Sender<PeerQuery>>,
+    pub(crate) exact_links: ExactLinks,
     progress: AtomicU64,
     deferrals_refused: AtomicU64,
 }
@@ -102,6 +104,7 @@ impl MemberShared {
             status: Mutex::new(Arc::new(status)),
             trust: Mutex::default(),
             query_server: OnceLock::new(),
+            exact_links: ExactLinks::default(),
             progress: AtomicU64::new(0),
             deferrals_refused: AtomicU64::new(0),
         }

@@ -372,6 +372,7 @@ impl SyncLoop {
         match event {
             ClusterEvent::Linked { peer } => {
                 self.linked.insert(peer.clone());
+                self.publish_links();
                 self.forgotten.remove(peer);
                 let remote = self.link_to(peer).map(|open| open.link.remote());
                 if let (Some(gossip), Some(remote)) = (&mut self.gossip, remote) {

@@ -143,6 +143,7 @@ fn measured_by(status: &NodeStatusJson, config: &Config) -> Option<ClusterMeasur
             .iter()
             .filter_map(|peer| peer.rtt_us)
             .max()),
+        leader: status.exact.as_ref().and_then(|exact| exact.leader.clone()),
     })
 }
 
@@ -175,7 +176,12 @@ mod tests {
             ..NodeStatusJson::default()
         };
         let measured = measured_by(&status, &member_of("edge")).expect("it is the same cluster");
-        let want = ClusterMeasurement { node: "test".into(), members: 3, round_trip_us: Some(400) };
+        let want = ClusterMeasurement {
+            node: "test".into(),
+            members: 3,
+            round_trip_us: Some(400),
+            leader: None,
+        };
         assert_eq!(measured, want);
         assert_eq!(measured_by(&status, &member_of("other")), None);
         assert_eq!(measured_by(&status, &config("")), None);

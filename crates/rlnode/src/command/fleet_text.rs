@@ -8,6 +8,7 @@ use server::report::fleet::{FleetJson, FleetMember, Health, MemberState};
 use server::report::query::NoReport;
 
 use super::columns::align;
+use super::exact_text::format_voters;
 
 const COLUMNS: [&str; 11] = [
     "member",
@@ -50,6 +51,7 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
     rows.extend(unnamed.map(|it| vec![it.entry.clone(), "absent".to_owned()]));
     text.push('\n');
     text.push_str(&align("", &rows, &[]));
+    text.extend(fleet.exact.iter().map(|it| format!("\n{}", format_voters(it, fleet.at_ms))));
     text.push_str(&format_limits(fleet));
     text
 }

@@ -21,6 +21,7 @@ mod costs;
 mod delivery;
 #[cfg(feature = "lab")]
 pub(crate) mod demo;
+mod exact_text;
 pub(crate) mod explain;
 mod fleet_text;
 mod http_client;

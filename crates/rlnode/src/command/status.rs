@@ -15,6 +15,7 @@ use server::report::status::{
 use super::Console;
 use super::address::ADDRESS_HELP;
 use super::cluster_text::format_cluster;
+use super::exact_text::format_exact;
 use super::fleet_text::format_fleet;
 use super::http_client::{FLEET_TIMEOUT, Operator, fetch_json};
 use super::watch::{Presentation, WATCH_HELP};
@@ -70,6 +71,7 @@ fn format_status(status: &NodeStatusJson) -> String {
     if let Some(cluster) = &status.cluster {
         text.push_str(&format_cluster(cluster, clock::unix_s()));
     }
+    text.extend(status.exact.iter().map(|it| format_exact(it, clock::unix_ms())));
     text.push_str(&format_reload_warnings(&status.file));
     let _ = writeln!(
         text,

@@ -44,7 +44,8 @@ impl ValidateArgs {
                 for warning in warnings.chain(unstored_quota(&config)).chain(of_files) {
                     output.print_error(&format_args!("warning: {warning}"));
                 }
-                if let Some(error) = error {
+                let unsupported = server::daemon::exact::unsupported(&config).map(str::to_owned);
+                if let Some(error) = error.or(unsupported) {
                     output.print_error(&error);
                     return Exit::Refused;
                 }
@@ -72,7 +73,10 @@ impl ValidateArgs {
 
 /// Warns about the first limit whose usage of a day or more exists only in memory.
 fn unstored_quota(config: &Config) -> Option<String> {
-    let is_long = |rule: &&limiter::Rule| !rule.has_slots() && rule.refill_ns() >= DAY_NS_MIN;
+    let is_long = |rule: &&limiter::Rule| {
+        let has_voters = rule.is_exact() && config.exact.is_some();
+        !rule.has_slots() && !has_voters && rule.refill_ns() >= DAY_NS_MIN
+    };
     let rule = config.plan.rules().iter().find(is_long).filter(|_| config.storage.is_none())?;
     let loss = if config.cluster.is_some() { "all nodes stop" } else { "the node stops" };
     Some(format!(

@@ -8,6 +8,7 @@ use server::report::why::{
 };
 
 use super::cluster_text::format_peer;
+use super::exact_text::format_voters;
 
 /// Formats the next decision, each limit with its bucket, the peers and the node. `unix_ms` is the
 /// current time on this host.
@@ -34,6 +35,7 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     if let Some(cluster) = &why.cluster {
         text.push_str(&format_cluster(cluster));
     }
+    text.extend(why.exact.iter().map(|it| format_voters(it, unix_ms)));
     let _ = writeln!(
         text,
         "configuration: read {} ago",
@@ -62,12 +64,14 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
         };
     }
     let mut rules = limits.iter().filter_map(|limit| limit.applied.as_ref());
-    let has_slots = rules.any(|it| it.limit_name == next.limit_name && it.lease_ms.is_some());
+    let rule = rules.find(|it| it.limit_name == next.limit_name);
+    let has_slots = rule.is_some_and(|it| it.lease_ms.is_some());
     let because = match next.reason.as_str() {
         "limit" if has_slots => "no slot is free".to_owned(),
         "share" if has_slots => "slots are free, but not within this node's share".to_owned(),
         "limit" => "too few units are left".to_owned(),
         "share" => "units are left, but not within this node's share".to_owned(),
+        "isolated" if rule.is_some_and(|it| it.exact) => "the voters have no leader".to_owned(),
         "isolated" => "the node reaches too few members, so the limit denies it".to_owned(),
         "deny" => "the limit denies it regardless of the units left".to_owned(),
         "full" => "there is no memory for the key".to_owned(),
@@ -192,7 +196,10 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
         (None, None) => ("level", ", never full".to_owned()),
     };
     write_row(text, label, &format!("{} of {limit}{state}", bucket.level));
-    if !in_cluster {
+    if applied.exact && in_cluster {
+        write_row(text, "exact", &"the leader of the voters decides; this is its last word");
+    }
+    if applied.exact || !in_cluster {
         return;
     }
     if bucket.part != limit || bucket.unreplicated != 0 {
@@ -294,6 +301,7 @@ mod tests {
             left_out: 3,
             applied: Some(AppliedWhy {
                 customer: None,
+                exact: false,
                 limit_name: "per-key/pro".into(),
                 key: "{key}".into(),
                 unit: "requests".into(),
@@ -333,6 +341,7 @@ mod tests {
             }),
             limits,
             other_limits: 2,
+            exact: None,
             cluster: Some(ClusterWhy {
                 name: "edge".into(),
                 members: 3,

@@ -11,7 +11,7 @@ use member::{Member, Restored};
 use persist::journal::UsageIdentity;
 
 use super::handover::{Inheritance, check_fitness};
-use super::{ServerError, audit};
+use super::{ServerError, audit, exact};
 use crate::disk::audit::AuditHandle;
 use crate::disk::storage::StorageStart;
 use crate::host::{clock, random};
@@ -66,6 +66,8 @@ fn build(
     addresses: Vec<ListenerAddress>,
     inheritance: Option<Inheritance>,
 ) -> Result<Assembled, ServerError> {
+    exact::unsupported(&config).map_or(Ok(()), |why| Err(ServerError::Unsupported(why)))?;
+    let voters = exact::settings_of(&config);
     let Config { node: name, memory, plan, .. } = config;
     let admin = config.admin.map(|it| Admin::load(&it)).transpose().map_err(ServerError::Admin)?;
     let storage = config.storage.map(|dir| match inheritance {
@@ -107,6 +109,7 @@ fn build(
     }
     node.set_admin(admin);
     node.apply(config.live);
+    exact::apply(&node, voters).map_err(ServerError::System)?;
 
     let identity = UsageIdentity { folder, fingerprint: node.limiter().fingerprint(), secret };
     let (storage, restored) = storage.map(|it| it.load(node.limiter(), identity)).unzip();

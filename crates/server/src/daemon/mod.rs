@@ -2,6 +2,7 @@
 
 mod assembly;
 mod audit;
+pub mod exact;
 pub mod handover;
 mod listeners;
 pub mod reload;
@@ -213,6 +214,10 @@ impl RunningServer {
                     );
                     return Some(Err(ServerError::Peers));
                 }
+                () = node.exact().ended() => {
+                    tracing::error!(target: LOG_TARGET, "the thread of the exact limits ended unexpectedly");
+                    return Some(Err(ServerError::Peers));
+                }
                 reply = node.restarts().next() => reply,
             };
             match self.restart(reply, signals).await {
@@ -259,6 +264,7 @@ fn stop_for(signal: &str) -> Option<Result<(), ServerError>> {
 /// left, because they may be stopping too.
 /// Returns whether replication has stopped in time.
 async fn release(node: &Node) -> bool {
+    exact::stop(node).await;
     let has_left =
         timeout(LEAVE_TIMEOUT, OptionFuture::from(node.member().map(Member::leave))).await.is_ok();
     if !has_left {
@@ -308,6 +314,8 @@ pub enum ServerError {
     Handover(io::Error),
     /// The operating system refused threads, a signal handler or random bytes.
     System(io::Error),
+    /// This build cannot run the file, for this reason.
+    Unsupported(&'static str),
     /// A listener failed, so the node stopped.
     BoundListener,
     /// The replication thread failed. The node stopped rather than act as if it were standalone.
@@ -331,6 +339,7 @@ impl fmt::Display for ServerError {
                 write!(f, "cannot take over from the previous process: {error}")
             }
             Self::System(error) => write!(f, "the system refused to start the node: {error}"),
+            Self::Unsupported(why) => f.write_str(why),
             Self::BoundListener => write!(f, "a listener failed; the log says why"),
             Self::Peers => write!(f, "the replication thread failed; the log says why"),
         }

@@ -89,9 +89,9 @@ impl Engine {
         Box::pin(self.member().expect("only a member defers").await_decision(ticket, max_wait))
     }
 
-    /// The round trip to the slowest peer. `None` means that the node is standalone.
+    /// See [`Limiter::round_trip`]. `None` means that the node is standalone.
     #[inline]
     fn round_trip(&self) -> Option<RoundTrip> {
-        (!matches!(self, Self::Standalone(_))).then(|| self.limiter().sync_state().round_trip())
+        (!matches!(self, Self::Standalone(_))).then(|| self.limiter().round_trip())
     }
 }

@@ -16,6 +16,7 @@ mod batch;
 mod check;
 pub mod counters;
 pub mod engine;
+pub mod exact;
 pub mod histogram;
 pub mod labels;
 pub mod member_report;
@@ -46,8 +47,10 @@ use self::admin::Admin;
 pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
+use self::exact::ExactState;
 use self::labels::{ListenerAddress, ListenerKind};
 use self::member_report::MemberReport;
+pub use self::operation::OperateError;
 use self::operation::OperationCounters;
 use self::queries::QueryRounds;
 pub use self::readiness::NodeReadiness;
@@ -89,6 +92,7 @@ pub struct Node {
     reloads: Reloads,
     traffic: TrafficLog,
     queries: QueryRounds,
+    exact: ExactState,
     /// Hashes keys for the log. Its random secret never leaves the process.
     key_hasher: RandomState,
 }
@@ -118,6 +122,7 @@ impl Node {
             reloads: Reloads::new(started_ns, clock::unix_ms()),
             traffic: TrafficLog::default(),
             queries: QueryRounds::default(),
+            exact: ExactState::default(),
             key_hasher: RandomState::new(),
         };
         node.refresh_clock();
@@ -213,6 +218,14 @@ impl Node {
     /// The audit, if it is enabled.
     pub fn audit(&self) -> Option<&AuditHandle> {
         self.audit.as_ref()
+    }
+
+    pub(crate) fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    pub(crate) fn exact(&self) -> &ExactState {
+        &self.exact
     }
 
     /// The member, unless the node is standalone.

@@ -1,16 +1,45 @@
 //! Executes, counts and logs operator commands for all listeners.
 
+use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
+use limiter::replication::TakeOp;
 use limiter::{Operated, Operation, OperationError, Quota, Subject};
 
 use super::Node;
+use super::exact::NoLeader;
 
 const LOG_TARGET: &str = "rlnode::operation";
 
 /// The names of the operations in metrics and logs, indexed by [`kind_of`].
 const KINDS: [&str; 6] = ["reset", "grant", "ban", "unban", "override", "end_override"];
+
+/// Why an operator command failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OperateError {
+    /// The limiter has refused it, and nothing has changed.
+    Refused(OperationError),
+    /// It has not changed the other limits.
+    NoLeader(NoLeader),
+}
+
+impl From<OperationError> for OperateError {
+    fn from(error: OperationError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+impl fmt::Display for OperateError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(error) => error.fmt(f),
+            Self::NoLeader(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for OperateError {}
 
 /// The number of executed operator commands, by kind.
 #[derive(Debug, Default)]
@@ -57,16 +86,18 @@ impl Node {
     /// operator.
     ///
     /// # Errors
-    /// See [`OperationError`]; nothing is changed.
-    pub async fn operate(&self, operation: &Operation<'_>) -> Result<Operated, OperationError> {
+    /// See [`OperateError`].
+    pub async fn operate(&self, operation: &Operation<'_>) -> Result<Operated, OperateError> {
         if !self.engine.is_ready() {
-            return Err(OperationError::Starting);
+            return Err(OperationError::Starting.into());
         }
+        let exact_units = self.grant_exact(operation).await?;
         let now_ns = self.clock().now_ns();
         let operated = match self.member() {
             Some(member) => member.operate(now_ns, operation).await?,
             None => self.limiter().operate(now_ns, operation)?,
         };
+        let operated = Operated { units: operated.units.saturating_add(exact_units), ..operated };
         self.expiries().handle_change(self.limiter());
         let kind = kind_of(operation);
         self.operations().count(kind);
@@ -88,6 +119,18 @@ impl Node {
             ),
         }
         Ok(operated)
+    }
+
+    /// Has the leader apply a reset or grant to the exact limits, and returns the units.
+    async fn grant_exact(&self, operation: &Operation<'_>) -> Result<u64, OperateError> {
+        let (request, limit, units) = match *operation {
+            Operation::Reset { ref request, limit } => (request, limit, u64::MAX),
+            Operation::Grant { ref request, limit, units } => (request, limit, units),
+            _ => return Ok(0),
+        };
+        request.validate().map_err(OperationError::Request)?;
+        let buckets = self.limiter().exact_buckets(request, limit);
+        self.ask_leader(TakeOp::Refund, units, &buckets).await.map_err(OperateError::NoLeader)
     }
 
     /// Returns the quota that results from overriding the limit `name` with `exception`.

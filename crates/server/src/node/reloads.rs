@@ -139,6 +139,8 @@ pub struct Reloaded {
 /// The reason why a reload failed. The previous configuration stays active.
 #[derive(Debug)]
 pub enum ReloadError {
+    /// This build cannot run the file, for this reason.
+    Unsupported(&'static str),
     /// The file is invalid or unreadable.
     Config(ConfigErrors),
     /// The new limits cannot replace the active ones while the node runs.
@@ -165,6 +167,7 @@ impl ReloadError {
 impl fmt::Display for ReloadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Unsupported(why) => f.write_str(why),
             Self::Config(errors) => errors.fmt(f),
             Self::Limits(error) => error.fmt(f),
             Self::PerRequestLimit => write!(

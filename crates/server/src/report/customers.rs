@@ -1,7 +1,7 @@
 //! What a node tells about its customers: the tables in the status, the response of
 //! `POST /v1/usage`, and the buckets that an operator command left out.
 
-use limiter::{KeyStanding, KeyUsage, OtherBuckets, Plan, Request};
+use limiter::{BucketId, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, UsageReader};
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
@@ -112,22 +112,23 @@ impl std::fmt::Display for UsageError {
 impl std::error::Error for UsageError {}
 
 impl UsagePage {
+    /// The buckets of the page, if the limit is exact and `query` is valid.
+    pub(crate) fn exact_buckets(node: &Node, query: &UsageQuery) -> Vec<BucketId> {
+        let reader =
+            node.limiter().usage_reader(&query.limit_name).filter(|it| it.rule().is_exact());
+        let buckets = |reader: UsageReader<'_>| {
+            Some(keys_of(query, &reader).ok()?.0.iter().map(|key| reader.bucket(key)).collect())
+        };
+        reader.and_then(buckets).unwrap_or_default()
+    }
+
     /// Reads the page of `query`. It changes and counts nothing, but may wait for a reload.
     ///
     /// # Errors
     /// See [`UsageError`].
     pub fn of(node: &Node, query: &UsageQuery) -> Result<Self, UsageError> {
         let reader = node.limiter().usage_reader(&query.limit_name).ok_or(UsageError::NoLimit)?;
-        let (keys, has_more): (Vec<&[u8]>, _) = match (&query.keys, reader.rule().customers()) {
-            (Some(keys), _) if keys.len() > USAGE_KEYS_MAX => return Err(UsageError::TooManyKeys),
-            (Some(keys), _) => (keys.iter().map(String::as_bytes).collect(), false),
-            (None, Some(table)) => {
-                let keys = table.keys_after(query.after.as_deref().unwrap_or_default().as_bytes());
-                let has_more = keys.len() > USAGE_KEYS_MAX;
-                (keys.take(USAGE_KEYS_MAX).collect(), has_more)
-            }
-            (None, None) => return Err(UsageError::NoTable),
-        };
+        let (keys, has_more) = keys_of(query, &reader)?;
         let now_ns = node.clock().now_ns();
         let is_above = |usage: &KeyUsage<'_>, percent: u8| {
             usage.standing == KeyStanding::Counted
@@ -145,6 +146,23 @@ impl UsagePage {
             next: keys.last().filter(|_| has_more).map(|key| text(key)),
         })
     }
+}
+
+/// The keys of the page, and whether more follow.
+fn keys_of<'q>(
+    query: &'q UsageQuery,
+    reader: &'q UsageReader<'_>,
+) -> Result<(Vec<&'q [u8]>, bool), UsageError> {
+    Ok(match (&query.keys, reader.rule().customers()) {
+        (Some(keys), _) if keys.len() > USAGE_KEYS_MAX => return Err(UsageError::TooManyKeys),
+        (Some(keys), _) => (keys.iter().map(String::as_bytes).collect(), false),
+        (None, Some(table)) => {
+            let keys = table.keys_after(query.after.as_deref().unwrap_or_default().as_bytes());
+            let has_more = keys.len() > USAGE_KEYS_MAX;
+            (keys.take(USAGE_KEYS_MAX).collect(), has_more)
+        }
+        (None, None) => return Err(UsageError::NoTable),
+    })
 }
 
 impl UsageRow {

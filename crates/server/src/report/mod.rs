@@ -5,6 +5,7 @@ pub mod cluster_status;
 pub mod customers;
 pub mod decision;
 pub mod distance;
+pub mod exact;
 pub mod fleet;
 pub mod limits;
 pub mod metrics;
@@ -29,6 +30,14 @@ impl Audience {
         match self {
             Self::Operator => rule.name(),
             Self::Public => rule.label(),
+        }
+    }
+
+    /// The name of a `rule` that matches the reader's request, and so may show that request's key.
+    fn name_of_match(self, rule: &limiter::Rule) -> &str {
+        match self {
+            Self::Operator => rule.name(),
+            Self::Public => rule.answer_name(),
         }
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Audience;
 use super::cluster_status::ClusterStatusJson;
 use super::customers::CustomersStatus;
+use super::exact::ExactJson;
 use super::limits::limits_hash;
 use crate::disk::audit::AuditHandle;
 use crate::disk::storage::{Storage, StorageStatus};
@@ -44,6 +45,9 @@ pub struct NodeStatusJson {
     /// The node's cluster, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterStatusJson>,
+    /// The voters of the exact limits, if the file has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exact: Option<ExactJson>,
     /// The node's process and its restarts.
     #[serde(default)]
     pub process: ProcessStatus,
@@ -283,6 +287,7 @@ impl NodeStatusJson {
             reservations: limiter.reservation_counts().into(),
             file: FileStatus::of(node, &plan),
             cluster: member.as_ref().map(|member| ClusterStatusJson::new(member, &plan)),
+            exact: ExactJson::of(node),
             process: node.restarts().status(),
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),

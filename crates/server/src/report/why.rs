@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Audience;
 use super::cluster_status::PeerStatusJson;
+use super::exact::ExactJson;
 use crate::node::member_report::MemberReport;
 use crate::node::{Node, NodeReadiness};
 
@@ -40,6 +41,9 @@ pub struct WhyJson {
     /// The node's cluster, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterWhy>,
+    /// The voters of the exact limits, if the file has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exact: Option<ExactJson>,
 }
 
 /// The decision that a check would get without being deferred.
@@ -107,6 +111,9 @@ pub struct AppliedWhy {
     /// Whether the estimate of an expired reservation is returned, as `on_expiry` says.
     #[serde(default)]
     pub returns_on_expiry: bool,
+    /// Whether the limit is exact. On a member, the bucket is then as the leader has it.
+    #[serde(default)]
+    pub exact: bool,
     /// Whether this is a shadow limit, which counts and reports but never denies.
     pub shadow: bool,
     /// Whether the rule would allow the check. `None` means that the rule is skipped.
@@ -209,6 +216,9 @@ impl WhyJson {
         request: &Request<'_>,
         audience: Audience,
     ) -> Result<Self, RequestError> {
+        request.validate()?;
+        // Without an answer, the report shows that there is no leader.
+        let _ = node.refresh_exact(&node.limiter().exact_buckets(request, None)).await;
         let member = node.member_report().await;
         let (limiter, now_ns, readiness) =
             (node.limiter(), node.clock().now_ns(), node.readiness());
@@ -240,6 +250,7 @@ impl WhyJson {
                 .collect(),
             other_limits: why.others as u64,
             cluster: member.as_ref().map(ClusterWhy::new),
+            exact: ExactJson::of(node),
         })
     }
 }
@@ -271,8 +282,11 @@ fn limit_of(
             Fit::LessSpecific => ("less_specific", &[][..]),
             Fit::Lacks(lacks) => ("lacks", lacks.as_slice()),
         };
-        // A check's answer names the rules that match it, so only the others have secrets.
-        let name = if lacks.is_empty() { compiled.name() } else { audience.name_of(compiled) };
+        let name = if lacks.is_empty() {
+            audience.name_of_match(compiled)
+        } else {
+            audience.name_of(compiled)
+        };
         let is_secret = name != compiled.name();
         let describe = |lack: &Lack| match lack {
             Lack::Attribute(name) if is_secret => {
@@ -288,7 +302,10 @@ fn limit_of(
         name: rules.last().expect("the limit itself is the last of its rules").name.clone(),
         rules,
         left_out: limit.left_out as u64,
-        applied: limit.applied.as_ref().map(|applied| applied_of(node, plan, applied, met)),
+        applied: limit
+            .applied
+            .as_ref()
+            .map(|applied| applied_of(node, plan, applied, met, audience)),
     }
 }
 
@@ -321,7 +338,13 @@ fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
     }
 }
 
-fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>, met: &[AppliedRule]) -> AppliedWhy {
+fn applied_of(
+    node: &Node,
+    plan: &Plan,
+    applied: &Applied<'_>,
+    met: &[AppliedRule],
+    audience: Audience,
+) -> AppliedWhy {
     let rule = &plan.rules()[usize::from(applied.index)];
     // The rule for per-request limits has no entry among the configured limits.
     let limit = plan.limits().get(rule.at().limit);
@@ -339,7 +362,7 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>, met: &[AppliedRul
     let hash = with_table.and_then(|it| it.bucket);
     let deferred = bucket.map_or(0, |bucket| node.waiting().count(bucket));
     AppliedWhy {
-        limit_name: rule.name().to_owned(),
+        limit_name: audience.name_of_match(rule).to_owned(),
         key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
         unit: limit.map(|limit| limit.unit.clone()).unwrap_or_default(),
         cost: applied.cost,
@@ -349,6 +372,7 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>, met: &[AppliedRul
             _ => None,
         },
         returns_on_expiry: rule.on_expiry() == OnExpiry::Return,
+        exact: rule.is_exact(),
         shadow: limit.is_some_and(|limit| limit.shadow),
         allowed: verdict.map(|verdict| verdict.allowed),
         reason: verdict.map(|verdict| verdict.reason.as_str().to_owned()),

@@ -38,6 +38,7 @@ pub(super) enum FrameType {
     Stored = 0x09,
     Reservations = 0x0a,
     Query = 0x0b,
+    Exact = 0x0c,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -54,7 +55,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 24] = [
+    const ALL: [Self; 25] = [
         Self::Ping,
         Self::TimedBacklog,
         Self::TimedSnapshot,
@@ -66,6 +67,7 @@ impl FrameType {
         Self::Stored,
         Self::Reservations,
         Self::Query,
+        Self::Exact,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -88,7 +90,9 @@ impl FrameType {
     /// Returns the maximum size of a frame, including its header.
     fn bytes_max(self) -> usize {
         match self {
-            Self::Hello | Self::Answer | Self::SnapshotChunk | Self::Merge => PEER_FRAME_BYTES_MAX,
+            Self::Hello | Self::Answer | Self::SnapshotChunk | Self::Merge | Self::Exact => {
+                PEER_FRAME_BYTES_MAX
+            }
             // Older versions skip some of these types, but only up to this size.
             Self::Batch
             | Self::Resync
@@ -177,6 +181,8 @@ pub enum PeerFrame<'b> {
     Merge(MergeFrame<'b>),
     /// A request for a report, or its reply.
     Query(QueryFrame<'b>),
+    /// A message of [`crate::exact`]. Old peers must not get one.
+    Exact(&'b [u8]),
 }
 
 /// The result of decoding a frame.
@@ -296,6 +302,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
         FrameType::Merge => PeerFrame::Merge(MergeFrame::read(payload)?),
+        FrameType::Exact => PeerFrame::Exact(payload),
         FrameType::Query => PeerFrame::Query(query::read(payload)?),
         FrameType::Clock => PeerFrame::Clock { unix_ms: signal::read_number(payload)? },
     })

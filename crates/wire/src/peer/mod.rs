@@ -15,6 +15,7 @@ mod commands;
 mod control;
 mod credit;
 mod error;
+mod exact;
 mod frame;
 mod limits;
 mod merge;
@@ -35,6 +36,7 @@ pub use control::{
 };
 pub use credit::{CREDITS_MAX, CreditsFrame, CreditsOf, write_credits};
 pub use error::{PeerFrameError, PeerWriteError};
+pub use exact::{is_exact, write_exact};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
 pub use merge::{MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows};

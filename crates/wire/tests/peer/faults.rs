@@ -39,7 +39,7 @@ fn every_prefix_with_a_fixed_length_is_malformed() {
             if let Some(deltas) = deltas {
                 let PeerFrame::Batch(batch) = frame(&prefix) else { panic!("no batch") };
                 assert_eq!(batch.deltas(NOW_NS).len(), deltas);
-            } else if vector == vectors::QUERY && cut >= 17 {
+            } else if (vector == vectors::QUERY && cut >= 17) || vector == vectors::EXACT {
                 assert_eq!(rewritten(&frame(&prefix)), prefix, "a shorter body");
             } else if (vector, cut) == (vectors::RESERVATIONS, 9) {
                 assert!(matches!(frame(&prefix), PeerFrame::Reservations(_)), "an empty list");
@@ -124,8 +124,8 @@ fn bytes_after_a_control_message_are_skipped_and_after_any_other_refused() {
         let longer = with_fixed_length([&whole[..], b"\0new"].concat());
         match whole[0] {
             0x80..=0x83 | 0x88 | 0x8b => assert_eq!(rewritten(&frame(&longer)), whole),
-            // A query's body is the rest of its frame.
-            0x0b => assert_eq!(rewritten(&frame(&longer)), longer),
+            // A body or a message is the rest of its frame.
+            0x0b | 0x0c => assert_eq!(rewritten(&frame(&longer)), longer),
             _ => assert_eq!(fault(&longer), PeerFrameError::Malformed(whole[0])),
         }
     }

@@ -106,6 +106,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             assert_eq!(write_ledger_step(&mut out, frame.step, 1 << 63, &records), records.len());
         }
         PeerFrame::Merge(frame) => wire::peer::write_merge(&mut out, NOW_NS, &frame.step(NOW_NS)),
+        PeerFrame::Exact(message) => wire::peer::write_exact(&mut out, message).unwrap(),
         PeerFrame::Query(query) => wire::peer::write_query(&mut out, *query).unwrap(),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }

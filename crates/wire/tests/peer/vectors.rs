@@ -45,10 +45,12 @@ pub(crate) const MERGE_REPORT: &str = include_str!("vectors/merge_report.hex");
 pub(crate) const MERGE_ROWS: &str = include_str!("vectors/merge_rows.hex");
 const MERGE_CHUNK: &str = include_str!("vectors/merge_chunk.hex");
 pub(crate) const QUERY: &str = include_str!("vectors/query.hex");
+pub(crate) const EXACT: &str = include_str!("vectors/exact.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 26] = [
+pub(crate) const WRITTEN: [&str; 27] = [
+    EXACT,
     QUERY,
     MERGE_REPORT,
     MERGE_ROWS,

@@ -116,6 +116,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             let records = frame.clone().records(1 << 63);
             assert_eq!(write_ledger_step(&mut out, frame.step, 1 << 63, &records), records.len());
         }
+        PeerFrame::Exact(message) => written = wire::peer::write_exact(&mut out, message),
         PeerFrame::Query(query) => written = wire::peer::write_query(&mut out, *query),
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }

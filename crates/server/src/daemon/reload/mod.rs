@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use self::customers::{TableWatcher, vanished_rows};
 use self::watch::{FileContent, POLL_INTERVAL, Watcher, hash_content};
+use super::exact;
 use crate::host::clock;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
@@ -192,8 +193,13 @@ impl Reloader {
 
 /// Activates the file, except for its peers and credentials.
 fn activate(node: &Node, config: Config) -> Result<Replaced, ReloadError> {
+    exact::unsupported(&config).map_or(Ok(()), |why| Err(ReloadError::Unsupported(why)))?;
+    let voters = exact::settings_of(&config);
     let limits = node.limiter().replace(node.clock().now_ns(), config.plan);
     let limits = limits.map_err(ReloadError::Limits)?;
+    if let Err(error) = exact::apply(node, voters) {
+        tracing::error!(target: LOG_TARGET, %error, "exact limits have no thread, so `when_isolated` decides them");
+    }
     for warning in &config.warnings {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }

@@ -1,17 +1,15 @@
 //! The storage folder on the host's file system: the lock, and durable changes.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use persist::journal::{JournalDisk, JournalFolder};
 use rustix::fs::{Access, access};
 
-/// The files contain a secret and banned keys, so only the node's user may read them.
-const FILE_MODE: u32 = 0o600;
-const FOLDER_MODE: u32 = 0o700;
+use crate::disk::folder::{FILE_MODE, create_folder, lock_folder};
 
 /// The storage folder at `path`.
 pub(super) fn folder_at(path: &Path) -> JournalFolder {
@@ -51,14 +49,7 @@ impl JournalDisk for HostDisk {
 
     fn lock(&mut self) -> io::Result<Vec<(String, u64)>> {
         (self.directory, self.file, self.modified) = (None, None, None);
-        create_folder(&self.path)?;
-        let directory = File::open(&self.path)?;
-        directory.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
-                io::Error::new(ErrorKind::WouldBlock, "another process uses it")
-            }
-            TryLockError::Error(error) => error,
-        })?;
+        let directory = lock_folder(&self.path)?;
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
@@ -124,10 +115,6 @@ impl JournalDisk for HostDisk {
 pub(super) fn check_access(path: &Path) -> io::Result<()> {
     create_folder(path)?;
     Ok(access(path, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?)
-}
-
-fn create_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
 }
 
 /// The size of what a start would find at `path`. `None` if it could not read that, or if that is

@@ -61,8 +61,10 @@ impl Logger {
     /// # Errors
     /// `filter` is not a list of `level` or `target=level`. No event is logged then.
     pub fn log_events(&self, filter: &str) -> Result<(), ParseError> {
+        // The consensus engine logs every lost message as an error, so it must be asked for by name.
+        let filter = if filter.is_empty() { "error" } else { filter };
         let builder = tracing_subscriber::fmt()
-            .with_env_filter(EnvFilter::try_new(filter)?)
+            .with_env_filter(EnvFilter::try_new(format!("openraft=off,{filter}"))?)
             // The subscriber would print its own errors directly to standard error, which may
             // block.
             .log_internal_errors(false)

@@ -13,17 +13,25 @@ use super::messages::{
     KuadrantReserveResponse, RateLimitRequest, RateLimitResponse,
 };
 use super::response::{DescriptorDecision, response};
-use super::service::submit_each;
+use super::service::{peek_each, submit_each};
 use crate::node::labels::ListenerKind;
 use crate::node::{Node, Undecided};
 
 /// `CheckRateLimit`: tests whether the costs fit, and spends nothing. It asks for at least one unit,
 /// because a cost of 0 would fit into a spent budget.
-pub(super) fn check(node: &Node, call: &RateLimitRequest) -> Result<RateLimitResponse, Status> {
-    let peeks = DescriptorRequest::from_call(node, &call.domain, &call.descriptors, |sent, _| {
+pub(super) async fn check(
+    node: Arc<Node>,
+    call: RateLimitRequest,
+    max_wait: Duration,
+) -> Result<RateLimitResponse, Status> {
+    let peeks = DescriptorRequest::from_call(&node, &call.domain, &call.descriptors, |sent, _| {
         (Op::Peek, call.cost_of(sent).max(1))
     })?;
-    Ok(response(call.descriptors.len(), &decide_each(node, &peeks)?))
+    let requests: Vec<_> = peeks.iter().map(DescriptorRequest::request).collect();
+    let decisions = peek_each(&node, node.clock().now_ns(), &requests, max_wait).await?;
+    let decisions: Vec<_> =
+        peeks.iter().zip(decisions).map(|(it, decision)| it.decided(decision)).collect();
+    Ok(response(call.descriptors.len(), &decisions))
 }
 
 /// `Report`: charges the costs, even above the limits.

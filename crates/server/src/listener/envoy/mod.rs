@@ -172,7 +172,7 @@ async fn answer(
                 grpc().unary(RateLimitHandler(node, method), call).await
             }
             GrpcMethod::CheckRateLimit => {
-                let method = |node: Arc<Node>, call| ready(kuadrant::check(&node, &call));
+                let method = |node, call| kuadrant::check(node, call, max_wait);
                 grpc().unary(RateLimitHandler(node, method), call).await
             }
             GrpcMethod::Report => {

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use limiter::{Decision, Op, Request};
 use tonic::Status;
 
@@ -43,12 +44,16 @@ async fn decide_all<'n>(
         selected.map(DescriptorRequest::request).collect()
     };
     let now_ns = node.clock().now_ns();
-    let peeked = submit_each(node, now_ns, &requests_of(&[Op::Peek]))?;
+    let peeked = peek_each(node, now_ns, &requests_of(&[Op::Peek]), max_wait).await?;
+    let (now_ns, max_wait) = match peeked.is_empty() {
+        true => (now_ns, max_wait),
+        false => wait_left(node, now_ns, max_wait),
+    };
     let checked = match requests_of(&[Op::Check]).as_slice() {
         // A denied call spends nothing, but each descriptor needs its status.
         checks if peeked.iter().any(|peek| !peek.verdict.allowed) => {
             let peeks: Vec<_> = checks.iter().map(|it| it.clone().with_op(Op::Peek)).collect();
-            submit_each(node, now_ns, &peeks)?
+            peek_each(node, now_ns, &peeks, max_wait).await?
         }
         [check] => {
             vec![node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))?.decided().await]
@@ -68,26 +73,57 @@ async fn decide_all<'n>(
     Ok(decisions.collect())
 }
 
-/// Submits peeks, debits or refunds in order, up to the first that fails.
+/// The time now, and what is left of a `max_wait` that began at `began_ns`.
+fn wait_left(node: &Node, began_ns: u64, max_wait: Duration) -> (u64, Duration) {
+    let now_ns = node.clock().now_ns();
+    (now_ns, max_wait.saturating_sub(Duration::from_nanos(now_ns - began_ns)))
+}
+
+/// Submits debits or refunds in order, up to the first that fails. None waits for a leader.
 pub(super) fn submit_each<'n>(
     node: &'n Node,
     now_ns: u64,
     requests: &[Request<'_>],
 ) -> Result<Vec<Decision<'n>>, Undecided> {
-    if requests.is_empty() {
-        return Ok(Vec::new());
-    }
-    let (mut decisions, mut failure) = (Vec::with_capacity(requests.len()), None);
-    let no_wait = |_| Some(Duration::ZERO);
-    node.submit_batch(now_ns, requests, ListenerKind::Envoy, no_wait, |_, submitted| {
-        match submitted.map(Submission::cloned) {
-            Ok(Submission::Decided(decision)) => decisions.push(decision),
-            Ok(Submission::Deferred(_)) => unreachable!("a `max_wait` of 0 defers nothing"),
-            Err(undecided) => failure = Some(undecided),
-        }
-        if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    });
-    failure.map_or(Ok(decisions), Err)
+    let decided = |submitted| match submitted {
+        Submission::Decided(decision) => decision,
+        Submission::Deferred(_) => unreachable!("a `max_wait` of 0 defers nothing"),
+    };
+    Ok(submit_all(node, now_ns, requests, Duration::ZERO)?.into_iter().map(decided).collect())
+}
+
+/// Like [`submit_each`], for peeks. Those of an exact limit wait for up to `max_wait`, all at once.
+pub(super) async fn peek_each<'n>(
+    node: &'n Node,
+    now_ns: u64,
+    peeks: &[Request<'_>],
+    max_wait: Duration,
+) -> Result<Vec<Decision<'n>>, Undecided> {
+    Ok(join_all(submit_all(node, now_ns, peeks, max_wait)?.into_iter().map(Submission::decided))
+        .await)
+}
+
+fn submit_all<'n>(
+    node: &'n Node,
+    now_ns: u64,
+    requests: &[Request<'_>],
+    max_wait: Duration,
+) -> Result<Vec<Submission<'n, Decision<'n>>>, Undecided> {
+    let (mut all, mut failure) = (Vec::with_capacity(requests.len()), None);
+    node.submit_batch(
+        now_ns,
+        requests,
+        ListenerKind::Envoy,
+        |_| Some(max_wait),
+        |_, submitted| {
+            match submitted {
+                Ok(submitted) => all.push(submitted.cloned()),
+                Err(undecided) => failure = Some(undecided),
+            }
+            if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        },
+    );
+    failure.map_or(Ok(all), Err)
 }
 
 /// A starting node reports `UNAVAILABLE`, so Envoy applies the same failure mode as for a node that

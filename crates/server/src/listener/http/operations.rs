@@ -1,7 +1,6 @@
 //! `/v1/keys/...`: operator commands over HTTP.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Request as HttpRequest, State};
@@ -21,11 +20,14 @@ use super::check::{
 use super::problem::ProblemDetails;
 use super::routes::{self, ClientRole};
 use crate::node::Node;
+use crate::node::OperateError;
+use crate::node::exact::NoLeader;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::report::Audience;
 use crate::report::customers::LeftOutJson;
 use crate::report::decision::DecisionJson;
 use crate::report::limits::LimitsJson;
+use config::wait::MAX_WAIT_MAX;
 
 /// The prefix of the admin token in the `Authorization` header.
 const BEARER: &[u8] = b"Bearer ";
@@ -232,6 +234,16 @@ impl RawKeyCommand {
 enum KeyRouteError {
     Invalid(InvalidHttpRequest),
     Operation(OperationError),
+    NoLeader(NoLeader),
+}
+
+impl From<OperateError> for KeyRouteError {
+    fn from(error: OperateError) -> Self {
+        match error {
+            OperateError::Refused(error) => Self::Operation(error),
+            OperateError::NoLeader(error) => Self::NoLeader(error),
+        }
+    }
 }
 
 impl From<InvalidHttpRequest> for KeyRouteError {
@@ -267,6 +279,9 @@ async fn run_command(
     match execute(&node, route, &body, &mut left_out).await {
         Ok(Operated { changed, units }) => Json(Done { changed, units, left_out }).into_response(),
         Err(KeyRouteError::Invalid(error)) => routes::refuse_invalid(&node, error),
+        Err(KeyRouteError::NoLeader(error)) => {
+            ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response()
+        }
         Err(KeyRouteError::Operation(error)) => {
             let status = match &error {
                 OperationError::Request(_) | OperationError::Quota(_) => StatusCode::BAD_REQUEST,
@@ -354,7 +369,8 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
     };
     check.op = op;
     check.details = true;
-    let submitted = routes::submit(&node, node.clock().now_ns(), &check, Duration::ZERO);
+    // Only an exact limit makes these wait.
+    let submitted = routes::submit(&node, node.clock().now_ns(), &check, MAX_WAIT_MAX);
     match routes::await_decision(&node, submitted).await {
         (at_ns, Ok(decision)) => {
             let decision = DecisionJson::new(&decision, true, node.clock(), at_ns);

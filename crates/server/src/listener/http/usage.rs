@@ -12,6 +12,7 @@ use limiter::OperationError;
 use super::check::{JsonObject, parse_json};
 use super::problem::ProblemDetails;
 use super::routes;
+use crate::node::exact::NoLeader;
 use crate::node::{Node, NodeReadiness};
 use crate::report::customers::{UsageError, UsagePage, UsageQuery};
 
@@ -28,6 +29,11 @@ pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Re
         let detail = OperationError::Starting.to_string();
         return ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail).into_response();
     }
+    let query = Arc::new(query);
+    if let Err(error) = refresh_exact(&node, &query).await {
+        return ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            .into_response();
+    }
     // A page takes longer than a check may wait for a worker thread.
     let read = tokio::task::spawn_blocking(move || match UsagePage::of(&node, &query) {
         Ok(page) => Json(page).into_response(),
@@ -40,4 +46,14 @@ pub(super) async fn usage(State(node): State<Arc<Node>>, request: Request) -> Re
         }
     });
     read.await.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
+}
+
+/// Fetches the usage of the page from the leader, if the limit is exact.
+async fn refresh_exact(node: &Arc<Node>, query: &Arc<UsageQuery>) -> Result<(), NoLeader> {
+    if node.member().is_none() {
+        return Ok(());
+    }
+    let (reading, query) = (Arc::clone(node), Arc::clone(query));
+    let buckets = tokio::task::spawn_blocking(move || UsagePage::exact_buckets(&reading, &query));
+    node.refresh_exact(&buckets.await.map_err(|_| NoLeader)?).await
 }

@@ -9,11 +9,14 @@ use serde::{Deserialize, Serialize};
 use super::{FleetMember, Health, MemberState};
 use crate::host::certificate::expiry_state;
 use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
+use crate::report::exact::ExactJson;
 use crate::report::query::NoReport;
 
 /// A journal is normally a second old.
 const STORAGE_BEHIND_MS: u64 = 30_000;
 const MEMORY_PERCENT_MAX: u64 = 80;
+/// A group of voters needs attention for this long after its start.
+const NEW_GROUP_S: i64 = 600;
 
 /// One problem of some members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,11 +74,14 @@ const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const LAG: Kind = (Severity::Warning, "lag");
 const CLOCK: Kind = (Severity::Warning, "clock");
+const NO_LEADER: Kind = (Severity::Critical, "no_leader");
+const VOTER: Kind = (Severity::Warning, "voter");
+const NEW_GROUP: Kind = (Severity::Warning, "new_group");
 
 /// Judges the fleet that the node `own_name` sees at `unix_s`.
 pub(super) fn find(
     own_name: &str,
-    cluster: Option<&ClusterStatusJson>,
+    (cluster, exact): (Option<&ClusterStatusJson>, Option<&ExactJson>),
     members: &[FleetMember],
     unix_s: i64,
 ) -> Vec<Attention> {
@@ -83,6 +89,9 @@ pub(super) fn find(
     if let Some(cluster) = cluster {
         findings.of_links(own_name, cluster);
         findings.of_former_members(cluster);
+    }
+    if let Some(exact) = exact {
+        findings.of_voters(exact, unix_s);
     }
     findings.of_differences(members);
     let is_reachable = |name: &&String| {
@@ -110,6 +119,13 @@ pub(super) fn find(
 pub fn of_former_members(cluster: &ClusterStatusJson) -> Vec<Attention> {
     let mut findings = Findings::default();
     findings.of_former_members(cluster);
+    findings.0
+}
+
+/// What is wrong with the voters at `unix_s`.
+pub fn of_voters(exact: &ExactJson, unix_s: i64) -> Vec<Attention> {
+    let mut findings = Findings::default();
+    findings.of_voters(exact, unix_s);
     findings.0
 }
 
@@ -192,6 +208,58 @@ impl Findings {
                 let remedy = "start it; if it is gone for good, this notice ends by itself";
                 self.add(FORGOTTEN, &member.name, problem, remedy);
             }
+        }
+    }
+
+    fn of_voters(&mut self, exact: &ExactJson, unix_s: i64) {
+        const ALL: &str = "exact limits";
+        let with_usage =
+            exact.voters.iter().filter(|it| ["follower", "leader"].contains(&&*it.state)).count();
+        let empty = exact.voters.iter().filter(|it| it.state == "empty").count();
+        if exact.isolated {
+            let remedy = match with_usage > 0 && empty > exact.voters.len() / 2 {
+                true => {
+                    "most voters have lost their folder; empty the others too, which starts fresh budgets"
+                }
+                false => "start the voters, or repair the network between them",
+            };
+            self.add(NO_LEADER, ALL, "have no leader, so `when_isolated` decides them", remedy);
+        }
+        if exact.has_clock_fault() {
+            let problem = "the wall clocks of the voters are more than 2 s apart";
+            self.add((Severity::Critical, CLOCK.1), ALL, problem, "synchronise them with NTP");
+        }
+        for voter in &exact.voters {
+            let (problem, remedy) = match (&*voter.state, &voter.fault) {
+                ("silent", _) => (
+                    "is a voter, but is not heard".into(),
+                    "start it with the same file, or replace it in `voters`",
+                ),
+                ("failed", Some(fault)) => {
+                    (format!("cannot vote: {fault}"), "it tries again every second")
+                }
+                ("foreign", _) => (
+                    "has the folder of another group".into(),
+                    "stop it, empty its `dir`, and start it",
+                ),
+                ("empty", _) => (
+                    "has an empty folder".into(),
+                    "it waits for a leader, or for all voters at a first start",
+                ),
+                ("joining", _) => (
+                    "does not vote yet".into(),
+                    "wait until it has the usage, before you stop another voter",
+                ),
+                _ => continue,
+            };
+            self.add(VOTER, &voter.name, problem, remedy);
+        }
+        if exact
+            .group_started_ms
+            .is_some_and(|ms| unix_s.saturating_sub_unsigned(ms / 1_000) < NEW_GROUP_S)
+        {
+            let remedy = "unless this is their first start, look why the voters lost their folders";
+            self.add(NEW_GROUP, ALL, "started with fresh budgets in the last ten minutes", remedy);
         }
     }
 
@@ -337,7 +405,7 @@ mod tests {
 
     /// The kinds and subjects that `a` finds.
     fn found(cluster: &ClusterStatusJson, members: &[FleetMember]) -> Vec<String> {
-        let attention = find("a", Some(cluster), members, NOW_S);
+        let attention = find("a", (Some(cluster), None), members, NOW_S);
         attention.iter().map(|it| format!("{} {}", it.kind, it.subjects.join("+"))).collect()
     }
 
@@ -389,7 +457,7 @@ mod tests {
         }
         let cluster = ClusterStatusJson::default();
         assert_eq!(found(&cluster, &members), ["lists a+b", "version old", "no_report slow"]);
-        let lists = &find("a", Some(&cluster), &members, NOW_S)[0];
+        let lists = &find("a", (Some(&cluster), None), &members, NOW_S)[0];
         assert!(lists.problem.ends_with("than c and 2 more"), "{lists}");
     }
 

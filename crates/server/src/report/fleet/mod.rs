@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use self::attention::Attention;
 pub use self::health::{Health, StorageHealth};
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
+use super::exact::ExactJson;
 use super::query::{NoReport, Query, ask};
 use super::top::TopJson;
 use crate::host::clock;
@@ -41,6 +42,9 @@ pub struct FleetJson {
     pub members: Vec<FleetMember>,
     /// The entries of its `peers` that lead to a host without a link.
     pub absent: Vec<AbsentJson>,
+    /// The voters of the exact limits, if the file has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exact: Option<ExactJson>,
     /// The time that `limits` covers, in milliseconds.
     pub window_ms: u64,
     /// The limits that had checks lately. The one with the most denials comes first.
@@ -133,11 +137,18 @@ impl FleetJson {
         });
         let traffic = add_up(reports().flat_map(|report| &report.traffic), at_ms / 1_000);
         let members = list_members(node.name(), cluster.as_ref(), &replies);
+        let exact = ExactJson::of(node);
         Self {
             node: node.name().to_owned(),
             at_ms,
             has_admin_token: node.has_admin_token(),
-            attention: attention::find(node.name(), cluster.as_ref(), &members, clock::unix_s()),
+            attention: attention::find(
+                node.name(),
+                (cluster.as_ref(), exact.as_ref()),
+                &members,
+                clock::unix_s(),
+            ),
+            exact,
             members,
             absent: cluster.as_ref().map(|it| it.absent.clone()).unwrap_or_default(),
             cluster: cluster.map(|it| it.name),

@@ -296,7 +296,8 @@ fn encode_limits(
         let accuracy = plan.limits().get(rule.at().limit)?.accuracy;
         let plans = rule.customers().into_iter().flat_map(|table| table.plans());
         let quotas = plans.map(|plan| &plan.quota).chain([rule.quota()]);
-        quotas.filter_map(|quota| profile.ceiling(accuracy, quota)).max()
+        let ceiling = quotas.filter_map(|quota| profile.ceiling(accuracy, quota)).max();
+        if rule.is_exact() { rule.quota().algorithm().map(|_| 0) } else { ceiling }
     };
     let counted: Vec<_> = plan
         .rules()

@@ -5,6 +5,7 @@
 
 mod audit;
 mod customers;
+mod exact;
 mod member;
 mod reservations;
 mod storage;
@@ -90,6 +91,7 @@ impl Collector for NodeCollector {
         encode_reloads(&mut encoder, node)?;
         encode_log(&mut encoder)?;
         node.storage().map_or(Ok(()), |it| storage::encode(&mut encoder, &it.status()))?;
+        node.exact_status().map_or(Ok(()), |it| exact::encode(&mut encoder, &it))?;
         node.audit().map_or(Ok(()), |audit| audit::encode(&mut encoder, audit.counts()))?;
         self.1.as_ref().map_or(Ok(()), |status| member::encode(&mut encoder, node, status))
     }

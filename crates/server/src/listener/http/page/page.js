@@ -14,9 +14,11 @@
  * @typedef {{ name: string, state: string, since_ms: number | null, health: Health | null,
  *   no_report: string | null }} Member
  * @typedef {{ name: string, shadow: boolean, checks: number, denied: number }} LimitTotals
+ * @typedef {{ name: string, state: string, fault: string | null }} Voter
+ * @typedef {{ leader: string | null, group_started_ms: number | null, rows: number, voters: Voter[] }} Exact
  * @typedef {{ node: string, cluster: string | null, at_ms: number, has_admin_token: boolean,
  *   attention: Attention[], members: Member[], absent: { entry: string, nodes: string[] }[],
- *   window_ms: number, limits: LimitTotals[], step_s: number, traffic: Step[] }} Fleet
+ *   window_ms: number, limits: LimitTotals[], step_s: number, traffic: Step[], exact?: Exact }} Fleet
  * @typedef {{ key?: string, key_b64?: string, limit_name: string, reason: string, count: number,
  *   missed_max: number, sampling_error: number }} KeyCount
  * @typedef {{ name: string, shadow: boolean, denials: { keys: KeyCount[] }, checks: { keys: KeyCount[] } }} LimitKeys
@@ -302,6 +304,21 @@ function showMembers(fleet) {
   );
 }
 
+/** @param {Fleet} fleet */
+function showVoters({ exact, at_ms }) {
+  byId("exact").hidden = !exact;
+  if (!exact) return;
+  const lead = exact.leader === null ? "There is no leader." : `${exact.leader} decides the exact limits.`;
+  const age = exact.group_started_ms && duration(Math.max(0, at_ms - exact.group_started_ms));
+  fill("group", age ? `${lead} The group started ${age} ago. Stored buckets: ${grouped(exact.rows)}.` : lead);
+  const rows = exact.voters.map(({ name, state, fault }) => [
+    cell(name),
+    cell(state, ["leader", "follower"].includes(state) ? "good" : "critical"),
+    cell(fault ?? "", "text"),
+  ]);
+  fill("voters", table(["Voter", "State", "Fault"], rows));
+}
+
 /**
  * The keys of all `limits`, by descending count.
  * @param {LimitKeys[]} limits
@@ -378,7 +395,7 @@ async function loadFleet() {
   document.title = fleet.attention.length ? `(${fleet.attention.length}) ${title}` : title;
   fill("title", title);
   fill("updated", `Seen from ${fleet.node} at ${clockTime(fleet.at_ms / 1000)}`);
-  for (const show of [showAnswers, showAttention, showLimits, showMembers, showKeys]) show(fleet);
+  for (const show of [showAnswers, showAttention, showLimits, showMembers, showVoters, showKeys]) show(fleet);
   chart.show(fleet.traffic, fleet.step_s);
 }
 

@@ -2,11 +2,12 @@
 //! `RL.ENDOVERRIDE`.
 
 use config::{OverrideParameters, parse_time};
-use limiter::{ATTRIBUTES_MAX, Network, Operated, Operation, OperationError, Subject};
+use limiter::{ATTRIBUTES_MAX, Network, Operated, Operation, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
 use super::{CommandContext, Execution, RedisErrorText, is_word, syntax_error, unsigned};
 use crate::listener::http::check::ParsedCheck;
+use crate::node::OperateError;
 
 /// The arguments of `RL.RESET`.
 pub(super) const RESET_USAGE: &str = "<key> <endpoint> [ATTR <name> <value>]... [LIMIT <name>]";
@@ -115,13 +116,13 @@ impl<'c> OperatorOptions<'c> {
 /// the units.
 fn run<'n>(
     call: &CommandContext<'_, 'n>,
-    operation: impl Future<Output = Result<Operated, OperationError>> + Send + 'n,
+    operation: impl Future<Output = Result<Operated, OperateError>> + Send + 'n,
 ) -> Execution<'n> {
     let version = call.session.version;
     Execution::Barrier(Box::pin(async move { encode_outcome(version, operation.await) }))
 }
 
-fn encode_outcome(version: RespVersion, outcome: Result<Operated, OperationError>) -> Vec<u8> {
+fn encode_outcome(version: RespVersion, outcome: Result<Operated, OperateError>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut reply = RespWriter::new(&mut out, version);
     match outcome {

@@ -1,6 +1,8 @@
 //! One rule's part in a request: it finds out what counts the request, and passes each stage on to
 //! that bucket.
 
+mod mirrored;
+
 use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch};
@@ -44,6 +46,8 @@ pub(super) struct RuleCheck<'p> {
     pub(super) committed: u64,
     /// The request's own parameters, if the intent covers several requests.
     pub(super) terms: Option<Terms>,
+    /// The leader may cut the cost to this, for a reservation with a minimum.
+    pub(super) least: u64,
 }
 
 /// What counts the request for one rule.
@@ -58,6 +62,9 @@ pub(super) enum Counting {
     /// The rule's overflow bucket, because the store is full. Every member has its own, so a unit
     /// weighs as much as there are members.
     Overflow { weight: u64 },
+    /// A copy of an exact bucket. The leader decides, unless this node has none and `is_part`. A
+    /// unit of that part weighs as in an overflow bucket.
+    Mirrored { weight: u64, is_part: bool },
     /// Nothing: the store is full, and `when_full` admits the request.
     Uncounted { limit: u64 },
     /// Nothing: the rule or an operator admits every request.
@@ -96,6 +103,7 @@ impl<'p> RuleCheck<'p> {
             denial,
             committed: 0,
             terms,
+            least: u64::MAX,
         }
     }
 
@@ -116,6 +124,8 @@ impl<'p> RuleCheck<'p> {
     pub(super) fn open(&mut self, request: &mut LockedRequest<'_, 'p>) {
         if self.matched.hash.is_none() {
             return;
+        } else if self.matched.rule.is_remote {
+            return self.open_mirrored(request);
         }
         let (shard, intent) = (&mut request.shards[self.shard], request.intent);
         self.look_up(shard);
@@ -173,8 +183,8 @@ impl<'p> RuleCheck<'p> {
                     _ => bucket.test(share, cost, turn).filter(|denial| !is_excused(denial)),
                 }
             }
-            Counting::Overflow { weight } => {
-                self.overflow(request).test(cost.saturating_mul(*weight))
+            &(Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
+                self.weighted(request).test(cost.saturating_mul(weight))
             }
             Counting::Uncounted { .. } | Counting::Unlimited => None,
             Counting::Blocked { denial, .. } => Some(*denial),
@@ -206,14 +216,26 @@ impl<'p> RuleCheck<'p> {
                 let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
                 bucket.commit(share, op, cost, self.matched.place)
             }
-            &mut Counting::Overflow { weight } => {
-                let committed = self.overflow(request).commit(op, cost.saturating_mul(weight));
-                Committed { units: committed.units / weight, ..committed }
+            &mut (Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
+                self.commit_weighted(request, weight)
             }
             Counting::Uncounted { .. } | Counting::Unlimited | Counting::Blocked { .. } => return,
         };
         self.committed = units;
         request.state.counters.add(LimiterEvent::DebitClipped, is_clipped.into());
+    }
+
+    #[cold]
+    fn commit_weighted(&mut self, request: &mut LockedRequest<'_, 'p>, weight: u64) -> Committed {
+        let (op, cost) = (request.intent.op, self.matched.cost.saturating_mul(weight));
+        let committed = self.weighted(request).commit(op, cost);
+        if matches!(self.counting, Counting::Mirrored { is_part: true, .. }) && committed.units > 0
+        {
+            self.save_part(request);
+        }
+        // The leader's answer tells what its own buckets have counted.
+        let units = if self.needs_leader(request.intent) { 0 } else { committed.units / weight };
+        Committed { units, ..committed }
     }
 
     /// Reads the values for the verdict. `None` means that there is no capacity to report.
@@ -231,8 +253,8 @@ impl<'p> RuleCheck<'p> {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
                 bucket.read_after(share, self.matched.cost, self.denial)
             }
-            Counting::Overflow { weight } => {
-                let reading = self.overflow(request).read();
+            &(Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
+                let reading = self.weighted(request).read();
                 BucketReading { remaining: reading.remaining / weight, ..reading }
             }
             Counting::Uncounted { limit } => fixed(*limit, *limit, Wait::ZERO),
@@ -255,8 +277,8 @@ impl<'p> RuleCheck<'p> {
                     .test(share, units, CheckTurn::New)
                     .filter(|(reason, _)| *reason == Reason::Limit)
             }
-            Counting::Overflow { weight } => {
-                self.overflow(request).test(units.saturating_mul(*weight))
+            &(Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
+                self.weighted(request).test(units.saturating_mul(weight))
             }
             Counting::Uncounted { .. } | Counting::Unlimited => None,
             Counting::Blocked { denial, .. } => Some(*denial),
@@ -414,8 +436,12 @@ impl<'p> RuleCheck<'p> {
         };
     }
 
+    /// The overflow bucket, or the copy from the mirror.
     #[cold]
-    fn overflow<'r>(&self, request: &'r mut LockedRequest<'_, 'p>) -> LocalBucket<'r> {
+    fn weighted<'r>(&'r mut self, request: &'r mut LockedRequest<'_, 'p>) -> LocalBucket<'r> {
+        if let Counting::Mirrored { .. } = self.counting {
+            return request.shards[self.shard].local(&mut self.bucket);
+        }
         self.find_overflow(request).expect("`fall_back` found it under the same lock")
     }
 

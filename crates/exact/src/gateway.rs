@@ -1,0 +1,188 @@
+//! Carries the limiter's calls to the leader, and brings the answers back.
+//!
+//! It never sends a take twice, unless the receiver has declined it. A take without an answer may
+//! thus be charged, but only once.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use limiter::replication::{Call, RoundTrip};
+use wire::exact::{ExactMessage, Takes, TakesOutcome};
+
+use crate::context::{Context, LOG_TARGET};
+use crate::status::GroupStatus;
+
+/// Calls that arrive while this many messages await their answer share the next one. A leader that
+/// dies leaves only these messages in doubt.
+const IN_FLIGHT_MAX: usize = 2;
+/// The answer to a message of this many buckets fits in a frame, even with the longest logs.
+const BUCKETS_MAX: usize = 1_024;
+/// An answer is given up after this many ticks, and so is an election that brings no leader.
+const PATIENCE_TICKS: u32 = 40;
+/// A node that first hears a group this young reports it as new.
+const NEW_GROUP_MS: u64 = 60_000;
+
+#[derive(Debug)]
+pub(crate) struct Gateway<'c> {
+    context: &'c Context,
+    leader: Option<Arc<str>>,
+    group: Option<u64>,
+    in_flight: VecDeque<SentTakes>,
+    next_id: u64,
+    started_ns: u64,
+    /// Measured since the leader last changed.
+    round_trip: Option<RoundTrip>,
+}
+
+#[derive(Debug)]
+struct SentTakes {
+    id: u64,
+    to: Arc<str>,
+    at_ns: u64,
+    calls: Vec<Call>,
+}
+
+impl<'c> Gateway<'c> {
+    pub(crate) fn new(context: &'c Context) -> Self {
+        let (next_id, started_ns) = (context.host.random() >> 32, context.host.now_ns());
+        let in_flight = VecDeque::new();
+        Self {
+            context,
+            leader: None,
+            group: None,
+            in_flight,
+            next_id,
+            started_ns,
+            round_trip: None,
+        }
+    }
+
+    pub(crate) fn may_send(&self) -> bool {
+        self.leader.is_some() && self.in_flight.len() < IN_FLIGHT_MAX
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty() && self.context.host.limiter().uplink().prune() == 0
+    }
+
+    /// Waits for calls. Cancelling it loses none.
+    pub(crate) fn next_calls(&self) -> impl Future<Output = Vec<Call>> + use<'c> {
+        let uplink = self.context.host.limiter().uplink();
+        poll_fn(move |task| uplink.poll_calls(task, BUCKETS_MAX))
+    }
+
+    pub(crate) fn send(&mut self, calls: Vec<Call>) {
+        let (to, at_ns) = (self.leader.clone().expect("it may send"), self.context.host.now_ns());
+        let takes = calls.iter().map(|call| call.take().clone()).collect();
+        self.next_id += 1;
+        let message = ExactMessage::Takes(Takes { id: self.next_id, sender_ns: at_ns, takes });
+        let is_sent = self.context.send(&to, message);
+        let sent = SentTakes { id: self.next_id, to, at_ns, calls };
+        if is_sent { self.in_flight.push_back(sent) } else { self.put_back(sent) }
+    }
+
+    pub(crate) fn handle_taken(&mut self, from: &str, id: u64, outcome: TakesOutcome) {
+        let at = self.in_flight.iter().position(|it| it.id == id && *it.to == *from);
+        let Some(sent) = at.and_then(|at| self.in_flight.remove(at)) else { return };
+        let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
+        let mut answers = match outcome {
+            TakesOutcome::Declined => return self.put_back(sent),
+            TakesOutcome::Uncertain => Vec::new().into_iter(),
+            TakesOutcome::Committed(answers) => {
+                self.measure(now_ns - sent.at_ns);
+                answers.into_iter()
+            }
+        };
+        sent.calls
+            .into_iter()
+            .for_each(|call| limiter.finish_call(now_ns, call, answers.next().flatten()));
+    }
+
+    fn put_back(&mut self, sent: SentTakes) {
+        self.context.host.limiter().uplink().put_back(sent.calls);
+        self.context.roster.lock().doubt(&sent.to);
+        self.follow_roster();
+    }
+
+    fn measure(&mut self, took_ns: u64) {
+        let RoundTrip { least_ns, smoothed_ns } =
+            self.round_trip.unwrap_or(RoundTrip { least_ns: took_ns, smoothed_ns: took_ns });
+        let measured = RoundTrip {
+            least_ns: least_ns.min(took_ns),
+            smoothed_ns: (7 * smoothed_ns + took_ns) / 8,
+        };
+        self.round_trip = Some(measured);
+        self.context.host.limiter().uplink().set_round_trip(measured);
+    }
+
+    /// Gives up what has waited too long.
+    pub(crate) fn handle_tick(&mut self) {
+        self.follow_roster();
+        let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
+        let patience_ns = self.context.ticks_ns(PATIENCE_TICKS);
+        while let Some(sent) = self.in_flight.pop_front_if(|it| now_ns - it.at_ns > patience_ns) {
+            sent.calls.into_iter().for_each(|call| limiter.finish_call(now_ns, call, None));
+        }
+        if !self.may_send() {
+            limiter.uplink().prune();
+        }
+    }
+
+    /// Finds the leader, and tells the limiter whether to expect one.
+    pub(crate) fn follow_roster(&mut self) {
+        let (context, now_ns) = (self.context, self.context.host.now_ns());
+        let (roster, settings) = (context.roster.lock(), context.settings.borrow());
+        let (leader, group) =
+            (roster.leader(now_ns).map(|(name, _)| Arc::clone(name)), roster.group(now_ns));
+        let works = |name: &&String| roster.find(now_ns, name).is_some_and(|it| it.beacon.id != 0);
+        let has_majority = settings.voters.iter().filter(works).count() > settings.voters.len() / 2;
+        // A node that starts has yet to make its links.
+        let since_ns = if has_majority { roster.led_ns } else { self.started_ns };
+        let is_isolated =
+            leader.is_none() && now_ns.saturating_sub(since_ns) > context.ticks_ns(PATIENCE_TICKS);
+        let has_voters = !settings.voters.is_empty();
+        drop((roster, settings));
+
+        let uplink = context.host.limiter().uplink();
+        if is_isolated && !uplink.is_isolated() && has_voters {
+            tracing::warn!(target: LOG_TARGET, "the voters have no leader, so `when_isolated` decides exact limits");
+        }
+        uplink.set_isolated(is_isolated);
+        if let Some(group) = group.filter(|_| leader.is_some()) {
+            self.note_group(group);
+        }
+        if leader != self.leader {
+            self.change_leader(now_ns, leader);
+        }
+    }
+
+    fn change_leader(&mut self, now_ns: u64, leader: Option<Arc<str>>) {
+        let limiter = self.context.host.limiter();
+        if let Some(leader) = &leader {
+            tracing::info!(target: LOG_TARGET, leader = &**leader, "exact limits have a leader");
+            for sent in std::mem::take(&mut self.in_flight) {
+                match sent.to == *leader {
+                    true => self.in_flight.push_back(sent),
+                    false => sent
+                        .calls
+                        .into_iter()
+                        .for_each(|call| limiter.finish_call(now_ns, call, None)),
+                }
+            }
+            limiter
+                .uplink()
+                .set_round_trip(RoundTrip { least_ns: 0, ..limiter.uplink().round_trip() });
+        }
+        (self.leader, self.round_trip) = (leader, None);
+    }
+
+    fn note_group(&mut self, GroupStatus { id, started_ms, .. }: GroupStatus) {
+        let is_young =
+            || self.context.host.unix_ns() / 1_000_000 < started_ms.saturating_add(NEW_GROUP_MS);
+        if self.group.replace(id).map_or_else(is_young, |former| former != id) {
+            let group = format!("{id:016x}");
+            tracing::warn!(target: LOG_TARGET, group, "a new group of voters has started, so all exact limits have fresh budgets");
+        }
+    }
+}

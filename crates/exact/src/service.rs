@@ -1,0 +1,144 @@
+//! The handle of a member's exact limits, and the loop that routes their messages.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{MissedTickBehavior, interval};
+use wire::exact::{ExactMessage, read_message};
+
+use crate::context::{Context, LOG_TARGET};
+use crate::gateway::Gateway;
+use crate::host::{Host, Settings};
+use crate::status::Status;
+#[cfg(feature = "engine")]
+use crate::voter::Seat;
+
+/// A node that stops waits this many ticks for the leader to confirm its last debits.
+const DRAIN_TICKS: u32 = 6;
+
+/// A member's part in the exact limits.
+pub struct Exact {
+    context: Arc<Context>,
+    /// [`Self::run`] takes it.
+    own_messages: Mutex<Option<mpsc::Receiver<ExactMessage>>>,
+    #[cfg(feature = "engine")]
+    pub(crate) seat: Seat,
+    stop: Notify,
+}
+
+impl fmt::Debug for Exact {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Exact").field("node", &self.context.node).finish_non_exhaustive()
+    }
+}
+
+impl Exact {
+    /// Prepares the member `node`. From now on, its checks wait for a leader.
+    pub fn new(
+        host: Arc<dyn Host>,
+        node: &str,
+        failure_timeout: Duration,
+        settings: Settings,
+    ) -> Self {
+        host.limiter().uplink().set_isolated(false);
+        let (context, own_messages) = Context::new(host, node, failure_timeout, settings);
+        let context = Arc::new(context);
+        Self {
+            #[cfg(feature = "engine")]
+            seat: Seat::new(Arc::clone(&context)),
+            context,
+            own_messages: Mutex::new(Some(own_messages)),
+            stop: Notify::new(),
+        }
+    }
+
+    /// Replaces the settings. The node starts or stops voting as they say.
+    pub fn configure(&self, settings: Settings) {
+        self.context.settings.send_replace(settings);
+    }
+
+    /// Returns what this member knows about the voters.
+    pub fn status(&self) -> Status {
+        let (host, names) = (&self.context.host, self.context.settings.borrow().voters.clone());
+        let (now_ns, unix_ns, uplink) = (host.now_ns(), host.unix_ns(), host.limiter().uplink());
+        let roster = self.context.roster.lock();
+        Status {
+            leader: roster.leader(now_ns).map(|(name, _)| name.to_string()),
+            is_isolated: uplink.is_isolated(),
+            group: roster.group(now_ns),
+            voters: names.iter().map(|name| roster.describe(now_ns, unix_ns, name)).collect(),
+            round_trip_ns: uplink.round_trip().smoothed_ns,
+            counts: uplink.counts(),
+        }
+    }
+
+    /// Makes [`Self::run`] return.
+    pub fn stop(&self) {
+        self.stop.notify_one();
+    }
+
+    /// Serves until [`Self::stop`]. `inbox` has the messages of the peers, with their names.
+    ///
+    /// # Panics
+    /// Panics if it has run before.
+    pub async fn run(&self, inbox: mpsc::Receiver<(Arc<str>, Bytes)>) {
+        let own_messages = self.own_messages.lock().take().expect("the service runs once");
+        let route = self.route(inbox, own_messages);
+        #[cfg(feature = "engine")]
+        let route = self.seat.run_during(route);
+        route.await;
+        self.context.host.limiter().uplink().set_isolated(true);
+    }
+
+    async fn route(
+        &self,
+        mut inbox: mpsc::Receiver<(Arc<str>, Bytes)>,
+        mut own_messages: mpsc::Receiver<ExactMessage>,
+    ) {
+        let (mut gateway, mut ticks) =
+            (Gateway::new(&self.context), interval(self.context.ticks(1)));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut stop, mut drain_ticks, mut has_warned) = (pin!(self.stop.notified()), None, false);
+        while drain_ticks.is_none_or(|left| left > 0 && !gateway.is_idle()) {
+            tokio::select! {
+                biased;
+                () = &mut stop, if drain_ticks.is_none() => drain_ticks = Some(DRAIN_TICKS),
+                _ = ticks.tick() => {
+                    gateway.handle_tick();
+                    drain_ticks = drain_ticks.map(|left| left - 1);
+                }
+                Some(message) = own_messages.recv() => self.handle(&mut gateway, Arc::clone(&self.context.node), message),
+                calls = gateway.next_calls(), if gateway.may_send() => gateway.send(calls),
+                Some((from, bytes)) = inbox.recv() => match read_message(&bytes) {
+                    Some(message) => self.handle(&mut gateway, from, message),
+                    None if std::mem::replace(&mut has_warned, true) => {}
+                    None => tracing::warn!(target: LOG_TARGET, peer = &*from, "ignoring unknown messages; upgrade this node"),
+                },
+            }
+        }
+    }
+
+    fn handle(&self, gateway: &mut Gateway<'_>, from: Arc<str>, message: ExactMessage) {
+        match message {
+            ExactMessage::Beacon(beacon) => {
+                self.context.roster.lock().handle_beacon(self.context.host.now_ns(), from, beacon);
+                gateway.follow_roster();
+            }
+            ExactMessage::Taken(id, outcome) => gateway.handle_taken(&from, id, outcome),
+            #[cfg(feature = "engine")]
+            ExactMessage::Takes(takes) => self.seat.handle_takes(from, takes),
+            #[cfg(feature = "engine")]
+            ExactMessage::Call(call) => self.seat.handle_call(from, call),
+            #[cfg(feature = "engine")]
+            ExactMessage::Reply(id, reply) => self.seat.handle_reply(id, reply),
+            // A node that sends no beacon gets none of these.
+            #[cfg(not(feature = "engine"))]
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! What a member knows about the voters.
+
+use limiter::replication::UplinkCounts;
+
+/// The voters, as one member sees them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// The name of the leader.
+    pub leader: Option<String>,
+    /// Whether no leader is to be expected, so that `when_isolated` applies.
+    pub is_isolated: bool,
+    /// The group, unless this member hears none of its voters, or it has yet to start.
+    pub group: Option<GroupStatus>,
+    /// The voters of the settings.
+    pub voters: Vec<VoterStatus>,
+    /// The moving average of the time from a take to its answer, in nanoseconds.
+    pub round_trip_ns: u64,
+    /// The counters of this member's calls.
+    pub counts: UplinkCounts,
+}
+
+/// A group of voters. It keeps its id and its usage while voters come and go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupStatus {
+    /// Its random id.
+    pub id: u64,
+    /// When it started with fresh budgets, in Unix milliseconds.
+    pub started_ms: u64,
+    /// The Raft term, which grows with each election.
+    pub term: u64,
+    /// The rows of its table.
+    pub rows: u64,
+}
+
+/// One voter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VoterStatus {
+    /// The name of its node.
+    pub name: String,
+    /// What it does.
+    pub state: VoterState,
+    /// Why it has failed.
+    pub fault: Option<String>,
+    /// How far its wall clock is ahead of this node's, in milliseconds.
+    pub clock_offset_ms: Option<i64>,
+}
+
+/// What a voter does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoterState {
+    /// It decides.
+    Leader,
+    /// It votes, and stores what the leader decides.
+    Follower,
+    /// It gets the group's usage, and then votes.
+    Joining,
+    /// Its folder is empty. It waits for a leader, or for all other voters to be empty too.
+    Empty,
+    /// Its folder belongs to another group.
+    Foreign,
+    /// It cannot use its folder.
+    Failed,
+    /// This member does not hear it.
+    Silent,
+}
+
+impl VoterState {
+    /// The word used in JSON and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Joining => "joining",
+            Self::Empty => "empty",
+            Self::Foreign => "foreign",
+            Self::Failed => "failed",
+            Self::Silent => "silent",
+        }
+    }
+}

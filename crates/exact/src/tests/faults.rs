@@ -1,0 +1,114 @@
+//! Random faults under load. No seed may overshoot, and each must serve again once it has healed.
+
+use limiter::{Quota, Rate, Window};
+use rng::Rng;
+
+use super::fleet::{Fleet, is_whole, simulate, sleep_ms};
+use super::host::{MS, SECOND, machine_of};
+
+const RUN_NS: u64 = 30 * SECOND;
+const KEYS: u64 = 3;
+/// Two clocks are at most twice this far apart, which is what the voters allow.
+const OFFSET_MS_MAX: u64 = 1_000;
+const LOGINS: usize = 5;
+
+fn quotas() -> [Quota; 6] {
+    let period_ns = 4 * SECOND;
+    [
+        Quota::SlidingLog { limit: LOGINS as u64, period_ns: 900 * SECOND },
+        Quota::SlidingLog { limit: 6, period_ns },
+        Rate::per_second(2).with_burst(6),
+        Quota::LeakyBucket { rate: Rate::per_second(2), burst: 4, queue: false },
+        Quota::FixedWindow { limit: 6, window: Window::Period(period_ns) },
+        Quota::SlidingWindow { limit: 6, period_ns },
+    ]
+}
+
+/// Returns the checks that have passed, and the terms.
+async fn play(seed: u64) -> (usize, u64) {
+    let mut rng = Rng::new(seed).fork(1);
+    let (voters, offset_ms_max) = (rng.one_of(&[3, 3, 5]), rng.one_of(&[0, OFFSET_MS_MAX]));
+    let mut fleet = Fleet::new(seed, voters, &quotas(), None);
+    fleet.world().link_ms_max = rng.one_of(&[1, 5, 20]);
+    fleet.world().disk_ms = (0, rng.one_of(&[1, 10, 30]));
+    (0..fleet.machines()).for_each(|machine| set_clock(&fleet, &mut rng, machine, offset_ms_max));
+    fleet.heal();
+    let mut fault_ns = 0;
+    while fleet.world().now_ns() < RUN_NS {
+        for _ in 0..rng.below(8) {
+            let bucket = (rng.index(quotas().len()), rng.below(KEYS));
+            tokio::spawn(fleet.check(
+                rng.index(fleet.machines()),
+                bucket,
+                rng.one_of(&[1, 1, 1, 3]),
+            ));
+        }
+        sleep_ms(rng.between(1, 40)).await;
+        if fleet.world().now_ns() >= fault_ns {
+            strike(&mut fleet, &mut rng, offset_ms_max).await;
+            fault_ns = fleet.world().now_ns() + rng.between(1, 2_000) * MS;
+        }
+    }
+    fleet.heal();
+    fleet.whole().await;
+    sleep_ms(3_000).await;
+    assert_eq!(
+        fleet.passes(0, KEYS, 2 * LOGINS).await,
+        LOGINS,
+        "seed {seed}: {:?}",
+        fleet.status()
+    );
+    let overshoot = fleet.overshoot(offset_ms_max * MS);
+    assert!(overshoot.is_none(), "seed {seed}, clocks off by {offset_ms_max} ms: {overshoot:?}");
+    (fleet.admitted(), fleet.status().group.expect("a group").term)
+}
+
+fn set_clock(fleet: &Fleet, rng: &mut Rng, machine: usize, offset_ms_max: u64) {
+    let offset_ms = rng.between(0, 2 * offset_ms_max).cast_signed() - offset_ms_max.cast_signed();
+    fleet.world().machines[machine].clock_offset_ns = offset_ms * MS.cast_signed();
+}
+
+/// Half of the faults hit the leader.
+async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
+    let (status, machines) = (fleet.status(), fleet.machines());
+    let any = rng.index(machines - 1);
+    let victim = status.leader.as_deref().filter(|_| rng.chance(500_000)).map_or(any, machine_of);
+    match rng.below(18) {
+        0 | 1 => fleet.kill(victim),
+        2 => (0..status.voters.len()).for_each(|voter| fleet.kill(voter)),
+        3 | 4 => fleet.pause(victim),
+        5 => fleet.cut_off(victim),
+        6 => drop(fleet.world().cuts.insert((victim, any))),
+        7 => fleet.world().loss_ppm = rng.one_of(&[10_000, 100_000, 300_000]),
+        8 => set_clock(fleet, rng, victim, offset_ms_max),
+        9 => fleet.world().machines[victim].is_disk_full = true,
+        10 => {
+            // The group survives the loss of one disk at a time.
+            fleet.heal();
+            let leader = fleet.whole().await;
+            assert!(is_whole(&fleet.status()));
+            fleet.lose_disk(rng.one_of(&[leader, any])).await;
+        }
+        _ => fleet.heal(),
+    }
+}
+
+#[expect(clippy::print_stdout, reason = "the manual states these figures")]
+fn play_seeds(seeds: std::ops::Range<u64>) {
+    let count = seeds.end - seeds.start;
+    let played = seeds.map(|seed| simulate(play(seed)));
+    let (admitted, terms) = played.fold((0, 0), |sum, it| (sum.0 + it.0 as u64, sum.1 + it.1));
+    println!("{count} seeds admitted {admitted} checks in {terms} terms, without overshoot");
+    assert!(admitted > 100 * count && terms > 3 * count, "the seeds test too little");
+}
+
+#[test]
+fn random_faults_cause_no_overshoot() {
+    play_seeds(0..20);
+}
+
+#[test]
+#[ignore = "takes minutes; see docs/internals/exact.md"]
+fn a_thousand_seeds_cause_no_overshoot() {
+    play_seeds(0..1_000);
+}

@@ -1,0 +1,257 @@
+//! Simulated processes, what can happen to them, and their clients.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use limiter::{
+    Answer, Limit, Limiter, Members, Plan, Quota, Reason, Request, Selector, ShareConfig,
+    StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
+};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use super::host::{Life, MS, Process, World, machine_of, name_of, now};
+use super::judge::{Admitted, find_overshoot};
+use crate::rules::Rule;
+use crate::{Exact, Host, Settings, Status, VoterState};
+
+const FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
+const WAIT: Duration = Duration::from_secs(3);
+
+pub(super) struct Fleet {
+    world: Arc<Mutex<World>>,
+    /// Each is the quota of one limit, whose endpoint is its index.
+    quotas: Vec<Quota>,
+    pub(super) settings: Settings,
+    dropped: Option<Rule>,
+    nodes: Vec<Option<Node>>,
+    admitted: Arc<Mutex<Vec<Admitted>>>,
+}
+
+struct Node {
+    process: Arc<Process>,
+    service: Arc<Exact>,
+}
+
+/// Runs `test` on virtual time.
+pub(super) fn simulate<T>(test: impl Future<Output = T>) -> T {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true).build().expect("a runtime").block_on(test)
+}
+
+pub(super) async fn sleep_ms(ms: u64) {
+    sleep(Duration::from_millis(ms)).await;
+}
+
+impl Fleet {
+    /// The first `voters` machines vote, and two more only ask.
+    pub(super) fn new(seed: u64, voters: usize, quotas: &[Quota], dropped: Option<Rule>) -> Self {
+        let (machines, voters) = (voters + 2, (0..voters).map(name_of).collect());
+        Self {
+            world: Arc::new(Mutex::new(World::new(seed, machines))),
+            quotas: quotas.to_vec(),
+            settings: Settings { voters, dir: "voter".into(), table_bytes_max: 64 << 20 },
+            dropped,
+            nodes: std::iter::repeat_with(|| None).take(machines).collect(),
+            admitted: Arc::default(),
+        }
+    }
+
+    /// Three voters and two other members, once they have a leader.
+    pub(super) async fn started(quota: Quota, dropped: Option<Rule>) -> Self {
+        let mut fleet = Self::new(1, 3, &[quota], dropped);
+        fleet.heal();
+        fleet.whole().await;
+        fleet
+    }
+
+    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+        self.world.lock()
+    }
+
+    pub(super) fn machines(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub(super) fn service(&self, machine: usize) -> &Exact {
+        &self.nodes[machine].as_ref().expect("the machine runs").service
+    }
+
+    fn limiter(&self) -> Limiter {
+        let limit = |(index, quota): (usize, &Quota)| Limit {
+            selector: Selector { endpoint: Some(index.to_string()), ..Selector::default() },
+            when_isolated: WhenIsolated::Deny,
+            ..Limit::new(format!("l{index}"), quota.clone())
+        };
+        let plan =
+            Plan::compile(self.quotas.iter().enumerate().map(limit).collect(), Unmatched::Deny);
+        let exact = |plan: Plan, index| plan.with_exact(&format!("l{index}"));
+        let plan = (0..self.quotas.len()).try_fold(plan.expect("a valid plan"), exact);
+        let members = vec![ViewMember { index: 0, id: None }];
+        let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
+        let share = ShareConfig { sync_interval_ns: 200 * MS, view };
+        Limiter::new_member(plan.expect("exact quotas"), StoreConfig::new(16 << 20, [7; 16]), share)
+    }
+
+    /// Starts a process on `machine`, or ends its pause.
+    pub(super) fn start(&mut self, machine: usize) {
+        if let Some(node) = &self.nodes[machine] {
+            node.process.life.send_replace(Life::Running);
+            return;
+        }
+        let process = Arc::new(Process {
+            world: Arc::clone(&self.world),
+            machine,
+            limiter: Arc::new(self.limiter()),
+            life: watch::Sender::new(Life::Running),
+            started: now(),
+        });
+        process.limiter.set_wall(process.now_ns(), process.unix_ns());
+        let host = Arc::clone(&process);
+        let mut service =
+            Exact::new(host, &name_of(machine), FAILURE_TIMEOUT, self.settings.clone());
+        service.seat.rules.dropped = self.dropped;
+        let (service, (sender, inbox)) = (Arc::new(service), mpsc::channel(1_024));
+        self.world().machines[machine].inbox = Some(sender);
+        let (running, own) = (Arc::clone(&service), Arc::clone(&process));
+        tokio::spawn(async move {
+            let (mut run, mut life) = (pin!(running.run(inbox)), own.life.subscribe());
+            while own.runs().await {
+                tokio::select! {
+                    biased;
+                    _ = life.wait_for(|it| *it != Life::Running) => {}
+                    () = &mut run => break,
+                }
+            }
+        });
+        self.nodes[machine] = Some(Node { process, service });
+    }
+
+    pub(super) fn kill(&mut self, machine: usize) {
+        self.world().machines[machine].inbox = None;
+        if let Some(node) = self.nodes[machine].take() {
+            node.process.life.send_replace(Life::Killed);
+        }
+    }
+
+    /// Kills the process, and empties the disk after its last write.
+    pub(super) async fn lose_disk(&mut self, machine: usize) {
+        self.kill(machine);
+        sleep_ms(1).await;
+        self.world().machines[machine].files.clear();
+    }
+
+    pub(super) fn pause(&self, machine: usize) {
+        if let Some(node) = &self.nodes[machine] {
+            node.process.life.send_replace(Life::Paused);
+        }
+    }
+
+    pub(super) fn cut_off(&self, machine: usize) {
+        let links = (0..self.machines()).flat_map(|other| [(machine, other), (other, machine)]);
+        self.world().cuts.extend(links);
+    }
+
+    /// Repairs all links and disks, and lets all machines run.
+    pub(super) fn heal(&mut self) {
+        let mut world = self.world();
+        (world.cuts, world.loss_ppm) = Default::default();
+        world.machines.iter_mut().for_each(|machine| machine.is_disk_full = false);
+        drop(world);
+        (0..self.machines()).for_each(|machine| self.start(machine));
+    }
+
+    /// Gives all processes the current settings.
+    pub(super) fn reload(&self) {
+        self.nodes.iter().flatten().for_each(|node| node.service.configure(self.settings.clone()));
+    }
+
+    /// The view of the last machine, which never votes.
+    pub(super) fn status(&self) -> Status {
+        self.service(self.machines() - 1).status()
+    }
+
+    pub(super) async fn wait_for<T>(&self, found: impl Fn(&Status) -> Option<T>) -> T {
+        for _ in 0..20_000 {
+            if let Some(found) = found(&self.status()) {
+                return found;
+            }
+            sleep_ms(1).await;
+        }
+        panic!("no change after 20 s: {:?}", self.status());
+    }
+
+    /// Waits for a leader other than `former`.
+    pub(super) async fn leader_after(&self, former: usize) -> usize {
+        self.wait_for(|it| it.leader.as_deref().map(machine_of).filter(|it| *it != former)).await
+    }
+
+    /// Waits until all voters vote, and returns the leader.
+    pub(super) async fn whole(&self) -> usize {
+        // Beacons that say otherwise may be under way.
+        sleep(2 * FAILURE_TIMEOUT).await;
+        self.wait_for(|it| is_whole(it).then(|| it.leader.as_deref().map(machine_of))?).await
+    }
+
+    /// Sends a check. The result is `None` if the process is down, or dies before it answers.
+    pub(super) fn check(
+        &self,
+        machine: usize,
+        (quota, key): (usize, u64),
+        cost: u64,
+    ) -> impl Future<Output = Option<Reason>> + use<> {
+        let process = self.nodes[machine].as_ref().map(|node| Arc::clone(&node.process));
+        let (admitted, from_ns) = (Arc::clone(&self.admitted), self.world().now_ns());
+        async move {
+            let process = process?;
+            let (endpoint, key_text) = (quota.to_string(), key.to_string());
+            let request = Request::check(endpoint.as_bytes(), key_text.as_bytes()).with_cost(cost);
+            process.runs().await.then_some(())?;
+            let decision = match process
+                .limiter
+                .check(process.now_ns(), &request, true)
+                .expect("a valid request")
+            {
+                Answer::Decided(decision) => decision,
+                Answer::Held(ticket) => {
+                    let reply = ticket.leader_reply().expect("all limits are exact");
+                    let _ = timeout(WAIT, poll_fn(|task| reply.poll_end(task))).await;
+                    process.runs().await.then_some(())?;
+                    process.limiter.give_up(process.now_ns(), ticket)
+                }
+            };
+            if decision.verdict.reason == Reason::Ok {
+                let to_ns = process.world.lock().now_ns();
+                admitted.lock().push(Admitted { quota, key, from_ns, to_ns, cost });
+            }
+            Some(decision.verdict.reason)
+        }
+    }
+
+    /// Sends `count` checks for `key` of the first quota to `machine` at once, and counts the passes.
+    pub(super) async fn passes(&self, machine: usize, key: u64, count: usize) -> usize {
+        let checks = (0..count).map(|_| self.check(machine, (0, key), 1));
+        let reasons = futures_util::future::join_all(checks).await;
+        reasons.into_iter().filter(|it| *it == Some(Reason::Ok)).count()
+    }
+
+    pub(super) fn admitted(&self) -> usize {
+        self.admitted.lock().len()
+    }
+
+    /// `offset_ns_max` is how far any wall clock has been from the true time.
+    pub(super) fn overshoot(&self, offset_ns_max: u64) -> Option<Vec<Admitted>> {
+        find_overshoot(&self.quotas, &self.admitted.lock(), offset_ns_max)
+    }
+}
+
+pub(super) fn is_whole(status: &Status) -> bool {
+    status.leader.is_some()
+        && status
+            .voters
+            .iter()
+            .all(|it| matches!(it.state, VoterState::Leader | VoterState::Follower))
+}

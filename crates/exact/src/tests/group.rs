@@ -1,0 +1,197 @@
+//! The life of a group: its start, lost and damaged disks, other voters, and a full table.
+
+use limiter::{Quota, Reason};
+
+use super::fleet::{Fleet, simulate, sleep_ms};
+use super::host::{MS, SECOND, name_of};
+use crate::{Status, VoterState};
+
+const LOGINS: Quota = Quota::SlidingLog { limit: 5, period_ns: 900 * SECOND };
+/// A machine that does not vote at first.
+const ASKER: usize = 3;
+/// Their rows fill several snapshots.
+const KEYS: u64 = 600;
+
+/// A fleet in which each of the keys has used 3 of its 5 units.
+async fn used_fleet() -> Fleet {
+    let fleet = Fleet::started(LOGINS, None).await;
+    for key in 0..KEYS {
+        assert_eq!(fleet.check(ASKER, (0, key), 3).await, Some(Reason::Ok));
+    }
+    fleet
+}
+
+async fn assert_usage_is_kept(fleet: &Fleet) {
+    fleet.whole().await;
+    for key in (0..KEYS).step_by(7) {
+        assert_eq!(fleet.passes(ASKER, key, 5).await, 2, "key {key}");
+    }
+}
+
+fn has_state(voter: usize, state: VoterState) -> impl Fn(&Status) -> Option<()> {
+    move |status| (status.voters[voter].state == state).then_some(())
+}
+
+#[test]
+fn a_group_starts_only_with_all_voters() {
+    simulate(async {
+        let mut fleet = Fleet::new(1, 3, &[LOGINS], None);
+        (1..fleet.machines()).for_each(|machine| fleet.start(machine));
+        sleep_ms(10_000).await;
+        assert_eq!(fleet.check(ASKER, (0, 0), 1).await, Some(Reason::Isolated));
+        fleet.start(0);
+        fleet.whole().await;
+        assert_eq!(fleet.passes(ASKER, 0, 9).await, 5);
+    });
+}
+
+#[test]
+fn usage_survives_the_death_of_all_voters() {
+    simulate(async {
+        let mut fleet = used_fleet().await;
+        (0..3).for_each(|voter| fleet.kill(voter));
+        sleep_ms(1_000).await;
+        assert!(fleet.world().machines[..3].iter().all(|it| !it.files["snapshot"].is_empty()));
+        fleet.heal();
+        assert_usage_is_kept(&fleet).await;
+    });
+}
+
+#[test]
+fn each_voter_in_turn_comes_back_from_a_lost_or_damaged_disk() {
+    for file in [None, Some("log"), Some("snapshot")] {
+        simulate(async {
+            let mut fleet = used_fleet().await;
+            for voter in 0..3 {
+                fleet.kill(voter);
+                sleep_ms(1).await;
+                match file {
+                    None => fleet.lose_disk(voter).await,
+                    Some(name) => {
+                        fleet.world().machines[voter].files.get_mut(name).unwrap()[20] ^= 1;
+                    }
+                }
+                fleet.heal();
+                fleet.whole().await;
+            }
+            assert_usage_is_kept(&fleet).await;
+        });
+    }
+}
+
+#[test]
+fn two_lost_disks_stop_the_group_until_the_third_is_emptied() {
+    simulate(async {
+        let mut fleet = used_fleet().await;
+        let former = fleet.status().group.unwrap().id;
+        fleet.lose_disk(0).await;
+        fleet.lose_disk(1).await;
+        fleet.heal();
+        sleep_ms(20_000).await;
+        assert_eq!(fleet.check(4, (0, 0), 1).await, Some(Reason::Isolated));
+        (0..3).for_each(|voter| fleet.kill(voter));
+        for voter in 0..3 {
+            fleet.lose_disk(voter).await;
+        }
+        fleet.heal();
+        fleet.whole().await;
+        assert_ne!(fleet.status().group.unwrap().id, former);
+        assert_eq!(fleet.passes(4, 0, 9).await, 5);
+    });
+}
+
+#[test]
+fn a_reload_replaces_a_dead_voter() {
+    simulate(async {
+        let mut fleet = used_fleet().await;
+        fleet.kill(0);
+        fleet.settings.voters[0] = name_of(ASKER);
+        fleet.reload();
+        fleet.whole().await;
+        // The new voter is needed for a majority.
+        fleet.kill(1);
+        fleet.leader_after(1).await;
+        assert_eq!(fleet.passes(4, 1, 5).await, 2);
+    });
+}
+
+#[test]
+fn a_voter_that_returns_does_not_depose_the_leader() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let (leader, before) = (fleet.whole().await, fleet.status().group);
+        fleet.cut_off((leader + 1) % 3);
+        sleep_ms(10_000).await;
+        fleet.heal();
+        assert_eq!((fleet.whole().await, fleet.status().group), (leader, before));
+    });
+}
+
+#[test]
+fn a_leader_whose_clock_jumps_or_whose_disk_fails_is_replaced() {
+    for is_clock in [true, false] {
+        simulate(async {
+            let fleet = used_fleet().await;
+            let leader = fleet.whole().await;
+            match is_clock {
+                true => {
+                    fleet.world().machines[leader].clock_offset_ns = 3_600 * SECOND.cast_signed();
+                }
+                false => fleet.world().machines[leader].is_disk_full = true,
+            }
+            let passed = fleet.passes(ASKER, 0, 5).await;
+            fleet.leader_after(leader).await;
+            assert!(passed + fleet.passes(ASKER, 0, 5).await <= 2);
+            assert_eq!(fleet.passes(ASKER, 1, 5).await, 2);
+            if !is_clock {
+                fleet.wait_for(has_state(leader, VoterState::Failed)).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_new_leader_answers_within_a_second() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let (leader, killed_ns) = (fleet.whole().await, fleet.world().now_ns());
+        fleet.kill(leader);
+        assert_eq!(fleet.passes(ASKER, 0, 9).await, 5);
+        assert!(fleet.world().now_ns() - killed_ns < 1_000 * MS);
+    });
+}
+
+#[test]
+fn a_spent_key_is_denied_without_the_leader() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 5);
+        let before = (fleet.service(ASKER).status().counts, fleet.world().now_ns());
+        assert_eq!(fleet.passes(ASKER, 0, 1_000).await, 0);
+        assert_eq!((fleet.service(ASKER).status().counts, fleet.world().now_ns()), before);
+    });
+}
+
+#[test]
+fn a_full_table_denies_new_keys_until_rows_expire_and_forgets_none() {
+    simulate(async {
+        let mut fleet =
+            Fleet::started(Quota::SlidingLog { limit: 5, period_ns: 60 * SECOND }, None).await;
+        fleet.settings.table_bytes_max = 32 << 10;
+        fleet.reload();
+        let mut key = 0;
+        while fleet.check(ASKER, (0, key), 3).await == Some(Reason::Ok) {
+            key += 1;
+            assert!(key < 1_000, "the table has no bound");
+        }
+        assert_eq!(fleet.check(ASKER, (0, key), 3).await, Some(Reason::Full));
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 2);
+        sleep_ms(70_000).await;
+        for _ in 0..1_000 {
+            if fleet.check(ASKER, (0, key), 1).await == Some(Reason::Ok) {
+                return;
+            }
+        }
+        panic!("expired rows keep their room");
+    });
+}

@@ -1,0 +1,219 @@
+//! The links, disks and clocks of simulated machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use limiter::Limiter;
+use parking_lot::Mutex;
+use rng::Rng;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+
+use crate::{Folder, Host};
+
+pub(super) const MS: u64 = 1_000_000;
+pub(super) const SECOND: u64 = 1_000 * MS;
+/// The true Unix time at the start. It is the edge of every window of these tests.
+pub(super) const UNIX_START_NS: u64 = 1_800_000_000 * SECOND;
+/// See [`Host::now_ns`].
+const HEAD_START_NS: u64 = 86_400 * SECOND;
+
+/// What outlives the processes.
+#[derive(Debug)]
+pub(super) struct World {
+    pub(super) rng: Rng,
+    pub(super) machines: Vec<Machine>,
+    /// The links that deliver nothing, from one machine to another.
+    pub(super) cuts: BTreeSet<(usize, usize)>,
+    pub(super) loss_ppm: u64,
+    pub(super) link_ms_max: u64,
+    pub(super) disk_ms: (u64, u64),
+    started: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Machine {
+    pub(super) files: BTreeMap<&'static str, Vec<u8>>,
+    pub(super) is_disk_full: bool,
+    pub(super) clock_offset_ns: i64,
+    pub(super) inbox: Option<mpsc::Sender<(Arc<str>, Bytes)>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Life {
+    Running,
+    Paused,
+    Killed,
+}
+
+/// One process. What it does while paused waits, and what it does after its death has no effect.
+#[derive(Clone, Debug)]
+pub(super) struct Process {
+    pub(super) world: Arc<Mutex<World>>,
+    pub(super) machine: usize,
+    pub(super) limiter: Arc<Limiter>,
+    pub(super) life: watch::Sender<Life>,
+    pub(super) started: Instant,
+}
+
+pub(super) fn name_of(machine: usize) -> String {
+    machine.to_string()
+}
+
+pub(super) fn machine_of(name: &str) -> usize {
+    name.parse().expect("a name is a number")
+}
+
+#[expect(clippy::disallowed_methods, reason = "the clock of the runtime is virtual")]
+pub(super) fn now() -> Instant {
+    Instant::now()
+}
+
+fn elapsed_ns(since: Instant) -> u64 {
+    since.elapsed().as_nanos().try_into().expect("a run is short")
+}
+
+impl World {
+    pub(super) fn new(seed: u64, machines: usize) -> Self {
+        Self {
+            rng: Rng::new(seed),
+            machines: std::iter::repeat_with(Machine::default).take(machines).collect(),
+            cuts: BTreeSet::new(),
+            loss_ppm: 0,
+            link_ms_max: 2,
+            disk_ms: (1, 3),
+            started: now(),
+        }
+    }
+
+    /// The true time since the start.
+    pub(super) fn now_ns(&self) -> u64 {
+        elapsed_ns(self.started)
+    }
+}
+
+impl Process {
+    /// Waits for the end of a pause, and returns whether the process lives.
+    pub(super) async fn runs(&self) -> bool {
+        let mut life = self.life.subscribe();
+        life.wait_for(|it| *it != Life::Paused).await.is_ok_and(|it| *it == Life::Running)
+    }
+
+    fn send_to(&self, to: usize, message: Bytes) -> bool {
+        let (process, mut world) = (self.clone(), self.world.lock());
+        let Some(inbox) = world.machines[to].inbox.clone() else { return false };
+        let (loss_ppm, link_ms_max) = (world.loss_ppm, world.link_ms_max);
+        let (is_lost, ms) = (world.rng.chance(loss_ppm), world.rng.between(1, link_ms_max));
+        tokio::spawn(async move {
+            if is_lost || !process.runs().await {
+                return;
+            }
+            sleep(Duration::from_millis(ms)).await;
+            if !process.world.lock().cuts.contains(&(process.machine, to)) {
+                // A full inbox loses the message, as the real one does.
+                let _ = inbox.try_send((name_of(process.machine).into(), message));
+            }
+        });
+        true
+    }
+
+    /// Writes `bytes`. A kill during the write leaves a random part of them. `apply` gets that part,
+    /// and whether it is the whole.
+    fn store(
+        &self,
+        bytes: Bytes,
+        apply: impl FnOnce(&mut Machine, &[u8], bool) + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        let process = self.clone();
+        // A write goes on when its caller stops waiting.
+        let write = tokio::spawn(async move {
+            if !process.runs().await {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
+            let (mut life, (least, most)) =
+                (process.life.subscribe(), process.world.lock().disk_ms);
+            let ms = process.world.lock().rng.between(least, most);
+            let is_killed = tokio::select! {
+                biased;
+                _ = life.wait_for(|it| *it == Life::Killed) => true,
+                () = sleep(Duration::from_millis(ms)) => false,
+            };
+            let World { rng, machines, .. } = &mut *process.world.lock();
+            let machine = &mut machines[process.machine];
+            let fails = is_killed || machine.is_disk_full;
+            let length =
+                if fails { rng.index(2 * bytes.len() + 1).min(bytes.len()) } else { bytes.len() };
+            apply(machine, &bytes[..length], length == bytes.len());
+            if fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        });
+        Box::pin(async { write.await? })
+    }
+}
+
+impl Host for Process {
+    fn limiter(&self) -> &Limiter {
+        &self.limiter
+    }
+
+    fn now_ns(&self) -> u64 {
+        HEAD_START_NS + elapsed_ns(self.started)
+    }
+
+    fn unix_ns(&self) -> u64 {
+        let world = self.world.lock();
+        (UNIX_START_NS + world.now_ns())
+            .saturating_add_signed(world.machines[self.machine].clock_offset_ns)
+    }
+
+    fn random(&self) -> u64 {
+        self.world.lock().rng.next_u64()
+    }
+
+    fn send(&self, peer: &str, message: &[u8]) -> bool {
+        self.send_to(machine_of(peer), Bytes::copy_from_slice(message))
+    }
+
+    fn broadcast(&self, message: &[u8]) {
+        let machines = self.world.lock().machines.len();
+        for to in (0..machines).filter(|to| *to != self.machine) {
+            self.send_to(to, Bytes::copy_from_slice(message));
+        }
+    }
+
+    fn open_folder(&self, _: &Path) -> BoxFuture<'static, io::Result<Arc<dyn Folder>>> {
+        Box::pin(std::future::ready(Ok(Arc::new(self.clone()) as _)))
+    }
+}
+
+impl Folder for Process {
+    fn read(&self, name: &'static str) -> BoxFuture<'static, io::Result<Bytes>> {
+        let file = self.world.lock().machines[self.machine].files.get(name).cloned();
+        Box::pin(std::future::ready(Ok(file.unwrap_or_default().into())))
+    }
+
+    fn replace(&self, name: &'static str, content: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        self.store(content, move |machine, content, is_whole| {
+            if is_whole {
+                machine.files.insert(name, content.to_vec());
+            }
+        })
+    }
+
+    fn write(
+        &self,
+        name: &'static str,
+        offset: u64,
+        bytes: Bytes,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        self.store(bytes, move |machine, bytes, _| {
+            let file = machine.files.entry(name).or_default();
+            file.resize(offset.try_into().expect("a file is small"), 0);
+            file.extend_from_slice(bytes);
+        })
+    }
+}

@@ -1,0 +1,16 @@
+//! The real gateway, voters, engine and limiter on virtual time.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `host`, `fleet` | simulated links, disks and clocks; the processes and their clients |
+//! | `judge` | overshoot, judged from the answers alone |
+//! | `faults` | seeds of random faults |
+//! | `mistakes` | each rule of exactness, dropped in turn |
+//! | `group` | founding, lost disks, new voters, and a full table |
+
+mod faults;
+mod fleet;
+mod group;
+mod host;
+mod judge;
+mod mistakes;

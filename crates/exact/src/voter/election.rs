@@ -1,0 +1,100 @@
+//! Announces a voter's state, and decides when it stands for election.
+//!
+//! The engine has no pre-vote, so a voter that returns could depose a healthy leader. Here a voter
+//! stands only if a majority hears no leader and agrees with its clock. The best log goes first.
+
+use openraft::ServerState;
+use tokio::time::timeout;
+use wire::exact::Beacon;
+
+use super::running::{Metrics, Voter, announce};
+use crate::engine::{HEARTBEAT_TICKS, LEASE_TICKS};
+
+/// The first voter stands this many ticks after the leader's last beacon. A later heartbeat may
+/// have renewed the lease.
+const STAND_TICKS: u32 = LEASE_TICKS + HEARTBEAT_TICKS;
+/// Each further voter waits this much longer.
+const RANK_TICKS: u32 = 4;
+/// A snapshot is due once the log has grown by the size of the table, and by this much at least.
+const GROWTH_BYTES_MIN: u64 = if cfg!(test) { 32 << 10 } else { 16 << 20 };
+
+/// Runs until the engine fails, and returns why.
+pub(super) async fn run(voter: &Voter) -> String {
+    let (context, mut changes) = (&voter.context, voter.raft.server_metrics());
+    let (mut term, mut calm_ns) = (0, context.host.now_ns());
+    let (mut announced, mut announced_ns) = ((false, false), 0);
+    loop {
+        let (metrics, now_ns) = (voter.metrics(), context.host.now_ns());
+        if let Err(fault) = &metrics.running_state {
+            return fault.to_string();
+        }
+        let leads = voter.leadership();
+        voter.leads.send_if_modified(|it| std::mem::replace(it, leads) != leads);
+        // Without heartbeats, the others can replace a leader whose clock has jumped.
+        voter
+            .raft
+            .runtime_config()
+            .heartbeat(voter.has_majority(&metrics.membership_config, |_| true));
+
+        let led_ns = context.roster.lock().led_ns;
+        let news = (leads.is_some(), now_ns.saturating_sub(led_ns) < context.ticks_ns(LEASE_TICKS));
+        if news != announced || now_ns - announced_ns >= context.ticks_ns(HEARTBEAT_TICKS) {
+            announce(context, beacon(voter, &metrics, news));
+            (announced, announced_ns) = (news, now_ns);
+        }
+        // A new term means that some voter stands, and it gets its time.
+        if std::mem::replace(&mut term, metrics.current_term) != term {
+            calm_ns = now_ns;
+        }
+        // A trigger fails only if the engine has stopped, which the next round finds.
+        if should_stand(voter, &metrics, now_ns.saturating_sub(led_ns.max(calm_ns))) {
+            calm_ns = now_ns;
+            let _ = voter.raft.trigger().elect().await;
+        }
+        let table_bytes = voter.state.lock().table.bytes;
+        if voter.log.take_growth(table_bytes.max(GROWTH_BYTES_MIN)) {
+            let _ = voter.raft.trigger().snapshot().await;
+        }
+        if let Ok(Err(_)) = timeout(context.ticks(1), changes.changed()).await {
+            return voter
+                .metrics()
+                .running_state
+                .err()
+                .map_or("the engine has ended".into(), |it| it.to_string());
+        }
+    }
+}
+
+fn beacon(voter: &Voter, metrics: &Metrics, (is_leading, hears_leader): (bool, bool)) -> Beacon {
+    let state = voter.state.lock();
+    Beacon {
+        id: voter.id,
+        group: voter.group,
+        started_ms: state.head.started_ms,
+        term: metrics.current_term,
+        last: voter.log.last(),
+        is_leading,
+        hears_leader,
+        voters: metrics.membership_config.voter_ids().collect(),
+        rows: state.table.rows,
+        ..Beacon::default()
+    }
+}
+
+fn should_stand(voter: &Voter, metrics: &Metrics, quiet_ns: u64) -> bool {
+    let (context, voters) = (&voter.context, &metrics.membership_config);
+    let votes = |id: u64| voters.voter_ids().any(|it| it == id);
+    if quiet_ns < context.ticks_ns(STAND_TICKS)
+        || metrics.state == ServerState::Leader
+        || !votes(voter.id)
+    {
+        return false;
+    }
+    let (own, roster) = ((voter.log.last(), voter.id), context.roster.lock());
+    let beacons = roster.voters(context.host.now_ns()).map(|(_, it)| &it.beacon);
+    let rank =
+        beacons.filter(|it| votes(it.id) && !it.is_leading && (it.last, it.id) > own).count();
+    drop(roster);
+    quiet_ns >= context.ticks_ns(STAND_TICKS) + rank as u64 * context.ticks_ns(RANK_TICKS)
+        && voter.has_majority(voters, |it| !it.hears_leader)
+}

@@ -1,0 +1,227 @@
+//! The leader decides all waiting takes, commits the changed rows as one entry, and then answers.
+//!
+//! One entry is in flight at a time. So each decision sees the committed table and its own draft,
+//! and a failed commit leaves nothing to undo.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use limiter::replication::{ExactTable, ExactUsage, TakeClock, TakenBucket};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
+
+use super::running::Voter;
+use crate::context::Context;
+use crate::rules::{CLOCK_SPREAD_NS_MAX, Rule, Rules};
+use crate::table::{Table, bytes_of};
+
+/// An entry takes no further message once its rows need this much memory. With the largest message
+/// on top, it still fits in a frame.
+const ENTRY_BYTES_MAX: u64 = 1 << 20;
+/// A larger step of the wall clock ends the epoch, so that windows follow it.
+const CLOCK_STEP_NS_MAX: u64 = 100_000_000;
+
+type TakesQueue = mpsc::Receiver<(Arc<str>, Takes)>;
+
+/// The answers to one message, with its sender and its id.
+type Answers = (Arc<str>, u64, Vec<Option<Vec<TakenBucket>>>);
+
+pub(super) async fn run(voter: &Voter, queue: &mut TakesQueue) -> Infallible {
+    let mut leads = voter.leads.subscribe();
+    loop {
+        let term = tokio::select! {
+            biased;
+            term = async { leads.wait_for(Option::is_some).await.ok().and_then(|it| *it) } => term,
+            Some((from, takes)) = queue.recv() => {
+                reply(&voter.context, &from, takes.id, TakesOutcome::Declined);
+                continue;
+            }
+        };
+        match Epoch::begin(voter, term.expect("the voter owns the sender")).await {
+            Some(epoch) => epoch.serve(queue).await,
+            None => sleep(voter.context.ticks(1)).await,
+        }
+    }
+}
+
+pub(super) fn decline_all(context: &Context, queue: &mut TakesQueue) {
+    while let Ok((from, takes)) = queue.try_recv() {
+        reply(context, &from, takes.id, TakesOutcome::Declined);
+    }
+}
+
+fn reply(context: &Context, to: &str, id: u64, outcome: TakesOutcome) {
+    context.send(to, ExactMessage::Taken(id, outcome));
+}
+
+/// The time from a barrier to the first doubt. It has one clock, which never steps.
+struct Epoch<'v> {
+    voter: &'v Voter,
+    term: u64,
+    /// The index of the barrier.
+    number: u64,
+    /// Unix time minus monotonic time, wrapping.
+    clock_offset_ns: u64,
+}
+
+impl<'v> Epoch<'v> {
+    async fn begin(voter: &'v Voter, term: u64) -> Option<Self> {
+        let (now_ns, unix_ns) = (voter.context.host.now_ns(), voter.context.host.unix_ns());
+        // This also tests the clock, which may just have stepped.
+        voter.leadership().filter(|now| *now == term)?;
+        let mut epoch =
+            Self { voter, term, number: 0, clock_offset_ns: unix_ns.wrapping_sub(now_ns) };
+        if voter.rules.has(Rule::Barrier) {
+            epoch.number = epoch.commit(Proposal::Barrier(unix_ns)).await?;
+        }
+        Some(epoch)
+    }
+
+    async fn serve(&self, queue: &mut TakesQueue) {
+        let context = &self.voter.context;
+        loop {
+            let first = tokio::select! {
+                biased;
+                () = self.ended() => return,
+                first = queue.recv() => first.expect("the seat owns a sender"),
+            };
+            let (now_ns, wall_ns) = (context.host.now_ns(), context.host.unix_ns());
+            if now_ns.wrapping_add(self.clock_offset_ns).abs_diff(wall_ns) > CLOCK_STEP_NS_MAX {
+                return reply(context, &first.0, first.1.id, TakesOutcome::Declined);
+            }
+            let (mut answers, proposal) = self.decide(now_ns, first, queue);
+            if !self.voter.rules.has(Rule::CommitFirst) {
+                self.answer(std::mem::take(&mut answers), true);
+            }
+            let is_committed = match proposal {
+                Some(rows) => self.commit(rows).await.is_some(),
+                None => true,
+            };
+            self.answer(answers, is_committed);
+            if !is_committed {
+                return;
+            }
+        }
+    }
+
+    /// Decides `first` and the messages behind it. Denials and peeks need no proposal.
+    fn decide(
+        &self,
+        own_ns: u64,
+        first: (Arc<str>, Takes),
+        queue: &mut TakesQueue,
+    ) -> (Vec<Answers>, Option<Proposal>) {
+        let (Voter { context, rules, state, .. }, unix_ns) =
+            (self.voter, own_ns.wrapping_add(self.clock_offset_ns));
+        let (state, bytes_max) = (state.lock(), context.settings.borrow().table_bytes_max);
+        let mut draft = Draft {
+            table: &state.table,
+            rules,
+            epoch: self.number,
+            unix_ns,
+            rows: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+            lacks_room: false,
+        };
+        let (mut answers, mut next) = (Vec::new(), Some(first));
+        while let Some((from, Takes { id, sender_ns, takes })) = next {
+            let clock = TakeClock { own_ns, sender_ns, unix_ns };
+            let taken = takes
+                .iter()
+                .map(|take| context.host.limiter().decide_take(clock, take, &mut draft));
+            answers.push((from, id, taken.collect()));
+            next = (draft.bytes < ENTRY_BYTES_MAX).then(|| queue.try_recv().ok()).flatten();
+        }
+        // Only an entry sweeps the table, so a full one needs entries even without rows.
+        let is_needed = !draft.rows.is_empty() || draft.lacks_room;
+        (
+            answers,
+            is_needed
+                .then(|| Proposal::Rows(self.number, unix_ns, draft.rows.into_values().collect())),
+        )
+    }
+
+    fn answer(&self, answers: Vec<Answers>, is_committed: bool) {
+        for (to, id, taken) in answers {
+            let outcome =
+                if is_committed { TakesOutcome::Committed(taken) } else { TakesOutcome::Uncertain };
+            reply(&self.voter.context, &to, id, outcome);
+        }
+    }
+
+    /// Returns the index of the entry, once it is applied and counts.
+    async fn commit(&self, proposal: Proposal) -> Option<u64> {
+        #[cfg(test)]
+        if matches!(proposal, Proposal::Rows(..)) {
+            drop(self.voter.rules.stall.subscribe().wait_for(|is_stalled| !is_stalled).await);
+        }
+        tokio::select! {
+            biased;
+            written = self.voter.raft.client_write(proposal) => written.ok().filter(|it| it.data).map(|it| it.log_id.index),
+            () = self.ended() => None,
+        }
+    }
+
+    async fn ended(&self) {
+        drop(self.voter.leads.subscribe().wait_for(|term| *term != Some(self.term)).await);
+    }
+}
+
+/// The committed table with the rows of the next entry on top.
+struct Draft<'d> {
+    table: &'d Table,
+    rules: &'d Rules,
+    epoch: u64,
+    unix_ns: u64,
+    rows: BTreeMap<u64, TableRow>,
+    /// The memory of `rows`.
+    bytes: u64,
+    bytes_max: u64,
+    lacks_room: bool,
+}
+
+impl Draft<'_> {
+    /// Whether less than `quarters` of the bound is in use.
+    fn is_below(&mut self, quarters: u64) -> bool {
+        let is_below = self.table.bytes + self.bytes < self.bytes_max / 4 * quarters;
+        self.lacks_room |= !is_below;
+        is_below
+    }
+}
+
+impl ExactTable for Draft<'_> {
+    fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)> {
+        if let Some(row) = self.rows.get(&hash) {
+            return Some((&row.usage, 0));
+        }
+        let stored = self.table.find(hash)?;
+        let (usage, age_ns) =
+            (&stored.row.usage, self.unix_ns.wrapping_sub(stored.row.unix_ns).cast_signed());
+        let has_margin = match usage.is_window() {
+            true => !self.rules.has(Rule::FullWindowAge),
+            false => self.rules.has(Rule::ClockMargin),
+        };
+        let margin_ns =
+            if has_margin && stored.epoch != self.epoch { CLOCK_SPREAD_NS_MAX } else { 0 };
+        Some((usage, age_ns.saturating_sub_unsigned(margin_ns)))
+    }
+
+    /// The last quarter is for the logs of known keys to grow in.
+    fn has_room(&mut self, hash: u64) -> bool {
+        self.is_below(if self.read(hash).is_some() { 4 } else { 3 })
+    }
+
+    /// Marks must not crowd out keys.
+    fn has_room_for_mark(&mut self) -> bool {
+        self.is_below(2)
+    }
+
+    fn write(&mut self, hash: u64, usage: ExactUsage, life_ns: u64) {
+        let row = TableRow { hash, unix_ns: self.unix_ns, life_ns, usage };
+        self.bytes += bytes_of(&row);
+        self.bytes -= self.rows.insert(hash, row).as_ref().map_or(0, bytes_of);
+    }
+}

@@ -1,0 +1,293 @@
+//! A member's request that meets exact limits.
+//!
+//! 1. The stages test the exact buckets in the mirror, so a key that is known to be spent is denied
+//!    at once.
+//! 2. [`ask`] spends in the other limits, queues one take for the exact ones, and defers.
+//! 3. [`conclude`] joins the results. If the leader has denied, it returns the other limits' units.
+
+use super::callers::Callers;
+use super::holds::{self, hold_of};
+use super::intent::RuleMatch;
+use super::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
+use super::stages::{Stages, count};
+use super::ticket::{AskedRule, LeaderQuestion, Ticket, TicketMatch, TicketState, rematch};
+use super::verdicts::verdict;
+use crate::bucket::{BucketDenial, BucketReading};
+use crate::counters::RuleEvent;
+use crate::model::{
+    BucketHold, Op, Reason, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
+    TakenBucket, Verdict, Wait, When, WhenIsolated,
+};
+use crate::plan::Rule;
+use crate::state::{LimiterState, PinnedPlan};
+use crate::uplink::Call;
+
+/// The wait after a check without an answer: half of a change of the leader.
+const UNANSWERED_WAIT: Wait = Wait::from_ns(250_000_000);
+
+impl<'p> RuleCheck<'p> {
+    fn to_take(&self, op: Op) -> TakeBucket {
+        let RuleMatch { rule, cost, .. } = self.matched;
+        let cost = if op == Op::Reset { u64::MAX } else { cost };
+        let (hash, least) = (self.bucket.id.hash, self.least.min(cost));
+        TakeBucket { rule: rule.id, hash, cost, least, is_shadow: rule.shadow }
+    }
+}
+
+/// Decides the tested rules that need the leader, if the request cannot wait for it. Returns whether
+/// that refuses the request.
+#[cold]
+pub(super) fn decide_without_wait(
+    request: &LockedRequest<'_, '_>,
+    rule_checks: &mut [RuleCheck<'_>],
+) -> bool {
+    let (intent, uplink) = (request.intent, &request.state.uplink);
+    let buckets = rule_checks.iter().filter(|it| it.needs_leader(intent)).count();
+    if !intent.can_be_denied()
+        || (intent.may_defer && buckets <= TAKE_BUCKETS_MAX && uplink.has_room())
+    {
+        return false;
+    }
+    uplink.count_unanswered();
+    for rule_check in rule_checks.iter_mut().filter(|it| it.needs_leader(intent)) {
+        rule_check.denial = match unanswered(request.state, rule_check.matched.rule) {
+            Some(_) if buckets > TAKE_BUCKETS_MAX => Some((Reason::Full, Wait::NEVER)),
+            denial => denial,
+        };
+        if rule_check.denial.is_none() {
+            let limit =
+                rule_check.bucket.parameters().expect("a mirrored bucket counts").capacity();
+            rule_check.counting = Counting::Uncounted { limit };
+        }
+    }
+    rule_checks.iter().any(RuleCheck::refuses)
+}
+
+/// How `rule` denies a check for which it has no answer of the leader.
+fn unanswered(state: &LimiterState, rule: &Rule) -> Option<BucketDenial> {
+    match rule.when_isolated {
+        WhenIsolated::Allow => None,
+        WhenIsolated::Deny if state.uplink.is_isolated() => Some((Reason::Isolated, UNKNOWN_WAIT)),
+        WhenIsolated::Deny | WhenIsolated::Split => Some((Reason::Share, UNANSWERED_WAIT)),
+    }
+}
+
+/// Sends the rules that need the leader. If the request waits for the answer, this also commits its
+/// other rules, and closes all.
+#[cold]
+pub(super) fn ask<'p>(
+    stages: Stages<'_, 'p>,
+    request: &mut LockedRequest<'_, 'p>,
+    callers: Callers<'_, '_>,
+    rule_checks: &mut [RuleCheck<'p>],
+) -> Option<Ticket> {
+    let (intent, uplink) = (*request.intent, &stages.state.uplink);
+    let asked = rule_checks.iter().filter(|it| it.needs_leader(&intent));
+    let (waits_for, is_owed) = (asked.clone().next()?.bucket.id, !intent.can_be_denied());
+    let buckets: Vec<_> = asked.map(|it| it.to_take(intent.op)).collect();
+    let op = match intent.op {
+        Op::Check => TakeOp::Check,
+        Op::Peek => TakeOp::Peek,
+        Op::Debit => TakeOp::Debit,
+        Op::Refund | Op::Reset => TakeOp::Refund,
+    };
+    if is_owed && (!intent.may_defer || uplink.is_isolated() || buckets.len() > TAKE_BUCKETS_MAX) {
+        for buckets in buckets.chunks(TAKE_BUCKETS_MAX) {
+            uplink.send(Take { op, buckets: buckets.to_vec() }, is_owed);
+        }
+        return None;
+    }
+    let reply = uplink.send(Take { op, buckets }, is_owed);
+    let mut rules: Vec<_> = rule_checks.iter_mut().map(|it| commit_for_now(request, it)).collect();
+    // A hold may need the lock of the overflow buckets.
+    request.overflow = None;
+    for (rule_check, rule) in rule_checks.iter().zip(&mut rules) {
+        if intent.op == Op::Check && rule_check.matched.hash.is_some() {
+            let reset_after = rule.reading.map_or(Wait::ZERO, |it| it.reset_after);
+            rule.hold = Some(hold_of(
+                stages,
+                rule_check,
+                &mut request.shards[rule_check.shard],
+                reset_after,
+            ));
+        }
+    }
+    let matches = rule_checks.iter().map(|it| {
+        callers.to_ticket_match(stages.state, stages.plan, RuleMatch { place: None, ..it.matched })
+    });
+    let (matches, question) = (matches.collect(), Some(LeaderQuestion { reply, rules }));
+    Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })))
+}
+
+fn commit_for_now<'p>(
+    request: &mut LockedRequest<'_, 'p>,
+    rule_check: &mut RuleCheck<'p>,
+) -> AskedRule {
+    let (is_asked, delay) =
+        (rule_check.needs_leader(request.intent), rule_check.queue_delay(request));
+    if request.intent.op == Op::Check {
+        rule_check.record_demand(request, false);
+    }
+    if rule_check.denial.is_none() && !(is_asked && request.intent.can_be_denied()) {
+        rule_check.commit(request);
+    }
+    let reading = rule_check.read(request);
+    rule_check.close(request);
+    AskedRule { is_asked, denial: rule_check.denial, reading, delay, hold: None }
+}
+
+/// The result of one rule in a request that has asked the leader.
+pub(super) struct ConcludedRule<'l, 'p> {
+    pub(super) matched: RuleMatch<'p>,
+    pub(super) verdict: Verdict<'l>,
+    pub(super) hold: Option<BucketHold>,
+}
+
+/// Decides a request that has asked the leader, whether the answer has come or not. The result has
+/// an entry for each match of the ticket. `None` means that a reload has removed the rule.
+pub(super) fn conclude<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    plan: &'p PinnedPlan<'_>,
+    ticket: &Ticket,
+    LeaderQuestion { reply, rules }: LeaderQuestion,
+) -> Vec<Option<ConcludedRule<'l, 'p>>> {
+    let (state, intent, taken) = (stages.state, &ticket.0.intent, reply.take());
+    if taken.is_none() && intent.can_be_denied() {
+        state.uplink.count_unanswered();
+    }
+    let (mut taken, mut cuts) = (taken.into_iter().flatten(), Vec::new());
+    let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
+        let taken = asked.is_asked.then(|| taken.next()).flatten();
+        let matched = rematch(plan, matched)?;
+        match taken {
+            Some(taken) => {
+                let is_cut = intent.op == Op::Check && taken.units < matched.cost;
+                cuts.extend(is_cut.then_some((matched.rule.unit_id, taken.units)));
+                asked.adopt(&taken);
+            }
+            None if asked.is_asked && intent.can_be_denied() => {
+                asked.denial = unanswered(state, matched.rule);
+            }
+            None => {}
+        }
+        Some((matched, asked))
+    });
+    let rules: Vec<_> = rules.collect();
+    let refuses = |(matched, asked): &(RuleMatch<'_>, AskedRule)| {
+        asked.denial.is_some() && !matched.rule.shadow
+    };
+    let is_refused = intent.op == Op::Check && rules.iter().flatten().any(refuses);
+
+    let conclude = |(mut matched, mut asked): (RuleMatch<'p>, AskedRule)| {
+        let rule = matched.rule;
+        let cut = cuts.iter().find(|(unit, _)| *unit == rule.unit_id && !rule.has_slots());
+        matched.cost = cut.map_or(matched.cost, |(_, units)| matched.cost.min(*units));
+        asked.keep(stages, plan, rule, if is_refused { 0 } else { matched.cost });
+        let mut rule_check = RuleCheck::new(matched);
+        rule_check.denial = asked.denial;
+        rule.counters()
+            .add(RuleEvent::ShareDenied, (rule_check.refuses() && rule_check.is_short()).into());
+        if let Some(sample) = count(intent, &rule_check, is_refused, asked.reading) {
+            let reason = asked.denial.map_or(Reason::Ok, |(reason, _)| reason);
+            Callers::Deferred(ticket).record(state, plan, &matched, reason, sample);
+        }
+        let delay = if asked.denial.is_none() { asked.delay } else { Wait::ZERO };
+        let verdict = Verdict { delay, ..verdict(&state.names, rule, asked.denial, asked.reading) };
+        ConcludedRule { matched, verdict, hold: asked.hold }
+    };
+    rules.into_iter().map(|rule| rule.map(conclude)).collect()
+}
+
+/// Returns what a request that no longer waits for the leader has spent in its other limits.
+pub(super) fn abandon(
+    stages: Stages<'_, '_>,
+    plan: &PinnedPlan<'_>,
+    matches: &[TicketMatch],
+    question: LeaderQuestion,
+) {
+    for (matched, mut asked) in matches.iter().zip(question.rules) {
+        if let Some(matched) = rematch(plan, matched) {
+            asked.keep(stages, plan, matched.rule, 0);
+        }
+    }
+}
+
+impl AskedRule {
+    fn adopt(&mut self, taken: &TakenBucket) {
+        let TakenBucket { reason, limit, remaining, reset_after, window, .. } = *taken;
+        self.denial = (reason != Reason::Ok).then_some((reason, taken.retry_after));
+        self.reading = Some(BucketReading { limit, remaining, reset_after, window });
+        self.delay = taken.delay;
+        if let Some(hold) = &mut self.hold {
+            (hold.when, hold.is_charged) = (taken.when, reason == Reason::Ok);
+        }
+    }
+
+    /// Lowers a check's cost in this rule to `units`. The leader has done that in its buckets.
+    fn keep(&mut self, stages: Stages<'_, '_>, plan: &PinnedPlan<'_>, rule: &Rule, units: u64) {
+        let Some(hold) = self.hold.as_mut().filter(|hold| hold.granted > units) else { return };
+        if !rule.is_remote {
+            let returned = holds::undo(stages, plan, (rule, hold), hold.granted - units);
+            if let Some(reading) = &mut self.reading {
+                reading.remaining = reading.remaining.saturating_add(returned).min(reading.limit);
+            }
+        }
+        hold.granted = units;
+    }
+}
+
+/// Tells the leader that a reservation returns `units` of `hold`. `mark` and `mark_ns` are as in
+/// [`TakeOp::Return`].
+pub(crate) fn give_back(
+    state: &LimiterState,
+    (rule, hold): (&Rule, &BucketHold),
+    units: u64,
+    (mark, mark_ns): (u64, u64),
+) {
+    if units > 0 && hold.when != When::Untimed {
+        rule.counters().add(RuleEvent::Refund, 1);
+        owe(state, TakeOp::Return { when: hold.when, mark, mark_ns }, hold, units);
+    }
+}
+
+/// Tells the leader that a reservation has cost `units` more than `hold`.
+pub(crate) fn debit(state: &LimiterState, (rule, hold): (&Rule, &BucketHold), units: u64) {
+    if units > 0 {
+        rule.counters().add(RuleEvent::Debit, 1);
+        rule.counters().add(RuleEvent::Units, units);
+        owe(state, TakeOp::Debit, hold, units);
+    }
+}
+
+fn owe(state: &LimiterState, op: TakeOp, hold: &BucketHold, cost: u64) {
+    let bucket =
+        TakeBucket { rule: hold.rule, hash: hold.hash, cost, least: cost, is_shadow: false };
+    state.uplink.send(Take { op, buckets: vec![bucket] }, true);
+}
+
+/// See [`crate::Limiter::finish_call`].
+pub(crate) fn finish(
+    state: &LimiterState,
+    now_ns: u64,
+    call: Call,
+    taken: Option<Vec<TakenBucket>>,
+) {
+    let taken = taken.filter(|taken| taken.len() == call.take().buckets.len());
+    state.uplink.count_call(&call, taken.is_some());
+    let Some(taken) = taken else { return };
+    for (asked, taken) in call.take().buckets.iter().zip(&taken) {
+        state.uplink.mirror.write(asked.hash, taken.usage.clone(), now_ns, true);
+        let Some(witness) = &state.witness else { continue };
+        let kind = match call.take().op {
+            TakeOp::Check if taken.when != When::Untimed => SpendKind::Check,
+            TakeOp::Check | TakeOp::Peek => continue,
+            TakeOp::Debit => SpendKind::Debit,
+            TakeOp::Refund | TakeOp::Return { .. } => SpendKind::Refund,
+        };
+        if let Some(rule) = state.plan().rule_by_id(asked.rule).filter(|_| taken.units > 0) {
+            let (rule_number, hash, units) = (rule.rule_number, asked.hash, taken.units);
+            witness.handle_spend(Spend { at_ns: now_ns, rule_number, hash, kind, units });
+        }
+    }
+    call.answer(taken);
+}

@@ -1,0 +1,48 @@
+//! The rule check of an exact limit on a member. It works on a copy of the bucket from the mirror.
+
+use super::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
+use crate::check::intent::Intent;
+use crate::model::{Reason, WhenIsolated};
+
+impl<'p> RuleCheck<'p> {
+    /// Like [`Self::open`], with a copy of the bucket from the mirror.
+    #[cold]
+    pub(in crate::check) fn open_mirrored(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let (shard, uplink) = (&mut request.shards[self.shard], &request.state.uplink);
+        self.bucket = shard.copy(self.bucket.id);
+        if self.follow_operator() {
+            return;
+        }
+        let parameters = self.bucket.parameters().expect("a rule with buckets counts");
+        let (limit, is_isolated) = (parameters.capacity(), uplink.is_isolated());
+        let spent = uplink.mirror.read(self.bucket.id.hash, parameters, shard.now, is_isolated);
+        self.bucket.record.usage.spent = spent;
+        let is_tested = request.intent.can_be_denied();
+        self.counting = match self.matched.rule.when_isolated {
+            WhenIsolated::Deny if is_isolated && is_tested => {
+                Counting::Blocked { limit, denial: (Reason::Isolated, UNKNOWN_WAIT) }
+            }
+            WhenIsolated::Allow if is_isolated && is_tested => Counting::Uncounted { limit },
+            // The part has room for one request at least.
+            WhenIsolated::Split if is_isolated => {
+                let most = (limit / self.matched.cost.max(1)).max(1);
+                Counting::Mirrored { weight: most.min(shard.members() as u64), is_part: true }
+            }
+            _ => Counting::Mirrored { weight: 1, is_part: false },
+        };
+    }
+
+    /// Whether the leader has the last word on this rule.
+    #[inline(always)]
+    pub(in crate::check) fn needs_leader(&self, intent: &Intent) -> bool {
+        matches!(self.counting, Counting::Mirrored { is_part, .. } if !is_part || !intent.can_be_denied())
+            && self.denial.is_none()
+    }
+
+    /// Stores what a commit has done to this node's part.
+    pub(super) fn save_part(&self, request: &LockedRequest<'_, 'p>) {
+        let (parameters, now) = (self.bucket.parameters(), request.shards[self.shard].now);
+        let usage = self.bucket.record.usage.spent.to_exact(parameters.expect("it has spent"), now);
+        request.state.uplink.mirror.write(self.bucket.id.hash, usage, now.ns, false);
+    }
+}

@@ -1,0 +1,119 @@
+//! What a member asks of the leader about exact limits, and what the leader answers.
+
+use super::decision::{Reason, Wait};
+use super::delta::When;
+use super::saved::SavedUsage;
+
+/// The most units of an exact sliding log. Every admitted check replicates the whole log.
+pub const EXACT_LOG_MAX: u64 = 100;
+/// The most buckets in one take. A request with more is denied.
+pub const TAKE_BUCKETS_MAX: usize = 512;
+
+/// One request to the leader. A check passes in all of its enforced buckets, or in none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Take {
+    /// What to do.
+    pub op: TakeOp,
+    /// The buckets, each of them once.
+    pub buckets: Vec<TakeBucket>,
+}
+
+/// What a [`Take`] does with its buckets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TakeOp {
+    /// As [`crate::Op::Check`].
+    Check,
+    /// As [`crate::Op::Peek`].
+    Peek,
+    /// As [`crate::Op::Debit`].
+    Debit,
+    /// As [`crate::Op::Refund`]. The largest cost resets the bucket.
+    Refund,
+    /// Returns units of a reservation, as far as they still count.
+    Return {
+        /// Where the units count, on the sender's clock.
+        when: When,
+        /// Names the reservation in this bucket. The leader returns its units only once.
+        mark: u64,
+        /// How long another keeper might return them again.
+        mark_ns: u64,
+    },
+}
+
+/// One bucket of a [`Take`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TakeBucket {
+    /// [`crate::Rule::id`] of the limit.
+    pub rule: u64,
+    /// [`crate::BucketId::hash`] of the bucket.
+    pub hash: u64,
+    /// The units.
+    pub cost: u64,
+    /// A check passes with fewer units, down to these, if no more are left.
+    pub least: u64,
+    /// Whether a denial here lets the check pass in the other buckets.
+    pub is_shadow: bool,
+}
+
+/// The leader's answer for one bucket of a [`Take`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TakenBucket {
+    /// [`Reason::Ok`], or why this bucket denies.
+    pub reason: Reason,
+    /// The cost of a check, cut to what is left. Otherwise the units that were debited or returned.
+    pub units: u64,
+    /// As [`crate::Verdict::limit`].
+    pub limit: u64,
+    /// As [`crate::Verdict::remaining`].
+    pub remaining: u64,
+    /// As [`crate::Verdict::reset_after`].
+    pub reset_after: Wait,
+    /// As [`crate::Verdict::retry_after`].
+    pub retry_after: Wait,
+    /// As [`crate::Verdict::delay`].
+    pub delay: Wait,
+    /// As [`crate::Verdict::window`].
+    pub window: Wait,
+    /// Where the units of an admitted check count, on the sender's clock.
+    pub when: When,
+    /// The usage of the bucket afterwards.
+    pub usage: ExactUsage,
+}
+
+/// The usage of an exact bucket. A log has its ages in nanoseconds, because every check saves it
+/// again, and rounding would add up.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExactUsage(pub SavedUsage);
+
+impl ExactUsage {
+    /// The usage of a full bucket.
+    pub const NOTHING: Self = Self(SavedUsage::Nothing);
+
+    /// Returns whether this is a fixed or sliding window.
+    pub fn is_window(&self) -> bool {
+        matches!(self.0, SavedUsage::Window { .. })
+    }
+
+    /// Returns the memory that a table needs for this usage, with its key and its times.
+    pub fn table_bytes(&self) -> usize {
+        const ROW_BYTES: usize = 160;
+        let times = if let SavedUsage::Log(times) = &self.0 { times.as_slice() } else { &[] };
+        ROW_BYTES + size_of_val(times)
+    }
+}
+
+/// The usage on which the leader decides.
+pub trait ExactTable {
+    /// Returns the usage under `hash`, with its age in nanoseconds. The age is negative if a leader
+    /// with a faster clock wrote it.
+    fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)>;
+
+    /// Returns whether the bucket `hash` may get more usage.
+    fn has_room(&mut self, hash: u64) -> bool;
+
+    /// Returns whether the mark of a reservation fits.
+    fn has_room_for_mark(&mut self) -> bool;
+
+    /// Stores `usage` under `hash` for `life_ns`.
+    fn write(&mut self, hash: u64, usage: ExactUsage, life_ns: u64);
+}

@@ -1,0 +1,79 @@
+//! One take on its way to the leader, and the place for its answer.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+
+use crate::model::{Take, TakenBucket};
+
+/// A take that awaits its answer. Dropping it tells its request that none will come.
+#[derive(Debug)]
+pub struct Call {
+    take: Take,
+    /// The take records what has happened, so it is sent even if nobody waits for it.
+    is_owed: bool,
+    slot: Arc<Mutex<ReplySlot>>,
+}
+
+/// The request's end of a [`Call`].
+#[derive(Debug)]
+pub struct PendingReply(Arc<Mutex<ReplySlot>>);
+
+#[derive(Debug, Default)]
+struct ReplySlot {
+    taken: Option<Vec<TakenBucket>>,
+    has_ended: bool,
+    waiter: Option<Waker>,
+}
+
+impl Call {
+    pub(super) fn new(take: Take, is_owed: bool) -> (Self, PendingReply) {
+        let slot = Arc::default();
+        (Self { take, is_owed, slot: Arc::clone(&slot) }, PendingReply(slot))
+    }
+
+    /// Returns what to ask.
+    pub fn take(&self) -> &Take {
+        &self.take
+    }
+
+    pub(super) fn is_owed(&self) -> bool {
+        self.is_owed
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        self.is_owed || Arc::strong_count(&self.slot) > 1
+    }
+
+    pub(crate) fn answer(self, taken: Vec<TakenBucket>) {
+        self.slot.lock().taken = Some(taken);
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let mut slot = self.slot.lock();
+        slot.has_ended = true;
+        let waiter = slot.waiter.take();
+        drop(slot);
+        waiter.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl PendingReply {
+    /// Is ready once the call has ended, with or without an answer.
+    pub fn poll_end(&self, context: &Context<'_>) -> Poll<()> {
+        let mut slot = self.0.lock();
+        if slot.has_ended {
+            return Poll::Ready(());
+        }
+        slot.waiter = Some(context.waker().clone());
+        Poll::Pending
+    }
+
+    /// Removes the answer, if it has come: one entry for each bucket of the take.
+    pub fn take(&self) -> Option<Vec<TakenBucket>> {
+        self.0.lock().taken.take()
+    }
+}

@@ -1,0 +1,89 @@
+//! What the leader last said about the exact buckets that this node has asked for.
+//!
+//! Other nodes can only have spent more since, unless one returned units. So a recent copy may deny
+//! a check, but never admits one.
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+
+use crate::algorithm::Now;
+use crate::bucket::{Parameters, Spent, saturated};
+use crate::model::ExactUsage;
+
+/// A copy may deny for this long. A reset on another node thus takes effect here within this time.
+const FRESH_NS: u64 = 1_000_000_000;
+const SHARDS: usize = 32;
+/// With two generations in each shard, the mirror has 16 MiB at most.
+const GENERATION_BYTES_MAX: usize = 256 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Mirror([Mutex<Generations>; SHARDS]);
+
+/// Once the young generation is full, it replaces the old one.
+#[derive(Debug, Default)]
+struct Generations {
+    young: HashMap<u64, MirroredBucket>,
+    old: HashMap<u64, MirroredBucket>,
+    young_bytes: usize,
+}
+
+#[derive(Debug)]
+struct MirroredBucket {
+    usage: ExactUsage,
+    at_ns: u64,
+    /// `false` means that this node has spent its own part here, while it had no leader.
+    is_of_leader: bool,
+}
+
+impl Mirror {
+    /// The usage of the bucket `hash`. Unless `is_any_age`, only a recent word of the leader counts.
+    pub(crate) fn read(
+        &self,
+        hash: u64,
+        parameters: &Parameters,
+        now: Now,
+        is_any_age: bool,
+    ) -> Spent {
+        let shard = self.shard(hash).lock();
+        let Some(known) = shard.young.get(&hash).or_else(|| shard.old.get(&hash)) else {
+            return Spent::Nothing;
+        };
+        let age_ns = now.ns.saturating_sub(known.at_ns);
+        if is_any_age || (known.is_of_leader && age_ns < FRESH_NS) {
+            Spent::from_exact((&known.usage, saturated(age_ns.into())), parameters, now)
+        } else {
+            Spent::Nothing
+        }
+    }
+
+    pub(crate) fn write(&self, hash: u64, usage: ExactUsage, at_ns: u64, is_of_leader: bool) {
+        let shard = &mut *self.shard(hash).lock();
+        if shard.young_bytes >= GENERATION_BYTES_MAX {
+            std::mem::swap(&mut shard.young, &mut shard.old);
+            shard.young.clear();
+            shard.young_bytes = 0;
+        }
+        shard.young_bytes += usage.table_bytes();
+        let replaced = shard.young.insert(hash, MirroredBucket { usage, at_ns, is_of_leader });
+        shard.young_bytes -= replaced.map_or(0, |it| it.usage.table_bytes());
+    }
+
+    fn shard(&self, hash: u64) -> &Mutex<Generations> {
+        &self.0[usize::from(hash.to_le_bytes()[3]) % SHARDS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::SavedUsage;
+
+    #[test]
+    fn a_flood_of_keys_pushes_out_the_oldest() {
+        let (mirror, usage) = (Mirror::default(), ExactUsage(SavedUsage::Log(vec![(0, 1); 100])));
+        (0..1_000).for_each(|key| mirror.write(key << 32, usage.clone(), 0, true));
+        let Generations { young, old, .. } = &*mirror.shard(0).lock();
+        assert!((young.len() + old.len() - 2) * usage.table_bytes() <= 2 * GENERATION_BYTES_MAX);
+        assert!(young.contains_key(&(999 << 32)) && !old.contains_key(&0));
+    }
+}

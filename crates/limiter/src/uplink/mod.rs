@@ -1,0 +1,162 @@
+//! A member's way to the leader of the exact limits.
+//!
+//! Requests queue their [`Call`]s here, and the crate `exact` carries them to the leader. The
+//! answers fill the [`Mirror`].
+
+mod call;
+mod mirror;
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+
+pub use self::call::{Call, PendingReply};
+pub(crate) use self::mirror::Mirror;
+use crate::model::{RoundTrip, Take};
+
+/// The most calls that wait for a leader. Further checks are denied, and further debits are lost.
+pub const CALLS_MAX: usize = 65_536;
+
+/// The calls that wait to be sent, and what is known about the leader.
+#[derive(Debug)]
+pub struct Uplink {
+    outbox: Mutex<Outbox>,
+    is_isolated: AtomicBool,
+    least_ns: AtomicU64,
+    smoothed_ns: AtomicU64,
+    pub(crate) mirror: Mirror,
+    answered: AtomicU64,
+    unanswered: AtomicU64,
+    lost: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Outbox {
+    calls: VecDeque<Call>,
+    sender: Option<Waker>,
+}
+
+/// The counters of an [`Uplink`] since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UplinkCounts {
+    /// Calls that the leader answered.
+    pub answered: u64,
+    /// Requests that were decided without the leader, because they could not wait for it.
+    pub unanswered: u64,
+    /// Debits, refunds and settlements that may not have reached the leader.
+    pub lost: u64,
+}
+
+impl Default for Uplink {
+    fn default() -> Self {
+        Self {
+            outbox: Mutex::default(),
+            is_isolated: AtomicBool::new(true),
+            least_ns: AtomicU64::new(u64::MAX),
+            smoothed_ns: AtomicU64::new(0),
+            mirror: Mirror::default(),
+            answered: AtomicU64::new(0),
+            unanswered: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Uplink {
+    /// Returns whether no leader is to be expected, so that `when_isolated` applies.
+    pub fn is_isolated(&self) -> bool {
+        self.is_isolated.load(Ordering::Relaxed)
+    }
+
+    /// See [`Self::is_isolated`], which is `true` at first.
+    pub fn set_isolated(&self, is_isolated: bool) {
+        self.is_isolated.store(is_isolated, Ordering::Relaxed);
+    }
+
+    /// Returns the time from a call to its answer. Until it is set, no wait fits and none is needed.
+    #[inline]
+    pub fn round_trip(&self) -> RoundTrip {
+        let read = |ns: &AtomicU64| ns.load(Ordering::Relaxed);
+        RoundTrip { least_ns: read(&self.least_ns), smoothed_ns: read(&self.smoothed_ns) }
+    }
+
+    /// See [`Self::round_trip`].
+    pub fn set_round_trip(&self, round_trip: RoundTrip) {
+        self.least_ns.store(round_trip.least_ns, Ordering::Relaxed);
+        self.smoothed_ns.store(round_trip.smoothed_ns, Ordering::Relaxed);
+    }
+
+    /// Takes the oldest calls that are still wanted. They have at most `buckets_max` buckets, or
+    /// are a single call.
+    pub fn poll_calls(&self, context: &Context<'_>, buckets_max: usize) -> Poll<Vec<Call>> {
+        let (mut outbox, mut calls, mut buckets) = (self.outbox.lock(), Vec::new(), 0);
+        while let Some(call) = outbox
+            .calls
+            .pop_front_if(|it| buckets == 0 || buckets + it.take().buckets.len() <= buckets_max)
+        {
+            if call.is_wanted() {
+                buckets += call.take().buckets.len();
+                calls.push(call);
+            }
+        }
+        if calls.is_empty() {
+            outbox.sender = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(calls)
+    }
+
+    /// Queues `calls` again, before all others. No leader may have decided them.
+    pub fn put_back(&self, calls: Vec<Call>) {
+        let mut outbox = self.outbox.lock();
+        calls.into_iter().rev().for_each(|call| outbox.calls.push_front(call));
+    }
+
+    /// Drops the calls that nobody waits for any more, and returns how many calls are left.
+    pub fn prune(&self) -> usize {
+        let mut outbox = self.outbox.lock();
+        outbox.calls.retain(Call::is_wanted);
+        outbox.calls.len()
+    }
+
+    /// Returns the counters.
+    pub fn counts(&self) -> UplinkCounts {
+        let [answered, unanswered, lost] =
+            [&self.answered, &self.unanswered, &self.lost].map(|it| it.load(Ordering::Relaxed));
+        UplinkCounts { answered, unanswered, lost }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.outbox.lock().calls.len() < CALLS_MAX
+    }
+
+    /// Queues `take`. Unless it `is_owed`, it is not sent once the result is dropped.
+    pub(crate) fn send(&self, take: Take, is_owed: bool) -> PendingReply {
+        let (call, reply) = Call::new(take, is_owed);
+        let mut outbox = self.outbox.lock();
+        if outbox.calls.len() >= CALLS_MAX {
+            drop(outbox);
+            self.count_call(&call, false);
+            return reply;
+        }
+        outbox.calls.push_back(call);
+        let sender = outbox.sender.take();
+        drop(outbox);
+        sender.into_iter().for_each(Waker::wake);
+        reply
+    }
+
+    pub(crate) fn count_call(&self, call: &Call, is_answered: bool) {
+        if is_answered {
+            self.answered.fetch_add(1, Ordering::Relaxed);
+        } else if call.is_owed() {
+            self.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn count_unanswered(&self) {
+        self.unanswered.fetch_add(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,113 @@
+//! A voter's folder on the host's file system. Every change is synced before its call returns.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use exact::Folder;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use super::folder::{FILE_MODE, lock_folder};
+
+/// The log grows by this many zeros at a time. A sync that changes no size then needs no entry in
+/// the file system's journal, which took 140 µs instead of 230 µs.
+const GROWTH_BYTES: usize = 256 << 10;
+
+/// A task that writes keeps the folder locked, even if its voter has stopped.
+#[derive(Debug)]
+struct VoterFolder(Arc<LockedFolder>);
+
+#[derive(Debug)]
+struct LockedFolder {
+    path: PathBuf,
+    directory: File,
+    /// The file that gets writes, with its name.
+    open: Mutex<Option<(&'static str, Arc<File>)>>,
+}
+
+/// See [`exact::Host::open_folder`].
+pub(crate) fn open(path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn Folder>>> {
+    let path = path.to_owned();
+    blocking(move || {
+        let directory = lock_folder(&path)?;
+        // A new folder must survive a power cut too.
+        File::open(path.join(".."))?.sync_all()?;
+        Ok(
+            Arc::new(VoterFolder(Arc::new(LockedFolder {
+                path,
+                directory,
+                open: Mutex::default(),
+            }))) as _,
+        )
+    })
+}
+
+impl Folder for VoterFolder {
+    fn read(&self, name: &'static str) -> BoxFuture<'static, io::Result<Bytes>> {
+        let path = self.0.path.join(name);
+        blocking(move || match fs::read(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Bytes::new()),
+            read => read.map(Bytes::from),
+        })
+    }
+
+    fn replace(&self, name: &'static str, content: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        let folder = Arc::clone(&self.0);
+        blocking(move || folder.replace(name, &content))
+    }
+
+    fn write(
+        &self,
+        name: &'static str,
+        offset: u64,
+        bytes: Bytes,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        let folder = Arc::clone(&self.0);
+        blocking(move || folder.write(name, offset, &bytes))
+    }
+}
+
+impl LockedFolder {
+    fn replace(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let draft = self.path.join(format!("{name}.new"));
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(FILE_MODE)
+            .open(&draft)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(draft, self.path.join(name))?;
+        self.open.lock().take_if(|(open, _)| *open == name);
+        self.directory.sync_all()
+    }
+
+    fn write(&self, name: &'static str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let known = self.open.lock().clone().filter(|(open, _)| *open == name);
+        let file = match known {
+            Some((_, file)) => file,
+            None => Arc::new(OpenOptions::new().write(true).open(self.path.join(name))?),
+        };
+        *self.open.lock() = Some((name, Arc::clone(&file)));
+        let (metadata, end) = (file.metadata()?, offset + bytes.len() as u64);
+        if metadata.nlink() == 0 || metadata.len() < offset {
+            return Err(io::Error::other(format!("the file `{name}` was removed or cut")));
+        }
+        file.write_all_at(bytes, offset)?;
+        if end > metadata.len() {
+            file.write_all_at(&vec![0; GROWTH_BYTES], end)?;
+        }
+        file.sync_data()
+    }
+}
+
+fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> BoxFuture<'static, io::Result<T>> {
+    Box::pin(async { tokio::task::spawn_blocking(work).await? })
+}

@@ -1,0 +1,95 @@
+//! A member's part in the exact limits, and the questions that operators put to their leader.
+//!
+//! Checks need none of this: the limiter defers them, and the member waits for the answer.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use exact::Exact;
+use limiter::BucketId;
+use limiter::replication::TakeOp;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::Node;
+
+/// An operator's question outlasts a change of the leader.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The service, once the daemon has started it.
+#[derive(Debug, Default)]
+pub(crate) struct ExactState {
+    pub(crate) service: OnceLock<Arc<Exact>>,
+    has_ended: watch::Sender<bool>,
+}
+
+/// Says that the service has ended when it is dropped, also by a panic.
+#[derive(Debug)]
+pub(crate) struct EndGuard(watch::Sender<bool>);
+
+impl Drop for EndGuard {
+    fn drop(&mut self) {
+        self.0.send_replace(true);
+    }
+}
+
+impl ExactState {
+    pub(crate) fn end_guard(&self) -> EndGuard {
+        EndGuard(self.has_ended.clone())
+    }
+
+    /// Waits until a service has started and ended.
+    pub(crate) async fn ended(&self) {
+        drop(self.has_ended.subscribe().wait_for(|has_ended| *has_ended).await);
+    }
+}
+
+/// The leader of the exact limits has not answered. It may still have acted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NoLeader;
+
+impl fmt::Display for NoLeader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            "the leader of the exact limits did not answer; see `rlnode status`, and try again",
+        )
+    }
+}
+
+impl std::error::Error for NoLeader {}
+
+impl Node {
+    /// The voters, if the node's file has any.
+    pub fn exact_status(&self) -> Option<exact::Status> {
+        self.exact.service.get().map(|it| it.status()).filter(|it| !it.voters.is_empty())
+    }
+
+    /// Fetches the usage of those `buckets` that are exact, so that the limiter can report it.
+    pub(crate) async fn refresh_exact(&self, buckets: &[BucketId]) -> Result<(), NoLeader> {
+        self.ask_leader(TakeOp::Peek, 0, buckets).await.map(drop)
+    }
+
+    /// Applies `op` to those `buckets` that are exact, and returns the units that it has moved.
+    pub(super) async fn ask_leader(
+        &self,
+        op: TakeOp,
+        cost: u64,
+        buckets: &[BucketId],
+    ) -> Result<u64, NoLeader> {
+        let replies = self.limiter().ask_leader(op, cost, buckets);
+        if !replies.is_empty() && self.limiter().uplink().is_isolated() {
+            return Err(NoLeader);
+        }
+        let sum = async {
+            let mut units: u64 = 0;
+            for reply in &replies {
+                poll_fn(|context| reply.poll_end(context)).await;
+                units = reply.take()?.iter().fold(units, |sum, it| sum.saturating_add(it.units));
+            }
+            Some(units)
+        };
+        timeout(ANSWER_TIMEOUT, sum).await.ok().flatten().ok_or(NoLeader)
+    }
+}
