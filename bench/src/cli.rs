@@ -5,7 +5,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::command::in_process::InProcessOptions;
 use crate::command::{
-    abuse, added, customers, fleet, flood, growth, idle, in_process, load, member, memory,
+    abuse, added, customers, exact, fleet, flood, growth, idle, in_process, load, member, memory,
     overshoot, reservations, storage, sync, top,
 };
 use crate::report::{Output, OutputOptions, Report};
@@ -41,6 +41,8 @@ pub(crate) enum Command {
     Customers(Measured<customers::CustomersOptions>),
     /// CPU per check with and without the heavy hitters of `rlnode top`
     Top(Measured<top::TopOptions>),
+    /// Latency and throughput of an exact limit, next to a Valkey that syncs each write
+    Exact(Measured<exact::ExactOptions>),
     /// The longest check while tables grow, in CPU time and wall time
     Growth(Measured<growth::GrowthOptions>),
     /// Table memory and resident memory per key under each algorithm
@@ -99,6 +101,7 @@ impl Command {
             Self::Reservations(it) => it.by(reservations::run),
             Self::Customers(it) => it.by(customers::run),
             Self::Top(it) => it.by(top::run),
+            Self::Exact(it) => it.by(exact::run),
             Self::Growth(it) => it.by(growth::run),
             Self::Memory(it) => it.by(memory::run),
             Self::Flood(it) => it.by(flood::run),

@@ -122,3 +122,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The callers of {{ $labels.instance }} cannot wait for its peers. Let them opt in to the longer wait."
+
+  - name: rlnode-exact
+    rules:
+      - alert: RlnodeNoLeader
+        expr: rlnode_exact_isolated == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The exact limits of {{ $labels.instance }} have no leader. Start the voters, or repair their network."
+      - alert: RlnodeVoterDown
+        expr: max by (job, voter) (rlnode_exact_voter_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.voter }} does not vote. rlnode status says why."
+      - alert: RlnodeNewVoterGroup
+        expr: max by (job) (changes(rlnode_exact_group_start_timestamp_seconds[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The voters have lost their folders, so all exact limits have fresh budgets."

@@ -191,3 +191,32 @@ tests:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
               summary: "The callers of a cannot wait for its peers. Let them opt in to the longer wait."
+
+  - name: the voters die after five minutes, and start anew without their folders
+    interval: 15s
+    input_series:
+      - {series: 'rlnode_exact_isolated{job="rlnode", instance="a"}', values: 0x19 1x40 0x20}
+      - {series: 'rlnode_exact_voter_up{job="rlnode", instance="a", voter="b"}', values: 1x19 0x40 1x20}
+      - {series: 'rlnode_exact_group_start_timestamp_seconds{job="rlnode", instance="a"}', values: 100x19 _x41 900x20}
+    alert_rule_test:
+      - {alertname: RlnodeNoLeader, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeNoLeader
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "The exact limits of a have no leader. Start the voters, or repair their network."
+      - {alertname: RlnodeVoterDown, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeVoterDown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, voter: b}
+            exp_annotations:
+              summary: "b does not vote. rlnode status says why."
+      - {alertname: RlnodeNewVoterGroup, eval_time: 14m, exp_alerts: []}
+      - alertname: RlnodeNewVoterGroup
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode}
+            exp_annotations:
+              summary: "The voters have lost their folders, so all exact limits have fresh budgets."

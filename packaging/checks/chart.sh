@@ -26,7 +26,7 @@ template() { helm template rlnode "$chart" --namespace edge --set "$VALUES" "$@"
 
 # Renders the chart with the limit $1 and further options, as YAML and JSON.
 render() {
-    printf 'unmatched = "deny"\n[[limit]]\nname = "per-key"\nrate = "%s"\n' "$1" >limits.toml
+    printf 'unmatched = "deny"\n[[limit]]\nname = "per-key"\nrate = "%s"\n%s\n' "$1" "${LIMIT_LINE:-}" >limits.toml
     template --set-file config=limits.toml "${@:2}" >all.yaml
     to_json <all.yaml >all.json
     jq '.[] | select(.kind == "DaemonSet").spec.template' all.json >pod.json
@@ -119,7 +119,7 @@ exec_pod() {
     exec env "${words[@]}" "${@:2}"
 }
 
-# Starts pod number $1, which has the address 192.0.2.$1. The last digit is its host.
+# Starts pod number $1, which has the address 192.0.2.$1. The last digit is its host. $2 is its name.
 start_pod() {
     local root=pod-$1 name kind path arguments
     ip netns add "$root"
@@ -131,6 +131,7 @@ start_pod() {
         mkdir -p "image$path"
         case $kind in
         emptyDir) mount -t tmpfs tmpfs "$root$path" ;;
+        persistentVolumeClaim) mount --bind "claim-${1: -1}" "$root$path" ;;
         hostPath) mount --bind "$(host_folder "${1: -1}")" "$root$path" ;;
         *) mount --bind -o ro "volumes/$name" "$root$path" ;;
         esac
@@ -141,7 +142,7 @@ start_pod() {
         "--userspec=\(.runAsUser):\(.runAsGroup)", "--groups=\(.fsGroup // "")", $root, $image[0].Entrypoint[0]' \
         pod.json >"$root.command"
     mapfile -t arguments < <(container '.args[]')
-    local -A fields=([metadata.name]=$root [status.podIP]=192.0.2.$1)
+    local -A fields=([metadata.name]=${2:-$root} [status.podIP]=192.0.2.$1)
     RLNODE_NODE=${fields[$(container '.env[] | select(.name == "RLNODE_NODE").valueFrom.fieldRef.fieldPath')]} \
         ip netns exec "$root" bash -c 'exec_pod "$@"' - "$root" "${arguments[@]}" 2>"$root.log" &
     pids[$1]=$!
@@ -159,11 +160,12 @@ admit() {
     mv admitted.json pod.json
 }
 
-# Makes the headless service resolve to the given pods.
+# Makes the headless services resolve to the given pods.
 publish() {
     local name pod
-    name=$(jq -r '.[] | select(.spec.clusterIP == "None").metadata | "\(.name).\(.namespace)"' all.json)
-    for pod; do echo "192.0.2.$pod $name.svc.cluster.local"; done >records
+    for name in $(jq -r '.[] | select(.spec.clusterIP == "None").metadata | "\(.name).\(.namespace)"' all.json); do
+        for pod; do echo "192.0.2.$pod $name.svc.cluster.local"; done
+    done >records
     kill -HUP "$(</run/dns.pid)"
 }
 
@@ -198,7 +200,7 @@ prints 'remove that table' template --set 'storage.hostPath=/usage,config=[stora
 claim "the values of an earlier chart render the same pods, as after \`helm upgrade --reuse-values\`"
 cp pod.json before.json
 render 100/day --set nameOverride=null,fullnameOverride=null,openshift=null,storage=null \
-    --set cluster.secret=null,cluster.tlsSecretType=null
+    --set cluster.secret=null,cluster.tlsSecretType=null,exact=null
 cmp before.json pod.json
 
 claim "names and selectors that were valid in earlier charts stay the same"
@@ -372,3 +374,31 @@ publish 61 62
 for pod in 61 62; do start_pod $pod; done
 all_print '61 62' 'ready, synced.*reaches 2 of 2' status
 all_print '61 62' ' 70 of 100 left' check / alice --op peek
+
+stop_pods 61 62
+
+claim "voters need persistent storage, and an exact limit needs voters"
+prints 'set exact.storageSize' template --set exact.voters=3
+prints 'needs voters' template --set 'config=exact = true'
+prints 'cannot be voters' template --set 'config=[exact]'
+
+claim "a pod asks the voters, whose volumes keep an exact limit's usage when all pods stop"
+LIMIT_LINE='exact = true' render 100/day "${cert_manager[@]}" \
+    --set cluster.expect=1,listeners.udp=true,exact.voters=3,exact.storageSize=2Gi
+validate
+mv pod.json daemon.json
+jq '.[] | select(.kind == "StatefulSet").spec | .template.spec.volumes += [.volumeClaimTemplates[].metadata
+    | {name, persistentVolumeClaim: {}}] | .template' all.json >voter.json
+install -d -g 65532 -m 2770 claim-{0,1,2}
+for round in 7 8; do
+    publish "$round"{0,1,2,3}
+    cp voter.json pod.json
+    for voter in 0 1 2; do start_pod "$round$voter" "rlnode-voter-$voter"; done
+    cp daemon.json pod.json
+    start_pod "${round}3"
+    all_print "${round}3" 'reaches 4 of 4' status
+    all_print "${round}3" " $((100 - 30 * (round - 7))) of 100 left" check / alice --op peek
+    eventually prints '(leader)' in_pod "${round}3" status
+    prints '^allowed' in_pod "${round}3" check / alice --cost 30
+    stop_pods "$round"{0,1,2,3}
+done

@@ -10,6 +10,7 @@ STORAGE = "rlbench storage --rate 20000 --pin 0:1"
 RESERVATIONS = "rlbench reservations --pin 0:1"
 CUSTOMERS = "rlbench customers"
 TOP = "rlbench top"
+EXACT = "rlbench exact"
 
 SECTIONS = [
     Section(
@@ -63,5 +64,11 @@ SECTIONS = [
         `rlnode top`. [bench/README.md](../../bench/README.md#top) has the method.""",
         [TOP],
         programs=["rlbench"],
+    ),
+    Section(
+        "Exact",
+        """Three voters and one Valkey with `appendfsync always` take turns on one disk.
+        [bench/README.md](../../bench/README.md#exact) has the method.""",
+        [EXACT],
     ),
 ]

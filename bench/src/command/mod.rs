@@ -3,6 +3,7 @@
 pub(crate) mod abuse;
 pub(crate) mod added;
 pub(crate) mod customers;
+pub(crate) mod exact;
 pub(crate) mod fleet;
 pub(crate) mod flood;
 pub(crate) mod growth;

@@ -44,7 +44,7 @@ impl LoadLimit {
     pub(crate) const DEFAULT: Self = Self { period_ms: 3_600_000, burst: 1_000_000 };
 
     /// The limit as a part of a node's configuration.
-    fn to_toml(self) -> String {
+    pub(crate) fn to_toml(self) -> String {
         let Self { period_ms, burst } = self;
         format!("[[limit]]\nname = 'per-key'\nrate = '1/{period_ms}ms'\nburst = {burst}\n")
     }

@@ -1,4 +1,4 @@
-//! Runs redis-server with a token bucket script, on free sockets and without persistence.
+//! Runs redis-server with a token bucket script, on free sockets.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -69,6 +69,31 @@ impl Server {
         cpus: Option<&CpuList>,
         bucket: impl FnOnce(&str) -> BucketScript,
     ) -> Result<Self, BenchError> {
+        Self::spawn_redis(program, cpus, &["--appendonly", "no"], bucket)
+    }
+
+    /// Like [`Server::start_redis`], but each write reaches the disk before its reply.
+    ///
+    /// # Errors
+    /// Fails if it is not installed or does not start.
+    pub(crate) fn start_durable_redis(
+        program: &Path,
+        limit: LoadLimit,
+    ) -> Result<Self, BenchError> {
+        Self::spawn_redis(
+            program,
+            None,
+            &["--appendonly", "yes", "--appendfsync", "always"],
+            |digest| BucketScript::new(digest, limit.period_ms, limit.burst),
+        )
+    }
+
+    fn spawn_redis(
+        program: &Path,
+        cpus: Option<&CpuList>,
+        persistence: &[&str],
+        bucket: impl FnOnce(&str) -> BucketScript,
+    ) -> Result<Self, BenchError> {
         // The child has another working directory, so a path must be absolute. A bare name is
         // looked up in `PATH`.
         let absolute = program.components().count() > 1;
@@ -83,7 +108,8 @@ impl Server {
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .arg("--unixsocket")
             .arg(&unix)
-            .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
+            .args(["--save", "", "--daemonize", "no"])
+            .args(persistence)
             .arg("--dir")
             .arg(folder.path());
         let process = Process::start("redis", &mut command, &folder, cpus)?;

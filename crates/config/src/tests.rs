@@ -15,6 +15,7 @@ use crate::table::audit::AUDIT;
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
 use crate::table::customers::PLAN;
 use crate::table::envoy::ENVOY;
+use crate::table::exact::EXACT;
 use crate::table::limits::{LIMIT, OVERRIDE};
 use crate::table::listen::{LISTEN, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN};
@@ -25,6 +26,7 @@ use crate::*;
 
 mod changes;
 mod decisions;
+mod exact;
 mod messages;
 mod regions;
 mod reservations;
@@ -107,6 +109,10 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
         title if title == AUDIT.title => format!("{ONE_LIMIT}[audit]\n"),
         title if title == STORAGE.title => {
             format!("{ONE_LIMIT}[storage]\n{}", without(&["dir = \"d\""]))
+        }
+        title if title == EXACT.title => {
+            let own = without(&["voters = [\"a\", \"b\", \"c\"]", "dir = \"d\""]);
+            format!("{ONE_LIMIT}[cluster]\n{}\n[exact]\n{own}", CLUSTER_LINES.join("\n"))
         }
         title if title == LIMIT.title => limit(&["name = \"a\"", "rate = \"1/s\""]),
         title if title == OVERRIDE.title => {

@@ -26,7 +26,7 @@ const NEW_GROUP_MS: u64 = 60_000;
 #[derive(Debug)]
 pub(crate) struct Gateway<'c> {
     context: &'c Context,
-    leader: Option<Arc<str>>,
+    leader: Option<Leader>,
     group: Option<u64>,
     in_flight: VecDeque<SentTakes>,
     next_id: u64,
@@ -35,10 +35,17 @@ pub(crate) struct Gateway<'c> {
     round_trip: Option<RoundTrip>,
 }
 
+/// A voter that leads again in a later term may be another process, which has none of our takes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Leader {
+    name: Arc<str>,
+    term: u64,
+}
+
 #[derive(Debug)]
 struct SentTakes {
     id: u64,
-    to: Arc<str>,
+    to: Leader,
     at_ns: u64,
     calls: Vec<Call>,
 }
@@ -77,13 +84,13 @@ impl<'c> Gateway<'c> {
         let takes = calls.iter().map(|call| call.take().clone()).collect();
         self.next_id += 1;
         let message = ExactMessage::Takes(Takes { id: self.next_id, sender_ns: at_ns, takes });
-        let is_sent = self.context.send(&to, message);
+        let is_sent = self.context.send(&to.name, message);
         let sent = SentTakes { id: self.next_id, to, at_ns, calls };
         if is_sent { self.in_flight.push_back(sent) } else { self.put_back(sent) }
     }
 
     pub(crate) fn handle_taken(&mut self, from: &str, id: u64, outcome: TakesOutcome) {
-        let at = self.in_flight.iter().position(|it| it.id == id && *it.to == *from);
+        let at = self.in_flight.iter().position(|it| it.id == id && *it.to.name == *from);
         let Some(sent) = at.and_then(|at| self.in_flight.remove(at)) else { return };
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
         let mut answers = match outcome {
@@ -101,7 +108,7 @@ impl<'c> Gateway<'c> {
 
     fn put_back(&mut self, sent: SentTakes) {
         self.context.host.limiter().uplink().put_back(sent.calls);
-        self.context.roster.lock().doubt(&sent.to);
+        self.context.roster.lock().doubt(&sent.to.name);
         self.follow_roster();
     }
 
@@ -133,8 +140,12 @@ impl<'c> Gateway<'c> {
     pub(crate) fn follow_roster(&mut self) {
         let (context, now_ns) = (self.context, self.context.host.now_ns());
         let (roster, settings) = (context.roster.lock(), context.settings.borrow());
-        let (leader, group) =
-            (roster.leader(now_ns).map(|(name, _)| Arc::clone(name)), roster.group(now_ns));
+        let (leader, group) = (
+            roster
+                .leader(now_ns)
+                .map(|(name, it)| Leader { name: Arc::clone(name), term: it.term }),
+            roster.group(now_ns),
+        );
         let works = |name: &&String| roster.find(now_ns, name).is_some_and(|it| it.beacon.id != 0);
         let has_majority = settings.voters.iter().filter(works).count() > settings.voters.len() / 2;
         // A node that starts has yet to make its links.
@@ -157,10 +168,10 @@ impl<'c> Gateway<'c> {
         }
     }
 
-    fn change_leader(&mut self, now_ns: u64, leader: Option<Arc<str>>) {
+    fn change_leader(&mut self, now_ns: u64, leader: Option<Leader>) {
         let limiter = self.context.host.limiter();
         if let Some(leader) = &leader {
-            tracing::info!(target: LOG_TARGET, leader = &**leader, "exact limits have a leader");
+            tracing::info!(target: LOG_TARGET, leader = &*leader.name, "exact limits have a leader");
             for sent in std::mem::take(&mut self.in_flight) {
                 match sent.to == *leader {
                     true => self.in_flight.push_back(sent),

@@ -12,7 +12,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The limits, and any other part of cluster.toml except [listen], [memory] and [cluster].
+# The limits, and any other part of cluster.toml except [listen], [memory], [cluster] and [exact].
 # A change needs no restart.
 config: |
   [[limit]]
@@ -64,6 +64,15 @@ storage:
   # An image with `chown`. It runs as root, and gives the folder to the node's user. Without it, the
   # folder must exist and belong to the user 65532.
   chownImage: ""
+
+# The voters of the limits with `exact = true`.
+exact:
+  # 0, 3 or 5. Each needs a host of its own.
+  voters: 0
+  # Required for voters: the size of each one's persistent volume. Allow four times memory.max.
+  storageSize: ""
+  # The default is the Kubernetes cluster's default class.
+  storageClass: ""
 
 # With true, OpenShift chooses the pod's user, as its profile restricted-v2 demands. With false, the
 # user is 65532. `auto` looks for OpenShift's API.

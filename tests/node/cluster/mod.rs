@@ -3,6 +3,8 @@
 mod algorithms;
 mod dialing;
 mod distance;
+#[cfg(feature = "exact")]
+mod exact;
 mod fault_injection;
 mod fault_injection_exact;
 mod fault_injection_network;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use limiter::Op;
 use testkit::client::read_frame;
-use testkit::fleet::{await_connected, await_isolated, await_left, spend};
+use testkit::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated, await_left, spend};
 use testkit::process::rlnode_path;
 use testkit::time::PATIENCE;
 use testkit::{Fleet, Listener, Node, Stopwatch, check, pause, process, wait_until};
@@ -143,6 +143,30 @@ fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
         assert_eq!(passed, sent);
         nodes.iter().for_each(|node| await_counted(node, &tallies));
     }
+}
+
+/// A member that is upgraded last keeps its old file, and gets none of the voters' messages.
+#[test]
+#[cfg(feature = "exact")]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn exact_limits_start_beside_an_old_member() {
+    use super::exact::{LOGINS, VOTERS, await_voters, logins};
+    let (names, cluster) = (["a", "b", "c", "d"], "name = \"test\"");
+    let fleet = Fleet::with(&names, cluster, HUNDRED_PER_HOUR);
+    let program = |name| if name == "d" { Program::Former } else { Program::This };
+    let mut nodes =
+        Vec::from(names.map(|name| spawn(&fleet, name, program(name))).map(Node::await_ready));
+    await_connected(&nodes);
+    fleet.write(cluster, &format!("{VOTERS}{LOGINS}{HUNDRED_PER_HOUR}"));
+    await_voters(&nodes[..3]);
+    assert_eq!(logins(&nodes[0].stream_path(), "alice", 3), 3);
+    assert_eq!(spend(&nodes[3], "bob", 10), 10);
+    await_left(&nodes[1], "bob", 90);
+
+    nodes.remove(3).stop();
+    nodes.push(spawn(&fleet, "d", Program::This).await_ready());
+    await_voters(&nodes);
+    assert_eq!(logins(&nodes[3].stream_path(), "alice", 9), 2);
 }
 
 /// The old member's usage reached the node that was cut off twice: in its backlog, and in a merge

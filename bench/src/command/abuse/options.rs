@@ -68,19 +68,11 @@ impl AbuseOptions {
     /// # Errors
     /// Fails if the hard limit is too low for the connections, or the system refuses.
     pub(super) fn raise_open_files(&self) -> Result<(), BenchError> {
-        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         const OTHER_FILES: u64 = 256;
-        let needed = self.idle + self.garbage + OTHER_FILES;
-        let limit = getrlimit(Resource::Nofile);
-        if let Some(maximum) = limit.maximum.filter(|&maximum| maximum < needed) {
-            return Err(BenchError::new(format!(
-                "the bench and the node need {needed} open files each, but the hard limit is \
-                 {maximum}; raise it or lower `--idle`"
-            )));
-        }
-        let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-        setrlimit(Resource::Nofile, raised)
-            .map_err(|error| BenchError::because("cannot raise the limit of open files", error))
+        crate::procfs::raise_open_files(
+            self.idle + self.garbage + OTHER_FILES,
+            "raise it or lower `--idle`",
+        )
     }
 }
 

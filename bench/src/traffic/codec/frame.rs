@@ -6,11 +6,18 @@ use wire::{FrameError, RequestWriter, ServerFrame, decode_reply, frame_length};
 
 use super::{ENDPOINT, ReplyCounts};
 
-pub(super) fn encode(out: &mut Vec<u8>, id: u64, keys: &mut Keys, checks: usize, is_padded: bool) {
+pub(super) fn encode(
+    out: &mut Vec<u8>,
+    id: u64,
+    keys: &mut Keys,
+    checks: usize,
+    is_padded: bool,
+    max_wait_us: Option<u32>,
+) {
     let mut frame = RequestWriter::new(out, id);
     for _ in 0..checks {
         let key = keys.next_key();
-        let written = frame.check(&Request::check(ENDPOINT.as_bytes(), &key), None);
+        let written = frame.check(&Request::check(ENDPOINT.as_bytes(), &key), max_wait_us);
         debug_assert!(written.is_ok(), "the command line bounds the checks of a frame");
     }
     let frame = if is_padded { frame.pad_for_reply() } else { frame };
@@ -63,7 +70,7 @@ mod tests {
     #[test]
     fn a_request_is_a_frame_with_a_check_per_key() {
         let mut out = Vec::new();
-        encode(&mut out, 7, &mut Keys::sequence(0, 10), 3, false);
+        encode(&mut out, 7, &mut Keys::sequence(0, 10), 3, false, None);
         let frame = RequestFrame::decode(&out).unwrap();
         assert_eq!((frame.id, frame.len()), (7, 3));
         for (number, check) in (0..).zip(frame.checks()) {
@@ -77,7 +84,7 @@ mod tests {
     #[test]
     fn a_padded_request_covers_its_reply() {
         let mut out = Vec::new();
-        encode(&mut out, 7, &mut Keys::sequence(0, 10), 1, true);
+        encode(&mut out, 7, &mut Keys::sequence(0, 10), 1, true, None);
         assert!(RequestFrame::decode(&out).unwrap().covers_reply());
     }
 

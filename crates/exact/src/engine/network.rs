@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use wire::exact::{Ballot, ExactMessage, LogEntry, RaftCall, RaftReply, RaftRequest, RawBytes};
 
 use super::convert::{
-    Raft, Types, Vote, entry_bytes, from_entry, to_ballot, to_entry, to_log_id, to_position,
+    LogId, Raft, Types, Vote, entry_bytes, from_entry, to_ballot, to_entry, to_log_id, to_position,
     to_vote,
 };
 use super::machine::to_snapshot;
@@ -70,13 +70,15 @@ pub(crate) struct Connection {
     network: Network,
     id: u64,
     name: String,
+    /// The last entry that the peer has confirmed to this vote, and when.
+    confirmed: Option<(Vote, Option<LogId>, u64)>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, id: u64, node: &BasicNode) -> Connection {
-        Connection { network: self.clone(), id, name: node.addr.clone() }
+        Connection { network: self.clone(), id, name: node.addr.clone(), confirmed: None }
     }
 }
 
@@ -115,6 +117,17 @@ impl RaftNetwork<Types> for Connection {
         _: RPCOption,
     ) -> Replied<AppendEntriesResponse<u64>> {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
+        let (context, last) =
+            (&self.network.context, entries.last().map(|it| it.log_id).or(prev_log_id));
+        let now_ns = context.host.now_ns();
+        // The engine announces each commit at once, which doubles the messages. No follower needs to
+        // know before the next entry or heartbeat, so repeat its last reply.
+        let is_known = |(to, entry, at_ns)| {
+            (to, entry) == (vote, last) && now_ns - at_ns < context.ticks_ns(1)
+        };
+        if entries.is_empty() && self.confirmed.is_some_and(is_known) {
+            return Ok(AppendEntriesResponse::Success);
+        }
         let (count, mut bytes) = (entries.len(), 0);
         let fits = |entry: &LogEntry| {
             let is_first = bytes == 0;
@@ -133,7 +146,10 @@ impl RaftNetwork<Types> for Connection {
             RaftReply::Done if cut_at.is_some() => {
                 Ok(AppendEntriesResponse::PartialSuccess(cut_at))
             }
-            RaftReply::Done => Ok(AppendEntriesResponse::Success),
+            RaftReply::Done => {
+                self.confirmed = Some((vote, last, now_ns));
+                Ok(AppendEntriesResponse::Success)
+            }
             RaftReply::Conflict => Ok(AppendEntriesResponse::Conflict),
             RaftReply::Voted(higher) => Ok(AppendEntriesResponse::HigherVote(to_vote(higher))),
             RaftReply::Polled(..) | RaftReply::Failed => Err(unreachable_voter()),

@@ -108,7 +108,7 @@ fn random_faults_cause_no_overshoot() {
 }
 
 #[test]
-#[ignore = "takes minutes; see docs/internals/exact.md"]
+#[ignore = "takes minutes: scripts/long voter-seeds"]
 fn a_thousand_seeds_cause_no_overshoot() {
     play_seeds(0..1_000);
 }

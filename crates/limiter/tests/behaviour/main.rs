@@ -10,6 +10,7 @@ mod arithmetic;
 mod batch;
 mod concurrency;
 mod customers;
+mod exact;
 mod key_overrides;
 mod limits;
 mod long_values;

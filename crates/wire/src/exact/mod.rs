@@ -298,3 +298,6 @@ impl Codec for RawBytes {
         codec::read_bytes(cursor).map(|bytes| Self(bytes.to_vec()))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -25,6 +25,17 @@ app.kubernetes.io/name: {{ include "rlnode.labelValue" (.Values.nameOverride | d
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* A StatefulSet's name has 52 characters at most. */}}
+{{- define "rlnode.voterName" -}}
+{{- include "rlnode.fullname" . | trunc 46 | trimAll "-" }}-voter
+{{- end }}
+
+{{/* Neither the DaemonSet nor the clients' service selects a voter. */}}
+{{- define "rlnode.voterSelectorLabels" -}}
+app.kubernetes.io/name: {{ printf "%s-voter" (include "rlnode.labelValue" (.Values.nameOverride | default .Chart.Name) | trunc 57) | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
 {{- define "rlnode.labels" -}}
 {{ include "rlnode.selectorLabels" . }}
 app.kubernetes.io/version: {{ include "rlnode.labelValue" .Chart.AppVersion | quote }}
@@ -73,6 +84,9 @@ true
 {{/* The tables of cluster.toml that a node reads only when it starts. */}}
 {{- define "rlnode.startupConfig" -}}
 {{- $any := eq .Values.ipFamily "IPv6" | ternary "[::]" "0.0.0.0" -}}
+{{- $voters := list -}}
+{{- range (.Values.exact).voters | int | until }}{{ $voters = append $voters (printf "%s-%d" (include "rlnode.voterName" $) .) }}{{ end -}}
+{{- $domain := printf "%s.svc.%s." .Release.Namespace .Values.cluster.domain -}}
 [listen]
 http = "{{ $any }}:7480"
 {{- /* UDP cannot listen on a wildcard, so the node's name is then the pod's address. */}}
@@ -97,8 +111,8 @@ dir = "/var/lib/rlnode-host/usage"
 [cluster]
 name = "{{ include "rlnode.fullname" . }}"
 listen = "{{ $any }}:7401"
-peers = ["{{ include "rlnode.fullname" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.cluster.domain }}.:7401"]
-expect = {{ required "set cluster.expect to the smallest number of hosts that run the DaemonSet" .Values.cluster.expect }}
+peers = ["{{ include "rlnode.fullname" . }}-peers.{{ $domain }}:7401"{{ if $voters }}, "{{ include "rlnode.voterName" . }}.{{ $domain }}:7401"{{ end }}]
+expect = {{ required "set cluster.expect to the smallest number of hosts that run the DaemonSet" .Values.cluster.expect | add (len $voters) }}
 {{- with .Values.cluster.forgetIsolatedAfter }}
 forget_isolated_after = {{ quote . }}
 {{- end }}
@@ -115,5 +129,16 @@ key = "/etc/rlnode-tls/tls.key"
 ca = "/etc/rlnode-tls/ca.pem"
 cert = "/etc/rlnode-tls/fleet.pem"
 key = "/etc/rlnode-tls/fleet.key"
+{{- end }}
+{{- if $voters }}
+
+[exact]
+voters = {{ toJson $voters }}
+dir = "/var/lib/rlnode-host/exact"
+{{- range $voters }}
+
+[node.{{ . }}.listen]
+udp = false
+{{- end }}
 {{- end }}
 {{- end }}

@@ -38,4 +38,15 @@
 {{- end -}}
 {{- end -}}
 
+{{- if regexMatch `(?m)^[ \t]*\[[ \t]*exact[ \t]*\]` .Values.config -}}
+{{- fail "the pods of the DaemonSet cannot be voters; remove `[exact]` from config, and set exact.voters" -}}
+{{- end -}}
+{{- if (.Values.exact).voters -}}
+{{- if not .Values.exact.storageSize -}}
+{{- fail "voters without persistent storage would forget the usage; set exact.storageSize, such as 2Gi" -}}
+{{- end -}}
+{{- else if regexMatch `(?m)^[ \t]*exact[ \t]*=[ \t]*true` .Values.config -}}
+{{- fail "a limit in config is exact, which needs voters; set exact.voters=3 and exact.storageSize" -}}
+{{- end -}}
+
 {{- end }}

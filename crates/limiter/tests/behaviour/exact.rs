@@ -1,0 +1,194 @@
+//! A member's exact limits, with a leader that has its table in memory.
+
+use std::collections::BTreeMap;
+use std::task::{Context, Poll, Waker};
+
+use limiter::replication::{ExactTable, ExactUsage, Take, TakeClock, TakeOp};
+use limiter::{
+    Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, ShareConfig, StoreConfig,
+    Ticket, Unmatched, Verdict, View, ViewMember, WhenIsolated, Window,
+};
+use proptest::prelude::*;
+
+use crate::support::{DAY, MS, SECOND, START, bucket};
+
+const UNIX_NS: u64 = 20_000 * DAY;
+
+#[derive(Default)]
+struct Leader {
+    now_ns: u64,
+    rows: BTreeMap<u64, (ExactUsage, u64)>,
+    takes: Vec<Take>,
+}
+
+impl ExactTable for Leader {
+    fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)> {
+        self.rows.get(&hash).map(|(usage, at_ns)| (usage, (self.now_ns - at_ns).cast_signed()))
+    }
+
+    fn has_room(&mut self, _: u64) -> bool {
+        true
+    }
+
+    fn has_room_for_mark(&mut self) -> bool {
+        true
+    }
+
+    fn write(&mut self, hash: u64, usage: ExactUsage, _: u64) {
+        self.rows.insert(hash, (usage, self.now_ns));
+    }
+}
+
+impl Leader {
+    fn clock(&self) -> TakeClock {
+        TakeClock { own_ns: self.now_ns, sender_ns: self.now_ns, unix_ns: UNIX_NS + self.now_ns }
+    }
+
+    fn serve(&mut self, member: &Limiter) {
+        let calls = member.uplink().poll_calls(&Context::from_waker(Waker::noop()), usize::MAX);
+        let Poll::Ready(calls) = calls else { return };
+        for call in calls {
+            self.takes.push(call.take().clone());
+            let taken = member.decide_take(self.clock(), call.take(), self);
+            member.finish_call(self.now_ns, call, taken);
+        }
+    }
+
+    fn decide<'l>(
+        &mut self,
+        member: &'l Limiter,
+        now_ns: u64,
+        request: &Request<'_>,
+    ) -> Verdict<'l> {
+        self.now_ns = now_ns;
+        let answer = member.check(now_ns, request, true).unwrap();
+        self.serve(member);
+        match answer {
+            Answer::Decided(decision) => decision.verdict,
+            Answer::Held(ticket) => member.give_up(now_ns, ticket).verdict,
+        }
+    }
+}
+
+/// The first of `limits` is exact.
+fn plan(limits: &[Limit]) -> Plan {
+    Plan::compile(limits.to_vec(), Unmatched::Deny).unwrap().with_exact(&limits[0].name).unwrap()
+}
+
+fn member(limits: &[Limit]) -> Limiter {
+    let members = vec![ViewMember { index: 0, id: None }];
+    let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
+    let share = ShareConfig { sync_interval_ns: 200 * MS, view };
+    let member = Limiter::new_member(plan(limits), StoreConfig::new(16 << 20, [7; 16]), share);
+    member.set_wall(0, UNIX_NS);
+    member.sync_state().set_alive_until(u64::MAX);
+    member.uplink().set_isolated(false);
+    member
+}
+
+fn exact(quota: Quota) -> Limit {
+    Limit { when_isolated: WhenIsolated::Deny, ..Limit::new("exact", quota) }
+}
+
+/// Five exact logins, and an ordinary limit of 1,000 bytes.
+fn mixed() -> [Limit; 2] {
+    [
+        exact(bucket(5, 1, DAY)),
+        Limit { unit: "bytes".into(), ..Limit::new("bytes", bucket(1_000, 1, DAY)) },
+    ]
+}
+
+fn upload(bytes: u64) -> Request<'static> {
+    Request::check(b"/", b"alice").with_cost(1).with_unit_cost(b"bytes", bytes)
+}
+
+fn held(member: &Limiter, request: &Request<'_>) -> Ticket {
+    let Answer::Held(ticket) = member.check(START, request, true).unwrap() else {
+        panic!("decided")
+    };
+    ticket
+}
+
+fn bytes_left(member: &Limiter) -> Option<u64> {
+    let peek = Request { details: true, ..upload(1).with_op(Op::Peek) };
+    let details = member.decide(START, &peek).unwrap().details;
+    details.iter().find(|it| it.limit_name == "bytes").unwrap().remaining
+}
+
+proptest! {
+    #[test]
+    fn a_member_answers_like_a_standalone_node(
+        quota in prop::sample::select(vec![
+            bucket(7, 3, SECOND),
+            Quota::LeakyBucket { rate: limiter::Rate::per_second(3), burst: 7, queue: true },
+            Quota::FixedWindow { limit: 7, window: Window::Period(2 * SECOND) },
+            Quota::SlidingWindow { limit: 7, period_ns: 2 * SECOND },
+            Quota::SlidingLog { limit: 7, period_ns: 2 * SECOND },
+        ]),
+        steps in prop::collection::vec((0..700 * MS, 1..9_u64, 0..8_usize), 1..60),
+    ) {
+        let limits = [exact(quota)];
+        let (member, mut leader) = (member(&limits), Leader::default());
+        let alone = Limiter::new(plan(&limits), StoreConfig::new(16 << 20, [7; 16]));
+        alone.set_wall(0, UNIX_NS);
+        let mut now_ns = START;
+        for (pause_ns, cost, op) in steps {
+            now_ns += pause_ns;
+            let op = [Op::Peek, Op::Debit, Op::Refund].get(op).copied().unwrap_or(Op::Check);
+            let request = Request::check(b"/", b"alice").with_op(op).with_cost(cost);
+            let told = |it: Verdict<'_>| (it.reason, it.remaining, it.retry_after, it.reset_after, it.delay);
+            let expected = told(alone.decide(now_ns, &request).unwrap().verdict);
+            prop_assert_eq!(told(leader.decide(&member, now_ns, &request)), expected);
+        }
+    }
+}
+
+#[test]
+fn a_denial_by_either_kind_of_limit_costs_nothing_in_the_other() {
+    let (member, other, mut leader) = (member(&mixed()), member(&mixed()), Leader::default());
+    assert_eq!(leader.decide(&member, START, &upload(1_001)).limit_name, "bytes");
+    assert!(leader.takes.is_empty());
+    assert!((0..5).all(|_| leader.decide(&other, START, &upload(1)).reason == Reason::Ok));
+    let denied = leader.decide(&member, START, &upload(100));
+    assert_eq!((denied.reason, denied.limit_name, leader.takes.len()), (Reason::Limit, "exact", 6));
+    assert_eq!(bytes_left(&member), Some(1_000));
+}
+
+#[test]
+fn a_check_that_ends_before_it_is_sent_costs_nothing() {
+    let (member, mut leader) = (member(&mixed()), Leader::default());
+    assert_eq!(member.decide(START, &upload(100)).unwrap().verdict.reason, Reason::Share);
+    assert_eq!(member.give_up(START, held(&member, &upload(100))).verdict.reason, Reason::Share);
+    member.abandon(START, held(&member, &upload(100)));
+    leader.serve(&member);
+    assert_eq!((leader.takes.len(), bytes_left(&member)), (0, Some(1_000)));
+}
+
+#[test]
+fn a_shadow_limit_counts_at_the_leader_but_never_denies() {
+    let (member, mut leader) =
+        (member(&[Limit { shadow: true, ..exact(bucket(2, 1, DAY)) }]), Leader::default());
+    let check = Request::check(b"/", b"alice");
+    assert!((0..5).all(|_| leader.decide(&member, START, &check).reason == Reason::Ok));
+    assert_eq!(leader.rows.len(), 1);
+}
+
+#[test]
+fn a_return_that_arrives_twice_counts_once() {
+    let (member, mut leader) = (member(&mixed()[..1]), Leader::default());
+    leader.decide(&member, START, &Request::check(b"/", b"alice").with_cost(2));
+    let spend = leader.takes[0].clone();
+    let when = member.decide_take(leader.clock(), &spend, &mut leader).unwrap()[0].when;
+    let back = Take { op: TakeOp::Return { when, mark: 1, mark_ns: DAY }, ..spend };
+    let left = [(); 2]
+        .map(|()| member.decide_take(leader.clock(), &back, &mut leader).unwrap()[0].remaining);
+    assert_eq!(left, [3, 3]);
+}
+
+#[test]
+fn a_leader_without_the_limit_decides_nothing() {
+    let (member, other, mut leader) = (member(&mixed()), member(&mixed()[1..]), Leader::default());
+    leader.decide(&member, START, &upload(1));
+    let take = leader.takes[0].clone();
+    assert_eq!(other.decide_take(leader.clock(), &take, &mut leader), None);
+}

@@ -1,0 +1,229 @@
+//! Exact limits with the listeners, the operator's commands and the other features of a node.
+
+use std::fs;
+
+use limiter::{Op, Request};
+use serde_json::{Value, json};
+use testkit::resp::RespClient;
+use testkit::time::PATIENCE;
+use testkit::{Fleet, Listener, Node, check, run, run_in, wait_until};
+
+use super::{CLUSTER, LOGIN, LOGINS, VOTERS, await_voters, decide, logins};
+use crate::grpc::{Descriptor, GrpcClient, call};
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+/// The node that does not vote.
+const ASKER: usize = 3;
+
+fn exact(name: &str, lines: &str) -> String {
+    format!("[[limit]]\nname = \"{name}\"\nendpoint = \"/{name}\"\nexact = true\n{lines}\n")
+}
+
+fn start(limits: &str) -> (Fleet, Vec<Node>) {
+    let fleet = Fleet::with(&NAMES, CLUSTER, &format!("{VOTERS}{LOGINS}{limits}"));
+    let nodes = fleet.start();
+    await_voters(&nodes);
+    (fleet, nodes)
+}
+
+/// Runs `rlnode WORDS` against `node`, and returns its output.
+#[track_caller]
+fn command(node: &Node, words: &str) -> String {
+    let address = node.http_path().to_string_lossy().into_owned();
+    let ended = run(&words.split(' ').chain(["--addr", &address]).collect::<Vec<_>>());
+    assert_eq!(ended.code, Some(0), "{words}: {ended:?}");
+    ended.stdout
+}
+
+fn post(node: &Node, path: &str, body: &Value) -> Value {
+    node.connection().request("POST", path, &[], body.to_string().as_bytes()).json()
+}
+
+/// A node may trust what it knows of a spent key for a second.
+#[track_caller]
+fn await_left(node: &Node, endpoint: &str, key: &str, units: u64) {
+    wait_until(&format!("{units} left of `{key}`"), PATIENCE, || {
+        decide(node, check(endpoint, key).with_op(Op::Peek)).remaining == Some(units)
+    });
+}
+
+/// Repeats `attempt` with a new key until none of its checks was short of time. Only such a check
+/// may be charged without passing, and the tests share a busy machine.
+#[track_caller]
+fn when_answered<T>(node: &Node, mut attempt: impl FnMut(&str) -> T) -> T {
+    let unanswered = || node.status()["exact"]["unanswered"].take();
+    let calm = (0..50).find_map(|round| {
+        let before = unanswered();
+        Some(attempt(&round.to_string())).filter(|_| unanswered() == before)
+    });
+    calm.expect("some checks are answered in time")
+}
+
+#[test]
+fn every_algorithm_is_exact_and_every_listener_asks_the_leader() {
+    let algorithms = [
+        ("token", "rate = \"5/day\""),
+        ("leaky", "algorithm = \"leaky-bucket\"\nrate = \"5/day\"\nburst = 5"),
+        ("fixed", "algorithm = \"fixed-window\"\nlimit = \"5 per 366d\""),
+        ("sliding", "algorithm = \"sliding-window\"\nlimit = \"5 per 366d\""),
+    ];
+    let listen = "[node.d.listen]\nredis = \"127.0.0.1:0\"\n";
+    let (_fleet, nodes) =
+        start(&(algorithms.map(|(name, lines)| exact(name, lines)).concat() + listen));
+    for (name, _) in algorithms {
+        let endpoint = format!("GET /{name}");
+        let passed = (0..12).filter(|at| decide(&nodes[at % 4], check(&endpoint, "alice")).allowed);
+        assert_eq!(passed.count(), 5, "{name}");
+    }
+    let node = &nodes[ASKER];
+    for listener in [Listener::Udp, Listener::Stream, Listener::Seqpacket, Listener::Http] {
+        let passed = when_answered(node, |round| {
+            let (key, mut client) = (format!("{listener:?}{round}"), node.client(listener));
+            logins(&nodes[0].stream_path(), &key, 4)
+                + (0..3).filter(|_| client.decide(&check(LOGIN, &key)).allowed).count()
+        });
+        assert_eq!(passed, 5, "{listener:?}");
+    }
+    assert_eq!(logins(&nodes[0].stream_path(), "bob", 4), 4);
+    let mut redis = RespClient::connect(node);
+    let mut allowed = || redis.map("RL.CHECK bob /login MAXWAIT 1000")["allowed"].integer();
+    assert_eq!([allowed(), allowed()], [1, 0]);
+}
+
+#[test]
+fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
+    let limits = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"1000/day\"\nmissing = \"skip\"\n\
+                  [[limit]]\nname = \"bytes\"\nendpoint = \"/login\"\nunit = \"bytes\"\nrate = \"1000/day\"\n\
+                  [[envoy]]\ndescriptor = [\"user\"]\nkey = \"{user}\"\nendpoint = \"/login\"\n\
+                  [node.d.listen]\nenvoy = \"127.0.0.1:0\"\n";
+    let (_fleet, nodes) = start(limits);
+    let node = &nodes[ASKER];
+    let upload =
+        |bytes| decide(node, check(LOGIN, "alice").with_cost(1).with_unit_cost(b"bytes", bytes));
+    assert_eq!(upload(1_001).limit_name, "bytes");
+    // This node does not know what the other has spent, so only the leader can deny.
+    assert_eq!(logins(&nodes[0].stream_path(), "alice", 9), 5);
+    assert_eq!(upload(10).limit_name, "login");
+    let peek = check(LOGIN, "alice").with_op(Op::Peek).with_unit_cost(b"bytes", 1);
+    let left = node.client(Listener::Stream).details(&Request { details: true, ..peek });
+    assert!(left.contains(&("bytes".into(), Some(1_000))), "{left:?}");
+
+    let mut client = GrpcClient::connect(node);
+    let (over, left) = when_answered(node, |round| {
+        let (spent, fresh) = (format!("spent{round}"), format!("fresh{round}"));
+        logins(&nodes[0].stream_path(), &spent, 4);
+        let address = Descriptor::of(&[("remote_address", &format!("192.0.2.{round}"))]);
+        let all = call(
+            "edge",
+            &[Descriptor::of(&[("user", &fresh)]), Descriptor::of(&[("user", &spent)]), address],
+        );
+        let replies = [(); 3].map(|()| client.check(&all).expect("an answer"));
+        let left = (logins(&nodes[1].stream_path(), &fresh, 9), replies[2].statuses[2].remaining);
+        (replies.map(|reply| reply.is_over), left)
+    });
+    assert_eq!((over, left), ([false, true, true], (4, 999)));
+}
+
+#[test]
+fn operator_commands_reservations_reloads_and_restarts_keep_the_count() {
+    let tokens = exact("chat", "rate = \"1000/day\"");
+    let (fleet, mut nodes) = start(&tokens);
+    let pass = |node: &Node, user: &str| logins(&node.stream_path(), user, 20);
+    assert_eq!(pass(&nodes[0], "alice"), 5);
+    command(&nodes[ASKER], "key reset alice --endpoint /login");
+    await_left(&nodes[0], LOGIN, "alice", 5);
+    assert_eq!(pass(&nodes[0], "alice"), 5);
+
+    command(
+        &nodes[ASKER],
+        "key override alice --limit login --endpoint /login --count 8/15m --for 1h",
+    );
+    for node in &nodes {
+        await_left(node, LOGIN, "alice", 3);
+    }
+    assert_eq!(pass(&nodes[1], "alice") + pass(&nodes[2], "alice"), 3);
+    command(&nodes[ASKER], "key ban mallory");
+    assert_eq!(decide(&nodes[ASKER], check(LOGIN, "mallory")).reason, "banned");
+
+    let reserve = json!({"endpoint": "/chat", "key": "dave", "cost": 4_000, "min_cost": 100, "max_wait_ms": 1_000});
+    let reserved = post(&nodes[ASKER], "/v1/reserve", &reserve);
+    assert_eq!(reserved["reservation"]["granted"]["requests"], 1_000, "{reserved}");
+    assert_eq!(post(&nodes[0], "/v1/reserve", &reserve)["allowed"], false);
+    for node in [1, 2, ASKER] {
+        post(
+            &nodes[node],
+            "/v1/commit",
+            &json!({"id": reserved["reservation"]["id"], "cost": 300}),
+        );
+    }
+    await_left(&nodes[0], "/chat", "dave", 700);
+
+    assert_eq!(logins(&nodes[0].stream_path(), "bob", 3), 3);
+    fleet.write(CLUSTER, &format!("{VOTERS}{}{tokens}", LOGINS.replace("5 per", "7 per")));
+    for index in 0..nodes.len() {
+        command(&nodes[index], "reload");
+        nodes[index].restart();
+        await_voters(&nodes);
+    }
+    assert_eq!(pass(&nodes[ASKER], "bob"), 4);
+    await_left(&nodes[1], "/chat", "dave", 700);
+}
+
+#[test]
+fn without_a_majority_each_limit_decides_as_it_says() {
+    let rate =
+        |policy: &str| exact(policy, &format!("rate = \"8/day\"\nwhen_isolated = \"{policy}\""));
+    let (fleet, mut nodes) = start(&[rate("allow"), rate("split")].concat());
+    nodes.drain(..2).for_each(Node::crash);
+    let node = &nodes[1];
+    wait_until("no leader", PATIENCE, || node.status()["exact"]["isolated"] == true);
+    let passed =
+        |endpoint| (0..20).filter(|_| decide(node, check(endpoint, "alice")).allowed).count();
+    assert_eq!([passed(LOGIN), passed("/allow"), passed("/split")], [0, 20, 2]);
+    assert_eq!(decide(node, check(LOGIN, "alice")).reason, "isolated");
+    assert_eq!(node.metrics().sum("rlnode_exact_isolated", &[]), 1);
+
+    nodes.extend(["a", "b"].map(|name| fleet.spawn(name).await_ready()));
+    await_voters(&nodes);
+    assert_eq!(logins(&nodes[1].stream_path(), "alice", 9), 5);
+}
+
+#[test]
+fn the_reports_show_the_voters_and_a_flood_stays_local() {
+    let (fleet, nodes) = start("");
+    let (node, leader) = (&nodes[ASKER], NAMES[await_voters(&nodes)]);
+    assert_eq!(logins(&nodes[0].stream_path(), "alice", 5), 5);
+    let flood: usize = (0..50).map(|_| logins(&node.stream_path(), "alice", 20)).sum();
+    let asked = node.metrics().sum("rlnode_exact_requests_total", &[]);
+    assert!(flood == 0 && asked < 250, "{flood} passed, and {asked} of 1,000 reached the leader");
+
+    let file = fleet.folder().join("cluster.toml");
+    let explain = format!("explain --node d {}", file.display());
+    for (words, expected) in [
+        ("status", format!("{leader} (leader)")),
+        ("why /login alice", format!("{leader} (leader)")),
+        (&explain, format!("Now `{leader}` leads")),
+    ] {
+        let text = command(node, words);
+        assert!(text.contains(&expected), "{words}: {text}");
+    }
+    let fleet_view =
+        run(&["status", "--fleet", "--addr", &node.http_path().to_string_lossy()]).stdout;
+    assert!(
+        fleet_view.contains("(leader)") && fleet_view.contains("fresh budgets"),
+        "{fleet_view}"
+    );
+    assert_eq!(node.metrics().sum("rlnode_exact_leader", &[("voter", leader)]), 1);
+    assert_eq!(node.metrics().sum("rlnode_exact_voter_up", &[]), 3);
+}
+
+#[test]
+fn a_standalone_node_accepts_the_setting_and_validate_warns() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("alone.toml"), LOGINS).unwrap();
+    let ended = run_in(folder.path(), &["validate", "alone.toml"]);
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(format!("{ended:?}").contains("a crash loses usage"), "{ended:?}");
+    let node = Node::start(&testkit::Config::new(LOGINS));
+    assert_eq!(logins(&node.stream_path(), "alice", 40), 5);
+}

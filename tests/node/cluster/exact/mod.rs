@@ -1,0 +1,68 @@
+//! Exact limits on real processes and real disks.
+
+mod features;
+mod logins;
+mod soak;
+
+use std::io::{self, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use limiter::Request;
+use serde_json::Value;
+use testkit::client::read_frame;
+use testkit::time::PATIENCE;
+use testkit::{Answer, Node, check, wait_until};
+use wire::{RequestWriter, ServerFrame};
+
+const CLUSTER: &str = "name = \"test\"";
+/// The first three nodes of each fleet.
+pub(super) const VOTERS: &str = "[exact]\nvoters = [\"a\", \"b\", \"c\"]\ndir = \"{node}.exact\"\n";
+pub(super) const LOGINS: &str = "[[limit]]\nname = \"login\"\nendpoint = \"/login\"\n\
+                      algorithm = \"sliding-log\"\nlimit = \"5 per 15m\"\nexact = true\n";
+const LOGIN: &str = "POST /login";
+/// The longest wait that a node grants.
+const WAIT_US: u32 = 1_000_000;
+
+/// Sends `requests` in one frame with the longest wait. It connects anew, so it outlives restarts.
+fn ask(socket: &Path, requests: &[Request<'_>]) -> io::Result<Vec<Answer>> {
+    let mut frame = Vec::new();
+    let mut writer = RequestWriter::new(&mut frame, 7);
+    for request in requests {
+        writer.check(request, Some(WAIT_US)).expect("the check fits in the frame");
+    }
+    writer.finish();
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.write_all(&frame)?;
+    let reply = read_frame(&mut stream)?;
+    let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(&reply) else { panic!("a reply") };
+    Ok(reply.answers().map(|answer| Answer::from_wire(&answer.expect("a valid check"))).collect())
+}
+
+#[track_caller]
+fn decide(node: &Node, request: Request<'_>) -> Answer {
+    ask(&node.stream_path(), &[request]).expect("the node answers").remove(0)
+}
+
+/// Tries `count` logins of `user` at once, and counts those that pass. A dead node passes none.
+pub(super) fn logins(socket: &Path, user: &str, count: usize) -> usize {
+    let answers = ask(socket, &vec![check(LOGIN, user); count]).unwrap_or_default();
+    answers.iter().filter(|answer| answer.allowed).count()
+}
+
+/// Waits until all `nodes` see the same leader and two followers, and returns the leader's index.
+#[track_caller]
+pub(super) fn await_voters(nodes: &[Node]) -> usize {
+    let leader = |exact: Value| {
+        let voters = exact["voters"].as_array()?;
+        let is_whole = voters.iter().filter(|it| it["state"] == "follower").count() == 2;
+        voters.iter().position(|it| is_whole && it["state"] == "leader")
+    };
+    let mut seen = Vec::new();
+    wait_until("a leader and two followers", 3 * PATIENCE, || {
+        seen = nodes.iter().map(|node| leader(node.status()["exact"].take())).collect();
+        seen.iter().all(|it| it.is_some() && *it == seen[0])
+    });
+    seen[0].expect("the wait has ended")
+}
