@@ -63,6 +63,11 @@ impl<'v, 'a> ConfigSection<'v, 'a> {
         self.table.get_key_value(name).map(|(key, _)| key.span())
     }
 
+    /// The position of the value of `name`.
+    pub(crate) fn value_span(&self, name: &str) -> Option<SourceSpan> {
+        self.table.get(name).map(Spanned::span)
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.table.contains_key(name)
     }

@@ -75,7 +75,7 @@ fn read_voters(
             "`voters` has {}; name three nodes, of which one may fail, or five, of which two may",
             crate::display::count(names.len() as u64, "name")
         );
-        problems.add(&section.name_span("voters")?, message);
+        problems.add(&section.value_span("voters")?, message);
         return None;
     }
     for (at, name) in names.iter().enumerate() {

@@ -82,7 +82,7 @@ fn parse_network(text: &str) -> Result<Subject, String> {
     text.parse::<Network>().map(Subject::Network).map_err(|message| match resembles_address(text) {
         true => message,
         false => "this entry is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or \
-                  `2001:db8::/32`, or move a key to `keys`"
+                  `2001:db8::/32`, or list a key under \"keys\""
             .into(),
     })
 }

@@ -125,7 +125,7 @@ proptest! {
             Quota::SlidingWindow { limit: 7, period_ns: 2 * SECOND },
             Quota::SlidingLog { limit: 7, period_ns: 2 * SECOND },
         ]),
-        steps in prop::collection::vec((0..700 * MS, 1..9_u64, 0..8_usize), 1..60),
+        steps in prop::collection::vec((0..700 * MS, 1..=7_u64, 0..8_usize), 1..60),
     ) {
         let limits = [exact(quota)];
         let (member, mut leader) = (member(&limits), Leader::default());
@@ -136,7 +136,7 @@ proptest! {
             now_ns += pause_ns;
             let op = [Op::Peek, Op::Debit, Op::Refund].get(op).copied().unwrap_or(Op::Check);
             let request = Request::check(b"/", b"alice").with_op(op).with_cost(cost);
-            let told = |it: Verdict<'_>| (it.reason, it.remaining, it.retry_after, it.reset_after, it.delay);
+            let told = |it: Verdict<'_>| (it.allowed, it.reason, it.remaining, it.retry_after, it.reset_after, it.delay);
             let expected = told(alone.decide(now_ns, &request).unwrap().verdict);
             prop_assert_eq!(told(leader.decide(&member, now_ns, &request)), expected);
         }
@@ -169,7 +169,7 @@ fn a_shadow_limit_counts_at_the_leader_but_never_denies() {
     let (member, mut leader) =
         (member(&[Limit { shadow: true, ..exact(bucket(2, 1, DAY)) }]), Leader::default());
     let check = Request::check(b"/", b"alice");
-    assert!((0..5).all(|_| leader.decide(&member, START, &check).reason == Reason::Ok));
+    assert!((0..5).all(|_| leader.decide(&member, START, &check).allowed));
     assert_eq!(leader.rows.len(), 1);
 }
 

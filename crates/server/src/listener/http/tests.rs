@@ -200,6 +200,15 @@ fn every_field_of_the_storage_is_documented_and_no_other() {
     assert_eq!(documented("### Storage fields"), given);
 }
 
+#[test]
+fn every_field_of_the_voters_is_documented_and_no_other() {
+    use crate::report::exact::{ExactJson, VoterJson};
+    let exact = ExactJson { voters: vec![VoterJson::default()], ..ExactJson::default() };
+    let mut given = BTreeSet::new();
+    paths(&serde_json::to_value(exact).expect("JSON"), "exact.", &mut given);
+    assert_eq!(documented("### Exact fields"), given);
+}
+
 /// Collects the full path of every field of `value`, at any depth.
 fn paths(value: &Value, prefix: &str, into: &mut BTreeSet<String>) {
     for (name, member) in value.as_object().into_iter().flatten() {
@@ -217,6 +226,7 @@ async fn every_field_of_why_is_documented_and_no_other() {
     let (_, mut why) = get(&node, "/v1/why?endpoint=GET%20/&key=a").await;
     // The fields of peers are documented with the status.
     why["cluster"]["peers"] = Value::Null;
+    why["exact"] = Value::Null;
     let mut given = BTreeSet::new();
     paths(&why, "", &mut given);
     assert_eq!(documented("## `GET /v1/why`"), given);

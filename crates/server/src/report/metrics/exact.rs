@@ -51,3 +51,45 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> En
     let help = "Unix time at which the group of voters started with fresh budgets";
     gauge(encoder, "rlnode_exact_group_start_timestamp_seconds", help, group.started_ms / 1_000)
 }
+
+#[cfg(test)]
+pub(super) mod tests {
+    use exact::{GroupStatus, VoterStatus};
+    use limiter::replication::UplinkCounts;
+    use prometheus_client::collector::Collector;
+    use prometheus_client::registry::Registry;
+
+    use super::*;
+    use crate::report::metrics::prometheus_text;
+
+    #[derive(Debug)]
+    struct Sample;
+
+    impl Collector for Sample {
+        fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Encoded {
+            let voter = VoterStatus {
+                name: "a".into(),
+                state: VoterState::Leader,
+                fault: None,
+                clock_offset_ms: None,
+            };
+            let status = Status {
+                leader: Some("a".into()),
+                is_isolated: false,
+                group: Some(GroupStatus { id: 1, started_ms: 2_000, term: 3, rows: 4 }),
+                voters: vec![voter],
+                round_trip_ns: 0,
+                counts: UplinkCounts::default(),
+            };
+            encode(&mut encoder, &status)
+        }
+    }
+
+    /// The metrics of a node that hears a leader.
+    pub(in crate::report::metrics) fn sample() -> String {
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register_collector(Box::new(Sample));
+        prometheus_text::encode(&mut text, &registry).expect("a string takes any text");
+        text
+    }
+}

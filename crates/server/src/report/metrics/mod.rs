@@ -389,7 +389,7 @@ mod tests {
         let (storage, _) = StorageStart::inherit("unused".into()).load(node.limiter(), identity);
         let node = node.with_storage(Some(storage));
         let text = encode(&Arc::new(node), Some(sample()), MetricsFormat::Prometheus);
-        text.lines().map(ToOwned::to_owned).collect()
+        (text + &exact::tests::sample()).lines().map(ToOwned::to_owned).collect()
     }
 
     fn sum_of(lines: &[String], prefix: &str) -> u64 {
@@ -529,6 +529,7 @@ mod tests {
         all.extend(documented("## Reservations"));
         all.extend(documented("## Storage"));
         all.extend(documented("## Audit"));
+        all.extend(documented("## Exact limits"));
         all.extend(documented("## Cluster"));
         assert_eq!(all, names);
         for (name, kind) in &types {
