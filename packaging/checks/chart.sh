@@ -31,7 +31,7 @@ render() {
     to_json <all.yaml >all.json
     jq '.[] | select(.kind == "DaemonSet").spec.template' all.json >pod.json
     mkdir -p config
-    jq -r '.[] | select(.kind == "ConfigMap").data["cluster.toml"]' all.json >config/cluster.toml
+    jq -r 'map(select(.kind == "ConfigMap")) | min_by(.metadata.name).data["cluster.toml"]' all.json >config/cluster.toml
     project config
 }
 
@@ -143,8 +143,8 @@ start_pod() {
         pod.json >"$root.command"
     mapfile -t arguments < <(container '.args[]')
     local -A fields=([metadata.name]=${2:-$root} [status.podIP]=192.0.2.$1)
-    RLNODE_NODE=${fields[$(container '.env[] | select(.name == "RLNODE_NODE").valueFrom.fieldRef.fieldPath')]} \
-        ip netns exec "$root" bash -c 'exec_pod "$@"' - "$root" "${arguments[@]}" 2>"$root.log" &
+    name=${fields[$(container '.env[] | select(.name == "RLNODE_NODE").valueFrom.fieldRef.fieldPath')]}
+    RLNODE_NODE=$name ip netns exec "$root" bash -c 'exec_pod "$@"' - "$root" "${arguments[@]}" 2>"$root.log" &
     pids[$1]=$!
 }
 
@@ -388,7 +388,13 @@ LIMIT_LINE='exact = true' render 100/day "${cert_manager[@]}" \
 validate
 mv pod.json daemon.json
 jq '.[] | select(.kind == "StatefulSet").spec | .template.spec.volumes += [.volumeClaimTemplates[].metadata
-    | {name, persistentVolumeClaim: {}}] | .template' all.json >voter.json
+    | {name, persistentVolumeClaim: {}}] | .template' all.json |
+    sed 's/"name": "config"/"name": "voter-config"/' >voter.json
+mkdir voter-config
+jq -r --slurpfile pod voter.json '.[] | select(.kind == "ConfigMap" and .metadata.name == $pod[0].spec.volumes[0].configMap.name)
+    | .data["cluster.toml"]' all.json >voter-config/cluster.toml
+cp voter.json pod.json
+project voter-config
 install -d -g 65532 -m 2770 claim-{0,1,2}
 for round in 7 8; do
     publish "$round"{0,1,2,3}
@@ -399,6 +405,7 @@ for round in 7 8; do
     all_print "${round}3" 'reaches 4 of 4' status
     all_print "${round}3" " $((100 - 30 * (round - 7))) of 100 left" check / alice --op peek
     eventually prints '(leader)' in_pod "${round}3" status
-    prints '^allowed' in_pod "${round}3" check / alice --cost 30
+    in_pod "${round}3" check / alice --op debit --cost 30 >debit.log
+    all_print "${round}0" " $((70 - 30 * (round - 7))) of 100 left" check / alice --op peek
     stop_pods "$round"{0,1,2,3}
 done

@@ -58,7 +58,14 @@ impl Exact {
     }
 
     /// Replaces the settings. The node starts or stops voting as they say.
-    pub fn configure(&self, settings: Settings) {
+    ///
+    /// A voter keeps its folder. Otherwise one edit of a shared file would empty all voters at once.
+    pub fn configure(&self, mut settings: Settings) {
+        let (former, node) = (self.context.settings.borrow().clone(), &self.context.node);
+        if former.has_voter(node) && settings.has_voter(node) && former.dir != settings.dir {
+            tracing::warn!(target: LOG_TARGET, "the new `dir` of [exact] needs a restart; restart one voter at a time");
+            settings.dir = former.dir;
+        }
         self.context.settings.send_replace(settings);
     }
 

@@ -61,10 +61,7 @@ impl Table {
     /// Drops some rows that no voter's clock can still count at the leader's time `unix_ns`.
     pub(crate) fn sweep(&mut self, unix_ns: u64) {
         let steps = (unix_ns.abs_diff(self.swept_ns) / SWEEP_STEP_NS).min(SWEEP_SHARDS_MAX);
-        let is_over = |it: &StoredRow| {
-            it.row.unix_ns.saturating_add(it.row.life_ns).saturating_add(CLOCK_SPREAD_NS_MAX)
-                < unix_ns
-        };
+        let is_over = |it: &StoredRow| end_ns(&it.row) < unix_ns;
         for _ in 0..steps {
             (self.swept_ns, self.next_shard) = (unix_ns, (self.next_shard + 1) % SHARDS);
             let shard = &mut self.shards[self.next_shard];
@@ -84,6 +81,11 @@ impl Table {
         let shards = self.shards.into_iter().filter(|shard| !shard.is_empty());
         shards.map(|shard| shard.values().map(|it| it.row.clone()).collect())
     }
+}
+
+/// The Unix time until which the table keeps `row`.
+pub(crate) fn end_ns(row: &TableRow) -> u64 {
+    row.unix_ns.saturating_add(row.life_ns).saturating_add(CLOCK_SPREAD_NS_MAX)
 }
 
 pub(crate) fn bytes_of(row: &TableRow) -> u64 {

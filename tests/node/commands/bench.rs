@@ -268,3 +268,14 @@ fn an_interrupted_test_leaves_nothing_behind() {
     wait_until("the test to end", 4 * PATIENCE, || bench.has_ended());
     assert!(log.whole_text().contains("the test was stopped") && files() == 0, "{}", log.text());
 }
+
+#[test]
+#[cfg(feature = "exact")]
+fn an_exact_limit_has_a_threshold_of_zero_under_faults() {
+    let folder = folder();
+    let limit = "[[limit]]\nname = 'a'\nrate = '5/h'\nexact = true";
+    fs::write(folder.path().join("cluster.toml"), limit).expect("a writable folder");
+    let ended = bench(folder.path(), &format!("{LIGHT} --partition a@500ms..1s"));
+    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(ended.stdout.contains("(0 % of 5); threshold 0\n"), "{}", ended.stdout);
+}

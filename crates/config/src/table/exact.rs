@@ -2,7 +2,7 @@
 //!
 //! This module opens no files.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use limiter::{Plan, Quota};
 use toml::Spanned;
@@ -49,7 +49,7 @@ pub(crate) fn read_exact(
     }
     let parse = |text: &str| match replace_node(text, node)? {
         path if path.is_empty() => Err("`dir` is empty; name a folder".to_owned()),
-        path if Some(&*folder.join(&path)) == storage => {
+        path if storage.is_some_and(|it| named(it) == named(&folder.join(&path))) => {
             Err("[storage] has this folder too; name another".into())
         }
         path => Ok(folder.join(path)),
@@ -63,6 +63,11 @@ pub(crate) fn read_exact(
     }
     section.finish(problems);
     Some(ExactConfig { voters: voters?, dir: dir? })
+}
+
+/// `path` without any `.`.
+fn named(path: &Path) -> PathBuf {
+    path.components().filter(|part| *part != Component::CurDir).collect()
 }
 
 fn read_voters(

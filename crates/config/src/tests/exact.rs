@@ -42,7 +42,7 @@ fn what_cannot_work_is_refused() {
         (file(rate, &VOTERS.replace("edge-3", "edge-1")), "twice"),
         (file(rate, &VOTERS.replace("edge-3", "edge-3:7401")), "without an address"),
         (file(rate, VOTERS.lines().next().expect("a line")), "has no `dir`"),
-        (format!("{whole}[storage]\ndir = \"edge-1.exact\""), "this folder too"),
+        (format!("{whole}[storage]\ndir = \"./edge-1.exact/\""), "this folder too"),
         (whole.split("[exact]").next().expect("a part").into(), "needs voters"),
         (format!("[[limit]]\nname = \"a\"\n{rate}\n[exact]\n{VOTERS}"), "write `[cluster]` too"),
     ] {

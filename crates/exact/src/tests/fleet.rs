@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_secs(3);
 pub(super) struct Fleet {
     world: Arc<Mutex<World>>,
     /// Each is the quota of one limit, whose endpoint is its index.
-    quotas: Vec<Quota>,
+    pub(super) quotas: Vec<Quota>,
     pub(super) settings: Settings,
     dropped: Option<Rule>,
     nodes: Vec<Option<Node>>,

@@ -195,3 +195,35 @@ fn a_full_table_denies_new_keys_until_rows_expire_and_forgets_none() {
         panic!("expired rows keep their room");
     });
 }
+
+#[test]
+fn a_key_that_is_checked_under_a_slower_limit_keeps_its_usage_for_that_limit() {
+    simulate(async {
+        let mut fleet =
+            Fleet::started(Quota::SlidingLog { limit: 5, period_ns: 10 * SECOND }, None).await;
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 5);
+        fleet.quotas = vec![LOGINS];
+        (0..fleet.machines()).for_each(|machine| fleet.kill(machine));
+        fleet.heal();
+        fleet.whole().await;
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 0);
+        // Other keys make the voters sweep their table.
+        for key in 1..KEYS {
+            assert_eq!(fleet.passes(ASKER, key, 1).await, 1);
+            sleep_ms(100).await;
+        }
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 0);
+    });
+}
+
+#[test]
+fn a_reload_with_another_folder_leaves_the_voters_running() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let before = fleet.status().group;
+        fleet.settings.dir = "other".into();
+        fleet.reload();
+        fleet.whole().await;
+        assert_eq!(fleet.status().group, before);
+    });
+}

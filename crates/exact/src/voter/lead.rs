@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use limiter::replication::{ExactTable, ExactUsage, TakeClock, TakenBucket};
 use tokio::sync::mpsc;
@@ -13,9 +14,9 @@ use tokio::time::sleep;
 use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
 
 use super::running::Voter;
-use crate::context::Context;
+use crate::context::{Context, LOG_TARGET};
 use crate::rules::{CLOCK_SPREAD_NS_MAX, Rule, Rules};
-use crate::table::{Table, bytes_of};
+use crate::table::{Table, bytes_of, end_ns};
 
 /// An entry takes no further message once its rows need this much memory. With the largest message
 /// on top, it still fits in a frame.
@@ -64,6 +65,7 @@ struct Epoch<'v> {
     number: u64,
     /// Unix time minus monotonic time, wrapping.
     clock_offset_ns: u64,
+    has_warned: AtomicBool,
 }
 
 impl<'v> Epoch<'v> {
@@ -71,8 +73,13 @@ impl<'v> Epoch<'v> {
         let (now_ns, unix_ns) = (voter.context.host.now_ns(), voter.context.host.unix_ns());
         // This also tests the clock, which may just have stepped.
         voter.leadership().filter(|now| *now == term)?;
-        let mut epoch =
-            Self { voter, term, number: 0, clock_offset_ns: unix_ns.wrapping_sub(now_ns) };
+        let mut epoch = Self {
+            voter,
+            term,
+            number: 0,
+            clock_offset_ns: unix_ns.wrapping_sub(now_ns),
+            has_warned: AtomicBool::new(false),
+        };
         if voter.rules.has(Rule::Barrier) {
             epoch.number = epoch.commit(Proposal::Barrier(unix_ns)).await?;
         }
@@ -134,6 +141,10 @@ impl<'v> Epoch<'v> {
                 .map(|take| context.host.limiter().decide_take(clock, take, &mut draft));
             answers.push((from, id, taken.collect()));
             next = (draft.bytes < ENTRY_BYTES_MAX).then(|| queue.try_recv().ok()).flatten();
+        }
+        if draft.lacks_room && !self.has_warned.swap(true, Ordering::Relaxed) {
+            let rows = state.table.rows;
+            tracing::warn!(target: LOG_TARGET, rows, "the voters' table is nearly full and turns away new rows; raise `max` in [memory] on the voters");
         }
         // Only an entry sweeps the table, so a full one needs entries even without rows.
         let is_needed = !draft.rows.is_empty() || draft.lacks_room;
@@ -207,6 +218,11 @@ impl ExactTable for Draft<'_> {
         let margin_ns =
             if has_margin && stored.epoch != self.epoch { CLOCK_SPREAD_NS_MAX } else { 0 };
         Some((usage, age_ns.saturating_sub_unsigned(margin_ns)))
+    }
+
+    fn expires_before(&self, hash: u64, life_ns: u64) -> bool {
+        let row = self.rows.get(&hash).or_else(|| self.table.find(hash).map(|it| &it.row));
+        life_ns > 0 && row.is_some_and(|row| end_ns(row) < self.unix_ns.saturating_add(life_ns))
     }
 
     /// The last quarter is for the logs of known keys to grow in.

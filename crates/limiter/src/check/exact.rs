@@ -65,10 +65,10 @@ pub(super) fn decide_without_wait(
 
 /// How `rule` denies a check for which it has no answer of the leader.
 fn unanswered(state: &LimiterState, rule: &Rule) -> Option<BucketDenial> {
-    match rule.when_isolated {
-        WhenIsolated::Allow => None,
-        WhenIsolated::Deny if state.uplink.is_isolated() => Some((Reason::Isolated, UNKNOWN_WAIT)),
-        WhenIsolated::Deny | WhenIsolated::Split => Some((Reason::Share, UNANSWERED_WAIT)),
+    match (state.uplink.is_isolated(), rule.when_isolated) {
+        (true, WhenIsolated::Allow) => None,
+        (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
+        _ => Some((Reason::Share, UNANSWERED_WAIT)),
     }
 }
 
@@ -163,7 +163,7 @@ pub(super) fn conclude<'l: 'p, 'p>(
             Some(taken) => {
                 let is_cut = intent.op == Op::Check && taken.units < matched.cost;
                 cuts.extend(is_cut.then_some((matched.rule.unit_id, taken.units)));
-                asked.adopt(&taken);
+                asked.adopt(&taken, intent.can_be_denied());
             }
             None if asked.is_asked && intent.can_be_denied() => {
                 asked.denial = unanswered(state, matched.rule);
@@ -213,9 +213,10 @@ pub(super) fn abandon(
 }
 
 impl AskedRule {
-    fn adopt(&mut self, taken: &TakenBucket) {
+    fn adopt(&mut self, taken: &TakenBucket, can_be_denied: bool) {
         let TakenBucket { reason, limit, remaining, reset_after, window, .. } = *taken;
-        self.denial = (reason != Reason::Ok).then_some((reason, taken.retry_after));
+        self.denial =
+            (reason != Reason::Ok && can_be_denied).then_some((reason, taken.retry_after));
         self.reading = Some(BucketReading { limit, remaining, reset_after, window });
         self.delay = taken.delay;
         if let Some(hold) = &mut self.hold {
@@ -273,7 +274,11 @@ pub(crate) fn finish(
     taken: Option<Vec<TakenBucket>>,
 ) {
     let taken = taken.filter(|taken| taken.len() == call.take().buckets.len());
-    state.uplink.count_call(&call, taken.is_some());
+    // A full table drops a debit.
+    let is_dropped = |taken: &Vec<TakenBucket>| taken.iter().any(|it| it.reason == Reason::Full);
+    state
+        .uplink
+        .count_call(&call, taken.as_ref().is_some_and(|it| !(call.is_owed() && is_dropped(it))));
     let Some(taken) = taken else { return };
     for (asked, taken) in call.take().buckets.iter().zip(&taken) {
         state.uplink.mirror.write(asked.hash, taken.usage.clone(), now_ns, true);

@@ -117,12 +117,17 @@ impl<'p> LoadedBucket<'p> {
             TakeOp::Debit if table.has_room(hash) => self.local().commit(Op::Debit, cost).units,
             TakeOp::Refund => self.local().commit(Op::Refund, cost).units,
             TakeOp::Return { when, mark, mark_ns } => self.give_back(when, (mark, mark_ns), table),
-            TakeOp::Check | TakeOp::Peek | TakeOp::Debit => 0,
+            TakeOp::Debit => {
+                self.denial = Some((Reason::Full, UNKNOWN_WAIT));
+                0
+            }
+            TakeOp::Check | TakeOp::Peek => 0,
         };
         let (reading, usage) =
             (self.local().read(), self.spent.to_exact(&self.parameters, self.now));
-        if changed > 0 || self.is_outdated {
-            table.write(hash, usage.clone(), reading.reset_after.to_ns());
+        let life_ns = reading.reset_after.to_ns();
+        if changed > 0 || self.is_outdated || table.expires_before(hash, life_ns) {
+            table.write(hash, usage.clone(), life_ns);
         }
         let when = match self.parameters.level() {
             _ if op != TakeOp::Check || changed == 0 => When::Untimed,

@@ -38,7 +38,7 @@ impl Call {
         &self.take
     }
 
-    pub(super) fn is_owed(&self) -> bool {
+    pub(crate) fn is_owed(&self) -> bool {
         self.is_owed
     }
 

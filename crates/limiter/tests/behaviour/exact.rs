@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use limiter::replication::{ExactTable, ExactUsage, Take, TakeClock, TakeOp};
 use limiter::{
     Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, ShareConfig, StoreConfig,
-    Ticket, Unmatched, Verdict, View, ViewMember, WhenIsolated, Window,
+    Ticket, Unmatched, Verdict, View, ViewMember, WhenFull, WhenIsolated, Window,
 };
 use proptest::prelude::*;
 
@@ -19,6 +19,7 @@ struct Leader {
     now_ns: u64,
     rows: BTreeMap<u64, (ExactUsage, u64)>,
     takes: Vec<Take>,
+    is_full: bool,
 }
 
 impl ExactTable for Leader {
@@ -26,8 +27,12 @@ impl ExactTable for Leader {
         self.rows.get(&hash).map(|(usage, at_ns)| (usage, (self.now_ns - at_ns).cast_signed()))
     }
 
+    fn expires_before(&self, _: u64, _: u64) -> bool {
+        false
+    }
+
     fn has_room(&mut self, _: u64) -> bool {
-        true
+        !self.is_full
     }
 
     fn has_room_for_mark(&mut self) -> bool {
@@ -191,4 +196,32 @@ fn a_leader_without_the_limit_decides_nothing() {
     leader.decide(&member, START, &upload(1));
     let take = leader.takes[0].clone();
     assert_eq!(other.decide_take(leader.clock(), &take, &mut leader), None);
+}
+
+#[test]
+fn allow_applies_only_without_a_leader() {
+    let member =
+        member(&[Limit { when_isolated: WhenIsolated::Allow, ..exact(bucket(5, 1, DAY)) }]);
+    let passes = || member.decide(START, &Request::check(b"/", b"alice")).unwrap().verdict.allowed;
+    assert!(!passes());
+    member.uplink().set_isolated(true);
+    assert!(passes());
+}
+
+#[test]
+fn a_debit_that_a_full_table_drops_is_counted_and_not_denied() {
+    let (member, mut leader) = (member(&mixed()), Leader { is_full: true, ..Leader::default() });
+    assert!(leader.decide(&member, START, &upload(1).with_op(Op::Debit)).allowed);
+    assert_eq!(member.uplink().counts().lost, 1);
+}
+
+#[test]
+fn a_standalone_node_without_room_denies_whatever_when_full_says() {
+    for when_full in [WhenFull::Overflow, WhenFull::Allow] {
+        let store =
+            StoreConfig { entries_max: Some(1), when_full, ..StoreConfig::new(16 << 20, [7; 16]) };
+        let alone = Limiter::new(plan(&mixed()[..1]), store);
+        let reason = |key| alone.decide(START, &Request::check(b"/", key)).unwrap().verdict.reason;
+        assert_eq!([reason(b"alice"), reason(b"bob")], [Reason::Ok, Reason::Full]);
+    }
 }

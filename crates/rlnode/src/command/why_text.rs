@@ -197,7 +197,11 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
     };
     write_row(text, label, &format!("{} of {limit}{state}", bucket.level));
     if applied.exact && in_cluster {
-        write_row(text, "exact", &"the leader of the voters decides; this is its last word");
+        write_row(
+            text,
+            "exact",
+            &"the leader of the voters decides; without its answer, the level may be too high",
+        );
     }
     if applied.exact || !in_cluster {
         return;

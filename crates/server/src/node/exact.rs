@@ -53,7 +53,7 @@ pub struct NoLeader;
 impl fmt::Display for NoLeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "the leader of the exact limits did not answer; see `rlnode status`, and try again",
+            "the leader of the exact limits did not answer; see `rlnode status`, and peek at the key before you repeat a change",
         )
     }
 }

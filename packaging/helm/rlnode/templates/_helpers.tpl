@@ -135,10 +135,5 @@ key = "/etc/rlnode-tls/fleet.key"
 [exact]
 voters = {{ toJson $voters }}
 dir = "/var/lib/rlnode-host/exact"
-{{- range $voters }}
-
-[node.{{ . }}.listen]
-udp = false
-{{- end }}
 {{- end }}
 {{- end }}

@@ -114,7 +114,7 @@ containers:
 volumes:
   - name: config
     configMap:
-      name: {{ include "rlnode.fullname" . | quote }}
+      name: {{ include ($isVoter | ternary "rlnode.voterName" "rlnode.fullname") . | quote }}
   - name: tls
     secret:
       secretName: {{ .Values.cluster.tlsSecret | default (printf "%s-tls" (include "rlnode.fullname" .)) | quote }}

@@ -45,7 +45,7 @@
 {{- if not .Values.exact.storageSize -}}
 {{- fail "voters without persistent storage would forget the usage; set exact.storageSize, such as 2Gi" -}}
 {{- end -}}
-{{- else if regexMatch `(?m)^[ \t]*exact[ \t]*=[ \t]*true` .Values.config -}}
+{{- else if regexMatch `(?m)^([^#\n]*[{,])?[ \t]*exact[ \t]*=[ \t]*true` .Values.config -}}
 {{- fail "a limit in config is exact, which needs voters; set exact.voters=3 and exact.storageSize" -}}
 {{- end -}}
 

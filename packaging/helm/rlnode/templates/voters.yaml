@@ -41,6 +41,20 @@ spec:
             storage: {{ quote .Values.exact.storageSize }}
 ---
 apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ quote $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- $labels | nindent 4 }}
+data:
+  {{- /* A voter's name is no address, so it cannot listen for UDP. */}}
+  cluster.toml: |
+    {{- .Values.config | trim | nindent 4 }}
+    {{- "\n" }}
+    {{- include "rlnode.startupConfig" . | replace "udp = \"{node}:7400\"" "udp = false" | nindent 4 }}
+---
+apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote $name }}

@@ -198,7 +198,7 @@ fn the_reports_show_the_voters_and_a_flood_stays_local() {
     assert!(flood == 0 && asked < 250, "{flood} passed, and {asked} of 1,000 reached the leader");
 
     let file = fleet.folder().join("cluster.toml");
-    let explain = format!("explain --node d {}", file.display());
+    let explain = format!("explain --node d --config {}", file.display());
     for (words, expected) in [
         ("status", format!("{leader} (leader)")),
         ("why /login alice", format!("{leader} (leader)")),

@@ -36,8 +36,11 @@ fn ask(socket: &Path, requests: &[Request<'_>]) -> io::Result<Vec<Answer>> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.write_all(&frame)?;
     let reply = read_frame(&mut stream)?;
-    let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(&reply) else { panic!("a reply") };
-    Ok(reply.answers().map(|answer| Answer::from_wire(&answer.expect("a valid check"))).collect())
+    let ServerFrame::Reply(reply) = wire::decode_reply(&reply).expect("a frame") else {
+        return Err(io::Error::other("the node refuses the frame"));
+    };
+    let answers = reply.answers().map(|answer| answer.map(|it| Answer::from_wire(&it)));
+    answers.collect::<Result<_, _>>().map_err(|_| io::Error::other("the node is starting"))
 }
 
 #[track_caller]
@@ -56,7 +59,8 @@ pub(super) fn logins(socket: &Path, user: &str, count: usize) -> usize {
 pub(super) fn await_voters(nodes: &[Node]) -> usize {
     let leader = |exact: Value| {
         let voters = exact["voters"].as_array()?;
-        let is_whole = voters.iter().filter(|it| it["state"] == "follower").count() == 2;
+        let followers = voters.iter().filter(|it| it["state"] == "follower").count();
+        let is_whole = followers == 2 && exact["group"].is_string();
         voters.iter().position(|it| is_whole && it["state"] == "leader")
     };
     let mut seen = Vec::new();

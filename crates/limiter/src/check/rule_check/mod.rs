@@ -417,14 +417,15 @@ impl<'p> RuleCheck<'p> {
         }
     }
 
-    /// Applies `when_full`.
+    /// Applies `when_full`. An exact limit admits nothing that its bucket does not count.
     #[cold]
     pub(super) fn fall_back(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let limit = self.terms(request.intent).map(|terms| terms.burst);
         let limit = limit
             .or(self.matched.rule.parameters().map(Parameters::capacity))
             .expect("a rule with buckets counts");
-        let when_full = request.state.when_full;
+        let when_full =
+            if self.matched.rule.is_exact { WhenFull::Deny } else { request.state.when_full };
         self.counting = match when_full {
             WhenFull::Allow => Counting::Uncounted { limit },
             WhenFull::Overflow if self.find_overflow(request).is_some() => {

@@ -280,7 +280,7 @@ async fn run_command(
         Ok(Operated { changed, units }) => Json(Done { changed, units, left_out }).into_response(),
         Err(KeyRouteError::Invalid(error)) => routes::refuse_invalid(&node, error),
         Err(KeyRouteError::NoLeader(error)) => {
-            ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response()
+            ProblemDetails::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).into_response()
         }
         Err(KeyRouteError::Operation(error)) => {
             let status = match &error {

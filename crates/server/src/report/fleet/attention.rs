@@ -219,7 +219,7 @@ impl Findings {
         if exact.isolated {
             let remedy = match with_usage > 0 && empty > exact.voters.len() / 2 {
                 true => {
-                    "most voters have lost their folder; empty the others too, which starts fresh budgets"
+                    "if `voters` has changed, change it back; if most voters have lost their folder, empty the others too, which starts fresh budgets"
                 }
                 false => "start the voters, or repair the network between them",
             };
