@@ -77,7 +77,7 @@ impl Leader {
 
 /// The first of `limits` is exact.
 fn plan(limits: &[Limit]) -> Plan {
-    Plan::compile(limits.to_vec(), Unmatched::Deny).unwrap().with_exact(&limits[0].name).unwrap()
+    Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap().with_exact(&limits[0].name).unwrap()
 }
 
 fn member(limits: &[Limit]) -> Limiter {
