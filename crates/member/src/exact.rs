@@ -48,6 +48,10 @@ impl ExactLinks {
         *self.links.lock() = links;
     }
 
+    pub(crate) fn clear(&self) {
+        self.links.lock().clear();
+    }
+
     /// Passes on the message in `frame`, if the peer on `link` has passed the handshake.
     pub(crate) fn handle_frame(&self, link: LinkId, frame: &Bytes) {
         let peer = self.links.lock().iter().find(|it| it.1.id() == link).map(|it| Arc::clone(it.0));

@@ -418,6 +418,8 @@ impl SyncLoop {
         self.shared.set_readiness(self.machine.readiness());
         // Drop the receiver first, so that tasks blocked on the event queue can exit.
         drop(self.events);
+        // A link keeps the port open, and `shared` outlives this thread.
+        self.shared.exact_links.clear();
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.close()).await;
         self.leavers
     }
