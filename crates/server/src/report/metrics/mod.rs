@@ -561,7 +561,8 @@ mod tests {
                 });
                 let row = row.unwrap_or_else(|| panic!("{metric} has no row"));
                 assert!(row.contains(&format!("`{label}`")), "{metric} has the label {label}");
-                let is_of_the_file = ["limit", "node", "peer", "version", "hash"].contains(&label);
+                let is_of_the_file =
+                    ["limit", "node", "peer", "voter", "version", "hash"].contains(&label);
                 let word = format!("`{}`", value.trim_matches('"'));
                 assert!(is_of_the_file || MANUAL.contains(&word), "{label} may be {word}");
             }
