@@ -49,11 +49,12 @@ pub(crate) fn preload(
     let before = server.rss_bytes()?;
     // The last request may repeat some keys.
     let requests = keys.div_ceil(checks);
+    let repeats = requests * checks - keys;
     let (mut sent, mut worst) = (0, 0.0_f64);
     for step in 1..=STEPS {
         let goal = requests * step / STEPS;
         let tally = client.run(Until::Sent(goal - sent))?;
-        if tally.failed > 0 || tally.denied > 0 {
+        if tally.failed > 0 || tally.denied > repeats {
             return Err(BenchError::new(format!(
                 "{} denied {} checks and failed {} during the preload; restart it",
                 server.name, tally.denied, tally.failed

@@ -12,9 +12,7 @@ use bench::pin::Pins;
 use rustix::process::Pid;
 
 use self::report::{CaseReport, LoadFigures, LoadReport, MeasuredServer};
-use crate::server::{
-    DEFAULT_MEMORY_MIB, LoadLimit, NodeConfig, PreloadMemory, Server, preload, turns,
-};
+use crate::server::{DEFAULT_MEMORY_MIB, NodeConfig, PreloadMemory, Server, preload, turns};
 pub(crate) use options::LoadOptions;
 
 /// Runs the benchmark.
@@ -53,7 +51,7 @@ pub(crate) fn run(options: &LoadOptions) -> Result<LoadReport, BenchError> {
 
 /// Returns the node, followed by the servers that it is compared with. Redis is the first of them.
 fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Server>, BenchError> {
-    let (cpus, limit) = (pins.map(|pins| &pins.server), LoadLimit::DEFAULT);
+    let (cpus, limit) = (pins.map(|pins| &pins.server), options.limit());
     let program = options.rlnode.as_deref();
     let config = NodeConfig { program, cpus, limit, memory_mib: DEFAULT_MEMORY_MIB, overrides: "" };
     let start = if options.member { Server::start_member } else { Server::start_node };

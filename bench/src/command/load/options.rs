@@ -9,7 +9,7 @@ use bench::units::{parse_duration, parse_nonzero_duration};
 use clap::Args;
 
 use crate::arguments::{RATE_MAX, RUNS_MAX, THREADS_MAX};
-use crate::server::{GivenNode, LoadListener};
+use crate::server::{GivenNode, LoadLimit, LoadListener};
 
 /// The largest batch that the published figures use. It is well below the protocol's limit.
 const BATCH_MAX: u64 = 64;
@@ -70,6 +70,9 @@ pub(crate) struct LoadOptions {
     /// Check every key once before the first run, and report the memory per key
     #[arg(long)]
     pub(crate) preload: bool,
+    /// Give each key one unit, so that all measured checks are denied; implies --preload
+    #[arg(long, conflicts_with = "addr")]
+    pub(crate) denied: bool,
     /// Measure every listener with batches of 1, 16 and 64; implies --preload
     #[arg(long, conflicts_with_all = ["listener", "batch", "addr"])]
     pub(crate) matrix: bool,
@@ -105,7 +108,12 @@ pub(crate) struct LoadOptions {
 impl LoadOptions {
     /// Whether to create every key before the first run.
     pub(crate) fn has_preload(&self) -> bool {
-        self.preload || self.matrix
+        self.preload || self.matrix || self.denied
+    }
+
+    /// The limit of the servers that the bench starts.
+    pub(crate) fn limit(&self) -> LoadLimit {
+        if self.denied { LoadLimit { burst: 1, ..LoadLimit::DEFAULT } } else { LoadLimit::DEFAULT }
     }
 }
 

@@ -83,7 +83,7 @@ impl LoadReport {
             checks_per_s: options.rate,
             threads: options.threads,
             pins,
-            limit: options.addr.is_none().then_some(LoadLimit::DEFAULT),
+            limit: options.addr.is_none().then_some(options.limit()),
         };
         Self {
             version: env!("CARGO_PKG_VERSION"),
