@@ -134,7 +134,10 @@ pub(super) fn format_denials(limit: &str, is_shadow: bool, denied: u64, checks: 
     let verb = if is_shadow { "in shadow mode, would have denied" } else { "denied" };
     // The two totals are samples, so the checks may lag behind the denials.
     let checks = checks.max(denied);
-    let percent = denied.saturating_mul(100).checked_div(checks).unwrap_or(0);
+    let percent = match denied.saturating_mul(100).checked_div(checks).unwrap_or(0) {
+        0 if denied > 0 => "under 1".to_owned(),
+        percent => percent.to_string(),
+    };
     format!(
         "{}: {verb} {denied} of {} ({percent} %)",
         escaped(limit),

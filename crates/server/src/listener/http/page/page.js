@@ -136,6 +136,15 @@ function withCode(message) {
   return parts.map((part, at) => (at % 2 ? element("code", "", part) : part));
 }
 
+/**
+ * @param {number} part
+ * @param {number} whole
+ */
+function percent(part, whole) {
+  const rounded = Math.floor((100 * part) / whole);
+  return `${part > 0 && rounded === 0 ? "under 1" : rounded} %`;
+}
+
 /** @param {number} count */
 function grouped(count) {
   return count.toLocaleString("en");
@@ -231,7 +240,7 @@ function showAttention(fleet) {
 function showLimits(fleet) {
   const rows = fleet.limits.slice(0, ROWS_MAX).map((it) => {
     const checks = Math.max(it.checks, it.denied, 1);
-    const numbers = [grouped(it.denied), grouped(checks), `${Math.floor((100 * it.denied) / checks)} %`];
+    const numbers = [grouped(it.denied), grouped(checks), percent(it.denied, checks)];
     return [cell(limitName(it.name, it.shadow), "text"), ...numbers.map((text) => cell(text, "number"))];
   });
   const more = fleet.limits.length - rows.length;
