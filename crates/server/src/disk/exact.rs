@@ -1,8 +1,8 @@
 //! A voter's folder on the host's file system. Every change is synced before its call returns.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use axum::body::Bytes;
 use exact::Folder;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rustix::fs::{Access, AtFlags, accessat};
 
 use super::folder::{FILE_MODE, lock_folder};
 
@@ -94,12 +95,14 @@ impl LockedFolder {
             None => Arc::new(OpenOptions::new().write(true).open(self.path.join(name))?),
         };
         *self.open.lock() = Some((name, Arc::clone(&file)));
-        let (metadata, end) = (file.metadata()?, offset + bytes.len() as u64);
-        if metadata.nlink() == 0 || metadata.len() < offset {
+        // After a `stat`, Linux gives each write a new time, and the sync takes a quarter longer.
+        let is_there = accessat(&self.directory, name, Access::EXISTS, AtFlags::empty()).is_ok();
+        let (length, end) = ((&*file).seek(SeekFrom::End(0))?, offset + bytes.len() as u64);
+        if !is_there || length < offset {
             return Err(io::Error::other(format!("the file `{name}` was removed or cut")));
         }
         file.write_all_at(bytes, offset)?;
-        if end > metadata.len() {
+        if end > length {
             file.write_all_at(&vec![0; GROWTH_BYTES], end)?;
         }
         file.sync_data()
