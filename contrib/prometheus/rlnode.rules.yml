@@ -142,3 +142,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The voters have lost their folders, so all exact limits have fresh budgets."
+      - alert: RlnodeVoterTableFilling
+        expr: max by (job) (rlnode_exact_table_percent) >= 50
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The voters' table is {{ $value }} % full, and denies new keys at 75 %. Raise max in [memory] on the voters."

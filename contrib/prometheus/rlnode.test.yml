@@ -220,3 +220,16 @@ tests:
           - exp_labels: {severity: warning, job: rlnode}
             exp_annotations:
               summary: "The voters have lost their folders, so all exact limits have fresh budgets."
+
+  - name: the voters' table grows by a percent each minute
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_exact_table_percent{job="rlnode", instance="a"}', values: 45+1x20}
+    alert_rule_test:
+      - {alertname: RlnodeVoterTableFilling, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeVoterTableFilling
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode}
+            exp_annotations:
+              summary: "The voters' table is 56 % full, and denies new keys at 75 %. Raise max in [memory] on the voters."

@@ -76,3 +76,25 @@ fn members_tell_of_each_other_as_they_did() {
         .check("a member that is not there is 404", &pattern::faults(&404.into(), &unknown.into()));
     promises.assert_kept();
 }
+
+#[test]
+fn voters_start_from_their_settings_and_report_as_they_did() {
+    let names = ["a", "b", "c"];
+    let place = |file: String, name: &&str| file.replace(&format!("{{{name}}}"), &free_address());
+    let folder = folder_with(&names.iter().fold(text("cluster/exact.toml"), place));
+    write_private(&folder.path().join("secret.pem"), SECRET);
+    let issue = ["cert", "issue", "--node", "a", "--node", "b", "--node", "c"];
+    for arguments in [&["cert", "init"][..], &issue] {
+        assert_eq!(run_in(folder.path(), arguments).code, Some(0), "{arguments:?}");
+    }
+    let [a, _b, _c] = names.map(|name| spawn(&folder, name)).map(testkit::Node::await_ready);
+    let mut exact = Value::Null;
+    wait_until("a leader", 3 * PATIENCE, || {
+        exact = a.status()["exact"].take();
+        exact["leader"].is_string() && exact["group"].is_string()
+    });
+    let mut promises = Promises::new(LOSS);
+    check(&mut promises, "`GET /v1/status` tells of the voters", "cluster/exact.json", &exact);
+    metrics::assert_kept("metrics/exact.txt", a.metrics().text());
+    promises.assert_kept();
+}

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node::start;
+use crate::node::{start, start_beside};
 use crate::promise::{Promises, text};
 
 const LOSS: &str = "dashboards and alerts that read a metric by its name, type and labels";
@@ -101,4 +101,12 @@ fn every_metric_of_a_node_is_there() {
          redis = true\nenvoy = true\n[audit]\n[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n",
     );
     assert_kept("metrics/node.txt", node.metrics().text());
+}
+
+#[test]
+fn every_metric_of_a_table_of_customers_is_there() {
+    let table = BTreeMap::from([("customers.csv".into(), "key,rate\nann,5/s\n".into())]);
+    let file =
+        "{listen}\n[[limit]]\nname = \"api\"\nrate = \"1/s\"\ncustomers = \"customers.csv\"\n";
+    assert_kept("metrics/customers.txt", start_beside(file, &table).metrics().text());
 }

@@ -38,7 +38,9 @@ mod voter;
 pub use host::{Folder, Host, Settings};
 pub use rules::CLOCK_SPREAD_NS_MAX;
 pub use service::Exact;
-pub use status::{GroupStatus, Status, VoterState, VoterStatus};
+pub use status::{
+    GroupStatus, KEYS_PERCENT_MAX, MARKS_PERCENT_MAX, Status, VoterState, VoterStatus,
+};
 
 /// Whether this build can be a voter.
 pub const HAS_ENGINE: bool = cfg!(feature = "engine");

@@ -73,8 +73,9 @@ impl Roster {
     }
 
     pub(crate) fn group(&self, now_ns: u64) -> Option<GroupStatus> {
-        let &Beacon { group: id, started_ms, term, rows, .. } = self.authority(now_ns)?;
-        (started_ms > 0).then_some(GroupStatus { id, started_ms, term, rows })
+        let &Beacon { group: id, started_ms, term, rows, table_percent, .. } =
+            self.authority(now_ns)?;
+        (started_ms > 0).then_some(GroupStatus { id, started_ms, term, rows, table_percent })
     }
 
     pub(crate) fn describe(&self, now_ns: u64, unix_ns: u64, name: &str) -> VoterStatus {

@@ -9,6 +9,12 @@ pub const CLOCK_SPREAD_NS_MAX: u64 = 2_000_000_000;
 pub(crate) enum Rule {
     /// The leader answers only after the commit.
     CommitFirst,
+    /// A follower's reply counts only once the leader has synced those entries too. Each commit needs
+    /// such a reply.
+    SyncFirst,
+    /// A leader that restarts needs a new term. It may have lost entries that others have, and must
+    /// not give their positions to new ones.
+    NewTerm,
     /// Rows count only in the epoch in which they were decided.
     Fence,
     /// A leader commits a barrier before its first decision, so its table has all earlier rows.

@@ -2,6 +2,11 @@
 
 use limiter::replication::UplinkCounts;
 
+/// A table that is this full takes no further marks, so reservations return no units.
+pub const MARKS_PERCENT_MAX: u64 = 50;
+/// A table that is this full takes no further keys. The rest is for their logs to grow in.
+pub const KEYS_PERCENT_MAX: u64 = 75;
+
 /// The voters, as one member sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
@@ -30,6 +35,8 @@ pub struct GroupStatus {
     pub term: u64,
     /// The rows of its table.
     pub rows: u64,
+    /// The part of the table's memory that is in use.
+    pub table_percent: u64,
 }
 
 /// One voter.

@@ -64,6 +64,7 @@ await shows("#whole", /^No: see e$/);
 await shows("#same", /^No: see b, c$/);
 await shows("#strictest", /^per-key: \d+$/);
 await shows("#attention", /d: the certificate expires in 8 days/);
+await shows("#group", /[abc] decides the exact limits/);
 await shows("#members", /e\s+forgotten for/);
 await shows("#reading", /admitted.*denied/);
 await tabTo("chart");

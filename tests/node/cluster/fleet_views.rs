@@ -23,6 +23,9 @@ const LIMITS: &str = r#"
 token_file = "token"
 [storage]
 dir = "{node}.data"
+[exact]
+voters = ["a", "b", "c"]
+dir = "{node}.exact"
 [[limit]]
 name = "per-key"
 rate = "100/h"
@@ -31,10 +34,17 @@ customers = "customers.csv"
 name = "trial"
 rate = "20/h"
 shadow = true
+[[limit]]
+name = "login"
+endpoint = "/login"
+rate = "5/h"
+exact = true
 "#;
+const TROUBLES: [&str; 5] =
+    ["absent e", "lists b", "reload c", "new_group exact limits", "certificate d"];
 
 /// Five nodes. `b` bans a key that the others do not, the reload of `c` fails, the certificate of
-/// `d` expires soon, and `e` has died and is forgotten.
+/// `d` expires soon, and `e` has died and is forgotten. The group of voters is new.
 pub(crate) struct TroubledFleet {
     pub(crate) fleet: Fleet,
     /// Those that run.
@@ -70,7 +80,7 @@ impl TroubledFleet {
         write("c", "[allow]\nkeys = [\"secret-twice\", \"secret-twice\"]\n");
         nodes.pop().expect("e").crash();
         nodes.iter().for_each(|node| await_all_reachable(node, 4));
-        await_attention(&nodes[0], &["absent e", "lists b", "reload c", "certificate d"]);
+        await_attention(&nodes[0], &TROUBLES);
         let troubled = Self { fleet, nodes };
         troubled.send_traffic();
         troubled
@@ -128,7 +138,7 @@ fn top_of_all(node: &Node, members: usize) -> Value {
 fn every_node_names_the_planted_problems_and_who_is_denied() {
     let TroubledFleet { nodes, fleet: _fleet } = TroubledFleet::start();
     for node in &nodes {
-        let fleet = await_attention(node, &["absent e", "lists b", "reload c", "certificate d"]);
+        let fleet = await_attention(node, &TROUBLES);
         assert_eq!(fleet["members"][4]["state"], "forgotten");
         assert_eq!(node.metrics().sum("rlnode_cluster_absent_hosts", &[]), 1);
     }

@@ -1,4 +1,8 @@
 //! The file `log`: a voter's identity, its vote and its entries.
+//!
+//! A leader writes its entries while it replicates them (Ongaro, "Consensus: Bridging Theory and
+//! Practice", 10.2.1). The engine replicates only what the log has confirmed, so the log confirms a
+//! leader's entries early. Two rules make up for that: `SyncFirst` and `NewTerm` in [`crate::rules`].
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -6,6 +10,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
 use parking_lot::Mutex;
@@ -19,7 +24,7 @@ use super::convert::{
 use crate::file::{FileFault, append_frame, frames};
 use crate::host::Folder;
 
-/// The writer of the log. What it has in memory has reached the disk.
+/// The writer of the log. What it has in memory has reached the disk, except for an [`EarlyWrite`].
 #[derive(Debug)]
 pub(crate) struct Log {
     folder: Arc<dyn Folder>,
@@ -32,7 +37,20 @@ pub(crate) struct Log {
 
 /// Reads the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogView(Arc<Mutex<LogContents>>);
+pub(crate) struct LogView {
+    contents: Arc<Mutex<LogContents>>,
+    early_write: watch::Sender<EarlyWrite>,
+}
+
+/// The last write that was confirmed before its sync. Any other write waits for it.
+#[derive(Debug, Default)]
+enum EarlyWrite {
+    #[default]
+    Synced,
+    /// It has the entries from this index on.
+    Running(u64),
+    Failed(String),
+}
 
 #[derive(Debug, Default)]
 struct LogContents {
@@ -61,19 +79,39 @@ impl Log {
 
     /// Appends `records`, all or none.
     pub(crate) async fn write(&mut self, records: Vec<VoterRecord>) -> io::Result<()> {
-        let mut frame = Vec::new();
-        append_frame(&mut frame, &records);
-        let offset = self.end;
+        self.next_frame(&records).await?.await?;
+        self.view.apply(records)
+    }
+
+    /// Appends the entries from `first` on, and does not wait for the disk.
+    async fn write_early(&mut self, first: u64, entries: Vec<VoterRecord>) -> io::Result<()> {
+        let (write, state) = (self.next_frame(&entries).await?, self.view.early_write.clone());
+        state.send_replace(EarlyWrite::Running(first));
+        tokio::spawn(async move {
+            state.send_replace(match write.await {
+                Ok(()) => EarlyWrite::Synced,
+                Err(error) => EarlyWrite::Failed(error.to_string()),
+            });
+        });
+        self.view.apply(entries)
+    }
+
+    /// Waits for the previous write, and returns that of `records`.
+    async fn next_frame(
+        &mut self,
+        records: &[VoterRecord],
+    ) -> io::Result<BoxFuture<'static, io::Result<()>>> {
+        self.view.synced(u64::MAX).await?;
+        let (mut frame, offset) = (Vec::new(), self.end);
+        append_frame(&mut frame, records);
         self.end += frame.len() as u64;
-        self.folder.write(Self::FILE, offset, frame.into()).await?;
-        let mut contents = self.view.0.lock();
-        let applied = records.into_iter().try_for_each(|record| contents.apply(record));
-        applied.map_err(|_| io::Error::other("the engine left a gap in the log"))
+        Ok(self.folder.write(Self::FILE, offset, frame.into()))
     }
 
     async fn rewrite(&mut self) -> io::Result<()> {
+        self.view.synced(u64::MAX).await?;
         let mut file = Vec::new();
-        append_frame(&mut file, &self.view.0.lock().to_records());
+        append_frame(&mut file, &self.view.contents.lock().to_records());
         // The empty frame makes damage to the first one differ from a torn write.
         append_frame(&mut file, []);
         self.end = file.len() as u64;
@@ -84,11 +122,11 @@ impl Log {
 impl LogView {
     /// The log of a new voter.
     pub(crate) fn new(node: &str, id: u64) -> Self {
-        Self(Arc::new(Mutex::new(LogContents {
-            node: node.to_owned(),
-            id,
-            ..LogContents::default()
-        })))
+        Self::of(LogContents { node: node.to_owned(), id, ..LogContents::default() })
+    }
+
+    fn of(contents: LogContents) -> Self {
+        Self { contents: Arc::new(Mutex::new(contents)), early_write: watch::Sender::default() }
     }
 
     /// Reads a file that is not empty.
@@ -97,30 +135,64 @@ impl LogView {
         for records in frames(file) {
             records?.into_iter().try_for_each(|record| contents.apply(record))?;
         }
-        if contents.id == 0 {
-            Err(FileFault::Damaged)
-        } else {
-            Ok(Self(Arc::new(Mutex::new(contents))))
-        }
+        if contents.id == 0 { Err(FileFault::Damaged) } else { Ok(Self::of(contents)) }
     }
 
     /// The name of the node, the id of the voter, and that of its group or 0.
     pub(crate) fn identity(&self) -> (String, u64, u64) {
-        let contents = self.0.lock();
+        let contents = self.contents.lock();
         (contents.node.clone(), contents.id, contents.group)
     }
 
     pub(crate) fn purged(&self) -> Option<LogPosition> {
-        self.0.lock().purged
+        self.contents.lock().purged
     }
 
     pub(crate) fn last(&self) -> Option<LogPosition> {
-        self.0.lock().last()
+        self.contents.lock().last()
+    }
+
+    /// Waits until the entries up to `index` are on the disk.
+    pub(super) async fn synced(&self, index: u64) -> io::Result<()> {
+        let mut state = self.early_write.subscribe();
+        let is_over =
+            |it: &EarlyWrite| !matches!(it, EarlyWrite::Running(first) if *first <= index);
+        match &*state.wait_for(is_over).await.expect("the view owns a sender") {
+            EarlyWrite::Failed(fault) => Err(io::Error::other(fault.clone())),
+            EarlyWrite::Synced | EarlyWrite::Running(_) => Ok(()),
+        }
+    }
+
+    /// Why an early write has failed. The engine learns of that only at its next write.
+    pub(crate) fn fault(&self) -> Option<String> {
+        match &*self.early_write.borrow() {
+            EarlyWrite::Failed(fault) => Some(fault.clone()),
+            EarlyWrite::Synced | EarlyWrite::Running(_) => None,
+        }
+    }
+
+    /// Makes a former leader stand again. The engine would let it go on in its term.
+    pub(crate) fn resign(&self) {
+        let LogContents { id, vote, .. } = &mut *self.contents.lock();
+        if let Some(vote) = vote.as_mut().filter(|it| it.candidate == *id) {
+            vote.is_won = false;
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        let contents = self.contents.lock();
+        contents.vote.is_some_and(|it| it.is_won && it.candidate == contents.id)
+    }
+
+    fn apply(&self, records: impl IntoIterator<Item = VoterRecord>) -> io::Result<()> {
+        let mut contents = self.contents.lock();
+        let applied = records.into_iter().try_for_each(|record| contents.apply(record));
+        applied.map_err(|_| io::Error::other("the engine left a gap in the log"))
     }
 
     /// Returns whether the log has grown by `bytes`, and then counts from 0 again.
     pub(crate) fn take_growth(&self, bytes: u64) -> bool {
-        let mut contents = self.0.lock();
+        let mut contents = self.contents.lock();
         let has_grown = contents.growth_bytes >= bytes;
         if has_grown {
             contents.growth_bytes = 0;
@@ -183,7 +255,7 @@ impl RaftLogReader<Types> for LogView {
             Bound::Excluded(index) => index.saturating_add(1),
             Bound::Unbounded => 0,
         };
-        let contents = self.0.lock();
+        let contents = self.contents.lock();
         let entries = contents.entries.range(contents.place(first)..);
         Ok(entries
             .take_while(|it| range.contains(&it.position.index))
@@ -219,7 +291,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> Stored<Option<Vote>> {
-        Ok(self.view.0.lock().vote.map(to_vote))
+        Ok(self.view.contents.lock().vote.map(to_vote))
     }
 
     async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Stored<()>
@@ -228,7 +300,11 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: Send,
     {
         let records = entries.into_iter().map(from_entry).map(VoterRecord::Entry).collect();
-        self.write(records).await.map_err(disk_error)?;
+        let written = match self.view.is_leader() {
+            true => self.write_early(self.view.last().map_or(0, |it| it.index + 1), records).await,
+            false => self.write(records).await,
+        };
+        written.map_err(disk_error)?;
         flushed.log_io_completed(Ok(()));
         Ok(())
     }
@@ -245,11 +321,7 @@ impl RaftLogStorage<Types> for Log {
             .await
             .map(drop);
         saved.map_err(|_| disk_error(io::Error::other("the snapshot was not saved")))?;
-        self.view
-            .0
-            .lock()
-            .apply(VoterRecord::Purged(to_position(last)))
-            .expect("any purge applies");
+        self.view.apply([VoterRecord::Purged(to_position(last))]).map_err(disk_error)?;
         self.rewrite().await.map_err(disk_error)
     }
 }

@@ -19,8 +19,10 @@ use super::convert::{
     LogId, Raft, Types, Vote, entry_bytes, from_entry, to_ballot, to_entry, to_log_id, to_position,
     to_vote,
 };
+use super::log::LogView;
 use super::machine::to_snapshot;
 use crate::context::Context;
+use crate::rules::{Rule, Rules};
 
 /// One call has no more entries than take this much memory, or else one. It thus delays the mesh's
 /// frames on the same link no longer than a batch does.
@@ -62,6 +64,8 @@ impl OpenCalls {
 pub(crate) struct Network {
     pub(crate) context: Arc<Context>,
     pub(crate) calls: Arc<OpenCalls>,
+    pub(crate) log: LogView,
+    pub(crate) rules: Rules,
     pub(crate) group: u64,
 }
 
@@ -70,6 +74,8 @@ pub(crate) struct Connection {
     network: Network,
     id: u64,
     name: String,
+    /// The last entry of the previous call.
+    offered: Option<LogId>,
     /// The last entry that the peer has confirmed to this vote, and when.
     confirmed: Option<(Vote, Option<LogId>, u64)>,
 }
@@ -78,19 +84,27 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, id: u64, node: &BasicNode) -> Connection {
-        Connection { network: self.clone(), id, name: node.addr.clone(), confirmed: None }
+        let (network, name) = (self.clone(), node.addr.clone());
+        Connection { network, id, name, offered: None, confirmed: None }
     }
 }
 
 impl Connection {
     async fn call(&self, vote: Vote, request: RaftRequest) -> RaftReply {
-        let (Network { context, calls, group }, to) = (&self.network, self.id);
+        let (Network { context, calls, group, .. }, to) = (&self.network, self.id);
         let (id, reply) = calls.open();
         let call = RaftCall { id, group: *group, to, vote: to_ballot(vote), request };
         if !context.send(&self.name, ExactMessage::Call(call)) {
             return RaftReply::Failed;
         }
         reply.await.unwrap_or(RaftReply::Failed)
+    }
+
+    /// Waits until this voter has synced the entries up to `last`.
+    async fn synced(&self, last: Option<LogId>) -> Replied<()> {
+        let Network { log, rules, .. } = &self.network;
+        let Some(last) = last.filter(|_| rules.has(Rule::SyncFirst)) else { return Ok(()) };
+        log.synced(last.index).await.map_err(|_| unreachable_voter())
     }
 
     /// Waits until the peer is no longer heard. Its link may then have lost a call.
@@ -117,8 +131,11 @@ impl RaftNetwork<Types> for Connection {
         _: RPCOption,
     ) -> Replied<AppendEntriesResponse<u64>> {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
-        let (context, last) =
-            (&self.network.context, entries.last().map(|it| it.log_id).or(prev_log_id));
+        let last = entries.last().map(|it| it.log_id).or(prev_log_id);
+        // A leader whose disk hangs must fall silent, because each call renews its lease.
+        self.synced(self.offered).await?;
+        self.offered = last;
+        let context = &self.network.context;
         let now_ns = context.host.now_ns();
         // The engine announces each commit at once, which doubles the messages. No follower needs to
         // know before the next entry or heartbeat, so repeat its last reply.
@@ -142,7 +159,9 @@ impl RaftNetwork<Types> for Connection {
             entries,
             leader_commit.map(to_position),
         );
-        match self.call(vote, request).await {
+        let reply = self.call(vote, request).await;
+        self.synced(last).await?;
+        match reply {
             RaftReply::Done if cut_at.is_some() => {
                 Ok(AppendEntriesResponse::PartialSuccess(cut_at))
             }

@@ -3,7 +3,7 @@
 use limiter::{Quota, Rate, Window};
 use rng::Rng;
 
-use super::fleet::{Fleet, is_whole, simulate, sleep_ms};
+use super::fleet::{Fleet, simulate, sleep_ms};
 use super::host::{MS, SECOND, machine_of};
 
 const RUN_NS: u64 = 30 * SECOND;
@@ -73,7 +73,7 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
     let (status, machines) = (fleet.status(), fleet.machines());
     let any = rng.index(machines - 1);
     let victim = status.leader.as_deref().filter(|_| rng.chance(500_000)).map_or(any, machine_of);
-    match rng.below(18) {
+    match rng.below(21) {
         0 | 1 => fleet.kill(victim),
         2 => (0..status.voters.len()).for_each(|voter| fleet.kill(voter)),
         3 | 4 => fleet.pause(victim),
@@ -86,8 +86,14 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
             // The group survives the loss of one disk at a time.
             fleet.heal();
             let leader = fleet.whole().await;
-            assert!(is_whole(&fleet.status()));
             fleet.lose_disk(rng.one_of(&[leader, any])).await;
+        }
+        11 => fleet.world().machines[victim].is_disk_hung = true,
+        12 => {
+            // The voter is back before the others miss it.
+            fleet.kill(victim);
+            sleep_ms(1).await;
+            fleet.start(victim);
         }
         _ => fleet.heal(),
     }

@@ -159,7 +159,9 @@ impl Fleet {
     pub(super) fn heal(&mut self) {
         let mut world = self.world();
         (world.cuts, world.loss_ppm) = Default::default();
-        world.machines.iter_mut().for_each(|machine| machine.is_disk_full = false);
+        for machine in &mut world.machines {
+            (machine.is_disk_full, machine.is_disk_hung) = (false, false);
+        }
         drop(world);
         (0..self.machines()).for_each(|machine| self.start(machine));
     }
@@ -248,7 +250,7 @@ impl Fleet {
     }
 }
 
-pub(super) fn is_whole(status: &Status) -> bool {
+fn is_whole(status: &Status) -> bool {
     status.leader.is_some()
         && status
             .voters

@@ -4,7 +4,7 @@ use limiter::{Quota, Reason};
 
 use super::fleet::{Fleet, simulate, sleep_ms};
 use super::host::{MS, SECOND, name_of};
-use crate::{Status, VoterState};
+use crate::{KEYS_PERCENT_MAX, Status, VoterState};
 
 const LOGINS: Quota = Quota::SlidingLog { limit: 5, period_ns: 900 * SECOND };
 /// A machine that does not vote at first.
@@ -162,6 +162,45 @@ fn a_new_leader_answers_within_a_second() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_is_replaced_within_a_second() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        let (leader, hung_ns) = (fleet.whole().await, fleet.world().now_ns());
+        fleet.world().machines[leader].is_disk_hung = true;
+        assert_eq!(fleet.passes(ASKER, 0, 1).await, 0);
+        assert_eq!(fleet.passes(ASKER, 1, 9).await, 5);
+        assert!(fleet.world().now_ns() - hung_ns < 1_000 * MS);
+    });
+}
+
+/// A leader that went on in its term once left them waiting for two seconds.
+#[test]
+fn checks_in_flight_end_soon_after_a_quick_restart_of_the_leader() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let (leader, killed_ns) = (fleet.whole().await, fleet.world().now_ns());
+        fleet.pause(leader);
+        let in_flight = tokio::spawn(fleet.check(ASKER, (0, 0), 1));
+        sleep_ms(10).await;
+        fleet.kill(leader);
+        fleet.heal();
+        assert_eq!(in_flight.await.expect("no panic"), Some(Reason::Share));
+        assert!(fleet.world().now_ns() - killed_ns < 1_000 * MS);
+    });
+}
+
+#[test]
+fn a_check_waits_for_the_disks_of_the_leader_and_its_followers_at_once() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        fleet.world().disk_ms = (40, 40);
+        let (leader, asked_ns) = (fleet.whole().await, fleet.world().now_ns());
+        assert_eq!(fleet.passes(leader, 0, 1).await, 1);
+        assert!((40..50).contains(&((fleet.world().now_ns() - asked_ns) / MS)));
+    });
+}
+
+#[test]
 fn a_spent_key_is_denied_without_the_leader() {
     simulate(async {
         let fleet = Fleet::started(LOGINS, None).await;
@@ -185,6 +224,7 @@ fn a_full_table_denies_new_keys_until_rows_expire_and_forgets_none() {
             assert!(key < 1_000, "the table has no bound");
         }
         assert_eq!(fleet.check(ASKER, (0, key), 3).await, Some(Reason::Full));
+        fleet.wait_for(|it| it.group.filter(|it| it.table_percent == KEYS_PERCENT_MAX)).await;
         assert_eq!(fleet.passes(ASKER, 0, 5).await, 2);
         sleep_ms(70_000).await;
         for _ in 0..1_000 {

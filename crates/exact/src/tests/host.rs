@@ -40,6 +40,8 @@ pub(super) struct World {
 pub(super) struct Machine {
     pub(super) files: BTreeMap<&'static str, Vec<u8>>,
     pub(super) is_disk_full: bool,
+    /// Writes wait, and a kill loses them.
+    pub(super) is_disk_hung: bool,
     pub(super) clock_offset_ns: i64,
     pub(super) inbox: Option<mpsc::Sender<(Arc<str>, Bytes)>>,
 }
@@ -138,11 +140,21 @@ impl Process {
             let (mut life, (least, most)) =
                 (process.life.subscribe(), process.world.lock().disk_ms);
             let ms = process.world.lock().rng.between(least, most);
+            let is_hung = || process.world.lock().machines[process.machine].is_disk_hung;
+            let work = async {
+                sleep(Duration::from_millis(ms)).await;
+                while is_hung() {
+                    sleep(Duration::from_millis(10)).await;
+                }
+            };
             let is_killed = tokio::select! {
                 biased;
                 _ = life.wait_for(|it| *it == Life::Killed) => true,
-                () = sleep(Duration::from_millis(ms)) => false,
+                () = work => false,
             };
+            if is_hung() {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
             let World { rng, machines, .. } = &mut *process.world.lock();
             let machine = &mut machines[process.machine];
             let fails = is_killed || machine.is_disk_full;

@@ -43,6 +43,38 @@ fn an_answer_before_the_commit_is_lost_with_its_leader() {
 }
 
 #[test]
+fn an_entry_that_only_one_follower_has_synced_is_lost_with_it() {
+    assert_needed(Rule::SyncFirst, &LOGINS, async |fleet, leader| {
+        let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
+        fleet.cut_off(far);
+        fleet.world().machines[leader].is_disk_hung = true;
+        fleet.check(leader, (0, KEY), 5).await;
+        fleet.kill(leader);
+        fleet.kill(near);
+        sleep_ms(1).await;
+        fleet.heal();
+        fleet.kill(near);
+        flood(fleet, 30).await;
+    });
+}
+
+#[test]
+fn a_leader_that_goes_on_after_a_crash_gives_one_position_to_two_entries() {
+    assert_needed(Rule::NewTerm, &LOGINS, async |fleet, leader| {
+        fleet.world().machines[leader].is_disk_hung = true;
+        tokio::spawn(fleet.check(leader, (0, KEY + 1), 1));
+        sleep_ms(20).await;
+        fleet.kill(leader);
+        sleep_ms(1).await;
+        fleet.heal();
+        // The followers take the lost entry for the leader's barrier, and ignore the rows behind it.
+        flood(fleet, 10).await;
+        fleet.kill(leader);
+        flood(fleet, 20).await;
+    });
+}
+
+#[test]
 fn a_decision_from_an_earlier_epoch_overwrites_later_usage() {
     assert_needed(Rule::Fence, &LOGINS, async |fleet, first| {
         fleet.service(first).seat.rules.stall.send_replace(true);

@@ -18,7 +18,7 @@ const RANK_TICKS: u32 = 4;
 /// A snapshot is due once the log has grown by the size of the table, and by this much at least.
 const GROWTH_BYTES_MIN: u64 = if cfg!(test) { 32 << 10 } else { 16 << 20 };
 
-/// Runs until the engine fails, and returns why.
+/// Runs until the engine or the disk fails, and returns why.
 pub(super) async fn run(voter: &Voter) -> String {
     let (context, mut changes) = (&voter.context, voter.raft.server_metrics());
     let (mut term, mut calm_ns) = (0, context.host.now_ns());
@@ -27,6 +27,9 @@ pub(super) async fn run(voter: &Voter) -> String {
         let (metrics, now_ns) = (voter.metrics(), context.host.now_ns());
         if let Err(fault) = &metrics.running_state {
             return fault.to_string();
+        }
+        if let Some(fault) = voter.log.fault() {
+            return fault;
         }
         let leads = voter.leadership();
         voter.leads.send_if_modified(|it| std::mem::replace(it, leads) != leads);
@@ -66,6 +69,7 @@ pub(super) async fn run(voter: &Voter) -> String {
 }
 
 fn beacon(voter: &Voter, metrics: &Metrics, (is_leading, hears_leader): (bool, bool)) -> Beacon {
+    let bytes_max = voter.context.settings.borrow().table_bytes_max;
     let state = voter.state.lock();
     Beacon {
         id: voter.id,
@@ -77,6 +81,7 @@ fn beacon(voter: &Voter, metrics: &Metrics, (is_leading, hears_leader): (bool, b
         hears_leader,
         voters: metrics.membership_config.voter_ids().collect(),
         rows: state.table.rows,
+        table_percent: (state.table.bytes * 100).checked_div(bytes_max).unwrap_or(100),
         ..Beacon::default()
     }
 }

@@ -16,7 +16,7 @@ use crate::context::{Context, LOG_TARGET};
 use crate::engine::{HEARTBEAT_TICKS, Log, LogView, Machine, MachineState};
 use crate::file::FileFault;
 use crate::host::Folder;
-use crate::rules::Rules;
+use crate::rules::{Rule, Rules};
 
 /// In a restart, the previous process may keep the folder for this many ticks.
 const LOCK_TICKS: u32 = 200;
@@ -64,6 +64,9 @@ impl OpenFolder {
             return Err(format!(
                 "it belongs to the node `{owner}`; give each node its own `dir`, or empty it"
             ));
+        }
+        if rules.has(Rule::NewTerm) {
+            view.resign();
         }
         let machine = Machine::new(state, Arc::clone(&folder), rules.clone());
         let log =

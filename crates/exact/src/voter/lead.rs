@@ -16,6 +16,7 @@ use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
 use super::running::Voter;
 use crate::context::{Context, LOG_TARGET};
 use crate::rules::{CLOCK_SPREAD_NS_MAX, Rule, Rules};
+use crate::status::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
 use crate::table::{Table, bytes_of, end_ns};
 
 /// An entry takes no further message once its rows need this much memory. With the largest message
@@ -195,9 +196,10 @@ struct Draft<'d> {
 }
 
 impl Draft<'_> {
-    /// Whether less than `quarters` of the bound is in use.
-    fn is_below(&mut self, quarters: u64) -> bool {
-        let is_below = self.table.bytes + self.bytes < self.bytes_max / 4 * quarters;
+    /// Whether less than `percent` of the bound is in use.
+    fn is_below(&mut self, percent: u64) -> bool {
+        let is_below =
+            (self.table.bytes + self.bytes) * 100 < self.bytes_max.saturating_mul(percent);
         self.lacks_room |= !is_below;
         is_below
     }
@@ -225,14 +227,13 @@ impl ExactTable for Draft<'_> {
         life_ns > 0 && row.is_some_and(|row| end_ns(row) < self.unix_ns.saturating_add(life_ns))
     }
 
-    /// The last quarter is for the logs of known keys to grow in.
     fn has_room(&mut self, hash: u64) -> bool {
-        self.is_below(if self.read(hash).is_some() { 4 } else { 3 })
+        self.is_below(if self.read(hash).is_some() { 100 } else { KEYS_PERCENT_MAX })
     }
 
     /// Marks must not crowd out keys.
     fn has_room_for_mark(&mut self) -> bool {
-        self.is_below(2)
+        self.is_below(MARKS_PERCENT_MAX)
     }
 
     fn write(&mut self, hash: u64, usage: ExactUsage, life_ns: u64) {

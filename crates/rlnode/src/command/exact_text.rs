@@ -14,7 +14,11 @@ pub(super) fn format_voters(exact: &ExactJson, unix_ms: u64) -> String {
     if let Some((group, started_ms)) = exact.group.as_ref().zip(exact.group_started_ms) {
         let age = display::duration_ms(unix_ms.saturating_sub(started_ms) / 1_000 * 1_000);
         let (group, rows) = (escaped(group), display::count(exact.rows, "row"));
-        let _ = writeln!(text, "  group {group}, started {age} ago; term {}, {rows}", exact.term);
+        let ExactJson { term, table_percent, .. } = exact;
+        let _ = writeln!(
+            text,
+            "  group {group}, started {age} ago; term {term}, {rows} in {table_percent} % of the table"
+        );
     }
     text
 }

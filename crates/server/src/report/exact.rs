@@ -21,6 +21,8 @@ pub struct ExactJson {
     pub term: u64,
     /// The buckets, and marks of reservations, that the group stores.
     pub rows: u64,
+    /// The part of its table's memory that is in use.
+    pub table_percent: u64,
     /// The moving average of the time from a request to the leader's answer, in microseconds.
     pub round_trip_us: u64,
     /// This member's requests that the leader answered.
@@ -65,6 +67,7 @@ impl ExactJson {
             group_started_ms: group.map(|it| it.started_ms),
             term: group.map_or(0, |it| it.term),
             rows: group.map_or(0, |it| it.rows),
+            table_percent: group.map_or(0, |it| it.table_percent),
             round_trip_us: round_trip_ns / 1_000,
             answered: counts.answered,
             unanswered: counts.unanswered,

@@ -82,6 +82,8 @@ pub struct Beacon {
     pub rows: u64,
     /// Why it does not work, or empty.
     pub fault: String,
+    /// The part of its table's memory that is in use.
+    pub table_percent: u64,
 }
 codec_struct!(Beacon {
     id,
@@ -94,7 +96,8 @@ codec_struct!(Beacon {
     hears_leader,
     voters,
     rows,
-    fault
+    fault,
+    table_percent
 });
 
 /// The takes that a member sends at once. It never sends one twice, unless they were declined.

@@ -77,7 +77,7 @@ fn every_message_keeps_its_bytes_and_may_grow() {
     let call =
         |request| ExactMessage::Call(RaftCall { id: 7, group: 8, to: 9, vote: VOTE, request });
     for (message, bytes) in [
-        (ExactMessage::Beacon(beacon), &[1, 0, 1, 2, 0, 0, 3, 0, 1, 0, 1, 1, 0, 0][..]),
+        (ExactMessage::Beacon(beacon), &[1, 0, 1, 2, 0, 0, 3, 0, 1, 0, 1, 1, 0, 0, 0][..]),
         (ExactMessage::Takes(takes), &[1, 1, 8, 9, 1, 4, 2, 5, 6, 7, 1, 1, 2, 3, 4, 0]),
         (ExactMessage::Taken(8, answers), &[1, 2, 8, 0, 2, 0, 1, 1, 0, 1, 2, 3, 4, 5, 6, 7, 0, 0]),
         (

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use config::display;
+use exact::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::{FleetMember, Health, MemberState};
@@ -229,6 +230,17 @@ impl Findings {
             let problem = "the wall clocks of the voters are more than 2 s apart";
             self.add((Severity::Critical, CLOCK.1), ALL, problem, "synchronise them with NTP");
         }
+        let shortage = match exact.table_percent {
+            KEYS_PERCENT_MAX.. => Some((Severity::Critical, "new keys are denied")),
+            MARKS_PERCENT_MAX.. => Some((Severity::Warning, "reservations return no units")),
+            _ => None,
+        };
+        if let Some((severity, effect)) = shortage {
+            let problem =
+                format!("fill {} % of the voters' table, so {effect}", exact.table_percent);
+            let remedy = "raise `max` in `[memory]` on the voters, and restart one at a time";
+            self.add((severity, MEMORY.1), ALL, problem, remedy);
+        }
         for voter in &exact.voters {
             let (problem, remedy) = match (&*voter.state, &voter.fault) {
                 ("silent", _) => (
@@ -407,6 +419,16 @@ mod tests {
     fn found(cluster: &ClusterStatusJson, members: &[FleetMember]) -> Vec<String> {
         let attention = find("a", (Some(cluster), None), members, NOW_S);
         attention.iter().map(|it| format!("{} {}", it.kind, it.subjects.join("+"))).collect()
+    }
+
+    #[test]
+    fn a_filling_table_of_the_voters_is_found_before_it_denies() {
+        let severity = |table_percent| {
+            let exact = ExactJson { table_percent, ..ExactJson::default() };
+            of_voters(&exact, NOW_S).first().map(|it| it.severity)
+        };
+        let (warning, critical) = (Some(Severity::Warning), Some(Severity::Critical));
+        assert_eq!([49, 50, 74, 75].map(severity), [None, warning, warning, critical]);
     }
 
     #[test]

@@ -48,6 +48,8 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, status: &Status) -> En
         "Buckets and marks of reservations that the voters store",
         group.rows,
     )?;
+    let help = "The part of the memory of the voters' table that is in use";
+    gauge(encoder, "rlnode_exact_table_percent", help, group.table_percent)?;
     let help = "Unix time at which the group of voters started with fresh budgets";
     gauge(encoder, "rlnode_exact_group_start_timestamp_seconds", help, group.started_ms / 1_000)
 }
@@ -76,7 +78,13 @@ pub(super) mod tests {
             let status = Status {
                 leader: Some("a".into()),
                 is_isolated: false,
-                group: Some(GroupStatus { id: 1, started_ms: 2_000, term: 3, rows: 4 }),
+                group: Some(GroupStatus {
+                    id: 1,
+                    started_ms: 2_000,
+                    term: 3,
+                    rows: 4,
+                    table_percent: 5,
+                }),
                 voters: vec![voter],
                 round_trip_ns: 0,
                 counts: UplinkCounts::default(),
