@@ -83,7 +83,7 @@ impl Roster {
         let is_leader = self.leader(now_ns).is_some_and(|(leader, _)| **leader == *name);
         let state = match (heard.map(|it| &it.beacon), authority) {
             (None, _) => VoterState::Silent,
-            (Some(own), _) if own.id == 0 => VoterState::Failed,
+            (Some(own), _) if !own.fault.is_empty() => VoterState::Failed,
             _ if is_leader => VoterState::Leader,
             (Some(Beacon { group: 0, .. }), _) | (_, None) => VoterState::Empty,
             (Some(own), Some(group)) if own.group != group.group => VoterState::Foreign,

@@ -79,6 +79,27 @@ fn each_voter_in_turn_comes_back_from_a_lost_or_damaged_disk() {
     }
 }
 
+/// The follower takes that for a torn write, and keeps its id.
+#[test]
+fn the_leader_repairs_a_follower_whose_log_has_lost_its_end() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let (leader, before) = (fleet.whole().await, fleet.status().group);
+        let follower = (leader + 1) % 3;
+        let length = fleet.world().machines[follower].files["log"].len();
+        assert_eq!(fleet.passes(ASKER, 0, 3).await, 3);
+        sleep_ms(200).await;
+        fleet.kill(follower);
+        fleet.world().machines[follower].files.get_mut("log").unwrap().truncate(length + 1);
+        fleet.heal();
+        assert_eq!(fleet.whole().await, leader);
+        assert_eq!(fleet.status().group.map(|it| it.term), before.map(|it| it.term));
+        // The follower is needed for a majority.
+        fleet.kill((leader + 2) % 3);
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 2);
+    });
+}
+
 #[test]
 fn two_lost_disks_stop_the_group_until_the_third_is_emptied() {
     simulate(async {
@@ -171,6 +192,22 @@ fn a_leader_whose_disk_hangs_is_replaced_within_a_second() {
         assert_eq!(fleet.passes(ASKER, 1, 9).await, 5);
         assert!(fleet.world().now_ns() - hung_ns < 1_000 * MS);
     });
+}
+
+#[test]
+fn a_voter_counts_as_failed_while_its_disk_hangs() {
+    for after_leader in 0..2 {
+        simulate(async {
+            let mut fleet = Fleet::started(LOGINS, None).await;
+            let voter = (fleet.whole().await + after_leader) % 3;
+            fleet.world().machines[voter].is_disk_hung = true;
+            fleet.passes(ASKER, 0, 1).await;
+            fleet.wait_for(has_state(voter, VoterState::Failed)).await;
+            assert_eq!(fleet.passes(ASKER, 1, 9).await, 5);
+            fleet.heal();
+            fleet.whole().await;
+        });
+    }
 }
 
 /// A leader that went on in its term once left them waiting for two seconds.

@@ -15,6 +15,9 @@ use crate::engine::{HEARTBEAT_TICKS, LEASE_TICKS};
 const STAND_TICKS: u32 = LEASE_TICKS + HEARTBEAT_TICKS;
 /// Each further voter waits this much longer.
 const RANK_TICKS: u32 = 4;
+/// The engine reports at least every three ticks, unless it waits for the disk. After this many, the
+/// beacon says so.
+const STALL_TICKS: u32 = 40;
 /// A snapshot is due once the log has grown by the size of the table, and by this much at least.
 const GROWTH_BYTES_MIN: u64 = if cfg!(test) { 32 << 10 } else { 16 << 20 };
 
@@ -23,7 +26,13 @@ pub(super) async fn run(voter: &Voter) -> String {
     let (context, mut changes) = (&voter.context, voter.raft.server_metrics());
     let (mut term, mut calm_ns) = (0, context.host.now_ns());
     let (mut announced, mut announced_ns) = ((false, false), 0);
+    let (mut reports, mut stalled_ticks) = (voter.raft.metrics(), 0_u32);
     loop {
+        // Counting rounds instead of time does not blame the disk for a pause of the process.
+        stalled_ticks = match reports.borrow_and_update().has_changed() {
+            true => 0,
+            false => stalled_ticks.saturating_add(1),
+        };
         let (metrics, now_ns) = (voter.metrics(), context.host.now_ns());
         if let Err(fault) = &metrics.running_state {
             return fault.to_string();
@@ -42,7 +51,9 @@ pub(super) async fn run(voter: &Voter) -> String {
         let led_ns = context.roster.lock().led_ns;
         let news = (leads.is_some(), now_ns.saturating_sub(led_ns) < context.ticks_ns(LEASE_TICKS));
         if news != announced || now_ns - announced_ns >= context.ticks_ns(HEARTBEAT_TICKS) {
-            announce(context, beacon(voter, &metrics, news));
+            let fault =
+                if stalled_ticks < STALL_TICKS { "" } else { "its disk does not finish a write" };
+            announce(context, Beacon { fault: fault.into(), ..beacon(voter, &metrics, news) });
             (announced, announced_ns) = (news, now_ns);
         }
         // A new term means that some voter stands, and it gets its time.

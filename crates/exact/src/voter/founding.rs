@@ -1,6 +1,6 @@
 //! Opens a voter's folder, and finds the group that an empty one belongs to.
 //!
-//! A voter's id is the random id of its folder. One that has lost any of its promises thus comes
+//! A voter's id is the random id of its folder. One whose files are lost or damaged thus comes
 //! back as another voter, whose word counts only after the group has taken it in.
 
 use std::io;

@@ -247,9 +247,10 @@ impl Findings {
                     "is a voter, but is not heard".into(),
                     "start it with the same file, or replace it in `voters`",
                 ),
-                ("failed", Some(fault)) => {
-                    (format!("cannot vote: {fault}"), "it tries again every second")
-                }
+                ("failed", Some(fault)) => (
+                    format!("cannot vote: {fault}"),
+                    "repair its disk or folder; it then votes again by itself",
+                ),
                 ("foreign", _) => (
                     "has the folder of another group".into(),
                     "stop it, empty its `dir`, and start it",
