@@ -23,7 +23,8 @@ impl ReplicatedBucket<'_> {
         }
         if !share.group_has(ticks) {
             // This denial may overload the bucket. The first unit can then go to another node.
-            let own_unit = if cost == 1 { self.until_own_unit(share) } else { Wait::ZERO };
+            let may_overload = cost == 1 && share.can_overload(parameters);
+            let own_unit = if may_overload { self.until_own_unit(share) } else { Wait::ZERO };
             let wait = self.until_covered(share, cost, 0).max(own_unit);
             return Some((Reason::Limit, self.or_after_partition(share, cost, wait)));
         }
@@ -219,7 +220,8 @@ impl ReplicatedBucket<'_> {
     }
 
     fn until_own_unit(&self, share: &Share) -> Wait {
-        share.until_own_unit(self.parameters, self.peers.sync.until_acknowledged(self.now.ns))
+        let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
+        share.until_own_unit(self.parameters, acknowledged, &self.peers.group.view, self.id.hash)
     }
 
     /// Charges `units` as unpublished local usage, and returns them.

@@ -43,15 +43,19 @@ impl Share {
         self.group_has(self.with_waiting(parameters, units) - spare)
     }
 
+    /// Whether the limit refills so fast that a low level can still have a unit.
+    pub(crate) fn can_overload(&self, parameters: &Parameters) -> bool {
+        self.low_mark(parameters) > parameters.ticks(1)
+    }
+
     /// Whether a check was denied recently, and few units have returned since.
     pub(crate) fn is_drained(&self, parameters: &Parameters) -> bool {
-        self.has_recent_denial && {
-            let (unit, mark, free) =
-                (parameters.ticks(1), self.low_mark(parameters), self.divided());
+        self.has_recent_denial && self.can_overload(parameters) && {
+            let free = self.divided();
             // If all units are earmarked, their client may be gone, and a check must be able to
             // object.
-            let left = if free >= unit { free } else { free + self.announced };
-            mark > unit && left < mark
+            let left = if free >= parameters.ticks(1) { free } else { free + self.announced };
+            left < self.low_mark(parameters)
         }
     }
 
@@ -68,7 +72,10 @@ impl Share {
         }
         let refill = parameters
             .flow(LOW_INTERVALS * (self.sync_interval_ns + u64::from(self.round_trip_ns)));
-        (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2)
+        let mark = (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2);
+        // A partition quota grows by whole units, so a fraction would count as one more.
+        let unit = parameters.ticks(1);
+        if self.is_whole() || mark < unit { mark } else { mark - mark % unit }
     }
 
     /// Whether a message is justified. It is not if denials show that the last units find takers

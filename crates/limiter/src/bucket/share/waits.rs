@@ -16,10 +16,14 @@ impl Share {
 
     /// The time until an overloaded level has a unit for every node, or is no longer low. This
     /// node's usage in flight must first be `acknowledged`.
-    pub(crate) fn until_own_unit(&self, parameters: &Parameters, acknowledged: Wait) -> Wait {
-        let until = |ticks| {
-            refill_time(parameters, self.to_repay(ticks - (self.available - self.earmarked)))
-        };
+    pub(crate) fn until_own_unit(
+        &self,
+        parameters: &Parameters,
+        acknowledged: Wait,
+        view: &View,
+        hash: u64,
+    ) -> Wait {
+        let until = |free| self.until_available(parameters, free + self.earmarked, view, hash);
         let in_flight = if self.unseen > 0 { acknowledged } else { Wait::ZERO };
         until(self.unit_each(parameters)).max(in_flight).min(until(self.low_mark(parameters)))
     }
@@ -48,15 +52,27 @@ impl Share {
         view: &View,
         hash: u64,
     ) -> Wait {
-        let (wanted, full) = (parameters.ticks(units), parameters.full());
-        if self.reach == self.size {
-            return refill_time(parameters, wanted - self.available);
-        }
-        if wanted > self.capacity {
+        let wanted = parameters.ticks(units);
+        if !self.is_whole() && wanted > self.capacity {
             return Wait::NEVER;
         }
-        // The partition quota must cover the cost and the unreplicated usage.
-        let (needed, unit) = ((wanted + self.deduction.ticks).max(0), parameters.ticks(1));
+        self.until_available(parameters, wanted, view, hash)
+    }
+
+    /// The time until the group may spend `wanted` ticks, if no node spends.
+    fn until_available(
+        &self,
+        parameters: &Parameters,
+        wanted: i128,
+        view: &View,
+        hash: u64,
+    ) -> Wait {
+        if self.is_whole() {
+            return refill_time(parameters, wanted - self.available);
+        }
+        // The partition quota must cover them and the unreplicated usage.
+        let (full, unit) = (parameters.full(), parameters.ticks(1));
+        let needed = (wanted + self.deduction.ticks).max(0);
         let units =
             u64::try_from(parameters.units(needed + unit - 1)).expect("both are below 2^63");
         let ticks = match view.units_for_quota(units, hash).cast_signed().checked_mul(unit) {

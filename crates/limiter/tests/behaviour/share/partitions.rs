@@ -211,6 +211,52 @@ fn keys_beyond_the_bound_on_unreplicated_usage_share_the_overflow_bucket() {
     assert!(group.nodes[0].counts().full > 0);
 }
 
+/// Each of `spends` is a node, and the milliseconds before it is asked. After five seconds, the
+/// nodes in the bit set `side` are cut off from the others.
+fn assert_waits_are_exact(burst: u64, count: u64, spends: &[(usize, u64)], side: u64) {
+    let group = Group::sharing(3, bucket(burst, count, 60 * SECOND));
+    let first: Members = (0..3u8).filter(|i| side >> i & 1 == 1).collect();
+    let sides = [first, Members::EMPTY.with(0).with(1).with(2).minus(first)];
+    let mut now = START;
+    for (at, passed_ms) in spends.iter().copied() {
+        now += passed_ms * MS;
+        group.passes(at, now, "alice", 1);
+        sync_within(&group, now, &sides);
+        if now > START + 5 * SECOND && group.nodes[0].share_counts().unreplicated_buckets == 0 {
+            partition(&group, now, first);
+        }
+        let verdict = check(&group.nodes[at], now, "alice");
+        sync_within(&group, now, &sides);
+        if verdict.reason == limiter::Reason::Limit && verdict.retry_after != limiter::Wait::NEVER {
+            let wait = verdict.retry_after.to_ns();
+            // A denial can overload a limit that refills more than a unit in two intervals. The
+            // wait then lasts until every node has a unit, which takes at most that much
+            // longer.
+            let may_overload = count * 2 * super::INTERVAL > 60 * SECOND;
+            let extra = if may_overload { 2 * super::INTERVAL } else { 0 };
+            if wait > extra {
+                let early = check(&group.nodes[at], now + wait - extra - 1, "alice");
+                assert!(!early.allowed, "passed a nanosecond early");
+            }
+            now += wait;
+            let late = check(&group.nodes[at], now, "alice");
+            assert!(late.reason != limiter::Reason::Limit, "{late:?}");
+            sync_within(&group, now, &sides);
+        }
+    }
+}
+
+#[test]
+fn a_limit_that_is_too_slow_for_an_overload_waits_only_for_its_next_unit() {
+    assert_waits_are_exact(3, 131, &[(1, 4_940), (1, 61)], 0b011);
+}
+
+/// The group's part of the low level is 1.004 units, and its quota has only whole ones.
+#[test]
+fn a_client_that_obeys_passes_where_the_low_level_is_just_above_a_unit() {
+    assert_waits_are_exact(4, 226, &[(1, 5_001), (2, 0)], 0b110);
+}
+
 proptest! {
     #[test]
     fn retry_after_is_exact_in_every_group_of_a_partition(
@@ -219,36 +265,7 @@ proptest! {
         spends in prop::collection::vec((0..3usize, 0..30_000u64), 1..60),
         side in 1..7u64,
     ) {
-        let group = Group::sharing(3, bucket(burst, count, 60 * SECOND));
-        let first: Members = (0..3u8).filter(|i| side >> i & 1 == 1).collect();
-        let sides = [first, Members::EMPTY.with(0).with(1).with(2).minus(first)];
-        let mut now = START;
-        for (at, passed_ms) in spends {
-            now += passed_ms * MS;
-            group.passes(at, now, "alice", 1);
-            sync_within(&group, now, &sides);
-            if now > START + 5 * SECOND && group.nodes[0].share_counts().unreplicated_buckets == 0 {
-                partition(&group, now, first);
-            }
-            let verdict = check(&group.nodes[at], now, "alice");
-            sync_within(&group, now, &sides);
-            if verdict.reason == limiter::Reason::Limit && verdict.retry_after != limiter::Wait::NEVER {
-                let wait = verdict.retry_after.to_ns();
-                // A denial can overload a limit that refills more than a unit in two intervals. The
-                // wait then lasts until every node has a unit, which takes at most that much
-                // longer.
-                let may_overload = count * 2 * super::INTERVAL > 60 * SECOND;
-                let extra = if may_overload { 2 * super::INTERVAL } else { 0 };
-                if wait > extra {
-                    let early = check(&group.nodes[at], now + wait - extra - 1, "alice");
-                    prop_assert!(!early.allowed, "passed a nanosecond early");
-                }
-                now += wait;
-                let late = check(&group.nodes[at], now, "alice");
-                prop_assert!(late.reason != limiter::Reason::Limit, "{:?}", late);
-                sync_within(&group, now, &sides);
-            }
-        }
+        assert_waits_are_exact(burst, count, &spends, side);
     }
 }
 
