@@ -24,6 +24,7 @@ pub(super) struct Summary {
     /// The largest cell.
     unlisted_max: u64,
     total: u64,
+    weight_max: u64,
     is_shadow: bool,
 }
 
@@ -58,6 +59,7 @@ pub(super) struct Occurrence<'k> {
 impl Summary {
     pub(super) fn add(&mut self, occurrence: &Occurrence<'_>) {
         self.total += occurrence.weight;
+        self.weight_max = self.weight_max.max(occurrence.weight);
         self.is_shadow = occurrence.is_shadow;
         if let Some(entry) = self.entries.iter_mut().find(|it| it.hash == occurrence.hash) {
             return entry.add(occurrence);
@@ -102,13 +104,15 @@ impl Summary {
         let Some(names) = names else {
             return KeyRanking { total: self.total, unlisted_max: self.total, keys: Vec::new() };
         };
+        // A key that the samples missed looks exact. So each has the variance of one more sample.
+        let unseen = variance_of(self.weight_max);
         let count_of = |entry: &Entry| KeyCount {
             key: entry.key.to_vec(),
             rule: entry.name_at.map_or("", |at| names.get(at)).to_owned(),
             reason: entry.reason,
             count: entry.count,
             missed_max: entry.missed_max,
-            sampling_error: entry.variance.saturating_mul(4).isqrt(),
+            sampling_error: (entry.variance + unseen).saturating_mul(4).isqrt(),
         };
         let keys = self.entries.iter().map(count_of).collect();
         KeyRanking { total: self.total, unlisted_max: self.unlisted_max, keys }
@@ -128,7 +132,7 @@ impl Entry {
     fn add(&mut self, occurrence: &Occurrence<'_>) {
         let Occurrence { weight, name_at, reason, .. } = *occurrence;
         self.count += weight;
-        self.variance += weight * (weight - 1);
+        self.variance += variance_of(weight);
         self.name_at = name_at;
         if self.lead == 0 {
             self.reason = reason;
@@ -139,6 +143,11 @@ impl Entry {
     fn count_max(&self) -> u64 {
         self.count + self.missed_max
     }
+}
+
+/// What a sample that stands for `weight` events adds to the variance of a count.
+fn variance_of(weight: u64) -> u64 {
+    weight * weight.saturating_sub(1)
 }
 
 fn cell_of(hash: u128) -> usize {
@@ -189,6 +198,16 @@ mod tests {
                 prop_assert!(bounds.contains(&count), "{key}: {count} is not in {bounds:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_key_that_the_samples_missed_is_not_exact() {
+        let mut summary = Summary::default();
+        let error = |it: &Summary| it.to_ranking(Some(&Names::default())).keys[0].sampling_error;
+        add(&mut summary, 1, 1, Reason::Ok);
+        assert_eq!(error(&summary), 0);
+        add(&mut summary, 2, 32, Reason::Ok);
+        assert_eq!(error(&summary), 62);
     }
 
     #[test]
