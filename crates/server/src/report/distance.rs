@@ -54,7 +54,9 @@ fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<Str
     let times = |round_trips: u64| round_trip.smoothed_ns.saturating_mul(round_trips);
     let steps = times(THREE_LOSSES_ROUND_TRIPS) / TIMEOUT_STEP_NS;
     let wanted = Duration::from_nanos(steps * TIMEOUT_STEP_NS).min(FAILURE_TIMEOUT_MAX);
-    let is_short = timeout_ns < times(TWO_LOSSES_ROUND_TRIPS);
+    // An idle member knows only the time of its handshakes, when all nodes were busy starting.
+    let is_measured = round_trip.least_ns > 0;
+    let is_short = is_measured && timeout_ns < times(TWO_LOSSES_ROUND_TRIPS);
     (is_short && wanted > Duration::from_nanos(timeout_ns)).then(|| {
         format!(
             "the round trip to the slowest peer takes {}, so a few lost packets exceed the \
@@ -94,6 +96,12 @@ mod tests {
             assert!(words.contains(&format!("`failure_timeout = \"{wanted_ms}ms\"`")), "{words}");
             assert_eq!(warning(ms, wanted_ms), None);
         }
+    }
+
+    #[test]
+    fn a_slow_handshake_alone_causes_no_warning() {
+        let of_handshake = RoundTrip { least_ns: 0, ..apart(150) };
+        assert_eq!(failure_timeout_warning(of_handshake, 500 * MS), None);
     }
 
     #[test]
