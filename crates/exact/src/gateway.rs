@@ -20,6 +20,8 @@ const IN_FLIGHT_MAX: usize = 2;
 const BUCKETS_MAX: usize = 1_024;
 /// An answer is given up after this many ticks, and so is an election that brings no leader.
 const PATIENCE_TICKS: u32 = 40;
+/// The gateway runs at every tick. A gap of this many means that the process was paused.
+const PAUSE_TICKS: u32 = 4;
 /// A node that first hears a group this young reports it as new.
 const NEW_GROUP_MS: u64 = 60_000;
 
@@ -30,7 +32,10 @@ pub(crate) struct Gateway<'c> {
     group: Option<u64>,
     in_flight: VecDeque<SentTakes>,
     next_id: u64,
-    started_ns: u64,
+    /// The start of the process, or the end of its last pause.
+    listening_ns: u64,
+    /// When the gateway last looked at the roster.
+    looked_ns: u64,
     /// Measured since the leader last changed.
     round_trip: Option<RoundTrip>,
 }
@@ -52,7 +57,7 @@ struct SentTakes {
 
 impl<'c> Gateway<'c> {
     pub(crate) fn new(context: &'c Context) -> Self {
-        let (next_id, started_ns) = (context.host.random() >> 32, context.host.now_ns());
+        let (next_id, now_ns) = (context.host.random() >> 32, context.host.now_ns());
         let in_flight = VecDeque::new();
         Self {
             context,
@@ -60,7 +65,8 @@ impl<'c> Gateway<'c> {
             group: None,
             in_flight,
             next_id,
-            started_ns,
+            listening_ns: now_ns,
+            looked_ns: now_ns,
             round_trip: None,
         }
     }
@@ -139,6 +145,11 @@ impl<'c> Gateway<'c> {
     /// Finds the leader, and tells the limiter whether to expect one.
     pub(crate) fn follow_roster(&mut self) {
         let (context, now_ns) = (self.context, self.context.host.now_ns());
+        let uplink = context.host.limiter().uplink();
+        let gap_ns = now_ns - std::mem::replace(&mut self.looked_ns, now_ns);
+        if gap_ns >= context.ticks_ns(PAUSE_TICKS) && !uplink.is_isolated() {
+            self.listening_ns = now_ns;
+        }
         let (roster, settings) = (context.roster.lock(), context.settings.borrow());
         let (leader, group) = (
             roster
@@ -148,14 +159,13 @@ impl<'c> Gateway<'c> {
         );
         let works = |name: &&String| roster.find(now_ns, name).is_some_and(|it| it.beacon.id != 0);
         let has_majority = settings.voters.iter().filter(works).count() > settings.voters.len() / 2;
-        // A node that starts has yet to make its links.
-        let since_ns = if has_majority { roster.led_ns } else { self.started_ns };
+        // After a start or a pause, the node has yet to make its links.
+        let since_ns = self.listening_ns.max(if has_majority { roster.led_ns } else { 0 });
         let is_isolated =
             leader.is_none() && now_ns.saturating_sub(since_ns) > context.ticks_ns(PATIENCE_TICKS);
         let has_voters = !settings.voters.is_empty();
         drop((roster, settings));
 
-        let uplink = context.host.limiter().uplink();
         if is_isolated && !uplink.is_isolated() && has_voters {
             tracing::warn!(target: LOG_TARGET, "the voters have no leader, so `when_isolated` decides exact limits");
         }

@@ -18,17 +18,20 @@ use crate::context::Context;
 
 /// The log keeps this many entries of its snapshot, for a follower that is slightly behind.
 const KEPT_ENTRIES: u64 = 64;
-/// A leader sends a heartbeat this often, and waits as long for the reply to any entries.
+/// A voter sends its beacon this often, and a leader its heartbeat.
 pub(crate) const HEARTBEAT_TICKS: u32 = 2;
-/// A follower grants no vote for this long after a heartbeat. A candidate waits as long for votes.
+/// A follower grants no vote for this long after a heartbeat. Every call waits as long for its reply.
 pub(crate) const LEASE_TICKS: u32 = 6;
 
-/// The voters start their own elections and snapshots, which need what the engine does not know.
+/// The voters start their own elections, heartbeats and snapshots, which need what the engine does
+/// not know.
 pub(crate) fn config(context: &Context) -> Arc<Config> {
     let ms = |time: Duration| u64::try_from(time.as_millis()).expect("a few seconds");
     let lease_ms = ms(context.ticks(LEASE_TICKS));
     let config = Config {
-        heartbeat_interval: ms(context.ticks(HEARTBEAT_TICKS)),
+        // The engine drops a reply to entries that takes longer than this.
+        heartbeat_interval: lease_ms - 1,
+        enable_heartbeat: false,
         election_timeout_min: lease_ms,
         election_timeout_max: lease_ms + 1,
         enable_elect: false,

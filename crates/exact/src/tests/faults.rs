@@ -29,7 +29,7 @@ async fn play(seed: u64) -> (usize, u64) {
     let mut rng = Rng::new(seed).fork(1);
     let (voters, offset_ms_max) = (rng.one_of(&[3, 3, 5]), rng.one_of(&[0, OFFSET_MS_MAX]));
     let mut fleet = Fleet::new(seed, voters, &quotas(), None);
-    fleet.world().link_ms_max = rng.one_of(&[1, 5, 20]);
+    fleet.world().link_ms = rng.one_of(&[(1, 1), (1, 5), (1, 20), (50, 80)]);
     fleet.world().disk_ms = (0, rng.one_of(&[1, 10, 30]));
     (0..fleet.machines()).for_each(|machine| set_clock(&fleet, &mut rng, machine, offset_ms_max));
     fleet.heal();

@@ -136,6 +136,44 @@ fn a_reload_replaces_a_dead_voter() {
     });
 }
 
+/// They once joined the group of the old leader, which never took them in.
+#[test]
+fn voters_that_replace_all_others_start_a_group_even_if_they_reload_first() {
+    simulate(async {
+        let mut fleet = Fleet::new(1, 5, &[LOGINS], None);
+        fleet.settings.voters.truncate(3);
+        fleet.heal();
+        fleet.whole().await;
+        let former = fleet.status().group.unwrap().id;
+        fleet.settings.voters = (3..6).map(name_of).collect();
+        (3..6).for_each(|voter| fleet.service(voter).configure(fleet.settings.clone()));
+        sleep_ms(2_000).await;
+        fleet.reload();
+        fleet.whole().await;
+        assert_ne!(fleet.status().group.unwrap().id, former);
+        assert_eq!(fleet.passes(0, 0, 9).await, 5);
+    });
+}
+
+/// It once did, so `when_isolated = "allow"` admitted its queued checks beside a healthy leader.
+#[test]
+fn a_node_does_not_take_its_own_pause_for_isolation() {
+    for pause_ms in [700, 5_000] {
+        simulate(async {
+            let mut fleet = Fleet::started(LOGINS, None).await;
+            sleep_ms(3_000).await;
+            fleet.pause(ASKER);
+            fleet.cut_off(ASKER);
+            sleep_ms(pause_ms).await;
+            fleet.start(ASKER);
+            sleep_ms(1_000).await;
+            assert!(!fleet.service(ASKER).status().is_isolated);
+            sleep_ms(1_100).await;
+            assert!(fleet.service(ASKER).status().is_isolated);
+        });
+    }
+}
+
 #[test]
 fn a_voter_that_returns_does_not_depose_the_leader() {
     simulate(async {
@@ -235,6 +273,31 @@ fn a_check_waits_for_the_disks_of_the_leader_and_its_followers_at_once() {
         assert_eq!(fleet.passes(leader, 0, 1).await, 1);
         assert!((40..50).contains(&((fleet.world().now_ns() - asked_ns) / MS)));
     });
+}
+
+/// The leader once gave up on each reply after 100 ms, so distant voters never committed. With slow
+/// disks, two candidates deposed each other forever.
+#[test]
+fn voters_serve_and_fail_over_while_a_round_trip_and_a_sync_take_200_ms() {
+    for link_ms in (1..100).step_by(7) {
+        simulate(async {
+            let disk_ms = 199 - 2 * link_ms;
+            let mut fleet = Fleet::new(link_ms, 3, &[LOGINS], None);
+            fleet.world().link_ms = (link_ms, link_ms);
+            fleet.world().disk_ms = (disk_ms, disk_ms);
+            fleet.heal();
+            fleet.whole().await;
+            for key in 0..20 {
+                assert_eq!(fleet.passes(ASKER, key, 3).await, 3, "{link_ms} ms, key {key}");
+                sleep_ms(key * 25).await;
+            }
+            let leader = fleet.whole().await;
+            fleet.kill(leader);
+            fleet.leader_after(leader).await;
+            assert_eq!(fleet.passes(ASKER, 0, 5).await, 2, "{link_ms} ms");
+            assert_eq!(fleet.status().group.unwrap().term, 2, "{link_ms} ms");
+        });
+    }
 }
 
 #[test]

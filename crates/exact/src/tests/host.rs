@@ -31,7 +31,8 @@ pub(super) struct World {
     /// The links that deliver nothing, from one machine to another.
     pub(super) cuts: BTreeSet<(usize, usize)>,
     pub(super) loss_ppm: u64,
-    pub(super) link_ms_max: u64,
+    /// The least and the most time that a message takes, and then the same for a write.
+    pub(super) link_ms: (u64, u64),
     pub(super) disk_ms: (u64, u64),
     started: Instant,
 }
@@ -87,7 +88,7 @@ impl World {
             machines: std::iter::repeat_with(Machine::default).take(machines).collect(),
             cuts: BTreeSet::new(),
             loss_ppm: 0,
-            link_ms_max: 2,
+            link_ms: (1, 2),
             disk_ms: (1, 3),
             started: now(),
         }
@@ -109,8 +110,8 @@ impl Process {
     fn send_to(&self, to: usize, message: Bytes) -> bool {
         let (process, mut world) = (self.clone(), self.world.lock());
         let Some(inbox) = world.machines[to].inbox.clone() else { return false };
-        let (loss_ppm, link_ms_max) = (world.loss_ppm, world.link_ms_max);
-        let (is_lost, ms) = (world.rng.chance(loss_ppm), world.rng.between(1, link_ms_max));
+        let (loss_ppm, (least, most)) = (world.loss_ppm, world.link_ms);
+        let (is_lost, ms) = (world.rng.chance(loss_ppm), world.rng.between(least, most));
         tokio::spawn(async move {
             if is_lost || !process.runs().await {
                 return;

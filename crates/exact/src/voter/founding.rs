@@ -118,7 +118,11 @@ async fn read(log: &[u8], snapshot: &[u8]) -> Result<(LogView, MachineState), Fi
 fn first_records(context: &Context, own_id: u64) -> Option<Vec<VoterRecord>> {
     let names = context.settings.borrow().voters.clone();
     let (roster, now_ns) = (context.roster.lock(), context.host.now_ns());
-    if let Some((_, leader)) = roster.leader(now_ns) {
+    // A group that has none of these voters stops at the reload, before it can take one in.
+    let is_kept = |group: u64| {
+        names.iter().filter_map(|name| roster.find(now_ns, name)).any(|it| it.beacon.group == group)
+    };
+    if let Some((_, leader)) = roster.leader(now_ns).filter(|(_, it)| is_kept(it.group)) {
         return Some(vec![VoterRecord::Group(leader.group)]);
     }
     let id_of = |name: &str| match *name == *context.node {
