@@ -72,6 +72,10 @@ impl PendingReply {
         Poll::Pending
     }
 
+    pub(super) fn has_ended(&self) -> bool {
+        self.0.lock().has_ended
+    }
+
     /// Removes the answer, if it has come: one entry for each bucket of the take.
     pub fn take(&self) -> Option<Vec<TakenBucket>> {
         self.0.lock().taken.take()

@@ -6,12 +6,15 @@
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
+use super::call::PendingReply;
 use crate::algorithm::Now;
 use crate::bucket::{Parameters, Spent, saturated};
 use crate::model::ExactUsage;
 
 /// A copy may deny for this long. A reset on another node thus takes effect here within this time.
 const FRESH_NS: u64 = 1_000_000_000;
+/// A copy that denies is refreshed from this age on. The rest outlasts a change of the leader.
+const REFRESH_NS: u64 = FRESH_NS / 2;
 const SHARDS: usize = 32;
 /// With two generations in each shard, the mirror has 16 MiB at most.
 const GENERATION_BYTES_MAX: usize = 256 << 10;
@@ -33,6 +36,8 @@ struct MirroredBucket {
     at_ns: u64,
     /// `false` means that this node has spent its own part here, while it had no leader.
     is_of_leader: bool,
+    /// The peek whose answer will replace this copy.
+    refresh: Option<PendingReply>,
 }
 
 impl Mirror {
@@ -44,10 +49,8 @@ impl Mirror {
         now: Now,
         is_any_age: bool,
     ) -> Spent {
-        let shard = self.shard(hash).lock();
-        let Some(known) = shard.young.get(&hash).or_else(|| shard.old.get(&hash)) else {
-            return Spent::Nothing;
-        };
+        let mut shard = self.shard(hash).lock();
+        let Some(known) = shard.find(hash) else { return Spent::Nothing };
         let age_ns = now.ns.saturating_sub(known.at_ns);
         if is_any_age || (known.is_of_leader && age_ns < FRESH_NS) {
             Spent::from_exact((&known.usage, saturated(age_ns.into())), parameters, now)
@@ -64,12 +67,34 @@ impl Mirror {
             shard.young_bytes = 0;
         }
         shard.young_bytes += usage.table_bytes();
-        let replaced = shard.young.insert(hash, MirroredBucket { usage, at_ns, is_of_leader });
+        let known = MirroredBucket { usage, at_ns, is_of_leader, refresh: None };
+        let replaced = shard.young.insert(hash, known);
         shard.young_bytes -= replaced.map_or(0, |it| it.usage.table_bytes());
+    }
+
+    /// Returns whether the copy of `hash` expires soon, and no refresh is under way.
+    pub(super) fn needs_refresh(&self, hash: u64, now_ns: u64) -> bool {
+        self.shard(hash).lock().find(hash).is_some_and(|known| {
+            (REFRESH_NS..FRESH_NS).contains(&now_ns.saturating_sub(known.at_ns))
+                && known.refresh.as_ref().is_none_or(PendingReply::has_ended)
+        })
+    }
+
+    /// Keeps the call of `refresh` wanted for as long as the copy of `hash` exists.
+    pub(super) fn await_refresh(&self, hash: u64, refresh: PendingReply) {
+        if let Some(known) = self.shard(hash).lock().find(hash) {
+            known.refresh = Some(refresh);
+        }
     }
 
     fn shard(&self, hash: u64) -> &Mutex<Generations> {
         &self.0[usize::from(hash.to_le_bytes()[3]) % SHARDS]
+    }
+}
+
+impl Generations {
+    fn find(&mut self, hash: u64) -> Option<&mut MirroredBucket> {
+        self.young.get_mut(&hash).or_else(|| self.old.get_mut(&hash))
     }
 }
 

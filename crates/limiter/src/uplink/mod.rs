@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 pub use self::call::{Call, PendingReply};
 pub(crate) use self::mirror::Mirror;
-use crate::model::{RoundTrip, Take};
+use crate::model::{RoundTrip, Take, TakeBucket, TakeOp};
 
 /// The most calls that wait for a leader. Further checks are denied, and further debits are lost.
 pub const CALLS_MAX: usize = 65_536;
@@ -146,6 +146,16 @@ impl Uplink {
         drop(outbox);
         sender.into_iter().for_each(Waker::wake);
         reply
+    }
+
+    /// Renews the mirror's copy of a bucket that denies, before it expires. Otherwise a flood would
+    /// wait for the leader once a second, and hold units of its other limits meanwhile.
+    #[cold]
+    pub(crate) fn refresh(&self, now_ns: u64, rule: u64, hash: u64) {
+        if self.mirror.needs_refresh(hash, now_ns) {
+            let buckets = vec![TakeBucket { rule, hash, cost: 0, least: 0, is_shadow: false }];
+            self.mirror.await_refresh(hash, self.send(Take { op: TakeOp::Peek, buckets }, false));
+        }
     }
 
     pub(crate) fn count_call(&self, call: &Call, is_answered: bool) {

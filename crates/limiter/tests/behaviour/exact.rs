@@ -164,6 +164,28 @@ fn a_denial_by_either_kind_of_limit_costs_nothing_in_the_other() {
     assert_eq!(bytes_left(&member), Some(1_000));
 }
 
+/// Such checks once waited each second, and other callers lacked the bytes that they held.
+#[test]
+fn a_flood_of_a_spent_key_never_waits_and_asks_the_leader_twice_a_second() {
+    let (member, mut leader) = (member(&mixed()), Leader::default());
+    assert!((0..5).all(|_| leader.decide(&member, START, &upload(1)).allowed));
+    for ms in 1..=5_000 {
+        leader.now_ns = START + ms * MS;
+        let answer = member.check(leader.now_ns, &upload(100), true).unwrap();
+        assert!(
+            matches!(answer, Answer::Decided(it) if it.verdict.reason == Reason::Limit),
+            "{ms}"
+        );
+        match ms {
+            // The leader dies with the first refresh.
+            600 => drop(member.uplink().poll_calls(&Context::from_waker(Waker::noop()), 1)),
+            900.. if ms % 100 == 0 => leader.serve(&member),
+            _ => {}
+        }
+    }
+    assert_eq!(leader.takes[5..].iter().map(|it| it.op).collect::<Vec<_>>(), [TakeOp::Peek; 9]);
+}
+
 #[test]
 fn a_check_that_ends_before_it_is_sent_costs_nothing() {
     let (member, mut leader) = (member(&mixed()), Leader::default());

@@ -39,6 +39,17 @@ impl<'p> RuleCheck<'p> {
             && self.denial.is_none()
     }
 
+    /// Keeps the leader's word in the mirror recent, if it has denied the check.
+    #[inline(always)]
+    pub(super) fn refresh_copy(&self, request: &LockedRequest<'_, 'p>) {
+        if let (Counting::Mirrored { is_part: false, .. }, Some((Reason::Limit, _))) =
+            (&self.counting, self.denial)
+        {
+            let now_ns = request.shards[self.shard].now.ns;
+            request.state.uplink.refresh(now_ns, self.matched.rule.id, self.bucket.id.hash);
+        }
+    }
+
     /// Stores what a commit has done to this node's part.
     pub(super) fn save_part(&self, request: &LockedRequest<'_, 'p>) {
         let (parameters, now) = (self.bucket.parameters(), request.shards[self.shard].now);

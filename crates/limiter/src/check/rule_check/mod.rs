@@ -195,7 +195,7 @@ impl<'p> RuleCheck<'p> {
     /// If the check `is_refused`, only the buckets that deny it count it.
     #[inline(always)]
     pub(super) fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>, is_refused: bool) {
-        let Counting::Replicated(share) = &self.counting else { return };
+        let Counting::Replicated(share) = &self.counting else { return self.refresh_copy(request) };
         let (cost, is_denied) = (self.matched.cost, self.denial.is_some());
         let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
         if (is_denied || !is_refused) && (1..=bucket.parameters.capacity()).contains(&cost) {
