@@ -55,6 +55,10 @@ pub fn parse_customers(
         spelling: String::new(),
         lines: Vec::new(),
     };
+    // The usage of a suspended customer may age by a plan that no row names any more.
+    for plan in &source.plans {
+        reader.builder.add_plan(plan.clone()).map_err(|error| refuse(error.to_string()))?;
+    }
     rows.read_each(&source.file, |line, cells| reader.add(line, cells))?;
     Ok(reader.builder.finish())
 }

@@ -224,6 +224,8 @@ pub(super) fn key_of(cell: &str) -> Result<&str, &'static str> {
     let is_decimal = |text: &str| text.splitn(2, ['.', ',']).all(is_digits);
     if value_of(cell).is_empty() {
         Err(NO_KEY)
+    } else if FORMULA_ERRORS.contains(&cell) {
+        Err("a formula of the spreadsheet has failed here; repair it, and export the table again")
     } else if cell.strip_prefix('\'').is_some_and(is_digits) {
         Err("this number begins with the `'` that marks text in a spreadsheet; drop it, or write \
              the key as `=\"KEY\"`")
@@ -258,3 +260,5 @@ fn has_thousands(cell: &str) -> bool {
 }
 
 const NO_KEY: &str = "the row has no key; fill it in, or drop the row";
+const FORMULA_ERRORS: [&str; 8] =
+    ["#N/A", "#REF!", "#VALUE!", "#NAME?", "#DIV/0!", "#NUM!", "#NULL!", "#ERROR!"];

@@ -99,6 +99,7 @@ fn a_bad_row_is_reported_by_line_and_column_and_never_quoted() {
         ("1.2e15,pro,,", "line 7, column 1 (`key`): a spreadsheet has turned this key"),
         ("\"1,234,567\",pro,,", "line 7, column 1 (`key`): a spreadsheet has grouped the digits"),
         ("'007,pro,,", "line 7, column 1 (`key`): this number begins with the `'`"),
+        ("#N/A,pro,,", "line 7, column 1 (`key`): a formula of the spreadsheet has failed"),
         ("4711.0,pro,,", "line 7, column 1 (`key`): a tool has turned this key"),
         (&format!("{long},pro,,"), "line 7, column 1 (`key`): the key is not 1 to 1024 bytes"),
         ("KEY,pro,,\nKEY,off,,", "line 8, column 1 (`key`): line 7 gives the same key another"),

@@ -146,20 +146,26 @@ impl Plan {
         if self.rules[first].is_exact {
             table.plans().iter().try_for_each(|plan| plan.quota.check_exact())?;
         }
-        self.rules[first].customers = Some(Box::new(Customers::new(table, limit.accuracy)?));
+        let own = self.rules[first].parameters().expect("a limit with a table counts");
+        self.rules[first].customers = Some(Box::new(Customers::new(table, own, limit.accuracy)?));
         Ok(self)
     }
 
     /// The override that takes all requests of one key from the limit `rule`, or else `rule`.
     pub(crate) fn rule_of_key<'p>(&'p self, rule: &'p Rule, request: &Request<'_>) -> &'p Rule {
-        let limit = &self.limits[rule.at.limit];
-        let only_lists_keys = |it: &&Rule| {
-            let selector = it.at.override_index.map(|index| &limit.overrides[index].selector);
-            selector.is_some_and(|it| it.endpoint.is_none() && it.attributes.is_empty())
-        };
         let listing = self.matcher.listing(request).map(|index| self.rule_at(index));
-        let own = listing.filter(|it| it.at.limit == rule.at.limit).find(only_lists_keys);
+        let own =
+            listing.filter(|it| it.at.limit == rule.at.limit).find(|it| self.only_lists_keys(it));
         own.filter(|_| rule.at.override_index.is_none()).unwrap_or(rule)
+    }
+
+    /// Whether `rule` is an override that needs no endpoint and no attribute.
+    pub(crate) fn only_lists_keys(&self, rule: &Rule) -> bool {
+        let selector = |index: usize| &self.limits[rule.at.limit].overrides[index].selector;
+        rule.at
+            .override_index
+            .map(selector)
+            .is_some_and(|it| it.endpoint.is_none() && it.attributes.is_empty())
     }
 
     /// The per-request limit, if any.

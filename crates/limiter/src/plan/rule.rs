@@ -232,10 +232,10 @@ impl Rule {
         }
     }
 
-    /// The parameters of the bucket `hash`. In a plan that counts nothing, usage ages by the rule's.
+    /// The parameters of the bucket `hash`. In a plan that counts nothing, its usage ages by them.
     #[inline]
     pub(crate) fn parameters_of(&self, hash: u64) -> Option<&Parameters> {
-        self.allowance_of(hash).parameters().or_else(|| self.parameters())
+        self.customers.as_ref().and_then(|it| it.parameters_of(hash)).or_else(|| self.parameters())
     }
 
     /// The rule's own parameters, and those of every plan in its table.

@@ -63,6 +63,52 @@ fn a_customer_who_changes_plan_keeps_the_usage() {
     }
 }
 
+/// The usage once aged by the limit's own quota, so a suspension refilled a large plan.
+#[test]
+fn a_customer_keeps_the_usage_while_a_row_denies_or_admits_everything() {
+    let per_second = [
+        bucket(10, 10, SECOND),
+        Quota::LeakyBucket { rate: Rate::per_second(10), burst: 10, queue: true },
+        Quota::FixedWindow { limit: 10, window: Window::Period(SECOND) },
+        Quota::SlidingWindow { limit: 10, period_ns: SECOND },
+        Quota::SlidingLog { limit: 10, period_ns: SECOND },
+    ];
+    for ((own, pro), gold) in per_second.into_iter().zip(quotas(70)).zip(quotas(130)) {
+        for pause in [Quota::Deny, Quota::Unlimited] {
+            let limit = Limit::new("l", own.clone());
+            let with = |ann: &Quota, bob: &Quota| {
+                plan(&limit, &[("ann", ann.clone()), ("bob", bob.clone())])
+            };
+            let (limiter, later) = (start(with(&pro, &pro)), START + 15 * SECOND);
+            assert_eq!(passes(&limiter, START, "ann", 40), 40);
+            limiter.replace(START, with(&pause, &pro)).unwrap();
+            limiter.replace(START + SECOND, with(&pause, &gold)).unwrap();
+            passes(&limiter, later, "ann", 9);
+            limiter.sweep(later, limiter.sweep_round());
+            limiter.replace(later, with(&pro, &gold)).unwrap();
+            assert_eq!(passes(&limiter, later, "ann", 100), 30, "{pro:?} after {pause:?}");
+        }
+    }
+}
+
+#[test]
+fn a_denied_row_that_names_its_plan_refills_at_the_pace_of_that_plan() {
+    let limit = Limit::new("l", hourly(10));
+    let with = |quota| {
+        let mut table = CustomerTable::builder(&limit).unwrap();
+        let plans = [("gold", hourly(6_000)), ("pro", hourly(60)), ("pro", quota)];
+        let [.., ann] = plans
+            .map(|(name, quota)| table.add_plan(CustomerPlan { name: Some(name.into()), quota }));
+        table.add_row(b"ann", ann.unwrap()).unwrap();
+        plan(&limit, &[]).with_customers("l", table.finish()).unwrap()
+    };
+    let limiter = start(with(hourly(60)));
+    assert_eq!(passes(&limiter, START, "ann", 40), 40);
+    limiter.replace(START, with(Quota::Deny)).unwrap();
+    limiter.replace(START + HOUR / 6, with(hourly(60))).unwrap();
+    assert_eq!(passes(&limiter, START + HOUR / 6, "ann", 100), 30);
+}
+
 proptest! {
     /// The model gives each key a limiter of its own, whose one limit has the key's quota.
     #[test]

@@ -4,6 +4,7 @@
 //! follow from the bucket's hash. Deltas, saved usage and reservations therefore need not know the
 //! table, and a change of plan is a change of parameters like any other.
 
+mod ageing;
 mod index;
 mod moves;
 mod table;
@@ -26,6 +27,8 @@ pub(crate) struct Customers {
     pub(super) table: CustomerTable,
     /// One for each plan of the table.
     allowances: Vec<Allowance>,
+    /// For each plan, see [`ageing::choose`].
+    ages_by: Vec<Option<usize>>,
     /// The plan with the largest capacity, if any counts.
     widest: Option<usize>,
     /// Empty until the plan becomes active, because the hashes depend on the limiter's secret.
@@ -35,18 +38,28 @@ pub(crate) struct Customers {
 }
 
 impl Customers {
-    pub(super) fn new(table: CustomerTable, accuracy: Accuracy) -> Result<Self, String> {
+    /// `own` are the parameters of the limit.
+    pub(super) fn new(
+        table: CustomerTable,
+        own: &Parameters,
+        accuracy: Accuracy,
+    ) -> Result<Self, String> {
         let allowances = table.plans().iter().map(|plan| Allowance::new(&plan.quota, accuracy));
         let allowances: Vec<_> = allowances.collect::<Result<_, _>>()?;
         let capacities = allowances.iter().map(|it| it.parameters().map(Parameters::capacity));
         let widest = (0..).zip(capacities).filter_map(|(at, units)| Some((units?, at))).max();
         let widest = widest.map(|(_, at)| at);
-        Ok(Self { table, allowances, widest, index: CustomerIndex::new(0), digest: None })
+        let ages_by = ageing::choose(table.plans(), &allowances, own);
+        Ok(Self { table, allowances, ages_by, widest, index: CustomerIndex::new(0), digest: None })
     }
 
     /// Hashes every key as a check of the rule `id` would.
     pub(super) fn activate(&mut self, hasher: &BucketHasher, id: u64, template: &KeyTemplate) {
-        let plan_digests: Vec<_> = self.table.plans().iter().map(customer_plan_digest).collect();
+        let digest_of = |at: usize| customer_plan_digest(&self.table.plans()[at]);
+        let with_ageing = |(at, ages_by): (usize, &Option<usize>)| {
+            digest_of(at) ^ ages_by.filter(|it| *it != at).map_or(0, digest_of)
+        };
+        let plan_digests: Vec<_> = self.ages_by.iter().enumerate().map(with_ageing).collect();
         let (mut index, mut digest) = (CustomerIndex::new(self.table.len()), 0_u64);
         for (key, plan) in self.table.rows() {
             let hashed = hasher.hash(id, template, &template.request_of(key));
@@ -61,6 +74,17 @@ impl Customers {
     #[inline]
     pub(super) fn allowance(&self, hash: u64) -> Option<&Allowance> {
         self.index.find(hash).map(|plan| &self.allowances[plan.index()])
+    }
+
+    /// The parameters by which the usage of the bucket `hash` ages, unless they are the limit's.
+    #[inline]
+    pub(super) fn parameters_of(&self, hash: u64) -> Option<&Parameters> {
+        self.allowances[self.ageing_plan(hash)?].parameters()
+    }
+
+    #[inline]
+    fn ageing_plan(&self, hash: u64) -> Option<usize> {
+        self.ages_by[self.index.find(hash)?.index()]
     }
 
     /// The plan of the bucket `hash`, if the table lists its key.

@@ -36,8 +36,10 @@ impl CustomerMoves {
         }
         let first = self.parameters.len();
         self.parameters.push(of_rule.clone());
-        let allowances = before.iter().flat_map(|it| &it.allowances);
-        self.parameters.extend(allowances.map(|it| it.parameters().unwrap_or(of_rule).clone()));
+        if let Some(Customers { allowances, ages_by, .. }) = before {
+            let of_plans = ages_by.iter().map(|at| allowances[(*at)?].parameters());
+            self.parameters.extend(of_plans.map(|it| it.unwrap_or(of_rule).clone()));
+        }
 
         let mut push = |hash, from: usize| {
             let from = u32::try_from(from).expect("fewer than 2^16 rules have 2^16 plans each");
@@ -84,8 +86,9 @@ impl CustomerMoves {
 
 /// The quota by which the usage of the bucket `hash` ages.
 fn counted_by(rule: &Rule, hash: u64) -> &Quota {
-    let listed = rule.customer_plan(hash).map(|plan| &plan.quota);
-    listed.filter(|quota| quota.algorithm().is_some()).unwrap_or(&rule.quota)
+    let listed =
+        rule.customers.as_ref().and_then(|it| Some(&it.table.plans()[it.ageing_plan(hash)?]));
+    listed.map_or(&rule.quota, |plan| &plan.quota)
 }
 
 /// The store chooses a shard by the middle bits of the hash.
