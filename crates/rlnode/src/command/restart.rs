@@ -54,6 +54,9 @@ impl RestartArgs {
 
     fn restart(&self) -> Result<NodeStatusJson, String> {
         let operator = Operator::new(self.addr.as_deref(), self.token_file.as_deref())?;
+        // A new voter, or one without a leader, may need the next host's restart before it can vote.
+        let before = operator.get("/v1/status", STATUS_TIMEOUT);
+        let has_voted = before.is_ok_and(|status| votes(&status) == Some(true));
         let id = super::number_field(&operator.command("/v1/restart", &Value::Null)?, "process")?;
         let (started_ns, mut joined_ns) = (clock::boot_ns(), None);
         loop {
@@ -69,18 +72,26 @@ impl RestartArgs {
                 let error = process.restart_error.as_deref().unwrap_or("another process answers");
                 return Err(format!("{error}; process {} continues", process.id));
             }
-            if is_new && !process.restarting && status.freshness != "starting" {
+            let has_joined = is_new && !process.restarting && status.freshness != "starting";
+            if has_joined && !(has_voted && votes(&status) == Some(false)) {
                 let has_waited = now_ns - *joined_ns.get_or_insert(now_ns) > REACH_NS_MAX;
                 if status.freshness != "split" || has_waited {
                     return Ok(status);
                 }
             } else if now_ns - started_ns > JOIN_NS_MAX {
-                return Err(format!(
-                    "process {id} has not joined its cluster; see `rlnode status`"
-                ));
+                let group =
+                    if has_joined { "the voters, so restart no other" } else { "its cluster" };
+                return Err(format!("process {id} has not joined {group}; see `rlnode status`"));
             }
             #[expect(clippy::disallowed_methods, reason = "the command has nothing else to do")]
             std::thread::sleep(POLL_INTERVAL);
         }
     }
+}
+
+/// Whether the node votes under a leader. `None` means that it is no voter.
+fn votes(status: &NodeStatusJson) -> Option<bool> {
+    let exact = status.exact.as_ref()?;
+    let own = exact.voters.iter().find(|it| it.name == status.node)?;
+    Some(own.votes() && exact.leader.is_some())
 }

@@ -104,7 +104,7 @@ fn build(
     }
     let node = Node::new(name, addresses, engine).with_audit(audit);
     if let Some(previous) = inheritance {
-        let fitness = check_fitness(&previous, &node, member.as_ref(), storage.as_ref());
+        let fitness = check_fitness(&previous, &node, (member.as_ref(), &voters), storage.as_ref());
         fitness.map_err(|why| ServerError::Handover(io::Error::other(why)))?;
     }
     node.set_admin(admin);

@@ -47,6 +47,13 @@ pub(crate) fn open(path: &Path) -> BoxFuture<'static, io::Result<Arc<dyn Folder>
     })
 }
 
+/// Fails if a voter could not use `path`. The previous process may still have its lock.
+pub(crate) fn check_access(path: &Path) -> Result<(), String> {
+    super::folder::check_access(path).map_err(|error| {
+        format!("the voter cannot write to `{}`: {error}; correct `dir` in [exact]", path.display())
+    })
+}
+
 impl Folder for VoterFolder {
     fn read(&self, name: &'static str) -> BoxFuture<'static, io::Result<Bytes>> {
         let path = self.0.path.join(name);

@@ -5,12 +5,20 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use rustix::fs::{Access, access};
+
 /// The files contain a secret and banned keys, so only the node's user may read them.
 pub(super) const FILE_MODE: u32 = 0o600;
 const FOLDER_MODE: u32 = 0o700;
 
-pub(super) fn create_folder(path: &Path) -> io::Result<()> {
+fn create_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
+}
+
+/// Creates the folder at `path` if it is missing, and fails unless this user may use it.
+pub(super) fn check_access(path: &Path) -> io::Result<()> {
+    create_folder(path)?;
+    Ok(access(path, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?)
 }
 
 /// Creates the folder if it is missing, and locks it until the result is closed.

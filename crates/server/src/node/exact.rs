@@ -66,6 +66,12 @@ impl Node {
         self.exact.service.get().map(|it| it.status()).filter(|it| !it.voters.is_empty())
     }
 
+    /// Whether this node is a voter, and cannot use its folder.
+    pub(crate) fn has_voter_fault(&self) -> bool {
+        let mut voters = self.exact_status().into_iter().flat_map(|it| it.voters);
+        voters.any(|it| it.name == self.name() && it.fault.is_some())
+    }
+
     /// Fetches the usage of those `buckets` that are exact, so that the limiter can report it.
     pub(crate) async fn refresh_exact(&self, buckets: &[BucketId]) -> Result<(), NoLeader> {
         self.ask_leader(TakeOp::Peek, 0, buckets).await.map(drop)

@@ -85,3 +85,10 @@ impl ExactJson {
             .is_some_and(|(a, b)| a.abs_diff(b) > CLOCK_SPREAD_NS_MAX / 1_000_000)
     }
 }
+
+impl VoterJson {
+    /// Whether it counts towards a majority.
+    pub fn votes(&self) -> bool {
+        ["follower", "leader"].contains(&&*self.state)
+    }
+}

@@ -81,6 +81,9 @@ pub(crate) struct Inheritance {
     /// Whether its storage fails. Release 0.2.0 does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) has_storage_fault: Option<bool>,
+    /// Whether it is a voter that has failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_voter_fault: bool,
     /// Whether it is the main process of a systemd service.
     pub(crate) is_service: bool,
 }

@@ -31,15 +31,18 @@ impl AcceptedMember {
     }
 }
 
-/// Fails if `node`, with its settings as a `member` and its `storage`, is worse than `previous`.
+/// Fails if `node`, with these settings and this `storage`, is worse than `previous`.
 pub(crate) fn check_fitness(
     previous: &Inheritance,
     node: &Node,
-    member: Option<&Settings>,
+    (member, exact): (Option<&Settings>, &exact::Settings),
     storage: Option<&StorageStart>,
 ) -> Result<(), String> {
     if let Some(storage) = storage.filter(|_| previous.has_storage_fault == Some(false)) {
         storage.check_access()?;
+    }
+    if exact.has_voter(node.name()) && !previous.has_voter_fault {
+        crate::disk::exact::check_access(&exact.dir)?;
     }
     match member {
         Some(settings) => check_member(previous, node, settings),

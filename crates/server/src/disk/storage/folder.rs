@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use persist::journal::{JournalDisk, JournalFolder};
 use rustix::fs::{Access, access};
 
-use crate::disk::folder::{FILE_MODE, create_folder, lock_folder};
+use crate::disk::folder::{FILE_MODE, lock_folder};
 
 /// The storage folder at `path`.
 pub(super) fn folder_at(path: &Path) -> JournalFolder {
@@ -109,12 +109,6 @@ impl JournalDisk for HostDisk {
         };
         self.sync_directory().and(retired)
     }
-}
-
-/// Creates the folder at `path` if it is missing, and fails unless this user may use it.
-pub(super) fn check_access(path: &Path) -> io::Result<()> {
-    create_folder(path)?;
-    Ok(access(path, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?)
 }
 
 /// The size of what a start would find at `path`. `None` if it could not read that, or if that is

@@ -79,7 +79,7 @@ impl StorageStart {
     /// Fails if the node could not write to the folder. It does not need the lock.
     pub(crate) fn check_access(&self) -> Result<(), String> {
         let path = self.path.display();
-        folder::check_access(&self.path).map_err(|error| {
+        super::folder::check_access(&self.path).map_err(|error| {
             format!("usage cannot be stored in `{path}`: {error}; correct `dir` in [storage]")
         })
     }
