@@ -87,6 +87,19 @@ pub fn escaped(text: &str) -> String {
     printable(text, usize::MAX)
 }
 
+/// Like [`escaped`], for encoded JSON, whose value stays the same. An encoder escapes only the
+/// controls below the space.
+pub fn escaped_json(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for c in json.chars() {
+        match (c > ' ' && c.is_control()) || is_invisible(c) {
+            true => out.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => out.push(c),
+        }
+    }
+    out
+}
+
 /// Truncates `text` to `chars_max` characters and escapes its control and invisible characters.
 pub(crate) fn printable(text: &str, chars_max: usize) -> String {
     let mut chars = text.chars();
@@ -119,6 +132,11 @@ pub(crate) fn is_invisible(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_keeps_its_layout_and_loses_what_a_terminal_would_obey() {
+        assert_eq!(escaped_json("[\n\"é\u{9b}\u{202e}\"]"), "[\n\"é\\u009b\\u202e\"]");
+    }
 
     #[test]
     fn a_fixed_number_of_decimals_is_rounded_down() {

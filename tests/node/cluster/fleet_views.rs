@@ -161,7 +161,7 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
     assert!(plain.stdout.contains("** e: no node answers at `127."), "{}", plain.stdout);
 
     let keys = top_of_all(&nodes[2], 4);
-    assert_eq!(keys["lacking"], json!([]));
+    assert_eq!(keys["lacking"], json!(["e"]));
     let limit = |name: &str| {
         let mut limits = keys["limits"].as_array().expect("a list").iter();
         limits.find(|it| it["name"] == name).expect(name)

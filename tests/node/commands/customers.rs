@@ -115,6 +115,9 @@ fn a_reload_warns_when_more_than_a_tenth_of_the_rows_vanish() {
     assert!(command(&node, "reload", 0).stderr.contains(warning));
     assert!(command(&node, "status", 0).stdout.contains(warning));
     assert!(node.log().wait_for(warning, PATIENCE));
+    // The node may have reloaded by itself before a script asks it to.
+    assert!(command(&node, "reload", 0).stderr.contains(warning));
+    assert!(!command(&node, "status", 0).stdout.contains(warning));
 }
 
 #[test]
@@ -139,6 +142,38 @@ fn usage_survives_a_new_plan_at_a_stop_and_at_a_handover() {
     node.restart();
     assert_eq!(left(&node, "ann"), 40);
     node.stop();
+}
+
+#[test]
+fn a_suspended_customer_keeps_the_usage_on_a_member_that_restarts() {
+    let limit = LIMIT.replace("10/30d", "10/s").replace("}]", "}, { name = 'off', deny = true }]");
+    let fleet = Fleet::new(&["a", "b"], &limit);
+    export(fleet.folder(), "ann,pro\n");
+    let mut nodes = fleet.start();
+    assert_eq!(spend(&nodes[0], "ann", 40), 40);
+    await_left(&nodes[1], "ann", 60);
+    export(fleet.folder(), "ann,off\n");
+    nodes.iter().for_each(|node| await_left(node, "ann", 0));
+    nodes[0].restart();
+    let joining = fleet.spawn_after(nodes.remove(1), Node::stop);
+    nodes.push(joining.await_ready());
+    export(fleet.folder(), "ann,pro\n");
+    nodes.iter().for_each(|node| await_left(node, "ann", 60));
+}
+
+#[test]
+fn usage_says_which_overrides_and_members_it_lacks() {
+    let overrides = "override = [{ name = 'bulk', attributes = { kind = 'bulk' }, rate = '5/30d' }, \
+                     { name = 'vip', keys = ['cy'], rate = '5/30d' }]";
+    let fleet = Fleet::new(&["a", "b"], &format!("{LIMIT}{overrides}"));
+    export(fleet.folder(), "ann,pro\n");
+    let mut nodes = fleet.start();
+    let notes = command(&nodes[0], "usage", 0).stderr;
+    assert!(notes.contains("left out `api/bulk`") && !notes.contains("vip"), "{notes}");
+    nodes.remove(1).crash();
+    wait_until("a note on the partition", PATIENCE, || {
+        command(&nodes[0], "usage", 0).stderr.contains("lacks the usage of missing members")
+    });
 }
 
 #[test]

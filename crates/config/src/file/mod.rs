@@ -163,6 +163,13 @@ pub struct LiveSettings {
     pub envoy: DescriptorMappings,
 }
 
+impl LiveSettings {
+    /// A hash of how gateways' requests become checks. Only nodes of one version can compare it.
+    pub fn gateways_digest(&self) -> u64 {
+        hash(&(self.paths, self.envoy.iter().collect::<Vec<_>>()))
+    }
+}
+
 /// Parses and validates the configuration in `bytes` for `node`.
 ///
 /// `file` is not opened. Messages name it, and relative paths are resolved against its folder.

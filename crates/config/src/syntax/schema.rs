@@ -168,8 +168,8 @@ impl SettingValue {
     }
 }
 
-/// Hashes a value. The hash never leaves this process, so neither it nor the `Debug` format has to
-/// be stable.
+/// Hashes a value. Only programs of one version compare hashes, so neither they nor the `Debug`
+/// format have to be stable.
 pub(crate) fn hash(value: &impl Debug) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(format!("{value:?}").as_bytes());

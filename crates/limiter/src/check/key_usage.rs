@@ -66,6 +66,14 @@ impl<'l> UsageReader<'l> {
         &self.plan.rules()[self.index]
     }
 
+    /// The overrides of the limit in which a key can have further usage.
+    pub fn left_out(&self) -> impl Iterator<Item = &Rule> {
+        let is_limit = self.rule().at.override_index.is_none();
+        let later = self.plan.rules()[self.index + 1..].iter();
+        let overrides = later.take_while(move |it| is_limit && it.at.override_index.is_some());
+        overrides.filter(|it| it.parameters().is_some() && !self.plan.only_lists_keys(it))
+    }
+
     /// Returns the usage at `now_ns` of `key`, which is the value of the limit's one `{name}`.
     pub fn read(&self, now_ns: u64, key: &[u8]) -> KeyUsage<'_> {
         let request = self.rule().template.request_of(key);

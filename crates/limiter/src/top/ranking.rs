@@ -36,7 +36,7 @@ pub struct LimitTop {
 pub struct KeyRanking {
     /// The events of all keys.
     pub total: u64,
-    /// The most events that a key outside `keys` can have, apart from the error of sampling.
+    /// The most events that a key outside `keys` can have. With sampling, that is an estimate.
     pub unlisted_max: u64,
     /// The keys, by descending count.
     pub keys: Vec<KeyCount>,

@@ -12,6 +12,8 @@ use crate::plan::Names;
 const ENTRIES_MAX: usize = 64;
 /// A flood of `n` distinct keys raises each cell to about `n / CELLS`.
 const CELLS: usize = 4_096;
+/// Sampling misses a key that would expect this many samples in one case of 20 (the rule of three).
+const MISSED_SAMPLES: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Summary {
@@ -115,7 +117,8 @@ impl Summary {
             sampling_error: (entry.variance + unseen).saturating_mul(4).isqrt(),
         };
         let keys = self.entries.iter().map(count_of).collect();
-        KeyRanking { total: self.total, unlisted_max: self.unlisted_max, keys }
+        let unsampled = MISSED_SAMPLES * self.weight_max.saturating_sub(1);
+        KeyRanking { total: self.total, unlisted_max: self.unlisted_max + unsampled, keys }
     }
 }
 
@@ -208,6 +211,16 @@ mod tests {
         assert_eq!(error(&summary), 0);
         add(&mut summary, 2, 32, Reason::Ok);
         assert_eq!(error(&summary), 62);
+    }
+
+    #[test]
+    fn a_sampled_list_does_not_claim_to_have_all_keys() {
+        let mut summary = Summary::default();
+        let unlisted = |it: &Summary| it.to_ranking(Some(&Names::default())).unlisted_max;
+        add(&mut summary, 1, 1, Reason::Limit);
+        assert_eq!(unlisted(&summary), 0);
+        add(&mut summary, 1, 256, Reason::Limit);
+        assert_eq!(unlisted(&summary), 765);
     }
 
     #[test]

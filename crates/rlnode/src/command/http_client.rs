@@ -213,6 +213,9 @@ fn parse_response<T: DeserializeOwned>(
     let problem: Value = serde_json::from_slice(body).unwrap_or_default();
     let detail = problem.get("detail").and_then(Value::as_str);
     let message = match detail {
+        Some(detail) if status == StatusCode::UNAUTHORIZED => {
+            format!("refused by `{target}`: {detail}; give its file with --token-file")
+        }
         Some(detail) => format!("refused by `{target}`: {detail}"),
         None => format!("no answer from `{target}`: it answered {status}"),
     };

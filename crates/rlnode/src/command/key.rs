@@ -269,7 +269,7 @@ impl NodeAccessArgs {
 
     fn format_changes(&self, route: &str, answer: &Value) -> Result<String, String> {
         if self.json {
-            return Ok(answer.to_string());
+            return Ok(display::escaped_json(&answer.to_string()));
         }
         let number = |name| super::number_field(answer, name);
         let (changed, units) = (number("changed")?, number("units")?);
@@ -285,7 +285,7 @@ impl NodeAccessArgs {
     fn list(self, route: &str, format_row: fn(&Value) -> String) -> Result<String, String> {
         let answer: Value = self.operator()?.get(&format!("/v1/keys/{route}"), READ_TIMEOUT)?;
         if self.json {
-            return Ok(answer.to_string());
+            return Ok(display::escaped_json(&answer.to_string()));
         }
         let rows = answer.get(route).and_then(Value::as_array).cloned().unwrap_or_default();
         if rows.is_empty() {
@@ -333,7 +333,7 @@ impl AllBucketArgs {
             })?;
         *notes = left_out;
         if self.selected.node.json {
-            return Ok(answer.to_string());
+            return Ok(display::escaped_json(&answer.to_string()));
         }
         let details = answer.get("details").and_then(Value::as_array).cloned().unwrap_or_default();
         if details.is_empty() {
@@ -435,6 +435,9 @@ fn format_level(detail: &Value) -> String {
     let name = text(detail, "limit_name").unwrap_or_default();
     let number = |name| detail.get(name).and_then(Value::as_u64);
     match (number("remaining"), number("limit"), number("retry_after_ms")) {
+        (Some(left), Some(limit), _) if text(detail, "reason") == Some("isolated") => {
+            format!("{name}: {left} of {limit} left while the node is isolated; see `rlnode why`")
+        }
         (Some(left), Some(limit), Some(retry)) if retry > 0 => {
             format!("{name}: {left} of {limit} left, the next in {}", display::duration_ms(retry))
         }

@@ -1,5 +1,6 @@
 //! `rlnode usage`: lists what customers have used. It prints each page as it arrives.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -58,11 +59,15 @@ impl UsageArgs {
             (_, true) => Format::Json,
             _ => Format::Text,
         };
-        let mut listing = Listing { format, out: &mut *output.out, rows: 0 };
-        match self.list(&mut listing).and_then(|()| listing.finish()) {
+        let mut listing =
+            Listing { format, out: &mut *output.out, rows: 0, notes: BTreeSet::new() };
+        let listed = self.list(&mut listing).and_then(|()| listing.finish());
+        let Listing { rows, notes, .. } = listing;
+        notes.iter().for_each(|note| output.print_error(note));
+        match listed {
             Ok(()) | Err(Stop::Closed) => Exit::Success,
             Err(Stop::Failed(error)) => {
-                let partial = if listing.rows > 0 { "; the list is incomplete" } else { "" };
+                let partial = if rows > 0 { "; the list is incomplete" } else { "" };
                 output.print_error(&format_args!("{error}{partial}"));
                 Exit::Error
             }
@@ -77,8 +82,9 @@ impl UsageArgs {
         let operator = Operator::new(self.addr.as_deref(), self.token_file.as_deref())?;
         let mut fetch = |query: &UsageQuery| {
             let page = operator.post::<UsagePage>("/v1/usage", &json!(query), TIMEOUT);
-            let UsagePage { usage, next } = page.map_err(|failure| failure.message)?;
-            listing.add(&usage).map(|()| next)
+            let page = page.map_err(|failure| failure.message)?;
+            listing.notes.extend(notes_of(&page));
+            listing.add(&page.usage).map(|()| page.next)
         };
         for limit_name in self.limits(&operator)? {
             let mut query =
@@ -115,6 +121,14 @@ impl UsageArgs {
             count => Err(format!("the node has {count} limits; name one with --limit")),
         }
     }
+}
+
+fn notes_of(page: &UsagePage) -> impl Iterator<Item = String> {
+    let of_override =
+        |name: &String| format!("left out `{}`: list it with --limit and --keys", escaped(name));
+    let partial = "the node lacks the usage of missing members, and only its part of each quota is \
+                   left; see `rlnode status`";
+    page.left_out.iter().map(of_override).chain(page.is_partial.then(|| partial.to_owned()))
 }
 
 /// Parses `80` or `80%`.
@@ -162,6 +176,8 @@ struct Listing<'w> {
     out: &'w mut dyn Write,
     /// The rows printed so far.
     rows: usize,
+    /// What the rows do not show.
+    notes: BTreeSet<String>,
 }
 
 impl Listing<'_> {
@@ -173,8 +189,8 @@ impl Listing<'_> {
                 (Format::Text, _) => format_text(row),
                 (Format::Csv, 0) => format!("{CSV_HEADER}{}", format_csv(row)),
                 (Format::Csv, _) => format_csv(row),
-                (Format::Json, 0) => format!("{{\"usage\":[\n{}", json!(row)),
-                (Format::Json, _) => format!(",\n{}", json!(row)),
+                (Format::Json, 0) => format!("{{\"usage\":[\n{}", format_json(row)),
+                (Format::Json, _) => format!(",\n{}", format_json(row)),
             });
             self.rows += 1;
         }
@@ -225,6 +241,10 @@ fn format_text(row: &UsageRow) -> String {
         &reset.map_or_else(|| "-".to_owned(), display::duration_ms),
         &escaped(&row.key),
     ])
+}
+
+fn format_json(row: &UsageRow) -> String {
+    display::escaped_json(&json!(row).to_string())
 }
 
 fn format_csv(row: &UsageRow) -> String {

@@ -3,6 +3,8 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use config::display::escaped_json;
+
 use super::Console;
 use crate::exit::Exit;
 
@@ -34,8 +36,8 @@ impl Presentation {
             let (is_good, text) = judge(&report);
             let text = match (self.is_json, self.is_watching) {
                 (false, _) => Ok(text),
-                (true, false) => serde_json::to_string_pretty(&report),
-                (true, true) => serde_json::to_string(&report),
+                (true, false) => serde_json::to_string_pretty(&report).map(|it| escaped_json(&it)),
+                (true, true) => serde_json::to_string(&report).map(|it| escaped_json(&it)),
             };
             Ok((is_good, text.map_err(|error| error.to_string())?))
         };

@@ -193,6 +193,9 @@ fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_
         }
         (None, Some(0)) => ("level", ", full".to_owned()),
         (None, Some(ms)) => ("level", format!(", full in {}", display::duration_ms(ms))),
+        (None, None) if applied.reason.as_deref() == Some("isolated") => {
+            ("level", ", as last heard".to_owned())
+        }
         (None, None) => ("level", ", never full".to_owned()),
     };
     write_row(text, label, &format!("{} of {limit}{state}", bucket.level));

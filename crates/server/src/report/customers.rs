@@ -1,7 +1,9 @@
 //! What a node tells about its customers: the tables in the status, the response of
 //! `POST /v1/usage`, and the buckets that an operator command left out.
 
-use limiter::{BucketId, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, UsageReader};
+use limiter::{
+    BucketId, Freshness, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, UsageReader,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
@@ -60,6 +62,10 @@ pub struct UsagePage {
     pub usage: Vec<UsageRow>,
     /// The `after` of the next page. `None` means that this is the last one.
     pub next: Option<String>,
+    /// The first overrides of the limit in which a key can have further usage.
+    pub left_out: Vec<String>,
+    /// Whether the node lacks usage of members that it does not reach.
+    pub is_partial: bool,
 }
 
 /// The usage of one key in one limit.
@@ -144,6 +150,9 @@ impl UsagePage {
         Ok(Self {
             usage: rows.collect(),
             next: keys.last().filter(|_| has_more).map(|key| text(key)),
+            left_out: reader.left_out().take(LEFT_OUT_MAX).map(|it| it.name().to_owned()).collect(),
+            is_partial: !reader.rule().is_exact()
+                && matches!(node.freshness(), Freshness::Split | Freshness::Starting),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! The response of `GET /v1/top`, which `rlnode top` also reads. It has keys, so only operators and
 //! peers see it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -11,6 +12,7 @@ use wire::peer::QUERY_BODY_BYTES_MAX;
 
 use super::query::{Query, TopOptions, ask, to_body};
 use crate::node::Node;
+use crate::node::member_report::MemberReport;
 
 /// The most keys per ranking that a client can ask for.
 pub const TOP_COUNT_MAX: u8 = 50;
@@ -53,7 +55,7 @@ pub struct LimitTopJson {
 pub struct RankingJson {
     /// The events of all keys.
     pub total: u64,
-    /// The most events that a key outside `keys` can have, apart from the error of sampling.
+    /// The most events that a key outside `keys` can have. With sampling, that is an estimate.
     pub unlisted_max: u64,
     /// The keys, by descending count.
     pub keys: Vec<KeyCountJson>,
@@ -96,8 +98,8 @@ impl TopJson {
             }
             top.truncate(count.into());
             nodes.sort();
-            let peers = member.into_iter().flat_map(|member| member.status.cluster.peers);
-            let lacking = peers.filter_map(|peer| peer.name).filter(|it| !nodes.contains(it));
+            let peers = member.iter().flat_map(|it| peers_within(it, top.window_ns));
+            let lacking = peers.filter(|it| !nodes.contains(it)).cloned();
             Self { lacking: lacking.collect(), nodes, ..Self::from_top(&top) }
         });
         sum.await.unwrap_or_default()
@@ -180,6 +182,13 @@ impl KeyCountJson {
         let decoded = || STANDARD.decode(self.key_b64.as_ref()?).ok();
         self.key.clone().map(String::into_bytes).or_else(decoded).unwrap_or_default()
     }
+}
+
+/// The names of the other members of the last `window_ns`.
+fn peers_within(member: &MemberReport, window_ns: u64) -> BTreeSet<&String> {
+    let present = member.status.cluster.peers.iter().filter_map(|it| it.name.as_ref());
+    let forgotten = member.status.forgotten.iter().filter(|it| it.ago_ms < window_ns / 1_000_000);
+    present.chain(forgotten.map(|it| &it.name)).collect()
 }
 
 fn own_top(node: &Node, options: &TopOptions) -> Top {

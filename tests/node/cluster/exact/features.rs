@@ -169,6 +169,24 @@ fn operator_commands_reservations_reloads_and_restarts_keep_the_count() {
     await_left(&nodes[1], "/chat", "dave", 700);
 }
 
+/// The command once returned before the voter voted, so a loop over the hosts emptied all folders.
+#[test]
+fn restarts_in_a_row_move_the_voters_to_a_usable_folder_with_their_usage() {
+    let (fleet, mut nodes) = start("");
+    let move_to = |dir| fleet.write(CLUSTER, &(VOTERS.replace("{node}.exact", dir) + LOGINS));
+    assert_eq!(logins(&nodes[ASKER].stream_path(), "alice", 3), 3);
+    move_to("cluster.toml/{node}");
+    let refused = run(&["restart", "--addr", &nodes[0].http_path().to_string_lossy()]);
+    assert!(refused.code == Some(1) && refused.stderr.contains("`dir` in [exact]"), "{refused:?}");
+
+    move_to("{node}.moved");
+    for node in &mut nodes[..ASKER] {
+        node.restart();
+    }
+    await_voters(&nodes);
+    assert_eq!(logins(&nodes[ASKER].stream_path(), "alice", 9), 2);
+}
+
 #[test]
 fn without_a_majority_each_limit_decides_as_it_says() {
     let rate =
@@ -182,6 +200,8 @@ fn without_a_majority_each_limit_decides_as_it_says() {
     assert_eq!([passed(LOGIN), passed("/allow"), passed("/split")], [0, 20, 2]);
     assert_eq!(decide(node, check(LOGIN, "alice")).reason, "isolated");
     assert_eq!(node.metrics().sum("rlnode_exact_isolated", &[]), 1);
+    assert!(command(node, "key peek alice --endpoint /login").contains("the node is isolated"));
+    assert!(!command(node, "why /login alice").contains("never full"));
 
     nodes.extend(["a", "b"].map(|name| fleet.spawn(name).await_ready()));
     await_voters(&nodes);

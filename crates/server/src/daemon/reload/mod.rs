@@ -85,7 +85,13 @@ impl Reloader {
 
     async fn reload(&mut self, node: &Arc<Node>) -> Result<Reloaded, ReloadError> {
         let (content, config) = self.read().await?;
-        self.finish(node, content, config).await
+        let earlier = node.reloads().state().warnings;
+        let mut reloaded = self.finish(node, content, config).await?;
+        // The watcher may have been faster than the caller, who must see what this reload clears.
+        if reloaded.limits.changed == 0 {
+            reloaded.warnings.extend(earlier);
+        }
+        Ok(reloaded)
     }
 
     /// Reloads if the file or one of its tables has new content that is stable.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{FleetMember, Health, MemberState};
 use crate::host::certificate::expiry_state;
 use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
-use crate::report::exact::ExactJson;
+use crate::report::exact::{ExactJson, VoterJson};
 use crate::report::query::NoReport;
 
 /// A journal is normally a second old.
@@ -66,6 +66,7 @@ const NO_REPORT: Kind = (Severity::Warning, "no_report");
 const VERSION: Kind = (Severity::Warning, "version");
 const LIMITS: Kind = (Severity::Critical, "limits");
 const LISTS: Kind = (Severity::Critical, "lists");
+const GATEWAYS: Kind = (Severity::Critical, "gateways");
 const CUSTOMERS: Kind = (Severity::Critical, "customers");
 const VANISHED: Kind = (Severity::Warning, "vanished");
 const RELOAD: Kind = (Severity::Critical, "reload");
@@ -214,15 +215,14 @@ impl Findings {
 
     fn of_voters(&mut self, exact: &ExactJson, unix_s: i64) {
         const ALL: &str = "exact limits";
-        let with_usage =
-            exact.voters.iter().filter(|it| ["follower", "leader"].contains(&&*it.state)).count();
-        let empty = exact.voters.iter().filter(|it| it.state == "empty").count();
+        let has_usage = exact.voters.iter().any(VoterJson::votes);
+        let new = exact.voters.iter().filter(|it| ["empty", "joining"].contains(&&*it.state));
         if exact.isolated {
-            let remedy = match with_usage > 0 && empty > exact.voters.len() / 2 {
+            let remedy = match has_usage && new.count() > exact.voters.len() / 2 {
                 true => {
                     "if `voters` has changed, change it back; if most voters have lost their folder, empty the others too, which starts fresh budgets"
                 }
-                false => "start the voters, or repair the network between them",
+                false => "start the voters, or repair their links to each other and to this node",
             };
             self.add(NO_LEADER, ALL, "have no leader, so `when_isolated` decides them", remedy);
         }
@@ -281,7 +281,8 @@ impl Findings {
             Some(health) => Some(health.version.clone()),
             None => (it.no_report? == NoReport::OldRelease).then(|| "before 0.3.0".to_owned()),
         };
-        for (name, own, usual) in outliers(members, version) {
+        let other_versions = outliers(members, version);
+        for (name, own, usual) in &other_versions {
             let problem = format!("runs another version ({own}) than {usual}");
             self.add(VERSION, name, problem, "finish the upgrade, one node at a time");
         }
@@ -294,6 +295,18 @@ impl Findings {
                 LISTS,
                 name,
                 format!("has other `[allow]` or `[ban]` lists than {usual}"),
+                remedy,
+            );
+        }
+        let gateways = |it: &FleetMember| {
+            let is_comparable = other_versions.iter().all(|(name, ..)| *name != it.name);
+            Some(it.health.as_ref().filter(|_| is_comparable)?.gateways_digest.clone())
+        };
+        for (name, _, usual) in outliers(members, gateways) {
+            self.add(
+                GATEWAYS,
+                name,
+                format!("has other `paths` or `[[envoy]]` than {usual}"),
                 remedy,
             );
         }
@@ -435,7 +448,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 16] = [
+        let faults: [(&str, Fault); 17] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
@@ -444,7 +457,8 @@ mod tests {
                     digest: "1".into(),
                 });
             }),
-            ("version", |it| it.version = "9".into()),
+            ("version", |it| (it.version, it.gateways_digest) = ("9".into(), "1".into())),
+            ("gateways", |it| it.gateways_digest = "1".into()),
             ("limits", |it| it.limits_digest = "1".into()),
             ("lists", |it| it.lists_digest = "1".into()),
             ("reload", |it| it.reload_error = Some("bad".into())),

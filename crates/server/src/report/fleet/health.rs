@@ -27,6 +27,8 @@ pub struct Health {
     pub limits_digest: String,
     /// The same for `[allow]` and `[ban]`.
     pub lists_digest: String,
+    /// A digest of `paths` and `[[envoy]]`, which only members of one version can compare.
+    pub gateways_digest: String,
     /// Its tables of customers.
     pub customers: Vec<CustomersStatus>,
     /// Failed reloads since the start.
@@ -87,6 +89,7 @@ impl Health {
             uptime_ms: node.uptime_ns() / 1_000_000,
             limits_digest: format!("{:016x}", digests.limits),
             lists_digest: format!("{:016x}", digests.lists),
+            gateways_digest: format!("{:016x}", node.settings().gateways_digest()),
             customers: CustomersStatus::of(&node.limiter().plan()),
             reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
             failed_reloads: node.reloads().failures(),

@@ -21,7 +21,8 @@
  *   window_ms: number, limits: LimitTotals[], step_s: number, traffic: Step[], exact?: Exact }} Fleet
  * @typedef {{ key?: string, key_b64?: string, limit_name: string, reason: string, count: number,
  *   missed_max: number, sampling_error: number }} KeyCount
- * @typedef {{ name: string, shadow: boolean, denials: { keys: KeyCount[] }, checks: { keys: KeyCount[] } }} LimitKeys
+ * @typedef {{ keys: KeyCount[], unlisted_max: number }} Ranking
+ * @typedef {{ name: string, shadow: boolean, denials: Ranking, checks: Ranking }} LimitKeys
  * @typedef {{ lacking: string[], limits: LimitKeys[] }} TopKeys
  */
 
@@ -208,7 +209,7 @@ function showAnswers(fleet) {
   else if (fleet.cluster === null) answer("whole", "good", "Yes, one standalone node");
   else answer("whole", "good", `Yes, ${count} ${count === 1 ? "member" : "members"}`);
 
-  const differing = concerned(fleet, "version", "limits", "lists", "customers", "reload");
+  const differing = concerned(fleet, "version", "limits", "lists", "customers", "gateways", "reload");
   const unknown = fleet.members.filter((it) => it.no_report).map((it) => it.name);
   if (differing.length) answer("same", "critical", `No: see ${listed(differing)}`);
   else if (unknown.length) answer("same", "warning", `Unknown for ${listed(unknown)}`);
@@ -329,13 +330,13 @@ function showVoters({ exact, at_ms }) {
 }
 
 /**
- * The keys of all `limits`, by descending count.
+ * The keys of all `limits`, by descending count. Shadow limits come last, because they stop nobody.
  * @param {LimitKeys[]} limits
  * @param {"denials" | "checks"} ranking
  */
 function ranked(limits, ranking) {
   const rows = limits.flatMap((limit) => limit[ranking].keys.map((row) => ({ ...row, shadow: limit.shadow })));
-  return rows.sort((a, b) => b.count - a.count).slice(0, ROWS_MAX);
+  return rows.sort((a, b) => Number(a.shadow) - Number(b.shadow) || b.count - a.count).slice(0, ROWS_MAX);
 }
 
 /** @param {LimitKeys[]} limits */
@@ -373,7 +374,8 @@ function showKeys() {
   offerLimits(keys.limits);
   const chosen = keys.limits.filter((it) => [ALL_LIMITS, it.name].includes(field("limit").value));
   const isDenials = field("ranking").value === "denials";
-  const rows = ranked(chosen, isDenials ? "denials" : "checks").map((row) => [
+  const ranking = isDenials ? "denials" : "checks";
+  const rows = ranked(chosen, ranking).map((row) => [
     cell(keyText(row), "key"),
     cell(grouped(row.count), "number"),
     ...(isDenials ? [cell(REASONS[row.reason] ?? row.reason)] : []),
@@ -382,7 +384,12 @@ function showKeys() {
   ]);
   const titles = ["Key", ...(isDenials ? ["#Denied", "Why"] : ["#Checks"]), "Limit", "#Range"];
   fill("keys", rows.length ? table(titles, rows) : "No keys.");
-  fill("keys-note", keys.lacking.length ? `Without the counts of ${listed(keys.lacking)}.` : "");
+  const unlisted = Math.max(0, ...chosen.map((it) => it[ranking].unlisted_max));
+  fill(
+    "keys-note",
+    keys.lacking.length ? `Without the counts of ${listed(keys.lacking)}. ` : "",
+    unlisted ? `The list may lack keys with up to ${grouped(unlisted)}.` : "",
+  );
 }
 
 // Polling
