@@ -15,7 +15,9 @@ use crate::status::GroupStatus;
 
 /// Calls that arrive while this many messages await their answer share the next one. A leader that
 /// dies leaves only these messages in doubt.
-const IN_FLIGHT_MAX: usize = 2;
+const IN_FLIGHT_NEAR: usize = 2;
+/// A distant leader gets a further message per tick until its answer is due, up to this many.
+const IN_FLIGHT_MAX: usize = 8;
 /// The answer to a message of this many buckets fits in a frame, even with the longest logs.
 const BUCKETS_MAX: usize = 1_024;
 /// An answer is given up after this many ticks, and so is an election that brings no leader.
@@ -72,7 +74,14 @@ impl<'c> Gateway<'c> {
     }
 
     pub(crate) fn may_send(&self) -> bool {
-        self.leader.is_some() && self.in_flight.len() < IN_FLIGHT_MAX
+        let age_ns = |at: usize| self.context.host.now_ns() - self.in_flight[at].at_ns;
+        let usual_ns = || self.context.host.limiter().round_trip().smoothed_ns;
+        self.leader.is_some()
+            && match self.in_flight.len() {
+                ..IN_FLIGHT_NEAR => true,
+                IN_FLIGHT_MAX.. => false,
+                sent => age_ns(sent - 1) >= self.context.ticks_ns(1) && age_ns(0) < usual_ns(),
+            }
     }
 
     pub(crate) fn is_idle(&self) -> bool {

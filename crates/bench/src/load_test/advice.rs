@@ -44,7 +44,7 @@ pub(super) fn on_denials(
         ("banned" | "deny", _) => "a ban covers the test's callers; see `rlnode key bans`",
         ("isolated", _) if rule.rule.is_exact() => "the voters had no leader; read `rlnode status`",
         ("share", _) if rule.rule.is_exact() => {
-            "the leader answered too late; give the voters faster disks, or let the callers wait longer"
+            "the leader answered too late; give the voters faster disks or shorter links, or let the callers wait longer"
         }
         ("isolated", _) => "an isolated node denies everything; set `when_isolated = \"split\"`",
         _ if was_split(recording) => {

@@ -157,7 +157,12 @@ impl LocalCluster {
         while let Some(node) = self.nodes.iter().find(|node| !has_formed(node)) {
             if clock::now_ns() > deadline_ns {
                 let seconds = FORMATION_TIMEOUT_NS / clock::NS_PER_S;
-                return Err(node.process.failed(&format!("still lacks peers after {seconds} s")));
+                let is_leaderless =
+                    node.status().is_ok_and(|it| it.exact.is_some_and(|it| it.leader.is_none()));
+                let lacked = if is_leaderless { "a leader of the voters" } else { "peers" };
+                return Err(node
+                    .process
+                    .failed(&format!("still lacks {lacked} after {seconds} s")));
             }
             if let Some(ended) =
                 self.nodes.iter().find(|it| it.process.has_ended_within(Duration::ZERO))

@@ -166,7 +166,7 @@ impl RaftNetwork<Types> for Connection {
                 Ok(AppendEntriesResponse::PartialSuccess(cut_at))
             }
             RaftReply::Done => {
-                self.confirmed = Some((vote, last, now_ns));
+                self.confirmed = Some((vote, last, context.host.now_ns()));
                 Ok(AppendEntriesResponse::Success)
             }
             RaftReply::Conflict => Ok(AppendEntriesResponse::Conflict),

@@ -300,6 +300,24 @@ fn voters_serve_and_fail_over_while_a_round_trip_and_a_sync_take_200_ms() {
     }
 }
 
+/// One round trip leads to the leader, one commits, and one may wait for the previous commit.
+#[test]
+fn under_load_a_check_at_distant_voters_takes_under_four_round_trips() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        fleet.world().link_ms = (75, 75);
+        let waited_ms = async |key: u64| {
+            sleep_ms(key * 10).await;
+            let asked_ns = fleet.world().now_ns();
+            assert_eq!(fleet.passes(ASKER, key, 1).await, 1);
+            (fleet.world().now_ns() - asked_ns) / MS
+        };
+        let waits = futures_util::future::join_all((0..KEYS).map(waited_ms)).await;
+        // In the first second, the node learns the distance.
+        assert!(waits[100..].iter().all(|ms| *ms < 4 * 150), "{waits:?}");
+    });
+}
+
 #[test]
 fn a_spent_key_is_denied_without_the_leader() {
     simulate(async {

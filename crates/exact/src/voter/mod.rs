@@ -31,7 +31,7 @@ use crate::engine::{self, OpenCalls, SnapshotReceiver};
 use crate::rules::Rules;
 
 /// Twice the takes that the largest cluster has in flight. Further ones are declined.
-const TAKES_MAX: usize = 256;
+const TAKES_MAX: usize = 1_024;
 /// The most calls that wait, and the most that the engine has. Raft repeats a dropped call.
 const CALLS_MAX: usize = 64;
 /// A voter that has failed opens its folder again after this many ticks.
