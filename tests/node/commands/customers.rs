@@ -145,15 +145,20 @@ fn usage_survives_a_new_plan_at_a_stop_and_at_a_handover() {
 }
 
 #[test]
-fn a_suspended_customer_keeps_the_usage_on_a_member_that_restarts() {
+fn a_suspended_customer_keeps_the_usage_through_a_commit_and_restarts() {
     let limit = LIMIT.replace("10/30d", "10/s").replace("}]", "}, { name = 'off', deny = true }]");
     let fleet = Fleet::new(&["a", "b"], &limit);
     export(fleet.folder(), "ann,pro\n");
     let mut nodes = fleet.start();
-    assert_eq!(spend(&nodes[0], "ann", 40), 40);
-    await_left(&nodes[1], "ann", 60);
+    let post = |path, body: Value| {
+        nodes[0].connection().request("POST", path, &[], body.to_string().as_bytes()).json()
+    };
+    let call = json!({ "endpoint": "/", "key": "ann", "cost": 35, "max_wait_ms": 1_000 });
+    let reserved = post("/v1/reserve", call);
+    await_left(&nodes[1], "ann", 65);
     export(fleet.folder(), "ann,off\n");
     nodes.iter().for_each(|node| await_left(node, "ann", 0));
+    post("/v1/commit", json!({ "id": reserved["reservation"]["id"], "cost": 40 }));
     nodes[0].restart();
     let joining = fleet.spawn_after(nodes.remove(1), Node::stop);
     nodes.push(joining.await_ready());

@@ -67,11 +67,11 @@ fn a_customer_who_changes_plan_keeps_the_usage() {
 #[test]
 fn a_customer_keeps_the_usage_while_a_row_denies_or_admits_everything() {
     let per_second = [
-        bucket(10, 10, SECOND),
-        Quota::LeakyBucket { rate: Rate::per_second(10), burst: 10, queue: true },
-        Quota::FixedWindow { limit: 10, window: Window::Period(SECOND) },
-        Quota::SlidingWindow { limit: 10, period_ns: SECOND },
-        Quota::SlidingLog { limit: 10, period_ns: SECOND },
+        bucket(200, 200, SECOND),
+        Quota::LeakyBucket { rate: Rate::per_second(200), burst: 200, queue: true },
+        Quota::FixedWindow { limit: 200, window: Window::Period(SECOND) },
+        Quota::SlidingWindow { limit: 200, period_ns: SECOND },
+        Quota::SlidingLog { limit: 200, period_ns: SECOND },
     ];
     for ((own, pro), gold) in per_second.into_iter().zip(quotas(70)).zip(quotas(130)) {
         for pause in [Quota::Deny, Quota::Unlimited] {

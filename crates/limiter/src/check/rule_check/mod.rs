@@ -91,7 +91,8 @@ impl<'p> RuleCheck<'p> {
         // A rule check without a hash never opens its bucket.
         let id = BucketId { rule_number: rule.rule_number, hash: hash.unwrap_or_default() };
         let allowance = hash.map_or(&rule.allowance, |hash| rule.allowance_of(hash));
-        let bucket = OpenBucket::new(id, allowance.parameters().or_else(|| rule.parameters()));
+        let bucket =
+            OpenBucket::new(id, allowance.parameters().or_else(|| rule.parameters_of(id.hash)));
         let (denial, terms) = (None, None);
         Self {
             matched,

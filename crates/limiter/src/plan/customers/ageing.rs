@@ -13,13 +13,13 @@ use crate::plan::fingerprint::customer_plan_digest;
 /// quota.
 ///
 /// A plan that counts nothing takes the first one of its name, if that counts. Otherwise it takes the
-/// largest, which can hold any usage.
+/// largest, by capacity times period. A small plan would cut the usage, and a short one forget it.
 pub(super) fn choose(
     plans: &[CustomerPlan],
     allowances: &[Allowance],
     own: &Parameters,
 ) -> Vec<Option<usize>> {
-    let size = |it: &Parameters| (it.capacity(), it.lifetime_ns());
+    let size = |it: &Parameters| u128::from(it.capacity()) * u128::from(it.lifetime_ns());
     let counting =
         || allowances.iter().enumerate().filter_map(|(at, it)| Some((at, size(it.parameters()?))));
     // The digest breaks a tie, because the order of the rows may differ between nodes.
