@@ -76,9 +76,10 @@ pub fn parse_keys(
     let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
     let columns = [Some(Column { role: "key", name: column.unwrap_or("key"), is_required: true })];
     let mut rows = match Rows::after_header(&text, &columns) {
-        Ok(rows) => rows,
-        Err(_) if column.is_none() => Rows::without_header(&text, columns),
-        Err(_) => {
+        // In a plain list, a later line `key` is a key, and so are those above it.
+        Ok(rows) if column.is_some() || !rows.is_list_with_titles() => rows,
+        _ if column.is_none() => Rows::without_header(&text, columns),
+        _ => {
             return Err(refuse("no header has the column of --column; check its name".into()));
         }
     };

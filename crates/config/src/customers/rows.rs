@@ -104,6 +104,11 @@ impl<'t, const N: usize> Rows<'t, N> {
         self.header.iter().any(|it| is_same_name(it, name))
     }
 
+    /// Whether the header, which was just read, has one column and is not the first line.
+    pub(super) fn is_list_with_titles(&self) -> bool {
+        self.header.len() == 1 && self.line > 2
+    }
+
     fn refuse_repeated_columns(&self) -> Result<(), String> {
         for (column, first) in self.columns.iter().flatten() {
             let mut later = self.header.iter().enumerate().skip(first + 1);

@@ -219,3 +219,10 @@ proptest! {
         let _ = parse_keys(rows.as_bytes(), Path::new("k"), None);
     }
 }
+
+#[test]
+fn a_key_named_key_hides_no_line_of_a_list() {
+    let keys = |column| parse_keys(b"ann\nkey\nbob\n", Path::new("keys.txt"), column).unwrap();
+    assert_eq!(keys(None), ["ann", "key", "bob"]);
+    assert_eq!(keys(Some("key")), ["bob"]);
+}
