@@ -256,7 +256,7 @@ impl Node {
     #[track_caller]
     pub fn try_restart(&mut self) -> Ended {
         let ended = process::run(&["restart", "--addr", &self.http_path().to_string_lossy()]);
-        if ended.code == Some(0) {
+        if ended.code == Some(0) || ended.stderr.contains("so restart no other") {
             let (old, new) = (self.id(), self.status()["process"]["id"].as_i64());
             self.successor = new.and_then(|id| Pid::from_raw(id.try_into().ok()?));
             wait_until("the old process to exit", PATIENCE, || process::has_exited(old));

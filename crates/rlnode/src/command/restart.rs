@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 use server::host::clock;
+use server::report::exact::VoterJson;
 use server::report::status::NodeStatusJson;
 
 use super::Console;
@@ -72,6 +73,10 @@ impl RestartArgs {
                 let error = process.restart_error.as_deref().unwrap_or("another process answers");
                 return Err(format!("{error}; process {} continues", process.id));
             }
+            let fault = own_voter(&status).and_then(|it| it.fault.as_ref());
+            if let Some(fault) = fault.filter(|_| is_new && has_voted) {
+                return Err(format!("process {id} cannot vote, so restart no other: {fault}"));
+            }
             let has_joined = is_new && !process.restarting && status.freshness != "starting";
             if has_joined && !(has_voted && votes(&status) == Some(false)) {
                 let has_waited = now_ns - *joined_ns.get_or_insert(now_ns) > REACH_NS_MAX;
@@ -91,7 +96,9 @@ impl RestartArgs {
 
 /// Whether the node votes under a leader. `None` means that it is no voter.
 fn votes(status: &NodeStatusJson) -> Option<bool> {
-    let exact = status.exact.as_ref()?;
-    let own = exact.voters.iter().find(|it| it.name == status.node)?;
-    Some(own.votes() && exact.leader.is_some())
+    Some(own_voter(status)?.votes() && status.exact.as_ref()?.leader.is_some())
+}
+
+fn own_voter(status: &NodeStatusJson) -> Option<&VoterJson> {
+    status.exact.as_ref()?.voters.iter().find(|it| it.name == status.node)
 }

@@ -176,7 +176,7 @@ fn restarts_in_a_row_move_the_voters_to_a_usable_folder_with_their_usage() {
     let move_to = |dir| fleet.write(CLUSTER, &(VOTERS.replace("{node}.exact", dir) + LOGINS));
     assert_eq!(logins(&nodes[ASKER].stream_path(), "alice", 3), 3);
     move_to("cluster.toml/{node}");
-    let refused = run(&["restart", "--addr", &nodes[0].http_path().to_string_lossy()]);
+    let refused = nodes[0].try_restart();
     assert!(refused.code == Some(1) && refused.stderr.contains("`dir` in [exact]"), "{refused:?}");
 
     move_to("{node}.moved");
@@ -185,6 +185,11 @@ fn restarts_in_a_row_move_the_voters_to_a_usable_folder_with_their_usage() {
     }
     await_voters(&nodes);
     assert_eq!(logins(&nodes[ASKER].stream_path(), "alice", 9), 2);
+
+    move_to("{node}.unreadable");
+    fs::create_dir_all(fleet.folder().join("a.unreadable/log")).unwrap();
+    let failed = nodes[0].try_restart();
+    assert!(failed.code == Some(1) && failed.stderr.contains("cannot vote"), "{failed:?}");
 }
 
 #[test]
