@@ -214,7 +214,7 @@ fn parse_response<T: DeserializeOwned>(
     let detail = problem.get("detail").and_then(Value::as_str);
     let message = match detail {
         Some(detail) if status == StatusCode::UNAUTHORIZED => {
-            format!("refused by `{target}`: {detail}; give its file with --token-file")
+            format!("refused by `{target}`: {detail}; --token-file must name the node's token")
         }
         Some(detail) => format!("refused by `{target}`: {detail}"),
         None => format!("no answer from `{target}`: it answered {status}"),

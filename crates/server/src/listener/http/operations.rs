@@ -290,7 +290,9 @@ async fn run_command(
                 OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
             };
             let hint = match error == OperationError::NoLimit && !left_out.left_out.is_empty() {
-                true => "; give the endpoint or the attributes that the limit needs",
+                true => {
+                    "; give the endpoint or the attributes that the limit needs, or `--all` to the command"
+                }
                 false => "",
             };
             ProblemDetails::new(status, format!("{error}{hint}")).into_response()

@@ -67,6 +67,7 @@ const VERSION: Kind = (Severity::Warning, "version");
 const LIMITS: Kind = (Severity::Critical, "limits");
 const LISTS: Kind = (Severity::Critical, "lists");
 const GATEWAYS: Kind = (Severity::Critical, "gateways");
+const VOTERS: Kind = (Severity::Critical, "voters");
 const CUSTOMERS: Kind = (Severity::Critical, "customers");
 const VANISHED: Kind = (Severity::Warning, "vanished");
 const RELOAD: Kind = (Severity::Critical, "reload");
@@ -298,6 +299,9 @@ impl Findings {
                 remedy,
             );
         }
+        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.voters)) {
+            self.add(VOTERS, name, format!("has other `voters` than {usual}"), remedy);
+        }
         let gateways = |it: &FleetMember| {
             let is_comparable = other_versions.iter().all(|(name, ..)| *name != it.name);
             Some(it.health.as_ref().filter(|_| is_comparable)?.gateways_digest.clone())
@@ -448,7 +452,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 17] = [
+        let faults: [(&str, Fault); 18] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
@@ -458,6 +462,7 @@ mod tests {
                 });
             }),
             ("version", |it| (it.version, it.gateways_digest) = ("9".into(), "1".into())),
+            ("voters", |it| it.voters = ["b".into()].into()),
             ("gateways", |it| it.gateways_digest = "1".into()),
             ("limits", |it| it.limits_digest = "1".into()),
             ("lists", |it| it.lists_digest = "1".into()),

@@ -1,5 +1,7 @@
 //! What a member tells the fleet about itself.
 
+use std::collections::BTreeSet;
+
 use cluster::PeerState;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,8 @@ pub struct Health {
     pub lists_digest: String,
     /// A digest of `paths` and `[[envoy]]`, which only members of one version can compare.
     pub gateways_digest: String,
+    /// The voters that its file names, sorted.
+    pub voters: BTreeSet<String>,
     /// Its tables of customers.
     pub customers: Vec<CustomersStatus>,
     /// Failed reloads since the start.
@@ -90,6 +94,12 @@ impl Health {
             limits_digest: format!("{:016x}", digests.limits),
             lists_digest: format!("{:016x}", digests.lists),
             gateways_digest: format!("{:016x}", node.settings().gateways_digest()),
+            voters: node
+                .exact_status()
+                .into_iter()
+                .flat_map(|it| it.voters)
+                .map(|it| it.name)
+                .collect(),
             customers: CustomersStatus::of(&node.limiter().plan()),
             reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
             failed_reloads: node.reloads().failures(),

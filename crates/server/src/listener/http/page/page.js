@@ -209,7 +209,7 @@ function showAnswers(fleet) {
   else if (fleet.cluster === null) answer("whole", "good", "Yes, one standalone node");
   else answer("whole", "good", `Yes, ${count} ${count === 1 ? "member" : "members"}`);
 
-  const differing = concerned(fleet, "version", "limits", "lists", "customers", "gateways", "reload");
+  const differing = concerned(fleet, "version", "limits", "lists", "customers", "voters", "gateways", "reload");
   const unknown = fleet.members.filter((it) => it.no_report).map((it) => it.name);
   if (differing.length) answer("same", "critical", `No: see ${listed(differing)}`);
   else if (unknown.length) answer("same", "warning", `Unknown for ${listed(unknown)}`);
@@ -324,7 +324,7 @@ function showVoters({ exact, at_ms }) {
   const rows = exact.voters.map(({ name, state, fault }) => [
     cell(name),
     cell(state, ["leader", "follower"].includes(state) ? "good" : "critical"),
-    cell(fault ?? "", "text"),
+    element("td", "text", ...withCode(fault ?? "")),
   ]);
   fill("voters", table(["Voter", "State", "Fault"], rows));
 }
@@ -388,7 +388,7 @@ function showKeys() {
   fill(
     "keys-note",
     keys.lacking.length ? `Without the counts of ${listed(keys.lacking)}. ` : "",
-    unlisted ? `The list may lack keys with up to ${grouped(unlisted)}.` : "",
+    unlisted ? `The list may lack keys with up to ${grouped(unlisted)} ${ranking}.` : "",
   );
 }
 
