@@ -92,6 +92,17 @@ fn a_customer_keeps_the_usage_while_a_row_denies_or_admits_everything() {
 }
 
 #[test]
+fn a_small_quota_with_a_long_period_does_not_cut_the_usage_of_a_denied_row() {
+    let (limit, pro) = (Limit::new("l", bucket(100, 100, 30 * DAY)), bucket(1_000, 1_000, DAY));
+    let with = |ann: &Quota| plan(&limit, &[("ann", ann.clone()), ("bob", pro.clone())]);
+    let limiter = start(with(&pro));
+    assert_eq!(passes(&limiter, START, "ann", 900), 900);
+    limiter.replace(START, with(&Quota::Deny)).unwrap();
+    limiter.replace(START, with(&pro)).unwrap();
+    assert_eq!(passes(&limiter, START, "ann", 1_000), 100);
+}
+
+#[test]
 fn a_denied_row_that_names_its_plan_refills_at_the_pace_of_that_plan() {
     let limit = Limit::new("l", hourly(10));
     let with = |quota| {

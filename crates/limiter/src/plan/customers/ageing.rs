@@ -9,17 +9,23 @@ use super::table::CustomerPlan;
 use crate::bucket::{Allowance, Parameters};
 use crate::plan::fingerprint::customer_plan_digest;
 
+/// A plan with a shorter period forgets its usage during a usual suspension.
+const LONG_PERIOD_NS: u64 = 3_600_000_000_000;
+
 /// Returns, for each of `plans`, the plan by which its usage ages. `None` means the limit's `own`
 /// quota.
 ///
 /// A plan that counts nothing takes the first one of its name, if that counts. Otherwise it takes the
-/// largest, by capacity times period. A small plan would cut the usage, and a short one forget it.
+/// largest, and prefers long periods. A small plan would cut the usage, and a short one forget it.
 pub(super) fn choose(
     plans: &[CustomerPlan],
     allowances: &[Allowance],
     own: &Parameters,
 ) -> Vec<Option<usize>> {
-    let size = |it: &Parameters| u128::from(it.capacity()) * u128::from(it.lifetime_ns());
+    let size = |it: &Parameters| {
+        let period_ns = it.refill_ns(it.capacity());
+        (period_ns >= LONG_PERIOD_NS, it.capacity(), period_ns)
+    };
     let counting =
         || allowances.iter().enumerate().filter_map(|(at, it)| Some((at, size(it.parameters()?))));
     // The digest breaks a tie, because the order of the rows may differ between nodes.
