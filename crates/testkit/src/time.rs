@@ -6,8 +6,10 @@ use std::time::{Duration, Instant, SystemTime};
 /// it.
 pub const PATIENCE: Duration = Duration::from_secs(9);
 
-/// The polling interval of [`wait_until`].
-const POLL: Duration = Duration::from_millis(5);
+/// The polling intervals of [`wait_until`]. They grow with the wait, because a poll takes CPU time
+/// from the very node that the test waits for.
+const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// Measures elapsed time.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +42,7 @@ pub fn wait_until(what: &str, timeout: Duration, mut is_true: impl FnMut() -> bo
     let stopwatch = Stopwatch::start();
     while !is_true() {
         assert!(stopwatch.elapsed() < timeout, "timed out after {timeout:?} waiting for: {what}");
-        pause(POLL);
+        pause((stopwatch.elapsed() / 4).clamp(POLL_MIN, POLL_MAX));
     }
 }
 

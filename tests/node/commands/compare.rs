@@ -1,12 +1,27 @@
 //! `rlnode compare`: comparing algorithms, and replaying logs against a configuration.
 
 use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
 use serde_json::Value;
-use testkit::{Ended, run, run_in};
+use testkit::Ended;
+use testkit::process::{finish_within, rlnode, rlnode_in};
 
 /// The manual of the command.
 const MANUAL: &str = include_str!("../../../docs/tools/compare.md");
+/// A comparison computes for seconds, and gets a small part of a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[track_caller]
+fn run(arguments: &[&str]) -> Ended {
+    finish_within(rlnode(arguments), TIMEOUT)
+}
+
+#[track_caller]
+fn run_in(folder: &Path, arguments: &[&str]) -> Ended {
+    finish_within(rlnode_in(folder, arguments), TIMEOUT)
+}
 
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")

@@ -104,14 +104,24 @@ fn a_calendar_month_survives_a_stop() {
 }
 
 #[test]
+fn three_nodes_killed_at_once_continue_with_their_usage() {
+    kill_all_and_start_in(&[[0, 1, 2], [2, 1, 0]]);
+}
+
+#[test]
+#[ignore = "takes half a minute: scripts/long orders"]
 fn three_nodes_killed_at_once_continue_in_every_order() {
+    kill_all_and_start_in(&[[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]);
+}
+
+fn kill_all_and_start_in(orders: &[[usize; 3]]) {
     let names = ["a", "b", "c"];
     let fleet = Fleet::new(&names, &format!("{STORAGE}{}", limits()));
     let mut nodes = fleet.start();
     operate(&nodes[0], &["ban", "mallory"]);
     debit_each(&nodes[0], 4_000);
     let mut want = 6_000;
-    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+    for order in orders {
         debit_each(&nodes[order[2]], 100);
         want -= 100;
         for node in &nodes {

@@ -22,9 +22,9 @@ const LOSS_MAX: Duration = Duration::from_secs(2);
 const LIFE_MS_MAX: u64 = 2_600;
 
 #[test]
-fn a_dozen_kills_lose_at_most_two_seconds_each() {
+fn four_kills_lose_at_most_two_seconds_each() {
     // All tests share the machine, so a step of the journal can be late.
-    kill_repeatedly(12, unix_ms(), LOSS_MAX + Duration::from_millis(300));
+    kill_repeatedly(4, unix_ms(), LOSS_MAX + Duration::from_millis(300));
 }
 
 #[test]

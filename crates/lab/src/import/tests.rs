@@ -301,11 +301,26 @@ fn many_limits(count: usize) -> String {
 }
 
 #[test]
+fn imports_thousands_of_descriptors() {
+    assert_imports_many(4_095);
+}
+
+#[test]
+#[ignore = "takes 20 s in a debug build: scripts/long sizes"]
 fn imports_as_many_descriptors_as_there_can_be_limits() {
-    let imported = import(&many_limits(limiter::RULES_MAX));
-    assert_eq!((imported.limits, messages(&imported)), (limiter::RULES_MAX, Vec::new()));
+    assert_imports_many(limiter::RULES_MAX);
+}
+
+/// Looks up the last descriptor of each kind. `count` is one less than a multiple of four.
+fn assert_imports_many(count: usize) {
+    let imported = import(&many_limits(count));
+    assert_eq!((imported.limits, messages(&imported)), (count, Vec::new()));
     let config = config(&imported);
-    for entry in [("a", "v65532"), ("b", "/65533/x"), ("c", "x.65534"), ("k65535", "x")] {
+    let exact = format!("v{}", count - 3);
+    let prefixed = format!("/{}/x", count - 2);
+    let suffixed = format!("x.{}", count - 1);
+    let key = format!("k{count}");
+    for entry in [("a", &*exact), ("b", &prefixed), ("c", &suffixed), (&key, "x")] {
         assert!(bucket(&config, "d", &entries(&[entry])).is_some(), "{entry:?}");
     }
     assert_eq!(bucket(&config, "d", &entries(&[("a", "v1")])), None);

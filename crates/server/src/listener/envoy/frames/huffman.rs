@@ -71,14 +71,18 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::sync::LazyLock;
+
     use proptest::prelude::*;
 
     use super::*;
 
     pub(in super::super) fn encode(text: &[u8]) -> Vec<u8> {
+        static CODES: LazyLock<[(usize, usize); SYMBOLS]> =
+            LazyLock::new(|| std::array::from_fn(code_of));
         let mut bits = String::new();
         for byte in text {
-            let (code, length) = code_of(usize::from(*byte));
+            let (code, length) = CODES[usize::from(*byte)];
             bits.push_str(&format!("{code:0length$b}"));
         }
         while !bits.len().is_multiple_of(8) {

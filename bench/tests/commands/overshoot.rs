@@ -2,12 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails to run the bench has failed")]
 
-mod support;
-
 use std::process::Command;
 
 use serde_json::Value;
-use support::rlnode;
+
+use crate::rlnode;
 
 /// Runs the benchmark and returns its JSON report.
 fn overshoot(arguments: &[&str]) -> Value {

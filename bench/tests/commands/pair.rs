@@ -1,11 +1,10 @@
 //! Runs `rlbench load`, `member`, `idle`, `storage` and `reservations` briefly on real nodes.
 
-mod support;
-
 use std::process::Command;
 
 use serde_json::Value;
-use support::rlnode;
+
+use crate::rlnode;
 
 /// A busy machine may partition the members, and such a run does not count.
 const ATTEMPTS: usize = 3;

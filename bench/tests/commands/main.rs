@@ -1,11 +1,18 @@
-//! The daemon that the tests of `rlbench` measure.
+//! Runs the commands of `rlbench` briefly on real nodes. They share one test program, because cargo
+//! runs programs one after another.
+
+mod abuse;
+mod fleet;
+mod overshoot;
+mod pair;
+mod sync;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Returns the daemon next to `rlbench`, building it if it is missing. `cargo test --workspace`
 /// keeps it up to date; a run of only these tests uses the existing build.
-pub(crate) fn rlnode() -> PathBuf {
+fn rlnode() -> PathBuf {
     let rlbench = Path::new(env!("CARGO_BIN_EXE_rlbench"));
     let rlnode = rlbench.with_file_name("rlnode");
     if !rlnode.exists() {

@@ -1,11 +1,10 @@
 //! Runs `rlbench abuse` briefly on every listener of a real node.
 
-mod support;
-
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use support::rlnode;
+
+use crate::rlnode;
 
 const LISTENERS: [&str; 6] = ["udp", "stream", "seqpacket", "http", "redis", "envoy"];
 

@@ -1,11 +1,10 @@
 //! Runs `rlbench fleet` briefly on real clusters behind a relay.
 
-mod support;
-
 use std::process::Command;
 
 use serde_json::Value;
-use support::rlnode;
+
+use crate::rlnode;
 
 /// A busy machine may partition the members, and then they do not wait for each other.
 const ATTEMPTS: usize = 3;
