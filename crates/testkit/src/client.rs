@@ -49,6 +49,8 @@ impl Listener {
 pub struct NodeClient {
     transport: Transport,
     last_id: u64,
+    /// The `max_wait` of each check. `None` leaves it to the node.
+    max_wait_ms: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -73,7 +75,13 @@ impl NodeClient {
             Listener::Http => Transport::Http(HttpConnection::tcp(node.http())?),
             Listener::HttpUnix => Transport::Http(HttpConnection::unix(&node.http_path())?),
         };
-        Ok(Self { transport, last_id: 0 })
+        Ok(Self { transport, last_id: 0, max_wait_ms: None })
+    }
+
+    /// Gives each check the longest wait that a node grants. On a busy machine, peers and voters
+    /// often take longer than the default wait.
+    pub fn patient(self) -> Self {
+        Self { max_wait_ms: Some(1_000), ..self }
     }
 
     /// Sends one check, which the node may refuse.
@@ -94,11 +102,11 @@ impl NodeClient {
     #[track_caller]
     pub fn decide_all(&mut self, requests: &[Request<'_>]) -> Vec<Result<Answer, Refusal>> {
         if let Transport::Http(connection) = &mut self.transport {
-            return decide_http(connection, requests);
+            return decide_http(connection, requests, self.max_wait_ms);
         }
         self.last_id += 1;
         let id = self.last_id;
-        let frame = frame_of(id, requests);
+        let frame = frame_with_wait(id, requests, self.max_wait_ms);
         self.send(&frame).expect("the frame is sent");
         let bytes = self.receive().expect("the frame is answered");
         match wire::decode_reply(&bytes).expect("a valid reply") {
@@ -119,7 +127,7 @@ impl NodeClient {
     #[track_caller]
     pub fn details(&mut self, request: &Request<'_>) -> Vec<(String, Option<u64>)> {
         if let Transport::Http(connection) = &mut self.transport {
-            let body = json_of(request).to_string();
+            let body = json_with_wait(request, self.max_wait_ms).to_string();
             let response = connection.request("POST", "/v1/check", &[], body.as_bytes());
             let json = response.json();
             let details = json["details"].as_array().expect("details").iter();
@@ -130,7 +138,8 @@ impl NodeClient {
             return details.map(named).collect();
         }
         self.last_id += 1;
-        self.send(&frame_of(self.last_id, std::slice::from_ref(request))).expect("sent");
+        let frame = frame_with_wait(self.last_id, std::slice::from_ref(request), self.max_wait_ms);
+        self.send(&frame).expect("sent");
         let bytes = self.receive().expect("the frame is answered");
         let ServerFrame::Reply(reply) = wire::decode_reply(&bytes).expect("a reply") else {
             panic!("refused");
@@ -191,10 +200,16 @@ pub fn check<'a>(endpoint: &'a str, key: &'a str) -> Request<'a> {
 /// Encodes a request frame.
 #[track_caller]
 pub fn frame_of(id: u64, requests: &[Request<'_>]) -> Vec<u8> {
+    frame_with_wait(id, requests, None)
+}
+
+#[track_caller]
+fn frame_with_wait(id: u64, requests: &[Request<'_>], max_wait_ms: Option<u32>) -> Vec<u8> {
+    let max_wait_us = max_wait_ms.map(|ms| ms * 1_000);
     let mut frame = Vec::new();
     let mut writer = RequestWriter::new(&mut frame, id);
     for request in requests {
-        writer.check(request, None).expect("the request fits in a frame");
+        writer.check(request, max_wait_us).expect("the request fits in a frame");
     }
     writer.finish();
     frame
@@ -226,13 +241,24 @@ pub fn json_of(request: &Request<'_>) -> Value {
 }
 
 #[track_caller]
+fn json_with_wait(request: &Request<'_>, max_wait_ms: Option<u32>) -> Value {
+    let mut json = json_of(request);
+    if let Some(ms) = max_wait_ms {
+        json["max_wait_ms"] = ms.into();
+    }
+    json
+}
+
+#[track_caller]
 fn decide_http(
     connection: &mut HttpConnection,
     requests: &[Request<'_>],
+    max_wait_ms: Option<u32>,
 ) -> Vec<Result<Answer, Refusal>> {
+    let encode = |request| json_with_wait(request, max_wait_ms);
     let body = match requests {
-        [one] => json_of(one),
-        many => json!({ "checks": many.iter().map(json_of).collect::<Vec<_>>() }),
+        [one] => encode(one),
+        many => json!({ "checks": many.iter().map(encode).collect::<Vec<_>>() }),
     };
     let response = connection.request("POST", "/v1/check", &[], body.to_string().as_bytes());
     if response.status != 200 {

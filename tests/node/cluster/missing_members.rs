@@ -1,11 +1,12 @@
 //! Clusters with missing or differently configured members: automatic and manual recovery.
 
+use std::fs;
 use std::time::Duration;
 
 use testkit::fleet::{
     HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_heartbeats, await_left, left, spend,
 };
-use testkit::{Fleet, Listener, Refusal, check, process, run};
+use testkit::{Fleet, Listener, Node, Refusal, check, process, run};
 
 /// If the first node by name dies, the second reports that it is isolated, and keeps half the limit
 /// until an operator removes the first.
@@ -60,11 +61,11 @@ fn another_user_cannot_forget_a_member() {
     }
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let file = fleet.folder().join("cluster.toml");
-    let text = std::fs::read_to_string(&file).expect("the file");
-    std::fs::write(&file, text.replace("[listen]\n", "[listen]\nunix_mode = 0o666\n"))
+    let text = fs::read_to_string(&file).expect("the file");
+    fs::write(&file, text.replace("[listen]\n", "[listen]\nunix_mode = 0o666\n"))
         .expect("file I/O");
     let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(fleet.folder(), open).expect("a writable folder");
+    fs::set_permissions(fleet.folder(), open).expect("a writable folder");
     let a = fleet.spawn("a").await_ready();
     let address = a.stream_path().display().to_string();
     let mut command = process::rlnode(&["node", "forget", "b", "--addr", &address]);
@@ -153,12 +154,13 @@ fn an_early_node_answers_from_its_quota() {
 fn nodes_with_different_files_count_together_and_show_the_drift() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let a = fleet.spawn("a");
-    // Once `a` listens, it has read the original file.
-    assert!(a.log().wait_for("listening door=\"http\"", Duration::from_secs(9)));
     let more = "[[limit]]\nname = \"per-key\"\nrate = \"200/h\"\n\
                 [[limit]]\nname = \"login\"\nendpoint = \"/login\"\nrate = \"5/h\"\n";
-    fleet.write("name = \"test\"", more);
-    let b = fleet.spawn("b").await_ready();
+    // `b` gets a file of its own, because `a` would reload a changed one.
+    let text = fs::read_to_string(a.fixture().config_path()).unwrap();
+    fs::write(fleet.folder().join("b.toml"), text.replace(HUNDRED_PER_HOUR, more)).unwrap();
+    let command = process::rlnode_in(fleet.folder(), &["--config", "b.toml", "--node", "b"]);
+    let b = Node::spawn(fleet.fixture("b"), command);
     let a = a.await_ready();
     for node in [&a, &b] {
         await_all_reachable(node, 2);
@@ -167,11 +169,11 @@ fn nodes_with_different_files_count_together_and_show_the_drift() {
     await_left(&b, "alice", 160);
     assert_eq!(spend(&b, "alice", 20), 20);
     await_left(&a, "alice", 40);
-    let seen_by = |node: &testkit::Node| node.cluster()["peers"][0].clone();
+    let seen_by = |node: &Node| node.cluster()["peers"][0].clone();
     assert_eq!(seen_by(&a)["drift"][0], "per-key");
     assert_eq!(seen_by(&a)["unknown_here"], 1);
     assert_eq!(seen_by(&b)["unknown_there"][0], "login");
-    let drift = |node: &testkit::Node, peer| {
+    let drift = |node: &Node, peer| {
         node.metrics().sum("rlnode_cluster_peer_drift_limits", &[("peer", peer)])
     };
     assert_eq!((drift(&a, "b"), drift(&b, "a")), (2, 2));

@@ -1,8 +1,6 @@
 //! The ways in which limiters fail at calls whose cost is known afterwards, on one node and on three.
 
-use std::collections::VecDeque;
 use std::sync::Barrier;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use limiter::{ReservationId, ReserveOptions, Settlement};
@@ -279,33 +277,31 @@ fn exchange(
 }
 
 /// The old process once kept expiring reservations, and its buckets overwrote the new one's refunds.
+///
+/// Only expiries and releases cross the switch. A reserve that takes over 3 ms there may undo
+/// refunds, as `docs/operate/restart.md` says.
 #[test]
 fn restarts_between_expiries_lose_no_refund() {
     let limits = budget(Algorithm::FixedWindow) + "on_expiry = \"return\"\n";
     let mut node = Node::start(&Config::new(&limits));
-    let (mut client, is_done) = (node.client(Listener::Stream), &AtomicBool::new(false));
-    let tokens = |units| check("", "alice").with_unit_cost(b"tokens", units);
-    let short = ReserveOptions { ttl: Some(Duration::from_millis(50)), ..Default::default() };
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            let mut open = VecDeque::new();
-            while !is_done.load(Ordering::Relaxed) {
-                exchange(&mut client, |frame| frame.reserve(&tokens(1), &short, None));
-                let options = ReserveOptions::default();
-                open.extend(exchange(&mut client, |it| it.reserve(&tokens(100), &options, None)));
-                for id in open.drain(..open.len().saturating_sub(20)) {
-                    exchange(&mut client, |frame| frame.settle(id, &Settlement::Release));
-                }
-            }
+    let mut client = node.client(Listener::Stream);
+    let token = check("", "alice").with_unit_cost(b"tokens", 1);
+    for _ in 0..6 {
+        let mut reserve = |ttl| {
+            let options = ReserveOptions { ttl, ..Default::default() };
+            exchange(&mut client, |frame| frame.reserve(&token, &options, None)).expect("room")
+        };
+        let open: Vec<_> = (0..400).map(|_| reserve(None)).collect();
+        for ms in 1..=400 {
+            reserve(Some(Duration::from_millis(ms)));
+        }
+        std::thread::scope(|scope| {
+            scope.spawn(|| node.restart());
             for id in open {
                 exchange(&mut client, |frame| frame.settle(id, &Settlement::Release));
+                pause(Duration::from_millis(1));
             }
         });
-        for _ in 0..6 {
-            pause(QUIET / 5);
-            node.restart();
-        }
-        is_done.store(true, Ordering::Relaxed);
-    });
+    }
     await_left(&[node], &[10_000]);
 }

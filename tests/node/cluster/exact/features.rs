@@ -48,7 +48,8 @@ fn await_left(node: &Node, endpoint: &str, key: &str, units: u64) {
 }
 
 /// Repeats `attempt` with a new key until none of its checks was short of time. Only such a check
-/// may be charged without passing, and the tests share a busy machine.
+/// may be charged without passing. Envoy's calls get the needed wait at most, which a busy machine
+/// can exceed.
 #[track_caller]
 fn when_answered<T>(node: &Node, mut attempt: impl FnMut(&str) -> T) -> T {
     let unanswered = || node.status()["exact"]["unanswered"].take();
@@ -77,12 +78,11 @@ fn every_algorithm_is_exact_and_every_listener_asks_the_leader() {
     }
     let node = &nodes[ASKER];
     for listener in [Listener::Udp, Listener::Stream, Listener::Seqpacket, Listener::Http] {
-        let passed = when_answered(node, |round| {
-            let (key, mut client) = (format!("{listener:?}{round}"), node.client(listener));
-            logins(&nodes[0].stream_path(), &key, 4)
-                + (0..3).filter(|_| client.decide(&check(LOGIN, &key)).allowed).count()
-        });
-        assert_eq!(passed, 5, "{listener:?}");
+        let key = format!("{listener:?}");
+        assert_eq!(logins(&nodes[0].stream_path(), &key, 4), 4);
+        let mut client = node.client(listener).patient();
+        let allowed = [(); 3].map(|()| client.decide(&check(LOGIN, &key)).allowed);
+        assert_eq!(allowed, [true, false, false], "{listener:?}");
     }
     assert_eq!(logins(&nodes[0].stream_path(), "bob", 4), 4);
     let mut redis = RespClient::connect(node);
@@ -105,7 +105,7 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
     assert_eq!(logins(&nodes[0].stream_path(), "alice", 9), 5);
     assert_eq!(upload(10).limit_name, "login");
     let peek = check(LOGIN, "alice").with_op(Op::Peek).with_unit_cost(b"bytes", 1);
-    let left = node.client(Listener::Stream).details(&Request { details: true, ..peek });
+    let left = node.client(Listener::Stream).patient().details(&Request { details: true, ..peek });
     assert!(left.contains(&("bytes".into(), Some(1_000))), "{left:?}");
 
     let mut client = GrpcClient::connect(node);
@@ -117,7 +117,7 @@ fn a_denied_request_costs_nothing_in_exact_or_ordinary_limits() {
             "edge",
             &[Descriptor::of(&[("user", &fresh)]), Descriptor::of(&[("user", &spent)]), address],
         );
-        let replies = [(); 3].map(|()| client.check(&all).expect("an answer"));
+        let replies = [(); 3].map(|()| client.check_within(&all, "2S").expect("an answer"));
         let left = (logins(&nodes[1].stream_path(), &fresh, 9), replies[2].statuses[2].remaining);
         (replies.map(|reply| reply.is_over), left)
     });
