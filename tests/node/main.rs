@@ -14,4 +14,5 @@ mod limits;
 mod listeners;
 mod load;
 mod nginx;
+mod readme;
 mod reservations;

@@ -1,0 +1,119 @@
+//! Types the commands of `README.md` in their order, on a host whose default ports are free.
+//!
+//! The verdict of `rlnode bench` has its own tests in `commands/bench.rs`.
+
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tempfile::TempDir;
+use testkit::log::Log;
+use testkit::network::command_on;
+use testkit::process::{Background, finish, report, rlnode_path, skip};
+use testkit::time::PATIENCE;
+use testkit::{Network, wait_until};
+
+const README: &str = include_str!("../../README.md");
+const THREE_NODES: &str = include_str!("../../examples/three-nodes.toml");
+
+#[test]
+fn the_commands_print_what_the_readme_shows() {
+    let Some(host) = Host::open() else { return };
+    let first_node = host.start_nodes("Start", 1);
+    host.follow("Start");
+    // Otherwise it would answer a later command that lacks an address.
+    drop(first_node);
+
+    let _cluster = host.start_nodes("Three nodes", 3);
+    host.follow("Three nodes");
+    host.follow("Who is denied?");
+    let page = section("Who is denied?").split('`').find(|it| it.starts_with("http://")).unwrap();
+    let ended = finish(host.shell(&format!("curl --silent --fail {page}")));
+    assert!(ended.stdout.contains("<title>"), "{page}: {ended:?}");
+}
+
+/// A network namespace, and a folder that stands for the clone.
+struct Host {
+    network: Network,
+    folder: TempDir,
+}
+
+impl Host {
+    fn open() -> Option<Self> {
+        let network = Network::open(1)?;
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let examples = folder.path().join("examples");
+        fs::create_dir(&examples).expect("a folder");
+        fs::write(examples.join("three-nodes.toml"), THREE_NODES).expect("a file");
+        let host = Self { network, folder };
+        if finish(host.shell("command -v curl")).code != Some(0) {
+            skip("the commands of the README: curl is not installed");
+            return None;
+        }
+        Some(host)
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let programs = Path::new(rlnode_path()).parent().expect("a folder");
+        let mut command = command_on(self.network.host_process(0), "sh");
+        command.args(["-ec", script]).current_dir(self.folder.path());
+        command.env("PATH", format!("{}:/usr/bin:/bin", programs.display()));
+        command.env("XDG_RUNTIME_DIR", self.folder.path());
+        command
+    }
+
+    /// Runs the `sh` block of a section, and waits until `count` nodes are ready.
+    fn start_nodes(&self, heading: &str, count: usize) -> Terminal {
+        // Cargo has built the program already.
+        let lines = block(heading, "sh").lines().filter(|line| !line.starts_with("cargo install"));
+        let mut command = self.shell(&lines.chain(["wait"]).collect::<Vec<_>>().join("\n"));
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut shell = Background(command.spawn().expect("a shell"));
+        let log = Log::read(shell.0.stderr.take().expect("it is piped"));
+        let mut terminal = Terminal(shell);
+        wait_until("the nodes to log `ready`", PATIENCE, || {
+            assert!(!terminal.0.has_ended(), "{heading}: {}", log.text());
+            log.count("ready node=") == count
+        });
+        terminal
+    }
+
+    /// Runs each command of a section's `console` block until it prints what the block shows. A
+    /// reader types more slowly than usage replicates, but this test does not.
+    fn follow(&self, heading: &str) {
+        for step in block(heading, "console").split("$ ").skip(1) {
+            let (command, shown) = step.split_once('\n').expect("a whole line");
+            wait_until(&format!("`{command}` to print:\n{shown}"), PATIENCE, || {
+                let ended = finish(self.shell(command));
+                report(&format!("{ended:?}"));
+                shown.lines().all(|line| ended.stdout.contains(constant_part(line)))
+            });
+        }
+    }
+}
+
+/// A shell whose nodes are killed with it.
+struct Terminal(Background);
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        // An error means that all of them have exited.
+        let _ = kill_process_group(Pid::from_child(&self.0.0), Signal::KILL);
+    }
+}
+
+fn section(heading: &str) -> &'static str {
+    README.split("\n## ").find(|section| section.starts_with(heading)).expect(heading)
+}
+
+/// The first code block of `language` in a section.
+fn block(heading: &str, language: &str) -> &'static str {
+    section(heading).split("```").find_map(|part| part.strip_prefix(language)).expect(language)
+}
+
+/// Times follow the first semicolon of a line, and `...` stands for output that is left out.
+fn constant_part(line: &str) -> &str {
+    line.split_once(';').map_or(line, |(start, _)| start).trim_end_matches("...")
+}
