@@ -49,6 +49,8 @@ pub(crate) const BASE_OVERSHOOT: i64 = 16;
 /// The minimum utilisation. It is low because all tests share the machine. A cluster that stalled,
 /// or fell back to one node's partition quota, would still miss it.
 const UTILISATION_PERCENT_MIN: u64 = 50;
+/// How long usage may stay unknown to the peers: one sync round, doubled for a busy machine.
+const IN_FLIGHT: Duration = Duration::from_millis(400);
 
 /// Clients that send checks until they are stopped.
 #[derive(Debug)]
@@ -73,6 +75,8 @@ struct Results {
     starting: u64,
     /// Checks left unanswered because the connection broke.
     broken: u64,
+    /// Units admitted within [`IN_FLIGHT`] before a connection broke.
+    in_flight: u64,
 }
 
 /// The results of all clients.
@@ -144,6 +148,9 @@ impl Client {
                 // A broken connection is expected, but a timeout means that the node hangs.
                 assert!(self.clock.elapsed() < sent + PATIENCE, "a check was not answered");
                 self.answers.broken += 1;
+                let recent =
+                    self.answers.decided.iter().filter(|it| it.answered + IN_FLIGHT > sent);
+                self.answers.in_flight += count(recent.filter(|it| it.is_allowed));
                 return;
             };
             self.record(sent, &bytes);
@@ -204,12 +211,13 @@ impl Outcome {
         }
     }
 
-    /// Asserts that crashes lost at most `units_max` units of usage. A node charges a check before
-    /// it replies, so an unanswered check may also have been counted.
+    /// Asserts that crashes lost only what the crashed nodes had just admitted. A node charges a
+    /// check before it replies, so an unanswered check may also have been counted.
     #[track_caller]
-    pub(crate) fn assert_lost_at_most(&self, nodes: &[Node], units_max: u64) {
+    pub(crate) fn assert_lost_only_in_flight(&self, nodes: &[Node]) {
+        let in_flight: u64 = self.clients.iter().map(|client| client.in_flight).sum();
         let exact = COUNTER_BURST - self.allowed();
-        let known = exact - self.broken()..=exact + units_max;
+        let known = exact - self.broken()..=exact + in_flight;
         for node in nodes {
             await_all_reachable(node, nodes.len());
             // Levels may differ permanently if a crashed node replicated to only some peers.
@@ -291,7 +299,7 @@ impl fmt::Display for Outcome {
         )?;
         for (index, client) in self.clients.iter().enumerate() {
             let allowed = client.decided.iter().filter(|it| it.is_allowed).count();
-            let Results { decided, starting, broken } = client;
+            let Results { decided, starting, broken, .. } = client;
             let sent = decided.len();
             write!(f, " {index}: {allowed}/{sent}, {starting} starting, {broken} broken;")?;
         }

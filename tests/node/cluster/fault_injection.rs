@@ -13,15 +13,13 @@ use rustix::process::Signal;
 use testkit::fleet::{await_connected, await_isolated};
 use testkit::{Fleet, Node, pause};
 
-use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, Load, RATE, SHARE};
+use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, Load, SHARE};
 
 /// How long the load runs before, between and after faults.
 const PHASE: Duration = Duration::from_millis(700);
 /// Lines of `[cluster]`.
 const CLUSTER: &str = "name = \"test\"";
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// The most usage that a crash may lose: the units of one sync round, doubled for a busy machine.
-const CRASH_LOSS_MAX: u64 = 2 * RATE / 5;
 
 #[track_caller]
 fn three_behind_a_relay(seed: u64) -> (Relay, Vec<Node>) {
@@ -96,18 +94,17 @@ fn repeated_crashes_lose_only_usage_in_flight() {
     let fleet = Fleet::new(&NAMES, &load::limits());
     let mut nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
-    let mut crashes = 0;
     for _ in 0..2 {
         for index in 0..nodes.len() {
             pause(PHASE / 2);
             nodes = replace(&fleet, nodes, index, Node::crash);
-            crashes += 1;
             await_connected(&nodes);
         }
     }
     let outcome = load.stop();
-    outcome.assert_accuracy(crashes * SHARE + BASE_OVERSHOOT);
-    outcome.assert_lost_at_most(&nodes, crashes.unsigned_abs() * CRASH_LOSS_MAX);
+    // Only the first crash finds a high level, so all six together cost less than one share.
+    outcome.assert_accuracy(SHARE);
+    outcome.assert_lost_only_in_flight(&nodes);
 }
 
 /// A node that stops cleanly first replicates all its usage.
@@ -151,7 +148,9 @@ fn a_join_under_load_hands_out_nothing_twice() {
 #[test]
 fn a_node_that_is_paused_again_and_again_costs_nothing() {
     const PAUSES: usize = 4;
-    let fleet = Fleet::new(&NAMES, &load::limits());
+    // A busy machine prolongs the pauses, and they must not become partitions.
+    let cluster = format!("{CLUSTER}\nfailure_timeout = \"3s\"");
+    let fleet = Fleet::with(&NAMES, &cluster, &load::limits());
     let nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
     for _ in 0..PAUSES {
@@ -162,10 +161,8 @@ fn a_node_that_is_paused_again_and_again_costs_nothing() {
     }
     pause(PHASE);
     let outcome = load.stop();
-    // On a busy machine, a pause may last long enough to become a partition.
-    outcome.assert_accuracy(BASE_OVERSHOOT + SHARE);
-    outcome.assert_answered();
-    outcome.assert_usage_agrees(&nodes);
+    outcome.assert_invariants(&nodes, 0);
+    assert!(outcome.utilisation_percent() >= 85, "{outcome}");
 }
 
 /// Every six seconds, a different fault hits a different node. Run this test alone, in a release
@@ -214,7 +211,7 @@ fn ten_nodes_survive_five_minutes_of_faults() {
     let outcome = load.stop();
     // A partition's overshoot is repaid as debt, but the usage lost in crashes accumulates.
     outcome.assert_accuracy((1 + crashes) * TEN_NODE_SHARE + TEN_NODE_OVERSHOOT);
-    outcome.assert_lost_at_most(&nodes, crashes.unsigned_abs() * CRASH_LOSS_MAX);
+    outcome.assert_lost_only_in_flight(&nodes);
 }
 
 /// Starts a partition, and ends it a few seconds later.

@@ -160,7 +160,7 @@ fn a_missing_incarnation_is_reported() {
     assert_eq!(b["node"], "b");
     let incarnation = b["life"].as_str().expect("an incarnation");
     assert!(first[0].to_string_lossy().contains(incarnation), "{incarnation} {first:?}");
-    assert!(b["from_unix_ms"].as_i64() < b["until_unix_ms"].as_i64(), "{b}");
+    assert!(b["from_unix_ms"].as_i64().unwrap() < b["until_unix_ms"].as_i64().unwrap(), "{b}");
     let text = audit(&fleet, &[]).stdout;
     let end = format!("in these records; MISSING: the records of b, incarnation {incarnation}\n");
     assert!(text.ends_with(&end), "{text}");

@@ -102,7 +102,7 @@ fn settings_that_need_a_restart_apply() {
     assert!(redis.has_ended() && !envoy.exists());
     let mode = fs::metadata(node.stream_path()).expect("a socket").permissions().mode();
     assert_eq!(mode & 0o777, 0o660);
-    assert!(node.status()["entries_max"].as_u64() < Some(500_000));
+    assert!(node.status()["entries_max"].as_u64().unwrap() < 500_000);
     // The storage is new, so the journal must write buckets that this process has never changed.
     await_saved(&node);
     node.end(Signal::KILL);

@@ -109,7 +109,7 @@ fn three_nodes_killed_at_once_continue_with_their_usage() {
 }
 
 #[test]
-#[ignore = "takes half a minute: scripts/long orders"]
+#[ignore = "takes half a minute: scripts/long variants"]
 fn three_nodes_killed_at_once_continue_in_every_order() {
     kill_all_and_start_in(&[[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]);
 }

@@ -306,7 +306,7 @@ fn imports_thousands_of_descriptors() {
 }
 
 #[test]
-#[ignore = "takes 20 s in a debug build: scripts/long sizes"]
+#[ignore = "takes 20 s: scripts/long variants"]
 fn imports_as_many_descriptors_as_there_can_be_limits() {
     assert_imports_many(limiter::RULES_MAX);
 }

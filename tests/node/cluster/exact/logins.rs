@@ -15,6 +15,9 @@ const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 const ATTEMPTS: usize = 40;
 /// A fault falls into the attack on one of this many users, who are attacked in turn.
 const USERS: usize = 12;
+/// A check whose answer is lost may be charged without passing. The fault can do that to the user
+/// whose logins have just been committed, and to the next one.
+const USERS_IN_FLIGHT: usize = 2;
 
 /// Sends 40 attempts for each of `users` to all nodes at once, and runs `fault` meanwhile. Returns
 /// the passes of each user.
@@ -71,7 +74,8 @@ fn ten_nodes_admit_five_logins_while_their_leader_is_killed_paused_and_cut_off()
         let totals: Vec<_> =
             during.iter().zip(&after).map(|(during, after)| during + after).collect();
         assert!(totals.iter().all(|passed| *passed <= 5), "{fault}: {during:?}, then {after:?}");
-        assert!(totals.contains(&5), "{fault}: no user got all logins: {totals:?}");
+        let short = totals.iter().filter(|passed| **passed < 5).count();
+        assert!(short <= USERS_IN_FLIGHT, "{fault}: users lost logins: {during:?}, then {after:?}");
     }
 }
 
