@@ -5,6 +5,7 @@ use server::report::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatu
 /// A reachable peer `a` that has the same limits.
 pub(super) fn peer() -> PeerStatusJson {
     PeerStatusJson {
+        incarnation: None,
         name: Some("a".into()),
         state: "counted".into(),
         heard_ms: Some(12),

@@ -140,6 +140,10 @@ pub struct ClusterCounts {
 pub struct PeerStatusJson {
     /// The peer's name. `None` means that it is expected but has never connected.
     pub name: Option<String>,
+    /// The peer's last known incarnation, in hexadecimal. `None` means that it has never connected,
+    /// or that the status is that of an earlier release.
+    #[serde(rename = "life")]
+    pub incarnation: Option<String>,
     /// The peer's region.
     pub region: String,
     /// `counted`, `linked`, `missing` or `unmet`.
@@ -254,6 +258,7 @@ impl PeerStatusJson {
     pub(super) fn new(peer: &cluster::PeerStatus) -> Self {
         Self {
             name: peer.name.clone(),
+            incarnation: (peer.incarnation != 0).then(|| format!("{:016x}", peer.incarnation)),
             region: peer.region.clone(),
             state: peer.state.as_str().into(),
             heard_ms: peer.heard_ms,
