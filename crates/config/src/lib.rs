@@ -64,4 +64,4 @@ pub use table::memory::{
 };
 pub use table::region::{PARTS_MAX, RegionPart};
 pub use warnings::forget_after_warning;
-pub use write::write_limits;
+pub use write::{write_limits, write_limits_with_plans};

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use limiter::{
-    Accuracy, Calendar, CalendarSpan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan, Quota, Rule,
-    Selector, Subject, Unmatched, WhenIsolated, Window,
+    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan,
+    Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, Window,
 };
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
@@ -12,6 +12,14 @@ use crate::syntax::window::{CalendarUnit, WEEKDAYS};
 /// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
 /// complete, and already divided by the cluster's `share`. Further tables may follow the text.
 pub fn write_limits(plan: &Plan) -> String {
+    write_limits_with_plans(plan, |_| None)
+}
+
+/// Like [`write_limits`]. `table_of` may give a limit a file of customers, and named plans for it.
+pub fn write_limits_with_plans<'p>(
+    plan: &Plan,
+    table_of: impl Fn(&Rule) -> Option<(String, Vec<&'p CustomerPlan>)>,
+) -> String {
     let mut toml = Toml::default();
     toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
     let lists = plan.lists();
@@ -21,6 +29,9 @@ pub fn write_limits(plan: &Plan) -> String {
         let limit = &plan.limits()[rule.at().limit];
         let Some(index) = rule.at().override_index else {
             toml.limit(limit, rule);
+            if let Some((file, plans)) = table_of(rule) {
+                toml.customers(&file, &plans);
+            }
             continue;
         };
         let exception = &limit.overrides[index];
@@ -60,6 +71,15 @@ impl Toml {
         }
         if limit.shadow {
             self.value("shadow", true);
+        }
+    }
+
+    fn customers(&mut self, file: &str, plans: &[&CustomerPlan]) {
+        self.text("customers", file);
+        for CustomerPlan { name, quota } in plans {
+            self.table("[[limit.plan]]");
+            name.iter().for_each(|name| self.text("name", name));
+            self.quota(quota);
         }
     }
 

@@ -51,6 +51,13 @@ pub struct CustomerSource {
     pub(crate) is_exact: bool,
 }
 
+impl CustomerSource {
+    /// The plans that a row may name.
+    pub fn plans(&self) -> &[CustomerPlan] {
+        &self.plans
+    }
+}
+
 /// The settings of a limit about its customers, with their positions.
 pub(crate) struct CustomerSettings {
     file: Spanned<PathBuf>,
