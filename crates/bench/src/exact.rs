@@ -1,17 +1,37 @@
 //! Compares the answers for one bucket with an exact limiter. It does no I/O.
 //!
-//! A client knows only that a decision fell between sending and receipt. Every figure here holds for
-//! all such times, so a late request or a slow reply never counts against a cluster. The models
-//! share no arithmetic with the limiter.
+//! `rlnode bench` and `rlbench fleet` both judge with it. A client knows only that a decision fell
+//! between sending and receipt, so an overshoot counts only if it holds for all such times. Whether
+//! a caller is honest depends only on what it sent and when. The models share no arithmetic with
+//! the limiter.
 
 use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
-use limiter::{Limit, Limiter, Plan, Quota, Request, StoreConfig, Unmatched, WhenFull, Window};
+use limiter::{
+    Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched, WhenFull, Window,
+};
 use sim::exact::Exact;
 
-use crate::clock::NS_PER_S;
+use crate::clock::{NS_PER_MS, NS_PER_S};
 
+/// Even an exact limiter gets a check a little after its sending. A caller must leave room for that.
+const TRANSIT_NS: u64 = NS_PER_MS;
+/// The same for a slot, which also stays taken while the answer and the commit travel.
+pub(crate) const SLOT_TRANSIT_NS: u64 = 10 * NS_PER_MS;
+/// A key that is about to exceed its limit is no longer honest. Its last units cannot be everywhere.
+const HONEST_MARGIN_NS: u64 = NS_PER_S;
 /// Longer than any calendar window.
 const CALENDAR_PERIOD_NS: u64 = 400 * 86_400 * NS_PER_S;
+
+/// A check as its caller sent it. It says nothing about the answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    /// The time of sending.
+    pub sent_ns: u64,
+    /// Its cost, or the slots that it asks for.
+    pub units: u64,
+    /// How long the caller means to keep its slot, if the quota has slots.
+    pub hold_ns: Option<u64>,
+}
 
 /// A quota that counts, in a run whose times count from its start.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +99,19 @@ impl<'q> ExactQuota<'q> {
         -exact.least() as f64 / exact.per_unit() as f64
     }
 
+    /// The checks that were sent before the returned time are *honest*: an exact limiter admits
+    /// them, and all others until a second later. `demands` are in the order of sending, and their
+    /// times may be off by `error_ns`.
+    pub fn honest_until_ns(&self, demands: impl Iterator<Item = Demand>, error_ns: u64) -> u64 {
+        let asked = demands.map(|Demand { sent_ns, units, hold_ns }| DecisionInterval {
+            from_ns: sent_ns.saturating_sub(error_ns),
+            to_ns: sent_ns + hold_ns.map_or(TRANSIT_NS, |ns| ns + SLOT_TRANSIT_NS) + error_ns,
+            units,
+        });
+        let denied_ns = self.first_possible_denial_ns(&asked.collect::<Vec<_>>());
+        denied_ns.map_or(u64::MAX, |ns| ns.saturating_sub(HONEST_MARGIN_NS))
+    }
+
     /// The time of the first of `asked` that an exact limiter might deny, if there is one. The
     /// checks are in the order of sending. One without an answer ends at `u64::MAX`, and the
     /// interval of a slot is the time for which it may have been taken.
@@ -135,6 +168,18 @@ pub fn capacity(quota: &Quota) -> u64 {
     }
 }
 
+/// The rate at which `quota` regains its units in the long run, unless a calendar or the callers
+/// decide that.
+pub(crate) fn refill_rate(quota: &Quota) -> Option<Rate> {
+    match *quota {
+        Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => Some(rate),
+        Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+        | Quota::SlidingWindow { limit, period_ns }
+        | Quota::SlidingLog { limit, period_ns } => Some(Rate { count: limit, period_ns }),
+        _ => None,
+    }
+}
+
 /// A standalone limiter for `plan` with room for any run. Its time 0 is the Unix time `unix_ns`.
 pub(crate) fn standalone(plan: Plan, unix_ns: u64) -> Limiter {
     let (memory_bytes, when_full) = (4 << 30, WhenFull::Deny);
@@ -179,10 +224,9 @@ fn highest(mut edges: Vec<(i128, bool, u64)>) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use limiter::{Calendar, CalendarSpan, Rate};
+    use limiter::{Calendar, CalendarSpan};
 
     use super::*;
-    use crate::clock::NS_PER_MS;
 
     /// Ten seconds before a midnight of UTC.
     const UNIX_NS: u64 = (20_000 * 86_400 - 10) * NS_PER_S;
@@ -200,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reply_neither_proves_an_overshoot_nor_that_the_key_was_honest() {
+    fn a_slow_reply_neither_proves_an_overshoot_nor_rules_out_a_denial() {
         let quota = Rate::per_second(10).into();
         assert_eq!(judged(&quota, &[(0, 0, 10), (500, 500, 5)]), (0.0, None));
         assert_eq!(judged(&quota, &[(0, 0, 10), (300, 300, 5)]), (2.0, Some(300)));

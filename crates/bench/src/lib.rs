@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`load_test`] | `rlnode bench`: from the limits of a cluster to a verdict |
 //! | [`generator`], [`local`], [`exact`] | the load generator; nodes on this machine, and their faults; an exact bucket |
-//! | [`process`] | child processes and their folders |
+//! | [`process`], [`tether`] | child processes and their folders; children that end with their parent |
 //! | [`keys`], [`pin`], [`units`], [`histogram`] | keys by Zipf's law; CPUs; times and percentages; latencies |
 //! | [`clock`], [`convert`], [`error`] | clocks, integer conversions, and the error type |
 #![expect(clippy::float_arithmetic, reason = "floats only report figures and decide no request")]
@@ -23,4 +23,5 @@ pub mod load_test;
 pub mod local;
 pub mod pin;
 pub mod process;
+pub mod tether;
 pub mod units;

@@ -7,6 +7,12 @@ mod exit;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    #[cfg(feature = "lab")]
+    if let Err(error) = bench::tether::exec_if_asked() {
+        use std::io::Write;
+        let _ = writeln!(std::io::stderr(), "{error}");
+        return ExitCode::FAILURE;
+    }
     if server::daemon::handover::detach_if_asked() {
         return ExitCode::SUCCESS;
     }

@@ -17,8 +17,8 @@ use super::operations::node_with_token;
 
 /// A short and light run. Its checks wait for the peers even if other tests fill the machine.
 const LIGHT: &str = "--duration 1500ms --rate 50 --max-wait 1s";
-/// Other tests share the machine, and a run that they have made late has no verdict.
-const ATTEMPTS: usize = 3;
+/// Other tests share the machine, and its stalls can spoil the figures of a run.
+const ATTEMPTS: usize = 6;
 
 const WITH_SHARED_BUCKETS: &str = r#"
 [[limit]]
@@ -43,20 +43,63 @@ fn bench(folder: &Path, arguments: &str) -> Ended {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let arguments: Vec<_> = ["bench"].into_iter().chain(arguments.split(' ')).collect();
-    let mut runs =
-        (0..ATTEMPTS).map(|_| finish_within(rlnode_in(folder, &arguments), 4 * PATIENCE));
-    runs.find(|it| !it.stdout.contains("could not keep the schedule")).expect("a run on schedule")
+    finish_within(rlnode_in(folder, &arguments), 4 * PATIENCE)
+}
+
+/// Runs a test that must end with `code`. A busy machine may leave it without a verdict, but its
+/// figures must still be those of that code.
+#[track_caller]
+fn report(folder: &Path, arguments: &str, code: i32) -> Value {
+    let mut report = Value::Null;
+    for _ in 0..ATTEMPTS {
+        let ended = bench(folder, &format!("{arguments} --json"));
+        report = serde_json::from_str(&ended.stdout).expect(&ended.stderr);
+        let mut is_exceeded = false;
+        for limit in report["limits"].as_array_mut().expect("a list") {
+            assert_eq!(limit["timeline"].take().as_array().map(Vec::len), Some(60));
+            is_exceeded |= !limit["exceeded"].as_array().expect("a list").is_empty();
+        }
+        if ended.code == Some(code) {
+            return report;
+        }
+        assert!(ended.code == Some(2) && blames_the_machine(&report), "{report:#}");
+        if i32::from(is_exceeded) == code && (code == 1 || report["run"]["unanswered"] == 0) {
+            return report;
+        }
+    }
+    panic!("each of {ATTEMPTS} runs had wrong figures: {report:#}");
+}
+
+fn blames_the_machine(report: &Value) -> bool {
+    report["problems"].to_string().contains("this machine")
 }
 
 #[track_caller]
-fn report(folder: &Path, arguments: &str, code: i32) -> Value {
-    let ended = bench(folder, &format!("{arguments} --json"));
-    let mut report: Value = serde_json::from_str(&ended.stdout).expect(&ended.stderr);
-    for limit in report["limits"].as_array_mut().expect("a list") {
-        assert_eq!(limit["timeline"].take().as_array().map(Vec::len), Some(60));
-    }
-    assert_eq!(ended.code, Some(code), "{report:#}");
-    report
+fn number(value: &Value) -> f64 {
+    value.as_f64().expect("a number")
+}
+
+/// Starts a local test, and waits until its load has run for a second. Returns its nodes too.
+fn under_way(folder: &Path, arguments: &str) -> (Background, Vec<Pid>) {
+    let mut command = rlnode_in(folder, &["bench", "--json", "--rate", "10"]);
+    fs::write(folder.join("cluster.toml"), HUNDRED_PER_HOUR).expect("a writable folder");
+    let output = fs::File::create(folder.join("report.json")).expect("a writable folder");
+    command.args(arguments.split(' ')).stdout(output).stderr(Stdio::piped());
+    let mut bench = Background(command.spawn().expect("the program"));
+    let log = Log::read(bench.0.stderr.take().expect("it is piped"));
+    assert!(log.wait_for(" admitted, ", 4 * PATIENCE), "no progress: {}", log.text());
+    let processes = fs::read_dir("/proc").expect("Linux").flatten();
+    let pids = processes.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?));
+    let nodes: Vec<_> =
+        pids.filter(|it| status(*it, "PPid") == Some(bench.0.id().to_string())).collect();
+    assert_eq!(nodes.len(), 3);
+    (bench, nodes)
+}
+
+/// The first word of a field in the status of a process, if that exists.
+fn status(pid: Pid, field: &str) -> Option<String> {
+    let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    text.lines().find(|it| it.starts_with(field))?.split_whitespace().nth(1).map(String::from)
 }
 
 fn names(report: &Value) -> Vec<&str> {
@@ -72,10 +115,13 @@ fn the_shipped_file_holds_on_a_local_cluster() {
     let folder = folder();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster.toml");
     fs::copy(file, folder.path().join("cluster.toml")).expect("a writable folder");
-    let ended = bench(folder.path(), &format!("{LIGHT} --max-denied 100% --html page.html"));
-    assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert!(ended.stdout.starts_with("HOLDS: 5 of 5 limits held\n"), "{}", ended.stdout);
-    assert!(ended.stderr.contains(" admitted, "), "no progress: {}", ended.stderr);
+    let report = report(folder.path(), &format!("{LIGHT} --html page.html"), 0);
+    assert_eq!(names(&report).len(), 5);
+    for limit in report["limits"].as_array().expect("a list") {
+        assert_eq!(limit["thresholds"]["denied_percent"], 0.5);
+        assert!(number(&limit["honest_checks"]) > 20.0, "{limit:#}");
+        assert!(limit["burst"] == 0 || number(&limit["keys_above"]["keys"]) > 0.0, "{limit:#}");
+    }
     let page = fs::read_to_string(folder.path().join("page.html")).expect("a page");
     assert!(page.contains("per-key/search") && page.contains("<svg") && !page.contains("http:"));
     assert_eq!(fs::read_dir(folder.path()).expect("our folder").count(), 2, "something is left");
@@ -119,11 +165,38 @@ fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
 }
 
 #[test]
+fn separate_clusters_with_equal_names_fail() {
+    let fleets = [(); 2].map(|()| Fleet::new(&["a", "b"], "[[limit]]\nname = 'a'\nrate = '5/h'"));
+    let [first, second] = fleets.each_ref().map(Fleet::start);
+    for other in second.chunks(1) {
+        let nodes = format!("--yes --nodes {},{}", sockets(&first[..1]), sockets(other));
+        let report = report(folder().path(), &format!("--duration 100ms {nodes}"), 1);
+        assert!(report["problems"][0].to_string().contains("not members of one cluster"));
+    }
+}
+
+#[test]
+fn local_nodes_give_made_up_customers_their_plans() {
+    let folder = folder();
+    fs::write(folder.path().join("cluster.toml"), super::customers::LIMIT).expect("file I/O");
+    super::customers::export(folder.path(), "ann,pro\n");
+    let report = report(folder.path(), &format!("{LIGHT} --members 1 --limit api/plan:gold"), 0);
+    assert_eq!(names(&report), ["api/plan:gold"]);
+    let above = &report["limits"][0]["keys_above"];
+    assert_eq!(number(&above["admitted"]) / number(&above["keys"]), 700.0);
+}
+
+#[test]
 fn the_customers_of_a_table_keep_their_quota() {
     let fixture = testkit::Fixture::new(&Config::new(super::customers::LIMIT));
     super::customers::export(fixture.folder(), "ann,pro\nbob,\n");
     let nodes = [fixture.start()];
-    report(folder().path(), &format!("{LIGHT} --yes --limit api --nodes {}", sockets(&nodes)), 0);
+    let arguments = format!("{LIGHT} --yes --limit api --nodes {}", sockets(&nodes));
+    let report = report(folder().path(), &arguments, 0);
+    assert!(
+        report["left_out"][0].to_string().contains("plans and customers of `api`"),
+        "{report:#}"
+    );
     assert!(nodes[0].metrics().sum("rlnode_decisions_total", &[("outcome", "denied")]) > 0);
     assert_eq!(["ann", "bob"].map(|key| left(&nodes[0], key)), [100, 10]);
 }
@@ -211,8 +284,10 @@ fn each_host_tests_its_own_node_and_the_parts_merge() {
     let report: Value = serde_json::from_str(&merge(&["0.json", "1.json"]).stdout).expect("JSON");
     let limit = &report["limits"][0];
     assert!(
-        limit["keys_above"]["keys"].as_u64() > Some(0) && limit["overshoot"].as_f64() < Some(15.0)
+        number(&limit["keys_above"]["keys"]) > 0.0 && number(&limit["overshoot"]) < 15.0,
+        "{limit}"
     );
+    assert_eq!(report["cluster"]["is_one_cluster"], true);
     assert!(merge(&["0.json"]).stderr.contains("no file has the checks of `b`"));
 }
 
@@ -270,12 +345,39 @@ fn an_interrupted_test_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_killed_test_leaves_no_node_even_if_that_is_paused() {
+    let folder = folder();
+    let (mut bench, nodes) = under_way(folder.path(), "--duration 10s --pause a@0s..10s");
+    let is_paused = |node: &Pid| status(*node, "State").is_some_and(|it| it == "T");
+    wait_until("the pause", PATIENCE, || nodes.iter().any(is_paused));
+    bench.0.kill().expect("it runs");
+    let has_ended = |node: &Pid| status(*node, "State").is_none_or(|it| it == "Z");
+    wait_until("the nodes to end", PATIENCE, || nodes.iter().all(has_ended));
+}
+
+#[test]
+fn a_machine_that_stops_the_nodes_gives_no_verdict() {
+    let folder = folder();
+    let (mut bench, nodes) = under_way(folder.path(), "--duration 4s --max-latency 100ms");
+    let signal = |signal| nodes.iter().for_each(|it| kill_process(*it, signal).expect("it runs"));
+    signal(Signal::STOP);
+    let resumed_ms = unix_ms() + 700;
+    wait_until("the end of the stall", PATIENCE, || unix_ms() > resumed_ms);
+    signal(Signal::CONT);
+    wait_until("the test to end", 4 * PATIENCE, || bench.has_ended());
+    let text = fs::read(folder.path().join("report.json")).expect("a report");
+    let report: Value = serde_json::from_slice(&text).expect("JSON");
+    assert!(report["verdict"] == "inconclusive" && blames_the_machine(&report), "{report}");
+    assert!(number(&report["run"]["stall_ms_max"]) > 500.0, "{report}");
+}
+
+#[test]
 #[cfg(feature = "exact")]
 fn an_exact_limit_has_a_threshold_of_zero_under_faults() {
     let folder = folder();
     let limit = "[[limit]]\nname = 'a'\nrate = '5/h'\nexact = true";
     fs::write(folder.path().join("cluster.toml"), limit).expect("a writable folder");
-    let ended = bench(folder.path(), &format!("{LIGHT} --partition a@500ms..1s"));
-    assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert!(ended.stdout.contains("(0 % of 5); threshold 0\n"), "{}", ended.stdout);
+    let report = report(folder.path(), &format!("{LIGHT} --partition a@500ms..1s"), 0);
+    let limit = &report["limits"][0];
+    assert_eq!([&limit["overshoot"], &limit["thresholds"]["overshoot"]].map(number), [0.0; 2]);
 }

@@ -5,8 +5,13 @@ use limiter::{Accuracy, WhenIsolated};
 use super::judge::RuleFigures;
 use super::limits::TestedRule;
 use super::recording::{Recording, TestedCluster};
-use crate::exact::capacity;
+use super::traffic::scaled;
+use crate::exact::{capacity, refill_rate};
 
+/// A burst should outlast this many round trips, which is as long as a deferred check may wait.
+const BURST_ROUND_TRIPS: u64 = 4;
+
+pub(super) const ON_STALLS: &str = "lower --rate, or use a machine with more idle CPUs";
 pub(super) const ON_LATENCY: &str = "checks near the limit wait for the peers; raise the burst, \
                                      shorten --max-wait, or set `accuracy = \"fast\"`";
 
@@ -36,9 +41,12 @@ pub(super) fn on_denials(
     rule: TestedRule<'_>,
     figures: &RuleFigures,
 ) -> String {
-    let TestedCluster { members, wait_needed_ms, .. } = &recording.cluster;
+    let TestedCluster { members, wait_needed_ms, round_trip_us, .. } = &recording.cluster;
     let reason = figures.honest_denied_by_reason.iter().max_by_key(|(_, count)| **count);
     let wait_ms = recording.max_wait_us.map(|us| u64::from(us) / 1000);
+    let trips_ns = round_trip_us.unwrap_or_default().saturating_mul(BURST_ROUND_TRIPS * 1_000);
+    let refilled =
+        refill_rate(rule.quota()).map_or(0, |it| scaled(it.count, trips_ns, it.period_ns));
     let advice = match (reason.map_or("", |(reason, _)| reason), *wait_needed_ms) {
         ("full", _) => "the nodes are full; raise `max` or `reservations` in [memory]",
         ("banned" | "deny", _) => "a ban covers the test's callers; see `rlnode key bans`",
@@ -54,6 +62,11 @@ pub(super) fn on_denials(
         ("share", None) => "these nodes cannot wait as long as a check needs; upgrade them",
         ("share", Some(needed_ms)) if wait_ms.is_some_and(|ms| ms < needed_ms) => {
             return format!("a check needs up to {needed_ms} ms for the peers; let callers wait");
+        }
+        _ if capacity(rule.quota()) < refilled => {
+            return format!(
+                "the burst refills faster than the peers can answer; raise it to about {refilled}"
+            );
         }
         ("limit", _) if rule.rule.has_slots() => {
             "a freed slot reaches the peers with the next sync round; raise `concurrency`, or \

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use limiter::{Op, Request, ReserveOptions};
 
-use super::limits::Limits;
+use super::limits::{Limits, TestedRule};
 use super::probe::Probe;
 use super::recording::Check;
 use super::traffic::DrawnCheck;
@@ -22,11 +22,7 @@ pub(super) fn fit(
     mut drawn: Vec<DrawnCheck>,
     unix_ns: u64,
 ) -> Vec<Check> {
-    let caps_of = |probe: &Probe<'_>| {
-        let shared = probe.shared_rules(limits).into_iter().map(|number| limits.rule(number));
-        let caps = shared.filter(|it| it.number() != probe.target.number() && !it.limit.shadow);
-        (probe.target.number(), caps.collect::<Vec<_>>())
-    };
+    let caps_of = |probe: &Probe<'_>| (probe.target.number(), of(limits, probe));
     let caps: HashMap<_, _> = probes.iter().map(caps_of).collect();
     if caps.values().any(|it| !it.is_empty()) {
         let exact = limits.exact(unix_ns);
@@ -53,4 +49,10 @@ pub(super) fn fit(
         });
     }
     drawn.into_iter().map(|it| it.check).collect()
+}
+
+/// The caps that the calls of `probe` meet.
+pub(super) fn of<'l>(limits: &'l Limits, probe: &Probe<'_>) -> Vec<TestedRule<'l>> {
+    let shared = probe.shared_rules(limits).into_iter().map(|number| limits.rule(number));
+    shared.filter(|it| it.number() != probe.target.number() && !it.limit.shadow).collect()
 }

@@ -1,7 +1,7 @@
 //! Measures each rule from the answers alone, beside an exact limiter.
 //!
 //! A check is *honest* if an exact limiter admits it and everything else of its buckets, until a
-//! second later. A denial of such a check is needless.
+//! second later. A denial of such a check is needless. No answer has a say in who is honest.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -12,17 +12,20 @@ use serde::Serialize;
 
 use super::limits::{Limits, TestedRule};
 use super::recording::{Answer, Check, Recording};
-use crate::clock::{NS_PER_MS, NS_PER_S};
+use super::stalls::StalledTimes;
+use crate::clock::NS_PER_MS;
 use crate::convert::to_usize;
-use crate::exact::ExactQuota;
-use crate::units::ms;
+use crate::exact::{Demand, ExactQuota};
+use crate::units::{ms, percent};
 
-/// A key that is about to exceed its limit is no longer honest. Its last units cannot be everywhere.
-const HONEST_MARGIN_NS: u64 = NS_PER_S;
+/// Fewer needless denials of one key may be chance, whatever part of its checks they are.
+const KEY_DENIALS_MIN: u64 = 5;
+/// A key is honest by its schedule if it stays so while each check is this much early or late.
+const SCHEDULE_ERROR_NS: u64 = 2 * NS_PER_MS;
 /// The steps of a timeline.
 const SLICES: u64 = 60;
 
-/// The figures of one limit or override.
+/// The figures of one limit, override or plan.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct RuleFigures {
     /// The checks that it applied to and that got a decision.
@@ -31,6 +34,11 @@ pub(super) struct RuleFigures {
     pub(super) overshoot: f64,
     pub(super) honest_checks: u64,
     pub(super) honest_denied: u64,
+    /// The key that lost the largest part of its honest checks, if any lost [`KEY_DENIALS_MIN`].
+    pub(super) worst_key: Option<KeyDenials>,
+    /// The checks that are not honest only because the test sent some of their key's too late.
+    #[serde(skip)]
+    pub(super) spoiled: u64,
     /// The checks that only another rule keeps from being honest.
     #[serde(skip)]
     pub(super) crowded_out: u64,
@@ -41,6 +49,19 @@ pub(super) struct RuleFigures {
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) timeline: Vec<Slice>,
+}
+
+/// The honest checks of one key.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct KeyDenials {
+    pub(super) honest_checks: u64,
+    pub(super) honest_denied: u64,
+}
+
+impl KeyDenials {
+    pub(super) fn percent(self) -> f64 {
+        percent(self.honest_denied, self.honest_checks)
+    }
 }
 
 /// Keys that ask for more than their limit, and their units.
@@ -78,35 +99,31 @@ struct Sent<'r> {
 /// A rule's number and the hash of a bucket.
 type Bucket = (u16, Option<u64>);
 
-struct Judge<'r> {
+/// A recording, sorted into buckets.
+pub(super) struct Judge<'r> {
     limits: &'r Limits,
     recording: &'r Recording,
     /// In the order of sending.
     sent: Vec<Sent<'r>>,
     /// The checks of each bucket, each as its index and its units.
     buckets: BTreeMap<Bucket, Vec<(usize, u64)>>,
-    /// For each bucket that is not honest throughout, the time of its first possible denial.
-    exhausted_ns: HashMap<Bucket, u64>,
-}
-
-/// Returns the figures of the recording's rules.
-pub(super) fn measure<'l>(
-    limits: &'l Limits,
-    recording: &Recording,
-) -> Vec<(TestedRule<'l>, RuleFigures)> {
-    let judge = Judge::new(limits, recording);
-    let rules = limits.rules().filter(|rule| recording.rules.binary_search(&rule.number()).is_ok());
-    rules.map(|rule| (rule, judge.figures(rule))).collect()
+    /// The time until which the checks of each bucket are honest.
+    honest_until_ns: HashMap<Bucket, u64>,
 }
 
 impl<'r> Judge<'r> {
-    fn new(limits: &'r Limits, recording: &'r Recording) -> Self {
+    pub(super) fn new(limits: &'r Limits, recording: &'r Recording) -> Self {
         let mut sent: Vec<_> =
             recording.checks.iter().filter_map(|it| Some((it.sent_ns?, it))).collect();
         sent.sort_by_key(|(sent_ns, _)| *sent_ns);
         let exact = limits.exact(recording.unix_ns);
-        let (buckets, exhausted_ns) = (BTreeMap::new(), HashMap::new());
-        let mut judge = Self { limits, recording, sent: Vec::new(), buckets, exhausted_ns };
+        let mut judge = Self {
+            limits,
+            recording,
+            sent: Vec::new(),
+            buckets: BTreeMap::new(),
+            honest_until_ns: HashMap::new(),
+        };
         for (index, (sent_ns, check)) in sent.into_iter().enumerate() {
             let met = limits.met_by(&check.call);
             for it in &met {
@@ -121,16 +138,13 @@ impl<'r> Judge<'r> {
         }
         for rule in limits.rules() {
             let quota = ExactQuota::new(rule.quota(), recording.unix_ns);
-            let first_denials = judge.buckets_of(rule).filter_map(|(bucket, checks)| {
-                let asked: Vec<_> =
-                    checks.iter().map(|it| judge.asked(&quota, rule, *it)).collect();
-                Some((
-                    *bucket,
-                    quota.first_possible_denial_ns(&asked).filter(|_| bucket.1.is_some())?,
-                ))
+            let counting = judge.buckets_of(rule).filter(|((_, hash), _)| hash.is_some());
+            let ends = counting.map(|(bucket, checks)| {
+                let demands = checks.iter().map(|it| judge.demand(rule, *it));
+                (*bucket, quota.honest_until_ns(demands, judge.error_ns(&quota)))
             });
-            let first_denials: Vec<_> = first_denials.collect();
-            judge.exhausted_ns.extend(first_denials);
+            let ends: Vec<_> = ends.collect();
+            judge.honest_until_ns.extend(ends);
         }
         judge
     }
@@ -151,23 +165,27 @@ impl<'r> Judge<'r> {
         }
     }
 
-    /// The time in which a check may have been decided, or may have had its slot.
-    fn asked(
-        &self,
-        quota: &ExactQuota<'_>,
-        rule: TestedRule<'_>,
-        (index, units): (usize, u64),
-    ) -> DecisionInterval {
-        let (Sent { check, sent_ns, .. }, error_ns) = (&self.sent[index], self.error_ns(quota));
-        let received_ns = check.answer.as_ref().map(|it| it.received_ns);
-        let end_ns = match (rule.rule.has_slots(), check.hold_ns, check.slot_until_ns) {
-            (true, _, Some(_)) => check.committed_ns,
-            // An exact limiter might have granted the slot that the cluster denied.
-            (true, Some(hold_ns), None) => received_ns.map(|ns| ns + hold_ns),
-            _ => received_ns,
+    fn demand(&self, rule: TestedRule<'_>, (index, units): (usize, u64)) -> Demand {
+        let Sent { check, sent_ns, .. } = self.sent[index];
+        Demand { sent_ns, units, hold_ns: check.hold_ns.filter(|_| rule.rule.has_slots()) }
+    }
+
+    /// Counts the `checks` of `bucket` that would have been honest, had all of them left on time.
+    fn spoiled(&self, quota: &ExactQuota<'_>, bucket: &Bucket, checks: &[(usize, u64)]) -> u64 {
+        let Some(&from_ns) = self.honest_until_ns.get(bucket).filter(|ns| **ns < u64::MAX) else {
+            return 0;
         };
-        let to_ns = end_ns.map_or(u64::MAX, |ns| ns + error_ns);
-        DecisionInterval { from_ns: sent_ns.saturating_sub(error_ns), to_ns, units }
+        let rule = self.limits.rule(bucket.0);
+        let on_time = |it: &(usize, u64)| Demand {
+            sent_ns: self.sent[it.0].check.due_ns,
+            ..self.demand(rule, *it)
+        };
+        let mut demands: Vec<_> = checks.iter().map(on_time).collect();
+        demands.sort_by_key(|it| it.sent_ns);
+        let error_ns = self.error_ns(quota) + SCHEDULE_ERROR_NS;
+        let to_ns = quota.honest_until_ns(demands.into_iter(), error_ns);
+        checks.iter().filter(|it| (from_ns..to_ns).contains(&self.sent[it.0].sent_ns)).count()
+            as u64
     }
 
     /// The time in which a check was admitted, or certainly had its slot.
@@ -177,23 +195,23 @@ impl<'r> Judge<'r> {
         rule: TestedRule<'_>,
         (index, units): (usize, u64),
     ) -> Option<DecisionInterval> {
-        let check = self.sent[index].check;
+        let Sent { check, sent_ns, .. } = self.sent[index];
         let answer = check.answer.as_ref().filter(|it| it.admits(rule) && units > 0)?;
-        if !rule.rule.has_slots() {
-            return Some(self.asked(quota, rule, (index, units)));
-        }
         let error_ns = self.error_ns(quota);
+        if !rule.rule.has_slots() {
+            let from_ns = sent_ns.saturating_sub(error_ns);
+            return Some(DecisionInterval { from_ns, to_ns: answer.received_ns + error_ns, units });
+        }
         let (from_ns, to_ns) =
             (answer.received_ns + error_ns, check.slot_until_ns?.checked_sub(error_ns)?);
         (from_ns < to_ns).then_some(DecisionInterval { from_ns, to_ns, units })
     }
 
     /// Whether the check is honest in `rule`, and whether it is in all other enforced rules.
-    fn honesty(&self, sent: &Sent<'_>, answer: &Answer, rule: TestedRule<'_>) -> (bool, bool) {
+    fn honesty(&self, sent: &Sent<'_>, rule: TestedRule<'_>) -> (bool, bool) {
         let is_honest = |met: &AppliedRule| {
-            let exhausted_ns = self.exhausted_ns.get(&(met.rule_number, met.bucket));
-            !self.limits.always_denies(met)
-                && exhausted_ns.is_none_or(|ns| answer.received_ns + HONEST_MARGIN_NS < *ns)
+            let until_ns = self.honest_until_ns.get(&(met.rule_number, met.bucket));
+            !self.limits.always_denies(met) && until_ns.is_none_or(|ns| sent.sent_ns < *ns)
         };
         let is_own = |met: &&AppliedRule| met.rule_number == rule.number();
         let is_enforced = |met: &&AppliedRule| !self.limits.rule(met.rule_number).limit.shadow;
@@ -201,16 +219,18 @@ impl<'r> Judge<'r> {
         (sent.met.iter().filter(is_own).all(is_honest), others.all(is_honest))
     }
 
-    fn figures(&self, rule: TestedRule<'_>) -> RuleFigures {
+    /// Measures `rule`. A check in the `excused` times adds no overshoot, needless denial or latency.
+    pub(super) fn figures(&self, rule: TestedRule<'_>, excused: &StalledTimes) -> RuleFigures {
         let quota = ExactQuota::new(rule.quota(), self.recording.unix_ns);
         let step_ns = self.recording.length_ns.div_ceil(SLICES);
         let timeline =
             (0..SLICES).map(|at| Slice { from_ms: at * step_ns / NS_PER_MS, ..Slice::default() });
         let mut figures = RuleFigures { timeline: timeline.collect(), ..RuleFigures::default() };
         let mut latencies = vec![Vec::new(); to_usize(SLICES)];
-        for ((_, hash), checks) in self.buckets_of(rule) {
+        for (bucket @ (_, hash), checks) in self.buckets_of(rule) {
+            let admitted = checks.iter().filter_map(|it| self.admitted(&quota, rule, *it));
             let admitted: Vec<_> =
-                checks.iter().filter_map(|it| self.admitted(&quota, rule, *it)).collect();
+                admitted.filter(|it| !excused.touch(it.from_ns, it.to_ns)).collect();
             let overshoot = match hash {
                 Some(_) => quota.overshoot(&admitted),
                 None if *rule.quota() == limiter::Quota::Unlimited => 0.0,
@@ -220,19 +240,31 @@ impl<'r> Judge<'r> {
             let is_above = hash.is_some()
                 && checks.iter().any(|it| self.sent[it.0].exact.0.contains(&rule.number()));
             figures.keys_above.keys += u64::from(is_above);
+            figures.spoiled += self.spoiled(&quota, bucket, checks);
+            let mut key = KeyDenials::default();
             for &(index, units) in checks {
                 let sent = &self.sent[index];
                 let Some(answer) = &sent.check.answer else { continue };
                 let slice = to_usize((sent.sent_ns / step_ns).min(SLICES - 1));
-                latencies[slice].push(answer.received_ns - sent.sent_ns);
-                let (in_own, in_others) = self.honesty(sent, answer, rule);
+                let is_excused = excused.touch(sent.sent_ns, answer.received_ns);
+                latencies[slice].push(if is_excused {
+                    0
+                } else {
+                    answer.received_ns - sent.sent_ns
+                });
+                let (in_own, in_others) = self.honesty(sent, rule);
                 figures.crowded_out += u64::from(in_own && !in_others);
-                figures.count(slice, answer, rule, in_own && in_others);
+                let is_honest = in_own && in_others;
+                let needless = answer.blames(rule).filter(|_| is_honest && !is_excused);
+                key.honest_checks += u64::from(is_honest);
+                key.honest_denied += u64::from(needless.is_some());
+                figures.count(slice, answer.admits(rule), needless);
                 if is_above {
                     let is_exact = sent.exact.1 && !sent.exact.0.contains(&rule.number());
                     figures.count_above(slice, units.into(), answer.admits(rule), is_exact);
                 }
             }
+            figures.count_key(key);
         }
         for (slice, latencies) in figures.timeline.iter_mut().zip(&mut latencies) {
             [slice.p99_ms] = quantiles_ms(latencies, [99]);
@@ -243,18 +275,27 @@ impl<'r> Judge<'r> {
 }
 
 impl RuleFigures {
-    fn count(&mut self, slice: usize, answer: &Answer, rule: TestedRule<'_>, is_honest: bool) {
+    /// `needless` is the reason of a needless denial.
+    fn count(&mut self, slice: usize, is_admitted: bool, needless: Option<&str>) {
         self.checks += 1;
-        self.honest_checks += u64::from(is_honest);
         let slice = &mut self.timeline[slice];
-        match answer.blames(rule).filter(|_| is_honest) {
+        match needless {
             Some(reason) => {
                 slice.honest_denied += 1;
-                self.honest_denied += 1;
                 *self.honest_denied_by_reason.entry(reason.into()).or_default() += 1;
             }
-            None if answer.admits(rule) => slice.admitted += 1,
+            None if is_admitted => slice.admitted += 1,
             None => slice.denied += 1,
+        }
+    }
+
+    fn count_key(&mut self, key: KeyDenials) {
+        self.honest_checks += key.honest_checks;
+        self.honest_denied += key.honest_denied;
+        if key.honest_denied >= KEY_DENIALS_MIN
+            && self.worst_key.is_none_or(|worst| key.percent() > worst.percent())
+        {
+            self.worst_key = Some(key);
         }
     }
 
@@ -276,7 +317,7 @@ impl Answer {
 
     /// The reason, if `rule` denied the check. A denial by no rule, such as a ban, counts for all.
     fn blames(&self, rule: TestedRule<'_>) -> Option<&str> {
-        let own = self.denied_by.iter().find(|(number, _)| *number == rule.number());
+        let own = self.denied_by.iter().find(|(number, _)| *number == rule.rule.rule_number());
         own.map(|(_, reason)| reason.as_str())
             .or(self.denial.as_deref().filter(|_| self.denied_by.is_empty()))
     }

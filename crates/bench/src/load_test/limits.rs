@@ -7,6 +7,7 @@ use config::{Config, HostContext};
 use limiter::{AppliedRule, Limit, Limiter, Plan, Quota, Request, Rule, Selector};
 use serde::{Deserialize, Serialize};
 
+use super::customers::{self, TestedPlan};
 use crate::error::BenchError;
 use crate::exact::{capacity, standalone};
 
@@ -30,6 +31,15 @@ impl Call {
         request.costs.extend(self.cost.iter().map(|(unit, cost)| (unit.as_bytes(), *cost)));
         request
     }
+
+    /// The value of a name in a key template, such as `key` or `ip`.
+    fn value(&self, source: &str) -> Option<&str> {
+        match source {
+            "key" => Some(&self.key),
+            "endpoint" => Some(&self.endpoint),
+            _ => self.attributes.iter().find(|it| it.0 == source).map(|it| it.1.as_str()),
+        }
+    }
 }
 
 /// The limits, overrides and lists of a cluster.
@@ -39,31 +49,57 @@ pub struct Limits {
     /// It only matches calls, and never spends.
     matcher: Limiter,
     plan: Arc<Plan>,
+    /// In the order of their numbers.
+    customer_plans: Vec<TestedPlan>,
+    /// What these limits lack of the user's file, as sentences.
+    pub(super) left_out: Vec<String>,
 }
 
-/// A limit or override.
+/// A limit, an override, or a plan of a limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TestedRule<'l> {
+    /// The rule that answers name. For a plan, it is that of its limit.
     pub(super) rule: &'l Rule,
     pub(super) limit: &'l Limit,
+    pub(super) plan: Option<&'l TestedPlan>,
 }
 
 impl Limits {
-    /// Parses a file with limits, such as a node reports it.
+    /// Parses a file with limits, such as a node reports it. Any plans get made-up customers.
     ///
     /// # Errors
     /// Fails if the text is no valid configuration.
     pub fn parse(text: &str) -> Result<Self, BenchError> {
-        let matcher = standalone(to_config(text)?.plan, 0);
-        Ok(Self { text: text.into(), plan: matcher.plan(), matcher })
+        let config = to_config(text)?;
+        let customer_plans = TestedPlan::all(&config)?;
+        let matcher = standalone(with_customers(config, &customer_plans)?, 0);
+        Ok(Self {
+            text: text.into(),
+            plan: matcher.plan(),
+            matcher,
+            customer_plans,
+            left_out: Vec::new(),
+        })
     }
 
-    /// The limits of `plan`.
+    /// The limits of `plan`, without their tables of customers.
     ///
     /// # Errors
     /// Fails if no file can state them.
     pub fn of(plan: &Plan) -> Result<Self, BenchError> {
-        Self::parse(&config::write_limits(plan))
+        let tables = plan.rules().iter().filter(|rule| rule.customers().is_some());
+        let left_out = tables.map(|rule| customers::untested(rule.name(), Some(plan))).collect();
+        Ok(Self { left_out, ..Self::parse(&config::write_limits(plan))? })
+    }
+
+    /// The limits of `plan`, with made-up customers in their tables. `named` is as in
+    /// [`PlanOptions`](super::PlanOptions).
+    ///
+    /// # Errors
+    /// See [`Self::of`].
+    pub fn with_made_up_customers(plan: &Plan, named: &[String]) -> Result<Self, BenchError> {
+        let (text, left_out) = customers::write_limits(plan, named);
+        Ok(Self { left_out, ..Self::parse(&text)? })
     }
 
     /// The configuration of a node that has only these limits.
@@ -105,33 +141,56 @@ impl Limits {
 
     /// A fresh standalone limiter, whose time 0 is the Unix time `unix_ns`.
     pub(super) fn exact(&self, unix_ns: u64) -> Limiter {
-        let (plan, lists) = (&self.plan, self.plan.lists());
-        let plan = Plan::compile(plan.limits().to_vec(), plan.unmatched()).ok();
-        standalone(plan.and_then(|it| it.with_lists(lists).ok()).expect("it has compiled"), unix_ns)
+        let plan = self.to_config().and_then(|it| with_customers(it, &self.customer_plans));
+        standalone(plan.expect("it has compiled before"), unix_ns)
+    }
+
+    /// The files that [`Self::text`] names, each with its content.
+    pub(super) fn tables(&self) -> impl Iterator<Item = (String, String)> {
+        self.plan.rules().iter().filter_map(|rule| {
+            let rows = customers::to_csv(&self.customer_plans, rule)?;
+            Some((customers::file_name(rule), rows))
+        })
     }
 
     pub(super) fn limits(&self) -> &[Limit] {
         self.plan.limits()
     }
 
-    /// All rules, in the order of the file and of their numbers.
+    /// All rules, in the order of their numbers: those of the file, and then the plans.
     pub(super) fn rules(&self) -> impl Iterator<Item = TestedRule<'_>> {
-        self.plan.rules().iter().map(|rule| self.rule(rule.rule_number()))
+        let numbers = self.plan.rules().iter().map(Rule::rule_number);
+        numbers.chain(self.customer_plans.iter().map(|it| it.number)).map(|it| self.rule(it))
     }
 
     pub(super) fn rule(&self, number: u16) -> TestedRule<'_> {
+        let index = usize::from(number).checked_sub(self.plan.rules().len());
+        let plan = index.map(|index| &self.customer_plans[index]);
+        let number = plan.map_or(number, |it| it.limit_number);
         let rule = self.plan.rule(number).expect("the number comes from this plan");
-        TestedRule { rule, limit: &self.plan.limits()[rule.at().limit] }
+        TestedRule { rule, limit: &self.plan.limits()[rule.at().limit], plan }
     }
 
     /// The rules that decide `call`. A call that no node would accept meets none.
     pub(super) fn met_by(&self, call: &Call) -> Vec<AppliedRule> {
-        self.matcher.applied_rules(&call.to_request()).unwrap_or_default()
+        let mut rules = self.matcher.applied_rules(&call.to_request()).unwrap_or_default();
+        for met in &mut rules {
+            let mut plans =
+                self.customer_plans.iter().filter(|it| it.limit_number == met.rule_number);
+            if let Some(plan) =
+                plans.find(|it| call.value(&it.source).is_some_and(|key| it.lists(key)))
+            {
+                met.rule_number = plan.number;
+                met.bucket = met.bucket.filter(|_| capacity(&plan.quota) > 0);
+            }
+        }
+        rules
     }
 
     /// The entries of a node that a bucket takes when its key has asked for `units`.
     pub(super) fn entries_for(&self, number: u16, units: u64) -> u64 {
-        self.matcher.entries_for(number, units.min(capacity(self.rule(number).quota())))
+        let rule = self.rule(number);
+        self.matcher.entries_for(rule.rule.rule_number(), units.min(capacity(rule.quota())))
     }
 
     /// Whether `met` denies its call whatever came before.
@@ -142,12 +201,12 @@ impl Limits {
 
 impl<'l> TestedRule<'l> {
     pub(super) fn number(self) -> u16 {
-        self.rule.rule_number()
+        self.plan.map_or(self.rule.rule_number(), |it| it.number)
     }
 
     /// The name for reports. It has a hash in place of listed keys.
     pub(super) fn name(self) -> &'l str {
-        self.rule.label()
+        self.plan.map_or(self.rule.label(), |it| &it.label)
     }
 
     /// Whether `name` stands for this rule or for its whole limit.
@@ -156,7 +215,7 @@ impl<'l> TestedRule<'l> {
     }
 
     pub(super) fn quota(self) -> &'l Quota {
-        self.rule.quota()
+        self.plan.map_or(self.rule.quota(), |it| &it.quota)
     }
 
     /// The selector of the override, if it is one, and then that of the limit.
@@ -178,6 +237,20 @@ impl<'l> TestedRule<'l> {
             Some(algorithm) => format!("{algorithm} {quota}"),
         }
     }
+}
+
+/// The limits of `config`, with the made-up customers of `plans`.
+fn with_customers(config: Config, plans: &[TestedPlan]) -> Result<Plan, BenchError> {
+    let mut tables = Vec::new();
+    for rule in config.plan.rules() {
+        let Some(rows) = customers::to_csv(plans, rule) else { continue };
+        let index = rule.at().limit;
+        let source = config.limit_settings[index].customers.as_ref().expect("it has plans");
+        let table = config::parse_customers(rows.as_bytes(), source, &config.plan.limits()[index]);
+        tables.push((rule.name().to_owned(), table.map_err(|it| BenchError::new(it.to_string()))?));
+    }
+    let add = |plan: Plan, (name, table): (String, _)| plan.with_customers(&name, table);
+    tables.into_iter().try_fold(config.plan, add).map_err(BenchError::new)
 }
 
 fn to_config(text: &str) -> Result<Config, BenchError> {

@@ -1,19 +1,21 @@
 //! `rlnode bench`: tests whether a cluster holds its own limits.
 //!
-//! A test passes through these steps. Only `nodes` and `play` do I/O.
+//! A test passes through these steps. Only `nodes`, `play` and `watch` do I/O.
 //!
 //! | step | files |
 //! |---|---|
-//! | learn the limits and the nodes | `limits.rs`, `nodes.rs` |
-//! | find a request for each limit and override | `probe.rs`, with the names of `identity.rs` |
+//! | learn the limits and the nodes | `limits.rs`, `customers.rs`, `nodes.rs` |
+//! | find a request for each limit, override and plan | `probe.rs`, with the names of `identity.rs` |
 //! | schedule the checks | `plan.rs`, from `traffic.rs` and `caps.rs`, or from `trace.rs` |
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
+//! | notice when the machine does not keep up | `watch.rs`, `stalls.rs` |
 //! | compare the answers with an exact limiter | `judge.rs` |
 //! | apply the thresholds, and advise | `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
 mod advice;
 mod caps;
+mod customers;
 mod html;
 mod identity;
 mod judge;
@@ -23,12 +25,14 @@ mod plan;
 mod play;
 mod probe;
 mod recording;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod text;
 mod trace;
 mod traffic;
 mod verdict;
+mod watch;
 
 pub use self::limits::Limits;
 pub use self::nodes::{FrameListener, LocalTest, TestedNodes};

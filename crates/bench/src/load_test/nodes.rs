@@ -1,7 +1,9 @@
 //! The nodes under test: a local cluster, or nodes that already run.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use config::Config;
 use limiter::Op;
@@ -10,11 +12,13 @@ use server::report::status::NodeStatusJson;
 use wire::{RequestWriter, ServerFrame};
 
 use super::limits::{Call, Limits};
-use super::recording::{Fault, FaultKind, TestedCluster, join};
+use super::recording::{Fault, FaultKind, Incarnations, TestedCluster, join};
 use crate::clock::{self, NS_PER_MS};
 use crate::error::BenchError;
 use crate::generator::ServerAddress;
 use crate::local::{InjectedFaults, LocalCluster, LocalClusterConfig, exact_table};
+use crate::process::Folder;
+use crate::tether;
 
 /// A node gets this many peeks before a run, and the quickest tells its time.
 const PEEKS: u64 = 3;
@@ -52,13 +56,14 @@ pub struct TestedNodes {
 }
 
 impl TestedNodes {
-    /// Starts a cluster with `limits`, and waits until it has formed.
+    /// Starts a cluster with `limits`, and waits until it has formed. The nodes end with the calling
+    /// thread, for which `main` must begin with [`tether::exec_if_asked`].
     ///
     /// # Errors
     /// Fails if it does not.
     pub fn start(test: &LocalTest<'_>, limits: &Limits) -> Result<Self, BenchError> {
         let LocalTest { program, config, members, faults } = *test;
-        let cluster = LocalCluster::start(&LocalClusterConfig {
+        let settings = LocalClusterConfig {
             program: Some(program),
             pins: None,
             nodes: members,
@@ -67,7 +72,9 @@ impl TestedNodes {
             optional: &[],
             cluster: &(cluster_times(config) + &voters(config, limits, members)?),
             limits: limits.text(),
-        })?;
+        };
+        let cluster =
+            LocalCluster::start_in(folder_with_tables(limits)?, &settings, tether::command)?;
         let listeners = cluster.nodes().iter().map(|node| {
             Ok(FrameListener {
                 address: ServerAddress::Udp(node.listeners.udp),
@@ -101,9 +108,13 @@ impl TestedNodes {
         let clusters = || statuses().filter_map(|it| it.cluster.as_ref());
         let loaded: Vec<_> = statuses().map(|it| it.node.clone()).collect();
         let views: Vec<_> = statuses().map(members_of).collect();
+        // Separate clusters may have equal names, and so may their members.
+        let known: Vec<_> = statuses().map(incarnations_of).collect();
         let is_one_cluster = loaded.len() == 1
             || clusters().count() == loaded.len()
                 && clusters().zip(clusters().skip(1)).all(|(a, b)| a.name == b.name)
+                && BTreeSet::from_iter(&loaded).len() == loaded.len()
+                && !known.iter().any(|a| known.iter().any(|b| a.contradict(b)))
                 && views.iter().all(|view| loaded.iter().all(|it| view.contains(it)));
         let of_file = config.and_then(|it| it.cluster.as_ref()).map(|it| it.member.sync_interval);
         let of_file = of_file.unwrap_or(member::DEFAULT_SYNC_INTERVAL);
@@ -111,6 +122,7 @@ impl TestedNodes {
         let mut description = TestedCluster {
             members: if is_one_cluster { views[0].clone() } else { loaded.clone() },
             loaded,
+            incarnations: known[0].clone(),
             is_one_cluster,
             sync_interval_ms: clusters()
                 .filter_map(|it| it.sync_interval_ms)
@@ -177,6 +189,27 @@ fn members_of(status: &NodeStatusJson) -> Vec<String> {
     names.sort_unstable();
     names.dedup();
     names
+}
+
+/// The incarnations that a node knows. Up to release 0.3.0, it tells only its own.
+fn incarnations_of(status: &NodeStatusJson) -> Incarnations {
+    let Some(cluster) = &status.cluster else { return Incarnations::default() };
+    let peers = cluster.peers.iter().filter_map(|it| it.name.clone().zip(it.incarnation.clone()));
+    Incarnations(peers.chain([(status.node.clone(), cluster.incarnation.clone())]).collect())
+}
+
+/// A new folder with the tables of customers that `limits` name.
+fn folder_with_tables(limits: &Limits) -> Result<Folder, BenchError> {
+    let folder = Folder::new()?;
+    for (name, rows) in limits.tables() {
+        // A node would wait until a new table has not changed for two seconds.
+        File::open(folder.write(&name, &rows)?)
+            .and_then(|file| file.set_modified(UNIX_EPOCH))
+            .map_err(|error| {
+                BenchError::because(format!("cannot set the time of `{name}`"), error)
+            })?;
+    }
+    Ok(folder)
 }
 
 /// The table `[exact]` with the first of `members` nodes, if a limit needs it.

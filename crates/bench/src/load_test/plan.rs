@@ -15,9 +15,9 @@ use super::identity::Identity;
 use super::limits::{Limits, TestedRule};
 use super::nodes::TestedNodes;
 use super::probe::{Probe, shared_rules};
-use super::recording::{Check, FORMAT, Recording};
+use super::recording::{Check, FORMAT, Recording, join};
 use super::traffic::{self, TrafficShape};
-use super::{caps, text, trace};
+use super::{caps, customers, text, trace};
 use crate::clock::{self, NS_PER_S};
 use crate::convert::to_usize;
 use crate::error::BenchError;
@@ -92,10 +92,13 @@ impl<'l> TestPlan<'l> {
             keys,
             length_ns,
         };
+        let caps: BTreeSet<_> =
+            probes.iter().flat_map(|it| caps::of(limits, it)).map(TestedRule::number).collect();
         let mut drawn = Vec::new();
         for probe in &probes {
             let rng = Rng::new(options.seed).fork(probe.target.number().into());
-            drawn.extend(traffic::draw(limits, probe, shape, rng));
+            let is_cap = caps.contains(&probe.target.number());
+            drawn.extend(traffic::draw(limits, probe, shape, is_cap, rng));
             within_bound(drawn.len() as u64)?;
         }
         let unix_ns = options.start_unix_ns.unwrap_or_else(clock::unix_ns);
@@ -190,15 +193,13 @@ impl<'l, 'o> Planner<'l, 'o> {
         }
         let run = options.start_unix_ns.unwrap_or_else(clock::unix_ns) ^ rng::mix(options.seed);
         let (identity, is_careful) = (Identity(run), !nodes.description.is_local);
-        Ok(Self {
-            limits,
-            nodes,
-            options,
-            identity,
-            is_careful,
-            shared: BTreeSet::new(),
-            left_out: Vec::new(),
-        })
+        let mut left_out = limits.left_out.clone();
+        // Limits that come from a node do not show its tables, but its status does.
+        if is_careful && left_out.is_empty() {
+            let tables = nodes.listeners.iter().flat_map(|it| &it.status.customers);
+            join(&mut left_out, tables.map(|it| customers::untested(&it.limit_name, None)));
+        }
+        Ok(Self { limits, nodes, options, identity, is_careful, shared: BTreeSet::new(), left_out })
     }
 
     fn wanted(&self) -> impl Iterator<Item = TestedRule<'l>> + use<'l, 'o> {
@@ -229,9 +230,12 @@ impl<'l, 'o> Planner<'l, 'o> {
     /// Finds a probe for each wanted rule, or says why there is none.
     fn probes(&mut self) -> Vec<Probe<'l>> {
         let mut wanted: Vec<_> = self.wanted().collect();
-        // If there are too many, limits go before overrides, and customers come last.
+        // If there are too many, limits go before overrides and plans, and customers come last.
         wanted.sort_by_key(|it| {
-            (!it.listed_keys().is_empty(), it.rule.at().override_index.is_some())
+            (
+                !it.listed_keys().is_empty(),
+                it.rule.at().override_index.is_some() || it.plan.is_some(),
+            )
         });
         let surplus = wanted.split_off(wanted.len().min(RULES_MAX)).len();
         wanted.sort_by_key(|it| it.number());
@@ -244,8 +248,8 @@ impl<'l, 'o> Planner<'l, 'o> {
         }
         if surplus > 0 {
             self.left_out.push(format!(
-                "{surplus} more limits and overrides: a run takes {RULES_MAX}; choose them with \
-                 --limit"
+                "{surplus} more limits, overrides and plans: a run takes {RULES_MAX}; choose them \
+                 with --limit"
             ));
         }
         probes
@@ -323,6 +327,7 @@ impl<'l, 'o> Planner<'l, 'o> {
             max_wait_us: self.options.max_wait_us,
             rules,
             left_out: self.left_out,
+            stalls: Vec::new(),
             checks,
         };
         Ok(TestPlan {

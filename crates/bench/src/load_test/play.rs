@@ -2,22 +2,26 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{panic, thread};
 
 use limiter::{Costs, Freshness, Reason, ReservationId, ReserveOptions, Settlement};
+use rustix::process::Pid;
 use wire::{DecodedAnswer, NeededWait, RequestWriter, ServerFrame};
 
 use super::limits::Limits;
 use super::nodes::{FrameListener, TestedNodes};
 use super::plan::TestPlan;
 use super::recording::{Answer, Check, Recording};
+use super::watch::watch;
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
 use crate::error::BenchError;
 use crate::generator::{Generator, Load, Outages, Pending, SENDS_IN_A_ROW, Wake};
+use crate::local::{InjectedFaults, LocalCluster};
 
 /// The time between connecting and the first check, in which a new cluster finishes its start.
 const LEAD_NS: u64 = 100 * NS_PER_MS;
@@ -59,19 +63,26 @@ pub fn play(
     let steps = local.iter().flat_map(|(_, faults)| faults.steps());
     let mut steps = steps.collect::<Vec<_>>().into_iter().peekable();
     let (running, has_ended) = mpsc::channel::<()>();
-    thread::scope(|scope| {
+    let (watching, watch_has_ended) = mpsc::channel::<()>();
+    let watched = &Mutex::new(local.as_ref().map_or_else(Vec::new, |it| meant_to_run(it, 0)));
+    recording.stalls = thread::scope(|scope| {
+        let watcher = scope.spawn(move || watch(watched, started_ns, &watch_has_ended));
         let sender = scope.spawn(move || {
-            let _running = running;
+            let _running = [running, watching];
             generator.run(&mut player)
         });
         // The sender must never wait for a process or a terminal, so this thread does both.
         let performed = loop {
             let now_ns = clock::now_ns();
             if let Some(step) = steps.next_if(|it| started_ns + it.at_ns <= now_ns) {
-                let (cluster, _) = local.as_mut().expect("only a local cluster has faults");
-                if let Err(error) = cluster.perform(&step) {
+                let local = local.as_mut().expect("only a local cluster has faults");
+                // The watcher must not take a planned pause for a stall of the machine.
+                let watch_only = |nodes| *watched.lock().expect("the watcher runs") = nodes;
+                watch_only(Vec::new());
+                if let Err(error) = local.0.perform(&step) {
                     break Err(error);
                 }
+                watch_only(meant_to_run(local, step.at_ns));
                 continue;
             }
             let [admitted, denied] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
@@ -86,9 +97,22 @@ pub fn play(
             }
         };
         stop.fetch_or(performed.is_err(), Ordering::Relaxed);
-        performed.and(sender.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
+        performed.and(sender.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))?;
+        Ok::<_, BenchError>(watcher.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
     })?;
     Ok(recording)
+}
+
+/// The processes of the nodes that no fault has killed or paused at `at_ns`.
+fn meant_to_run((cluster, faults): &(LocalCluster, InjectedFaults), at_ns: u64) -> Vec<Pid> {
+    let is_paused = |node| {
+        faults.pause.iter().any(|it| it.node == node && (it.from_ns..it.to_ns).contains(&at_ns))
+    };
+    let nodes = cluster.nodes().iter().enumerate();
+    nodes
+        .filter(|(index, it)| !it.is_killed() && !is_paused(*index))
+        .map(|(_, it)| it.pid())
+        .collect()
 }
 
 /// Sets the start of `recording` by the nodes' clock, and returns it by ours.
@@ -188,7 +212,8 @@ impl<'p> Player<'p> {
             rule_numbers: limits
                 .rules()
                 .flat_map(|it| {
-                    [it.rule.name(), it.rule.answer_name()].map(|name| (name, it.number()))
+                    [it.rule.name(), it.rule.answer_name()]
+                        .map(|name| (name, it.rule.rule_number()))
                 })
                 .collect(),
             started_ns,

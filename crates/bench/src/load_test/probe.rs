@@ -1,4 +1,4 @@
-//! Finds calls that a given limit or override decides.
+//! Finds calls that a given limit, override or plan decides.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,10 @@ impl<'l> Probe<'l> {
         let (limit, listed) = (self.target.limit, self.target.listed_keys());
         let value =
             |source: &str| match (sources(limit).any(|it| it == source), listed.len() as u64) {
-                (true, 0) => self.identity.value(source, caller),
+                (true, 0) => match self.target.plan {
+                    Some(plan) => plan.key(caller),
+                    None => self.identity.value(source, caller),
+                },
                 (true, count) => {
                     String::from_utf8_lossy(&listed[crate::convert::to_usize(caller % count)])
                         .into_owned()
@@ -60,8 +63,9 @@ impl<'l> Probe<'l> {
         attributes.dedup();
         attributes.extend(self.counted.iter().map(|name| ((*name).to_owned(), value(name))));
         attributes.truncate(ATTRIBUTES_MAX);
+        let is_listed = !listed.is_empty() || self.target.plan.is_some();
         Call {
-            endpoint: match limit.key == "{endpoint}" && !listed.is_empty() {
+            endpoint: match limit.key == "{endpoint}" && is_listed {
                 true => value("endpoint"),
                 false => self.endpoint.replace(VARIABLE, &value("endpoint")),
             },
@@ -76,8 +80,11 @@ impl<'l> Probe<'l> {
         let other = Self { identity: self.identity.other(), ..self.clone() };
         // Each listed key may meet other rules.
         let callers = 0..self.target.listed_keys().len().max(1) as u64;
-        let shared =
-            |caller| shared_rules(limits, &self.call(caller, 0, 1), &other.call(caller, 0, 1));
+        // The made-up customers of a plan are the same in every run, so the twin is another one.
+        let step = u64::from(self.target.plan.is_some());
+        let shared = |caller| {
+            shared_rules(limits, &self.call(caller, 0, 1), &other.call(caller + step, 0, 1))
+        };
         callers.flat_map(shared).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }

@@ -2,9 +2,12 @@
 //!
 //! The file is this module's structs as JSON. docs/tools/bench.md describes it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::limits::Call;
+use super::stalls::Stall;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::error::BenchError;
 
@@ -38,6 +41,9 @@ pub struct Recording {
     pub(super) rules: Vec<u16>,
     /// What was not tested and why, as sentences.
     pub(super) left_out: Vec<String>,
+    /// When the machines of the test did not keep up. Release 0.3.0 records none.
+    #[serde(default)]
+    pub(super) stalls: Vec<Stall>,
     /// In the order of their due times.
     pub(super) checks: Vec<Check>,
 }
@@ -52,6 +58,9 @@ pub(super) struct TestedCluster {
     pub(super) loaded: Vec<String>,
     /// The names of all members, sorted.
     pub(super) members: Vec<String>,
+    /// As the first of the nodes knows them. Release 0.3.0 records none.
+    #[serde(default)]
+    pub(super) incarnations: Incarnations,
     /// Whether the nodes are members of one cluster, or there is only one.
     pub(super) is_one_cluster: bool,
     pub(super) sync_interval_ms: u64,
@@ -59,6 +68,20 @@ pub(super) struct TestedCluster {
     /// The wait that a deferred check needs. Release 0.2.0 knows none.
     pub(super) wait_needed_ms: Option<u64>,
     pub(super) faults: Vec<Fault>,
+}
+
+/// The incarnation of each member, by its name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Incarnations(pub(super) BTreeMap<String, String>);
+
+impl Incarnations {
+    /// Whether every name that both know stands for another process. If only some do, those members
+    /// have restarted.
+    pub(super) fn contradict(&self, other: &Self) -> bool {
+        let common = self.0.iter().filter_map(|(name, own)| Some((own, other.0.get(name)?)));
+        let mut common = common.peekable();
+        common.peek().is_some() && common.all(|(own, other)| own != other)
+    }
 }
 
 /// An injected fault.
@@ -148,6 +171,10 @@ impl Recording {
             && recording.clock_error_ns <= TIME_NS_MAX
             && recording.unix_ns <= UNIX_NS_MAX
             && (1..=config::MEMBERS_MAX).contains(&recording.cluster.members.len())
+            && recording
+                .stalls
+                .iter()
+                .all(|it| it.from_ns <= it.to_ns && it.to_ns.max(it.lost_ns) <= TIME_NS_MAX)
             && recording.checks.iter().all(Check::is_sound);
         if is_sound { Ok(recording) } else { Err(format!("it has impossible values; {advice}")) }
     }
@@ -193,8 +220,9 @@ impl Recording {
             return Err(format!("the checks of `{twice}` would count twice; name each file once"));
         }
         let cluster = &mut self.cluster;
-        cluster.is_one_cluster &=
-            part.cluster.is_one_cluster && cluster.members == part.cluster.members;
+        cluster.is_one_cluster &= part.cluster.is_one_cluster
+            && cluster.members == part.cluster.members
+            && !cluster.incarnations.contradict(&part.cluster.incarnations);
         cluster.round_trip_us = cluster.round_trip_us.max(part.cluster.round_trip_us);
         cluster.loaded.extend(part.cluster.loaded);
         join(&mut cluster.members, part.cluster.members);
@@ -203,6 +231,7 @@ impl Recording {
         self.length_ns = self.length_ns.max(part.length_ns);
         self.clock_error_ns = self.clock_error_ns.max(part.clock_error_ns);
         self.is_merged = true;
+        self.stalls.extend(part.stalls);
         self.checks.extend(part.checks);
         Ok(())
     }

@@ -1,12 +1,15 @@
 //! Plans tests, lets limiters answer them on virtual time, and judges the answers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use limiter::{Request, ReserveOptions};
+use server::report::customers::CustomersStatus;
 use server::report::status::NodeStatusJson;
 
 use super::limits::Call;
-use super::recording::Answer;
+use super::recording::{Answer, Check, Incarnations};
+use super::stalls::Stall;
 use super::verdict::{Measure, RuleVerdict};
 use super::*;
 use crate::clock::{NS_PER_MS, NS_PER_S};
@@ -131,6 +134,7 @@ fn judged(recording: &Recording) -> Verdict {
 fn an_exact_limiter_holds_every_kind_of_limit_under_floods() {
     let verdict = judged(&answered(local_test(EVERY_KIND), EVERY_KIND, 1));
     assert_eq!((verdict.outcome, verdict.limits.len()), (Outcome::Holds, 11), "{verdict}");
+    assert!(verdict.to_string().starts_with("HOLDS: 11 of 11 limits held\n"), "{verdict}");
     for limit in &verdict.limits {
         let (figures, above) = (&limit.figures, limit.figures.keys_above);
         assert_eq!((figures.overshoot, figures.honest_denied), (0.0, 0), "{}", limit.name);
@@ -327,6 +331,7 @@ fn a_recording_with_any_number_changed_is_refused_or_judged() {
     let slot = recording.checks.iter().find(|it| it.committed_ns.is_some()).cloned();
     recording.checks.drain(..recording.checks.len() - 3);
     recording.checks.extend(slot);
+    recording.stalls.push(stall(1_000, 30));
     let text = String::from_utf8(recording.to_json()).unwrap();
     let numbers = text.match_indices(['[', ':', ',']).map(|(at, _)| at + 1);
     let mut changed = 0;
@@ -348,4 +353,243 @@ fn text_from_a_node_stays_text() {
     recording.cluster.versions = vec!["<script>\u{1b}[2J".into()];
     let verdict = judged(&recording);
     assert!(!verdict.to_html().contains("<script") && !verdict.to_string().contains('\u{1b}'));
+}
+
+const SMALL_BURST: &str = "[[limit]]\nname = 'api'\nrate = '100/s'\nburst = 10";
+
+/// An exact limiter has answered a greedy key, `crowd` new keys, and 80 checks a second of `steady`.
+fn steady_caller(crowd: u64) -> Recording {
+    let check = |key: String, due_ns| Check {
+        call: Call { key, ..Call::default() },
+        due_ns,
+        ..Check::default()
+    };
+    let steady = (0..480).map(|at| check("steady".into(), at * NS_PER_S / 80));
+    let greedy = (0..30).map(|_| check("greedy".into(), NS_PER_S));
+    let crowd = (0..crowd).map(|at| check(at.to_string(), at * 6 * NS_PER_S / crowd));
+    let mut checks: Vec<_> = steady.chain(greedy).chain(crowd).collect();
+    checks.sort_by_key(|it| it.due_ns);
+    answered(Recording { checks, ..local_test(SMALL_BURST) }, SMALL_BURST, 1)
+}
+
+/// Denies every fourth check that `steady` sent in these seconds.
+fn starve(recording: &mut Recording, seconds: std::ops::Range<u64>) {
+    let is_hit =
+        |it: &&mut Check| it.call.key == "steady" && seconds.contains(&(it.due_ns / NS_PER_S));
+    for check in recording.checks.iter_mut().filter(is_hit).step_by(4) {
+        check.answer.as_mut().unwrap().denial = Some("share".into());
+    }
+}
+
+fn delay_answers(recording: &mut Recording, delay_ms: u64) {
+    for check in &mut recording.checks {
+        check.answer.as_mut().unwrap().received_ns += delay_ms * NS_PER_MS;
+        check.committed_ns = check.committed_ns.map(|ns| ns + delay_ms * NS_PER_MS);
+    }
+}
+
+fn stall(from_ms: u64, lost_ms: u64) -> Stall {
+    let lost_ns = lost_ms * NS_PER_MS;
+    Stall { from_ns: from_ms * NS_PER_MS, to_ns: from_ms * NS_PER_MS + lost_ns, lost_ns }
+}
+
+#[test]
+fn the_same_checks_are_honest_however_slowly_they_are_answered() {
+    let honest = |it: &Recording| {
+        Vec::from_iter(judged(it).limits.iter().map(|it| it.figures.honest_checks))
+    };
+    let mut recording = answered(local_test(EVERY_KIND), EVERY_KIND, 1);
+    let quick = honest(&recording);
+    delay_answers(&mut recording, 600);
+    assert_eq!(honest(&recording), quick);
+}
+
+/// The cluster's own waits made a denial look possible, so the key did not count as honest.
+#[test]
+fn a_slow_cluster_that_starves_a_steady_caller_fails() {
+    let mut recording = steady_caller(0);
+    recording.cluster.round_trip_us = Some(150_000);
+    recording.cluster.wait_needed_ms = Some(650);
+    delay_answers(&mut recording, 300);
+    assert_eq!(judged(&recording).outcome, Outcome::Holds);
+    starve(&mut recording, 0..6);
+    let verdict = judged(&recording);
+    let RuleVerdict { figures, advice, .. } = &verdict.limits[0];
+    assert_eq!(
+        (verdict.outcome, figures.honest_denied, figures.honest_checks),
+        (Outcome::Fails, 120, 480)
+    );
+    assert!(advice[0].ends_with("raise it to about 60"), "{verdict}");
+}
+
+#[test]
+fn a_crowd_does_not_hide_a_starved_key() {
+    let mut recording = steady_caller(8_000);
+    starve(&mut recording, 0..1);
+    assert_eq!(judged(&recording).outcome, Outcome::Holds);
+    starve(&mut recording, 1..2);
+    let text = judged(&recording).to_string();
+    for words in [
+        "FAILS: ",
+        "(0.47 %); threshold 0.5 %",
+        "worst key  40 of 480 honest checks (8.33 %); ABOVE",
+    ] {
+        assert!(text.contains(words), "{text}");
+    }
+}
+
+#[test]
+fn the_default_load_has_honest_callers_that_stay_near_their_limit() {
+    for quota in [
+        "rate = '#0/s'\nburst = 10",
+        "rate = '#00/s'\nburst = 20",
+        "rate = '#000/s'\nburst = 100",
+        "rate = '#0/s'\nburst = 10\nkey = '*'",
+        "rate = '#00/h'",
+        "algorithm = 'fixed-window'\nlimit = '#00 per 2s'",
+        "algorithm = 'sliding-log'\nlimit = '#00 per 2s'",
+        "concurrency = #0",
+    ] {
+        let limit = |tenths| format!("[[limit]]\nname = 'a'\n{}", quota.replace('#', tenths));
+        let verdict = judged(&answered(local_test(&limit("10")), &limit("7"), 1));
+        assert_eq!(verdict.limits[0].exceeded, [Measure::Denied], "{verdict}");
+    }
+}
+
+#[test]
+fn denials_fail_a_limit_unless_a_stall_of_the_machine_explains_them() {
+    let mut recording = steady_caller(0);
+    let outcome = |recording: &Recording, stall| {
+        let verdict = judged(&Recording { stalls: vec![stall], ..recording.clone() });
+        assert_eq!(verdict.to_string().contains("FAILS"), verdict.outcome == Outcome::Fails);
+        assert!(verdict.problems.iter().all(|it| it.starts_with("this machine")), "{verdict}");
+        verdict.outcome
+    };
+    assert_eq!(outcome(&recording, stall(2_000, 100)), Outcome::Holds);
+    assert_eq!(outcome(&recording, stall(2_000, 400)), Outcome::Inconclusive);
+    starve(&mut recording, 2..3);
+    assert_eq!(outcome(&recording, stall(2_000, 100)), Outcome::Inconclusive);
+    assert_eq!(outcome(&recording, stall(2_000, 10)), Outcome::Fails);
+    assert_eq!(outcome(&recording, stall(3_000, 100)), Outcome::Fails);
+    assert_eq!(outcome(&recording, stall(3_000, 400)), Outcome::Fails);
+}
+
+#[test]
+fn stalls_can_explain_an_overshoot_and_a_latency() {
+    let unshared = answered(local_test(SMALL_BURST), SMALL_BURST, 3);
+    let mut slow = steady_caller(0);
+    delay_answers(&mut slow, 40);
+    let thresholds =
+        Thresholds { latency: Some(Duration::from_millis(10)), ..Thresholds::default() };
+    for (mut recording, measure) in [(unshared, Measure::Overshoot), (slow, Measure::Latency)] {
+        for (lost_ms, outcome) in [(5, Outcome::Fails), (30, Outcome::Inconclusive)] {
+            recording.stalls = (0..60).map(|at| stall(100 * at, lost_ms)).collect();
+            let verdict = Verdict::of(&recording, &thresholds).unwrap();
+            assert_eq!(
+                (verdict.outcome, &verdict.limits[0].exceeded[..]),
+                (outcome, &[measure][..])
+            );
+        }
+    }
+}
+
+#[test]
+fn a_limit_does_not_hold_if_late_sending_made_its_steady_caller_greedy() {
+    let mut recording = steady_caller(100);
+    starve(&mut recording, 0..6);
+    let resumed_ns = 150 * NS_PER_MS;
+    for check in recording.checks.iter_mut().take_while(|it| it.due_ns < resumed_ns) {
+        check.sent_ns = Some(resumed_ns);
+        check.answer.as_mut().unwrap().received_ns = resumed_ns + REPLY_NS;
+    }
+    let verdict = judged(&recording);
+    assert_eq!(verdict.outcome, Outcome::Inconclusive, "{verdict}");
+    assert!(verdict.problems[0].contains("unevenly"), "{verdict}");
+}
+
+#[test]
+fn the_parts_of_separate_clusters_with_equal_names_fail() {
+    let merged = |lives: [[&str; 3]; 3]| {
+        let parts = ["a", "b", "c"].into_iter().zip(lives).map(|(node, lives)| {
+            let (name, mut part) = part_of(node, 1);
+            let known = part.cluster.members.iter().cloned().zip(lives.map(String::from));
+            part.cluster.incarnations = Incarnations(BTreeMap::from_iter(known));
+            (name, part)
+        });
+        let lenient = Thresholds {
+            overshoot: Some(OvershootBound::Units(u64::MAX)),
+            ..Thresholds::default()
+        };
+        Verdict::of(&Recording::merge(parts.collect()).unwrap(), &lenient).unwrap().outcome
+    };
+    let first = ["1", "2", "3"];
+    assert_eq!(merged([first, first, ["1", "2", "restarted"]]), Outcome::Holds);
+    assert_eq!(merged([first, first, ["4", "5", "6"]]), Outcome::Fails);
+}
+
+const WITH_PLANS: &str = r#"
+[[limit]]
+name = "api"
+rate = "20/h"
+customers = "real.csv"
+plan = [
+  { name = "gold, yearly", rate = "60/h" },
+  { name = "staff", unlimited = true },
+  { name = "suspended", deny = true },
+]
+"#;
+
+/// Loads `text` beside a table with `rows`.
+fn load(text: &str, rows: &str) -> limiter::Plan {
+    let folder = crate::process::Folder::new().unwrap();
+    folder.write("real.csv", &format!("key,plan,rate\n{rows}")).unwrap();
+    let host = config::HostContext { name: "a".into(), environment: Default::default() };
+    config::load(&folder.write("cluster.toml", text).unwrap(), &host).unwrap().plan
+}
+
+#[test]
+fn a_local_test_judges_each_plan_with_made_up_customers() {
+    for key in ["key = '{key}'", "key = '{ip}'\nipv6_prefix = 48"] {
+        let file = WITH_PLANS.replace("customers =", &format!("{key}\ncustomers ="));
+        let real = load(&file, "192.0.2.1,staff,\n192.0.2.2,,5/s\n");
+        let limits = Limits::with_made_up_customers(&real, &[]).unwrap();
+        assert!(limits.tables().all(|(_, rows)| !rows.contains("192.0.2.")));
+        assert!(limits.left_out[0].starts_with("1 quota in the rows of `api`"));
+        let planned = local_test(limits.text());
+        let verdict = judged(&answered(planned.clone(), limits.text(), 1));
+        assert!(verdict.to_string().starts_with("HOLDS: 4 of 4 limits held\n"), "{verdict}");
+
+        let without_table = judged(&answered(planned, Limits::of(&real).unwrap().text(), 1));
+        let exceeded = without_table.limits.iter().map(|it| (&*it.name, it.exceeded.first()));
+        let exceeded = BTreeMap::from_iter(exceeded);
+        assert_eq!(exceeded["api"], None);
+        assert_eq!(exceeded["api/plan:gold, yearly"], Some(&Measure::Denied));
+        assert_eq!(exceeded["api/plan:suspended"], Some(&Measure::Overshoot));
+    }
+}
+
+#[test]
+fn plans_beyond_the_bound_are_left_out_unless_they_are_named() {
+    let plans: String = (0..31).map(|it| format!("{{ name = 'p{it}', rate = '9/s' }},")).collect();
+    let real = load(&WITH_PLANS.replace("plan = [", &format!("plan = [{plans}")), "ann,p0,\n");
+    let (text, left_out) = customers::write_limits(&real, &[]);
+    assert!(!text.contains("suspended") && left_out[0].starts_with("2 more plans"), "{left_out:?}");
+    let (text, left_out) = customers::write_limits(&real, &["api/plan:suspended".into()]);
+    assert!(text.contains("suspended") && left_out.is_empty(), "{left_out:?}");
+}
+
+#[test]
+fn running_nodes_have_their_plans_listed_as_left_out() {
+    let mut nodes = nodes(&["a"], 1 << 20);
+    let table = CustomersStatus { limit_name: "api".into(), rows: 1, digest: String::new() };
+    nodes.listeners[0].status.customers.push(table);
+    let of_file = Limits::of(&load(WITH_PLANS, "ann,staff,\n")).unwrap();
+    let of_node = Limits::parse(of_file.text()).unwrap();
+    for (limits, words) in
+        [(of_file, "`staff`, `suspended`)"), (of_node, "the plans and customers of `api`")]
+    {
+        let Recording { rules, left_out, .. } =
+            TestPlan::draw(&limits, &nodes, &options(&[])).unwrap().recording;
+        assert!(rules == [0] && left_out.len() == 1 && left_out[0].contains(words), "{left_out:?}");
+    }
 }

@@ -88,47 +88,56 @@ impl RuleVerdict {
 
     pub(super) fn findings(&self) -> Vec<Finding> {
         let (figures, bounds) = (&self.figures, &self.thresholds);
-        let finding = |label, measure: Option<Measure>, text: String, bound: Option<String>| {
-            let is_bad = measure.is_some_and(|it| self.exceeded.contains(&it));
+        let finding = |label, is_bad: bool, text: String, bound: Option<String>| {
             let word = if is_bad { "ABOVE the threshold of" } else { "threshold" };
             let bound = bound.map(|bound| format!("; {word} {bound}"));
             Finding { label, text: text + &bound.unwrap_or_default(), is_bad }
         };
-        let (denied, honest) = (figures.honest_denied, figures.honest_checks);
-        let denials = format!(
-            "{} of {} honest checks ({} %)",
-            grouped(denied),
-            grouped(honest),
-            figure(percent(denied, honest.max(1)))
-        );
+        let denials = |label, is_bad, denied, honest: u64, bound: Option<f64>| {
+            let part = figure(percent(denied, honest.max(1)));
+            let text =
+                format!("{} of {} honest checks ({part} %)", grouped(denied), grouped(honest));
+            finding(label, is_bad, text, bound.map(|it| format!("{} %", figure(it))))
+        };
         let latency =
             format!("p50 {} ms, p99 {} ms", figure(figures.p50_ms), figure(figures.p99_ms));
         let mut findings = Vec::new();
         if self.burst > 0 || figures.overshoot > 0.0 {
             findings.push(finding(
                 "overshoot",
-                Some(Measure::Overshoot),
+                self.exceeded.contains(&Measure::Overshoot),
                 self.overshoot(),
                 bounds.overshoot.map(figure),
             ));
         }
-        findings.push(finding(
+        findings.push(denials(
             "denied",
-            Some(Measure::Denied),
-            denials,
-            bounds.denied_percent.map(|it| format!("{} %", figure(it))),
+            bounds.denies_too_many(figures),
+            figures.honest_denied,
+            figures.honest_checks,
+            bounds.denied_percent,
         ));
+        findings.extend(figures.worst_key.map(|key| {
+            let is_bad = bounds.starves_a_key(figures);
+            denials(
+                "worst key",
+                is_bad,
+                key.honest_denied,
+                key.honest_checks,
+                bounds.key_denied_percent,
+            )
+        }));
         if self.burst > 0 {
-            findings.push(finding("flooded", None, self.keys_above(), None));
-            findings.push(finding("promised", None, self.promise(), None));
+            findings.push(finding("flooded", false, self.keys_above(), None));
+            findings.push(finding("promised", false, self.promise(), None));
         }
         findings.push(finding(
             "latency",
-            Some(Measure::Latency),
+            self.exceeded.contains(&Measure::Latency),
             latency,
             bounds.p99_ms.map(|it| format!("{} ms", figure(it))),
         ));
-        findings.extend(self.advice.iter().map(|it| finding("advice", None, it.clone(), None)));
+        findings.extend(self.advice.iter().map(|it| finding("advice", false, it.clone(), None)));
         findings
     }
 

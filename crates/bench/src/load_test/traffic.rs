@@ -1,17 +1,17 @@
-//! Draws the default load for one limit or override.
+//! Draws the default load for one limit, override or plan.
 //!
-//! Honest callers come throughout the run: many keys by Zipf's law, a stream of new keys, and keys
-//! that spend half their burst on all nodes at once. After a third of the run, a few keys flood the
-//! limit, and others ask for twice their burst on all nodes at once.
+//! Honest callers come throughout the run: many keys by Zipf's law, a stream of new keys, steady
+//! keys near their limit, and keys that spend half their burst on all nodes at once. After a third
+//! of the run, a few keys flood the limit, and others ask for twice their burst on all nodes at once.
 
-use limiter::{DEFAULT_UNIT, Quota, Window};
+use limiter::{DEFAULT_UNIT, Quota, Rate};
 use rng::Rng;
 
 use super::limits::Limits;
 use super::probe::Probe;
 use super::recording::Check;
 use crate::clock::{NS_PER_MS, NS_PER_S};
-use crate::exact::capacity;
+use crate::exact::{capacity, refill_rate};
 use crate::keys::Keys;
 
 /// One ordinary check in this many has a new key.
@@ -23,6 +23,14 @@ const FLOOD_FACTOR: u64 = 4;
 const FLOODERS_MAX: u64 = 3;
 /// The floods of all rules stay near this rate. Many rules get fewer flooders and weaker floods.
 const FLOOD_CHECKS_PER_S: u64 = 3_000;
+/// A steady caller asks for this percentage of what its limit allows.
+const STEADY_PERCENT: u64 = 80;
+/// The steady callers of each kind stay below this rate, for all rules together.
+const STEADY_CHECKS_PER_S: u64 = 1_000;
+/// To do so, they raise their cost until only this many checks fill the burst.
+const STEADY_CHECKS_PER_BURST_MIN: u64 = 4;
+/// They end after this time, and leave the memory of a long run to the other callers.
+const STEADY_NS_MAX: u64 = 60 * NS_PER_S;
 /// The bursts of each kind per second, for all rules together.
 const BURSTS_PER_S: u64 = 4;
 /// The most checks at once. A node's UDP socket lets about this many wait.
@@ -53,11 +61,13 @@ pub(super) struct DrawnCheck {
     pub(super) is_ordinary: bool,
 }
 
-/// Draws the checks for `probe`. Different rules need different streams of `rng`.
+/// Draws the checks for `probe`. Different rules need different streams of `rng`. `is_cap` says
+/// whether the calls for other rules use its buckets too.
 pub(super) fn draw(
     limits: &Limits,
     probe: &Probe<'_>,
     shape: TrafficShape,
+    is_cap: bool,
     mut rng: Rng,
 ) -> Vec<DrawnCheck> {
     let (target, length_ns) = (probe.target, shape.length_ns);
@@ -77,14 +87,23 @@ pub(super) fn draw(
     } else if probe.shared_rules(limits).contains(&target.number()) {
         // Its few buckets have no room for many callers. They may serve other rules' calls too, so
         // their flood comes last.
-        load.ordinary(ordinary.min(burst.div_ceil(2)), first_caller);
-        load.floods(length_ns * 2 / 3, 1);
+        let flood_ns = length_ns * 2 / 3;
+        if is_cap {
+            load.ordinary(ordinary.min(burst.div_ceil(2)), first_caller);
+        } else {
+            load.ordinary(ordinary.min(burst.div_ceil(10)), first_caller);
+            load.steady(flood_ns, None);
+        }
+        load.floods(flood_ns, 1);
     } else {
         load.ordinary(ordinary, first_caller);
         // A burst reaches every node, as far as its size allows.
         load.bursts(0, (burst / 2).max(shape.nodes as u64).min(burst));
         load.bursts(length_ns / 3, (2 * burst).max(shape.nodes as u64));
         load.floods(length_ns / 3, FLOODERS_MAX);
+        let node = load.rng.index(shape.nodes);
+        load.steady(length_ns, Some(node));
+        load.steady(length_ns, None);
     }
     load.checks
 }
@@ -110,7 +129,29 @@ impl RuleLoad<'_> {
                 _ => first_caller + zipf.next_number(),
             };
             let (due_ns, node) = (self.time_from(0), self.rng.index(self.shape.nodes));
-            self.push(due_ns, node, caller, cost).is_ordinary = true;
+            self.push(due_ns, node, self.set_apart(caller, false), cost).is_ordinary = true;
+        }
+    }
+
+    /// Until `to_ns`, a new key sends evenly and stays just within its limit. It uses `node`, or
+    /// else a random one for each check.
+    fn steady(&mut self, to_ns: u64, node: Option<usize>) {
+        let length_ns = to_ns.min(STEADY_NS_MAX);
+        let capacity = capacity(self.probe.target.quota());
+        // The sum of both would exceed a window. A limit that refills slowly has only its burst.
+        let units = scaled(self.refill(length_ns).max(capacity), STEADY_PERCENT, 100);
+        let budget = (scaled(STEADY_CHECKS_PER_S, length_ns, NS_PER_S) / self.shape.rules).max(1);
+        let cost = match self.hold_ns {
+            Some(_) => self.cost,
+            None => {
+                units.div_ceil(budget).min(capacity / STEADY_CHECKS_PER_BURST_MIN).max(self.cost)
+            }
+        };
+        let count = (units / cost).min(budget);
+        let caller = self.patterned_caller();
+        for index in 0..count {
+            let node = node.unwrap_or_else(|| self.rng.index(self.shape.nodes));
+            self.push(scaled(index, length_ns, count), node, caller, cost).is_ordinary = true;
         }
     }
 
@@ -119,7 +160,7 @@ impl RuleLoad<'_> {
         let TrafficShape { nodes, rules, length_ns, .. } = self.shape;
         let count = scaled(BURSTS_PER_S, length_ns - from_ns, NS_PER_S) / rules.max(BURSTS_PER_S);
         for _ in 0..count.max(1) {
-            let (caller, due_ns) = (self.new_caller(), self.time_from(from_ns));
+            let (caller, due_ns) = (self.patterned_caller(), self.time_from(from_ns));
             let nodes = (self.rng.index(nodes)..).map(|node| node % nodes);
             for (_, node) in (0..size.min(AT_ONCE_MAX)).zip(nodes) {
                 self.push(due_ns, node, caller, self.cost);
@@ -129,7 +170,8 @@ impl RuleLoad<'_> {
 
     fn floods(&mut self, from_ns: u64, flooders_max: u64) {
         let length_ns = self.shape.length_ns - from_ns;
-        let allowed = self.allowance(length_ns).div_ceil(self.cost);
+        let allowed = capacity(self.probe.target.quota()).saturating_add(self.refill(length_ns));
+        let allowed = allowed.div_ceil(self.cost);
         let all = scaled(FLOOD_CHECKS_PER_S, length_ns, NS_PER_S).max(1);
         let budget = all / self.shape.rules;
         let each = allowed
@@ -137,7 +179,7 @@ impl RuleLoad<'_> {
             .min(budget.max(allowed.saturating_mul(2)))
             .min(all);
         for _ in 0..(budget / each).clamp(1, flooders_max) {
-            let caller = self.new_caller();
+            let caller = self.patterned_caller();
             for _ in 0..each {
                 let (due_ns, node) = (self.time_from(from_ns), self.rng.index(self.shape.nodes));
                 self.push(due_ns, node, caller, self.cost);
@@ -145,24 +187,28 @@ impl RuleLoad<'_> {
         }
     }
 
-    /// About how many units or calls the rule admits for one key in `length_ns`.
-    fn allowance(&self, length_ns: u64) -> u64 {
+    /// About how many units or slots one key regains in `length_ns`.
+    fn refill(&self, length_ns: u64) -> u64 {
         let quota = self.probe.target.quota();
-        let (count, period_ns) = match *quota {
-            Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
-                (rate.count, rate.period_ns)
-            }
-            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
-            | Quota::SlidingWindow { limit, period_ns }
-            | Quota::SlidingLog { limit, period_ns } => (limit, period_ns),
-            _ => (capacity(quota), self.hold_ns.unwrap_or(u64::MAX)),
-        };
-        capacity(quota).saturating_add(scaled(count, length_ns, period_ns))
+        let of_slots = self.hold_ns.map(|period_ns| Rate { count: capacity(quota), period_ns });
+        refill_rate(quota).or(of_slots).map_or(0, |it| scaled(it.count, length_ns, it.period_ns))
     }
 
     fn new_caller(&mut self) -> u64 {
         self.next_caller += 1;
         self.next_caller
+    }
+
+    /// A new caller for a burst, a flood or a steady stream.
+    fn patterned_caller(&mut self) -> u64 {
+        let caller = self.new_caller();
+        self.set_apart(caller, true)
+    }
+
+    /// A plan has few customers, so its keys repeat. Ordinary checks get the even ones, and thus
+    /// spoil no pattern.
+    fn set_apart(&self, caller: u64, has_pattern: bool) -> u64 {
+        if self.probe.target.plan.is_some() { caller << 1 | u64::from(has_pattern) } else { caller }
     }
 
     fn time_from(&mut self, from_ns: u64) -> u64 {

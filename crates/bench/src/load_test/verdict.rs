@@ -5,19 +5,31 @@ use std::time::Duration;
 use config::ceiling::ClusterProfile;
 use serde::Serialize;
 
-use super::advice;
-use super::judge::{self, RuleFigures};
+use super::advice::{self, ON_STALLS};
+use super::judge::{Judge, RuleFigures};
 use super::limits::{Limits, TestedRule};
 use super::recording::{Check, Recording, TestedCluster};
+use super::stalls::StalledTimes;
+use super::traffic::scaled;
 use crate::clock::NS_PER_MS;
 use crate::convert::to_ns;
 use crate::error::BenchError;
-use crate::exact::capacity;
+use crate::exact::{SLOT_TRANSIT_NS, capacity, refill_rate};
 use crate::units::{ms, percent};
 
 /// The default bound on the honest checks that are denied, in percent.
 const DENIED_PERCENT_MAX: f64 = 0.5;
+/// One key may lose this many times that part. Without such a bound, enough other callers would
+/// hide one that starves.
+const KEY_DENIED_FACTOR: f64 = 10.0;
+/// The needed wait leaves a deferred check this long beyond its round trips.
+const WAIT_MARGIN_NS: u64 = 50 * NS_PER_MS;
+/// Any machine delays checks by this much, so a limit must bear it.
+const BEARABLE_NS_MIN: u64 = 8 * NS_PER_MS;
+/// A longer delay holds up a whole sync round at the default interval, which can harm any limit.
+const BEARABLE_NS_MAX: u64 = 200 * NS_PER_MS;
 /// A run has no verdict if more than this percentage of its checks left over [`LATE_NS`] late.
+/// The same bound applies to its time in long stalls, and to the honest checks that lateness spoils.
 const LATE_PERCENT_MAX: f64 = 5.0;
 const LATE_NS: u64 = 50 * NS_PER_MS;
 /// The same for checks without a decision, apart from those of a node that a fault has stopped.
@@ -81,9 +93,11 @@ pub(super) struct RunFigures {
     pub(super) unanswered: u64,
     /// Decided by a node that was missing members.
     pub(super) split: u64,
+    /// The longest time for which the machine kept the test or a local node from running.
+    pub(super) stall_ms_max: u64,
 }
 
-/// The result of one limit or override.
+/// The result of one limit, override or plan.
 #[derive(Debug, Serialize)]
 pub(super) struct RuleVerdict {
     pub(super) name: String,
@@ -126,6 +140,7 @@ pub(super) struct Promise {
 pub(super) struct AppliedThresholds {
     pub(super) overshoot: Option<f64>,
     pub(super) denied_percent: Option<f64>,
+    pub(super) key_denied_percent: Option<f64>,
     pub(super) p99_ms: Option<f64>,
 }
 
@@ -136,7 +151,9 @@ impl Verdict {
     /// Fails if the recording has no valid limits.
     pub fn of(recording: &Recording, thresholds: &Thresholds) -> Result<Self, BenchError> {
         let (limits, run) = (Limits::parse(&recording.limits)?, RunFigures::of(recording));
-        let judged = judge::measure(&limits, recording).into_iter();
+        let judge = Judge::new(&limits, recording);
+        let rules = limits.rules().filter(|it| recording.rules.binary_search(&it.number()).is_ok());
+        let judged = rules.map(|rule| (rule, judge.figures(rule, &StalledTimes::default())));
         let (met, unmet): (Vec<_>, Vec<_>) = judged.partition(|(_, figures)| figures.checks > 0);
         let mut left_out = recording.left_out.clone();
         match &unmet[..] {
@@ -148,17 +165,13 @@ impl Verdict {
                 more.len()
             )),
         }
-        let context = Context { recording, thresholds };
-        let limits: Vec<_> = met.into_iter().map(|(rule, it)| context.judge(rule, it)).collect();
         let mut problems = run.doubts(recording);
-        let untested = limits.iter().filter(|it| it.verdict == Outcome::Inconclusive);
-        problems.extend(untested.map(|it| {
-            format!(
-                "other limits left `{}` no honest check, so its denials are untested; choose \
-                 limits with --limit, or raise --duration",
-                it.name
-            )
-        }));
+        let context = Context { recording, thresholds, judge, is_in_doubt: !problems.is_empty() };
+        let limits: Vec<_> = met.into_iter().map(|(rule, it)| context.judge(rule, it)).collect();
+        problems.extend(long_stalls(recording));
+        if !context.is_in_doubt {
+            problems.extend(limits.iter().filter_map(|it| it.doubt(&run)));
+        }
         problems.extend(
             limits.is_empty().then(|| "no request that matches a limit got a decision".into()),
         );
@@ -172,16 +185,18 @@ impl Verdict {
             );
         }
         let is_whole = recording.cluster.is_one_cluster;
-        let outcome = match limits.iter().all(|it| it.verdict == Outcome::Holds) && is_whole {
-            _ if !problems.is_empty() => Outcome::Inconclusive,
-            true => Outcome::Holds,
-            false => Outcome::Fails,
+        let outcome = if !is_whole || limits.iter().any(|it| it.verdict == Outcome::Fails) {
+            Outcome::Fails
+        } else if problems.is_empty() {
+            Outcome::Holds
+        } else {
+            Outcome::Inconclusive
         };
-        problems.extend((!is_whole).then(|| {
-            "the nodes are not members of one cluster, so each admits the whole limit; give them \
-             the same [cluster] table, and read `rlnode status`"
-                .into()
-        }));
+        if !is_whole {
+            let problem = "the nodes are not members of one cluster, so each admits the whole limit; \
+                           give them the same [cluster] table, and read `rlnode status`";
+            problems.insert(0, problem.into());
+        }
         Ok(Self { outcome, problems, limits, left_out, cluster: recording.cluster.clone(), run })
     }
 
@@ -202,6 +217,11 @@ impl RunFigures {
             late: count(|it| it.sent_ns.is_none_or(|ns| ns - it.due_ns > LATE_NS)),
             unanswered: count(|it| it.sent_ns.is_some() && it.answer.is_none()),
             split: count(|it| it.answer.as_ref().is_some_and(|it| it.is_split)),
+            stall_ms_max: recording
+                .stalls
+                .iter()
+                .map(|it| it.lost_ns / NS_PER_MS)
+                .fold(0, u64::max),
         }
     }
 
@@ -217,7 +237,7 @@ impl RunFigures {
         if late > LATE_PERCENT_MAX {
             doubts.push(format!(
                 "this machine could not keep the schedule: {late:.0} % of the checks left more \
-                 than {} ms late; lower --rate, or use a machine with more idle CPUs",
+                 than {} ms late; {ON_STALLS}",
                 LATE_NS / NS_PER_MS
             ));
         }
@@ -233,9 +253,74 @@ impl RunFigures {
     }
 }
 
+impl RuleVerdict {
+    /// Why it has no verdict, although the run as a whole went well.
+    fn doubt(&self, run: &RunFigures) -> Option<String> {
+        let name = &self.name;
+        if self.verdict != Outcome::Inconclusive {
+            None
+        } else if !self.exceeded.is_empty() {
+            Some(format!(
+                "this machine stalled for up to {} ms, which may explain the figures of `{name}`; \
+                 {ON_STALLS}",
+                run.stall_ms_max
+            ))
+        } else if is_spoiled(&self.figures) {
+            Some(format!(
+                "this machine sent checks so unevenly that honest callers exceeded `{name}`; \
+                 {ON_STALLS}"
+            ))
+        } else {
+            Some(format!(
+                "other limits left `{name}` no honest check, so its denials are untested; choose \
+                 limits with --limit, or raise --duration"
+            ))
+        }
+    }
+}
+
+/// Says so if long stalls took enough of the run to hide a failure. One outside of them still counts.
+fn long_stalls(recording: &Recording) -> Option<String> {
+    let stalls_ns = recording.stalls.iter().map(|it| it.lost_ns);
+    let lost_ns = stalls_ns.filter(|ns| *ns > BEARABLE_NS_MAX).fold(0, u64::saturating_add);
+    (percent(lost_ns, recording.length_ns) > LATE_PERCENT_MAX).then(|| {
+        let ms = lost_ns / NS_PER_MS;
+        format!("this machine kept the test or its nodes from running for {ms} ms; {ON_STALLS}")
+    })
+}
+
+fn is_spoiled(figures: &RuleFigures) -> bool {
+    percent(figures.spoiled, (figures.spoiled + figures.honest_checks).max(1)) > LATE_PERCENT_MAX
+}
+
+impl AppliedThresholds {
+    fn is_exceeded(&self, measure: Measure, figures: &RuleFigures) -> bool {
+        match measure {
+            Measure::Overshoot => self.overshoot.is_some_and(|most| figures.overshoot > most),
+            Measure::Denied => self.denies_too_many(figures) || self.starves_a_key(figures),
+            Measure::Latency => self.p99_ms.is_some_and(|most| figures.p99_ms > most),
+        }
+    }
+
+    pub(super) fn denies_too_many(&self, figures: &RuleFigures) -> bool {
+        let denied = percent(figures.honest_denied, figures.honest_checks.max(1));
+        self.denied_percent.is_some_and(|most| denied > most)
+    }
+
+    pub(super) fn starves_a_key(&self, figures: &RuleFigures) -> bool {
+        figures
+            .worst_key
+            .zip(self.key_denied_percent)
+            .is_some_and(|(key, most)| key.percent() > most)
+    }
+}
+
 struct Context<'c> {
     recording: &'c Recording,
     thresholds: &'c Thresholds,
+    judge: Judge<'c>,
+    /// Whether the run as a whole went too badly for a verdict.
+    is_in_doubt: bool,
 }
 
 impl Context<'_> {
@@ -243,29 +328,28 @@ impl Context<'_> {
         let (burst, promised) = (capacity(rule.quota()), self.promise(rule));
         let of_ppm = |ppm: u32| f64::from(ppm) / 10_000.0;
         let is_undisturbed = self.recording.cluster.faults.is_empty();
+        let denied_percent =
+            self.thresholds.denied_ppm.map(of_ppm).or(is_undisturbed.then_some(DENIED_PERCENT_MAX));
         let thresholds = AppliedThresholds {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
                 None => promised.map(|it| it.worst_found.min(self.unshared_half(rule)) as f64),
             },
-            denied_percent: self
-                .thresholds
-                .denied_ppm
-                .map(of_ppm)
-                .or(is_undisturbed.then_some(DENIED_PERCENT_MAX)),
+            denied_percent,
+            key_denied_percent: denied_percent.map(|it| (it * KEY_DENIED_FACTOR).min(100.0)),
             p99_ms: self.thresholds.latency.map(|it| ms(to_ns(it))),
         };
-        let denied_percent = percent(figures.honest_denied, figures.honest_checks.max(1));
-        let measures = [
-            (Measure::Overshoot, figures.overshoot, thresholds.overshoot),
-            (Measure::Denied, denied_percent, thresholds.denied_percent),
-            (Measure::Latency, figures.p99_ms, thresholds.p99_ms),
-        ];
-        let exceeded = measures
-            .into_iter()
-            .filter(|(_, figure, most)| most.is_some_and(|most| *figure > most));
-        let exceeded: Vec<_> = exceeded.map(|(measure, ..)| measure).collect();
+        let mut exceeded = vec![Measure::Overshoot, Measure::Denied, Measure::Latency];
+        exceeded.retain(|it| thresholds.is_exceeded(*it, &figures));
+        // A figure counts against the cluster only if no stall of the machine can explain it.
+        let is_certain = |measure: &Measure| {
+            let delay_ns = self.explaining_delay_ns(rule, *measure, &figures);
+            let excused = StalledTimes::new(&self.recording.stalls, delay_ns);
+            !self.is_in_doubt
+                && thresholds.is_exceeded(*measure, &self.judge.figures(rule, &excused))
+        };
+        let is_crowded_out = figures.honest_checks == 0 && figures.crowded_out > 0;
         let advise = |measure: &Measure| match measure {
             Measure::Overshoot => advice::on_overshoot(self.recording, rule).into(),
             Measure::Denied => advice::on_denials(self.recording, rule, &figures),
@@ -277,10 +361,10 @@ impl Context<'_> {
             unit: if rule.rule.has_slots() { "slots".into() } else { rule.limit.unit.clone() },
             burst,
             shadow: rule.limit.shadow,
-            verdict: match (&exceeded[..], figures.honest_checks, figures.crowded_out) {
-                ([], 0, 1..) => Outcome::Inconclusive,
-                ([], ..) => Outcome::Holds,
-                _ => Outcome::Fails,
+            verdict: match exceeded[..] {
+                [] if !is_crowded_out && !is_spoiled(&figures) => Outcome::Holds,
+                _ if exceeded.iter().any(is_certain) => Outcome::Fails,
+                _ => Outcome::Inconclusive,
             },
             advice: exceeded.iter().map(advise).collect(),
             exceeded,
@@ -288,6 +372,30 @@ impl Context<'_> {
             thresholds,
             figures,
         }
+    }
+
+    /// The shortest delay of checks that can explain why `measure` is above its threshold.
+    fn explaining_delay_ns(
+        &self,
+        rule: TestedRule<'_>,
+        measure: Measure,
+        figures: &RuleFigures,
+    ) -> u64 {
+        if let (Measure::Latency, Some(most)) = (measure, self.thresholds.latency) {
+            return to_ns(Duration::from_secs_f64(figures.p99_ms / 1e3).saturating_sub(most));
+        }
+        // A delay harms a check that cannot wait that long, or a key whose checks pile up meanwhile.
+        let wait_ns = self.recording.max_wait_us.map_or(WAIT_MARGIN_NS, |us| {
+            let round_trip_us = self.recording.cluster.round_trip_us.unwrap_or_default();
+            // A wait far below the round trip is too short on any machine.
+            u64::from(us).abs_diff(round_trip_us).saturating_mul(1_000)
+        });
+        let pile_up_ns = match refill_rate(rule.quota()) {
+            Some(rate) => scaled(capacity(rule.quota()), rate.period_ns, rate.count),
+            None if rule.rule.has_slots() => SLOT_TRANSIT_NS,
+            None => u64::MAX,
+        };
+        wait_ns.min(pile_up_ns).clamp(BEARABLE_NS_MIN, BEARABLE_NS_MAX)
     }
 
     /// Half the overshoot of members that share nothing. The worst attack on a small limit comes

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use relay::{LinkProfile, Relay};
 use super::certificates;
 use super::faults::{FaultAction, FaultStep, node_name};
 use super::listeners::NodeListeners;
-use super::node::{LocalNode, NodeSpec, OptionalListener};
+use super::node::{Launch, LocalNode, NodeSpec, OptionalListener};
 use crate::clock;
 use crate::error::BenchError;
 use crate::pin::Pins;
@@ -57,7 +58,16 @@ impl LocalCluster {
     /// # Errors
     /// Fails if a node does not start, or they do not find each other in time.
     pub fn start(config: &LocalClusterConfig<'_>) -> Result<Self, BenchError> {
-        let folder = Arc::new(Folder::new()?);
+        Self::start_in(Folder::new()?, config, |it| Command::new(it))
+    }
+
+    /// Like [`Self::start`], in a `folder` that may have files for the nodes.
+    pub(crate) fn start_in(
+        folder: Folder,
+        config: &LocalClusterConfig<'_>,
+        launch: Launch,
+    ) -> Result<Self, BenchError> {
+        let folder = Arc::new(folder);
         let names: Vec<String> = (0..config.nodes).map(node_name).collect();
         certificates::issue(&folder, &names)?;
         // The sockets stay open until all addresses are chosen, or some port would come twice.
@@ -75,7 +85,7 @@ impl LocalCluster {
             let listeners =
                 NodeListeners { udp: udp[index], ..NodeListeners::free(folder.path(), &name)? };
             let spec = NodeSpec { program, cpus, memory_mib, optional, tables };
-            LocalNode::spawn_in(Arc::clone(&folder), name, listeners, &spec)
+            LocalNode::spawn_in(Arc::clone(&folder), name, listeners, &spec, launch)
         };
         let nodes = names.into_iter().enumerate().map(spawn).collect::<Result<_, _>>()?;
         let cluster = Self { nodes, relay, is_independent: false };

@@ -26,6 +26,9 @@ pub enum OptionalListener {
     Redis,
 }
 
+/// Makes the command for a program.
+pub(super) type Launch = fn(&Path) -> Command;
+
 /// How to start a node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeSpec<'s> {
@@ -50,6 +53,7 @@ pub struct LocalNode {
     pub listeners: NodeListeners,
     name: String,
     program: PathBuf,
+    launch: Launch,
     is_killed: bool,
     /// Declared after the process, so that it is removed after that exits.
     folder: Arc<Folder>,
@@ -63,7 +67,7 @@ impl LocalNode {
     pub fn spawn(spec: &NodeSpec<'_>) -> Result<Self, BenchError> {
         let folder = Arc::new(Folder::new()?);
         let listeners = NodeListeners::free(folder.path(), PROGRAM)?;
-        Self::spawn_in(folder, PROGRAM.to_owned(), listeners, spec)
+        Self::spawn_in(folder, PROGRAM.to_owned(), listeners, spec, |it| Command::new(it))
     }
 
     /// Starts the node `name` in a folder that others may share.
@@ -72,11 +76,12 @@ impl LocalNode {
         name: String,
         listeners: NodeListeners,
         spec: &NodeSpec<'_>,
+        launch: Launch,
     ) -> Result<Self, BenchError> {
         folder.write(&format!("{name}.toml"), &file_text(spec, &listeners))?;
         let program = program(spec.program)?;
-        let process = start(&program, &folder, &name, spec.cpus)?;
-        Ok(Self { process, listeners, name, program, is_killed: false, folder })
+        let process = start(launch(&program), &folder, &name, spec.cpus)?;
+        Ok(Self { process, listeners, name, program, launch, is_killed: false, folder })
     }
 
     /// Kills the node, as a crash would.
@@ -95,7 +100,7 @@ impl LocalNode {
     /// # Errors
     /// Fails if the process cannot start.
     pub fn start_again(&mut self) -> Result<(), BenchError> {
-        self.process = start(&self.program, &self.folder, &self.name, None)?;
+        self.process = start((self.launch)(&self.program), &self.folder, &self.name, None)?;
         self.is_killed = false;
         Ok(())
     }
@@ -184,12 +189,11 @@ impl LocalNode {
 }
 
 fn start(
-    program: &Path,
+    mut command: Command,
     folder: &Folder,
     name: &str,
     cpus: Option<&CpuList>,
 ) -> Result<Process, BenchError> {
-    let mut command = Command::new(program);
     command.arg("--config").arg(folder.path().join(format!("{name}.toml"))).args(["--node", name]);
     Process::start(name, &mut command, folder, cpus)
 }

@@ -26,8 +26,8 @@ pub(crate) struct BenchArgs {
     /// sample limits; with --nodes, the nodes' own]
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
-    /// Test only these limits, or overrides as LIMIT/OVERRIDE. With --nodes, this also lets the test
-    /// use up a bucket that real callers share
+    /// Test only these limits, overrides as LIMIT/OVERRIDE, or plans as LIMIT/plan:NAME. With
+    /// --nodes, this also lets the test use up a bucket that real callers share
     #[arg(long, value_delimiter = ',', value_name = "NAME,...")]
     limit: Vec<String>,
     /// Length of the run: up to 60m [default: 6s, or 1m of a trace]
@@ -69,7 +69,8 @@ pub(super) struct ReportArgs {
     /// that `rlnode explain` gives]
     #[arg(long, value_name = "BOUND", value_parser = parse_overshoot)]
     max_overshoot: Option<OvershootBound>,
-    /// Most honest checks that may be denied [default: 0.5%, and no bound under faults]
+    /// Most honest checks that may be denied; one key may lose ten times this part [default: 0.5%,
+    /// and no bound under faults]
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     max_denied: Option<u32>,
     /// Highest p99 of the latency [default: no bound]

@@ -116,7 +116,10 @@ impl BenchArgs {
         faults.verify(members, self.plan_options().length_ns)?;
         let file = config_file::find(self.config.clone()).ok();
         let config = load(file.as_deref(), NODE)?;
-        let limits = Limits::of(&config.plan)?;
+        let limits = match self.traces.is_empty() {
+            true => Limits::with_made_up_customers(&config.plan, &self.plan_options().named)?,
+            false => Limits::of(&config.plan)?,
+        };
         let own =
             || std::env::current_exe().map_err(|error| format!("cannot find rlnode: {error}"));
         let program = self.local.rlnode.clone().map_or_else(own, Ok)?;
