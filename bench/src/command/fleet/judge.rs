@@ -1,11 +1,10 @@
 //! Judges a run by the answers that its clients got, next to an exact token bucket. It does no I/O.
 //!
-//! A client knows only that a decision fell between sending and receipt. A key is therefore *honest*
-//! only if an exact limiter admits all its checks, wherever in those intervals it decides them.
+//! `bench::exact` is the judge, as in `rlnode bench`. This module adds up its findings for all keys.
 
 use std::collections::BTreeMap;
 
-use bench::exact::ExactQuota;
+use bench::exact::{Demand, ExactQuota};
 use bench::histogram::TimeHistogram;
 use bench::units::{ms, percent};
 use lab::worst_window::DecisionInterval;
@@ -26,7 +25,10 @@ pub(super) struct ClientFigures {
     pub(super) decided: u64,
     /// Checks that were decided while members were missing.
     pub(super) apart: u64,
-    /// The checks of honest keys. Their denials are the needless ones.
+    /// The checks that `rlnode bench` calls honest. That depends only on the times of sending.
+    pub(super) honest_as_sent: DeniedChecks,
+    /// The checks of keys that an exact limiter never denies, wherever between sending and receipt
+    /// it decides. Slow answers can remove a key from here.
     pub(super) honest: DeniedChecks,
     /// The same for each pattern.
     pub(super) honest_by_pattern: BTreeMap<KeyPattern, DeniedChecks>,
@@ -91,6 +93,7 @@ impl ClientFigures {
                     false => is_within = false,
                 }
             }
+            figures.honest_as_sent.add(honest_as_sent(rate, &checks));
             figures.decided += denials.checks;
             if is_honest(rate, &checks) {
                 figures.honest.add(denials);
@@ -151,6 +154,16 @@ fn by_key(schedule: &TrafficSchedule, seen: &[FrameRecord]) -> BTreeMap<u64, Vec
         });
     }
     by_key
+}
+
+/// The decided `checks` of one key that were honest when it sent them.
+fn honest_as_sent(rate: Rate, checks: &[SentCheck]) -> DeniedChecks {
+    let demands =
+        checks.iter().map(|it| Demand { sent_ns: it.sent_ns, units: it.cost, hold_ns: None });
+    let until_ns = ExactQuota::new(&rate.into(), 0).honest_until_ns(demands, 0);
+    let decisions = checks.iter().filter(|it| it.sent_ns < until_ns).filter_map(|it| it.decision);
+    let denials = decisions.clone().filter(|(_, is_admitted)| !is_admitted);
+    DeniedChecks { checks: decisions.count() as u64, denied: denials.count() as u64 }
 }
 
 /// Whether an exact bucket admits all `checks`, whenever it decides each between sending and receipt.
@@ -217,6 +230,7 @@ mod tests {
         let one_of_two = DeniedChecks { checks: 2, denied: 1 };
         assert_eq!((after(10).honest, after(10).borderline.checks), (one_of_two, 0));
         assert_eq!((after(11).honest.checks, after(11).borderline), (0, one_of_two));
+        assert_eq!([10, 11, 900].map(|ms| after(ms).honest_as_sent), [one_of_two; 3]);
     }
 
     #[test]

@@ -16,7 +16,8 @@ impl Report for FleetBenchReport {
             "{checks_per_s} checks/s per loaded node, for {seconds} s, on {machine}\n\
              A denial is needless if an exact limiter admits every check of its key, at any time \
              between sending\nand receipt. It is borderline if that holds only for some of those \
-             times. Costs are per node."
+             times. Costs are per node.\n\
+             \"As sent\" has the checks that `rlnode bench` calls honest, by their sending alone."
         ));
         self.programs.iter().fold(page, add_program)
     }
@@ -51,6 +52,7 @@ fn add_program(page: Page, program: &ProgramRuns) -> Page {
         })
         .column("needless/checks", |it| fraction(it.clients.honest))
         .column("borderline", |it| fraction(it.clients.borderline))
+        .column("as sent", |it| fraction(it.clients.honest_as_sent))
         .column("at once", pattern(KeyPattern::AtOnce))
         .column("logins", pattern(KeyPattern::Logins))
         .column("large cost", pattern(KeyPattern::LargeCost))

@@ -174,23 +174,29 @@ fn goals(runs: &[FleetBenchRun], checks_per_s: u64) -> Vec<GoalResult> {
     let needless = |run: &FleetBenchRun| {
         run.needless_percent.max(run.needless_percent_of_bursts.unwrap_or_default())
     };
-    let nearby = worst(&|run| (!run.is_distant()).then(|| needless(run)));
+    let as_sent = |run: &FleetBenchRun| run.clients.honest_as_sent.percent();
+    let nearby =
+        |figure: fn(&FleetBenchRun) -> f64| worst(&|run| (!run.is_distant()).then(|| figure(run)));
     // The node's default wait is too short for distant peers by design.
-    let distant = worst(&|run| {
-        let has_goal = run.members <= DISTANT_MEMBERS_MAX && run.max_wait_us.is_some();
-        (run.is_distant() && has_goal).then(|| needless(run))
-    });
+    let distant = |figure: fn(&FleetBenchRun) -> f64| {
+        worst(&|run| {
+            let has_goal = run.members <= DISTANT_MEMBERS_MAX && run.max_wait_us.is_some();
+            (run.is_distant() && has_goal).then(|| figure(run))
+        })
+    };
     let large = worst(&|run| {
         let burst = run.rate.count;
         (burst >= LARGE_BURST).then(|| 100.0 * run.clients.overshoot_units / burst as f64)
     });
     let small = worst(&|run| (run.rate.count < LARGE_BURST).then_some(run.clients.overshoot_units));
     let goals = [
-        ("needless denials on a LAN, %", nearby, 0.1),
-        ("needless denials between distant nodes, %", distant, 0.5),
+        ("needless denials on a LAN, %", nearby(needless), 0.1),
+        ("needless denials between distant nodes, %", distant(needless), 0.5),
         ("overshoot, % of a burst of 100 or more", large, 5.0),
         ("overshoot of a smaller burst, units", small, 2.0),
         ("p99 under Zipf: 10/s / 100/s", latency, 2.0),
+        ("honest as sent, but denied on a LAN, %", nearby(as_sent), 0.1),
+        ("honest as sent, but denied between distant nodes, %", distant(as_sent), 0.5),
     ];
     let judge = |(what, figure, goal): (_, Option<f64>, _)| {
         figure.map(|figure| GoalResult::at_most(what, figure, goal))
@@ -256,6 +262,16 @@ mod tests {
         assert_eq!(distant("--round-trip 40ms --members 9"), Some((25.0, false)));
         assert_eq!(distant("--round-trip 40ms --members 10"), None);
         assert_eq!(distant("--round-trip 40ms --max-wait node"), None);
+    }
+
+    #[test]
+    fn slow_answers_do_not_hide_denials_from_the_goals() {
+        let honest_as_sent = DeniedChecks { checks: 4, denied: 1 };
+        let clients = ClientFigures { honest_as_sent, ..ClientFigures::default() };
+        for arguments in ["zipf", "zipf --round-trip 150ms"] {
+            let runs = [run(arguments, clients.clone())];
+            assert_eq!(goal(&runs, 300, "honest as sent"), Some((25.0, false)));
+        }
     }
 
     #[test]
