@@ -78,6 +78,11 @@ impl OriginTable {
         self.by_id.get(&origin).map_or(0, |it| self.places[usize::from(*it)].mark(part).seen)
     }
 
+    /// Returns whether `part` has all the batches that `vector` names.
+    pub(crate) fn covers(&self, part: u16, vector: &VersionVector) -> bool {
+        vector.0.iter().all(|(origin, version)| self.seen(*origin, part) >= version.seen)
+    }
+
     /// Returns the vector of the first of `parts`, and where the parts with that vector end.
     pub(crate) fn run(&self, parts: &Range<u16>) -> (VersionVector, u16) {
         let uneven = self.states().filter(|it| it.marks.len() > 1);
@@ -103,6 +108,10 @@ impl OriginTable {
         }
         (state.active_ns, state.is_saved) = (now_ns, false);
         state.even_out();
+        debug_assert!(
+            state.marks.iter().all(|it| !(place.previous..place.positions.end).contains(&it.seen)),
+            "no part accepts a batch twice"
+        );
         if is_even { PartSet::ALL } else { parts }
     }
 
@@ -210,6 +219,7 @@ impl OriginState {
     }
 
     fn version(&self, OriginMark { seen, dropped }: OriginMark) -> OriginVersion {
+        debug_assert_eq!(dropped, segment_start(dropped), "a tail drops only whole segments");
         OriginVersion { seen, dropped, active_ns: self.active_ns }
     }
 

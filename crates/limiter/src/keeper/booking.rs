@@ -39,6 +39,8 @@ impl<'a> Bookkeeper<'a> {
         if !entry.is_kept || record.booking.stage == BookingStage::Settled {
             return false;
         }
+        debug_assert_eq!(record.booking.keeper, ledger.keeper(), "only the keeper books a record");
+        let before = record.progress();
         if let Some(postponed) = &mut ledger.paused {
             if record.closing.is_some() || record.expiry.version > record.booking.renewed {
                 postponed.insert(record.id);
@@ -58,6 +60,7 @@ impl<'a> Bookkeeper<'a> {
             return false;
         }
         record.booking.revision = record.booking.revision.saturating_add(1);
+        debug_assert!(record.progress() >= before, "a booking never goes back");
         true
     }
 

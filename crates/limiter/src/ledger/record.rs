@@ -113,6 +113,7 @@ impl ReservationRecord {
     /// Takes over what `other` knows better. Returns whether anything changed.
     pub(crate) fn merge(&mut self, other: Self) -> bool {
         let (mine, theirs) = (self.progress(), other.progress());
+        let newest_version = self.expiry.version.max(other.expiry.version);
         let is_first_booking = mine.0 == BookingStage::Unseen && theirs > mine;
         let has_newer_expiry = other.expiry.version > self.expiry.version
             || (is_first_booking && other.expiry.version == self.expiry.version);
@@ -141,6 +142,11 @@ impl ReservationRecord {
         if has_better_closing {
             self.closing = other.closing;
         }
+        debug_assert_eq!(
+            (self.progress(), self.expiry.version),
+            (mine.max(theirs), newest_version),
+            "a merged record has the later booking and the later renewal"
+        );
         theirs > mine || has_newer_expiry || has_better_closing || is_amended
     }
 

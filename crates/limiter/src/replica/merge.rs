@@ -138,6 +138,10 @@ impl Replica<'_> {
                 let new_rows = self.merge_buckets(now_ns, &run, &is_shared);
                 self.history.with(|history| {
                     history.join(&run.parts, &chunk.vector, since_ns);
+                    debug_assert!(
+                        history.origins.covers(run.parts.start, &own),
+                        "a merge never lowers a version"
+                    );
                     for row in new_rows
                         .iter()
                         .filter(|it| chunk.vector.of(it.origin).active_ns >= since_ns)

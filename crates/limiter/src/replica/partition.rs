@@ -83,6 +83,11 @@ impl Replica<'_> {
 }
 
 fn set_view(shards: &mut [LockedShard<'_>], view: &View) {
+    debug_assert!(
+        view.reachable.contains(view.me)
+            && view.reachable.minus(view.members.iter().map(|it| it.index).collect()).is_empty(),
+        "a group consists of this node and other members: {view:?}"
+    );
     let group = Arc::new(GroupView::new(view.clone()));
     for shard in shards {
         shard.peers().group = Arc::clone(&group);

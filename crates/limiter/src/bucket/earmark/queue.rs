@@ -133,6 +133,11 @@ impl CheckQueue {
         for at in 0..self.places.len() {
             self.set_at(at, self.places[at].progress.map(&step));
         }
+        debug_assert_eq!(
+            self.units.earmarked(),
+            self.places.iter().filter(|it| it.progress.is_some()).map(|it| it.cost).sum::<u64>(),
+            "the earmarked units are the costs of the checks that have an earmark"
+        );
     }
 
     /// Ends the newest earmarks until at most `units` remain. Their checks keep their places.

@@ -53,6 +53,7 @@ impl ReplicatedBucket<'_> {
         let mut demand = self.claim();
         let hot = self.usage.hot.as_mut().expect("only a hot bucket is dequeued");
         let total = hot.unpublished;
+        let open_before = hot.open_deltas;
         let older = hot.publish_older(expired);
         if hot.unpublished == 0 && demand == 0 && !hot.needs_publishing() && older.is_empty() {
             hot.clear_attempts();
@@ -60,6 +61,11 @@ impl ReplicatedBucket<'_> {
         }
         let when = hot.unpublished_times().last().map_or(current, |(when, _)| *when);
         let (spent, open_deltas) = (hot.publish(demand), hot.open_deltas);
+        debug_assert_eq!(
+            usize::from(open_deltas - open_before),
+            older.len() + 1,
+            "each delta awaits exactly one acknowledgement"
+        );
         // `Some(0)` from a node without an earmark is an objection to those of its peers.
         let earmarked = hot.earmarks_mut().and_then(|it| it.publish(total, open_deltas));
         if flush == Flush::Forced {

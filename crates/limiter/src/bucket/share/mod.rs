@@ -94,6 +94,10 @@ impl Share {
         };
         if group.reach > 1 {
             share.allowance = share.divide(parameters, &group.view, hash);
+            debug_assert!(
+                share.allowance + announced <= capacity.min(available + unseen),
+                "a share and the earmarks fit into what the group has: {share:?}"
+            );
         }
         share
     }
