@@ -449,11 +449,25 @@ impl Network {
         let end_ns = self.now_ns + ns;
         while self.now_ns < end_ns {
             self.now_ns += STEP_NS;
-            self.step();
+            if !self.step() {
+                let idle_ns = self.next_due_ns().min(end_ns).saturating_sub(self.now_ns + 1);
+                self.now_ns += idle_ns / STEP_NS * STEP_NS;
+            }
         }
     }
 
-    fn step(&mut self) {
+    /// Returns the time of the next timer or arrival. An overdue one is blocked by a fault, which
+    /// only the test can end.
+    fn next_due_ns(&self) -> u64 {
+        let timers = self.nodes.values().flat_map(|it| [it.poll_ns, it.ping_ns, it.wall_ns]);
+        let queues = self.connections.values().flat_map(|it| it.queues.as_flattened());
+        let arrivals = queues.filter_map(|queue| queue.front().map(|(at_ns, _)| *at_ns));
+        let times = timers.chain(arrivals).chain([self.dial_ns]);
+        times.filter(|at_ns| *at_ns > self.now_ns).min().unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether it polled a node, which may then want a flush in the next step.
+    fn step(&mut self) -> bool {
         if self.dials && self.now_ns >= self.dial_ns {
             self.dial_ns = self.now_ns + DIAL_NS;
             self.dial_all();
@@ -465,6 +479,7 @@ impl Network {
         }
         self.connections.retain(|_, connection| connection.closed != [true; 2]);
         let names: Vec<_> = self.nodes.keys().copied().collect();
+        let mut has_polled = false;
         for name in names {
             let now_ns = self.now_ns;
             let node = self.node(name);
@@ -488,8 +503,10 @@ impl Network {
                 node.poll_ns = node.cluster.poll(now_ns);
                 assert!(node.poll_ns > now_ns);
                 self.drain(name);
+                has_polled = true;
             }
         }
+        has_polled
     }
 
     fn dial_all(&mut self) {
