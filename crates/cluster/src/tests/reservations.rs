@@ -6,11 +6,13 @@ use limiter::{
     Limit, OnExpiry, Plan, Quota, Request, ReservationId, ReserveOptions, SettleOutcome,
     Settlement, Unmatched,
 };
+use wire::peer::{LedgerStep, write_ledger_step};
 
 use super::network::{Network, config, hourly, three};
 use super::resets::quotas;
 use crate::NodeSettings;
 use crate::config::{MS, SECOND};
+use crate::output::encode;
 
 fn reserve(net: &mut Network, name: &str, key: &[u8]) -> ReservationId {
     let (now_ns, requests) = (net.now_ns, [Request::check(b"", key)]);
@@ -108,6 +110,35 @@ fn a_record_that_overtakes_its_slot_through_a_third_node_adds_no_slot() {
             net.run(100 * MS);
             assert_eq!(ALL.map(|name| net.level_key(name, b"alice")), [8; 3], "{start_ms}");
         }
+    }
+}
+
+/// A node compared its slots with the records while only a part of a peer's flush had arrived. It
+/// freed a slot whose record was still on its way.
+#[test]
+fn slots_are_restored_only_between_flushes() {
+    const RECORDS: (&str, u8) = ("b", 0x0a);
+    const BATCH: (&str, u8) = ("b", 0x84);
+    let mut net = Network::new();
+    let slots = Limit::new("l", Quota::Concurrency { limit: 9, lease_ns: 16 * SECOND });
+    for name in ["a", "b"] {
+        net.start(name, config(name, 2), vec![slots.clone()]);
+    }
+    net.run(4 * SECOND);
+    net.arrived.clear();
+    reserve(&mut net, "a", b"alice");
+    net.run(SECOND);
+    net.arrived.retain(|it| [RECORDS, BATCH].contains(it));
+    assert_eq!(net.arrived, [RECORDS, BATCH, RECORDS], "a flush marks its start and its end");
+
+    // The test delivers the marks of the next flush itself, and leaves out the record.
+    net.lost.push(RECORDS);
+    reserve(&mut net, "a", b"alice");
+    for (step, free) in [(LedgerStep::BeforeUsage, 7), (LedgerStep::AfterUsage, 8)] {
+        let frame = encode(|out| _ = write_ledger_step(out, step, net.now_ns, &[]));
+        net.inject("b", net.link_of("b", "a"), &frame);
+        net.run(6 * SECOND);
+        assert_eq!(net.level_key("b", b"alice"), free, "{step:?}");
     }
 }
 

@@ -1,9 +1,11 @@
 //! Tests replication by passing deltas between limiters, without a network.
 
 mod deferred;
+mod merges;
 mod partitions;
 mod quotas;
 mod replication;
+mod reservations;
 mod scarcity;
 
 use limiter::replication::{Delta, Members, Sender, ShareConfig, View, ViewMember, member_id};

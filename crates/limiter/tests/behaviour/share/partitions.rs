@@ -90,6 +90,48 @@ fn short_partitions_neither_lose_usage_nor_refill() {
 }
 
 #[test]
+fn usage_that_is_unpublished_at_a_split_comes_off_the_quota_in_full() {
+    let group = Group::sharing(2, bucket(100, 100, HOUR));
+    assert_eq!(group.passes(0, START, "alice", 20), 20);
+    partition(&group, START, Members::only(0));
+    assert_eq!(group.left(START, "alice"), [30, 50]);
+}
+
+#[test]
+fn a_group_that_splits_again_and_reunites_keeps_what_it_had_left() {
+    let group = Group::sharing(4, bucket(120, 120, HOUR));
+    let three: Members = (0..3).collect();
+    partition(&group, START, three);
+    assert_eq!(group.passes(0, START, "alice", 30), 30);
+    sync_within(&group, START, &[three, Members::only(3)]);
+    assert_eq!(group.left(START, "alice"), [60, 60, 60, 30]);
+    group.regroup(START, &[three.without(2), Members::only(2), Members::only(3)]);
+    assert_eq!(group.left(START, "alice"), [40, 40, 20, 30]);
+    for me in three.iter() {
+        group.nodes[usize::from(me)].replica().regain(START, &view(4, me, three));
+    }
+    assert_eq!(group.left(START, "alice"), [60, 60, 60, 30]);
+}
+
+/// The member that returns has never heard of the earmark, and may spend the same units.
+#[test]
+fn an_earmark_holds_only_in_the_group_that_has_acknowledged_it() {
+    for has_returned in [false, true] {
+        let group = Group::sharing(3, bucket(90, 90, HOUR));
+        let sides = [Members::only(0).with(1), Members::only(2)];
+        partition(&group, START, sides[0]);
+        let large = Request::check(b"", b"alice").with_cost(55);
+        let passes = || group.nodes[0].decide(START, &large).unwrap().verdict.allowed;
+        assert!(!passes());
+        sync_within(&group, START, &sides);
+        if has_returned {
+            resync(&group, START);
+        }
+        assert_eq!(passes(), !has_returned);
+    }
+}
+
+#[test]
 fn a_full_level_drains_unreplicated_usage_at_the_groups_rate() {
     let group = Group::sharing(2, bucket(100, 1, SECOND));
     partition(&group, START, Members::only(0));

@@ -54,6 +54,16 @@ fn a_claim_forces_a_flush_only_if_the_new_share_is_too_small() {
     }
 }
 
+/// A node that only denies checks sends a claim without usage, and its share grows all the same.
+#[test]
+fn a_claim_without_usage_forces_a_flush_too() {
+    let group = Group::sharing(3, bucket(100, 1, SECOND));
+    assert_eq!([0, 1].map(|at| group.passes(at, START, "alice", 30)), [30; 2]);
+    let claim = Delta { spent: 0, ..group.due(0, START)[0] };
+    assert!(!forces_a_flush(&group, (0, 1), &[Delta { demand: 0, ..claim }]));
+    assert!(forces_a_flush(&group, (0, 1), &[claim]));
+}
+
 #[test]
 fn the_last_units_of_an_honest_key_reach_every_node() {
     for at in 0..5 {

@@ -1,0 +1,118 @@
+//! Merges that cross with batches, with other merges, or with the end of a crashed peer.
+
+use limiter::replication::{
+    BatchPlace, ChunkScope, Delta, Members, MergeChunk, PARTS, PartSet, part_of, segment_end,
+};
+use limiter::{Op, Request};
+
+use super::{Group, sender};
+use crate::support::{DAY, START, bucket, submit};
+
+fn three() -> Group {
+    Group::sharing(3, bucket(100, 1, DAY))
+}
+
+/// Spends `units` at the node `at`, and returns its batch, which no peer has yet.
+fn publish(group: &Group, at: usize, units: u64) -> (BatchPlace, Vec<Delta>) {
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(units);
+    submit(&group.nodes[at], START, &debit);
+    let deltas = group.due(at, START);
+    let replica = group.nodes[at].replica();
+    let origin = at as u64;
+    let previous = replica.version(origin).seen;
+    let place = BatchPlace { origin, previous, positions: previous..previous + 1 };
+    replica.record(START, &place, &deltas);
+    replica.acknowledged(START, &deltas);
+    (place, deltas)
+}
+
+/// Reads what `from` sends to `to` in a merge.
+fn read(group: &Group, from: usize, to: usize, scope: ChunkScope) -> MergeChunk {
+    let theirs = group.nodes[to].replica().vector();
+    group.nodes[from].replica().read_chunk(START, (0..PARTS, usize::MAX), &theirs, scope)
+}
+
+fn merge(group: &Group, from: usize, to: usize, scope: ChunkScope) {
+    group.nodes[to].replica().merge(START, read(group, from, to, scope), |_| true, Some);
+}
+
+/// Node 2 earmarks 60 units and crashes. Only the `informed` nodes have heard of the earmark.
+fn crash_with_earmark(group: &Group, informed: &[usize]) {
+    submit(&group.nodes[2], START, &Request::check(b"", b"alice").with_cost(60));
+    let deltas = group.due(2, START);
+    assert_eq!((deltas[0].spent, deltas[0].earmarked), (0, Some(60)));
+    for at in informed {
+        let replica = group.nodes[*at].replica();
+        replica.receive(START, &deltas, sender(2), &mut Vec::new());
+        replica.strand_earmarks(START, Members::only(2));
+    }
+}
+
+/// A batch that was still on an old link counted again, after the new link had brought its usage.
+#[test]
+fn a_batch_and_a_merge_with_the_same_usage_count_once_in_either_order() {
+    let group = three();
+    let (place, deltas) = publish(&group, 0, 10);
+    merge(&group, 0, 1, ChunkScope::Lacking);
+    assert_eq!(group.nodes[1].replica().record(START, &place, &deltas), PartSet::EMPTY);
+
+    let chunk = read(&group, 0, 2, ChunkScope::Lacking);
+    assert_eq!(chunk.rows.len(), 1);
+    let replica = group.nodes[2].replica();
+    assert_eq!(replica.record(START, &place, &deltas), PartSet::ALL);
+    replica.receive(START, &deltas, sender(0), &mut Vec::new());
+    replica.merge(START, chunk, |_| true, Some);
+    assert_eq!(group.left(START, "alice"), [90; 3]);
+}
+
+#[test]
+fn an_older_state_that_arrives_during_a_merge_lets_no_batch_count_again() {
+    let group = three();
+    publish(&group, 0, 10);
+    let older = read(&group, 0, 1, ChunkScope::Lacking);
+    let (place, deltas) = publish(&group, 0, 5);
+    let part = part_of(deltas[0].bucket.hash);
+    let newer = MergeChunk { parts: part..part + 1, ..read(&group, 0, 1, ChunkScope::Lacking) };
+    let replica = group.nodes[1].replica();
+    for chunk in [newer, older] {
+        replica.merge(START, chunk, |_| true, Some);
+        assert_eq!(group.left(START, "alice")[1], 85);
+    }
+    assert!(!replica.record(START, &place, &deltas).has(deltas[0].bucket));
+}
+
+/// The node in the middle has no rows for that usage, so its tail cannot serve the third node.
+#[test]
+fn usage_that_came_in_a_snapshot_is_passed_on_in_a_snapshot() {
+    let group = three();
+    publish(&group, 0, 10);
+    group.nodes[0].replica().drop_tail(|_, version| segment_end(version.seen));
+    merge(&group, 0, 1, ChunkScope::Lacking);
+    merge(&group, 1, 2, ChunkScope::Lacking);
+    assert_eq!(group.left(START, "alice"), [90; 3]);
+}
+
+/// A merge brought a crashed node's earmark as usage, and the node then counted it again.
+#[test]
+fn the_earmark_of_a_crashed_peer_counts_once() {
+    let group = three();
+    crash_with_earmark(&group, &[0, 1]);
+    group.nodes[0].replica().spend_stranded(START, Members::only(2));
+    assert_eq!(group.left(START, "alice")[..2], [40, 100]);
+    merge(&group, 0, 1, ChunkScope::Lasting);
+    assert_eq!(group.left(START, "alice")[..2], [40, 40]);
+    group.nodes[1].replica().spend_stranded(START, Members::only(2));
+    assert_eq!(group.left(START, "alice")[..2], [40, 40]);
+}
+
+/// A comparison under load left out the node's newest usage, and the difference stayed.
+#[test]
+fn a_comparison_adds_the_earmark_of_a_crashed_peer_to_the_newest_usage() {
+    let group = three();
+    crash_with_earmark(&group, &[0]);
+    group.nodes[0].replica().spend_stranded(START, Members::only(2));
+    publish(&group, 1, 5);
+    assert_eq!(group.left(START, "alice")[..2], [40, 95]);
+    merge(&group, 0, 1, ChunkScope::Lasting);
+    assert_eq!(group.left(START, "alice")[1], 35);
+}
