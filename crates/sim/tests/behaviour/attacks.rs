@@ -7,15 +7,15 @@
 
 use config::attack_results::{SEARCHED, WORST, Worst};
 use limiter::Accuracy;
-use sim::Simulation;
-use sim::attack::finds::{AttackFind, AttackFinds, SIZES};
+use sim::attack::finds::{AttackFind, AttackFinds, Origin, SIZES};
 use sim::attack::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
+use sim::{Scenario, Simulation};
 
 use crate::run_checked;
 
 const AGAIN: &str = "regenerate the finds: rlnode-sim attack 4 known --as-data";
 
-/// Runs the finds for clusters of `nodes` again.
+/// Runs the finds for clusters of `nodes` again. Each must cause its figure and break no invariant.
 fn run_again(nodes: usize) {
     let finds = AttackFinds::committed().unwrap();
     let of_size: Vec<&AttackFind> =
@@ -25,11 +25,20 @@ fn run_again(nodes: usize) {
         let (target, damage) = (find.target(), find.run().unwrap());
         let name = format!("replay {nodes} {} {}", find.class(), find.seed());
         assert_eq!(damage.figure(target.scale), find.figure, "{name}: {AGAIN}");
+        assert_eq!(damage.violations, Vec::<String>::new(), "{name}");
         if target.family == Family::Undisturbed {
             assert_eq!(damage.changes, 0, "{name}: nodes were lost: {AGAIN}");
-            assert_eq!(damage.violations, Vec::<String>::new(), "{name}");
+        } else if let Origin::Climb(_, attack) = &find.origin {
+            assert_recovers(attack);
         }
     }
+}
+
+/// Runs `attack` until the cluster has settled. Its own run may end sooner, and the simulator checks
+/// levels only in a healthy cluster.
+fn assert_recovers(attack: &Attack) {
+    let inspect_every_ns = attack.scenario().inspect_every_ns;
+    run_checked(&Scenario { inspect_every_ns, ..attack.scenario_with_quiet_end() });
 }
 
 #[test]
@@ -58,11 +67,13 @@ fn the_finds_for_ten_nodes_reproduce() {
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long seeds`"]
 fn the_finds_for_thirty_two_nodes_reproduce() {
     run_again(32);
 }
 
 #[test]
+#[ignore = "slow; run `scripts/long seeds`"]
 fn the_finds_for_fifty_nodes_reproduce() {
     run_again(50);
 }
@@ -103,8 +114,11 @@ fn the_published_figures_match_the_finds() {
     }
 }
 
+/// Measures an attack, from which the cluster must recover without breaking an invariant.
 fn damage(attack: &str) -> AttackDamage {
-    let scenario = Attack::parse(attack).unwrap().scenario();
+    let attack = Attack::parse(attack).unwrap();
+    assert_recovers(&attack);
+    let scenario = attack.scenario();
     AttackDamage::of(&scenario, &Simulation::run(scenario.clone()).unwrap())
 }
 
