@@ -279,7 +279,17 @@ fn a_check_waits_for_the_disks_of_the_leader_and_its_followers_at_once() {
 /// disks, two candidates deposed each other forever.
 #[test]
 fn voters_serve_and_fail_over_while_a_round_trip_and_a_sync_take_200_ms() {
-    for link_ms in (1..100).step_by(7) {
+    assert_serve_and_fail_over([1, 50, 99]);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn voters_serve_and_fail_over_however_the_link_and_the_disk_divide_200_ms() {
+    assert_serve_and_fail_over((1..100).step_by(7));
+}
+
+fn assert_serve_and_fail_over(links_ms: impl IntoIterator<Item = u64>) {
+    for link_ms in links_ms {
         simulate(async {
             let disk_ms = 199 - 2 * link_ms;
             let mut fleet = Fleet::new(link_ms, 3, &[LOGINS], None);

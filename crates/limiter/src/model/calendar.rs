@@ -305,16 +305,27 @@ mod tests {
     }
 
     #[test]
+    fn every_window_of_every_zone_in_a_leap_year_follows_the_local_date() {
+        assert_every_zone(2028, 2028);
+    }
+
+    #[test]
+    #[ignore = "slow; run `scripts/long seeds`"]
     fn every_window_of_every_zone_from_2025_to_2040_follows_the_local_date() {
+        assert_every_zone(2025, 2040);
+    }
+
+    fn assert_every_zone(first_year: i16, last_year: i16) {
         // A week more at each end completes the first and the last week.
-        let dates = jiff::civil::date(2024, 12, 25).series(days(1));
-        let dates: Vec<_> = dates.take_while(|day| *day <= jiff::civil::date(2041, 1, 7)).collect();
+        let dates = jiff::civil::date(first_year - 1, 12, 25).series(days(1));
+        let dates: Vec<_> =
+            dates.take_while(|day| *day <= jiff::civil::date(last_year + 1, 1, 7)).collect();
         let mut seen = Vec::new();
         let database = TimeZoneDatabase::bundled();
         assert!(database.available().count() > 500);
         for name in database.available() {
             let zone = database.get(name.as_str()).unwrap();
-            let mut begin_ms = ms("2024-12-24T00:00:00Z");
+            let mut begin_ms = ms(&format!("{}-12-24T00:00:00Z", first_year - 1));
             let observe = |&day| {
                 begin_ms = observed_begin_ms(&zone, day, begin_ms);
                 (day, begin_ms)

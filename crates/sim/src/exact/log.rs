@@ -88,7 +88,7 @@ impl ExactLog {
     pub fn refilled_before(&self, now_ns: u64, elapsed_ns: u64) -> i128 {
         let Some(end_ns) = now_ns.checked_sub(self.period_ns) else { return 0 };
         let begin_ns = end_ns.saturating_sub(elapsed_ns.min(self.period_ns));
-        let counted = self.spends.iter().filter(|(at_ns, _)| *at_ns <= end_ns);
+        let counted = self.spends.range(..self.spends.partition_point(|it| it.0 <= end_ns));
         counted.rev().take_while(|(at_ns, _)| *at_ns >= begin_ns).map(units).sum()
     }
 

@@ -3,6 +3,8 @@
 //! All usage must count once, at the time of the admitting node, and the overshoot must stay within
 //! the token bucket's bounds.
 
+use std::ops::Range;
+
 use sim::clock::{MS, SECOND};
 use sim::network::Partition;
 use sim::scenario::halves;
@@ -23,8 +25,18 @@ const OTHERS: [SimAlgorithm; 5] = [
 
 #[test]
 fn usage_counts_once_under_mixed_faults() {
+    assert_usage_counts_once(&[(3, 0..2)]);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn usage_counts_once_under_mixed_faults_on_two_to_five_nodes() {
+    assert_usage_counts_once(&[(2, 0..4), (3, 0..4), (5, 0..2)]);
+}
+
+fn assert_usage_counts_once(seeds_by_size: &[(usize, Range<u64>)]) {
     for algorithm in OTHERS {
-        for (nodes, seeds) in [(2, 0..4), (3, 0..4), (5, 0..2)] {
+        for (nodes, seeds) in seeds_by_size.iter().cloned() {
             for class in Class::ALL {
                 for seed in seeds.clone() {
                     let finding = SearchOptions::of(algorithm).run(nodes, class, seed).unwrap();
@@ -42,9 +54,19 @@ fn usage_counts_once_under_mixed_faults() {
 
 #[test]
 fn usage_counts_once_under_wall_clock_skew() {
+    assert_usage_counts_once_under_skew(0..1);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn usage_counts_once_under_wall_clock_skew_in_more_seeds() {
+    assert_usage_counts_once_under_skew(1..3);
+}
+
+fn assert_usage_counts_once_under_skew(seeds: Range<u64>) {
     for algorithm in [SimAlgorithm::FixedWindow, SimAlgorithm::SlidingWindow] {
         for class in Class::ALL {
-            for seed in 0..3 {
+            for seed in seeds.clone() {
                 let options = SearchOptions { algorithm, skew_ms: 250 };
                 let finding = options.run(3, class, seed).unwrap();
                 let replay = format!(

@@ -78,9 +78,19 @@ fn a_wait_below_the_round_trip_denies_honest_bursts_at_once() {
 
 #[test]
 fn no_algorithm_denies_an_honest_key() {
+    assert_every_algorithm_holds(150);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn no_algorithm_denies_an_honest_key_under_more_load() {
+    assert_every_algorithm_holds(500);
+}
+
+fn assert_every_algorithm_holds(per_s: u64) {
     for algorithm in SimAlgorithm::ALL {
         for limit in [limits()[0], limits()[2]] {
-            assert_holds(&on_a_lan(8, limit.by(algorithm), FleetKeys::Zipf, 500), 0.1);
+            assert_holds(&on_a_lan(8, limit.by(algorithm), FleetKeys::Zipf, per_s), 0.1);
         }
     }
 }
@@ -88,7 +98,17 @@ fn no_algorithm_denies_an_honest_key() {
 /// Forced flushes caused more forced flushes, outside the budget.
 #[test]
 fn batches_hardly_grow_with_the_cluster() {
+    assert_batches_hardly_grow(16);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn batches_hardly_grow_up_to_thirty_two_nodes() {
+    assert_batches_hardly_grow(32);
+}
+
+fn assert_batches_hardly_grow(nodes_max: usize) {
     let run = |nodes| assert_holds(&on_a_lan(nodes, limits()[3], FleetKeys::Zipf, 1_000), 0.1);
-    let [few, many] = [3, 32].map(|nodes| run(nodes).batches_per_s);
+    let [few, many] = [3, nodes_max].map(|nodes| run(nodes).batches_per_s);
     assert!(many <= 3.0 * few, "{many} and {few} batches per second");
 }

@@ -4,8 +4,18 @@ use sim::lives::{run, search};
 
 #[test]
 fn usage_counts_once_whatever_restarts_returns_or_joins() {
+    assert_usage_counts_once(0..60);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn usage_counts_once_in_more_seeds() {
+    assert_usage_counts_once(60..120);
+}
+
+fn assert_usage_counts_once(seeds: std::ops::Range<u64>) {
     let mut lines = Vec::new();
-    let failed = search(0..120, |line| lines.push(line.to_owned())).unwrap();
+    let failed = search(seeds, |line| lines.push(line.to_owned())).unwrap();
     assert_eq!(failed, 0, "see `rlnode-sim replay lives SEED`: {lines:#?}");
 }
 

@@ -30,8 +30,18 @@ fn overshoot_percent_max(class: Class) -> f64 {
 
 #[test]
 fn clients_get_every_unit_and_accurate_waits_with_every_algorithm() {
+    assert_clients_are_served([(2, 10), (3, 7), (10, 2)]);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn clients_get_every_unit_and_accurate_waits_in_more_seeds() {
+    assert_clients_are_served([(2, 30), (3, 20), (10, 5)]);
+}
+
+fn assert_clients_are_served(seeds_by_size: [(usize, u64); 3]) {
     for algorithm in sim::SimAlgorithm::ALL {
-        for (nodes, seeds) in [(2, 30), (3, 20), (10, 5)] {
+        for (nodes, seeds) in seeds_by_size {
             for seed in 0..seeds {
                 let faults = SearchOptions::of(algorithm)
                     .run(nodes, Class::Clients, seed)
@@ -49,20 +59,28 @@ fn clients_get_every_unit_and_accurate_waits_with_every_algorithm() {
 
 #[test]
 fn two_nodes_under_mixed_faults() {
-    search(2, 0..12);
+    search(2, 0..6);
 }
 
 #[test]
 fn three_nodes_under_mixed_faults() {
-    search(3, 0..10);
+    search(3, 0..5);
 }
 
 #[test]
 fn five_nodes_under_mixed_faults() {
-    search(5, 0..6);
+    search(5, 0..3);
 }
 
 #[test]
 fn ten_nodes_under_mixed_faults() {
-    search(10, 0..2);
+    search(10, 0..1);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long seeds`"]
+fn more_seeds_under_mixed_faults() {
+    for (nodes, seeds) in [(2, 6..12), (3, 5..10), (5, 3..6), (10, 1..2)] {
+        search(nodes, seeds);
+    }
 }
