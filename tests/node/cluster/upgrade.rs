@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use limiter::Op;
+use serde_json::json;
 use testkit::client::read_frame;
 use testkit::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated, await_left, spend};
 use testkit::process::rlnode_path;
@@ -145,7 +146,39 @@ fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
     }
 }
 
-/// A member that is upgraded last keeps its old file, and gets none of the voters' messages.
+/// Each voter continues from the files of the other program, and no login is forgotten or counts twice.
+#[test]
+#[cfg(feature = "exact")]
+#[ignore = "needs the program of a former release: scripts/upgrade"]
+fn old_and_new_voters_hold_an_exact_limit_together() {
+    use super::exact::{LOGINS, VOTERS, await_voters, logins};
+    if is_former_before_0_3_0() {
+        return process::report("the former release has no exact limits");
+    }
+    for replacement in [Replacement::StopAndStart, Replacement::Handover] {
+        let (fleet, mut nodes) = start_former(&format!("{VOTERS}{LOGINS}"));
+        await_voters(&nodes);
+        for program in UPGRADE_AND_RETURN {
+            for index in 0..nodes.len() {
+                let user = format!("{program:?}-{index}");
+                let log_in = |nodes: &[Node]| -> Vec<_> {
+                    nodes.iter().map(|node| logins(&node.stream_path(), &user, 1)).collect()
+                };
+                assert_eq!(log_in(&nodes), [1, 1, 1], "{user} before {replacement:?}");
+                replace_one(&fleet, &mut nodes, index, program, replacement);
+                pause(PHASE);
+                await_voters(&nodes);
+                assert_eq!(log_in(&nodes), [1, 1, 0], "{user} after {replacement:?}");
+                // The other two would hide a voter that has given up its files.
+                let name = nodes[index].fixture().node();
+                assert!(!fleet.folder().join(format!("{name}.exact/log.damaged")).exists());
+            }
+        }
+        assert_none_refused(&nodes);
+    }
+}
+
+/// A member before 0.3.0 keeps its old file until it is upgraded, and gets none of the voters' messages.
 #[test]
 #[cfg(feature = "exact")]
 #[ignore = "needs the program of a former release: scripts/upgrade"]
@@ -204,10 +237,21 @@ fn the_fleet_status_names_a_member_of_the_former_release() {
     let nodes = nodes.map(|(name, program)| spawn(&fleet, name, program)).map(Node::await_ready);
     await_connected(&nodes);
     let report = nodes[0].connection().get("/v1/fleet").json();
-    assert_eq!(report["members"][1]["no_report"], "old_release");
+    let version = former_version();
     let mut attention = report["attention"].as_array().expect("a list").iter();
-    assert!(attention.any(|it| it["kind"] == "version" && it["subjects"][0] == "b"), "{report}");
-    assert_eq!(nodes[0].connection().get("/v1/top").json()["lacking"][0], "b");
+    let is_named = attention.any(|it| it["kind"] == "version" && it["subjects"][0] == "b");
+    // A revision since the last release has this tree's version.
+    assert_eq!(is_named, version != env!("CARGO_PKG_VERSION"), "{report}");
+    let lacking = |node: &Node| node.connection().get("/v1/top").json()["lacking"].take();
+    if is_former_before_0_3_0() {
+        assert_eq!(report["members"][1]["no_report"], "old_release");
+        assert_eq!(lacking(&nodes[0]), json!(["b"]));
+    } else {
+        assert_eq!(report["members"][1]["health"]["version"], version);
+        let report = nodes[1].connection().get("/v1/fleet").json();
+        assert_eq!(report["members"][0]["health"]["version"], env!("CARGO_PKG_VERSION"));
+        nodes.iter().for_each(|node| assert_eq!(lacking(node), json!([])));
+    }
 }
 
 /// Starts three nodes of the former release.
@@ -240,21 +284,32 @@ fn replace(fleet: &Fleet, nodes: &mut Vec<Node>, programs: &[Program], replaceme
         for index in 0..nodes.len() {
             pause(PHASE);
             assert_none_refused(nodes);
-            let name = nodes[index].fixture().node().to_owned();
-            if replacement == Replacement::Handover {
-                install(fleet, &name, program);
-                nodes[index].restart();
-            } else {
-                nodes.remove(index).stop();
-                nodes.insert(index, spawn(fleet, &name, program).await_ready());
-            }
-            let running = fs::read_link(format!("/proc/{}/exe", nodes[index].id()));
-            assert_eq!(running.ok(), Some(path_of(program)));
-            await_connected(nodes);
+            replace_one(fleet, nodes, index, program, replacement);
         }
     }
     pause(PHASE);
     assert_none_refused(nodes);
+}
+
+#[track_caller]
+fn replace_one(
+    fleet: &Fleet,
+    nodes: &mut Vec<Node>,
+    index: usize,
+    program: Program,
+    replacement: Replacement,
+) {
+    let name = nodes[index].fixture().node().to_owned();
+    if replacement == Replacement::Handover {
+        install(fleet, &name, program);
+        nodes[index].restart();
+    } else {
+        nodes.remove(index).stop();
+        nodes.insert(index, spawn(fleet, &name, program).await_ready());
+    }
+    let running = fs::read_link(format!("/proc/{}/exe", nodes[index].id()));
+    assert_eq!(running.ok(), Some(path_of(program)));
+    await_connected(nodes);
 }
 
 fn spawn(fleet: &Fleet, name: &str, program: Program) -> Node {
@@ -281,9 +336,21 @@ fn path_of(program: Program) -> PathBuf {
     fs::canonicalize(path).expect("the program exists")
 }
 
-#[expect(clippy::disallowed_methods, reason = "`scripts/upgrade FILE` sets it")]
+#[expect(clippy::disallowed_methods, reason = "`scripts/upgrade` sets it")]
 fn former() -> std::ffi::OsString {
-    std::env::var_os(FORMER).expect("`scripts/upgrade FILE` names the former program")
+    std::env::var_os(FORMER).expect("`scripts/upgrade` names the former program")
+}
+
+fn former_version() -> String {
+    let mut command = Command::new(former());
+    command.arg("--version");
+    let printed = process::finish(command).stdout;
+    printed.trim().strip_prefix("rlnode ").expect("a version").to_owned()
+}
+
+/// Release 0.2.0 reports the version 0.1.0 too.
+fn is_former_before_0_3_0() -> bool {
+    former_version() == "0.1.0"
 }
 
 /// Asserts that no node refused a peer as foreign or incompatible.
