@@ -2,6 +2,7 @@
 # The Helm chart. This script plays the kubelet and the cluster's DNS: it runs the image with the
 # rendered arguments, variables and volumes, each pod in a network namespace of its own.
 manual=$PWD/docs/operate/kubernetes.md
+released=$PWD/tests/compatibility/packages/chart-values.yaml
 # shellcheck source=packaging/checks/lib.sh
 source "${BASH_SOURCE[0]%/*}/lib.sh"
 
@@ -202,6 +203,12 @@ cp pod.json before.json
 render 100/day --set nameOverride=null,fullnameOverride=null,openshift=null,storage=null \
     --set cluster.secret=null,cluster.tlsSecretType=null,exact=null
 cmp before.json pod.json
+
+claim "every released value is accepted, and has the default that it had"
+for values in "$VALUES" cluster.secret.name=secret,storage.hostPath=/usage,exact.voters=3,exact.storageSize=2Gi; do
+    template --set "$values" >default.yaml
+    template --set "$values" --values "$released" | cmp default.yaml -
+done
 
 claim "names and selectors that were valid in earlier charts stay the same"
 long=$(printf 'a%.0s' {1..53})

@@ -1,4 +1,4 @@
-// A program for the Node package of release 0.2.0. It must compile and run.
+// A program for the Node package of the releases since 0.2.0. It must compile and run.
 //
 // An input type must accept all that it accepted, and an output type must have all that it had.
 // A new export, field or optional parameter therefore breaks nothing.
@@ -120,6 +120,15 @@ export type Promised = [
   Fits<typeof fastify.rateLimit, FastifyPluginCallback<FastifyOptions>>,
   Fits<Request["rlnode"], Answer | undefined>,
   Fits<FastifyRequest["rlnode"], Answer | undefined>,
+];
+
+type Warns = Optional<{ warn: (message: string) => void }>;
+
+/** What release 0.3.0 added. */
+export type PromisedLater = [
+  Accepts<express.RateLimitOptions, Warns>,
+  Accepts<fastify.RateLimitOptions, Warns>,
+  Fits<rlnode.Settled["unknownUnits"], string[] | undefined>,
 ];
 
 /** The defaults, which show while no node answers. */
