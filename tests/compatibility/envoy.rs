@@ -53,6 +53,7 @@ struct Asked {
     is_negative: bool,
     /// Requests per unit, and the number of the unit.
     limit: Option<(u32, i32)>,
+    unit_multiplier: Option<u32>,
 }
 
 /// The messages as Envoy has them, by the numbers of their fields.
@@ -72,7 +73,7 @@ mod messages {
         #[prost(message, repeated, tag = "1")]
         pub(super) entries: Vec<Text>,
         #[prost(message, optional, tag = "2")]
-        pub(super) limit: Option<RateLimit>,
+        pub(super) limit: Option<RateLimitOverride>,
         /// `google.protobuf.UInt64Value`.
         #[prost(message, optional, tag = "3")]
         pub(super) hits_addend: Option<Number>,
@@ -128,6 +129,18 @@ mod messages {
         pub(super) unit: i32,
         #[prost(string, tag = "3")]
         pub(super) name: String,
+        #[prost(message, optional, tag = "4")]
+        pub(super) unit_multiplier: Option<u32>,
+    }
+
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub(super) struct RateLimitOverride {
+        #[prost(uint32, tag = "1")]
+        pub(super) requests_per_unit: u32,
+        #[prost(int32, tag = "2")]
+        pub(super) unit: i32,
+        #[prost(message, optional, tag = "3")]
+        pub(super) unit_multiplier: Option<u32>,
     }
 
     /// Kuadrant's messages. A request begins with the domain and the descriptors, like Envoy's.
@@ -159,7 +172,7 @@ mod messages {
 }
 
 use messages::{
-    CommitRest, Descriptor, Number, RateLimit, RateLimitRequest, RateLimitResponse,
+    CommitRest, Descriptor, Number, RateLimitOverride, RateLimitRequest, RateLimitResponse,
     ReserveResponse, ReserveRest, Text,
 };
 
@@ -230,10 +243,10 @@ impl Call {
         let descriptor = |it: &Asked| Descriptor {
             entries: it.entries.iter().map(entry).collect(),
             hits_addend: it.hits.map(|value| Number { value }),
-            limit: it.limit.map(|(requests_per_unit, unit)| RateLimit {
+            limit: it.limit.map(|(requests_per_unit, unit)| RateLimitOverride {
                 requests_per_unit,
                 unit,
-                name: String::new(),
+                unit_multiplier: it.unit_multiplier,
             }),
             is_negative_hits: it.is_negative,
         };
@@ -249,7 +262,12 @@ fn status_of(headers: &HeaderMap) -> Option<i32> {
 fn shown(response: RateLimitResponse) -> Value {
     let statuses = response.statuses.into_iter().map(|status| {
         let limit = status.current_limit.map(|limit| {
-            json!({ "name": limit.name, "requests_per_unit": limit.requests_per_unit, "unit": limit.unit })
+            json!({
+                "name": limit.name,
+                "requests_per_unit": limit.requests_per_unit,
+                "unit": limit.unit,
+                "unit_multiplier": limit.unit_multiplier,
+            })
         });
         let reset_s = status.duration_until_reset.map(|reset| reset.value);
         json!({
@@ -281,6 +299,11 @@ fn paths_with_a_query_are_matched_as_they_were() {
 #[test]
 fn kuadrant_and_limits_in_descriptors_are_answered_as_they_were() {
     assert_answered("envoy/kuadrant.toml");
+}
+
+#[test]
+fn multipliers_and_merged_descriptors_are_answered_as_they_were() {
+    assert_answered("envoy/descriptors.toml");
 }
 
 #[track_caller]

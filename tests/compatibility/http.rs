@@ -140,6 +140,11 @@ fn usage_is_listed_as_it_was() {
 }
 
 #[test]
+fn a_fleet_is_watched_as_it_was() {
+    assert_answered("http/fleet.toml");
+}
+
+#[test]
 fn the_node_tells_of_itself_as_it_did() {
     assert_answered("http/node.toml");
 }

@@ -110,3 +110,14 @@ fn every_metric_of_a_table_of_customers_is_there() {
         "{listen}\n[[limit]]\nname = \"api\"\nrate = \"1/s\"\ncustomers = \"customers.csv\"\n";
     assert_kept("metrics/customers.txt", start_beside(file, &table).metrics().text());
 }
+
+#[test]
+fn every_alert_keeps_its_name() {
+    let mut promises = Promises::new("routes and silences that select an alert by its name");
+    let rules = text("../../contrib/prometheus/rlnode.rules.yml");
+    for name in text("metrics/alerts.txt").lines() {
+        let is_gone = !rules.contains(&format!("alert: {name}\n"));
+        promises.check(name, is_gone.then(|| "it is gone".to_owned()).as_slice());
+    }
+    promises.assert_kept();
+}

@@ -7,14 +7,18 @@ mod client_blocking;
 mod client_pacers;
 mod client_reservations;
 mod client_silence;
+mod client_units;
 mod client_words;
 mod limiter_algorithms;
+mod limiter_customers;
 mod limiter_in_process;
 mod limiter_reservations;
 mod member_in_process;
 mod member_paused;
 mod member_reservations;
+mod member_waits;
 mod tower_layer;
+mod tower_mock;
 
 use testkit::Node;
 

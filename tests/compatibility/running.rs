@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -73,6 +74,23 @@ fn a_node_starts_from_flags_or_from_the_file_that_it_finds() {
         promises.check(&format!("`rlnode {flags}`"), &pattern::faults(&expected, &found));
     }
     promises.assert_kept();
+}
+
+#[test]
+fn a_node_tells_systemd_that_it_has_started() {
+    let _promise = Promises::new("units with `Type=notify`, whose start would time out");
+    let folder = folder_with(&file(5));
+    let path = folder.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("a socket");
+    systemd.set_nonblocking(true).expect("a socket");
+    let mut command = rlnode(&[]);
+    command.env("NOTIFY_SOCKET", path);
+    let _node = spawn_by(command, Stdio::null(), &folder, "n1").await_ready();
+    let mut message = [0; 256];
+    wait_until("the node sends `READY=1`", PATIENCE, || {
+        let length = systemd.recv(&mut message).unwrap_or(0);
+        String::from_utf8_lossy(&message[..length]).lines().any(|line| line == "READY=1")
+    });
 }
 
 #[derive(Debug, Deserialize)]
