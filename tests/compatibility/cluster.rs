@@ -5,6 +5,7 @@ use testkit::address::on_loopback;
 use testkit::time::PATIENCE;
 use testkit::{run_in, wait_until};
 
+use crate::frames;
 use crate::metrics;
 use crate::node::{folder_with, spawn, write_private};
 use crate::pattern;
@@ -62,12 +63,17 @@ fn members_tell_of_each_other_as_they_did() {
     let round_trip = || a.status()["cluster"]["peers"][0]["rtt_us"].is_number();
     wait_until("`b` acknowledges", PATIENCE, round_trip);
     metrics::assert_kept("metrics/member.txt", a.metrics().text());
+    check(&mut promises, "`GET /v1/status` tells of the waits", "cluster/waits.json", &a.status());
+    promises
+        .check("a notice precedes the reply to a deferred frame", &frames::faults_of_notice(&a));
 
     drop(b);
     wait_until("`a` misses `b`", PATIENCE, || a.status()["cluster"]["reached"] == 1);
     let missing = a.status()["cluster"]["peers"][0]["state"].clone();
     promises
         .check("a member that is gone is `missing`", &pattern::faults(&"missing".into(), &missing));
+    let code = run_in(folder.path(), &["status", "--fleet", "--addr", "./a.sock"]).code;
+    promises.check("`status --fleet` then exits with 1", &pattern::faults(&1.into(), &code.into()));
     let forgotten = a.connection().request("POST", "/v1/nodes/b/forget", &[], b"").json();
     let expected = serde_json::json!({ "forgotten": "b", "members": 1 });
     promises.check("`POST /v1/nodes/b/forget`", &pattern::faults(&expected, &forgotten));

@@ -91,6 +91,10 @@ pub(crate) fn bytes_of(hex: &str) -> Vec<u8> {
     pairs.map(|byte| u8::from_str_radix(byte, 16).expect("two digits")).collect()
 }
 
+pub(crate) fn hex_of(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// The little-endian number of `size` bytes at `at`.
 fn number(bytes: &[u8], at: usize, size: usize) -> u64 {
     bytes[at..at + size].iter().rev().fold(0, |number, byte| (number << 8) | u64::from(*byte))
@@ -114,6 +118,9 @@ fn read(frame: &[u8]) -> Value {
         let versions = [frame[22], frame[23]];
         return json!({ "id": id, "error": number(frame, 20, 2), "versions": versions });
     }
+    if kind == 4 {
+        return json!({ "id": id, "wait_us": number(frame, 20, 4) });
+    }
     assert_eq!(kind, 2, "kind of {frame:x?}");
     let mut at = HEADER_BYTES;
     let answers = (0..number(frame, 18, 2)).map(|_| {
@@ -130,7 +137,12 @@ fn read_record(record: &[u8]) -> Value {
     }
     if record[3] & 8 != 0 {
         let (outcome, ttl_ms) = (record[64], number(record, 65, 4));
-        return json!({ "accepted": record[3] & 1 != 0, "outcome": outcome, "ttl_ms": ttl_ms });
+        return json!({
+            "accepted": record[3] & 1 != 0,
+            "outcome": outcome,
+            "ttl_ms": ttl_ms,
+            "unknown_units": record.get(69),
+        });
     }
     let name_bytes = usize::from(record[6]);
     let mut at = 64 + name_bytes;
@@ -204,6 +216,13 @@ fn assert_answered(file: &str, listener: Listener) {
         promises.check(&format!("{promise} (over {listener:?})"), &faults);
     }
     promises.assert_kept();
+}
+
+/// What is wrong with the first answer of a `member` to a frame that it must defer.
+pub(crate) fn faults_of_notice(member: &Node) -> Vec<String> {
+    let frame = bytes_of(&crate::promise::text("frames/deferred.hex"));
+    let first = Listener::Stream.ask(member, &frame).expect("an answer");
+    pattern::faults(&json!({ "id": 9, "wait_us": "<50000..1000000>" }), &read(&first))
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! `handover/` has recordings of real restarts. The tests first play their old process.
 //! For the other direction, they then play a new one, and must get back what they gave.
+//! [`crate::recordings`] does the same for the later releases.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,23 +33,26 @@ use crate::frames::bytes_of;
 use crate::node::{folder_with, spawn_by, write_private};
 use crate::pattern;
 use crate::promise::{Promises, text};
-use crate::saved::Records;
+use crate::saved::{History, Records};
 use crate::storage;
 
-const LOSS: &str = "upgrades and rollbacks by `rlnode restart`: they fail, or lose usage";
+pub(crate) const LOSS: &str =
+    "upgrades and rollbacks by `rlnode restart`: they fail, or lose usage";
 /// The kind of a message that is a step, in JSON.
 const STEP: u8 = 0;
+/// The kind of a message with a part of a member's history.
+const HISTORY: u8 = 4;
 /// Where the process that a restart runs finds the test.
 const MEETING_SOCKET: &str = "meeting.sock";
 
 /// A line of the recording.
-enum Recorded {
+pub(crate) enum Recorded {
     Step(Value),
     Usage(u8, Vec<u8>),
     Reply(Value),
 }
 
-fn recording(lines: &str) -> Vec<Recorded> {
+pub(crate) fn recording(lines: &str) -> Vec<Recorded> {
     let step = |text| serde_json::from_str(text).expect("JSON");
     let read = |line| match str::split_once(line, ' ').expect("a kind and a payload") {
         ("<", reply) => Recorded::Reply(step(reply)),
@@ -59,7 +63,7 @@ fn recording(lines: &str) -> Vec<Recorded> {
 }
 
 /// The socket between the two processes.
-struct Channel(UnixStream);
+pub(crate) struct Channel(UnixStream);
 
 impl Channel {
     fn new(socket: UnixStream) -> Self {
@@ -129,7 +133,7 @@ fn bind(role: &Value, folder: &Path) -> (OwnedFd, String) {
 
 /// Plays the old process for a node of the current tree. Returns the node, and the clients' ends of
 /// the connections by their listeners. The node's next restart runs the file `successor`.
-fn hand_over(
+pub(crate) fn hand_over(
     folder: &Arc<TempDir>,
     name: &str,
     recording: &[Recorded],
@@ -207,6 +211,12 @@ fn a_process_of_0_2_0_hands_over_to_this_one() {
     let mut promises = Promises::new(LOSS);
     let (node, clients) = hand_over_standalone();
     storage::check_usage(&node, &mut promises);
+    check_connections(clients, &mut promises);
+    promises.assert_kept();
+}
+
+/// Completes the request that each client of a recording had begun.
+pub(crate) fn check_connections(clients: Vec<(Value, UnixStream)>, promises: &mut Promises) {
     assert_eq!(clients.len(), 3, "the recording has three connections");
     for (listener, mut client) in clients {
         // The HTTP client was idle. The others were in a request, that of Redis in a RESP3 transaction.
@@ -226,11 +236,10 @@ fn a_process_of_0_2_0_hands_over_to_this_one() {
         let fault = (found != expected).then(|| format!("`{}`: {read:?}", found.escape_ascii()));
         promises.check(&format!("a connection of {listener} continues"), fault.as_slice());
     }
-    promises.assert_kept();
 }
 
 /// Requests a restart. Returns the socket that the new process gets, and one that keeps it running.
-fn begin_restart(node: &Node, operator: &mut HttpConnection) -> (Channel, UnixStream) {
+pub(crate) fn begin_restart(node: &Node, operator: &mut HttpConnection) -> (Channel, UnixStream) {
     let (script, this) = (node.fixture().folder().join("successor"), std::env::current_exe());
     let test = "--ignored --exact handover::the_new_process_passes_its_input_to_the_test";
     // Another process writes the script. One that is forked here could keep it open, and busy.
@@ -266,43 +275,78 @@ fn the_new_process_passes_its_input_to_the_test() {
     let _ = (&test.0).read(&mut [0]);
 }
 
-/// Plays a new process of release 0.2.0, which refuses every other step, order and kind of message.
-fn take_over(channel: &Channel) -> (Vec<Value>, Records) {
-    let (mut steps, mut records, mut phase) = (Vec::new(), Records::default(), "sockets");
+/// Plays a new process of a release, which refuses every other step, order and kind of message.
+/// Release 0.2.0 does not read the history.
+pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded> {
+    let mut messages = Vec::new();
+    let mut phase = "sockets";
     while phase != "ended" {
         let (kind, payload, socket) = channel.receive();
         if kind != STEP {
             assert_ne!(phase, "sockets", "usage follows the offer");
+            assert_eq!(kind == HISTORY, phase == "history", "only the history follows the end");
             let (saved_ns, list) = payload.split_first_chunk().expect("a time");
             let age_ns = boot_ns().checked_sub(u64::from_le_bytes(*saved_ns));
             let is_recent = age_ns.is_some_and(|it| u128::from(it) < PATIENCE.as_nanos());
             assert!(is_recent, "usage has the time since boot");
-            records.read(kind, list);
+            messages.push(Recorded::Usage(kind, list.to_vec()));
             continue;
         }
         let step: Value = serde_json::from_slice(&payload).expect("JSON");
         let name = step.as_str().or_else(|| Some(step.as_object()?.keys().next()?));
+        let mut reply = None;
         match (phase, name.expect("a step has a name"), socket.is_some()) {
             ("sockets", "socket", true) | ("serving", "connection", true) => {}
             ("sockets", "offer", _) => phase = "copying",
-            ("copying", "catch_up", _) => channel.send_step(&json!("caught_up"), None),
+            ("copying", "catch_up", _) => reply = Some(json!("caught_up")),
             ("copying", "take_over", _) => {
-                channel.send_step(&json!("serving"), None);
+                reply = Some(json!("serving"));
                 phase = "serving";
             }
-            ("serving", "end", _) => phase = "ended",
-            _ => panic!("release 0.2.0 refuses {step} in the phase `{phase}`"),
+            ("serving", "end", _) if reads_history && step["end"]["has_history"] == true => {
+                phase = "history";
+            }
+            ("serving", "end", _) | ("history", "history_end", _) => phase = "ended",
+            _ => panic!("the release refuses {step} in the phase `{phase}`"),
         }
-        steps.push(step);
+        messages.push(Recorded::Step(step));
+        if let Some(reply) = reply {
+            channel.send_step(&reply, None);
+            messages.push(Recorded::Reply(reply));
+        }
     }
-    (steps, records)
+    messages
+}
+
+/// What an old process has sent.
+#[derive(Default)]
+struct Sent {
+    steps: Vec<Value>,
+    records: Records,
+    history: History,
+}
+
+impl Sent {
+    fn of(messages: &[Recorded]) -> Self {
+        let mut sent = Self::default();
+        for message in messages {
+            match message {
+                Recorded::Step(step) => sent.steps.push(step.clone()),
+                Recorded::Usage(HISTORY, list) => sent.history.read(list),
+                Recorded::Usage(kind, list) => sent.records.read(*kind, list),
+                Recorded::Reply(_) => {}
+            }
+        }
+        sent
+    }
 }
 
 /// Restarts `node`, which must send the steps and the usage of `recording` that it got.
-fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut Promises) {
+pub(crate) fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut Promises) {
+    let given = Sent::of(recording);
     let mut operator = node.connection();
     let (channel, _process) = begin_restart(node, &mut operator);
-    let (steps, records) = take_over(&channel);
+    let found = Sent::of(&take_over(&channel, given.steps.contains(&json!("history_end"))));
     let response = operator.receive().expect("a response").json();
     let expected = json!({ "process": "<number>" });
     promises.check("`POST /v1/restart`", &pattern::faults(&expected, &response));
@@ -311,35 +355,33 @@ fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut Promises) {
         &pattern::faults(&json!(0), &json!(node.wait(PATIENCE).code())),
     );
 
-    let mut given = Records::default();
-    for line in recording {
-        match line {
-            Recorded::Step(step) => {
-                let mut step = step.clone();
-                if let Some(is_unshared) = step.pointer_mut("/end/is_unshared") {
-                    *is_unshared = "<bool>".into();
-                }
-                let is_sent = steps.iter().any(|it| pattern::faults(&step, it).is_empty());
-                let fault = (!is_sent).then(|| format!("it sends {}", json!(steps)));
-                promises.check(&format!("the step {step}"), fault.as_slice());
-            }
-            Recorded::Usage(kind, list) => given.read(*kind, list),
-            Recorded::Reply(_) => {}
+    for mut step in given.steps {
+        if let Some(is_unshared) = step.pointer_mut("/end/is_unshared") {
+            *is_unshared = "<bool>".into();
         }
+        let is_sent = found.steps.iter().any(|it| pattern::faults(&step, it).is_empty());
+        let fault = (!is_sent).then(|| format!("it sends {}", json!(found.steps)));
+        promises.check(&format!("the step {step}"), fault.as_slice());
     }
-    promises.check("the new process gets all usage", &given.faults(&records));
+    promises.check("the new process gets all usage", &given.records.faults(&found.records));
+    promises.check("the new process gets the history", &given.history.faults(&found.history));
 }
 
-#[test]
-fn this_process_hands_over_to_one_of_0_2_0() {
-    let mut promises = Promises::new(LOSS);
-    let (mut node, _clients) = hand_over_standalone();
+/// Waits until `node` serves the three connections of a recording, and the one that asks.
+pub(crate) fn await_connections(node: &Node) {
     wait_until("the node serves the connections", PATIENCE, || {
         let (metrics, counts) =
             (node.metrics().text().to_owned(), [("stream", 1), ("redis", 1), ("http", 2)]);
         let line = |(listener, count)| format!("rlnode_connections{{door=\"{listener}\"}} {count}");
         counts.map(line).iter().all(|line| metrics.contains(line))
     });
+}
+
+#[test]
+fn this_process_hands_over_to_one_of_0_2_0() {
+    let mut promises = Promises::new(LOSS);
+    let (mut node, _clients) = hand_over_standalone();
+    await_connections(&node);
     hand_back(&mut node, &recording(&text("handover/messages.txt")), &mut promises);
     promises.assert_kept();
 }

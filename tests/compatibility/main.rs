@@ -1,4 +1,4 @@
-//! What the releases 0.1.0 and 0.2.0 offer to their users, run unchanged against the current tree.
+//! What the releases offer to their users, run unchanged against the current tree.
 //!
 //! A later change adds to this test. It never changes or removes what is here: see README.md.
 
@@ -16,6 +16,8 @@ mod pattern;
 mod peers;
 mod programs;
 mod promise;
+mod recorder;
+mod recordings;
 mod redis;
 mod running;
 mod saved;

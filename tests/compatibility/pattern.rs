@@ -24,6 +24,21 @@ pub(crate) fn faults_of_text(expected: &str, found: &str) -> Vec<String> {
     }
 }
 
+/// A pattern for the fields and types of `value`. It leaves out nulls, whose type is unknown.
+pub(crate) fn shape_of(value: &Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let typed = fields.iter().filter(|(_, it)| !it.is_null());
+            typed.map(|(name, it)| (name.clone(), shape_of(it))).collect()
+        }
+        Value::Array(_) => "<list>".into(),
+        Value::Bool(_) => "<bool>".into(),
+        Value::Number(_) => "<number>".into(),
+        Value::String(_) => "<text>".into(),
+        Value::Null => Value::Null,
+    }
+}
+
 fn compare(at: &str, expected: &Value, found: &Value, faults: &mut Vec<String>) {
     match (expected, found) {
         (Value::String(kind), _) if kind.starts_with('<') && kind.ends_with('>') => {

@@ -1,4 +1,5 @@
-//! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame.
+//! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame, and the history
+//! that release 0.3.0 added to a handover.
 //!
 //! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
 //! panics where that release refuses the bytes.
@@ -103,6 +104,68 @@ impl Records {
             self.0.insert(format!("the reservation {id}"), record);
         }
     }
+}
+
+/// The usage in a member's tail, and how far the member has followed each origin.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// The units of each origin in each bucket. A node may add up their rows at any time.
+    units: BTreeMap<String, i64>,
+    /// The position up to which all parts have the batches of an origin.
+    seen: BTreeMap<u64, u64>,
+}
+
+impl History {
+    pub(crate) fn read(&mut self, payload: &[u8]) {
+        let mut list = Fields::of(payload, 0);
+        let mut ids = Vec::new();
+        while !list.is_empty() {
+            match list.fixed(1) {
+                0 => {
+                    let origin = list.fixed(8);
+                    let seen = (0..list.varint()).map(|_| list.varints(4)[1]).min();
+                    self.seen.extend(seen.map(|seen| (origin, seen)));
+                }
+                1 => {
+                    let _obsolete_part = list.varint();
+                }
+                kind @ 2..=4 => {
+                    let bucket = [numbered_id(&mut list, &mut ids), list.fixed(8)];
+                    let origin = numbered_id(&mut list, &mut ids);
+                    let _position = list.varint();
+                    let units = list.signed();
+                    let _age = list.varint();
+                    let window = list.varints(if kind == 3 { 2 } else { 0 });
+                    let name = format!("kind {kind} {window:?} of {origin:x} in {bucket:x?}");
+                    *self.units.entry(name).or_default() += units;
+                }
+                kind => panic!("release 0.3.0 refuses the piece {kind}"),
+            }
+        }
+    }
+
+    /// The usage and the batches that `found` lacks.
+    pub(crate) fn faults(&self, found: &Self) -> Vec<String> {
+        let rows = self.units.iter().filter_map(|(name, units)| {
+            let found = found.units.get(name).unwrap_or(&0);
+            (found != units).then(|| format!("the rows of {name} have {found} units, not {units}"))
+        });
+        let origins = self.seen.iter().filter_map(|(origin, seen)| {
+            let found = found.seen.get(origin);
+            let is_behind = found.is_none_or(|it| it < seen);
+            is_behind.then(|| format!("the origin {origin:x} is at {found:?}, not {seen}"))
+        });
+        rows.chain(origins).collect()
+    }
+}
+
+/// Reads an index into `ids`. The next unused index is followed by its id.
+fn numbered_id(list: &mut Fields<'_>, ids: &mut Vec<u64>) -> u64 {
+    let index = usize::try_from(list.varint()).expect("an index");
+    if index == ids.len() {
+        ids.push(list.fixed(8));
+    }
+    ids[index]
 }
 
 /// The payload of a peer frame of the type `kind`.

@@ -8,8 +8,9 @@ use testkit::time::unix_ms;
 use testkit::{Node, run_in};
 
 use crate::http::Exchange;
+use crate::issued::is_id;
 use crate::node::{folder_with, spawn};
-use crate::promise::{Promises, data, folder, text};
+use crate::promise::{Promises, folder, text};
 use crate::{metrics, redis};
 
 /// The bytes of a frame before its payload.
@@ -52,7 +53,15 @@ struct Usage {
 
 /// Checks that `node` has the usage with which the recorded node of release 0.2.0 ended.
 pub(crate) fn check_usage(node: &Node, promises: &mut Promises) {
-    let Usage { exchanges, commands } = data("storage/0.2.0/usage.toml");
+    check_usage_with(&[], node, promises);
+}
+
+/// The same for a node of a later release, which gave its reservations these `ids`.
+pub(crate) fn check_usage_with(ids: &[&str], node: &Node, promises: &mut Promises) {
+    let usage = text("storage/0.2.0/usage.toml");
+    let renamed = usage.split('"').filter(|it| is_id(it)).zip(ids);
+    let usage = renamed.fold(usage.clone(), |usage, (old, new)| usage.replace(old, new));
+    let Usage { exchanges, commands } = toml::from_str(&usage).expect("the expected usage");
     Exchange::check_all(&exchanges, node, promises);
     redis::Connection { over_tcp: false, commands }.check(node, promises);
 }
@@ -74,7 +83,7 @@ fn every_kind_of_record_of_0_2_0_is_read() {
 
 /// A frame without records that dates the end of `journal` to now. Reservations last for a day at
 /// most, so the recorded ones would be gone otherwise.
-fn idle_frame(journal: &[u8]) -> Vec<u8> {
+pub(crate) fn idle_frame(journal: &[u8]) -> Vec<u8> {
     let (mut rest, mut frame) = (journal, Vec::new());
     while let Some(head) = rest.first_chunk::<HEAD_BYTES>() {
         frame = head.to_vec();
@@ -82,8 +91,9 @@ fn idle_frame(journal: &[u8]) -> Vec<u8> {
         rest = &rest[HEAD_BYTES + length as usize..];
     }
     let journal_ns = u64::from_le_bytes(frame[16..24].try_into().expect("eight bytes"));
-    // An empty list of buckets, from an unknown boot.
-    frame[10..16].copy_from_slice(&[1, 0, 0, 0, 0, 0]);
+    // An empty list of buckets in format 1, from an unknown boot.
+    let is_unshared = frame[11] & 1;
+    frame[8..16].copy_from_slice(&[1, 0, 1, is_unshared, 0, 0, 0, 0]);
     let times = [journal_ns + 1, 0, 0, unix_ms() * 1_000_000];
     frame[16..48].copy_from_slice(times.map(u64::to_le_bytes).as_flattened());
     let checksum = crc32(&frame[8..]);
@@ -91,7 +101,7 @@ fn idle_frame(journal: &[u8]) -> Vec<u8> {
     frame
 }
 
-fn crc32(bytes: &[u8]) -> u32 {
+pub(crate) fn crc32(bytes: &[u8]) -> u32 {
     let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320);
     !bytes.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
 }

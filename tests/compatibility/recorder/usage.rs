@@ -1,0 +1,146 @@
+//! Records each way in which ordinary usage leaves a process: journals, handovers and links.
+
+use std::io::Write;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use testkit::fleet::{await_connected, await_reachable};
+use testkit::resp::RespClient;
+use testkit::time::PATIENCE;
+use testkit::{Node, pause, wait_until};
+
+use super::tap::Tap;
+use super::{Recorder, make_calls, spawn_released};
+use crate::frames::hex_of;
+use crate::handover::{Recorded, begin_restart, take_over};
+use crate::recordings::site::{NAMES, Site, copy_folder};
+use crate::recordings::transcript::LEAVE;
+
+/// In this time, a node sends and stores its usage, and the scenario's short reservation expires.
+const SETTLING: Duration = Duration::from_secs(2);
+
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn standalone() {
+    let recorder = Recorder::new("standalone");
+    let site = Site::standalone(&recorder.release);
+    let node = spawn_released(&site, "n1").await_ready();
+    // `handover::check_connections` completes these requests. The restart adds an HTTP connection.
+    let begun: [(_, &[u8]); 2] = [
+        ("sock", b"RL\x01\x01"),
+        ("redis", b"HELLO 3\r\nCLIENT SETNAME app\r\nMULTI\r\nPING\r\nEX"),
+    ];
+    let _clients = begun.map(|(extension, bytes)| {
+        let mut client = UnixStream::connect(node.path(extension)).expect("the node listens");
+        client.write_all(bytes).expect("the node listens");
+        client
+    });
+    spend_all(&recorder, &node);
+    record_handover(&recorder, node, &[]);
+    record_journal(&recorder, &site, "n1");
+}
+
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn batches() {
+    let recorder = Recorder::new("batches");
+    let site = Site::behind_fronts(&recorder.release, "node.toml", &["b"]);
+    let tap = Tap::start(&site);
+    let nodes = ["b", "a"].map(|name| spawn_released(&site, name).await_ready());
+    await_connected(&nodes);
+    spend_all(&recorder, &nodes[0]);
+    record_link(&recorder, &tap, nodes);
+}
+
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn snapshot() {
+    let recorder = Recorder::new("snapshot");
+    let site = Site::behind_fronts(&recorder.release, "node.toml", &["b"]);
+    let tap = Tap::start(&site);
+    let b = spawn_released(&site, "b").await_ready();
+    spend_all(&recorder, &b);
+    record_link(&recorder, &tap, [b, spawn_released(&site, "a").await_ready()]);
+}
+
+/// The members `a` and `b` end while they are apart. They then start from their journals, and merge.
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn partition() {
+    let recorder = Recorder::new("partition");
+    let site = Site::behind_fronts(&recorder.release, "node.toml", &NAMES);
+    let tap = Tap::start(&site);
+    let nodes = NAMES.map(|name| spawn_released(&site, name)).map(Node::await_ready);
+    await_connected(&nodes);
+    let [a, b, _c] = nodes;
+    make_calls(&recorder.release.scenario().common, &a);
+    pause(SETTLING);
+    tap.cut("a", "b");
+    tap.cut("a", "c");
+    await_reachable(&a, 1);
+    await_reachable(&b, 2);
+    spend_apart(&recorder, &b, &a);
+    a.stop();
+    record_handover(&recorder, b, &site.placeholders("b"));
+
+    let reunion = Site::behind_fronts(&recorder.release, "node.toml", &["b"]);
+    let tap = Tap::start(&reunion);
+    let nodes = ["b", "a"].map(|name| {
+        record_journal(&recorder, &site, name);
+        reunion.restore_journal(&recorder.folder, name);
+        spawn_released(&reunion, name).await_ready()
+    });
+    record_link(&recorder, &tap, nodes);
+}
+
+fn spend_all(recorder: &Recorder, node: &Node) {
+    make_calls(&recorder.release.scenario().common, node);
+    spend_apart(recorder, node, node);
+}
+
+fn spend_apart(recorder: &Recorder, node: &Node, other_side: &Node) {
+    let scenario = recorder.release.scenario();
+    recorder.write("reservations.txt", make_calls(&scenario.usage, node));
+    make_calls(&scenario.apart, other_side);
+    // Only the Redis listener has the per-request limit. It waits only briefly for the peers.
+    wait_until("the call is not limited", PATIENCE, || {
+        RespClient::connect(node).line("CL.THROTTLE alice 15 1 86400 6").array()[0].integer() == 0
+    });
+    pause(SETTLING);
+}
+
+fn record_journal(recorder: &Recorder, site: &Site, name: &str) {
+    let folder = format!("{name}.usage");
+    copy_folder(&site.path(&folder), &recorder.folder.join(&folder), <[u8]>::to_vec);
+}
+
+/// Writes the lines that `handover/messages.txt` explains.
+fn record_handover(recorder: &Recorder, mut node: Node, placeholders: &[(&str, String)]) {
+    let mut operator = node.connection();
+    let (channel, _process) = begin_restart(&node, &mut operator);
+    let lines = take_over(&channel, true).into_iter().map(|message| match message {
+        Recorded::Step(step) => {
+            placeholders.iter().fold(format!("0 {step}"), |line, (placeholder, value)| {
+                line.replace(value, placeholder)
+            })
+        }
+        Recorded::Usage(kind, list) => format!("{kind} {}", hex_of(&list)),
+        Recorded::Reply(step) => format!("< {step}"),
+    });
+    recorder.write("handover.txt", lines);
+    assert_eq!(node.wait(PATIENCE).code(), Some(0));
+}
+
+/// Lets the members query each other, and stops `b`, which is the first of `nodes`.
+fn record_link(recorder: &Recorder, tap: &Tap, nodes: [Node; 2]) {
+    await_connected(&nodes);
+    for node in &nodes {
+        for target in ["/v1/fleet", "/v1/top"] {
+            assert_eq!(node.connection().get(target).status, 200);
+        }
+    }
+    let [b, _a] = nodes;
+    b.stop();
+    wait_until("`b` leaves", PATIENCE, || tap.lines().iter().any(|it| it.frame.kind() == LEAVE));
+    recorder.write("link.txt", tap.link(["a", "b"]));
+}

@@ -1,0 +1,141 @@
+//! Recorded links between two members. All usage reaches `a` from `b`, which then leaves.
+
+use serde_json::json;
+use testkit::Node;
+use testkit::fleet::{await_cluster, await_reachable};
+use wire::exact::{read_message, write_message};
+use wire::peer::{self, BatchWriter, PeerDecoded, PeerFrame, decode_peer};
+
+use super::Release;
+use super::played_peer::{PlayedPeer, Query};
+use super::site::Site;
+use super::transcript::{self, LEAVE, Line};
+use crate::frames::hex_of;
+use crate::node::spawn;
+use crate::pattern;
+use crate::promise::Promises;
+
+const LOSS: &str = "rolling upgrades: old and new members refuse each other, or count apart";
+
+#[test]
+fn a_member_applies_the_batches_of_a_released_one() {
+    assert_follows("batches");
+}
+
+#[test]
+fn a_member_loads_the_snapshot_of_a_released_one() {
+    assert_follows("snapshot");
+}
+
+#[test]
+fn a_member_merges_with_a_released_one_after_a_partition() {
+    assert_follows("partition");
+}
+
+fn assert_follows(recording: &str) {
+    for release in Release::all() {
+        let mut promises = release.promises(LOSS);
+        let site = Site::cluster(&release, "node.toml", &["b"]);
+        if release.path(recording).join("a.usage").exists() {
+            site.restore_journal(&release.path(recording), "a");
+        }
+        let lines = transcript::read(&release.text(&format!("{recording}/link.txt")));
+        let leave = lines.iter().position(|it| it.frame.kind() == LEAVE).expect("`b` leaves");
+        let peer = PlayedPeer::start(&site, &lines);
+        let node = spawn(&site.folder, "a");
+        peer.play(&lines[..leave]);
+        let node = node.await_ready();
+        await_reachable(&node, 2);
+        check_reports(&release, &node, &mut promises);
+        check_replies(&lines, &peer, &mut promises);
+
+        peer.send(&lines[leave].frame);
+        await_cluster(&node, "`b` has left", |it| it["members"] == 1);
+        release.check_usage(recording, &node, &mut promises);
+        promises.assert_kept();
+    }
+}
+
+fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
+    let same = json!({ "peers": [{ "drift": [], "unknown_there": [], "unknown_here": 0 }] });
+    promises.check("both have the same limits", &pattern::faults(&same, &node.cluster()));
+
+    let fleet = node.connection().get("/v1/fleet").json();
+    let own = &fleet["members"][0]["health"];
+    let health = json!({
+        "version": release.version,
+        "limits_digest": own["limits_digest"],
+        "lists_digest": own["lists_digest"],
+    });
+    let faults = pattern::faults(&health, &fleet["members"][1]["health"]);
+    promises.check("`GET /v1/fleet` has the released member's report", &faults);
+
+    let top = node.connection().get("/v1/top").json();
+    let faults = pattern::faults(&json!({ "nodes": ["a", "b"], "lacking": [] }), &top);
+    promises.check("`GET /v1/top` has the released member's report", &faults);
+}
+
+fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {
+    let queries = Query::all_of("b", lines);
+    assert!(!queries.is_empty(), "the recording has queries");
+    for query in queries {
+        let shape = pattern::shape_of(&serde_json::from_slice(&query.reply).expect("JSON"));
+        let found = serde_json::from_slice(&peer.reply_to(&query)).unwrap_or_default();
+        promises.check("a report has the released fields", &pattern::faults(&shape, &found));
+    }
+}
+
+/// Equal bytes show that the reader drops nothing, and that the release can read what the writer writes.
+#[test]
+fn every_recorded_frame_is_written_as_it_was_read() {
+    for release in Release::all() {
+        let mut promises = release.promises(LOSS);
+        let links =
+            ["batches", "snapshot", "partition", "voters"].map(|it| format!("{it}/link.txt"));
+        for file in links.iter().map(String::as_str).chain(["voters/founding.txt"]) {
+            for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
+                let fault = match decode_peer(&line.frame.0) {
+                    Ok(PeerDecoded::Frame(frame)) => {
+                        let changed = rewritten(frame).filter(|it| *it != line.frame.0);
+                        changed.map(|it| format!("it becomes {}", hex_of(&it)))
+                    }
+                    unread => Some(format!("it is not read: {unread:?}")),
+                };
+                promises.check(&format!("line {number} of {file}"), fault.as_slice());
+            }
+        }
+        promises.assert_kept();
+    }
+}
+
+/// Encodes a frame with usage or with a message of the voters. The vectors pin the other frames.
+fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
+    /// No recorded age reaches back to the start of this clock.
+    const NOW_NS: u64 = 1_000_000_000_000_000_000;
+    let mut out = Vec::new();
+    match frame {
+        PeerFrame::Batch(batch) => {
+            let mut writer = BatchWriter::new(&mut out, batch.seq, NOW_NS);
+            writer.spends(&batch.deltas(NOW_NS).collect::<Vec<_>>());
+            writer.finish();
+        }
+        PeerFrame::TimedSnapshot(part) => {
+            let states: Vec<_> = part.snapshot_entries(NOW_NS).collect();
+            peer::write_timed_snapshot(&mut out, part.first, NOW_NS, &states);
+        }
+        PeerFrame::Merge(merge) => peer::write_merge(&mut out, NOW_NS, &merge.step(NOW_NS)),
+        PeerFrame::Reservations(part) => {
+            peer::write_ledger_step(&mut out, part.step, NOW_NS, &part.records(NOW_NS));
+        }
+        PeerFrame::Commands(commands) => {
+            peer::write_commands(&mut out, &commands);
+        }
+        PeerFrame::Exact(bytes) => {
+            let mut message = Vec::new();
+            write_message(&mut message, &read_message(bytes).expect("a message of the voters"));
+            peer::write_exact(&mut out, &message).expect("a short message");
+        }
+        _ => return None,
+    }
+    Some(out)
+}

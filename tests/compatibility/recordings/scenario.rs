@@ -1,0 +1,68 @@
+//! The calls in a release's `scenario.toml`, which also explains each list.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+use testkit::http::request_bytes;
+use testkit::time::PATIENCE;
+use testkit::{HttpConnection, Node, Stopwatch, pause};
+
+use crate::pattern;
+use crate::promise::Promises;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Scenario {
+    pub(crate) common: Vec<Call>,
+    pub(crate) usage: Vec<Call>,
+    pub(crate) apart: Vec<Call>,
+    pub(super) checks: Vec<Call>,
+    pub(crate) exact_early: Vec<Call>,
+    pub(crate) exact_late: Vec<Call>,
+    pub(super) exact_checks: Vec<Call>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Call {
+    route: String,
+    pub(super) body: String,
+    expected: String,
+}
+
+impl Call {
+    /// Sends the request with `id` in place of `{id}`. A check gets the longest wait.
+    pub(super) fn send(&self, node: &Node, id: &str) -> HttpConnection {
+        let mut body: Value = serde_json::from_str(&self.body.replace("{id}", id)).expect("JSON");
+        if matches!(&*self.route, "check" | "reserve") {
+            body["max_wait_ms"] = 1_000.into();
+        }
+        let target = format!("/v1/{}", self.route);
+        let request = request_bytes("POST", &target, &[], body.to_string().as_bytes());
+        let mut connection = node.connection();
+        connection.send(&request).expect("the node listens");
+        connection
+    }
+
+    pub(crate) fn ask(&self, node: &Node, id: &str) -> Value {
+        self.send(node, id).receive().expect("a response").json()
+    }
+
+    pub(crate) fn faults(&self, response: &Value) -> Vec<String> {
+        pattern::faults_of_text(&self.expected, &response.to_string())
+    }
+}
+
+/// Repeats each of `calls` until it gets its answer, because a merge, an election or a change of the
+/// keeper may be under way.
+pub(super) fn await_answers(calls: &[Call], id: &str, node: &Node, promises: &mut Promises) {
+    let waited = Stopwatch::start();
+    for call in calls {
+        let mut faults = call.faults(&call.ask(node, id));
+        while !faults.is_empty() && waited.elapsed() < 3 * PATIENCE {
+            pause(Duration::from_millis(20));
+            faults = call.faults(&call.ask(node, id));
+        }
+        promises.check(&call.body, &faults);
+    }
+}

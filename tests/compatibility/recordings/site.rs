@@ -1,0 +1,158 @@
+//! The folder, certificates and addresses of the members `a`, `b` and `c`, for a recording or its replay.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use member::tls::{Credentials, TlsFiles};
+use member::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, Event};
+use serde_json::json;
+use tempfile::TempDir;
+use testkit::address::on_loopback;
+use testkit::run_in;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::mpsc;
+
+use super::Release;
+use crate::cluster::SECRET;
+use crate::node::{folder_with, write_file, write_private};
+use crate::storage::idle_frame;
+
+pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// A replay cannot follow a link that ends early, so the failure timeout allows for a busy machine.
+const CLUSTER: &str = r#"
+[cluster]
+name = "shop"
+secret = "secret.pem"
+tls = { ca = "ca.pem", cert = "{node}.pem", key = "{node}.key" }
+failure_timeout = "2s"
+"#;
+
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) folder: Arc<TempDir>,
+    listen: Vec<SocketAddr>,
+    /// Where the peers dial each member.
+    fronts: Vec<SocketAddr>,
+}
+
+impl Site {
+    /// Prepares a node that is no member.
+    pub(crate) fn standalone(release: &Release) -> Self {
+        let folder = folder_with(&release.text("node.toml"));
+        write_private(&folder.path().join("customers.csv"), &release.text("customers.csv"));
+        Self { folder, listen: Vec::new(), fronts: Vec::new() }
+    }
+
+    /// Prepares members with the release's `file`, which dial the members in `peers`.
+    pub(crate) fn cluster(release: &Release, file: &str, peers: &[&str]) -> Self {
+        let listen = on_loopback(NAMES.len());
+        let site = Self { fronts: listen.clone(), listen, ..Self::standalone(release) };
+        site.configured(&release.text(file), peers)
+    }
+
+    /// The same for members that are dialled at other addresses than they listen on.
+    pub(crate) fn behind_fronts(release: &Release, file: &str, peers: &[&str]) -> Self {
+        let listen = on_loopback(NAMES.len());
+        let site = Self { listen, fronts: on_loopback(NAMES.len()), ..Self::standalone(release) };
+        site.configured(&release.text(file), peers)
+    }
+
+    fn configured(self, file: &str, peers: &[&str]) -> Self {
+        let peers: Vec<_> = peers.iter().map(|name| self.front(name)).collect();
+        let mut file = format!("{file}{CLUSTER}peers = {}\n", json!(peers));
+        for name in NAMES {
+            file += &format!("[node.{name}.cluster]\nlisten = \"{}\"\n", self.listen(name));
+            file += &format!("advertise = \"{}\"\n", self.front(name));
+        }
+        write_file(self.folder.path(), &file);
+        write_private(&self.path("secret.pem"), SECRET);
+        let issue = ["cert", "issue", "--node", "a", "--node", "b", "--node", "c"];
+        for arguments in [&["cert", "init"][..], &issue] {
+            assert_eq!(run_in(self.folder.path(), arguments).code, Some(0), "{arguments:?}");
+        }
+        self
+    }
+
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
+        self.folder.path().join(file)
+    }
+
+    pub(crate) fn listen(&self, name: &str) -> SocketAddr {
+        self.listen[index_of(name)]
+    }
+
+    fn front(&self, name: &str) -> SocketAddr {
+        self.fronts[index_of(name)]
+    }
+
+    /// Accepts connections in place of the member `name`.
+    pub(crate) fn bind(&self, name: &str, runtime: &Runtime) -> (Endpoint, mpsc::Receiver<Event>) {
+        let secret = Some(self.path("secret.pem"));
+        let files = TlsFiles { secret, ..TlsFiles::in_folder(self.folder.path(), name) };
+        let config = EndpointConfig {
+            listen: self.front(name),
+            credentials: &Credentials::load(&files).expect("certificates"),
+            connections_max: CONNECTIONS_MAX,
+            now: || 1,
+        };
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let _context = runtime.enter();
+        (Endpoint::bind(&config, sender).expect("a port"), events)
+    }
+
+    /// Gives the node `name` its journal from `recording`, as if it had only just stopped.
+    pub(crate) fn restore_journal(&self, recording: &Path, name: &str) {
+        let folder = format!("{name}.usage");
+        let files = copy_folder(&recording.join(&folder), &self.path(&folder), <[u8]>::to_vec);
+        let last = files.iter().max().expect("a file");
+        let mut journal = fs::read(last).expect("our own copy");
+        journal.extend(idle_frame(&journal));
+        fs::write(last, journal).expect("our own copy");
+    }
+
+    /// The placeholders in a handover of the member `name`, with their values here. Recorded
+    /// certificates would expire.
+    pub(crate) fn placeholders(&self, name: &str) -> [(&'static str, String); 3] {
+        let certificate = |file: &str| {
+            let pem = fs::read_to_string(self.path(file)).expect("a certificate");
+            let body = pem.split("-----").nth(2).expect("PEM").replace('\n', "");
+            json!(STANDARD.decode(body).expect("Base64")).to_string()
+        };
+        [
+            ("{listen}", self.listen(name).to_string()),
+            ("{authority}", certificate("ca.pem")),
+            ("{certificate}", certificate(&format!("{name}.pem"))),
+        ]
+    }
+}
+
+fn index_of(name: &str) -> usize {
+    NAMES.iter().position(|it| *it == name).expect("the name of a member")
+}
+
+/// A runtime for [`Site::bind`].
+pub(crate) fn runtime() -> Runtime {
+    Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")
+}
+
+/// Copies each file through `convert`, and returns the paths of the copies.
+pub(crate) fn copy_folder(
+    from: &Path,
+    to: &Path,
+    convert: impl Fn(&[u8]) -> Vec<u8>,
+) -> Vec<PathBuf> {
+    fs::create_dir_all(to).expect("a folder");
+    let mut copies = Vec::new();
+    for file in fs::read_dir(from).unwrap_or_else(|error| panic!("{}: {error}", from.display())) {
+        let file = file.expect("a file");
+        let copy = to.join(file.file_name());
+        fs::write(&copy, convert(&fs::read(file.path()).expect("a file"))).expect("a copy");
+        copies.push(copy);
+    }
+    copies
+}

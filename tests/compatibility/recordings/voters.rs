@@ -1,0 +1,155 @@
+//! The recorded files of three voters, and the link on which their leader brought `a` up to date.
+
+use testkit::time::{PATIENCE, unix_ms};
+use testkit::{Node, wait_until};
+use wire::exact::{Beacon, ExactMessage, RaftReply, RaftRequest, read_message, write_message};
+
+use super::Release;
+use super::played_peer::PlayedPeer;
+use super::scenario::{Call, await_answers};
+use super::site::{NAMES, Site, copy_folder};
+use super::transcript::{self, EXACT, Frame};
+use super::voter_files::redated;
+use crate::node::spawn;
+use crate::pattern;
+use crate::promise::Promises;
+
+const LOSS: &str = "exact limits: upgraded voters lose their usage, or do not follow their leader";
+
+/// How messages begin: with the version and the variant.
+const BEACON: [u8; 2] = [1, 0];
+const TAKES: [u8; 2] = [1, 1];
+const REPLY: [u8; 2] = [1, 4];
+
+#[test]
+fn voters_continue_from_released_logs_and_snapshots() {
+    for release in Release::all() {
+        let mut promises = release.promises(LOSS);
+        let site = Site::cluster(&release, "voter.toml", &NAMES);
+        let end = release.json("voters/end.json");
+        let age_ms = unix_ms().cast_signed() - end["unix_ms"].as_i64().expect("a time");
+        for folder in NAMES.map(|name| format!("{name}.exact")) {
+            let recorded = release.path("voters").join(&folder);
+            copy_folder(&recorded, &site.path(&folder), |file| redated(file, age_ms * 1_000_000));
+        }
+        let nodes = NAMES.map(|name| spawn(&site.folder, name)).map(Node::await_ready);
+        wait_until("a leader", 3 * PATIENCE, || nodes[0].status()["exact"]["leader"].is_string());
+        await_answers(&release.scenario().exact_checks, "", &nodes[0], &mut promises);
+        wait_until(&format!("the status {}", end["exact"]), PATIENCE, || {
+            pattern::faults(&end["exact"], &nodes[0].status()["exact"]).is_empty()
+        });
+        // The other two would hide a voter that has given up its files.
+        let damaged =
+            NAMES.iter().filter(|it| site.path(&format!("{it}.exact/log.damaged")).exists());
+        let faults: Vec<_> = damaged.map(|it| format!("`{it}` takes them for damaged")).collect();
+        promises.check("each voter reads its files", &faults);
+        promises.assert_kept();
+    }
+}
+
+#[test]
+fn a_voter_follows_a_released_leader_and_asks_it() {
+    for release in Release::all() {
+        let mut promises = release.promises(LOSS);
+        let lines = transcript::read(&release.text("voters/link.txt"));
+        let name = lines[0].to.as_str();
+        let site = Site::cluster(&release, "voter.toml", &[name]);
+        copy_folder(&release.path("voters/a.behind"), &site.path("a.exact"), <[u8]>::to_vec);
+        let peer = PlayedPeer::start(&site, &lines);
+        let node = spawn(&site.folder, "a");
+        peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
+        let node = node.await_ready();
+
+        let exact = lines.iter().filter(|it| it.frame.kind() == EXACT);
+        let leader = PlayedLeader { peer, messages: exact.map(|it| read(&it.frame)).collect() };
+        leader.await_beacon("the voter runs", |it| it.group != 0);
+        leader.check_replies(&mut promises);
+        let mut end = release.json("voters/end.json")["exact"].take();
+        leader.await_beacon("the voter has every row", |it| it.rows == end["rows"]);
+        end["leader"] = name.into();
+        wait_until(&format!("the status {end}"), PATIENCE, || {
+            leader.announce();
+            pattern::faults(&end, &node.status()["exact"]).is_empty()
+        });
+        leader.check_takes(&release.scenario().exact_late, &node, &mut promises);
+        promises.assert_kept();
+    }
+}
+
+struct PlayedLeader {
+    peer: PlayedPeer,
+    /// The recorded messages of both sides.
+    messages: Vec<ExactMessage>,
+}
+
+impl PlayedLeader {
+    /// Sends the leader's last beacon, with today's clock.
+    fn announce(&self) {
+        let beacon = self.messages.iter().rev().find_map(|it| match it {
+            ExactMessage::Beacon(beacon) if beacon.is_leading => Some(beacon.clone()),
+            _ => None,
+        });
+        let unix_ns = unix_ms() * 1_000_000;
+        self.send(&ExactMessage::Beacon(Beacon { unix_ns, ..beacon.expect("a leader's beacon") }));
+    }
+
+    fn await_beacon(&self, what: &str, condition: impl Fn(&Beacon) -> bool) {
+        wait_until(what, PATIENCE, || {
+            self.announce();
+            matches!(self.receive(BEACON), ExactMessage::Beacon(it) if condition(&it))
+        });
+    }
+
+    /// Repeats each call that the released follower has handled, and expects the same reply.
+    fn check_replies(&self, promises: &mut Promises) {
+        let mut has_snapshot = false;
+        for message in &self.messages {
+            let ExactMessage::Call(call) = message else { continue };
+            let is_reply = |it: &&ExactMessage| matches!(it, ExactMessage::Reply(id, it) if *id == call.id && *it != RaftReply::Failed);
+            let Some(expected) = self.messages.iter().find(is_reply) else { continue };
+            has_snapshot |= matches!(call.request, RaftRequest::Snapshot(..));
+            self.announce();
+            self.send(message);
+            let found = self.receive(REPLY);
+            let fault = (found != *expected).then(|| format!("it is {found:?}, not {expected:?}"));
+            promises.check("the reply to a call of Raft", fault.as_slice());
+        }
+        assert!(has_snapshot, "the recorded leader sends its snapshot");
+    }
+
+    /// Each of `calls` must cause the recorded take, and then gets the recorded outcome.
+    fn check_takes(&self, calls: &[Call], node: &Node, promises: &mut Promises) {
+        let is_take =
+            |it: &&ExactMessage| matches!(it, ExactMessage::Takes(_) | ExactMessage::Taken(..));
+        let recorded: Vec<_> = self.messages.iter().filter(is_take).collect();
+        assert_eq!(recorded.len(), 2 * calls.len(), "each call has asked the leader once");
+        for (call, pair) in calls.iter().zip(recorded.chunks(2)) {
+            let [ExactMessage::Takes(expected), ExactMessage::Taken(_, outcome)] = pair else {
+                panic!("{pair:?} is not a take and its outcome");
+            };
+            self.announce();
+            let mut connection = call.send(node, "");
+            let ExactMessage::Takes(found) = self.receive(TAKES) else { panic!("no takes") };
+            self.send(&ExactMessage::Taken(found.id, outcome.clone()));
+            let mut faults = call.faults(&connection.receive().expect("a response").json());
+            if found.takes != expected.takes {
+                faults.push(format!("it sends {:?}, not {:?}", found.takes, expected.takes));
+            }
+            promises.check(&call.body, &faults);
+        }
+    }
+
+    fn send(&self, message: &ExactMessage) {
+        let mut payload = Vec::new();
+        write_message(&mut payload, message);
+        self.peer.send(&Frame::new(EXACT, &payload));
+    }
+
+    fn receive(&self, prefix: [u8; 2]) -> ExactMessage {
+        read(&self.peer.receive(EXACT, &prefix))
+    }
+}
+
+fn read(frame: &Frame) -> ExactMessage {
+    read_message(frame.payload()).expect("a message of the voters")
+}
