@@ -275,6 +275,10 @@ fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late:
 
 /// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`. If
 /// that state has seen the start of a row's segment, its own copy of the row comes off.
+///
+/// Each node removes expired batches at its own times, so the copy can be the larger sum although it
+/// ends earlier. The row then adds nothing: the difference would turn usage into a refund, or a
+/// refund into usage.
 fn late_rows<'r>(
     rows: &'r [TailRow],
     (copies, vector): (&'r [TailRow], &'r VersionVector),
@@ -288,7 +292,7 @@ fn late_rows<'r>(
         let copy =
             if is_log { None } else { copies.iter().find(|it| it.sum_key() == row.sum_key()) };
         let units = row.units.saturating_sub(copy.map_or(0, |it| it.units));
-        (units != 0).then_some(TailRow { units, ..*row })
+        (units.signum() * row.units.signum() > 0).then_some(TailRow { units, ..*row })
     })
 }
 

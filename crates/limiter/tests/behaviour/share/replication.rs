@@ -1,6 +1,6 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
-use limiter::replication::Sender;
+use limiter::replication::{BatchPlace, ChunkScope, PARTS, Sender};
 use limiter::{Accuracy, Limit, Op, Quota, Reason, Request};
 
 use super::Group;
@@ -223,4 +223,38 @@ fn a_delta_of_a_removed_rule_leaves_the_new_rules_bucket_alone() {
     node.replica().acknowledged(START, &deltas);
     node.sweep(START, node.sweep_round());
     assert_eq!(group.left(START, "k")[0], 95);
+}
+
+/// The peer's sum of a segment was smaller than the node's own, because the peer had removed an
+/// expired batch. The merge took the difference for a refund, and filled the bucket.
+#[test]
+fn a_batch_that_only_the_peer_has_expired_is_no_refund_in_a_merge() {
+    let group = Group::sharing(2, bucket(100, 100, SECOND));
+    let spend = |at: usize, now_ns: u64, units: usize| {
+        assert_eq!(group.passes(at, now_ns, "alice", units), units);
+        let deltas = group.due(at, now_ns);
+        let replica = group.nodes[at].replica();
+        let previous = replica.version(at as u64).seen;
+        let place = BatchPlace { origin: at as u64, previous, positions: previous..previous + 1 };
+        replica.record(now_ns, &place, &deltas);
+        (place, deltas)
+    };
+    let now_ns = START + 30 * SECOND;
+    for (at_ns, units) in [(START, 15), (now_ns, 1)] {
+        let (place, deltas) = spend(0, at_ns, units);
+        group.nodes[1].replica().record(at_ns, &place, &deltas);
+        group.deliver(0, at_ns, &deltas);
+    }
+    // Each node misses the other's last batch.
+    spend(0, now_ns, 1);
+    spend(1, now_ns, 20);
+    let [peer, own] = [0, 1].map(|at| group.nodes[at].replica());
+    for _ in 0..PARTS {
+        peer.tidy_history(now_ns);
+    }
+    let chunk = peer.read_chunk(now_ns, (0..PARTS, usize::MAX), &own.vector(), ChunkScope::Lacking);
+    assert_eq!(chunk.rows.iter().map(|row| row.units).collect::<Vec<_>>(), [2]);
+    own.merge(now_ns, chunk, |_| true, Some);
+    // The sums cannot show the peer's last unit.
+    assert_eq!(group.left(now_ns, "alice")[1], 79);
 }
