@@ -164,7 +164,7 @@ impl Handshakes {
         link: LinkId,
         greeting: Greeting,
     ) -> Result<Option<NewLink>, LinkRefusal> {
-        if self.0[&link].claims != own.claims() {
+        if !self.0[&link].claims.hold(own.claims(), &greeting) {
             self.abandon(cx, link);
             return Ok(None);
         }
@@ -192,7 +192,7 @@ impl Handshakes {
         // connection, would count twice.
         let next = |at: Cursor| if at.incarnation == greeting.incarnation { at.next } else { 0 };
         let has_moved = next(answered) != next(own.members.cursor_for(&greeting.node));
-        if has_moved || pending.claims != own.claims() {
+        if has_moved || !pending.claims.hold(own.claims(), &greeting) {
             self.abandon(cx, link);
             return Ok(None);
         }
@@ -264,6 +264,21 @@ impl PendingHandshake {
 
     fn deadline_ns(&self) -> u64 {
         self.since_ns + HANDSHAKE_TIMEOUT_NS
+    }
+}
+
+impl HelloClaims {
+    /// Returns whether a link to `peer` may begin on these claims, if the true ones are `now`.
+    ///
+    /// A starting node often gets its snapshot from one peer during its handshakes with the others.
+    /// Those may be linked already, and would count a closed connection as a flap. A peer that
+    /// merges needs no new hello: the resync frame tells it that this node has become synced, and
+    /// stored usage reaches it like any other.
+    fn hold(self, now: Self, peer: &Greeting) -> bool {
+        match peer.merges {
+            true => self.removals == now.removals && self.plan_number == now.plan_number,
+            false => self == now,
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use wire::peer::{Hello, PeerDecoded, PeerFrame, RefusalReason, decode_peer, write_hello};
 
-use super::network::{Network, START_NS, TestNode, config, hourly};
+use super::network::{DELAY_NS, Network, START_NS, TestNode, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::link::handshake::HANDSHAKES_MAX;
 use crate::link::hello::digest;
@@ -271,4 +271,32 @@ fn the_handshake_measures_skew_and_links_regardless() {
     assert!(net.peer("b", "a").skew_ms.is_some_and(|skew| (-60_010..=-60_000).contains(&skew)));
     assert!(net.peer("a", "b").skew_ms.is_some_and(|skew| (59_990..=60_000).contains(&skew)));
     assert_eq!(net.members("a"), (2, 2));
+}
+
+/// The node once closed such a connection. A peer that was linked already counted a flap, and after
+/// three restarts it kept the node on probation for ten seconds.
+#[test]
+fn a_handshake_survives_a_snapshot_from_another_peer() {
+    for (from, to, frames) in [("b", "c", 2), ("c", "b", 1)] {
+        let mut net = Network::formed(&["a", "b", "c"]);
+        net.spend_all("b", 10);
+        net.dials = false;
+        net.crash("c");
+        net.run(SECOND);
+        net.start("c", config("c", 3), vec![hourly("l")]);
+        // `b` has learned that `c` is not synced, and its reply is held up.
+        let link = net.dial(from, to);
+        net.run(frames * DELAY_NS);
+        net.stalled = Some(link);
+        net.dial("a", "c");
+        net.run(100 * MS);
+        assert!(net.peer("a", "c").synced);
+        assert_eq!(net.status("c").handshakes, 1);
+
+        net.stalled = None;
+        net.run(100 * MS);
+        assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3], "{from} dials");
+        assert_eq!(net.counts("b").peers_lost, 1, "only the crash loses a link");
+        assert_eq!(net.remaining("c"), 90);
+    }
 }
