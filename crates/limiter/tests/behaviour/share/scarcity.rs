@@ -484,3 +484,19 @@ fn a_reset_of_a_cold_bucket_reaches_the_peers() {
     group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [100, 100]);
 }
+
+/// Such a node once flushed before it had enough usage for a claim, again and again. It kept the
+/// least share, and sent three times as many batches as it needed.
+#[test]
+fn usage_that_needs_an_early_flush_claims_a_share_beside_a_busy_peer() {
+    let group = Group::sharing(2, bucket(1000, 1000, SECOND));
+    assert_eq!(group.passes(0, START, "alice", 200), 200);
+    group.sync_round(START);
+    // Node 1 is left with its guaranteed share of about 80 units, and flushes after a quarter.
+    for (units, is_claimed) in [(10, false), (30, true)] {
+        assert_eq!(group.passes(1, START, "alice", units), units);
+        let deltas = group.due(1, START);
+        assert_eq!(deltas[0].demand > 0, is_claimed, "{units} units");
+        group.deliver(1, START, &deltas);
+    }
+}
