@@ -20,6 +20,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
 
   rlnode-sim table [REQUIREMENT...] [N=SIZE...]
       Print the accuracy tables, or only the requirements with these numbers.
+      Exit with 1 if a figure misses its bound or a run breaks an invariant.
       `algorithms` selects the table that runs the same workloads under each algorithm.
   rlnode-sim fleet [LIMIT...] [N=SIZE...] [OPTION...] [--algorithm NAME]
       Measure needless denials, overshoot and messages under many keys, with honest bursts.

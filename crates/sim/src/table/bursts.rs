@@ -1,9 +1,11 @@
 //! Table rows for bursts, small buckets, large costs and waits.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
+use super::figure::{Figure, OVERSHOOT, UTILISATION};
 use super::steady::{default_limit, flow};
-use super::{RequirementRow, RowRunner, SIZES, keep_max};
+use super::{Measured, RequirementRow, RowRunner, SIZES, higher, keep_max};
 use crate::clock::{MS, SECOND};
+use crate::report::percent;
 use crate::scenario::{LimitSpec, Scenario};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder, seconds};
 
@@ -11,172 +13,232 @@ const HOUR: u64 = 3_600 * SECOND;
 
 pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
-        requirement: "4. B on every node in 5 / 100 ms after quiet; in 3 ms after two nodes \
-                      at 0.95x: <= 5",
-        figures: "overshoot, 20 seeds",
+        number: 4,
+        scenario: "B on every node at once",
+        figures: &[
+            Figure::new("overshoot if within 5 ms", 1).at_most(5.0),
+            Figure::new("within 100 ms", 1).at_most(5.0),
+            Figure::new("within 3 ms after two nodes at 0.95x", 1).at_most(5.0),
+        ],
         reference: [
-            "0.0 / 0.7; 0.0",
-            "0.0 / 2.0; 0.0",
-            "0.0 / 2.7; 0.0",
-            "0.0 / 1.1; 0.0",
-            "0.0 / 1.2; 0.0",
+            "0.0; 0.7; 0.0",
+            "0.0; 2.0; 0.0",
+            "0.0; 2.7; 0.0",
+            "0.0; 1.1; 0.0",
+            "0.0; 1.2; 0.0",
         ],
         sizes: &SIZES,
-        make: everywhere_at_once,
+        measure: everywhere_at_once,
     },
     RequirementRow {
-        requirement: "5. just under the flush threshold, then a burst; next to a hot key that \
-                      eats the flush budget: <= 20",
-        figures: "overshoot, 40 seeds",
+        number: 5,
+        scenario: "usage just under the flush threshold, then a burst",
+        figures: &[
+            OVERSHOOT.at_most(20.0),
+            Figure::new("beside a key that uses up the flush budget", 1).at_most(20.0),
+        ],
         reference: ["0.7; 0.5", "0.7; 5.0", "2.6; 3.6", "1.4; 13.3", ""],
         sizes: &[2, 3, 5, 10],
-        make: under_flush_threshold,
+        measure: under_flush_threshold,
     },
     RequirementRow {
-        requirement: "8. 8 calls in 1 ms, burst 20, 1/s: >= 99 %, p99 <= 5 ms",
-        figures: "admitted; deferred; p50/p99 ms",
+        number: 8,
+        scenario: "8 calls in 1 ms, B = 20, 1/s",
+        figures: &[
+            UTILISATION.at_least(99.0),
+            Figure::new("% deferred", 0),
+            Figure::new("p50 in ms", 1),
+            Figure::new("p99 in ms", 1).at_most(5.0),
+        ],
         reference: [
-            "100.0 %; 0 %; 0.0/0.0",
-            "100.0 %; 25 %; 1.9/2.3",
-            "100.0 %; 50 %; 1.9/2.4",
-            "100.0 %; 75 %; 2.0/2.5",
-            "100.0 %; 96 %; 2.1/2.5",
+            "100.0; 0; 0.0; 0.0",
+            "100.0; 25; 1.9; 2.3",
+            "100.0; 50; 1.9; 2.4",
+            "100.0; 75; 2.0; 2.5",
+            "100.0; 96; 2.1; 2.5",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| page_loads(runner, nodes, 8),
+        measure: |runner, nodes| page_loads(runner, nodes, 8),
     },
     RequirementRow {
-        requirement: "8. 16 calls: >= 99 %",
-        figures: "the same",
+        number: 8,
+        scenario: "16 calls in 1 ms, B = 20, 1/s",
+        figures: &[
+            UTILISATION.at_least(99.0),
+            Figure::new("% deferred", 0),
+            Figure::new("p50 in ms", 1),
+            Figure::new("p99 in ms", 1).at_most(5.0),
+        ],
         reference: [
-            "100.0 %; 38 %; 1.9/2.2",
-            "100.0 %; 62 %; 1.9/2.4",
-            "100.0 %; 75 %; 2.0/4.2",
-            "100.0 %; 88 %; 2.1/4.3",
-            "100.0 %; 98 %; 2.3/4.4",
+            "100.0; 38; 1.9; 2.2",
+            "100.0; 62; 1.9; 2.4",
+            "100.0; 75; 2.0; 4.2",
+            "100.0; 88; 2.1; 4.3",
+            "100.0; 98; 2.3; 4.4",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| page_loads(runner, nodes, 16),
+        measure: |runner, nodes| page_loads(runner, nodes, 16),
     },
     RequirementRow {
-        requirement: "8. 20 calls (the whole bucket): >= 80 % within 5 ms",
-        figures: "the same",
+        number: 8,
+        scenario: "20 calls in 1 ms, B = 20, 1/s",
+        figures: &[
+            UTILISATION.at_least(80.0),
+            Figure::new("% deferred", 0),
+            Figure::new("p50 in ms", 1),
+            Figure::new("p99 in ms", 1).at_most(5.0),
+        ],
         reference: [
-            "95.0 %; 50 %; 2.0/5.0",
-            "95.0 %; 70 %; 2.1/5.0",
-            "90.0 %; 80 %; 2.2/5.0",
-            "90.0 %; 90 %; 2.3/5.0",
-            "85.0 %; 98 %; 2.4/5.0",
+            "95.0; 50; 2.0; 5.0",
+            "95.0; 70; 2.1; 5.0",
+            "90.0; 80; 2.2; 5.0",
+            "90.0; 90; 2.3; 5.0",
+            "85.0; 98; 2.4; 5.0",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| page_loads(runner, nodes, 20),
+        measure: |runner, nodes| page_loads(runner, nodes, 20),
     },
     RequirementRow {
-        requirement: "8. 30 each minute of 100/min: >= 99 %",
-        figures: "admitted",
-        reference: ["100.0 %"; 5],
+        number: 8,
+        scenario: "30 calls each minute, 100/min",
+        figures: &[UTILISATION.at_least(99.0)],
+        reference: ["100.0"; 5],
         sizes: &SIZES,
-        make: minute_bursts,
+        measure: minute_bursts,
     },
     RequirementRow {
-        requirement: "9. B = 50, 1000/s: utilisation >= 98 % (N <= 10); 20x <= 10; 3 per node \
-                      in 1 ms: 0 over",
-        figures: "0.9x / 1.5x; 20x; units over",
+        number: 9,
+        scenario: "B = 50, 1000/s",
+        figures: &[
+            Figure::new("utilisation at 0.9x", 1).at_least(98.0).up_to_nodes(10),
+            Figure::new("at 1.5x", 1).at_least(98.0).up_to_nodes(10),
+            Figure::new("overshoot at 20x", 1).at_most(10.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+        ],
         reference: [
-            "100 / 100 %; 2 %; 0",
-            "100 / 100 %; 2 %; 0",
-            "100 / 100 %; 1 %; 0",
-            "99 / 100 %; 1 %; 0",
-            "92 / 100 %; 9 %; 0",
+            "100; 100; 2; 0",
+            "100; 100; 2; 0",
+            "100; 100; 1; 0",
+            "99; 100; 1; 0",
+            "92; 100; 9; 0",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(50, 1000, SECOND)),
+        measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(50, 1000, SECOND)),
     },
     RequirementRow {
-        requirement: "9. B = 20, 20/s: the same, 20x <= 12",
-        figures: "the same",
+        number: 9,
+        scenario: "B = 20, 20/s",
+        figures: &[
+            Figure::new("utilisation at 0.9x", 1).at_least(98.0).up_to_nodes(10),
+            Figure::new("at 1.5x", 1).at_least(98.0).up_to_nodes(10),
+            Figure::new("overshoot at 20x", 1).at_most(12.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+        ],
         reference: [
-            "100 / 100 %; 4 %; 0",
-            "100 / 100 %; 4 %; 0",
-            "100 / 100 %; 4 %; 0",
-            "99 / 100 %; 9 %; 0",
-            "74 / 78 %; 3 %; 0",
+            "100; 100; 4; 0",
+            "100; 100; 4; 0",
+            "100; 100; 4; 0",
+            "99; 100; 9; 0",
+            "74; 78; 3; 0",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(20, 20, SECOND)),
+        measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(20, 20, SECOND)),
     },
     RequirementRow {
-        requirement: "9. B = 5, 5/s: within the limit; utilisation is the price",
-        figures: "the same",
+        number: 9,
+        scenario: "B = 5, 5/s",
+        figures: &[
+            Figure::new("utilisation at 0.9x", 1).at_least(95.0).up_to_nodes(10),
+            Figure::new("at 1.5x", 1).at_least(95.0).up_to_nodes(10),
+            Figure::new("overshoot at 20x", 1).at_most(0.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
+        ],
+        reference: ["99; 99; 0; 0", "97; 99; 0; 0", "91; 96; 0; 0", "69; 75; 0; 0", "19; 17; 0; 0"],
+        sizes: &SIZES,
+        measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
+    },
+    RequirementRow {
+        number: 9,
+        scenario: "B = 5, 5/s, `fast`",
+        figures: &[
+            Figure::new("utilisation at 0.9x", 1).at_least(98.0),
+            Figure::new("at 1.5x", 1).at_least(98.0),
+            Figure::new("overshoot at 20x", 1),
+            Figure::new("units over after 3 calls per node in 1 ms", 1),
+            Figure::new("most units over per node", 1).at_most(8.0),
+        ],
         reference: [
-            "99 / 99 %; 0 %; 0",
-            "97 / 99 %; 0 %; 0",
-            "91 / 96 %; 0 %; 0",
-            "69 / 75 %; 0 %; 0",
-            "19 / 17 %; 0 %; 0",
+            "100; 100; 20; 0",
+            "100; 100; 39; 1",
+            "101; 100; 78; 5",
+            "101; 100; 132; 15",
+            "100; 100; 192; 95",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
+        measure: small_and_fast,
     },
     RequirementRow {
-        requirement: "9. the same in `fast`: <= 8 units per node over",
-        figures: "the same",
-        reference: [
-            "100 / 100 %; 20 %; 0",
-            "100 / 100 %; 39 %; 1",
-            "101 / 100 %; 78 %; 5",
-            "101 / 100 %; 132 %; 15",
-            "100 / 100 %; 192 %; 95",
+        number: 9,
+        scenario: "B = 5, 5 per 15 min",
+        figures: &[
+            Figure::new("utilisation at 0.9x", 1).at_least(95.0),
+            Figure::new("at 1.5x", 1).at_least(95.0),
+            Figure::new("overshoot at 20x", 1).at_most(0.0),
+            Figure::new("units over after 3 calls per node in 1 ms", 1).at_most(0.0),
         ],
-        sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, LimitSpec::fast(5, 5, SECOND)),
-    },
-    RequirementRow {
-        requirement: "9. B = 5, 5 per 15 min: >= 95 %, 0 over",
-        figures: "the same (N <= 5: for a twentieth of the time)",
         reference: [
-            "100 / 100 %; 0 %; 0",
-            "99 / 100 %; 0 %; 0",
-            "98 / 99 %; 0 %; 0",
-            "97 / 99 %; 0 %; 0",
-            "96 / 98 %; 0 %; 0",
+            "100; 100; 0; 0",
+            "99; 100; 0; 0",
+            "98; 99; 0; 0",
+            "97; 99; 0; 0",
+            "96; 98; 0; 0",
         ],
         sizes: &[2, 3, 5, 10],
-        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, HOUR / 4)),
+        measure: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, HOUR / 4)),
     },
     RequirementRow {
-        requirement: "10. parallel guesses on all nodes, 5/15 min: 0 over; honest: >= 99.9 %",
-        figures: "units over, 10 seeds; refused, 4 seeds",
-        reference: [
-            "0.0; 0 of 1693",
-            "0.0; 0 of 1671",
-            "0.0; 0 of 1677",
-            "0.0; 0 of 1685",
-            "0.0; 0 of 1682",
+        number: 10,
+        scenario: "logins, 5 per 15 min",
+        figures: &[
+            Figure::new("units over with guesses on all nodes", 1).at_most(0.0),
+            Figure::new("% of honest logins admitted", 1).at_least(99.9),
         ],
+        reference: ["0.0; 100", "0.0; 100", "0.0; 100", "0.0; 100", "0.0; 100"],
         sizes: &[2, 3, 5, 10],
-        make: logins,
+        measure: logins,
     },
     RequirementRow {
-        requirement: "15. costs of 200 / 400 of 1000 next to 0.5x / 0.3x: all admitted",
-        figures: "admitted, overshoot, utilisation",
-        reference: ["28/28, 0.0, 100.0 %; 28/28, 0.0, 100.0 %"; 5],
+        number: 15,
+        scenario: "large costs among single units",
+        figures: &[
+            Figure::new("costs of 200 denied at 0.5x", 0).at_most(0.0),
+            OVERSHOOT.at_most(0.0),
+            UTILISATION.at_least(99.0),
+            Figure::new("costs of 400 denied at 0.3x", 0).at_most(0.0),
+            OVERSHOOT.at_most(0.0),
+            UTILISATION.at_least(99.0),
+        ],
+        reference: ["0; 0.0; 100.0; 0; 0.0; 100.0"; 5],
         sizes: &SIZES,
-        make: large_costs,
+        measure: large_costs,
     },
     RequirementRow {
-        requirement: "17. page loads with one peer at 22 ms, max_wait 5 / 40 ms: >= 99 % with 40",
-        figures: "admitted",
-        reference: ["", "75 % / 100 %", "50 % / 100 %", "25 % / 100 %", "5 % / 100 %"],
+        number: 17,
+        scenario: "8 calls in 1 ms, with one peer 22 ms away",
+        figures: &[
+            Figure::new("utilisation with a wait of 5 ms", 1),
+            Figure::new("of 40 ms", 1).at_least(99.0),
+        ],
+        reference: ["", "75; 100", "50; 100", "25; 100", "5; 100"],
         sizes: &[3, 5, 10, 50],
-        make: far_peer,
+        measure: far_peer,
     },
 ];
 
-fn everywhere_at_once(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn everywhere_at_once(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut worst = [0.0; 3];
     let count = if nodes > 10 { 200 } else { 1000 };
-    for seed in 1..=20 {
+    for seed in 1..=runner.extent(20, 1) {
         for (index, within_ns) in [5 * MS, 100 * MS, 3 * MS].into_iter().enumerate() {
             let mut scenario = Scenario::new(nodes, default_limit(), seed);
             let mut workload = WorkloadBuilder::new(seed * 31 + index as u64);
@@ -193,12 +255,12 @@ fn everywhere_at_once(runner: &mut RowRunner, nodes: usize) -> Result<String, St
             keep_max(&mut worst[index], runner.simulate(&scenario)?.overshoot_percent);
         }
     }
-    Ok(format!("{:.1} / {:.1}; {:.1}", worst[0], worst[1], worst[2]))
+    Ok(worst.to_vec())
 }
 
-fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut worst = [0.0; 2];
-    for seed in 0..40 {
+    for seed in 0..runner.extent(40, 2) {
         for (index, worst) in worst.iter_mut().enumerate() {
             let mut scenario = Scenario::new(nodes, default_limit(), seed);
             scenario.add_limit(LimitSpec::balanced(50, 1000, SECOND));
@@ -223,34 +285,37 @@ fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Result<String,
             keep_max(worst, of_first.ticks as f64 / full * 100.0);
         }
     }
-    Ok(format!("{:.1}; {:.1}", worst[0], worst[1]))
+    Ok(worst.to_vec())
 }
 
-fn page_loads(runner: &mut RowRunner, nodes: usize, size: u64) -> Result<String, String> {
+fn page_loads(runner: &mut RowRunner, nodes: usize, size: u64) -> Measured {
     let mut scenario = Scenario::new(nodes, LimitSpec::balanced(20, 1, SECOND), 1);
-    let loads = if nodes > 10 { 20 } else { 100 };
+    let loads = if nodes > 10 { 20 } else { runner.extent(100, 10) };
     scenario.arrivals =
         WorkloadBuilder::new(9).page_loads(nodes, size, 30 * SECOND, loads * 30 * SECOND).done();
     scenario.inspect_every_ns = SECOND;
     let report = runner.simulate(&scenario)?;
-    Ok(format!(
-        "{:.1} %; {:.0} %; {:.1}/{:.1}",
-        report.utilisation_percent, report.deferred_percent, report.wait_p50_ms, report.wait_p99_ms
-    ))
+    Ok(vec![
+        report.utilisation_percent,
+        report.deferred_percent,
+        report.wait_p50_ms,
+        report.wait_p99_ms,
+    ])
 }
 
-fn minute_bursts(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn minute_bursts(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = Scenario::new(nodes, LimitSpec::balanced(100, 100, 60 * SECOND), 1);
-    let loads = if nodes > 10 { 10 } else { 60 };
+    let loads = if nodes > 10 { 10 } else { runner.extent(60, 5) };
     scenario.arrivals =
         WorkloadBuilder::new(9).page_loads(nodes, 30, 60 * SECOND, loads * 60 * SECOND).done();
     scenario.inspect_every_ns = SECOND;
-    Ok(format!("{:.1} %", runner.simulate(&scenario)?.utilisation_percent))
+    Ok(vec![runner.simulate(&scenario)?.utilisation_percent])
 }
 
-fn small(runner: &mut RowRunner, nodes: usize, spec: LimitSpec) -> Result<String, String> {
+fn small(runner: &mut RowRunner, nodes: usize, spec: LimitSpec) -> Measured {
     let per_s = spec.rate.count as f64 * SECOND as f64 / spec.rate.period_ns as f64;
-    let for_s = if per_s < 1.0 { 20_000.0 } else { (4000.0 / per_s).clamp(15.0, 200.0) };
+    let slow_s = runner.extent(20_000, 2_000) as f64;
+    let for_s = if per_s < 1.0 { slow_s } else { (4000.0 / per_s).clamp(15.0, 200.0) };
     let spread = NodeSpread::all(nodes);
     let mut at = |times: f64, for_s: f64| {
         let for_s = seconds(for_s) / SECOND;
@@ -260,26 +325,34 @@ fn small(runner: &mut RowRunner, nodes: usize, spec: LimitSpec) -> Result<String
     };
     let (within, above, flood) = (at(0.9, for_s)?, at(1.5, for_s)?, at(20.0, for_s / 5.0)?);
     let mut over = 0.0;
-    for seed in 0..40 {
+    for seed in 0..runner.extent(40, 2) {
         let mut scenario = Scenario::new(nodes, spec, seed);
         let mut workload = WorkloadBuilder::new(seed);
         (0..nodes).for_each(|node| workload.burst(node, 0, 3, 5 * SECOND, MS));
         scenario.arrivals = workload.done();
         keep_max(&mut over, runner.simulate(&scenario)?.overshoot_units);
     }
-    Ok(format!(
-        "{:.0} / {:.0} %; {:.0} %; {over:.0}",
-        within.utilisation_percent, above.utilisation_percent, flood.overshoot_percent
-    ))
+    Ok(vec![within.utilisation_percent, above.utilisation_percent, flood.overshoot_percent, over])
 }
 
-fn logins(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn small_and_fast(runner: &mut RowRunner, nodes: usize) -> Measured {
+    let spec = LimitSpec::fast(5, 5, SECOND);
+    let mut figures = small(runner, nodes, spec)?;
+    let [_, _, flood_percent, burst_units] = figures[..] else {
+        unreachable!("`small` measures four figures")
+    };
+    let flood_units = flood_percent / 100.0 * spec.burst as f64;
+    figures.push(higher(flood_units, burst_units) / nodes as f64);
+    Ok(figures)
+}
+
+fn logins(runner: &mut RowRunner, nodes: usize) -> Measured {
     let spec = LimitSpec::balanced(5, 5, HOUR / 4);
     let mut over = 0.0;
-    for seed in 1..=10 {
+    for seed in 1..=runner.extent(10, 1) {
         let mut scenario = Scenario::new(nodes, spec, seed);
         let mut workload = WorkloadBuilder::new(seed * 13 + 10);
-        for minute in 0..30 {
+        for minute in 0..runner.extent(30, 10) {
             for node in 0..nodes {
                 workload.burst(node, 0, 2, SECOND + minute * 60 * SECOND, MS);
             }
@@ -289,12 +362,12 @@ fn logins(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         keep_max(&mut over, runner.simulate(&scenario)?.overshoot_units);
     }
     let (mut refused, mut requested) = (0, 0);
-    for seed in 1..=4 {
+    for seed in 1..=runner.extent(4, 1) {
         let mut scenario = Scenario::new(nodes, spec, seed);
         let mut workload = WorkloadBuilder::new(seed * 13 + 11);
         // Honest logins are at least 185 s apart, and 485 s on average.
         let mut at_ns = SECOND;
-        while at_ns < 20_000 * SECOND {
+        while at_ns < runner.extent(20_000, 2_000) * SECOND {
             at_ns += 185 * SECOND + workload.rng().below(600 * SECOND);
             let node = workload.rng().index(nodes);
             workload.one(at_ns, node, 0, 1);
@@ -304,10 +377,10 @@ fn logins(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         requested += scenario.arrivals.len();
         refused += runner.simulate(&scenario)?.rejected;
     }
-    Ok(format!("{over:.1}; {refused} of {requested}"))
+    Ok(vec![over, 100.0 - percent(refused as f64, requested as f64)])
 }
 
-fn large_costs(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn large_costs(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut figures = Vec::new();
     for (cost, times) in [(200, 0.5), (400, 0.3)] {
         let mut scenario = Scenario::new(nodes, default_limit(), 1);
@@ -320,23 +393,18 @@ fn large_costs(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         scenario.arrivals = workload.done();
         let (record, report) = runner.record(&scenario)?;
         let costly = scenario.arrivals.iter().zip(&record.outcomes).filter(|(a, _)| a.cost > 1);
-        let admitted = costly.clone().filter(|(_, outcome)| outcome.allowed).count();
-        figures.push(format!(
-            "{admitted}/{}, {:.1}, {:.1} %",
-            costly.count(),
-            report.overshoot_percent,
-            report.utilisation_percent
-        ));
+        let denied = costly.filter(|(_, outcome)| !outcome.allowed).count();
+        figures.extend([denied as f64, report.overshoot_percent, report.utilisation_percent]);
     }
-    Ok(figures.join("; "))
+    Ok(figures)
 }
 
-fn far_peer(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn far_peer(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut figures = Vec::new();
     for wait_ms in [5, 40] {
         let spec = LimitSpec::balanced(20, 1, SECOND).with_max_wait(wait_ms * MS);
         let mut scenario = Scenario::new(nodes, spec, 1);
-        let loads = if nodes > 10 { 20 } else { 100 };
+        let loads = if nodes > 10 { 20 } else { runner.extent(100, 10) };
         scenario.arrivals = WorkloadBuilder::new(9)
             .page_loads(nodes - 1, 8, 30 * SECOND, loads * 30 * SECOND)
             .done();
@@ -345,9 +413,9 @@ fn far_peer(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
             scenario.links.delay_ns[nodes - 1][node] = 11 * MS;
         }
         scenario.inspect_every_ns = SECOND;
-        figures.push(format!("{:.0} %", runner.simulate(&scenario)?.utilisation_percent));
+        figures.push(runner.simulate(&scenario)?.utilisation_percent);
     }
-    Ok(figures.join(" / "))
+    Ok(figures)
 }
 
 #[cfg(test)]

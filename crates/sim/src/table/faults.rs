@@ -1,10 +1,12 @@
 //! Table rows for partitions, crashes, restarts, pauses, loss and eviction.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
+use super::figure::{Figure, OVERSHOOT, UTILISATION};
 use super::steady::{default_limit, flow};
-use super::{RequirementRow, RowRunner, SIZES, keep_max, keep_min};
+use super::{Measured, RequirementRow, RowRunner, SIZES, higher, keep_max, keep_min};
 use crate::clock::{MS, SECOND};
 use crate::network::Partition;
+use crate::report::percent;
 use crate::scenario::{LimitSpec, Scenario, ScriptAction, all_nodes, halves};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder, seconds};
 
@@ -12,103 +14,138 @@ const SOME: [usize; 4] = [2, 3, 5, 10];
 
 pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
-        requirement: "11. half/half partition of 30 s at 1.5x: overshoot <= 2, utilisation >= 98 %",
-        figures: "overshoot; utilisation",
-        reference: ["0.0; 99.9 %", "0.0; 99.9 %", "0.0; 99.8 %", "0.0; 99.6 %", "0.0; 99.6 %"],
+        number: 11,
+        scenario: "two halves for 30 s at 1.5x",
+        figures: &[OVERSHOOT.at_most(2.0), UTILISATION.at_least(98.0)],
+        reference: ["0.0; 99.9", "0.0; 99.9", "0.0; 99.8", "0.0; 99.6", "0.0; 99.6"],
         sizes: &SIZES,
-        make: half_partition,
+        measure: half_partition,
     },
     RequirementRow {
-        requirement: "11. 20 partitions of 2 s at 1.5x: the same",
-        figures: "the same",
-        reference: ["0.0; 99.2 %", "0.0; 99.5 %", "0.0; 99.2 %", "0.0; 99.4 %", ""],
+        number: 11,
+        scenario: "20 partitions of 2 s at 1.5x",
+        figures: &[OVERSHOOT.at_most(2.0), UTILISATION.at_least(98.0)],
+        reference: ["0.0; 99.2", "0.0; 99.5", "0.0; 99.2", "0.0; 99.4", ""],
         sizes: &SOME,
-        make: twenty_partitions,
+        measure: twenty_partitions,
     },
     RequirementRow {
-        requirement: "11. load on one side, then on all: shares within 0.15 within 5 s of the \
-                      resync",
-        figures: "first group / second group",
-        reference: ["0.71 / 0.61", "0.67 / 0.66", "0.63 / 0.68", "0.64 / 0.68", ""],
+        number: 11,
+        scenario: "load on one half, then on both, 5 s after the resync",
+        figures: &[
+            Figure::new("fraction that one half admits", 2),
+            Figure::new("the other", 2),
+            Figure::new("difference", 2).at_most(0.15),
+        ],
+        reference: ["0.71; 0.61", "0.67; 0.66", "0.63; 0.68", "0.64; 0.68", ""],
         sizes: &SOME,
-        make: one_sided,
+        measure: one_sided,
     },
     RequirementRow {
-        requirement: "11. 1.5 B on all nodes 0.1 to 2.5 s after a resync: <= 10",
-        figures: "overshoot, 10 seeds",
+        number: 11,
+        scenario: "1.5 B on all nodes, 0.1 to 2.5 s after a resync",
+        figures: &[OVERSHOOT.at_most(10.0), UTILISATION.at_least(98.0)],
         reference: ["0.0", "6.1", "5.0", "0.0", ""],
         sizes: &SOME,
-        make: burst_after_resync,
+        measure: burst_after_resync,
     },
     RequirementRow {
-        requirement: "11. flaps of 0.6 s at 5x, B = 50: <= 10",
-        figures: "overshoot, 20 seeds",
+        number: 11,
+        scenario: "flaps of 0.6 s at 5x, B = 50",
+        figures: &[OVERSHOOT.at_most(10.0), UTILISATION.at_least(65.0)],
         reference: ["0", "0", "0", "0", ""],
         sizes: &SOME,
-        make: flaps,
+        measure: flaps,
     },
     RequirementRow {
-        requirement: "11. earned share, partition, two bursts: reported, <= w - n/N",
-        figures: "r = 1000; r = 100",
+        number: 11,
+        scenario: "a node earns a share and is cut off, then both sides get a burst",
+        figures: &[
+            Figure::new("overshoot at 1000/s", 1),
+            Figure::new("at 100/s", 1),
+            Figure::new("the larger plus the node's quota of 100/N", 1).at_most(50.0),
+        ],
         reference: ["0; 33", "0; 46", "0; 57", "0; 60", ""],
         sizes: &SOME,
-        make: earned_share,
+        measure: earned_share,
     },
     RequirementRow {
-        requirement: "12. crash, back after 10 s, at 1.5x: overshoot <= 2; survivors at \
-                      (N-1)/N meanwhile",
-        figures: "overshoot; utilisation",
-        reference: ["0.0; 88.9 %", "0.0; 92.6 %", "0.0; 95.6 %", "0.0; 97.6 %", "0.0; 99.2 %"],
+        number: 12,
+        scenario: "a crash at 1.5x, back after 10 s",
+        figures: &[
+            OVERSHOOT.at_most(2.0),
+            UTILISATION,
+            Figure::new("% of their quota that the survivors use", 1).at_least(98.0).at_most(102.0),
+        ],
+        reference: ["0.0; 88.9", "0.0; 92.6", "0.0; 95.6", "0.0; 97.6", "0.0; 99.2"],
         sizes: &SIZES,
-        make: crash,
+        measure: crash,
     },
     RequirementRow {
-        requirement: "12. rolling restart at 0.9x; 1.5x; 20x: overshoot <= 2; 2; 9",
-        figures: "overshoot / utilisation",
+        number: 12,
+        scenario: "rolling restart",
+        figures: &[
+            Figure::new("overshoot at 0.9x", 1).at_most(2.0),
+            UTILISATION.at_least(99.0),
+            Figure::new("overshoot at 1.5x", 1).at_most(2.0),
+            UTILISATION.at_least(99.0),
+            Figure::new("overshoot at 20x", 1).at_most(9.0),
+            UTILISATION.at_least(99.0),
+        ],
         reference: [
-            "0.0/100.0; 0.0/99.8; 2.9/100.0",
-            "0.0/100.0; 0.0/99.8; 3.7/100.0",
-            "0.0/100.0; 0.0/99.9; 2.1/100.0",
-            "0.0/100.0; 0.0/99.8; 5.5/100.1",
+            "0.0; 100.0; 0.0; 99.8; 2.9; 100.0",
+            "0.0; 100.0; 0.0; 99.8; 3.7; 100.0",
+            "0.0; 100.0; 0.0; 99.9; 2.1; 100.0",
+            "0.0; 100.0; 0.0; 99.8; 5.5; 100.1",
             "",
         ],
         sizes: &SOME,
-        make: rolling_restart,
+        measure: rolling_restart,
     },
     RequirementRow {
-        requirement: "12. nine crashes of 300 ms at 20x: reported",
-        figures: "overshoot",
+        number: 12,
+        scenario: "nine crashes of 300 ms at 20x",
+        figures: &[OVERSHOOT.at_most(50.0)],
         reference: ["32.5", "21.1", "15.9", "19.9", ""],
         sizes: &SOME,
-        make: nine_crashes,
+        measure: nine_crashes,
     },
     RequirementRow {
-        requirement: "12. 10 % / 30 % loss; pauses of 0.4 s: overshoot <= 2, utilisation >= 98 %",
-        figures: "overshoot / utilisation",
+        number: 12,
+        scenario: "loss and pauses at 1.5x",
+        figures: &[
+            Figure::new("overshoot at 10 % loss", 1).at_most(2.0),
+            UTILISATION.at_least(98.0),
+            Figure::new("overshoot at 30 % loss", 1).at_most(2.0),
+            UTILISATION.at_least(98.0),
+            Figure::new("overshoot with pauses of 0.4 s", 1).at_most(2.0),
+            UTILISATION.at_least(98.0),
+        ],
         reference: [
-            "0.0/99.9; 0.0/99.7; 0.0/99.9",
-            "0.0/99.8; 0.0/99.6; 0.0/99.9",
-            "0.0/99.7; 0.0/99.6; 0.0/99.9",
-            "0.0/99.3; 0.0/98.6; 0.0/99.8",
+            "0.0; 99.9; 0.0; 99.7; 0.0; 99.9",
+            "0.0; 99.8; 0.0; 99.6; 0.0; 99.9",
+            "0.0; 99.7; 0.0; 99.6; 0.0; 99.9",
+            "0.0; 99.3; 0.0; 98.6; 0.0; 99.8",
             "",
         ],
         sizes: &SOME,
-        make: loss_and_pauses,
+        measure: loss_and_pauses,
     },
     RequirementRow {
-        requirement: "18. evicted on one side, drained on the other, resync, burst: 0",
-        figures: "overshoot",
+        number: 18,
+        scenario: "evicted on one side, drained on the other, then a resync and a burst",
+        figures: &[OVERSHOOT.at_most(0.0)],
         reference: ["0.0", "0.0", "0.0", "0.0", ""],
         sizes: &SOME,
-        make: evicted,
+        measure: evicted,
     },
     RequirementRow {
-        requirement: "18. one node isolated for 40 s, the rest split 10 s of it: overshoot <= \
-                      2, utilisation >= 98 %",
-        figures: "overshoot; utilisation",
-        reference: ["", "0.0; 99.3 %", "0.0; 99.2 %", "0.0; 99.0 %", ""],
+        number: 18,
+        scenario: "one node isolated for 40 s, and the rest split for 10 s of that",
+        figures: &[OVERSHOOT.at_most(2.0), UTILISATION.at_least(98.0)],
+        reference: ["", "0.0; 99.3", "0.0; 99.2", "0.0; 99.0", ""],
         sizes: &[3, 5, 10],
-        make: nested,
+        measure: nested,
     },
 ];
 
@@ -122,9 +159,9 @@ pub(super) fn first(nodes: usize) -> (u64, u64) {
     (1, all_nodes(nodes) & !1)
 }
 
-fn half_partition(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn half_partition(runner: &mut RowRunner, nodes: usize) -> Measured {
     let (mut used, mut overshoot) = (f64::INFINITY, 0.0);
-    for seed in 1..=2 {
+    for seed in 1..=runner.extent(2, 1) {
         let mut scenario =
             flow(nodes, default_limit(), seed, (&NodeSpread::all(nodes), 1500.0, 60));
         scenario.links.partitions = vec![partition(20 * SECOND, 50 * SECOND, halves(nodes))];
@@ -132,20 +169,20 @@ fn half_partition(runner: &mut RowRunner, nodes: usize) -> Result<String, String
         keep_min(&mut used, report.utilisation_percent);
         keep_max(&mut overshoot, report.overshoot_percent);
     }
-    Ok(format!("{overshoot:.1}; {used:.1} %"))
+    Ok(vec![overshoot, used])
 }
 
-fn twenty_partitions(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn twenty_partitions(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = flow(nodes, default_limit(), 1, (&NodeSpread::all(nodes), 1500.0, 90));
     for turn in 0..20 {
         let from_ns = (5 + 4 * turn) * SECOND;
         scenario.links.partitions.push(partition(from_ns, from_ns + 2 * SECOND, first(nodes)));
     }
     let report = runner.simulate(&scenario)?;
-    Ok(format!("{:.1}; {:.1} %", report.overshoot_percent, report.utilisation_percent))
+    Ok(vec![report.overshoot_percent, report.utilisation_percent])
 }
 
-fn one_sided(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn one_sided(runner: &mut RowRunner, nodes: usize) -> Measured {
     let half = nodes / 2;
     let mut scenario = Scenario::new(nodes, default_limit(), 1);
     let mut workload = WorkloadBuilder::new(3);
@@ -165,7 +202,8 @@ fn one_sided(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
             *admitted += if outcome.allowed { 1.0 } else { 0.0 };
         }
     }
-    Ok(format!("{:.2} / {:.2}", sides[0].1 / sides[0].0, sides[1].1 / sides[1].0))
+    let [one, other] = sides.map(|(requested, admitted)| admitted / requested);
+    Ok(vec![one, other, f64::abs(one - other)])
 }
 
 /// Scenarios that split the cluster in half for 6 s, and then request 1.5 bursts from every node at
@@ -193,17 +231,26 @@ pub(super) fn resync_and_burst(nodes: usize, seeds: u64) -> Vec<Scenario> {
     scenarios
 }
 
-fn burst_after_resync(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let mut worst = 0.0;
-    for scenario in resync_and_burst(nodes, 10) {
-        keep_max(&mut worst, runner.simulate(&scenario)?.overshoot_percent);
-    }
-    Ok(format!("{worst:.1}"))
+fn burst_after_resync(runner: &mut RowRunner, nodes: usize) -> Measured {
+    let seeds = runner.extent(10, 1);
+    worst_of(runner, resync_and_burst(nodes, seeds))
 }
 
-fn flaps(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let mut worst = 0.0;
-    for seed in 0..20 {
+/// The highest overshoot and the lowest utilisation of `scenarios`.
+fn worst_of(runner: &mut RowRunner, scenarios: Vec<Scenario>) -> Measured {
+    let mut overshoot = 0.0;
+    let mut used = f64::INFINITY;
+    for scenario in scenarios {
+        let report = runner.simulate(&scenario)?;
+        keep_max(&mut overshoot, report.overshoot_percent);
+        keep_min(&mut used, report.utilisation_percent);
+    }
+    Ok(vec![overshoot, used])
+}
+
+fn flaps(runner: &mut RowRunner, nodes: usize) -> Measured {
+    let mut scenarios = Vec::new();
+    for seed in 0..runner.extent(20, 1) {
         let mut scenario = Scenario::new(nodes, LimitSpec::balanced(50, 1000, SECOND), seed);
         let mut workload = WorkloadBuilder::new(32 + seed);
         for turn in 0..11 {
@@ -216,16 +263,16 @@ fn flaps(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         scenario.arrivals = workload.done();
         // A flapping peer becomes reachable only after its link has been stable for ten seconds.
         scenario.quiet_ns = 15 * SECOND;
-        keep_max(&mut worst, runner.simulate(&scenario)?.overshoot_percent);
+        scenarios.push(scenario);
     }
-    Ok(format!("{worst:.0}"))
+    worst_of(runner, scenarios)
 }
 
-fn earned_share(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn earned_share(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut figures = Vec::new();
     for count in [1000, 100] {
         let mut worst = 0.0;
-        for seed in 0..10 {
+        for seed in 0..runner.extent(10, 1) {
             let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1000, count, SECOND), seed);
             scenario.links.partitions = vec![partition(4 * SECOND, 6 * SECOND, first(nodes))];
             let mut workload = WorkloadBuilder::new(41 + seed);
@@ -238,20 +285,27 @@ fn earned_share(runner: &mut RowRunner, nodes: usize) -> Result<String, String> 
             scenario.arrivals = workload.done();
             keep_max(&mut worst, runner.simulate(&scenario)?.overshoot_percent);
         }
-        figures.push(format!("{worst:.0}"));
+        figures.push(worst);
     }
-    Ok(figures.join("; "))
+    // The node hides at most half of the burst, of which the others leave its quota alone.
+    figures.push(higher(figures[0], figures[1]) + 100.0 / nodes as f64);
+    Ok(figures)
 }
 
-fn crash(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn crash(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = flow(nodes, default_limit(), 12, (&NodeSpread::all(nodes), 1500.0, 40));
     scenario.script =
         vec![(20 * SECOND, ScriptAction::Crash(1)), (30 * SECOND, ScriptAction::Boot(1, 0))];
-    let report = runner.simulate(&scenario)?;
-    Ok(format!("{:.1}; {:.1} %", report.overshoot_percent, report.utilisation_percent))
+    let (record, report) = runner.record(&scenario)?;
+    // The survivors get two seconds to notice the crash and to use up what they saved meanwhile.
+    let answers = scenario.arrivals.iter().zip(&record.outcomes);
+    let meanwhile = answers.filter(|(it, _)| (22 * SECOND..30 * SECOND).contains(&it.at_ns));
+    let admitted = meanwhile.filter(|(_, outcome)| outcome.allowed).count();
+    let quota = 8.0 * 1000.0 * (nodes - 1) as f64 / nodes as f64;
+    Ok(vec![report.overshoot_percent, report.utilisation_percent, percent(admitted as f64, quota)])
 }
 
-fn rolling_restart(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn rolling_restart(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut figures = Vec::new();
     for times in [0.9, 1.5, 20.0] {
         let load = (&NodeSpread::all(nodes), 1000.0 * times, 10 + 4 * nodes as u64);
@@ -262,22 +316,22 @@ fn rolling_restart(runner: &mut RowRunner, nodes: usize) -> Result<String, Strin
             scenario.script.push((at_ns + 2 * SECOND, ScriptAction::Boot(node, 0)));
         }
         let report = runner.simulate(&scenario)?;
-        figures.push(format!("{:.1}/{:.1}", report.overshoot_percent, report.utilisation_percent));
+        figures.extend([report.overshoot_percent, report.utilisation_percent]);
     }
-    Ok(figures.join("; "))
+    Ok(figures)
 }
 
-fn nine_crashes(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn nine_crashes(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = flow(nodes, default_limit(), 8, (&NodeSpread::all(nodes), 20_000.0, 35));
     for turn in 0..9 {
         let at_ns = (5 + 3 * turn as u64) * SECOND;
         scenario.script.push((at_ns, ScriptAction::Crash(turn % nodes)));
         scenario.script.push((at_ns + 300 * MS, ScriptAction::Boot(turn % nodes, 0)));
     }
-    Ok(format!("{:.1}", runner.simulate(&scenario)?.overshoot_percent))
+    Ok(vec![runner.simulate(&scenario)?.overshoot_percent])
 }
 
-fn loss_and_pauses(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn loss_and_pauses(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut figures = Vec::new();
     for loss_ppm in [100_000, 300_000, 0] {
         let mut scenario = flow(nodes, default_limit(), 8, (&NodeSpread::all(nodes), 1500.0, 30));
@@ -289,12 +343,12 @@ fn loss_and_pauses(runner: &mut RowRunner, nodes: usize) -> Result<String, Strin
             }
         }
         let report = runner.simulate(&scenario)?;
-        figures.push(format!("{:.1}/{:.1}", report.overshoot_percent, report.utilisation_percent));
+        figures.extend([report.overshoot_percent, report.utilisation_percent]);
     }
-    Ok(figures.join("; "))
+    Ok(figures)
 }
 
-fn evicted(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn evicted(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1000, 10, SECOND), 1);
     let mut workload = WorkloadBuilder::new(4);
     workload.burst(0, 0, 5, SECOND, MS);
@@ -306,10 +360,10 @@ fn evicted(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     }
     scenario.arrivals = workload.done();
     scenario.links.partitions = vec![partition(12 * SECOND, seconds(20.9), halves(nodes))];
-    Ok(format!("{:.1}", runner.simulate(&scenario)?.overshoot_percent))
+    Ok(vec![runner.simulate(&scenario)?.overshoot_percent])
 }
 
-fn nested(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn nested(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = flow(nodes, default_limit(), 4, (&NodeSpread::all(nodes), 1500.0, 60));
     let (_, rest) = first(nodes);
     scenario.links.partitions = vec![
@@ -317,5 +371,5 @@ fn nested(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         partition(20 * SECOND, 30 * SECOND, (2, rest & !2)),
     ];
     let report = runner.simulate(&scenario)?;
-    Ok(format!("{:.1}; {:.1} %", report.overshoot_percent, report.utilisation_percent))
+    Ok(vec![report.overshoot_percent, report.utilisation_percent])
 }

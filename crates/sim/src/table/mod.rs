@@ -1,14 +1,18 @@
 //! The table of the cluster's accuracy requirements.
 //!
-//! Each row shows the figures of the real code next to those of an independent floating-point
-//! model.
+//! Each row measures some figures of the real code, and judges them by their bounds. The figures of
+//! an independent floating-point model stand below them for comparison.
 
 mod algorithms;
 mod bursts;
 mod faults;
+mod figure;
 mod slow;
 mod steady;
+#[cfg(test)]
+mod tests;
 
+use self::figure::Figure;
 use crate::record::RunRecord;
 use crate::report::{SimReport, simulate};
 use crate::scenario::Scenario;
@@ -16,39 +20,89 @@ use crate::scenario::Scenario;
 /// The sizes of clusters that the table has columns for.
 pub const SIZES: [usize; 5] = [2, 3, 5, 10, 50];
 
-/// The number of violations kept per row.
+/// The number of violations kept per cell.
 const VIOLATIONS_MAX: usize = 5;
 
-/// Computes the cell of a row for one cluster size.
-type CellFn = fn(&mut RowRunner, usize) -> Result<String, String>;
+/// The values of a row's figures in their order, unless the limiter rejects the parameters.
+type Measured = Result<Vec<f64>, String>;
 
 #[derive(Clone, Copy)]
 struct RequirementRow {
-    /// The number and the text of the requirement.
-    requirement: &'static str,
-    /// The legend of the cells.
-    figures: &'static str,
-    /// The figures of the floating-point model, by size. An empty string means that it did not run.
+    /// The number that selects the row. Related rows share one.
+    number: u32,
+    scenario: &'static str,
+    figures: &'static [Figure],
+    /// The figures of the floating-point model, by size, as far as it measured them.
     reference: [&'static str; 5],
     /// Sizes that are run.
     sizes: &'static [usize],
-    make: CellFn,
+    measure: fn(&mut RowRunner, usize) -> Measured,
+}
+
+/// The result of one row for one cluster size.
+#[derive(Debug, Default)]
+struct JudgedCell {
+    text: String,
+    /// A line for each missed bound and each broken invariant.
+    failures: Vec<String>,
 }
 
 impl RequirementRow {
-    fn number(&self) -> u32 {
-        let number = self.requirement.split_once('.').and_then(|(number, _)| number.parse().ok());
-        number.expect("a requirement starts with its number")
+    fn name(&self) -> String {
+        format!("{}. {}", self.number, self.scenario)
+    }
+
+    fn judge(&self, mut runner: RowRunner, nodes: usize) -> Result<JudgedCell, String> {
+        let name = self.name();
+        let values = (self.measure)(&mut runner, nodes)?;
+        assert_eq!(values.len(), self.figures.len(), "`{name}` measures each of its figures");
+        let mut texts = Vec::new();
+        let mut failures = Vec::new();
+        for (figure, value) in self.figures.iter().zip(values) {
+            texts.push(figure.format(value));
+            if !figure.allows(value, nodes) {
+                failures.push(format!("MISSED: {name}: N = {nodes}: {figure}, but it is {value}"));
+            }
+        }
+        failures.extend(runner.violations.iter().map(|what| format!("BROKEN: {name}: {what}")));
+        Ok(JudgedCell { text: texts.join("; "), failures })
+    }
+
+    /// Prints the row for `sizes`, and returns the number of its failures.
+    fn print(&self, sizes: &[usize], emit: &mut impl FnMut(&str)) -> Result<usize, String> {
+        let mut here = String::new();
+        let mut failures = Vec::new();
+        for size in SIZES {
+            let cell = match self.sizes.contains(&size) && sizes.contains(&size) {
+                true => self.judge(RowRunner::default(), size)?,
+                false => JudgedCell::default(),
+            };
+            here += &format!(" {} |", cell.text);
+            failures.extend(cell.failures);
+        }
+        let figures: Vec<String> = self.figures.iter().map(Figure::to_string).collect();
+        emit(&format!("| {} | {} | here |{here}", self.name(), figures.join("; ")));
+        let reference = self.reference.map(|figures| format!(" {figures} |")).concat();
+        emit(&format!("| | | reference |{reference}"));
+        failures.iter().for_each(|failure| emit(failure));
+        Ok(failures.len())
     }
 }
 
 /// Runs the scenarios of a row and collects their violations.
 #[derive(Debug, Default)]
 struct RowRunner {
+    /// Whether to run fewer seeds and shorter scenarios, as the tests do. The bounds are the same.
+    is_brief: bool,
     violations: Vec<String>,
 }
 
 impl RowRunner {
+    /// A number of seeds or a duration: `full`, or `brief` in a brief run.
+    fn extent(&self, full: u64, brief: u64) -> u64 {
+        if self.is_brief { brief } else { full }
+    }
+
     fn simulate(&mut self, scenario: &Scenario) -> Result<SimReport, String> {
         Ok(self.record(scenario)?.1)
     }
@@ -73,13 +127,15 @@ impl RowRunner {
 /// The argument that selects the table of algorithms instead of a requirement.
 const ALGORITHMS: &str = "algorithms";
 
-/// Prints each row for `sizes` as soon as it is computed, and returns the number of violations.
+/// Prints each row for `sizes` as soon as it is computed, and returns the number of missed bounds
+/// and broken invariants.
 ///
 /// `requirements` selects requirements by number, and the table of algorithms by `algorithms`. An
 /// empty list selects everything.
 ///
 /// # Errors
-/// Fails if the limiter rejects the parameters.
+/// Fails if a requirement is unknown, if nothing is selected, or if the limiter rejects the
+/// parameters.
 pub fn print(
     requirements: &[String],
     sizes: &[usize],
@@ -87,71 +143,57 @@ pub fn print(
 ) -> Result<usize, String> {
     let has_algorithms =
         requirements.is_empty() || requirements.iter().any(|requirement| requirement == ALGORITHMS);
-    let mut violations = 0;
-    if requirements.is_empty() || requirements.iter().any(|requirement| requirement != ALGORITHMS) {
-        violations += print_requirements(requirements, sizes, &mut emit)?;
+    let selected = select(requirements)?;
+    let is_run = |row: &RequirementRow| row.sizes.iter().any(|size| sizes.contains(size));
+    if !has_algorithms && !selected.iter().any(is_run) {
+        return Err("none of these requirements is measured at these sizes".into());
+    }
+    if !selected.is_empty() {
+        emit("| requirement | figures | | N=2 | 3 | 5 | 10 | 50 |");
+        emit("|---|---|---|---|---|---|---|---|");
+    }
+    let mut failures = 0;
+    for row in selected {
+        failures += row.print(sizes, &mut emit)?;
     }
     if has_algorithms {
-        violations += algorithms::print(sizes, &mut emit)?;
+        failures += algorithms::print(sizes, &mut emit)?;
     }
-    Ok(violations)
+    Ok(failures)
 }
 
-fn print_requirements(
-    requirements: &[String],
-    sizes: &[usize],
-    emit: &mut impl FnMut(&str),
-) -> Result<usize, String> {
-    emit("| requirement | figures | | N=2 | 3 | 5 | 10 | 50 |\n|---|---|---|---|---|---|---|---|");
-    let mut violations = 0;
-    for row in rows() {
-        let number = row.number().to_string();
-        if !requirements.is_empty() && !requirements.contains(&number) {
-            continue;
-        }
-        let mut runner = RowRunner::default();
-        let mut here = String::new();
-        for size in SIZES {
-            let is_run = row.sizes.contains(&size) && sizes.contains(&size);
-            let figure = if is_run { (row.make)(&mut runner, size)? } else { String::new() };
-            here += &format!(" {figure} |");
-        }
-        emit(&format!("| {} | {} | here |{here}", row.requirement, row.figures));
-        let reference = row.reference.map(|figure| format!(" {figure} |")).concat();
-        emit(&format!("| | | reference |{reference}"));
-        for violation in &runner.violations {
-            emit(&format!("BROKEN: {}: {violation}", row.requirement));
-        }
-        violations += runner.violations.len();
+/// The rows whose numbers are among `words`, or all rows if there are no words.
+fn select(words: &[String]) -> Result<Vec<RequirementRow>, String> {
+    let is_known =
+        |word: &str| word == ALGORITHMS || rows().any(|row| row.number.to_string() == word);
+    if let Some(word) = words.iter().find(|word| !is_known(word)) {
+        return Err(format!("unknown requirement `{word}`"));
     }
-    Ok(violations)
+    Ok(rows().filter(|row| words.is_empty() || words.contains(&row.number.to_string())).collect())
 }
 
 fn rows() -> impl Iterator<Item = RequirementRow> {
     let all = [steady::ROWS, bursts::ROWS, faults::ROWS, slow::ROWS];
     let mut rows: Vec<RequirementRow> = all.concat();
     // The sort is stable, so the rows of one requirement keep their order.
-    rows.sort_by_key(RequirementRow::number);
+    rows.sort_by_key(|row| row.number);
     rows.into_iter()
 }
 
 fn keep_max(worst: &mut f64, figure: f64) {
-    *worst = worst.max(figure);
+    *worst = higher(*worst, figure);
 }
 
 fn keep_min(lowest: &mut f64, figure: f64) {
-    *lowest = lowest.min(figure);
+    *lowest = lower(*lowest, figure);
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Unlike [`f64::max`], this keeps a NaN, so that a sound run cannot hide one without a result.
+fn higher(a: f64, b: f64) -> f64 {
+    if a.is_nan() || a >= b { a } else { b }
+}
 
-    #[test]
-    fn every_requirement_has_a_row() {
-        let numbers: Vec<u32> =
-            rows().map(|row| row.requirement.split('.').next().unwrap().parse().unwrap()).collect();
-        assert!((1..=18).all(|number| numbers.contains(&number)), "{numbers:?}");
-        assert!(numbers.is_sorted());
-    }
+/// The counterpart of [`higher`].
+fn lower(a: f64, b: f64) -> f64 {
+    if a.is_nan() || a <= b { a } else { b }
 }

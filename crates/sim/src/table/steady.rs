@@ -1,7 +1,8 @@
 //! Table rows for steady loads: rejections, utilisation, fairness, messages and drift.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
-use super::{RequirementRow, RowRunner, SIZES, keep_max, keep_min};
+use super::figure::{Figure, OVERSHOOT, UTILISATION};
+use super::{Measured, RequirementRow, RowRunner, SIZES, higher, keep_max, keep_min, lower};
 use crate::clock::SECOND;
 use crate::report::percent;
 use crate::scenario::{LimitSpec, Scenario};
@@ -9,67 +10,89 @@ use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
 pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
-        requirement: "1. at 0.95x, any spread: no rejection, overshoot 0",
-        figures: "rejected of 3 x 57,000; overshoot",
+        number: 1,
+        scenario: "0.95x, spread evenly, skewed, or on one node",
+        figures: &[Figure::new("denials", 0).at_most(0.0), OVERSHOOT.at_most(0.0)],
         reference: ["0; 0.0", "0; 0.0", "0; 0.0", "0; 0.0", "0; 0.0"],
         sizes: &SIZES,
-        make: within,
+        measure: within,
     },
     RequirementRow {
-        requirement: "2. 1.5x: utilisation >= 99 %, overshoot <= 2",
-        figures: "least utilisation; overshoot",
-        reference: ["99.71 %; 0.0", "99.69 %; 0.0", "99.50 %; 0.0", "99.38 %; 0.0", "99.30 %; 0.0"],
+        number: 2,
+        scenario: "1.5x, with those spreads or a rotating one",
+        figures: &[UTILISATION.at_least(99.0), OVERSHOOT.at_most(2.0)],
+        reference: ["99.71; 0.0", "99.69; 0.0", "99.50; 0.0", "99.38; 0.0", "99.30; 0.0"],
         sizes: &SIZES,
-        make: above,
+        measure: above,
     },
     RequirementRow {
-        requirement: "3. 20x: overshoot <= 9 in all windows, <= 1 in any 10 s",
-        figures: "overshoot; 10 s; utilisation",
+        number: 3,
+        scenario: "20x",
+        figures: &[
+            OVERSHOOT.at_most(9.0),
+            Figure::new("% over in any 10 s", 2).at_most(1.0),
+            UTILISATION.at_least(99.0),
+        ],
         reference: [
-            "0.8; 0.00; 100.0 %",
-            "1.5; 0.00; 100.0 %",
-            "1.4; 0.00; 100.0 %",
-            "5.4; 0.20; 100.1 %",
-            "5.3; 0.00; 99.9 %",
+            "0.8; 0.00; 100.0",
+            "1.5; 0.00; 100.0",
+            "1.4; 0.00; 100.0",
+            "5.4; 0.20; 100.1",
+            "5.3; 0.00; 99.9",
         ],
         sizes: &SIZES,
-        make: flood,
+        measure: flood,
     },
     RequirementRow {
-        requirement: "6. Jain's fairness index >= 0.95 at 1.5x and 20x, B >= 3 r D",
-        figures: "1.5x; 20x",
+        number: 6,
+        scenario: "fairness between nodes",
+        figures: &[
+            Figure::new("Jain's index at 1.5x", 3).at_least(0.95),
+            Figure::new("at 20x", 3).at_least(0.95),
+        ],
         reference: ["0.996; 0.999", "0.989; 0.981", "0.978; 0.964", "0.997; 0.999", "0.999; 1.000"],
         sizes: &SIZES,
-        make: fairness,
+        measure: fairness,
     },
     RequirementRow {
-        requirement: "7. quiet nodes next to a 20x flooder: >= 98.5 % admitted",
-        figures: "lowest share admitted",
-        reference: ["99.16 %", "99.49 %", "100.00 %", "100.00 %", "100.00 %"],
+        number: 7,
+        scenario: "quiet nodes beside one at 20x",
+        figures: &[Figure::new("least % admitted", 2).at_least(98.5)],
+        reference: ["99.16", "99.49", "100.00", "100.00", "100.00"],
         sizes: &SIZES,
-        make: quiet_during_flood,
+        measure: quiet_during_flood,
     },
     RequirementRow {
-        requirement: "14. batches per node in the worst second: <= 24 at 0.95x, <= 125 in all \
-                      cases",
-        figures: "0.95x; 1.5x B = 50; 20x",
+        number: 14,
+        scenario: "batches per node in the worst second",
+        figures: &[
+            Figure::new("at 0.95x", 0).at_most(24.0),
+            Figure::new("at 1.5x with B = 50", 0).at_most(125.0),
+            Figure::new("at 20x", 0).at_most(125.0),
+        ],
         reference: ["11; 117; 26", "19; 115; 21", "21; 112; 22", "19; 104; 18", "10; 43; 13"],
         sizes: &SIZES,
-        make: messages,
+        measure: messages,
     },
     RequirementRow {
-        requirement: "16. 100 ppm between clocks, 1.5x for 1500 s: least share >= 0.4 of 0.67",
-        figures: "least / most; overshoot",
-        reference: ["0.62 / 0.71", "0.55 / 0.76", "0.46 / 0.78", "", ""],
+        number: 16,
+        scenario: "clocks 100 ppm apart, after 1500 s at 1.5x",
+        figures: &[
+            Figure::new("least fraction that a node admits", 2).at_least(0.4),
+            Figure::new("most", 2),
+            OVERSHOOT.at_most(2.0),
+        ],
+        reference: ["0.62; 0.71", "0.55; 0.76", "0.46; 0.78", "", ""],
         sizes: &[2, 3, 5],
-        make: drift,
+        measure: drift,
     },
     RequirementRow {
-        requirement: "18. B = 10^7, 115/s, 0.9x for 600 s: level >= 0.999 B",
-        figures: "least level / B",
+        number: 18,
+        scenario: "B = 10^7, 115/s, after 600 s at 0.9x",
+        figures: &[Figure::new("least level / B", 5).at_least(0.999)],
         reference: ["1.00000", "", "", "1.00000", ""],
         sizes: &[2, 10],
-        make: large_bucket,
+        measure: large_bucket,
     },
 ];
 
@@ -92,9 +115,9 @@ pub(super) fn flow(
     scenario
 }
 
-fn within(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn within(runner: &mut RowRunner, nodes: usize) -> Measured {
     let (mut rejected, mut overshoot) = (0, 0.0);
-    for seed in 1..=3 {
+    for seed in 1..=runner.extent(3, 1) {
         for spread in [NodeSpread::all(nodes), NodeSpread::Zipf(nodes), NodeSpread::one(0)] {
             let report =
                 runner.simulate(&flow(nodes, default_limit(), seed, (&spread, 950.0, 20)))?;
@@ -102,10 +125,10 @@ fn within(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
             keep_max(&mut overshoot, report.overshoot_percent);
         }
     }
-    Ok(format!("{rejected}; {overshoot:.1}"))
+    Ok(vec![rejected as f64, overshoot])
 }
 
-fn above(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn above(runner: &mut RowRunner, nodes: usize) -> Measured {
     let (mut used, mut overshoot) = (f64::INFINITY, 0.0);
     let spreads = [
         NodeSpread::all(nodes),
@@ -113,7 +136,7 @@ fn above(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         NodeSpread::one(0),
         NodeSpread::Rotating(nodes),
     ];
-    for seed in 1..=2 {
+    for seed in 1..=runner.extent(2, 1) {
         for spread in &spreads {
             let report =
                 runner.simulate(&flow(nodes, default_limit(), seed, (spread, 1500.0, 30)))?;
@@ -121,12 +144,12 @@ fn above(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
             keep_max(&mut overshoot, report.overshoot_percent);
         }
     }
-    Ok(format!("{used:.2} %; {overshoot:.1}"))
+    Ok(vec![used, overshoot])
 }
 
-fn flood(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn flood(runner: &mut RowRunner, nodes: usize) -> Measured {
     let (mut used, mut overshoot, mut ten_s) = (f64::INFINITY, 0.0, 0.0);
-    for seed in 1..=3 {
+    for seed in 1..=runner.extent(3, 1) {
         let spread = NodeSpread::all(nodes);
         let report =
             runner.simulate(&flow(nodes, default_limit(), seed, (&spread, 20_000.0, 20)))?;
@@ -134,17 +157,17 @@ fn flood(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
         keep_max(&mut overshoot, report.overshoot_percent);
         keep_max(&mut ten_s, report.ten_s_percent);
     }
-    Ok(format!("{overshoot:.1}; {ten_s:.2}; {used:.1} %"))
+    Ok(vec![overshoot, ten_s, used])
 }
 
-fn fairness(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn fairness(runner: &mut RowRunner, nodes: usize) -> Measured {
     let spread = NodeSpread::all(nodes);
     let some = runner.simulate(&flow(nodes, default_limit(), 1, (&spread, 1500.0, 30)))?;
     let much = runner.simulate(&flow(nodes, default_limit(), 1, (&spread, 20_000.0, 20)))?;
-    Ok(format!("{:.3}; {:.3}", some.jain, much.jain))
+    Ok(vec![some.jain, much.jain])
 }
 
-fn quiet_during_flood(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn quiet_during_flood(runner: &mut RowRunner, nodes: usize) -> Measured {
     let mut scenario = Scenario::new(nodes, default_limit(), 1);
     let mut workload = WorkloadBuilder::new(13);
     workload.poisson(&NodeSpread::one(0), PoissonLoad::of(20_000.0), 5 * SECOND, 20 * SECOND);
@@ -155,47 +178,50 @@ fn quiet_during_flood(runner: &mut RowRunner, nodes: usize) -> Result<String, St
     scenario.arrivals = workload.done();
     let report = runner.simulate(&scenario)?;
     let admitted = |node: usize| percent(report.admitted[node] as f64, report.offered[node] as f64);
-    Ok(format!("{:.2} %", (1..nodes).map(admitted).fold(f64::INFINITY, f64::min)))
+    Ok(vec![(1..nodes).map(admitted).fold(f64::INFINITY, lower)])
 }
 
-fn messages(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn messages(runner: &mut RowRunner, nodes: usize) -> Measured {
     let spread = NodeSpread::all(nodes);
     let small = LimitSpec::balanced(50, 1000, SECOND);
     let within = runner.simulate(&flow(nodes, default_limit(), 1, (&spread, 950.0, 20)))?;
     let above = runner.simulate(&flow(nodes, small, 1, (&spread, 1500.0, 20)))?;
     let flood = runner.simulate(&flow(nodes, default_limit(), 1, (&spread, 20_000.0, 10)))?;
-    Ok(format!("{}; {}; {}", within.batches_max, above.batches_max, flood.batches_max))
+    Ok([within, above, flood].map(|report| report.batches_max as f64).to_vec())
 }
 
-fn drift(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let mut scenario = flow(nodes, default_limit(), 1, (&NodeSpread::all(nodes), 1500.0, 1500));
+fn drift(runner: &mut RowRunner, nodes: usize) -> Measured {
+    // A brief run lets the clocks drift as far apart in less time.
+    let speed = runner.extent(1, 5);
+    let for_s = 1500 / speed;
+    let mut scenario = flow(nodes, default_limit(), 1, (&NodeSpread::all(nodes), 1500.0, for_s));
     for node in 0..nodes {
         let rate_ppm = i32::try_from(100 * node / (nodes - 1)).expect("it is at most 100") - 50;
-        scenario.drift(node, rate_ppm);
+        scenario.drift(node, rate_ppm * i32::try_from(speed).expect("it is at most 5"));
     }
     scenario.inspect_every_ns = SECOND;
     let (record, report) = runner.record(&scenario)?;
     let mut shares = vec![(0.0, 0.0); nodes];
     for (arrival, outcome) in scenario.arrivals.iter().zip(&record.outcomes) {
-        if arrival.at_ns > 1470 * SECOND {
+        if arrival.at_ns > (for_s - 30) * SECOND {
             let (admitted, requested) = &mut shares[arrival.node];
             *requested += 1.0;
             *admitted += if outcome.allowed { 1.0 } else { 0.0 };
         }
     }
     let shares = shares.iter().map(|(admitted, requested)| admitted / requested);
-    let least = shares.clone().fold(f64::INFINITY, f64::min);
-    let most = shares.fold(0.0, f64::max);
-    Ok(format!("{least:.2} / {most:.2}; {:.1}", report.overshoot_percent))
+    let least = shares.clone().fold(f64::INFINITY, lower);
+    let most = shares.fold(0.0, higher);
+    Ok(vec![least, most, report.overshoot_percent])
 }
 
-fn large_bucket(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+fn large_bucket(runner: &mut RowRunner, nodes: usize) -> Measured {
     let spec = LimitSpec::balanced(10_000_000, 115, SECOND);
     let mut scenario = flow(nodes, spec, 1, (&NodeSpread::all(nodes), 115.0 * 0.9, 600));
     scenario.probes.push(602 * SECOND);
     let (record, _) = runner.record(&scenario)?;
     let full = spec.burst as f64 * record.overshoot[0].per_unit as f64;
     let levels = record.probes.iter().flat_map(|probe| &probe.levels);
-    let least = levels.map(|level| *level as f64 / full).fold(f64::INFINITY, f64::min);
-    Ok(format!("{least:.5}"))
+    let least = levels.map(|level| *level as f64 / full).fold(f64::INFINITY, lower);
+    Ok(vec![least])
 }
