@@ -138,17 +138,21 @@ fn competing_earmarks_on_a_slow_link_stay_bounded() {
 
 /// Seven overloaded nodes get large requests that together exceed the bucket. Two overlapping
 /// partitions begin, the first while those checks may still wait. Each group must count all that it
-/// admits, so that the overshoot does not exceed one burst.
+/// admits, and still use its quota. No node has earned a large share, so the overshoot has the same
+/// bound as in any partition under an even load.
 #[test]
 fn large_requests_in_overlapping_partitions_stay_bounded() {
-    let damage = damage(
+    let attack = Attack::parse(
         "N=7 seed=113728 mode=balanced burst=200 window=1000 wait=20 delay=1000 jitter=500 loss=0 \
          line=7f:77:3000 ask=240285:7f:0:279:1:1132000:0 ask=241486:7f:0:400:2:1132000:0 \
          ask=245872:26:0:1:106:100000:0 ask=245887:2b:0:300:1:979000:0 \
          ask=247050:7f:2:29:1:16743:0 ask=247089:7f:0:1:174:0:0 ask=253603:7f:0:351:2:1644000:-60 \
          ask=279111:7f:0:391:1:1633277:0 cut=254104:829094:1b:0 cut=287533:1964666:2:0",
     );
-    assert!(damage.permille <= 1_000, "{damage:?}");
+    let (record, report) = run_checked(&attack.unwrap().scenario_with_quiet_end());
+    assert!(record.changes > 0, "no node noticed a partition");
+    assert!(report.overshoot_percent <= 2.0, "{report:?}");
+    assert!(report.utilisation_percent >= 85.0, "{report:?}");
 }
 
 /// One of five nodes is paused for a second and cannot acknowledge earmarks, while the others
