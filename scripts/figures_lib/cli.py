@@ -2,7 +2,8 @@
 
 Needs release binaries, redis-server, nginx, valgrind, npm and a quiet Linux machine.
 All sections take about 35 minutes. A section without stored results keeps its text.
-Exits with 1 if the page lacks a required measurement.
+Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
+with 1 and leaves the page as it is.
 """
 
 import argparse
@@ -12,7 +13,7 @@ from pathlib import Path
 
 from . import accuracy, build, clients, cost, fleet, performance, simulation
 from .page import NOT_MEASURED, ExistingPage, Reader, Section, paragraph
-from .runner import ROOT, Runner, Store, log
+from .runner import BROKEN_LINE, ROOT, Runner, Store, log
 
 SECTIONS = [
     *performance.SECTIONS,
@@ -109,6 +110,19 @@ def machines(store: Store, existing: ExistingPage) -> str:
     )
 
 
+def broken_runs(store: Store) -> list[str]:
+    """Describes the stored results that must not be published, in all sections."""
+    results = (store.load(it) for section in SECTIONS for it in section.commands)
+    return [f"`{it.command}` {it.problem}" for it in results if it and it.problem]
+
+
+def refuse(page: Path, reasons: list[str]) -> int:
+    for reason in dict.fromkeys(reasons):
+        log(reason)
+    log(f"did not write {page}; fix the cause, and measure again")
+    return 1
+
+
 def main() -> int:
     options = parse_arguments()
     store = Store(options.results)
@@ -120,6 +134,9 @@ def main() -> int:
         if section.name in options.sections:
             measure(section, runner, resume=options.resume)
 
+    if reasons := broken_runs(store):
+        return refuse(options.output, reasons)
+
     reader = Reader(store)
     existing = ExistingPage.read(options.output)
     parts = ["# Measured figures", paragraph(INTRODUCTION), machines(store, existing)]
@@ -130,7 +147,11 @@ def main() -> int:
         if kept:
             log(f"{section.title}: kept, because it has no stored results")
         parts.append(kept or section.render(reader))
-    options.output.write_text("\n\n".join(parts) + "\n", encoding="utf-8")
+    page = "\n\n".join(parts) + "\n"
+    # The page also has computed figures, and sections that it has kept.
+    if reasons := reader.unreadable + BROKEN_LINE.findall(page):
+        return refuse(options.output, reasons)
+    options.output.write_text(page, encoding="utf-8")
     for command in sorted(reader.gaps):
         log(f"no figures: {command}")
     log(f"wrote {options.output}")

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
-from .runner import Procedure, Store, log
+from .runner import Procedure, Store
 
 Json = dict[str, Any]
 NOT_MEASURED = "*not measured*"
@@ -21,21 +21,19 @@ class Reader:
 
     store: Store
     gaps: set[str] = field(default_factory=set)
+    # Why each unreadable result could not be rendered.
+    unreadable: list[str] = field(default_factory=list)
 
     def text(self, command: str, render: Callable[[str], str]) -> str:
         result = self.store.load(command)
         if result is None:
-            marker = NOT_MEASURED
-        elif result.problem:
-            marker = f"*{result.problem}*"
-        else:
-            try:
-                return render(result.stdout)
-            except (LookupError, TypeError, ValueError, ZeroDivisionError) as error:
-                log(f"cannot read {self.store.path(command)}: {error!r}")
-                marker = "*unreadable result*"
-        self.gaps.add(command)
-        return marker
+            self.gaps.add(command)
+            return NOT_MEASURED
+        try:
+            return render(result.stdout)
+        except (LookupError, TypeError, ValueError, ZeroDivisionError) as error:
+            self.unreadable.append(f"cannot read {self.store.path(command)}: {error!r}")
+            return NOT_MEASURED
 
     def report(self, command: str, render: Callable[[Json], str]) -> str:
         return self.text(command, lambda output: render(json.loads(output)))

@@ -16,9 +16,27 @@ ROOT = Path(__file__).resolve().parents[2]
 ATTEMPTS = 2
 TIMEOUT_SECONDS = 600
 
-# Exit status 1 of these commands means that the run does not count. For the others it
-# means a missed target. That is a result, and a retry would select the better figure.
-SELF_VALIDATING = ("rlbench overshoot", "rlbench sync", "rlbench memory")
+# Exit status 1 of these benchmarks means a missed target. That is a result, and a retry
+# would select the better figure. For every other command it means a broken run.
+WITH_TARGETS = tuple(
+    f"rlbench {name}"
+    for name in (
+        "abuse",
+        "added",
+        "core",
+        "exact",
+        "fleet",
+        "flood",
+        "growth",
+        "idle",
+        "instructions",
+        "member",
+    )
+)
+# Whatever the exit status, a run is broken if it prints such a line.
+BROKEN_LINE = re.compile(
+    r"^\W*(?:BROKEN|MISSED|STUCK)\b.*|^\|.*\b(?:inf|nan|NaN)\b.*", re.MULTILINE
+)
 
 # The exit status, output and error output of a run.
 Output = tuple[int | None, str, str]
@@ -40,9 +58,11 @@ class Result:
     @property
     def problem(self) -> str | None:
         """The reason why the run has no figures, if there is one."""
+        if lines := BROKEN_LINE.findall(self.stdout):
+            return "\n".join(["is broken:", *lines])
         if self.status not in (0, 1):
             return "failed"
-        if self.status == 1 and self.command.startswith(SELF_VALIDATING):
+        if self.status == 1 and not self.command.startswith(WITH_TARGETS):
             return "did not count"
         return None
 
@@ -91,7 +111,8 @@ class Runner:
             arguments += ["--envoy", str(self.envoy)]
         if "rateguard" in command and self.rateguard.exists():
             arguments += ["--rateguard", str(self.rateguard)]
-        for _ in range(ATTEMPTS):
+        # The simulator would only repeat itself.
+        for _ in range(1 if program == "rlnode-sim" else ATTEMPTS):
             started = time.monotonic()
             status, stdout, stderr = (
                 procedure(self.binaries)

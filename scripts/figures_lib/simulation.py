@@ -16,7 +16,7 @@ FIND = re.compile(
 )
 TABLES = [
     "rlnode-sim table " + " ".join(map(str, range(1, 19))) + " N=2 N=3 N=5 N=10",
-    "rlnode-sim table algorithms N=3 N=10",
+    "rlnode-sim table algorithms N=3",
 ]
 FLEETS = [
     "rlnode-sim fleet 100/s zipf N=3 N=8 N=32 N=64 seconds=2",
@@ -26,27 +26,6 @@ FLEETS = [
     "rlnode-sim fleet zipf N=9 rtt=150 seconds=2",
     "rlnode-sim fleet zipf N=9 rtt=150 seconds=2 --algorithm sliding-window",
 ]
-# The simulator labels a row `scenario: goal`. In these rows, the cut at the colon leaves
-# a goal or drops a part of the scenario.
-SCENARIOS = {
-    "6. Jain's fairness index >= 0.95 at 1.5x and 20x, B >= 3 r D": (
-        "6. Jain's fairness index at 1.5x and 20x, with B >= 3 r D"
-    ),
-    "9. B = 50, 1000/s": "9. B = 50, 1000/s; units over with 3 calls per node in 1 ms",
-    "10. parallel guesses on all nodes, 5/15 min": (
-        "10. parallel guesses on all nodes, 5/15 min; honest clients"
-    ),
-    "11. load on one side, then on all": (
-        "11. load on one side, then on all; shares within 5 s of the resync"
-    ),
-    (
-        "13. 100/h, 40 used, one node silent 2 s by pause, partition, crash,"
-        " then the rest"
-    ): (
-        "13. 100/h, 40 used, one node silent 2 s by pause, partition, crash,"
-        " then the rest; level 1 s after the return"
-    ),
-}
 
 
 def attacks(reader: Reader) -> Iterator[str]:
@@ -75,32 +54,18 @@ def attacks(reader: Reader) -> Iterator[str]:
     yield table(rows) if rows else NOT_MEASURED
 
 
-def without_goal(row: str) -> str:
-    """Reduces the first cell of a row to its scenario."""
-    _, label, rest = row.split("|", 2)
-    if not label.strip()[:1].isdigit():
-        return row.replace("| requirement |", "| scenario |")
-    scenario = label.strip().partition(": ")[0]
-    return f"| {SCENARIOS.get(scenario, scenario)} |{rest}"
-
-
-def pass_through(output: str) -> str:
-    """Copies a table, with any report of a broken invariant moved below it."""
-    lines = [line for line in output.splitlines() if line]
-    rows = [line for line in lines if line.startswith("|")]
-    findings = [f"**{line}**" for line in lines if not line.startswith("|")]
-    # The simulator prints a column for 50 nodes even if it did not run that size.
-    if rows[0].endswith("50 |"):
-        rows = [row.rsplit("|", 2)[0] + "|" for row in rows]
-    if rows[0].startswith("| requirement |"):
-        rows = [without_goal(row) for row in rows]
-    return "\n\n".join(["\n".join(rows), *findings])
+def shortened(output: str) -> str:
+    """Copies a table, without the reference rows and the size that was not run."""
+    rows = [line[1:-1].split("|") for line in output.splitlines() if line]
+    if rows[0][0].strip() == "requirement":
+        rows = [row[:2] + row[3:-1] for row in rows if row[2].strip() != "reference"]
+    return "\n".join(f"|{'|'.join(row)}|" for row in rows)
 
 
 def tables(commands: list[str], reader: Reader) -> Iterator[str]:
     for command in commands:
         yield shell(command)
-        yield reader.text(command, pass_through)
+        yield reader.text(command, shortened)
 
 
 SECTIONS = [
@@ -133,9 +98,10 @@ SECTIONS = [
         these figures do not depend on the machine. The defaults are a rate r of
         1,000/s, a burst B of 1,000, a one-way delay of 1 ms, a `sync_interval` D of
         200 ms and a `max_wait` of 5 ms. Overshoot is the worst of all seeds in % of B,
-        reference rows come from an independent floating-point model, and empty cells
-        were not run. A load of 1.5x is 1.5 times r. Each row of the first table names
-        a scenario; its number selects it in `rlnode-sim table`.""",
+        utilisation is the worst in % of what an exact limiter admits, and level errors
+        are in units. A load of 1.5x is 1.5 times r. A cell lists the figures of its row
+        in their order, and an empty cell was not run. The simulator
+        [enforces](simulation.md#requirements) every bound in the first table.""",
         TABLES,
         partial(tables, TABLES),
         parallel=True,
