@@ -283,7 +283,7 @@ fn voters_serve_and_fail_over_while_a_round_trip_and_a_sync_take_200_ms() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn voters_serve_and_fail_over_however_the_link_and_the_disk_divide_200_ms() {
     assert_serve_and_fail_over((1..100).step_by(7));
 }

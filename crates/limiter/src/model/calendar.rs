@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow; run `scripts/long seeds`"]
+    #[ignore = "slow; run `scripts/long variants`"]
     fn every_window_of_every_zone_from_2025_to_2040_follows_the_local_date() {
         assert_every_zone(2025, 2040);
     }

@@ -29,7 +29,7 @@ fn usage_counts_once_under_mixed_faults() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn usage_counts_once_under_mixed_faults_on_two_to_five_nodes() {
     assert_usage_counts_once(&[(2, 0..4), (3, 0..4), (5, 0..2)]);
 }
@@ -58,7 +58,7 @@ fn usage_counts_once_under_wall_clock_skew() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn usage_counts_once_under_wall_clock_skew_in_more_seeds() {
     assert_usage_counts_once_under_skew(1..3);
 }

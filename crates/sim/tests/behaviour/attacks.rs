@@ -67,13 +67,13 @@ fn the_finds_for_ten_nodes_reproduce() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn the_finds_for_thirty_two_nodes_reproduce() {
     run_again(32);
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn the_finds_for_fifty_nodes_reproduce() {
     run_again(50);
 }

@@ -82,7 +82,7 @@ fn no_algorithm_denies_an_honest_key() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn no_algorithm_denies_an_honest_key_under_more_load() {
     assert_every_algorithm_holds(500);
 }
@@ -102,7 +102,7 @@ fn batches_hardly_grow_with_the_cluster() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn batches_hardly_grow_up_to_thirty_two_nodes() {
     assert_batches_hardly_grow(32);
 }

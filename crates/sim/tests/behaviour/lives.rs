@@ -8,7 +8,7 @@ fn usage_counts_once_whatever_restarts_returns_or_joins() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn usage_counts_once_in_more_seeds() {
     assert_usage_counts_once(60..120);
 }

@@ -34,7 +34,7 @@ fn clients_get_every_unit_and_accurate_waits_with_every_algorithm() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn clients_get_every_unit_and_accurate_waits_in_more_seeds() {
     assert_clients_are_served([(2, 30), (3, 20), (10, 5)]);
 }
@@ -78,7 +78,7 @@ fn ten_nodes_under_mixed_faults() {
 }
 
 #[test]
-#[ignore = "slow; run `scripts/long seeds`"]
+#[ignore = "slow; run `scripts/long variants`"]
 fn more_seeds_under_mixed_faults() {
     for (nodes, seeds) in [(2, 6..12), (3, 5..10), (5, 3..6), (10, 1..2)] {
         search(nodes, seeds);
