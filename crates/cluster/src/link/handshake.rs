@@ -273,9 +273,11 @@ impl HelloClaims {
     /// A starting node often gets its snapshot from one peer during its handshakes with the others.
     /// Those may be linked already, and would count a closed connection as a flap. A peer that
     /// merges needs no new hello: the resync frame tells it that this node has become synced, and
-    /// stored usage reaches it like any other.
+    /// stored usage reaches it like any other. Only a hello has the cluster's age, though, which a
+    /// peer needs to tell whether its own offer of stored usage is outdated.
     fn hold(self, now: Self, peer: &Greeting) -> bool {
-        match peer.merges {
+        let offers_stored = peer.origin.is_some_and(|origin| origin.has_stored);
+        match peer.merges && !offers_stored {
             true => self.removals == now.removals && self.plan_number == now.plan_number,
             false => self == now,
         }
