@@ -2,7 +2,7 @@
 //!
 //! A used-up cap, such as that of `key = "*"`, would deny every call and leave the rule untested.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use limiter::{Op, Request, ReserveOptions};
@@ -10,34 +10,44 @@ use limiter::{Op, Request, ReserveOptions};
 use super::limits::{Limits, TestedRule};
 use super::probe::Probe;
 use super::recording::Check;
-use super::traffic::DrawnCheck;
+use super::traffic::{DrawnCheck, Pattern};
 
 /// Returns the checks that fit, for a run that starts at about `unix_ns`.
 ///
-/// Ordinary checks leave three quarters of each cap, so that bursts and floods find room. Those
-/// leave a quarter, which keeps every check honest as far as the cap is concerned.
+/// Ordinary checks leave three quarters of each cap and steady callers half, so that bursts and
+/// floods find room. Those leave a quarter, which keeps every check honest as far as the cap is
+/// concerned. A steady caller that loses checks is not near its limit, so `left_out` names its rule.
 pub(super) fn fit(
     limits: &Limits,
     probes: &[Probe<'_>],
     mut drawn: Vec<DrawnCheck>,
     unix_ns: u64,
+    left_out: &mut Vec<String>,
 ) -> Vec<Check> {
     let caps_of = |probe: &Probe<'_>| (probe.target.number(), of(limits, probe));
     let caps: HashMap<_, _> = probes.iter().map(caps_of).collect();
+    let mut slowed = BTreeSet::new();
     if caps.values().any(|it| !it.is_empty()) {
         let exact = limits.exact(unix_ns);
         drawn.sort_by_key(|it| it.check.due_ns);
-        drawn.retain(|DrawnCheck { check, target, is_ordinary }| {
+        drawn.retain(|DrawnCheck { check, target, pattern }| {
             let request = || Request { details: true, ..check.call.to_request() };
             let Ok(peek) = exact.decide(check.due_ns, &request().with_op(Op::Peek)) else {
                 return true;
             };
-            let quarters = if *is_ordinary { 3 } else { 1 };
+            let quarters = match pattern {
+                Pattern::Ordinary => 3,
+                Pattern::Steady => 2,
+                Pattern::BurstOrFlood => 1,
+            };
             let is_low = |it: &limiter::Verdict<'_>| {
                 caps[target].iter().any(|cap| cap.rule.name() == it.limit_name)
                     && (!it.allowed || it.remaining < it.limit.map(|units| units / 4 * quarters))
             };
             if peek.details.iter().any(is_low) {
+                if *pattern == Pattern::Steady {
+                    slowed.insert(*target);
+                }
                 return false;
             }
             let ttl = check.hold_ns.map(Duration::from_nanos);
@@ -48,6 +58,13 @@ pub(super) fn fit(
             }
         });
     }
+    left_out.extend(slowed.into_iter().map(|number| {
+        format!(
+            "steady callers near the limit of `{}`: a shared limit has no room for them; remove \
+             that from a copy of the file",
+            limits.rule(number).name()
+        )
+    }));
     drawn.into_iter().map(|it| it.check).collect()
 }
 

@@ -21,7 +21,7 @@ use crate::units::{ms, percent};
 /// Fewer needless denials of one key may be chance, whatever part of its checks they are.
 const KEY_DENIALS_MIN: u64 = 5;
 /// A key is honest by its schedule if it stays so while each check is this much early or late.
-const SCHEDULE_ERROR_NS: u64 = 2 * NS_PER_MS;
+pub(super) const SCHEDULE_ERROR_NS: u64 = 2 * NS_PER_MS;
 /// The steps of a timeline.
 const SLICES: u64 = 60;
 

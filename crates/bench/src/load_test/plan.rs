@@ -98,11 +98,11 @@ impl<'l> TestPlan<'l> {
         for probe in &probes {
             let rng = Rng::new(options.seed).fork(probe.target.number().into());
             let is_cap = caps.contains(&probe.target.number());
-            drawn.extend(traffic::draw(limits, probe, shape, is_cap, rng));
+            drawn.extend(traffic::draw(limits, probe, shape, is_cap, rng, &mut planner.left_out));
             within_bound(drawn.len() as u64)?;
         }
         let unix_ns = options.start_unix_ns.unwrap_or_else(clock::unix_ns);
-        let checks = caps::fit(limits, &probes, drawn, unix_ns);
+        let checks = caps::fit(limits, &probes, drawn, unix_ns, &mut planner.left_out);
         let mut plan = planner.finish(
             checks,
             probes.iter().map(|it| it.target.number()).collect(),

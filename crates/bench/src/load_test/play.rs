@@ -151,6 +151,8 @@ struct Player<'p> {
     next: usize,
     /// The commits that are not due yet, each with its time and its check.
     commits: BinaryHeap<Reverse<(u64, usize, ReservationId)>>,
+    /// The quickest reservation at each node so far, which stands for the round trip to it.
+    round_trips_ns: Vec<u64>,
     stop: &'p AtomicBool,
     counts: &'p Counts,
 }
@@ -219,6 +221,7 @@ impl<'p> Player<'p> {
             started_ns,
             next: 0,
             commits: BinaryHeap::new(),
+            round_trips_ns: vec![u64::MAX; listeners.len()],
             stop,
             counts,
         }
@@ -299,8 +302,11 @@ impl<'p> Player<'p> {
             (answer.reservation(), check.hold_ns, check.sent_ns)
         {
             check.slot_until_ns = Some(sent_ns.saturating_add(reservation.ttl.to_ns()));
+            // The node also counts the slot while the answer and the commit travel.
+            let round_trip_ns = &mut self.round_trips_ns[check.node];
+            *round_trip_ns = received_ns.saturating_sub(sent_ns).min(*round_trip_ns);
             self.commits.push(Reverse((
-                self.started_ns + received_ns + hold_ns,
+                self.started_ns + received_ns + hold_ns.saturating_sub(*round_trip_ns),
                 index,
                 reservation.id,
             )));

@@ -456,6 +456,30 @@ fn the_default_load_has_honest_callers_that_stay_near_their_limit() {
     }
 }
 
+/// The ordinary callers took the room under the cap, which kept the steady ones far from their limit.
+#[test]
+fn steady_callers_keep_their_rate_under_a_cap_or_are_listed_as_left_out() {
+    let capped =
+        |rate| format!("{SMALL_BURST}\n[[limit]]\nname = 'cap'\nkey = '*'\nrate = '{rate}'");
+    let roomy = capped("200/s");
+    let verdict = judged(&answered(local_test(&roomy), &roomy.replace("100/s", "65/s"), 1));
+    assert!(verdict.outcome == Outcome::Fails && verdict.left_out.is_empty(), "{verdict}");
+
+    let without_slack = SMALL_BURST.replace("burst = 10", "burst = 1");
+    for (limits, words) in [(capped("50/s"), "has no room"), (without_slack, "so small a burst")] {
+        let left_out = local_test(&limits).left_out;
+        assert!(left_out.len() == 1 && left_out[0].contains(words), "{left_out:?}");
+    }
+}
+
+#[test]
+fn no_stall_explains_the_overshoot_of_a_single_node() {
+    let mut recording = answered(local_test(SMALL_BURST), SMALL_BURST, 3);
+    recording.cluster.members.truncate(1);
+    recording.stalls = (0..60).map(|at| stall(100 * at, 30)).collect();
+    assert_eq!(judged(&recording).outcome, Outcome::Fails);
+}
+
 #[test]
 fn denials_fail_a_limit_unless_a_stall_of_the_machine_explains_them() {
     let mut recording = steady_caller(0);

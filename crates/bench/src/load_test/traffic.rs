@@ -7,11 +7,12 @@
 use limiter::{DEFAULT_UNIT, Quota, Rate};
 use rng::Rng;
 
+use super::judge::SCHEDULE_ERROR_NS;
 use super::limits::Limits;
 use super::probe::Probe;
-use super::recording::Check;
+use super::recording::{Check, join};
 use crate::clock::{NS_PER_MS, NS_PER_S};
-use crate::exact::{capacity, refill_rate};
+use crate::exact::{Demand, ExactQuota, capacity, refill_rate};
 use crate::keys::Keys;
 
 /// One ordinary check in this many has a new key.
@@ -57,8 +58,15 @@ pub(super) struct DrawnCheck {
     pub(super) check: Check,
     /// The number of the rule that it tests.
     pub(super) target: u16,
-    /// Whether it is part of no burst or flood.
-    pub(super) is_ordinary: bool,
+    pub(super) pattern: Pattern,
+}
+
+/// How the caller of a check behaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pattern {
+    Ordinary,
+    Steady,
+    BurstOrFlood,
 }
 
 /// Draws the checks for `probe`. Different rules need different streams of `rng`. `is_cap` says
@@ -69,6 +77,7 @@ pub(super) fn draw(
     shape: TrafficShape,
     is_cap: bool,
     mut rng: Rng,
+    left_out: &mut Vec<String>,
 ) -> Vec<DrawnCheck> {
     let (target, length_ns) = (probe.target, shape.length_ns);
     let hold_ns = match *target.quota() {
@@ -79,7 +88,8 @@ pub(super) fn draw(
     // Each rule has callers of its own.
     let first_caller = rng.next_u64() >> 1;
     let next_caller = first_caller + shape.keys;
-    let mut load = RuleLoad { probe, shape, rng, hold_ns, cost, next_caller, checks: Vec::new() };
+    let mut load =
+        RuleLoad { probe, shape, rng, hold_ns, cost, next_caller, checks: Vec::new(), left_out };
     let ordinary = scaled(shape.checks_per_s, length_ns, NS_PER_S).div_ceil(shape.rules);
     let burst = capacity(target.quota()) / cost;
     if burst == 0 {
@@ -102,8 +112,11 @@ pub(super) fn draw(
         load.bursts(length_ns / 3, (2 * burst).max(shape.nodes as u64));
         load.floods(length_ns / 3, FLOODERS_MAX);
         let node = load.rng.index(shape.nodes);
-        load.steady(length_ns, Some(node));
-        load.steady(length_ns, None);
+        // A cap may not have room for the steady callers and the floods at once.
+        let steady_ns =
+            if probe.shared_rules(limits).is_empty() { length_ns } else { length_ns / 3 };
+        load.steady(steady_ns, Some(node));
+        load.steady(steady_ns, None);
     }
     load.checks
 }
@@ -117,6 +130,7 @@ struct RuleLoad<'p> {
     cost: u64,
     next_caller: u64,
     checks: Vec<DrawnCheck>,
+    left_out: &'p mut Vec<String>,
 }
 
 impl RuleLoad<'_> {
@@ -129,7 +143,8 @@ impl RuleLoad<'_> {
                 _ => first_caller + zipf.next_number(),
             };
             let (due_ns, node) = (self.time_from(0), self.rng.index(self.shape.nodes));
-            self.push(due_ns, node, self.set_apart(caller, false), cost).is_ordinary = true;
+            self.push(due_ns, node, self.set_apart(caller, false), cost).pattern =
+                Pattern::Ordinary;
         }
     }
 
@@ -148,10 +163,22 @@ impl RuleLoad<'_> {
             }
         };
         let count = (units / cost).min(budget);
+        let times = (0..count).map(|index| scaled(index, length_ns, count));
+        let demands =
+            times.clone().map(|sent_ns| Demand { sent_ns, units: cost, hold_ns: self.hold_ns });
+        let quota = ExactQuota::new(self.probe.target.quota(), 0);
+        if quota.honest_until_ns(demands, SCHEDULE_ERROR_NS) < u64::MAX {
+            let note = format!(
+                "steady callers near the limit of `{}`: the test cannot send evenly enough for so \
+                 small a burst",
+                self.probe.target.name()
+            );
+            return join(self.left_out, [note]);
+        }
         let caller = self.patterned_caller();
-        for index in 0..count {
+        for due_ns in times {
             let node = node.unwrap_or_else(|| self.rng.index(self.shape.nodes));
-            self.push(scaled(index, length_ns, count), node, caller, cost).is_ordinary = true;
+            self.push(due_ns, node, caller, cost).pattern = Pattern::Steady;
         }
     }
 
@@ -219,7 +246,7 @@ impl RuleLoad<'_> {
         let call = self.probe.call(caller, self.rng.next_u64() >> 1, cost);
         let check = Check { call, node, due_ns, hold_ns: self.hold_ns, ..Check::default() };
         let target = self.probe.target.number();
-        self.checks.push_mut(DrawnCheck { check, target, is_ordinary: false })
+        self.checks.push_mut(DrawnCheck { check, target, pattern: Pattern::BurstOrFlood })
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use config::ceiling::ClusterProfile;
+use limiter::WhenIsolated;
 use serde::Serialize;
 
 use super::advice::{self, ON_STALLS};
@@ -344,6 +345,9 @@ impl Context<'_> {
         exceeded.retain(|it| thresholds.is_exceeded(*it, &figures));
         // A figure counts against the cluster only if no stall of the machine can explain it.
         let is_certain = |measure: &Measure| {
+            if *measure == Measure::Overshoot && self.is_exact_on_any_machine(rule) {
+                return true;
+            }
             let delay_ns = self.explaining_delay_ns(rule, *measure, &figures);
             let excused = StalledTimes::new(&self.recording.stalls, delay_ns);
             !self.is_in_doubt
@@ -372,6 +376,12 @@ impl Context<'_> {
             thresholds,
             figures,
         }
+    }
+
+    /// A stall can isolate a member, so an exact limit must deny then.
+    fn is_exact_on_any_machine(&self, rule: TestedRule<'_>) -> bool {
+        self.recording.cluster.members.len() < 2
+            || (rule.rule.is_exact() && rule.limit.when_isolated == WhenIsolated::Deny)
     }
 
     /// The shortest delay of checks that can explain why `measure` is above its threshold.
