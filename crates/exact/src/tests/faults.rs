@@ -110,7 +110,7 @@ fn play_seeds(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn random_faults_cause_no_overshoot() {
-    play_seeds(0..3);
+    play_seeds(0..8);
 }
 
 #[test]

@@ -305,7 +305,7 @@ fn assert_serve_and_fail_over(links_ms: impl IntoIterator<Item = u64>) {
             fleet.kill(leader);
             fleet.leader_after(leader).await;
             assert_eq!(fleet.passes(ASKER, 0, 5).await, 2, "{link_ms} ms");
-            assert_eq!(fleet.status().group.unwrap().term, 2, "{link_ms} ms");
+            assert_eq!(fleet.status().group.expect("a group").term, 2, "{link_ms} ms");
         });
     }
 }
