@@ -98,17 +98,7 @@ fn assert_every_algorithm_holds(per_s: u64) {
 /// Forced flushes caused more forced flushes, outside the budget.
 #[test]
 fn batches_hardly_grow_with_the_cluster() {
-    assert_batches_hardly_grow(16);
-}
-
-#[test]
-#[ignore = "slow; run `scripts/long variants`"]
-fn batches_hardly_grow_up_to_thirty_two_nodes() {
-    assert_batches_hardly_grow(32);
-}
-
-fn assert_batches_hardly_grow(nodes_max: usize) {
     let run = |nodes| assert_holds(&on_a_lan(nodes, limits()[3], FleetKeys::Zipf, 1_000), 0.1);
-    let [few, many] = [3, nodes_max].map(|nodes| run(nodes).batches_per_s);
+    let [few, many] = [3, 32].map(|nodes| run(nodes).batches_per_s);
     assert!(many <= 3.0 * few, "{many} and {few} batches per second");
 }
