@@ -21,11 +21,11 @@ jobs:
         shell: bash
         run: scripts/long list | jq -Rnr '"names=\([inputs])"' >>"$GITHUB_OUTPUT"
 
-  # Each long test needs an idle machine. One of them is the simulator's whole table of requirements.
+  # Each long test needs an idle machine. They include the simulator's table of requirements.
   long:
     needs: list
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:
