@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use testkit::process::{finish, rlnode_in};
+use testkit::process::{finish_within, rlnode_in};
 use testkit::run_in;
+use testkit::time::PATIENCE;
 
 use crate::issued::Issued;
 use crate::node::{start_beside, write_private};
@@ -61,7 +62,8 @@ fn assert_run(file: &str) {
         let words: Vec<_> = line.line.iter().map(|word| issued.fill_in(&fill_in(word))).collect();
         let mut command = rlnode_in(folder, &words.iter().map(String::as_str).collect::<Vec<_>>());
         command.envs(line.environment.iter().map(|(name, value)| (name, fill_in(value))));
-        let ended = finish(command);
+        // `compare` computes for seconds, and gets a small part of a busy machine.
+        let ended = finish_within(command, 10 * PATIENCE);
         issued.note_text(&ended.stdout);
         let mut faults = Vec::new();
         if ended.code != Some(line.exit) {

@@ -215,10 +215,11 @@ async fn garbage_breaks_a_stream_and_is_dropped_elsewhere() {
         let node = FakeNode::run(kind, move |listener| {
             let frame = listener.receive();
             listener.send(b"HTTP/1.1 400 Bad Request\r\n\r\n");
-            if kind != Kind::Stream {
+            if kind == Kind::Stream {
+                listener.hang_up();
+            } else {
                 listener.send(&allow(&frame));
             }
-            listener.hang_up();
             listener.serve_one();
         });
         let client = patient(node.address(), OnSilence::Open);
