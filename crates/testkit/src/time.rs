@@ -28,6 +28,17 @@ impl Stopwatch {
     pub fn elapsed_ms(&self) -> u64 {
         u64::try_from(self.elapsed().as_millis()).expect("a test ends within 64 bits of time")
     }
+
+    /// Asserts that `left_ms` is the rest of a wait of `whole_ms` that began after this stopwatch.
+    ///
+    /// Even the checks of one batch need this allowance. A shard's time never goes back, so a sweep
+    /// between two of them moves the second one's time forward.
+    #[track_caller]
+    pub fn assert_rest(&self, left_ms: Option<u64>, whole_ms: u64) {
+        let left_ms = left_ms.expect("a finite wait");
+        let least_ms = whole_ms.saturating_sub(self.elapsed_ms() + 1);
+        assert!((least_ms..=whole_ms).contains(&left_ms), "{left_ms} of {whole_ms} ms are left");
+    }
 }
 
 /// Sleeps. Use it only where the test needs time to pass, and [`wait_until`] otherwise.

@@ -13,7 +13,7 @@ use rng::Rng;
 use server::host::clock::{boot_ns, unix_ns};
 use testkit::algorithm::Algorithm;
 use testkit::http::percent_encoded;
-use testkit::{Config, HttpConnection, Listener, Node, NodeClient, check, pause};
+use testkit::{Config, HttpConnection, Listener, Node, NodeClient, Stopwatch, check, pause};
 
 const NS_PER_MS: u64 = 1_000_000;
 /// The units per [`PERIOD`]. The period is so long that nothing refills during a test, and a window
@@ -331,21 +331,24 @@ fn waiting_for_retry_after_passes_with_every_algorithm() {
     });
 }
 
-/// At 50/s, a burst of 100 gets slots 20 ms apart, and the next call is denied.
+/// At 3/min, a burst of 100 gets slots 20 s apart, and the next call is denied.
 #[test]
 fn a_queue_reports_each_delay_at_every_listener() {
     let limit = "[[limit]]\nname = \"queue\"\nalgorithm = \"leaky-bucket\"\nqueue = true\n\
-                 rate = \"50/s\"\nburst = 100\n";
+                 rate = \"3/min\"\nburst = 100\n";
     let node = Node::start(&Config::new(limit));
     for listener in Listener::ALL {
         let key = format!("{listener:?}");
         let burst = vec![check("", &key); 101];
-        let answers = node.client(listener).decide_all(&burst);
+        let mut client = node.client(listener);
+        let stopwatch = Stopwatch::start();
+        let answers = client.decide_all(&burst);
         let answers: Vec<_> = answers.into_iter().map(|it| it.expect("a decision")).collect();
-        let actual: Vec<_> = answers.iter().map(|it| (it.allowed, it.delay_ms)).collect();
-        let mut expected: Vec<_> = (0..100).map(|it| (true, Some(it * 20))).collect();
-        expected.push((false, Some(0)));
-        assert_eq!(actual, expected, "{listener:?}");
-        assert_eq!(answers[100].retry_after_ms, Some(20), "{listener:?}");
+        for (ahead, answer) in (0..100).zip(&answers) {
+            assert!(answer.allowed, "{listener:?}: {answer:?}");
+            stopwatch.assert_rest(answer.delay_ms, ahead * 20_000);
+        }
+        assert_eq!((answers[100].allowed, answers[100].delay_ms), (false, Some(0)), "{listener:?}");
+        stopwatch.assert_rest(answers[100].retry_after_ms, 20_000);
     }
 }

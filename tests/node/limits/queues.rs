@@ -11,9 +11,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// Asserts the delay of a call with `ahead` calls before it, allowing for the elapsed time.
 #[track_caller]
 fn assert_turn(delay_ms: Option<u64>, ahead: u64, stopwatch: &Stopwatch) {
-    let (delay_ms, turn_ms) = (delay_ms.expect("a delay"), ahead * HOUR_MS);
-    let least_ms = turn_ms.saturating_sub(stopwatch.elapsed_ms() + 1);
-    assert!((least_ms..=turn_ms).contains(&delay_ms), "{delay_ms} of {turn_ms}");
+    stopwatch.assert_rest(delay_ms, ahead * HOUR_MS);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use testkit::time::unix_ms;
-use testkit::{Config, Listener, Node, check, pause};
+use testkit::{Config, Listener, Node, Stopwatch, check, pause};
 
 use super::counting::assert_exactly_100_pass;
 use crate::listeners::headers::allowed_and_denied;
@@ -123,17 +123,23 @@ fn window_waits_have_no_jitter() {
     for chunk in 0..80 {
         let keys: Vec<String> = (0..125).map(|number| format!("{chunk}-{number}")).collect();
         let twice: Vec<_> = keys.iter().chain(&keys).map(|key| check("", key)).collect();
+        let stopwatch = Stopwatch::start();
         let answers = client.decide_all(&twice);
+        let elapsed_ms = stopwatch.elapsed_ms();
         let actual: Vec<_> =
             answers[125..].iter().map(|it| it.clone().expect("a decision")).collect();
-        // A frame has one timestamp, but a wall clock correction during it can produce a second
-        // wait.
-        let waits: BTreeSet<_> = actual.iter().map(|answer| answer.retry_after_ms).collect();
-        assert!(waits.len() <= 2, "{waits:?}");
+        // A sweep during the frame moves the time of its later checks forward.
+        let waits: BTreeSet<_> =
+            actual.iter().map(|it| it.retry_after_ms.expect("a wait")).collect();
+        let spread_ms = waits.last().unwrap() - waits.first().unwrap();
+        assert!(spread_ms <= elapsed_ms + ROUNDING_MS, "{waits:?}");
         for answer in &actual {
             assert!(!answer.allowed);
             let reset_at_ms = answer.reset_at_ms.expect("a date");
-            assert!(reset_at_ms.abs_diff(end_ms) <= ROUNDING_MS, "{reset_at_ms}, {end_ms}");
+            assert!(
+                reset_at_ms.abs_diff(end_ms) <= elapsed_ms + ROUNDING_MS,
+                "{reset_at_ms}, {end_ms}"
+            );
         }
     }
 }

@@ -111,10 +111,12 @@ fn waits_have_no_jitter() {
     for chunk in 0..80 {
         let keys: Vec<String> = (0..125).map(|number| format!("{chunk}-{number}")).collect();
         let twice: Vec<_> = keys.iter().chain(&keys).map(|key| check("", key)).collect();
+        let stopwatch = Stopwatch::start();
         let answers = client.decide_all(&twice);
         for answer in &answers[125..] {
             let answer = answer.as_ref().expect("a decision");
-            assert_eq!((answer.allowed, answer.retry_after_ms), (false, Some(60_000)));
+            assert!(!answer.allowed);
+            stopwatch.assert_rest(answer.retry_after_ms, 60_000);
         }
     }
 }

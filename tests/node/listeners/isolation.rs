@@ -46,22 +46,23 @@ fn the_101st_of_100_is_denied_identically_at_every_listener() {
     }
 }
 
-/// All checks in a frame or body share one timestamp, so the wait is exact to the millisecond.
 #[test]
-fn the_101st_of_100_in_one_batch_waits_exactly_36_seconds() {
+fn the_101st_of_100_in_one_batch_waits_36_seconds() {
     let node = Node::start(&Config::of_rate("100/h"));
     for listener in Listener::ALL {
         let key = format!("{listener:?}");
         let checks: Vec<_> = (0..=LIMIT).map(|_| check("GET /", &key)).collect();
-        let answers = node.client(listener).decide_all(&checks);
+        let mut client = node.client(listener);
+        let stopwatch = Stopwatch::start();
+        let answers = client.decide_all(&checks);
         let answers: Vec<_> = answers.into_iter().map(|it| it.expect("a decision")).collect();
         let remaining: Vec<_> = answers.iter().map(|answer| answer.remaining).collect();
         let expected: Vec<_> = (0..LIMIT).rev().chain([0]).map(Some).collect();
         assert_eq!(remaining, expected, "{listener:?}");
         let denied = answers.last().expect("answers");
         assert!(!denied.allowed);
-        assert_eq!(denied.retry_after_ms, Some(UNIT_MS), "{listener:?}");
-        assert_eq!(denied.reset_after_ms, Some(3_600_000), "{listener:?}");
+        stopwatch.assert_rest(denied.retry_after_ms, UNIT_MS);
+        stopwatch.assert_rest(denied.reset_after_ms, 3_600_000);
     }
 }
 
