@@ -153,7 +153,7 @@ impl<W> Cluster<W> {
         self.step(now_ns, ClusterNode::poll).unwrap_or(u64::MAX)
     }
 
-    /// Keeps `waiter` until every reachable peer has acknowledged the bucket, then emits
+    /// Keeps `waiter` until every awaited peer has acknowledged the bucket, then emits
     /// [`Output::Wake`].
     ///
     /// # Errors
@@ -231,6 +231,12 @@ impl<W> Cluster<W> {
     /// Returns the numbers of all members and of reachable members. Both include this node.
     pub fn members_and_reached(&self) -> (usize, usize) {
         (self.node.members().size(), self.node.members().reached())
+    }
+
+    /// Returns the units of `bucket` that are no longer in flight, but that a skipped peer may lack.
+    /// This searches the log of sent batches.
+    pub fn skipped_units(&self, bucket: BucketId) -> i64 {
+        self.node.skipped_units(bucket)
     }
 
     /// Returns whether the node is ready for checks.

@@ -34,6 +34,9 @@ pub struct NodeSettings {
     /// How long an isolated group must stay unchanged before it forgets the missing members, in
     /// nanoseconds. In a partition, each group then admits the whole limit. `None` means never.
     pub forget_isolated_after_ns: Option<u64>,
+    /// Whether shares and earmarks wait for every reachable peer, instead of skipping late ones. The
+    /// proven ceiling then holds with a slow member too, but that member makes all others deny.
+    pub waits_for_late_peers: bool,
     /// How long a node keeps its whole tail after its start or its isolation, in nanoseconds. It
     /// can merge exactly with any cluster that it meets in that time. See [`DEFAULT_KEEP_FOR_NS`].
     pub keep_for_ns: u64,
@@ -55,6 +58,7 @@ impl fmt::Debug for NodeSettings {
             .field("forget_after_ns", &self.forget_after_ns)
             .field("failure_timeout_ns", &self.failure_timeout_ns)
             .field("forget_isolated_after_ns", &self.forget_isolated_after_ns)
+            .field("waits_for_late_peers", &self.waits_for_late_peers)
             .finish_non_exhaustive()
     }
 }

@@ -154,7 +154,7 @@ impl LedgerExchange {
         let has_work = self.has_orphans || !self.inheritance.is_empty();
         let adopts = has_work && is_stable && cx.now_ns >= self.adopt_at_ns;
         let is_partial = |it: &LedgerTransfer| it.is_receiving || it.is_in_flush;
-        let has_all = || members.is_whole() && self.transfers.select(is_partial).is_empty();
+        let has_all = || members.reaches_all() && self.transfers.select(is_partial).is_empty();
         if !((restores || adopts) && has_all()) {
             return;
         }

@@ -6,12 +6,12 @@ use wire::peer::write_leave;
 
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
-use crate::link::membership::{Membership, forget};
+use crate::link::membership::{Membership, PeerLink, forget};
 use crate::output::{Effect, encode};
 use crate::partition::resync::Resyncs;
 use crate::repair::join::Joining;
 use crate::status::Readiness;
-use crate::usage::replication::BatchSender;
+use crate::usage::replication::Replication;
 
 /// How long a leaving node tries to replicate its remaining usage.
 const LEAVE_TIMEOUT_NS: u64 = SECOND;
@@ -83,8 +83,9 @@ impl Lifecycle {
         cx: &mut NodeContext,
         members: &Membership,
         resyncs: &Resyncs,
+        joining: &Joining,
     ) {
-        let is_late = |peer| cx.elapsed_ns(members.link(peer).since_ns) > cx.timeouts.resync_ns();
+        let is_late = |peer| cx.now_ns >= wait_end_ns(cx, members.link(peer), joining);
         if !self.is_ready && resyncs.synced().minus(members.reachable()).iter().all(is_late) {
             self.become_ready(cx);
         }
@@ -95,11 +96,14 @@ impl Lifecycle {
         &mut self,
         cx: &NodeContext,
         members: &Membership,
-        sender: &BatchSender,
+        replication: &Replication,
         joining: &Joining,
     ) {
-        let seed_ns = joining.seed_silent_ns(cx);
-        let (mut silent_ns, mut all_read_earmarks) = (seed_ns.unwrap_or(0), true);
+        let sender = replication.sender();
+        // The usage of such nodes arrives late, or not at all.
+        let missed_ns = joining.seed_silent_ns(cx).max(replication.vectors.missed_for_ns(cx).max());
+        let (mut silent_ns, mut all_read_earmarks) =
+            (joining.seed_silent_ns(cx).unwrap_or(0), true);
         let mut slowest = RoundTrip::default();
         for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer))
         {
@@ -115,15 +119,18 @@ impl Lifecycle {
         let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
         let whole_ns = forget::last_ns(cx, members).map_or(later_ns, |ns| ns.max(cx.now_ns));
         cx.limiter.sync_state().set_whole_at(whole_ns);
+        // The partition quota ends only when the last shard has heard of that.
+        let is_reuniting =
+            self.freshness.0 == Freshness::Split && cx.limiter.sync_state().is_regrouping();
         let freshness = if !joining.is_synced() {
             (Freshness::Starting, 0)
-        } else if !members.is_whole() {
+        } else if !members.is_whole() || is_reuniting {
             (Freshness::Split, silent_ns / MS)
-        } else if seed_ns.is_some()
+        } else if missed_ns.is_some()
             || silent_ns
                 > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
         {
-            (Freshness::Stale, silent_ns / MS)
+            (Freshness::Stale, silent_ns.max(missed_ns.unwrap_or(0)) / MS)
         } else {
             (Freshness::Synced, 0)
         };
@@ -150,9 +157,14 @@ impl Lifecycle {
         cx.outbox.push(Effect::Left);
     }
 
-    pub(crate) fn due_ns(&self, cx: &NodeContext, members: &Membership) -> Option<u64> {
+    pub(crate) fn due_ns(
+        &self,
+        cx: &NodeContext,
+        members: &Membership,
+        joining: &Joining,
+    ) -> Option<u64> {
         let now_ns = cx.now_ns;
-        let waits = members.links().map(|(_, link)| link.since_ns + cx.timeouts.resync_ns() + 1);
+        let waits = members.links().map(|(_, link)| wait_end_ns(cx, link, joining));
         let leave_ns = self.is_leaving().then_some(now_ns + LEAVE_POLL_NS);
         waits.filter(|end_ns| !self.is_ready && *end_ns > now_ns).chain(leave_ns).min()
     }
@@ -161,4 +173,10 @@ impl Lifecycle {
         self.is_ready = true;
         cx.outbox.push(Effect::Ready);
     }
+}
+
+/// Returns when a starting node stops waiting for `link` to become reachable. The time that its own
+/// snapshot took does not count.
+fn wait_end_ns(cx: &NodeContext, link: &PeerLink, joining: &Joining) -> u64 {
+    link.since_ns.max(joining.synced_ns().unwrap_or(0)) + cx.timeouts.resync_ns() + 1
 }

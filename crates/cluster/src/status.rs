@@ -90,6 +90,11 @@ pub struct PeerStatus {
     pub lag_ms: u64,
     /// Smoothed time from a batch to its acknowledgement, in microseconds.
     pub rtt_us: Option<u64>,
+    /// The shortest such time, in microseconds. This is the peer's distance.
+    pub least_rtt_us: Option<u64>,
+    /// The percentage of the batches of the last 30 to 60 seconds that the peer has acknowledged
+    /// late. `None` means that the link is younger than ten seconds, or had too few batches.
+    pub late_percent: Option<u64>,
     /// The linked peer's wall clock minus this node's, in milliseconds. The value is at most a few
     /// seconds old and is corrected for half a round trip.
     pub skew_ms: Option<i64>,
@@ -122,6 +127,8 @@ impl PeerStatus {
             unacknowledged: 0,
             lag_ms: 0,
             rtt_us: None,
+            least_rtt_us: None,
+            late_percent: None,
             skew_ms: None,
             linked_skew_ms: None,
             clock_off: false,
@@ -145,10 +152,13 @@ pub struct Status {
     pub region: String,
     /// The random id of this incarnation.
     pub incarnation: u64,
-    /// The number of members N, including this node.
+    /// The number of members N, including this node. A newcomer counts once it serves checks.
     pub members: usize,
     /// The number of reachable members n, including this node.
     pub reached: usize,
+    /// The number of nodes that have had a link with a peer, but none with this node, for at least
+    /// the failure timeout. They may or may not be among the `members`.
+    pub indirect: usize,
     /// The group has less than half of the members, or exactly half without the first by name.
     pub isolated: bool,
     /// Whether the node is ready for checks.
@@ -219,6 +229,8 @@ pub struct Counts {
     pub forgotten: u64,
     /// Batches sent; one that goes to several peers counts once.
     pub batches_sent: u64,
+    /// Batches whose shares were freed without the acknowledgement of a late peer.
+    pub skips: u64,
     /// Early flushes with usage that had to precede an acknowledgement.
     pub forced: u64,
     /// Deltas in batches sent.

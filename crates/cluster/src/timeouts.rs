@@ -1,4 +1,4 @@
-//! The timeouts that follow from the failure timeout.
+//! The timeouts that follow from the failure timeout, and the gap between early flushes.
 //!
 //! A network that needs longer to deliver a frame also needs longer for every step that waits for
 //! one. Each timeout is therefore a fixed multiple of that one setting.
@@ -16,6 +16,15 @@ pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
 /// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.
 const CHUNK_ROUND_TRIPS: u64 = 6;
+
+/// The budget of early flushes regains one per *gap*, which is at least this long.
+const GAP_NS: u64 = 10 * MS;
+/// Large clusters have a longer gap, because their traffic grows with the square of their size.
+const GAP_PER_MEMBER_NS: u64 = MS / 2;
+
+pub(crate) fn budget_gap_ns(members: usize) -> u64 {
+    GAP_NS.max(GAP_PER_MEMBER_NS * members as u64)
+}
 
 /// A failure timeout within its range.
 #[derive(Clone, Copy, Debug)]

@@ -16,7 +16,7 @@ use crate::plan::{
     ActivePlan, Bans, BucketHasher, CustomerTable, Listing, Names, OpaqueAddress, Plan,
     ReplaceError, Replaced,
 };
-use crate::store::{LockedShard, LockedShards, Store};
+use crate::store::{LockedShard, Store};
 use crate::top::HeavyHitters;
 use crate::uplink::Uplink;
 
@@ -267,15 +267,6 @@ impl PinnedPlan<'_> {
     /// Returns whether any bucket of `part` may have its own quota.
     pub(crate) fn has_own_quotas(&self, part: u16) -> bool {
         self.store.shards_of(&(part..part + 1)).any(|index| self.lock_at(0, index).has_own_quotas())
-    }
-
-    /// Locks all shards at once, which stops all checks.
-    pub(crate) fn lock_all(&self, now_ns: u64) -> LockedShards<'_> {
-        let mut shards = LockedShards::with_capacity(self.store.shards());
-        self.store
-            .lock_many(0..self.store.shards(), now_ns, self, &mut shards)
-            .expect("the plan is pinned");
-        shards
     }
 }
 

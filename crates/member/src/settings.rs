@@ -105,6 +105,10 @@ pub struct StartOptions {
     /// How long an isolated group waits before it forgets the missing members, and uses the whole
     /// limit. In a longer partition, both sides then do. `None` means that it waits for an operator.
     pub forget_isolated_after: Option<Duration>,
+    /// Whether checks wait for every reachable peer. By default they skip a minority that is late,
+    /// and each member that is cut off but still serves may add half a burst and one unit. Waiting
+    /// prevents that if all members do it, but one slow member then makes all others deny.
+    pub wait_for_late_peers: bool,
     /// An observer that is notified of all local usage.
     pub witness: Option<Arc<dyn Witness>>,
     /// A socket on which the member starts paused, as in [`crate::Member::start_paused`].
@@ -116,6 +120,7 @@ impl Default for StartOptions {
         Self {
             failure_timeout: DEFAULT_FAILURE_TIMEOUT,
             forget_isolated_after: None,
+            wait_for_late_peers: false,
             witness: None,
             paused_on: None,
         }

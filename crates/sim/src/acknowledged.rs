@@ -4,9 +4,6 @@ use std::collections::VecDeque;
 
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
-/// The maximum size of an acknowledgement. Longer frames need not be decoded.
-const ACK_BYTES_MAX: usize = 24;
-
 /// Batches that some other node has not acknowledged.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenBatches {
@@ -31,11 +28,10 @@ impl OpenBatches {
     /// Handles a frame from `peer`. If it completes the acknowledgement of any batches, returns the
     /// age of the oldest, in ns.
     pub(crate) fn received(&mut self, peer: usize, frame: &[u8], now_ns: u64) -> Option<u64> {
-        if frame.len() > ACK_BYTES_MAX {
-            return None;
-        }
-        let Ok(PeerDecoded::Frame(PeerFrame::Ack { next })) = decode_peer(frame) else {
-            return None;
+        let next = match decode_peer(frame) {
+            Ok(PeerDecoded::Frame(PeerFrame::Ack { next })) => next,
+            Ok(PeerDecoded::Frame(PeerFrame::Receipts(frame))) => frame.next,
+            _ => return None,
         };
         self.next[peer] = self.next[peer].max(next);
         let by_all = self.next.iter().copied().min().expect("the list includes this node");
@@ -75,10 +71,5 @@ mod tests {
         assert_eq!(open.open_for_ns(450), 250);
         assert_eq!(open.received(2, &ack(6), 500), Some(300));
         assert_eq!(open.open_for_ns(600), 0);
-    }
-
-    #[test]
-    fn the_longest_acknowledgement_is_decoded() {
-        assert!(ack(u64::MAX).len() <= ACK_BYTES_MAX);
     }
 }

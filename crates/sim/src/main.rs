@@ -30,6 +30,10 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
         lan, rtt=MS                 the round trip; a LAN has 0.5 ms and is the default
         fixed, needed               the callers' wait: 8 ms (default on a LAN), or the needed one
         seconds=K seed=K            the length of the load, 4 by default, and its seed
+        stall, three-stalls, death, lag, slow-link, loss, far
+                                    a sick host; the table then shows what the others suffer
+        floods                      instead of zipf or new: keys that flood while a host is sick
+        skipping, waiting           what members do about late peers; they skip by default
   rlnode-sim search SEEDS [FIRST] [N=SIZE...] [CLASS...] [--algorithm NAME] [--skew MS]
       Check the invariants in random scenarios: by default every size and class, with a token
       bucket. --skew sets the largest offset between wall clocks.

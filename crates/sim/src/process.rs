@@ -145,6 +145,7 @@ fn config(scenario: &Scenario, node: usize) -> NodeSettings {
         forget_after_ns: scenario.forget_after_ns,
         failure_timeout_ns: cluster::DEFAULT_FAILURE_TIMEOUT_NS,
         forget_isolated_after_ns: scenario.forget_isolated_after_ns,
+        waits_for_late_peers: scenario.waits_for_late_peers,
         keep_for_ns: scenario.keep_for_ns,
     }
 }

@@ -33,11 +33,12 @@ impl ObservedBucket {
         let state: BucketState = process.limiter.bucket_state(local_ns, bucket).unwrap_or_default();
         let in_flight = state.in_flight.saturating_add(state.returned);
         let of_earmarks = state.unpublished + in_flight - state.flying;
+        let skipped = process.cluster.skipped_units(bucket);
         Self {
             level: state.level,
             unreplicated: i128::from(state.unreplicated),
             unknown: state.unpublished.saturating_add(state.in_flight),
-            unacknowledged: state.unpublished.max(0).saturating_add(in_flight),
+            unacknowledged: state.unpublished.max(0).saturating_add(in_flight) + skipped,
             flying: state.flying,
             earmarked: of_earmarks.saturating_add_unsigned(state.earmarked),
             open_batches: state.open_batches,

@@ -191,6 +191,8 @@ pub struct Scenario {
     pub forget_isolated_after_ns: Option<u64>,
     /// How long a node keeps its whole tail after its start or isolation, in ns.
     pub keep_for_ns: u64,
+    /// Whether the nodes wait for late peers, instead of skipping them.
+    pub waits_for_late_peers: bool,
     /// The links between nodes.
     pub links: LinkMatrix,
     /// The monotonic clock of each node.
@@ -238,6 +240,7 @@ impl Scenario {
             // This ends within the warm-up, so that a run meets a cluster that has long been
             // running.
             keep_for_ns: 2 * SECOND,
+            waits_for_late_peers: false,
             links: LinkMatrix::even(nodes, MS),
             clocks: (0..nodes).map(|node| clock_of(node, 0)).collect(),
             walls: vec![Wall::default(); nodes],
@@ -337,7 +340,7 @@ fn clock_of(node: usize, rate_ppm: i32) -> DriftingClock {
 
 /// The bit mask of all `nodes` nodes.
 pub fn all_nodes(nodes: usize) -> u64 {
-    (1 << nodes) - 1
+    (0..nodes).map(|node| 1 << node).sum()
 }
 
 /// The bit masks of the first half of the nodes, rounded down, and of the rest.

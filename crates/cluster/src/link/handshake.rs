@@ -13,7 +13,7 @@ use wire::peer::{
     write_answer, write_hello,
 };
 
-use super::hello::{self, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS};
+use super::hello::{self, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS, RECEIPTS, STARTING};
 use super::limits::LimitTables;
 use super::membership::Membership;
 use crate::config::{Identity, LinkId, MS, SECOND};
@@ -63,6 +63,7 @@ pub(crate) struct OwnState<'n> {
     /// When the cluster formed, if this node is synced.
     pub(crate) formed_ns: Option<u64>,
     pub(crate) has_formed_alone: bool,
+    pub(crate) is_starting: bool,
     pub(crate) is_leaving: bool,
     pub(crate) unix_ms: Option<u64>,
 }
@@ -291,6 +292,8 @@ impl OwnState<'_> {
             protocol_max: PEER_VERSION_MAX,
             capabilities: READS_EARMARKS
                 | MERGES
+                | RECEIPTS
+                | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),
             region: cx.config.region.clone(),

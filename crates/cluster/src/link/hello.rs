@@ -20,6 +20,10 @@ pub(crate) const FORMED_ALONE: u64 = 1;
 pub(crate) const READS_EARMARKS: u64 = 1 << 1;
 /// The capability bit for [`Greeting::merges`].
 pub(crate) const MERGES: u64 = 1 << 2;
+/// The capability bit for [`Greeting::sends_receipts`].
+pub(crate) const RECEIPTS: u64 = 1 << 3;
+/// The capability bit for [`Greeting::is_starting`].
+pub(crate) const STARTING: u64 = 1 << 4;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -35,6 +39,10 @@ pub(crate) struct Greeting {
     pub(crate) reads_earmarks: bool,
     /// Whether the peer reports its version vector and merges. Releases before 0.3.0 do not.
     pub(crate) merges: bool,
+    /// Whether the peer sends and reads acknowledgements with receipts.
+    pub(crate) sends_receipts: bool,
+    /// Whether the peer serves no checks yet. Releases before 0.4.0 never say so.
+    pub(crate) is_starting: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
@@ -60,6 +68,8 @@ impl Greeting {
             has_formed_alone: hello.capabilities & FORMED_ALONE != 0,
             reads_earmarks: hello.capabilities & READS_EARMARKS != 0,
             merges: hello.capabilities & MERGES != 0,
+            sends_receipts: hello.capabilities & RECEIPTS != 0,
+            is_starting: hello.capabilities & STARTING != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),
@@ -166,6 +176,7 @@ mod tests {
             forget_after_ns: 1,
             failure_timeout_ns: 1,
             forget_isolated_after_ns: None,
+            waits_for_late_peers: false,
             keep_for_ns: 1,
         }
     }

@@ -1,5 +1,6 @@
 //! Reports this node's version vector to the peers, and sends chunks relative to those reports.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use limiter::replication::{
@@ -20,6 +21,9 @@ pub(crate) struct VectorExchange {
     reported: VersionVector,
     reported_retention_ns: u64,
     reported_links: Vec<u64>,
+    /// Since when each of the [indirect](Self::indirect) nodes has been that.
+    indirect_since_ns: BTreeMap<u64, u64>,
+    reviewed_ns: u64,
     peers: PerLink<PeerVector>,
 }
 
@@ -61,6 +65,25 @@ impl VectorExchange {
         ids
     }
 
+    /// Looks for indirect nodes again. Call this once per report.
+    pub(crate) fn review_links(&mut self, cx: &NodeContext, members: &Membership) {
+        let since = |id| (id, self.indirect_since_ns.get(&id).copied().unwrap_or(cx.now_ns));
+        self.indirect_since_ns = self.indirect(cx, members).into_iter().map(since).collect();
+        self.reviewed_ns = cx.now_ns;
+    }
+
+    /// Returns since when each indirect node has been that.
+    pub(crate) fn indirect_since_ns(&self) -> impl Iterator<Item = u64> {
+        self.indirect_since_ns.values().copied()
+    }
+
+    /// Returns for how long this node has missed each node that its peers reach. It leaves out times
+    /// below the failure timeout, because links never begin or end everywhere at once.
+    pub(crate) fn missed_for_ns(&self, cx: &NodeContext) -> impl Iterator<Item = u64> {
+        let times = self.indirect_since_ns().map(|ns| self.reviewed_ns.saturating_sub(ns));
+        times.filter(|ns| *ns >= cx.timeouts.failure_ns())
+    }
+
     /// Returns what all of `peers` have seen, or this node's own vector if there are none.
     pub(crate) fn least(&self, peers: Members) -> VersionVector {
         let mut least = self.reported.clone();
@@ -81,6 +104,7 @@ impl VectorExchange {
         peer: u8,
         retain_until_ns: u64,
     ) {
+        self.indirect_since_ns.remove(&member_id(&members.name(peer)));
         self.report(cx, members, retain_until_ns);
         let changes = self.reported.changes(&VersionVector::default());
         send_step(cx, members.link(peer).id, &MergeStep::Report { changes, retain_until_ns });
@@ -107,6 +131,11 @@ impl VectorExchange {
         if !(changes.is_empty() && is_same_retention) {
             self.broadcast(cx, members, &MergeStep::Report { changes, retain_until_ns });
         }
+        self.report_links(cx, members);
+    }
+
+    /// Reports this node's links, if they have changed.
+    pub(crate) fn report_links(&mut self, cx: &mut NodeContext, members: &Membership) {
         let links = linked_ids(members);
         if links != self.reported_links {
             self.reported_links.clone_from(&links);

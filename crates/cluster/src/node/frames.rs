@@ -14,6 +14,7 @@ use crate::link::handshake::{Handshakes, OwnState};
 use crate::link::membership::forget;
 use crate::output::LinkRefusal;
 use crate::repair::legacy;
+use crate::status::Readiness;
 
 impl ClusterNode {
     pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, identity: Identity) {
@@ -63,6 +64,7 @@ impl ClusterNode {
             PeerFrame::Ping | PeerFrame::Query(_) | PeerFrame::Exact(_) => {}
             PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
             PeerFrame::Ack { next } => replication.handle_ack(cx, members, peer, next),
+            PeerFrame::Receipts(frame) => replication.handle_receipts(cx, members, peer, &frame),
             PeerFrame::Resync(frame) => self.handle_resync(peer, frame)?,
             PeerFrame::ResyncAck { seq } => {
                 if self.resyncs.handle_ack(peer, seq) {
@@ -211,6 +213,7 @@ impl ClusterNode {
             is_synced: self.joining.is_synced(),
             formed_ns: self.joining.formed_ns(),
             has_formed_alone: self.joining.has_formed_alone(),
+            is_starting: self.lifecycle.readiness() == Readiness::Starting,
             is_leaving: self.lifecycle.is_leaving(),
             unix_ms: self.clocks.unix_ms(self.cx.now_ns),
         };

@@ -11,7 +11,7 @@ mod transitions;
 
 use std::sync::Arc;
 
-use limiter::{Limiter, Operated, Operation, OperationError};
+use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
 use crate::commands::CommandFeed;
@@ -37,6 +37,9 @@ use crate::status::{Counts, PeerState, PeerStatus, Readiness, Status};
 use crate::timeouts::PeerTimeouts;
 use crate::usage::flush::{FlushSchedule, collect_urgent};
 use crate::usage::replication::Replication;
+
+/// The longest time from one step of a regrouping to the next.
+const REGROUP_EVERY_NS: u64 = MS;
 
 /// A node without its deferred checks.
 #[derive(Debug)]
@@ -133,6 +136,7 @@ impl ClusterNode {
 
     /// Runs the due work of every component, and returns the next deadline.
     pub(crate) fn poll(&mut self) -> u64 {
+        self.poll_regrouping();
         self.poll_membership();
         self.poll_replication();
         let Self { cx, members, replication, .. } = self;
@@ -143,7 +147,7 @@ impl ClusterNode {
             self.poll_leaving();
         }
         let Self { cx, members, replication, .. } = self;
-        self.lifecycle.update_freshness(cx, members, replication.sender(), &self.joining);
+        self.lifecycle.update_freshness(cx, members, replication, &self.joining);
         replication.send_acks(cx, members);
         if self.lifecycle.has_left() { u64::MAX } else { self.due_ns() }
     }
@@ -158,6 +162,16 @@ impl ClusterNode {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }
         self.promote_resynced();
+        self.count_serving();
+    }
+
+    /// Takes the latest change of the group to some more shards.
+    fn poll_regrouping(&mut self) {
+        let Self { cx, members, .. } = self;
+        if cx.limiter.sync_state().is_regrouping() {
+            cx.limiter.replica().regroup(cx.now_ns);
+            members.prolong_change(cx.now_ns);
+        }
     }
 
     fn poll_replication(&mut self) {
@@ -172,6 +186,7 @@ impl ClusterNode {
         if self.joining.is_synced() {
             self.ledgers.poll(cx, members, &replication.vectors, is_stable);
         }
+        replication.skip_late_peers(cx, members);
         self.flushes.poll(cx, members, replication);
     }
 
@@ -204,7 +219,9 @@ impl ClusterNode {
             self.snapshots.due_ns(),
             self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
-            self.lifecycle.due_ns(cx, members),
+            self.lifecycle.due_ns(cx, members, &self.joining),
+            self.replication.sender().due_ns(cx, members),
+            cx.limiter.sync_state().is_regrouping().then_some(cx.now_ns + REGROUP_EVERY_NS),
         ];
         let due_ns = deadlines.into_iter().flatten().fold(self.flushes.due_ns(), u64::min);
         // A deadline always lies ahead, so that a virtual clock advances.
@@ -283,6 +300,10 @@ impl ClusterNode {
         &self.members
     }
 
+    pub(crate) fn skipped_units(&self, bucket: BucketId) -> i64 {
+        self.replication.sender().skipped_units(&self.members, bucket)
+    }
+
     pub(crate) fn formation_mut(&mut self) -> &mut Formation {
         &mut self.formation
     }
@@ -311,6 +332,7 @@ impl ClusterNode {
             incarnation: cx.incarnation,
             members: members.size(),
             reached: members.reached(),
+            indirect: replication.vectors.missed_for_ns(cx).count(),
             isolated: members.is_isolated(),
             readiness: self.readiness(),
             freshness,
@@ -334,8 +356,9 @@ impl ClusterNode {
         let Some(link) = &peer.link else {
             return PeerStatus { missing_ms: Some(age_ms(peer.missing_since_ns)), ..unlinked };
         };
-        let (unacknowledged, oldest_ns) = self.replication.sender().unacknowledged(index);
-        let rtt_ns = self.replication.sender().rtt_ns(index);
+        let sender = self.replication.sender();
+        let (unacknowledged, oldest_ns) = sender.unacknowledged(index);
+        let rtt_ns = sender.rtt_ns(index);
         let (skew, rule_map) = (self.clocks.skew(index), self.limits.rule_map(index));
         let is_reachable = self.members.reachable().contains(index);
         PeerStatus {
@@ -346,6 +369,8 @@ impl ClusterNode {
             unacknowledged: unacknowledged as u64,
             lag_ms: oldest_ns.map_or(0, age_ms),
             rtt_us: rtt_ns.map(|rtt_ns| rtt_ns / 1_000),
+            least_rtt_us: rtt_ns.map(|_| sender.round_trip(index).least_ns / 1_000),
+            late_percent: sender.late_percent(now_ns, index),
             skew_ms: skew.ms(rtt_ns),
             linked_skew_ms: link.greeting.skew_ms,
             clock_off: skew.is_off(),

@@ -7,7 +7,8 @@
 //!    +------ lose ------+--------------------------+
 //! ```
 //!
-//! `remove_members` ends the membership of a peer in any state.
+//! `remove_members` ends the membership of a peer in any state. A newcomer becomes a member when
+//! it may serve checks. If it loses its link before that, it is removed at once.
 
 use limiter::replication::Members;
 use wire::peer::{Cursor, Done, write_done};
@@ -23,8 +24,14 @@ impl ClusterNode {
         self.lose_old_link(&new.greeting.node);
         let Self { cx, members, replication, .. } = self;
         let is_synced = self.joining.is_synced();
-        let admitted = members.admit(&new.greeting.node, cx.now_ns);
-        let (peer, is_new_member) = admitted.expect("the handshake has checked the capacity");
+        let name = &new.greeting.node;
+        // A starting node learns from its snapshot which of its peers are newcomers.
+        let may_be_newcomer = is_synced && new.greeting.is_starting;
+        let newcomer = may_be_newcomer.then(|| members.admit_newcomer(name, cx.now_ns)).flatten();
+        let (peer, is_new_member) = match newcomer {
+            Some(peer) => (peer, false),
+            None => members.admit(name, cx.now_ns).expect("the handshake has checked the capacity"),
+        };
 
         members.add_link(cx, peer, new.id, new.greeting);
         replication.add_link(members, peer, new.round_trip_ns);
@@ -34,7 +41,7 @@ impl ClusterNode {
         self.preambles.add_link(peer);
         self.resyncs.add_link(members, peer);
         if is_new_member {
-            cx.limiter.replica().grow(cx.now_ns, &members.view());
+            cx.limiter.replica().resize(cx.now_ns, &members.view());
         }
 
         if new.dialed {
@@ -79,21 +86,43 @@ impl ClusterNode {
             self.joining.handle_reachable(members);
         }
         // A whole cluster of one may still meet nodes that it did not expect.
-        if members.is_whole() && members.size() > 1 {
+        if members.reaches_all() && members.size() > 1 {
             self.stored.withdraw();
         }
         if self.stored.busy().is_empty() {
-            self.lifecycle.update_readiness(cx, members, resyncs);
+            self.lifecycle.update_readiness(cx, members, resyncs, &self.joining);
         }
     }
 
     /// Ends the links of `peers` in one step. They must all be linked.
     pub(super) fn lose(&mut self, peers: Members, cause: Cause) {
-        if !peers.is_empty() {
+        // A synced node becomes ready without the peers that it loses.
+        self.members.mark_serving(self.cx.now_ns, peers.intersection(self.resyncs.synced()));
+        let newcomers = peers.intersection(self.members.newcomers());
+        let counted = peers.minus(newcomers);
+        if !counted.is_empty() {
             let Self { cx, members, .. } = self;
-            let lost = members.unlink(cx, peers, cause);
+            let lost = members.unlink(cx, counted, cause);
             self.replication.handle_lost(cx, members, lost);
-            self.drop_link_state(peers);
+            self.drop_link_state(counted);
+        }
+        if !newcomers.is_empty() {
+            let Self { cx, members, .. } = self;
+            members.unlink(cx, newcomers, cause);
+            members.forget(cx, newcomers, false);
+            self.ledgers.handle_removed(cx, members);
+            self.replication.handle_dismissed(cx, members, newcomers);
+            self.drop_link_state(newcomers);
+        }
+    }
+
+    /// Counts the newcomers that have been synced for so long that they serve without this node.
+    pub(super) fn count_serving(&mut self) {
+        let Self { cx, members, resyncs, .. } = self;
+        let has_waited = |since_ns| cx.elapsed_ns(since_ns) >= cx.timeouts.resync_ns();
+        let serves = |peer: &u8| resyncs.synced_ns(*peer).is_some_and(has_waited);
+        if members.mark_serving(cx.now_ns, members.newcomers().iter().filter(serves).collect()) {
+            cx.limiter.replica().resize(cx.now_ns, &members.view());
         }
     }
 
@@ -135,7 +164,7 @@ impl ClusterNode {
         match self.members.adopt(self.cx.now_ns, size, names) {
             None => {}
             Some(Members::EMPTY) => {
-                self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view());
+                self.cx.limiter.replica().resize(self.cx.now_ns, &self.members.view());
             }
             Some(removed) => self.drop_member_state(removed),
         }
@@ -160,5 +189,6 @@ impl ClusterNode {
         self.uploads.remove_links(peers);
         self.old_peers.remove_links(peers);
         self.snapshots.remove_links(peers);
+        self.replication.vectors.report_links(&mut self.cx, &self.members);
     }
 }

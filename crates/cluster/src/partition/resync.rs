@@ -121,7 +121,7 @@ impl Resyncs {
             }
         }
         let ready = resynced.minus(members.reachable());
-        if is_synced && !ready.is_empty() && members.reached() + ready.len() < members.size() {
+        if is_synced && !ready.is_empty() && !members.unreachable().minus(ready).is_empty() {
             let since_ns = *self.gathering_since_ns.get_or_insert(cx.now_ns);
             if cx.elapsed_ns(since_ns) < cx.timeouts.gather_resyncs_ns() {
                 return None;

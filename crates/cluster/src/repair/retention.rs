@@ -24,20 +24,15 @@ const IDLE_NS_MAX: u64 = 3_600 * SECOND;
 
 #[derive(Debug)]
 pub(crate) struct TailRetention {
-    /// A process retains from its start, and whenever it [must](Self::must_retain).
+    /// A process retains from its start, and whenever it [must](must_retain).
     retain_until_ns: u64,
     /// When the process started, until [`Self::end_first_retention`] has decided.
     started_ns: Option<u64>,
     /// The most members that it has counted. Fewer may be one side of a split.
     size_max: usize,
-    /// Since when each report has found a node that only the peers are linked with.
-    indirect_since_ns: Option<u64>,
     report_at_ns: u64,
     report_at_deltas: u64,
-    /// Whether the limiter publishes usage even as the sole member.
-    publishes_alone: bool,
-    /// Whether usage bypasses the history, because this node is the sole member and does not
-    /// retain.
+    /// Whether usage bypasses the history, because this node has no peer and does not retain.
     is_unrecorded: bool,
     /// Whether the history says so.
     has_noted_unrecorded: bool,
@@ -50,10 +45,8 @@ impl TailRetention {
             retain_until_ns: cx.now_ns.saturating_add(cx.config.keep_for_ns),
             started_ns: Some(cx.now_ns),
             size_max: 0,
-            indirect_since_ns: None,
             report_at_ns: cx.now_ns,
             report_at_deltas: 0,
-            publishes_alone: true,
             is_unrecorded: false,
             has_noted_unrecorded: false,
         }
@@ -94,15 +87,12 @@ impl TailRetention {
         replication: &mut Replication,
     ) {
         self.size_max = self.size_max.max(members.size());
-        if self.must_retain(cx, members) {
+        if must_retain(cx, members, replication) {
             self.retain_until_ns = cx.now_ns.saturating_add(cx.config.keep_for_ns);
         }
-        let is_retaining = cx.now_ns < self.retain_until_ns;
-        if std::mem::replace(&mut self.publishes_alone, is_retaining) != is_retaining {
-            cx.limiter.replica().publish_alone(cx.now_ns, is_retaining);
-        }
-        let is_unrecorded = members.size() == 1 && !is_retaining;
+        let is_unrecorded = members.peers().next().is_none() && cx.now_ns >= self.retain_until_ns;
         if std::mem::replace(&mut self.is_unrecorded, is_unrecorded) != is_unrecorded {
+            cx.limiter.replica().publish_alone(cx.now_ns, !is_unrecorded);
             self.note_unrecorded(cx, replication);
         }
     }
@@ -124,9 +114,8 @@ impl TailRetention {
         if self.is_unrecorded && !self.has_noted_unrecorded {
             self.note_unrecorded(cx, replication);
         }
-        let has_indirect = !replication.vectors.indirect(cx, members).is_empty();
-        self.indirect_since_ns = has_indirect.then(|| self.indirect_since_ns.unwrap_or(cx.now_ns));
-        if !self.must_retain(cx, members) {
+        replication.vectors.review_links(cx, members);
+        if !must_retain(cx, members, replication) {
             let retention_of = |peer| match replication.vectors.merging().contains(peer) {
                 true => replication.vectors.of(peer).retain_until_ns,
                 // A release that cannot merge has no tail to offer.
@@ -135,7 +124,7 @@ impl TailRetention {
             self.retain_until_ns =
                 members.reachable().iter().map(retention_of).fold(self.retain_until_ns, u64::min);
         }
-        let may_drop = members.is_whole() && cx.now_ns >= self.retain_until_ns;
+        let may_drop = members.reaches_all() && cx.now_ns >= self.retain_until_ns;
         if may_drop {
             drop_seen(cx, members, replication);
         }
@@ -151,16 +140,6 @@ impl TailRetention {
         true
     }
 
-    /// Whether another group may forget this one, and drop its tails. Any group that this one does
-    /// not outnumber may: after a recent join, it need not know of the first member. So may a node
-    /// that shares a peer with this one, because it counts that peer for its own side.
-    fn must_retain(&self, cx: &NodeContext, members: &Membership) -> bool {
-        let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
-        members.is_isolated()
-            || (members.reached() * 2 == members.size() && lasts(members.changed_ns()))
-            || self.indirect_since_ns.is_some_and(lasts)
-    }
-
     /// Adds a dropped segment, so that every other node must take this node's buckets.
     fn note_unrecorded(&mut self, cx: &NodeContext, replication: &mut Replication) {
         let is_empty =
@@ -173,6 +152,16 @@ impl TailRetention {
                 .drop_tail(|origin, it| if origin == cx.incarnation { it.seen } else { 0 });
         }
     }
+}
+
+/// Whether another group may forget this one, and drop its tails. Any group that this one does
+/// not outnumber may: after a recent join, it need not know of the first member. So may a node
+/// that shares a peer with this one, because it counts that peer for its own side.
+fn must_retain(cx: &NodeContext, members: &Membership, replication: &Replication) -> bool {
+    let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
+    members.is_isolated()
+        || (members.reached() * 2 == members.size() && lasts(members.changed_ns()))
+        || replication.vectors.indirect_since_ns().any(lasts)
 }
 
 /// Drops the segments that all members have seen. The last one of a crashed process stays until its

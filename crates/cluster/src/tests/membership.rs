@@ -29,7 +29,7 @@ fn leaving_makes_the_cluster_smaller_at_once() {
 fn leaving_takes_a_second_at_most() {
     let mut net = Network::formed(&["a", "b"]);
     net.spend("b", 5);
-    net.lost.push(("b", 0x85));
+    net.lost.push(("b", 0x8d));
     let now_ns = net.now_ns;
     net.node("b").cluster.leave(now_ns);
     net.run(400 * MS);
@@ -42,7 +42,7 @@ fn leaving_takes_a_second_at_most() {
 fn a_node_that_leaves_takes_no_further_link() {
     let mut net = Network::formed(&["a", "b"]);
     net.spend("b", 5);
-    net.lost.push(("b", 0x85));
+    net.lost.push(("b", 0x8d));
     let now_ns = net.now_ns;
     net.node("b").cluster.leave(now_ns);
     net.dials = false;

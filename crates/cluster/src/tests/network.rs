@@ -46,6 +46,7 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
         forget_after_ns: 60 * SECOND,
         failure_timeout_ns: crate::DEFAULT_FAILURE_TIMEOUT_NS,
         forget_isolated_after_ns: None,
+        waits_for_late_peers: false,
         keep_for_ns: 2 * SECOND,
     }
 }

@@ -39,7 +39,7 @@ fn a_silent_peer_is_lost_after_half_a_second() {
 fn an_unacknowledged_batch_is_a_loss_although_pings_come() {
     let mut net = Network::formed(&["a", "b"]);
     // `a` hears pings of `b`, but no acknowledgement.
-    net.lost.push(("a", 0x85));
+    net.lost.push(("a", 0x8d));
     net.spend("a", 1);
     net.run(900 * MS);
     assert!(net.counts("a").peers_lost >= 1);
@@ -117,7 +117,7 @@ fn a_backlog_whose_acknowledgement_was_lost_counts_once() {
 #[test]
 fn a_batch_whose_acknowledgement_was_lost_counts_once() {
     let mut net = Network::formed(&["a", "b"]);
-    net.lost.push(("a", 0x85));
+    net.lost.push(("a", 0x8d));
     assert_eq!(net.spend("a", 9), 9);
     net.run(250 * MS);
     assert_eq!(net.remaining("b"), 91);

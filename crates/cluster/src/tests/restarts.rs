@@ -9,7 +9,7 @@ use crate::{NodeSettings, Readiness};
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 const THREE: [&str; 3] = ["a", "b", "c"];
 /// The type of an acknowledgement.
-const ACK: u8 = 0x85;
+const ACK: u8 = 0x8d;
 
 fn partition_groups(net: &mut Network, some: &[&'static str], others: &[&'static str]) {
     for one in some {

@@ -12,6 +12,7 @@ use crate::config::MS;
 use crate::context::NodeContext;
 use crate::ledger;
 use crate::link::membership::Membership;
+use crate::timeouts::budget_gap_ns;
 
 /// How long an early flush waits for further buckets.
 const COALESCE_NS: u64 = MS / 2;
@@ -19,10 +20,6 @@ const COALESCE_NS: u64 = MS / 2;
 const APART_NS: u64 = MS;
 /// The flushes that may follow each other without a gap.
 const BURST: u64 = 4;
-/// The budget regains one flush per *gap*, which is at least this long.
-const GAP_NS: u64 = 10 * MS;
-/// Large clusters have a longer gap, because their traffic grows with the square of their size.
-const GAP_PER_MEMBER_NS: u64 = MS / 2;
 /// The gap of awaited flushes. A deferred check may meet it here and at a peer, and must still fit
 /// into the 8 ms that every caller waits.
 const AWAITED_GAP_NS: u64 = 2 * MS;
@@ -134,10 +131,6 @@ pub fn ack_delay_max_ns(members: usize) -> u64 {
     2 * budget_gap_ns(members)
 }
 
-fn budget_gap_ns(members: usize) -> u64 {
-    GAP_NS.max(GAP_PER_MEMBER_NS * members as u64)
-}
-
 /// Publishes everything that should not wait for the sync round, and frees the withheld
 /// acknowledgements. Returns whether there was anything.
 fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
@@ -198,7 +191,7 @@ impl FlushPace {
             next_round_ns,
             early_ns: None,
             last_early_ns: None,
-            budget: FlushBucket { gap_ns: GAP_NS, full_ns: 0 },
+            budget: FlushBucket { gap_ns: budget_gap_ns(1), full_ns: 0 },
             bound: FlushBucket { gap_ns: AWAITED_GAP_NS, full_ns: 0 },
         }
     }

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use super::earmark::PlaceId;
 use super::group::GroupView;
 use super::sync_state::SyncState;
-use crate::model::BucketId;
+use crate::model::{BucketId, Members};
 
 /// The replication state of one shard. The shard's lock guards it.
 #[derive(Debug)]
 pub(crate) struct ShardPeers {
-    /// The same in every shard. It changes while all shards are locked.
+    /// A change reaches the shards one after the other.
     pub(crate) group: Arc<GroupView>,
     pub(crate) sync: Arc<SyncState>,
     /// The most hot buckets, and separately the most buckets with unreplicated usage.
@@ -20,6 +20,8 @@ pub(crate) struct ShardPeers {
     dirty: Vec<BucketId>,
     /// Whether even a sole member publishes its usage, for nodes that may return.
     pub(crate) publishes_alone: bool,
+    /// The peers that may have earmarks here. The loss of any other needs no search.
+    pub(crate) earmarking: Members,
     /// When the shard last dropped the hot state of idle buckets.
     pub(crate) cooled_ns: u64,
     pub(super) next_place: PlaceId,
@@ -28,7 +30,16 @@ pub(crate) struct ShardPeers {
 impl ShardPeers {
     pub(crate) fn new(group: Arc<GroupView>, sync: Arc<SyncState>, rows_max: u16) -> Self {
         let (dirty, next_place) = (Vec::new(), PlaceId::FIRST);
-        Self { group, sync, rows_max, dirty, publishes_alone: false, cooled_ns: 0, next_place }
+        Self {
+            group,
+            sync,
+            rows_max,
+            dirty,
+            publishes_alone: false,
+            earmarking: Members::EMPTY,
+            cooled_ns: 0,
+            next_place,
+        }
     }
 
     /// Whether local usage goes into batches. Otherwise the node counts like a standalone one.

@@ -35,6 +35,9 @@ pub struct SyncState {
     /// The two parts of the [`RoundTrip`].
     least_ns: AtomicU64,
     smoothed_ns: AtomicU64,
+    /// The late peers that this node's shares do not wait for.
+    skipped_peers: AtomicUsize,
+    is_regrouping: AtomicBool,
     /// The end of the sync thread's lease.
     alive_until_ns: AtomicU64,
     /// Until when this node is surely not isolated.
@@ -56,6 +59,7 @@ pub struct SyncState {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SyncEvent {
     RowsFull,
+    Untracked,
     Dropped,
     Clipped,
     ShareDenied,
@@ -65,7 +69,7 @@ pub(crate) enum SyncEvent {
     LevelCorrection,
 }
 
-const EVENTS: usize = 8;
+const EVENTS: usize = 9;
 
 impl SyncState {
     pub(crate) fn new(sync_interval_ns: u64) -> Self {
@@ -82,6 +86,8 @@ impl SyncState {
             ack_delay_ns: AtomicU64::new(0),
             least_ns: AtomicU64::new(0),
             smoothed_ns: AtomicU64::new(0),
+            skipped_peers: AtomicUsize::new(0),
+            is_regrouping: AtomicBool::new(false),
             alive_until_ns: AtomicU64::new(u64::MAX),
             connected_until_ns: AtomicU64::new(u64::MAX),
             whole_at_ns: AtomicU64::new(u64::MAX),
@@ -208,6 +214,25 @@ impl SyncState {
         self.early_from_ns.store(at_ns, Ordering::Relaxed);
     }
 
+    #[inline]
+    pub(crate) fn skipped_peers(&self) -> usize {
+        self.skipped_peers.load(Ordering::Relaxed)
+    }
+
+    /// Sets how many late peers lack usage that no longer occupies this node's shares.
+    pub fn set_skipped_peers(&self, peers: usize) {
+        self.skipped_peers.store(peers, Ordering::Relaxed);
+    }
+
+    /// Returns whether some shards have yet to get the latest change of the group.
+    pub fn is_regrouping(&self) -> bool {
+        self.is_regrouping.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_regrouping(&self, is_regrouping: bool) {
+        self.is_regrouping.store(is_regrouping, Ordering::Relaxed);
+    }
+
     /// Whether the sync thread's lease is valid.
     pub(crate) fn is_alive(&self, now_ns: u64) -> bool {
         now_ns <= self.alive_until_ns.load(Ordering::Acquire)
@@ -305,6 +330,7 @@ impl SyncState {
             unreplicated_buckets: 0,
             rows_max: 0,
             rows_full: read(SyncEvent::RowsFull),
+            untracked: read(SyncEvent::Untracked),
             dropped: read(SyncEvent::Dropped),
             clipped: read(SyncEvent::Clipped),
             share_denied: read(SyncEvent::ShareDenied),

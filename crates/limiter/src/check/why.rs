@@ -204,7 +204,7 @@ pub(super) fn find_counting<'p>(
     let (state, parameters) = state.zip(rule_check.bucket.parameters()).expect("the bucket counts");
     let has_room = (state.has_entry
         || shard.could_book(rule_check.bucket.record.usage.spent.growth(parameters, 1)))
-        && (!shard.replicates() || shard.replicated(&mut rule_check.bucket).can_replicate());
+        && (!shard.replicates() || shard.replicated(&mut rule_check.bucket).can_be_hot());
     if has_room || rule_check.terms(request.intent).is_some() {
         return Counted::Bucket(id, state);
     }

@@ -9,6 +9,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 pub use self::insight::PlanDigests;
+use parking_lot::Mutex;
+
 use crate::bucket::{Spent, SyncState};
 use crate::check::service_limits::{self, ServiceLimit};
 use crate::check::why::{self, AppliedRule, Why};
@@ -24,7 +26,7 @@ use crate::model::{
 };
 use crate::operator::{self, ActiveCommands, Banned, OperatorCommand, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
-use crate::replica::Replica;
+use crate::replica::{Regrouping, Replica};
 use crate::saver::Saver;
 use crate::state::{LimiterState, ShareConfig, StoreConfig};
 use crate::store::OpenBucket;
@@ -34,6 +36,7 @@ use crate::store::OpenBucket;
 pub struct Limiter {
     state: LimiterState,
     commands: ActiveCommands,
+    regrouping: Mutex<Regrouping>,
 }
 
 /// The occupancy of the store.
@@ -51,14 +54,22 @@ pub struct Usage {
 impl Limiter {
     /// Creates a standalone limiter with every bucket full.
     pub fn new(plan: Plan, config: StoreConfig) -> Self {
-        Self { state: LimiterState::new(plan, config, None), commands: ActiveCommands::new(None) }
+        Self {
+            state: LimiterState::new(plan, config, None),
+            commands: ActiveCommands::new(None),
+            regrouping: Mutex::default(),
+        }
     }
 
     /// Creates a cluster member's limiter with every bucket full. It uses only its own partition
     /// quota until the cluster state machine drives its replication methods.
     pub fn new_member(plan: Plan, config: StoreConfig, share: ShareConfig) -> Self {
         let commands = ActiveCommands::new(share.view.own_id());
-        Self { state: LimiterState::new(plan, config, Some(share)), commands }
+        Self {
+            state: LimiterState::new(plan, config, Some(share)),
+            commands,
+            regrouping: Mutex::default(),
+        }
     }
 
     /// Sets an observer that is notified of all local usage.
@@ -431,7 +442,7 @@ impl Limiter {
     /// # Panics
     /// Panics unless the limiter comes from [`Limiter::new_member`].
     pub fn replica(&self) -> Replica<'_> {
-        Replica::new(self.state.pin(), self.sync_state(), &self.state.history)
+        Replica::new(self.state.pin(), self.sync_state(), &self.state.history, &self.regrouping)
     }
 
     /// Keeps other threads from publishing, receiving or merging usage, until the result is

@@ -142,6 +142,9 @@ pub struct ShareCounts {
     pub rows_max: u64,
     /// Buckets that could not become hot because the table was full.
     pub rows_full: u64,
+    /// Charges during a partition that found no room as unreplicated usage. They count against
+    /// the whole limit, and not against the partition quota.
+    pub untracked: u64,
     /// Received deltas that were dropped because they could not be stored.
     pub dropped: u64,
     /// Received deltas that were clamped to a bucket's maximum debt.

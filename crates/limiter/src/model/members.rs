@@ -41,6 +41,12 @@ impl Members {
         Self(self.0 | others.0)
     }
 
+    /// Returns the members that are also in `others`.
+    #[must_use]
+    pub const fn intersection(self, others: Self) -> Self {
+        Self(self.0 & others.0)
+    }
+
     /// Returns the members that are not in `others`.
     #[must_use]
     pub const fn minus(self, others: Self) -> Self {

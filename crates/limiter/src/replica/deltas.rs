@@ -66,7 +66,7 @@ impl Replica<'_> {
         );
     }
 
-    /// Records that every reachable peer has acknowledged the local batch with `deltas`. Call this
+    /// Records that every awaited peer has acknowledged the local batch with `deltas`. Call this
     /// once per batch, in order. Then retry the deferred checks of those buckets.
     pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta]) {
         self.visit(

@@ -1,5 +1,8 @@
 //! The handle for replication, and its way to visit many buckets.
 
+use parking_lot::Mutex;
+
+use super::regroup::Regrouping;
 use crate::bucket::SyncState;
 use crate::history::SharedHistory;
 use crate::model::BucketId;
@@ -17,6 +20,7 @@ pub struct Replica<'l> {
     pub(super) plan: PinnedPlan<'l>,
     pub(super) sync: &'l SyncState,
     pub(super) history: &'l SharedHistory,
+    pub(super) regrouping: &'l Mutex<Regrouping>,
 }
 
 impl<'l> Replica<'l> {
@@ -24,8 +28,9 @@ impl<'l> Replica<'l> {
         plan: PinnedPlan<'l>,
         sync: &'l SyncState,
         history: &'l SharedHistory,
+        regrouping: &'l Mutex<Regrouping>,
     ) -> Self {
-        Self { plan, sync, history }
+        Self { plan, sync, history, regrouping }
     }
 
     /// Calls `act` for each of `items` in order, with the shard of its bucket. A sync round lists

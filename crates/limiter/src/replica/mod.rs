@@ -10,7 +10,9 @@ mod history;
 mod merge;
 mod parameters;
 mod partition;
+mod regroup;
 mod stranded;
 
 pub use handle::Replica;
 pub(crate) use history::push_row;
+pub(crate) use regroup::Regrouping;

@@ -89,7 +89,8 @@ impl Replica<'_> {
     /// with usage.
     pub fn expire_larger_parameters(&self, now_ns: u64) {
         if self.sync.larger.is_due(now_ns) {
-            let is_whole = self.plan.lock_at(now_ns, 0).peers().group.is_whole();
+            let is_whole =
+                !self.sync.is_regrouping() && self.plan.lock_at(now_ns, 0).peers().group.is_whole();
             let rule_numbers = self.sync.larger.expire(now_ns, is_whole);
             if !rule_numbers.is_empty() {
                 self.clamp_debts(now_ns, &rule_numbers);

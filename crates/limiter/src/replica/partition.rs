@@ -1,4 +1,4 @@
-//! Changes the group of reachable members, for all buckets at once.
+//! What a change of the group does to the buckets of one shard. `regroup` decides when.
 //!
 //! The common level is never rescaled. Usage that missing members lack is kept apart from it, and
 //! merges back when they return.
@@ -11,60 +11,79 @@ use hashbrown::HashMap;
 use super::handle::Replica;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Loss, View, When};
-use crate::store::{LockedShard, LockedShards};
+use crate::store::{LockedShard, Store};
 
-impl Replica<'_> {
-    /// Handles the loss of peers, atomically for all buckets.
-    ///
-    /// Existing unreplicated usage first drains at the old group's rate. Usage that the lost peers
-    /// may lack then moves out of the common level, and the partition quota shrinks.
-    pub fn lose(&self, now_ns: u64, loss: &Loss<'_>) {
-        let mut shards = self.lock_and_drain(now_ns);
-        let shard_of = |id: BucketId| self.plan.store.shard_of(id.hash);
-        let old = Arc::clone(&shards[0].peers().group);
-        let mut lacking = loss.fold.to_vec();
-        if old.is_whole() {
-            shards.iter_mut().for_each(|shard| collect_unpublished(shard, &mut lacking));
-        } else {
-            relieve(&mut shards, loss, old.reach);
-        }
-        for ((id, when), units) in sum_up(&lacking) {
-            shards[shard_of(id)].with_replicated(id, |bucket| set_apart(bucket, when, units, loss));
-        }
-        set_view(&mut shards, loss.view);
-    }
+/// Why the group changes.
+#[derive(Debug)]
+pub(super) enum GroupChange {
+    Loss(LostUsage),
+    Return,
+    Resize,
+}
 
-    /// Marks returning peers as reachable in one step, and republishes the local demand that they
-    /// missed. Once no member is missing, unreplicated usage merges into the common level.
-    pub fn regain(&self, now_ns: u64, view: &View) {
-        let mut shards = self.lock_and_drain(now_ns);
-        set_view(&mut shards, view);
-        for shard in &mut shards {
+/// The lists of a [`Loss`], by shard.
+#[derive(Debug)]
+pub(super) struct LostUsage {
+    age_ns_max: u64,
+    fold: Vec<Vec<(BucketId, When, i64)>>,
+    unknown: Vec<Vec<(BucketId, i64)>>,
+}
+
+impl GroupChange {
+    /// Moves the drained shard at `index` to `group`. Returns about how many buckets that visits.
+    pub(super) fn apply(
+        &mut self,
+        shard: &mut LockedShard<'_>,
+        index: usize,
+        group: &Arc<GroupView>,
+    ) -> usize {
+        let mut buckets = shard.replicated_buckets();
+        if let Self::Loss(lost) = self {
+            buckets += lost.fold[index].len() + lost.unknown[index].len();
+            lost.set_apart(shard, index, &group.view);
+        }
+        shard.peers().group = Arc::clone(group);
+        end_earmarks(shard);
+        if let Self::Return = self {
             shard.for_each_unreplicated(|it| it.set_relief(0));
             shard.fade();
             for id in shard.hot_buckets(|hot| hot.own_demand > 0) {
                 shard.with_replicated(id, republish_demand);
             }
-            merge_if_whole(shard);
+        }
+        merge_if_whole(shard);
+        buckets
+    }
+}
+
+impl LostUsage {
+    pub(super) fn new(loss: &Loss<'_>, store: &Store) -> Self {
+        let mut fold = vec![Vec::new(); store.shards()];
+        loss.fold.iter().for_each(|it| fold[store.shard_of(it.0.hash)].push(*it));
+        let mut unknown = vec![Vec::new(); store.shards()];
+        loss.unknown.iter().for_each(|it| unknown[store.shard_of(it.0.hash)].push(*it));
+        Self { age_ns_max: loss.age_ns_max, fold, unknown }
+    }
+
+    /// Takes the usage of the shard at `index` out of the common level, for the smaller `view`.
+    fn set_apart(&mut self, shard: &mut LockedShard<'_>, index: usize, view: &View) {
+        let mut lacking = std::mem::take(&mut self.fold[index]);
+        if shard.peers().group.is_whole() {
+            collect_unpublished(shard, &mut lacking);
+        } else {
+            relieve(shard, &self.unknown[index], view);
+        }
+        for ((id, when), units) in sum_up(&lacking) {
+            shard.with_replicated(id, |it| set_apart(it, (when, units), view, self.age_ns_max));
         }
     }
+}
 
-    /// Adds a member that is not reachable yet.
-    pub fn grow(&self, now_ns: u64, view: &View) {
-        set_view(&mut self.lock_and_drain(now_ns), view);
-    }
-
-    /// Switches to a view without some members.
-    pub fn forget(&self, now_ns: u64, view: &View) {
-        let mut shards = self.lock_and_drain(now_ns);
-        set_view(&mut shards, view);
-        shards.iter_mut().for_each(merge_if_whole);
-    }
-
+impl Replica<'_> {
     /// Sets whether a sole member publishes its usage. If not, it is as fast as a standalone node,
     /// but its history does not describe its buckets.
     pub fn publish_alone(&self, now_ns: u64, publishes: bool) {
-        for mut shard in self.plan.lock_all(now_ns) {
+        for mut shard in self.plan.lock_each(now_ns) {
             shard.peers().publishes_alone = publishes;
         }
     }
@@ -73,25 +92,6 @@ impl Replica<'_> {
     /// flush.
     pub fn release_earmarked(&self, now_ns: u64) {
         self.plan.lock_each(now_ns).for_each(|mut shard| end_earmarks(&mut shard));
-    }
-
-    fn lock_and_drain(&self, now_ns: u64) -> LockedShards<'_> {
-        let mut shards = self.plan.lock_all(now_ns);
-        shards.iter_mut().for_each(LockedShard::drain);
-        shards
-    }
-}
-
-fn set_view(shards: &mut [LockedShard<'_>], view: &View) {
-    debug_assert!(
-        view.reachable.contains(view.me)
-            && view.reachable.minus(view.members.iter().map(|it| it.index).collect()).is_empty(),
-        "a group consists of this node and other members: {view:?}"
-    );
-    let group = Arc::new(GroupView::new(view.clone()));
-    for shard in shards {
-        shard.peers().group = Arc::clone(&group);
-        end_earmarks(shard);
     }
 }
 
@@ -119,29 +119,33 @@ fn collect_unpublished(shard: &mut LockedShard<'_>, out: &mut Vec<(BucketId, Whe
 
 /// Handles a further loss during a partition. The newly lost members know most of the unreplicated
 /// usage, and pay for their part of it from their own partition quota.
-fn relieve(shards: &mut [LockedShard<'_>], loss: &Loss<'_>, old_reach: usize) {
-    let (reach, old_reach) = (loss.view.reach() as i128, old_reach as i128);
+fn relieve(shard: &mut LockedShard<'_>, unknown_usage: &[(BucketId, i64)], view: &View) {
+    let reach = view.reach() as i128;
+    let old_reach = shard.peers().group.reach as i128;
     let mut unknown = HashMap::<BucketId, i128>::new();
-    for (id, units) in loss.unknown {
+    for (id, units) in unknown_usage {
         *unknown.entry(*id).or_default() += i128::from(*units);
     }
-    for shard in shards {
-        for id in shard.unreplicated_buckets() {
-            shard.with_replicated(id, |bucket| {
-                let unknown = unknown.get(&id).unwrap_or(&0) * bucket.parameters.ticks(1)
-                    + bucket.unpublished_ticks();
-                let Some(unreplicated) = &mut bucket.usage.unreplicated else { return };
-                let known = (unreplicated.deduction().ticks - unknown).max(0);
-                let relief = saturated(known * (old_reach - reach) / old_reach);
-                unreplicated.set_relief(unreplicated.relief().saturating_add(relief));
-            });
-        }
+    for id in shard.unreplicated_buckets() {
+        shard.with_replicated(id, |bucket| {
+            let unknown = unknown.get(&id).unwrap_or(&0) * bucket.parameters.ticks(1)
+                + bucket.unpublished_ticks();
+            let Some(unreplicated) = &mut bucket.usage.unreplicated else { return };
+            let known = (unreplicated.deduction().ticks - unknown).max(0);
+            let relief = saturated(known * (old_reach - reach) / old_reach);
+            unreplicated.set_relief(unreplicated.relief().saturating_add(relief));
+        });
     }
 }
 
 /// Moves `units` from the common level to the unreplicated usage.
-fn set_apart(bucket: &mut ReplicatedBucket<'_>, when: When, units: i128, loss: &Loss<'_>) {
-    let (parameters, view) = (bucket.parameters, loss.view);
+fn set_apart(
+    bucket: &mut ReplicatedBucket<'_>,
+    (when, units): (When, i128),
+    view: &View,
+    age_ns_max: u64,
+) {
+    let parameters = bucket.parameters;
     let (ticks, missing) = (units * parameters.ticks(1), i128::from(bucket.missing()));
     match parameters.counter() {
         // The slot may be free again. The nearest is then another call's, and must keep its time.
@@ -157,7 +161,7 @@ fn set_apart(bucket: &mut ReplicatedBucket<'_>, when: When, units: i128, loss: &
             bucket.move_apart(When::Untimed, ticks);
             // The level may have refilled some of the usage. Only n/N of that refill was this
             // group's.
-            let refilled = (ticks - missing).clamp(0, parameters.flow(loss.age_ns_max));
+            let refilled = (ticks - missing).clamp(0, parameters.flow(age_ns_max));
             let unpaid = refilled - view.reach() as i128 * refilled / view.size() as i128;
             if unpaid > 0 {
                 bucket.add_unreplicated(unpaid, When::Untimed);

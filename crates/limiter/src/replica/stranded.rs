@@ -10,7 +10,7 @@ use crate::model::Members;
 impl Replica<'_> {
     /// Extends the earmarks of the lost `peers` for as long as usage admitted now would count.
     pub fn strand_earmarks(&self, now_ns: u64, peers: Members) {
-        self.for_each_earmarked(now_ns, |bucket| {
+        self.for_each_earmarked(now_ns, peers, |bucket| {
             let (parameters, when, now) = (bucket.parameters, bucket.when(), bucket.now);
             let counts_for_ns = |units| match parameters.counter() {
                 None => parameters.refill_ns(units),
@@ -29,7 +29,7 @@ impl Replica<'_> {
 
     /// Releases the extended earmarks of `peer`, which has returned and reported its usage.
     pub fn free_stranded(&self, now_ns: u64, peer: u8) {
-        self.for_each_earmarked(now_ns, |bucket| {
+        self.for_each_earmarked(now_ns, Members::only(peer), |bucket| {
             bucket.earmarks().and_then(|it| it.take_stranded(peer));
         });
     }
@@ -37,7 +37,7 @@ impl Replica<'_> {
     /// Counts the extended earmarks of `peers` as usage, because they crashed or were forgotten
     /// and will never report.
     pub fn spend_stranded(&self, now_ns: u64, peers: Members) {
-        self.for_each_earmarked(now_ns, |bucket| {
+        self.for_each_earmarked(now_ns, peers, |bucket| {
             for peer in peers.iter() {
                 if let Some((units, when, until_ns)) =
                     bucket.earmarks().and_then(|it| it.take_stranded(peer))
@@ -54,11 +54,27 @@ impl Replica<'_> {
         });
     }
 
-    fn for_each_earmarked(&self, now_ns: u64, act: impl Fn(&mut ReplicatedBucket<'_>)) {
+    /// Calls `act` at least for each bucket in which one of `peers` has an earmark.
+    fn for_each_earmarked(
+        &self,
+        now_ns: u64,
+        peers: Members,
+        act: impl Fn(&mut ReplicatedBucket<'_>),
+    ) {
         for mut shard in self.plan.lock_each(now_ns) {
-            for id in shard.hot_buckets(|hot| hot.earmarks().is_some()) {
-                shard.with_replicated(id, &act);
+            if shard.peers().earmarking.intersection(peers).is_empty() {
+                continue;
             }
+            let mut earmarking = Members::EMPTY;
+            for id in shard.hot_buckets(|hot| hot.earmarks().is_some()) {
+                shard.with_replicated(id, |bucket| {
+                    act(bucket);
+                    if let Some(earmarks) = bucket.earmarks() {
+                        earmarking = earmarking.union(earmarks.peers());
+                    }
+                });
+            }
+            shard.peers().earmarking = earmarking;
         }
     }
 }

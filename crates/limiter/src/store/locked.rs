@@ -297,8 +297,7 @@ impl<'s> LockedShard<'s> {
     #[inline]
     pub(crate) fn heat(&mut self, bucket: &mut OpenBucket<'_>) -> bool {
         self.make_hot_room(bucket);
-        let mut replicated = self.replicated(bucket);
-        let is_hot = replicated.can_replicate() && replicated.heat().is_some();
+        let is_hot = self.replicated(bucket).heat().is_some();
         if is_hot && bucket.booked.hot == 0 {
             bucket.booked.hot = 1;
             self.shard.used.hot += 1;
@@ -400,6 +399,11 @@ impl<'s> LockedShard<'s> {
     /// The hot buckets that `select` picks.
     pub(crate) fn hot_buckets(&mut self, select: impl Fn(&HotState) -> bool) -> Vec<BucketId> {
         self.shard.table.hot(|hot| select(hot))
+    }
+
+    /// The number of hot buckets, plus that of the buckets with unreplicated usage.
+    pub(crate) fn replicated_buckets(&self) -> usize {
+        usize::from(self.shard.used.hot) + usize::from(self.shard.used.unreplicated)
     }
 
     /// The buckets with unreplicated usage.

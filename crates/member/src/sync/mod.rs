@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use cluster::{Cluster, Restored};
 use limiter::replication::ShareConfig;
-use limiter::{Limiter, Plan, StoreConfig, Witness};
+use limiter::{Limiter, Plan, StoreConfig};
 use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use self::grant::OwnedGrant;
@@ -60,11 +60,9 @@ type StateMachine = Cluster<oneshot::Sender<()>>;
 
 struct SyncThreadArgs {
     settings: Settings,
-    failure_timeout: Duration,
-    forget_isolated_after: Option<Duration>,
+    options: StartOptions,
     plan: Plan,
     store: StoreConfig,
-    witness: Option<Arc<dyn Witness>>,
     clock: Clock,
     credentials: Credentials,
     incarnation: u64,
@@ -78,12 +76,12 @@ pub(crate) fn start(
     plan: Plan,
     mut store: StoreConfig,
     clock: Clock,
-    options: StartOptions,
+    mut options: StartOptions,
     inbox: SyncInbox,
     resumed: blocking::Receiver<Restored>,
 ) -> Result<(Arc<MemberShared>, JoinHandle<()>), StartError> {
-    let StartOptions { failure_timeout, forget_isolated_after, witness, paused_on } = options;
-    let failure_timeout = failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
+    options.failure_timeout =
+        options.failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
     let credentials = Credentials::load(&settings.tls)?;
     if !credentials.identity().permits(&settings.node) {
         let certificate = credentials.identity().clone();
@@ -94,22 +92,12 @@ pub(crate) fn start(
     }
     store.secret = credentials.secret().bytes();
     let incarnation = random_incarnation()?;
-    let (socket, resumed) = match paused_on {
+    let (socket, resumed) = match options.paused_on.take() {
         Some(socket) => (socket, Some(resumed)),
         None => (bind_peer_socket(settings.listen)?, None),
     };
-    let start = SyncThreadArgs {
-        settings,
-        failure_timeout,
-        forget_isolated_after,
-        plan,
-        store,
-        witness,
-        clock,
-        credentials,
-        incarnation,
-        socket,
-    };
+    let start =
+        SyncThreadArgs { settings, options, plan, store, clock, credentials, incarnation, socket };
     let (report, reported) = blocking::sync_channel(1);
     let thread = thread::Builder::new()
         .name(THREAD_NAME.to_owned())
@@ -174,18 +162,8 @@ async fn begin(
     start: SyncThreadArgs,
     inbox: SyncInbox,
 ) -> Result<(Arc<MemberShared>, SyncLoop), StartError> {
-    let SyncThreadArgs {
-        settings,
-        failure_timeout,
-        forget_isolated_after,
-        plan,
-        store,
-        witness,
-        clock,
-        credentials,
-        incarnation,
-        socket,
-    } = start;
+    let SyncThreadArgs { settings, options, plan, store, clock, credentials, incarnation, socket } =
+        start;
     let resolved = resolve(settings.peers.clone()).await;
     let (events_sender, events) = mpsc::channel(EVENTS_MAX);
     let config = EndpointConfig {
@@ -194,20 +172,14 @@ async fn begin(
         connections_max: CONNECTIONS_MAX,
         now: clock.now_ns,
     };
-    let endpoint = Endpoint::on_socket(socket, &config, failure_timeout, events_sender)?;
-    let config = cluster_config(
-        &settings,
-        (failure_timeout, forget_isolated_after),
-        &store,
-        &resolved,
-        &endpoint,
-    );
+    let endpoint = Endpoint::on_socket(socket, &config, options.failure_timeout, events_sender)?;
+    let config = cluster_config(&settings, &options, &store, &resolved, &endpoint);
     let share = ShareConfig {
         sync_interval_ns: config.sync_interval_ns,
         view: StateMachine::initial_view(&config),
     };
     let mut limiter = Limiter::new_member(plan, store, share);
-    if let Some(witness) = witness {
+    if let Some(witness) = options.witness {
         limiter = limiter.with_witness(witness);
     }
     let limiter = Arc::new(limiter);
@@ -239,7 +211,7 @@ async fn begin(
 
 fn cluster_config(
     settings: &Settings,
-    (failure_timeout, forget_isolated_after): (Duration, Option<Duration>),
+    options: &StartOptions,
     store: &StoreConfig,
     resolved: &PeerLookup,
     endpoint: &Endpoint,
@@ -256,8 +228,9 @@ fn cluster_config(
         }),
         ready_early: settings.ready_early,
         forget_after_ns: ns(settings.forget_after),
-        failure_timeout_ns: ns(failure_timeout),
-        forget_isolated_after_ns: forget_isolated_after.map(ns),
+        failure_timeout_ns: ns(options.failure_timeout),
+        forget_isolated_after_ns: options.forget_isolated_after.map(ns),
+        waits_for_late_peers: options.wait_for_late_peers,
         keep_for_ns: cluster::DEFAULT_KEEP_FOR_NS,
     }
 }

@@ -34,6 +34,10 @@ const LOG_TARGET: &str = "member::sync::run";
 /// The maximum number of queued items handled between two polls of the state machine.
 const DRAIN_MAX: usize = 256;
 
+/// After this long with queued items, the transport runs. It shares this thread, so a long queue of
+/// large frames would otherwise hold back the pings and acknowledgements in both directions.
+const DRAIN_SLICE_NS: u64 = 2_000_000;
+
 /// How long the steps of a sync round may follow each other before the transport runs. Batches that
 /// leave together share their system calls, acknowledgements and wake-ups.
 const POLL_SLICE_NS: u64 = 1_000_000;
@@ -179,10 +183,14 @@ impl SyncLoop {
                 break;
             }
             let woken = self.wait(next_ns).await;
+            let end_ns = self.now_ns() + DRAIN_SLICE_NS;
             if !self.handle(woken) {
                 break;
             }
-            self.drain_queues();
+            self.drain_queues(end_ns);
+            if self.now_ns() >= end_ns {
+                tokio::task::yield_now().await;
+            }
         }
         self.finish().await
     }
@@ -281,9 +289,11 @@ impl SyncLoop {
     }
 
     /// Handles waiters before events, because the next event may be their acknowledgement.
-    fn drain_queues(&mut self) {
+    fn drain_queues(&mut self, end_ns: u64) {
         for _ in 0..DRAIN_MAX {
-            if let Ok(waiter) = self.inbox.waiters.try_recv() {
+            if self.now_ns() >= end_ns {
+                break;
+            } else if let Ok(waiter) = self.inbox.waiters.try_recv() {
                 self.handle_waiter(waiter);
             } else if let Ok(event) = self.events.try_recv() {
                 self.handle_event(event);

@@ -165,6 +165,8 @@ pub(crate) fn peer(name: Option<&str>, state: PeerState) -> cluster::PeerStatus 
         unknown_there: vec!["login".into()],
         unknown_here: 1,
         owed: false,
+        least_rtt_us: None,
+        late_percent: None,
         flapping: false,
     }
 }
@@ -178,6 +180,7 @@ pub(crate) fn sample() -> MemberReport {
         incarnation: 0xab,
         members: 3,
         reached: 2,
+        indirect: 0,
         isolated: false,
         readiness: cluster::Readiness::Ready,
         freshness: Freshness::Split,

@@ -54,7 +54,9 @@ pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
         at_us += if rng.below(2) == 0 { step.within_us } else { 0 } + draw_gap(&attack, rng);
         attack.moves.push(step);
     }
-    if target.family == Family::Disturbed {
+    if target.family == Family::Disturbed && rng.below(4) == 0 {
+        cut_in_turn(&mut attack, rng);
+    } else if target.family == Family::Disturbed {
         for _ in 0..rng.between(1, FAULTS_MAX as u64) {
             let fault = draw_fault(&attack, rng);
             attack.faults.push(fault);
@@ -62,6 +64,34 @@ pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
     }
     clamp_to_bounds(&mut attack);
     attack
+}
+
+/// Replaces the moves. One node after the other earns a large share and is then cut off, so that
+/// the others skip it. All get a flood before any node counts as lost.
+fn cut_in_turn(attack: &mut Attack, rng: &mut Rng) {
+    let cuts = ((attack.nodes - 1) / 2).clamp(1, FAULTS_MAX);
+    let turn_us = rng.between(30, 90) * MS;
+    let mut at_us = rng.below(300 * MS);
+    let to_us = at_us + 480 * MS;
+    let mut count = (attack.burst * rng.between(2, 8) / 100).max(2);
+    let ask = |at_us, nodes, count, within_us| Move {
+        at_us,
+        nodes,
+        key: 0,
+        count,
+        cost: 1,
+        within_us,
+        step_us: 0,
+    };
+    attack.moves.clear();
+    for nodes in (0..cuts).map(|node| 1 << node) {
+        attack.moves.push(ask(at_us, nodes, count, MS));
+        at_us += turn_us;
+        attack.faults.push(AttackFault::Partition { from_us: at_us, to_us, nodes, one_way: false });
+        // The next node must outweigh the demand of those before it.
+        count += count / 2;
+    }
+    attack.moves.push(ask(at_us + 10 * MS, all_nodes(attack.nodes), attack.burst, 50 * MS));
 }
 
 fn draw_burst(scale: BurstScale, rng: &mut Rng) -> u64 {

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use super::FleetRun;
+use super::fault::spells;
 use crate::clock::{MS, SECOND};
 use crate::workload::{Arrival, NodeSpread, PoissonLoad, WorkloadBuilder, unit};
 
@@ -22,6 +23,8 @@ pub enum FleetKeys {
     Zipf,
     /// Every check is the first of a new key.
     New,
+    /// Instead of a steady load, new keys ask for far more than their burst while a host is sick.
+    Floods,
 }
 
 /// The checks of a run, in time order.
@@ -43,6 +46,11 @@ pub(super) fn draw(run: &FleetRun) -> FleetChecks {
         FleetKeys::New => {
             arrivals.iter_mut().enumerate().for_each(|(key, arrival)| arrival.key = key);
             arrivals.len()
+        }
+        FleetKeys::Floods => {
+            let keys = add_floods(&mut workload, run);
+            arrivals = workload.done();
+            keys
         }
     };
     let mut keys = first_burst;
@@ -70,6 +78,27 @@ fn assign_zipf(arrivals: &mut [Arrival], workload: &mut WorkloadBuilder) -> usiz
         arrival.key = *keys.entry(sums.partition_point(|sum| *sum < drawn)).or_insert(next);
     }
     keys.len()
+}
+
+/// Adds three floods for each spell of a sick host, and returns the number of their keys.
+fn add_floods(workload: &mut WorkloadBuilder, run: &FleetRun) -> usize {
+    let burst = run.limit.burst;
+    let mut keys = 0;
+    for spell in spells(run.for_s * SECOND) {
+        let [at_two, at_all, after_earning] = [0, 1, 2].map(|kind| keys + kind);
+        // The two ends of the slow link compete.
+        for node in 0..2 {
+            workload.burst(node, at_two, burst * 3 / 2, spell.start + 10 * MS, 30 * MS);
+        }
+        // The host earns a large share of this key just before it falls sick.
+        workload.burst(0, after_earning, burst / 4, spell.start - 45 * MS, 20 * MS);
+        for node in 0..run.nodes {
+            workload.burst(node, at_all, burst, spell.start + 20 * MS, MS);
+            workload.burst(node, after_earning, burst, spell.start + 35 * MS, MS);
+        }
+        keys += 3;
+    }
+    keys
 }
 
 /// Adds the checks of an unused `key`, which take at most its burst. Five kinds take turns.

@@ -1,8 +1,9 @@
-//! Fleet workloads: many keys on many healthy members, judged by both errors of a limiter.
+//! Fleet workloads: many keys on many members, judged by both errors of a limiter.
 //!
 //! A run measures what passes above the limit, and which honest checks are denied. It also counts
 //! the messages that this costs.
 
+mod fault;
 mod figures;
 mod load;
 mod table;
@@ -13,6 +14,7 @@ use crate::clock::{MS, SECOND};
 use crate::network::LinkMatrix;
 use crate::scenario::{LimitSpec, Scenario};
 use crate::simulation::Simulation;
+pub use fault::FleetFault;
 pub use figures::FleetFigures;
 pub use load::{FleetKeys, ZIPF_KEYS};
 pub use table::FleetTable;
@@ -48,6 +50,10 @@ pub struct FleetRun {
     pub per_s: u64,
     /// The length of the load, in seconds.
     pub for_s: u64,
+    /// What is wrong with the fleet, if anything.
+    pub fault: Option<FleetFault>,
+    /// Whether the members wait for late peers, instead of skipping them.
+    pub waits_for_late_peers: bool,
     /// The seed of all randomness.
     pub seed: u64,
 }
@@ -65,6 +71,10 @@ impl FleetRun {
         scenario.keys = vec![0; load.keys];
         scenario.arrivals.clone_from(&load.arrivals);
         scenario.end_ns = self.for_s * SECOND;
+        scenario.waits_for_late_peers = self.waits_for_late_peers;
+        if let Some(fault) = self.fault {
+            fault.inject(&mut scenario);
+        }
         // An inspection reads every key on every node, so only the final one runs.
         scenario.inspect_every_ns = u64::MAX / 2;
         Ok(FleetFigures::of(self, &load, &Simulation::run(scenario)?))

@@ -1,6 +1,6 @@
 //! The table of `rlnode-sim fleet`: one run for each combination of its arguments.
 
-use super::{CallerWait, FleetFigures, FleetKeys, FleetRun, LAN_NS};
+use super::{CallerWait, FleetFault, FleetFigures, FleetKeys, FleetRun, LAN_NS};
 use crate::clock::{MS, SECOND};
 use crate::scenario::{LimitSpec, SimAlgorithm};
 
@@ -13,6 +13,9 @@ const HEAD: &str = "| limit | keys | checks/s | N | round trip | wait | needless
                     | utilisation | `share` | deferred | p99 | batches/s | messages/s |\n\
                     |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|";
 
+const FAULT_HEAD: &str = "| limit | keys | N | fault | late peers | needless | of bursts | honest p99 \
+                          | overshoot |\n|---|---|---|---|---|---|---|---|---|";
+
 /// The runs that a command line selects.
 #[derive(Clone, Debug, Default)]
 pub struct FleetTable {
@@ -23,6 +26,8 @@ pub struct FleetTable {
     wait: Option<CallerWait>,
     per_s: Option<u64>,
     for_s: Option<u64>,
+    faults: Vec<Option<FleetFault>>,
+    waits_for_late_peers: Vec<bool>,
     seed: u64,
 }
 
@@ -54,6 +59,9 @@ impl FleetTable {
             match name {
                 "zipf" => table.keys.push(FleetKeys::Zipf),
                 "new" => table.keys.push(FleetKeys::New),
+                "floods" => table.keys.push(FleetKeys::Floods),
+                "skipping" => table.waits_for_late_peers.push(false),
+                "waiting" => table.waits_for_late_peers.push(true),
                 "lan" => table.round_trips_ns.push(LAN_NS),
                 "rtt" => table.round_trips_ns.push(number()? * MS),
                 "fixed" => table.wait = Some(CallerWait::Fixed),
@@ -61,6 +69,7 @@ impl FleetTable {
                 "checks" => table.per_s = Some(number()?),
                 "seconds" => table.for_s = Some(number()?),
                 "seed" => table.seed = number()?,
+                _ if let fault @ Some(_) = FleetFault::from_word(name) => table.faults.push(fault),
                 _ => table.add_limit(word, algorithm)?,
             }
         }
@@ -75,10 +84,10 @@ impl FleetTable {
     /// # Errors
     /// Fails if the limiter rejects the parameters.
     pub fn print(&self, mut emit: impl FnMut(&str)) -> Result<u64, String> {
-        emit(HEAD);
+        emit(if self.faults.is_empty() { HEAD } else { FAULT_HEAD });
         let mut violations = 0;
         for (name, limit) in &self.limits {
-            for run in self.runs(*limit) {
+            for run in self.runs(*limit).into_iter().flat_map(|run| self.with_faults(run)) {
                 let figures = run.measure()?;
                 emit(&row(name, &run, &figures));
                 figures.violations.iter().for_each(|what| emit(&format!("BROKEN: {what}")));
@@ -109,11 +118,24 @@ impl FleetTable {
                     keys,
                     per_s: self.per_s.unwrap_or(per_s),
                     for_s: self.for_s.unwrap_or(4),
+                    fault: None,
+                    waits_for_late_peers: false,
                     seed: self.seed,
                 }));
             }
         }
         runs
+    }
+
+    fn with_faults(&self, run: FleetRun) -> impl Iterator<Item = FleetRun> {
+        given_or(&self.faults, &[None]).iter().flat_map(move |&fault| {
+            let settings = given_or(&self.waits_for_late_peers, &[false]).iter();
+            settings.map(move |&waits_for_late_peers| FleetRun {
+                fault,
+                waits_for_late_peers,
+                ..run
+            })
+        })
     }
 }
 
@@ -137,7 +159,23 @@ fn parse_limit(word: &str) -> Option<LimitSpec> {
 }
 
 fn row(limit: &str, run: &FleetRun, figures: &FleetFigures) -> String {
-    let keys = if run.keys == FleetKeys::Zipf { "Zipf" } else { "new" };
+    let keys = match run.keys {
+        FleetKeys::Zipf => "Zipf",
+        FleetKeys::New => "new",
+        FleetKeys::Floods => "floods",
+    };
+    if let Some(fault) = run.fault {
+        return format!(
+            "| `{limit}` | {keys} | {} | {} | {} | {:.2} % | {:.2} % | {:.1} ms | {} |",
+            run.nodes,
+            fault.as_str(),
+            if run.waits_for_late_peers { "waiting" } else { "skipping" },
+            figures.needless_percent,
+            figures.bursts_denied_percent,
+            figures.honest_p99_ms,
+            figures.overshoot_units,
+        );
+    }
     let wait = if run.wait == CallerWait::Fixed { "fixed" } else { "needed" };
     let round_trip = match run.round_trip_ns {
         LAN_NS => "LAN".to_owned(),

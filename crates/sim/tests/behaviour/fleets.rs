@@ -4,14 +4,25 @@ use sim::clock::{MS, SECOND};
 use sim::fleet::{CallerWait, FleetFigures, FleetKeys, FleetRun, LAN_NS};
 use sim::{LimitSpec, SimAlgorithm};
 
-fn limits() -> [LimitSpec; 4] {
+pub(crate) fn limits() -> [LimitSpec; 4] {
     [(5, 900), (10, 1), (100, 60), (100, 1)]
         .map(|(count, period_s)| LimitSpec::balanced(count, count, period_s * SECOND))
 }
 
-fn on_a_lan(nodes: usize, limit: LimitSpec, keys: FleetKeys, per_s: u64) -> FleetRun {
+pub(crate) fn on_a_lan(nodes: usize, limit: LimitSpec, keys: FleetKeys, per_s: u64) -> FleetRun {
     let (round_trip_ns, wait) = (LAN_NS, CallerWait::Fixed);
-    FleetRun { nodes, limit, round_trip_ns, wait, keys, per_s, for_s: 2, seed: 1 }
+    FleetRun {
+        nodes,
+        limit,
+        round_trip_ns,
+        wait,
+        keys,
+        per_s,
+        for_s: 2,
+        fault: None,
+        waits_for_late_peers: false,
+        seed: 1,
+    }
 }
 
 /// Asserts the bounds on both errors, and on the batches.

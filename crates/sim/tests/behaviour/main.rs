@@ -18,6 +18,7 @@ mod partitions;
 mod replay;
 mod restarts;
 mod seeds;
+mod stragglers;
 
 use sim::clock::SECOND;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};

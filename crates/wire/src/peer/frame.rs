@@ -9,6 +9,7 @@ use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
 use super::merge::MergeFrame;
 use super::query::{self, QueryFrame};
+use super::receipts::{RECEIPTS_BYTES_MAX, ReceiptsFrame};
 use super::reservations::{self, ReservationsFrame};
 use super::resync::ResyncFrame;
 use super::snapshot::SnapshotChunk;
@@ -52,10 +53,11 @@ pub(super) enum FrameType {
     Leave = 0x8a,
     Forget = 0x8b,
     Merge = 0x8c,
+    Receipts = 0x8d,
 }
 
 impl FrameType {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 26] = [
         Self::Ping,
         Self::TimedBacklog,
         Self::TimedSnapshot,
@@ -81,6 +83,7 @@ impl FrameType {
         Self::Leave,
         Self::Forget,
         Self::Merge,
+        Self::Receipts,
     ];
 
     fn from_u8(number: u8) -> Option<Self> {
@@ -105,6 +108,7 @@ impl FrameType {
             | Self::Reservations
             | Self::Query
             | Self::Parameters => BATCH_BYTES_MAX,
+            Self::Receipts => RECEIPTS_BYTES_MAX,
             Self::SnapshotRequest => SNAPSHOT_REQUEST_BYTES_MAX,
             Self::Ping
             | Self::Clock
@@ -136,6 +140,8 @@ pub enum PeerFrame<'b> {
         /// The next expected sequence number.
         next: u64,
     },
+    /// Like [`Self::Ack`], with receipts. Only a peer that announces the capability may get one.
+    Receipts(ReceiptsFrame<'b>),
     /// A resync frame: the sender's backlog from the time when the nodes were not linked.
     Resync(ResyncFrame<'b>),
     /// Acknowledges that a resync frame was applied.
@@ -290,6 +296,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Resync => PeerFrame::Resync(ResyncFrame::read(payload)?),
         FrameType::SnapshotChunk => PeerFrame::SnapshotChunk(SnapshotChunk::read(payload)?),
         FrameType::Ack => PeerFrame::Ack { next: signal::read_number(payload)? },
+        FrameType::Receipts => PeerFrame::Receipts(ReceiptsFrame::read(payload)?),
         FrameType::ResyncAck => PeerFrame::ResyncAck { seq: signal::read_number(payload)? },
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,

@@ -88,7 +88,7 @@ fn each_invalid_header_field_has_its_own_error() {
         assert!(by_header == Err(error) || by_header.is_ok_and(|length| length != bytes.len()));
         error
     };
-    assert_eq!(with(0, 0x8d), PeerFrameError::Type(0x8d));
+    assert_eq!(with(0, 0x8e), PeerFrameError::Type(0x8e));
     assert_eq!(with(0, 0xff), PeerFrameError::Type(0xff));
     assert_eq!(with(1, 1), PeerFrameError::Flags(1));
     assert_eq!(with(2, 1), PeerFrameError::Reserved(1));

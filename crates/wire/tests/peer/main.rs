@@ -15,9 +15,9 @@ use wire::peer::{
     BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, Position,
     SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_clock, write_commands,
     write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step,
-    write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
-    write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms,
-    write_timed_backlog, write_timed_snapshot,
+    write_limits, write_ping, write_receipts, write_refused, write_resync, write_resync_ack,
+    write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part,
+    write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
 };
 
 /// The current time for writers and readers. It is a whole number of milliseconds, so that ages
@@ -57,6 +57,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             writer.finish();
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
+        PeerFrame::Receipts(frame) => write_receipts(&mut out, frame.next, frame.receipts()),
         PeerFrame::Resync(resync) => {
             let backlog_entries: Vec<_> = resync.backlog_entries().collect();
             let written =

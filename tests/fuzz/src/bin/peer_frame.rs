@@ -7,7 +7,7 @@
 use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{
-    BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
+    BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack, write_receipts,
     write_answer, write_clock, write_commands, write_credits, write_done, write_forget,
     write_hello, write_leave, write_ledger_step, write_limits, write_ping, write_refused,
     write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
@@ -69,6 +69,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             writer.finish();
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
+        PeerFrame::Receipts(frame) => write_receipts(&mut out, frame.next, frame.receipts()),
         PeerFrame::Resync(resync) => {
             let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
             let count =

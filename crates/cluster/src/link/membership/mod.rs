@@ -2,6 +2,9 @@
 //! has arrived.
 //!
 //! A member's index is local to this node, and a new member may reuse that of a removed one.
+//!
+//! A *newcomer* is a linked node that is no member yet, because it serves no checks. It has an index
+//! and gets every batch, but it lowers nobody's quota.
 
 pub(crate) mod forget;
 mod peer;
@@ -34,6 +37,8 @@ pub(crate) struct Membership {
     by_link: BTreeMap<LinkId, u8>,
     /// The reachable peers, all of which are linked.
     reachable: Members,
+    /// The newcomers, none of which is reachable.
+    newcomers: Members,
     /// When the set of members or of reachable peers last changed.
     changed_ns: u64,
     /// Grows with each change to the set of members.
@@ -66,6 +71,7 @@ impl Membership {
             peers: PerMember::default(),
             by_link: BTreeMap::new(),
             reachable: Members::EMPTY,
+            newcomers: Members::EMPTY,
             changed_ns: now_ns,
             version: 1,
             removals: 0,
@@ -77,7 +83,7 @@ impl Membership {
 
     /// Returns N, the number of members including this node.
     pub(crate) fn size(&self) -> usize {
-        self.peers.members().len() + 1
+        self.peers.members().minus(self.newcomers).len() + 1
     }
 
     /// Returns N as frames encode it.
@@ -95,19 +101,38 @@ impl Membership {
         self.reached() == self.size()
     }
 
+    /// Returns whether every member is reachable, and no newcomer is joining.
+    pub(crate) fn reaches_all(&self) -> bool {
+        self.reachable == self.peers.members()
+    }
+
+    /// Returns the members that are not reachable.
+    pub(crate) fn unreachable(&self) -> Members {
+        self.peers.members().minus(self.newcomers).minus(self.reachable)
+    }
+
+    pub(crate) fn newcomers(&self) -> Members {
+        self.newcomers
+    }
+
     /// Returns whether the group has less than half of the members, or exactly half without the
     /// first by name. An unseen member may be the first.
     pub(crate) fn is_isolated(&self) -> bool {
         if self.reached() * 2 != self.size() {
             return self.reached() * 2 < self.size();
         }
-        let names = self.peers().map(|(index, peer)| (peer.name.as_deref(), index));
+        let names = self.counted().map(|(index, peer)| (peer.name.as_deref(), index));
         let (_, first) = names.fold((Some(self.me.as_str()), ME), Ord::min);
         !self.reachable.with(ME).contains(first)
     }
 
     pub(crate) fn changed_ns(&self) -> u64 {
         self.changed_ns
+    }
+
+    /// Records that the last change is still reaching the buckets.
+    pub(crate) fn prolong_change(&mut self, now_ns: u64) {
+        self.changed_ns = now_ns;
     }
 
     pub(crate) fn version(&self) -> u64 {
@@ -123,7 +148,7 @@ impl Membership {
     pub(crate) fn view(&self) -> View {
         let me = ViewMember { index: ME, id: Some(member_id(&self.me)) };
         let peers = self
-            .peers()
+            .counted()
             .map(|(index, peer)| ViewMember { index, id: peer.name.as_deref().map(member_id) });
         View {
             members: std::iter::once(me).chain(peers).collect(),
@@ -166,6 +191,11 @@ impl Membership {
         self.peers.iter()
     }
 
+    /// Returns the peers that are no newcomers.
+    fn counted(&self) -> impl Iterator<Item = (u8, &Peer)> {
+        self.peers().filter(|(index, _)| !self.newcomers.contains(*index))
+    }
+
     pub(crate) fn link(&self, index: u8) -> &PeerLink {
         self.peer(index).link.as_ref().expect("the peer is linked")
     }
@@ -196,9 +226,9 @@ impl Membership {
         self.reachable
     }
 
-    /// Returns the known names, including this node's.
+    /// Returns the known names of the members, including this node's.
     pub(crate) fn names(&self) -> Vec<String> {
-        let peers = self.peers().filter_map(|(_, peer)| peer.name.clone());
+        let peers = self.counted().filter_map(|(_, peer)| peer.name.clone());
         std::iter::once(self.me.clone()).chain(peers).collect()
     }
 
@@ -266,6 +296,37 @@ impl Membership {
             return Ok((index, false));
         }
         let index = self.first_unseen().or_else(|| self.free_index()).ok_or(MembershipFull)?;
+        self.set_name(index, name, now_ns);
+        self.version += 1;
+        self.changed_ns = now_ns;
+        Ok((index, true))
+    }
+
+    /// Makes `name` a newcomer, and returns its index. Returns `None` if N counts it already, by
+    /// its name or as an unseen member. The caller must link it at once.
+    pub(crate) fn admit_newcomer(&mut self, name: &str, now_ns: u64) -> Option<u8> {
+        let is_counted = self.index_of(name).or_else(|| self.first_unseen()).is_some();
+        let index = self.free_index().filter(|_| !is_counted)?;
+        self.set_name(index, name, now_ns);
+        self.newcomers = self.newcomers.with(index);
+        Some(index)
+    }
+
+    /// Records that the linked `peers` may serve checks. Returns whether N has grown by that.
+    pub(crate) fn mark_serving(&mut self, now_ns: u64, peers: Members) -> bool {
+        for index in peers.iter() {
+            self.peer_mut(index).link.as_mut().expect("the peer is linked").is_starting = false;
+        }
+        let has_grown = !self.newcomers.intersection(peers).is_empty();
+        if has_grown {
+            self.newcomers = self.newcomers.minus(peers);
+            self.version += 1;
+            self.changed_ns = now_ns;
+        }
+        has_grown
+    }
+
+    fn set_name(&mut self, index: u8, name: &str, now_ns: u64) {
         let former = self.former_position(name).and_then(|at| self.former.remove(at));
         if self.peers.get(index).is_none() {
             self.peers.insert(index, Peer::unseen(now_ns));
@@ -275,9 +336,6 @@ impl Membership {
         if let Some((_, cursor)) = former {
             peer.cursor = cursor;
         }
-        self.version += 1;
-        self.changed_ns = now_ns;
-        Ok((index, true))
     }
 
     /// Links the unlinked member at `index`.
@@ -302,6 +360,7 @@ impl Membership {
 
     /// Makes the linked `peers` reachable.
     pub(crate) fn promote(&mut self, cx: &mut NodeContext, peers: Members) {
+        self.mark_serving(cx.now_ns, peers);
         for index in peers.iter() {
             let peer = self.peer_mut(index);
             peer.reachable_incarnation = Some(peer.cursor.incarnation);
@@ -349,7 +408,8 @@ impl Membership {
 
     /// Removes `peers` from the cluster. `left` means that they announced their own departure.
     pub(crate) fn forget(&mut self, cx: &mut NodeContext, peers: Members, left: bool) {
-        let members = self.size() - peers.len();
+        let counted = peers.minus(self.newcomers);
+        let members = self.size() - counted.len();
         for index in peers.iter() {
             let peer = self.remove(index);
             if let Some(link) = peer.link {
@@ -360,7 +420,9 @@ impl Membership {
             cx.outbox.event(ClusterEvent::Forgotten { peer: peer.name, left, members });
         }
         self.reachable = self.reachable.minus(peers);
-        self.changed_ns = cx.now_ns;
+        if !counted.is_empty() {
+            self.changed_ns = cx.now_ns;
+        }
     }
 
     /// Adopts the `size` and the `names` of a peer's cluster, but keeps all linked peers. Returns
@@ -379,6 +441,12 @@ impl Membership {
                 let _ = self.admit(name, now_ns);
             }
         }
+        // The peer does not list its newcomers, and this node may be one of them.
+        let is_newcomer =
+            |link: &PeerLink| link.is_starting && !names.contains(&link.greeting.node);
+        let newcomers = self.select(|peer| peer.link.as_ref().is_some_and(is_newcomer));
+        self.version += u64::from(std::mem::replace(&mut self.newcomers, newcomers) != newcomers);
+        let size = size + usize::from(!names.contains(&self.me));
         let removed = unlisted.union(self.resize(size, now_ns));
         if self.version == version {
             return None;
@@ -390,6 +458,7 @@ impl Membership {
     fn remove(&mut self, index: u8) -> Peer {
         self.version += 1;
         self.removals += 1;
+        self.newcomers = self.newcomers.without(index);
         let peer = self.peers.take(index).expect("the peer is a member");
         if let Some(name) = &peer.name {
             if self.former.len() >= MEMBERS_MAX {
@@ -402,7 +471,7 @@ impl Membership {
 
     /// Adds or removes unseen members to get as close to `size` as possible. Returns those removed.
     fn resize(&mut self, size: usize, now_ns: u64) -> Members {
-        let size = size.clamp(1, MEMBERS_MAX);
+        let size = size.clamp(1, MEMBERS_MAX - self.newcomers.len());
         let mut removed = Members::EMPTY;
         while self.size() > size
             && let Some(index) = self.first_unseen()

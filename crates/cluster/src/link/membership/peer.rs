@@ -20,7 +20,7 @@ pub(crate) struct Peer {
     pub(crate) cursor: Cursor,
     /// The peer's last incarnation that was reachable, if any.
     pub(crate) reachable_incarnation: Option<u64>,
-    /// When the peer was last linked, or first expected.
+    /// When the peer last had a link on which it may have served checks, or was first expected.
     pub(crate) missing_since_ns: u64,
     pub(crate) link: Option<PeerLink>,
     /// Whether the peer's last link was to a release that cannot merge.
@@ -37,6 +37,8 @@ pub(crate) struct PeerLink {
     pub(crate) since_ns: u64,
     /// When the peer became reachable, or 0.
     pub(crate) reachable_ns: u64,
+    /// Whether the peer is known to serve no checks yet.
+    pub(crate) is_starting: bool,
     /// When data last arrived.
     pub(crate) heard_ns: u64,
     /// The peer does not become reachable before this time. It is 0 unless the peer is flapping.
@@ -63,6 +65,7 @@ impl Peer {
         self.is_old = !greeting.merges;
         self.link = Some(PeerLink {
             id,
+            is_starting: greeting.is_starting,
             greeting,
             since_ns: now_ns,
             reachable_ns: 0,
@@ -80,7 +83,9 @@ impl Peer {
                 self.flaps_ns.remove(0);
             }
         }
-        self.missing_since_ns = now_ns;
+        if !link.is_starting {
+            self.missing_since_ns = now_ns;
+        }
         link
     }
 

@@ -218,7 +218,7 @@ impl Merges {
                 }
             }
         }
-        if is_stable && members.is_whole() && self.compared_ns != members.changed_ns() {
+        if is_stable && members.reaches_all() && self.compared_ns != members.changed_ns() {
             (self.compared_ns, self.to_compare) = (members.changed_ns(), vectors.merging());
         }
         self.compare_next(cx, members, vectors);
@@ -232,7 +232,8 @@ impl Merges {
         vectors: &mut VectorExchange,
     ) {
         let is_idle = self.links.select(|link| link.download.scope().is_some()).is_empty();
-        if let Some(peer) = self.to_compare.iter().next().filter(|_| is_idle && members.is_whole())
+        if let Some(peer) =
+            self.to_compare.iter().next().filter(|_| is_idle && members.reaches_all())
         {
             self.to_compare = self.to_compare.without(peer);
             self.request(cx, members, vectors, (peer, ChunkScope::Lasting), None);

@@ -96,7 +96,7 @@ mod tests {
     fn batches_are_freed_in_order_and_leave_the_log_once_acknowledged() {
         let mut log = SentLog::default();
         for seq in [3, 5, 6] {
-            log.push(seq, vec![delta(seq, 1)], seq, false);
+            log.push(seq, vec![delta(seq, 1)], (seq, 0), false);
         }
         let mut freed = Vec::new();
         log.free_acknowledged(6, |deltas| freed.push(deltas[0].bucket.hash));
@@ -117,8 +117,8 @@ mod tests {
     #[test]
     fn each_batch_leaves_the_common_level_once() {
         let (mut log, mut received) = (SentLog::default(), ReceivedLog::default());
-        log.push(0, vec![delta(1, 10)], 0, false);
-        log.push(1, vec![delta(1, 20), delta(2, 0)], 0, true);
+        log.push(0, vec![delta(1, 10)], (0, 0), false);
+        log.push(1, vec![delta(1, 20), delta(2, 0)], (0, 0), true);
         received.push(100, 4, &[delta(3, 5)], false);
         received.push(200, 4, &[delta(3, 6)], false);
         let evidence = |lost, since_ns| LossEvidence { lost, since_ns };

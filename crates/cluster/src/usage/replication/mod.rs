@@ -4,8 +4,10 @@
 //! to send.
 
 mod acks;
+mod lateness;
 mod missed;
 mod prepaid;
+mod receipts;
 mod received;
 mod returns;
 mod sender;
@@ -13,7 +15,7 @@ mod sent;
 
 use limiter::BucketId;
 use limiter::replication::{BatchPlace, Delta, Loss, Members, PartSet, Sender, segment_start};
-use wire::peer::{BatchFrame, LedgerStep, write_ack};
+use wire::peer::{BatchFrame, LedgerStep, ReceiptsFrame};
 
 use self::acks::PendingAcks;
 use self::missed::{LossEvidence, MissedUsage, mark_replicated};
@@ -130,6 +132,21 @@ impl Replication {
         self.sender.handle_ack(cx, members, peer, next);
     }
 
+    pub(crate) fn handle_receipts(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+        frame: &ReceiptsFrame<'_>,
+    ) {
+        self.sender.receipts.handle_frame(peer, frame);
+        self.sender.handle_ack(cx, members, peer, frame.next);
+    }
+
+    pub(crate) fn skip_late_peers(&mut self, cx: &mut NodeContext, members: &Membership) {
+        self.sender.poll(cx, members);
+    }
+
     /// Decodes a peer's batch and schedules its acknowledgement. Returns `None` for a duplicate.
     pub(crate) fn accept_batch(
         &mut self,
@@ -146,6 +163,7 @@ impl Replication {
             cx.counts.duplicates += 1;
             return None;
         }
+        self.sender.receipts.handle_batch(members, peer);
         let theirs = frame.deltas(cx.now_ns);
         let len = theirs.len();
         let mut deltas = Vec::with_capacity(len);
@@ -195,8 +213,7 @@ impl Replication {
     /// Sends one acknowledgement to each peer whose batches have arrived, unless it is withheld.
     pub(crate) fn send_acks(&mut self, cx: &mut NodeContext, members: &Membership) {
         for peer in self.acks.take_free().iter() {
-            let next = members.peer(peer).cursor.next;
-            cx.outbox.send(members.link(peer).id, |out| write_ack(out, next));
+            self.sender.receipts.send_ack(cx, members, peer);
         }
     }
 
@@ -254,8 +271,21 @@ impl Replication {
         self.remove_links(removed);
         self.missed_by = self.missed_by.minus(removed);
         cx.limiter.replica().spend_stranded(cx.now_ns, removed);
-        cx.limiter.replica().forget(cx.now_ns, &members.view());
+        cx.limiter.replica().resize(cx.now_ns, &members.view());
         self.free_acknowledged(cx, members);
+    }
+
+    /// Forgets `newcomers`, of which the limiter has never heard.
+    pub(crate) fn handle_dismissed(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        newcomers: Members,
+    ) {
+        // They may store their part of the open segment, and drop it before they return.
+        self.close_segment(cx);
+        self.remove_links(newcomers);
+        self.sender.free_acknowledged(cx, members);
     }
 
     pub(crate) fn expire_received(&mut self, now_ns: u64) {

@@ -1,16 +1,23 @@
 //! Numbers and sends this node's batches, and tracks their acknowledgement.
+//!
+//! A batch occupies this node's shares until the reachable peers have acknowledged it. It *skips*
+//! late ones, as long as a majority of all members has it. A skipped peer still gets every batch.
 
 use std::sync::Arc;
 
+use limiter::BucketId;
 use limiter::replication::{BatchPlace, Delta, Members, RoundTrip, segment_end};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
+use super::lateness::{LateTally, REACTION_NS, patience_ns};
 use super::prepaid::Prepaid;
+use super::receipts::ReceiptExchange;
 use super::sent::SentLog;
 use crate::context::NodeContext;
 use crate::link::limits::send_parameters;
 use crate::link::membership::{Membership, PerLink};
 use crate::output::{Channel, encode};
+use crate::timeouts::budget_gap_ns;
 
 /// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
 /// reach this one.
@@ -24,6 +31,7 @@ pub(crate) struct BatchSender {
     batches_end: u64,
     log: SentLog,
     peers: PerLink<PeerAcks>,
+    pub(super) receipts: ReceiptExchange,
 }
 
 impl Default for BatchSender {
@@ -33,6 +41,7 @@ impl Default for BatchSender {
             batches_end: 0,
             log: SentLog::default(),
             peers: PerLink::default(),
+            receipts: ReceiptExchange::default(),
         }
     }
 }
@@ -45,6 +54,7 @@ struct PeerAcks {
     rtt_ns: Option<u64>,
     /// The shortest such time, or that of the handshake.
     least_rtt_ns: u64,
+    tally: LateTally,
     /// Present if the peer cannot decode earmarks.
     prepaid: Option<Prepaid>,
 }
@@ -82,6 +92,37 @@ impl BatchSender {
         }
     }
 
+    /// Returns the percentage of recent batches that `peer` has acknowledged late, if known.
+    pub(crate) fn late_percent(&self, now_ns: u64, peer: u8) -> Option<u64> {
+        self.peers[peer].tally.percent(now_ns)
+    }
+
+    /// Returns the units of `bucket` that are no longer in flight, but that a skipped peer may lack.
+    pub(crate) fn skipped_units(&self, members: &Membership, bucket: BucketId) -> i64 {
+        self.log.freed_units(self.lowest_ack(members.reachable()), bucket)
+    }
+
+    /// Returns when another peer may become late, if a share is waiting for that.
+    pub(crate) fn due_ns(&self, cx: &NodeContext, members: &Membership) -> Option<u64> {
+        if !self.has_waiting() || self.spare_peers(cx, members) == 0 {
+            return None;
+        }
+        let times = members.reachable().iter().filter_map(|peer| self.late_ns(peer));
+        times.filter(|late_ns| *late_ns > cx.now_ns).min()
+    }
+
+    /// Skips the peers that have become late, or whose missing batch has arrived.
+    pub(super) fn poll(&mut self, cx: &mut NodeContext, members: &Membership) {
+        if self.has_waiting() && !self.late(cx.now_ns, members).is_empty() {
+            self.free_acknowledged(cx, members);
+        }
+    }
+
+    /// Returns whether any batch still occupies a share.
+    fn has_waiting(&self) -> bool {
+        self.log.freed_end() < self.batches_end
+    }
+
     /// Returns the slowest peer if the log exceeds its bound.
     pub(crate) fn overflowing_peer(&self) -> Option<u8> {
         if !self.log.is_full() {
@@ -99,12 +140,14 @@ impl BatchSender {
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
         let prepaid = (!members.link(peer).greeting.reads_earmarks).then(Prepaid::default);
         let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
-        let acks = PeerAcks { acked, rtt_ns: None, least_rtt_ns, prepaid };
-        self.peers.insert(peer, acks);
+        let tally = LateTally::new(members.link(peer).since_ns);
+        self.peers.insert(peer, PeerAcks { acked, rtt_ns: None, least_rtt_ns, tally, prepaid });
+        self.receipts.add_link(members, peer);
     }
 
     pub(super) fn remove_links(&mut self, peers: Members) {
         self.peers.remove(peers);
+        self.receipts.remove_links(peers);
     }
 
     /// Returns the number of the first batch that one of `peers` has not acknowledged, if any.
@@ -146,12 +189,13 @@ impl BatchSender {
         }
         cx.counts.deltas_sent += deltas.len() as u64;
         let is_unreplicated = !members.is_whole();
+        let times = (cx.now_ns, budget_gap_ns(members.size()));
         if let [seq] = seqs {
             // The usual case needs no copy.
-            self.log.push(*seq, deltas, cx.now_ns, is_unreplicated);
+            self.log.push(*seq, deltas, times, is_unreplicated);
         } else {
             for (seq, batch) in seqs.iter().zip(deltas.chunks(BATCH_DELTAS_MAX)) {
-                self.log.push(*seq, batch.to_vec(), cx.now_ns, is_unreplicated);
+                self.log.push(*seq, batch.to_vec(), times, is_unreplicated);
             }
         }
         self.free_acknowledged(cx, members);
@@ -187,6 +231,12 @@ impl BatchSender {
         if next <= acks.acked {
             return;
         }
+        // A peer that is loading a snapshot is slow for a good reason.
+        if members.reachable().contains(peer) {
+            for due_ns in self.log.due_ns(acks.acked..next) {
+                acks.tally.add(cx.now_ns, cx.now_ns >= due_ns + patience_ns(acks.least_rtt_ns));
+            }
+        }
         acks.acked = next;
         let linked_ns = members.link(peer).since_ns;
         if let Some(sent_ns) = self.log.sent_ns(next).filter(|sent_ns| *sent_ns >= linked_ns) {
@@ -199,16 +249,54 @@ impl BatchSender {
         self.free_acknowledged(cx, members);
     }
 
-    /// Frees the shares of the batches that every reachable peer has acknowledged, and drops those
+    /// Frees the shares of the batches that every awaited peer has acknowledged, and drops those
     /// that every linked peer has acknowledged. Without such peers, that is every batch.
     pub(super) fn free_acknowledged(&mut self, cx: &mut NodeContext, members: &Membership) {
-        let lowest = |peers| self.acked_by(peers).map(|(_, acked)| acked).fold(u64::MAX, u64::min);
-        let (by_reachable, by_linked) = (lowest(members.reachable()), lowest(members.linked()));
-        self.log.free_acknowledged(by_reachable, |deltas| {
-            cx.limiter.replica().acknowledged(cx.now_ns, deltas);
-            cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
+        let spare = self.spare_peers(cx, members);
+        let late = if spare == 0 { Members::EMPTY } else { self.late(cx.now_ns, members) };
+        let mut skipped: Vec<_> =
+            late.iter().filter(|peer| !self.receipts.lacks_batch_of(members, *peer)).collect();
+        skipped.sort_by_key(|peer| self.peers[*peer].acked);
+        skipped.truncate(spare);
+        let end = self.lowest_ack(members.reachable().minus(skipped.into_iter().collect()));
+
+        // The buckets must set these peers' part aside before any share is free again.
+        let freed_end = end.max(self.log.freed_end());
+        let behind = late.iter().filter(|peer| self.peers[*peer].acked < freed_end);
+        cx.limiter.sync_state().set_skipped_peers(behind.count());
+
+        self.log.free_acknowledged(self.lowest_ack(members.reachable()), |deltas| free(cx, deltas));
+        self.log.free_acknowledged(end, |deltas| {
+            cx.counts.skips += 1;
+            free(cx, deltas);
         });
-        self.log.drop_below(by_linked);
+        self.log.drop_below(self.lowest_ack(self.peers.members()));
+    }
+
+    /// Returns how many peers a batch may skip. The rest, with this node, stay a majority.
+    fn spare_peers(&self, cx: &NodeContext, members: &Membership) -> usize {
+        let may_skip = !cx.config.waits_for_late_peers && self.receipts.is_complete(members);
+        if may_skip { members.reached().saturating_sub(members.size() / 2 + 1) } else { 0 }
+    }
+
+    /// Returns the reachable peers that are late.
+    fn late(&self, now_ns: u64, members: &Membership) -> Members {
+        // In a healthy cluster, even the oldest batch is too young for that.
+        if self.log.due_ns(0..u64::MAX).next().is_none_or(|ns| now_ns < ns + REACTION_NS) {
+            return Members::EMPTY;
+        }
+        let is_late = |peer: &u8| self.late_ns(*peer).is_some_and(|late_ns| late_ns <= now_ns);
+        members.reachable().iter().filter(is_late).collect()
+    }
+
+    /// Returns from when `peer` is late, if it has yet to acknowledge a batch.
+    fn late_ns(&self, peer: u8) -> Option<u64> {
+        let PeerAcks { acked, least_rtt_ns, .. } = self.peers[peer];
+        Some(self.log.due_ns(acked..u64::MAX).next()? + patience_ns(least_rtt_ns))
+    }
+
+    fn lowest_ack(&self, peers: Members) -> u64 {
+        self.acked_by(peers).map(|(_, acked)| acked).fold(u64::MAX, u64::min)
     }
 
     /// Sends a batch with its parameters to every linked peer.
@@ -235,6 +323,12 @@ impl BatchSender {
         }
         cx.counts.batches_sent += 1;
     }
+}
+
+/// Takes a batch out of this node's shares, and wakes the checks that wait for its buckets.
+fn free(cx: &mut NodeContext, deltas: &[Delta]) {
+    cx.limiter.replica().acknowledged(cx.now_ns, deltas);
+    cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
 }
 
 fn encode_batch(seq: u64, now_ns: u64, deltas: &[Delta]) -> Arc<[u8]> {

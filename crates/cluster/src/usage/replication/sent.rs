@@ -1,7 +1,9 @@
 //! The log of this node's batches that some linked peer has not acknowledged.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
+use limiter::BucketId;
 use limiter::replication::Delta;
 
 /// Above this size the node drops its slowest peer, instead of running out of memory.
@@ -10,6 +12,8 @@ const SENT_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug)]
 pub(crate) struct SentLog {
     batches: VecDeque<SentBatch>,
+    /// The batches below this number no longer occupy any share.
+    freed_end: u64,
     bytes: usize,
     bytes_max: usize,
 }
@@ -21,8 +25,8 @@ pub(super) struct SentBatch {
     /// Whether the limiter counts the usage as unreplicated, outside the common level.
     pub(super) is_unreplicated: bool,
     at_ns: u64,
-    /// Whether every reachable peer has acknowledged the batch.
-    is_freed: bool,
+    /// When a peer at no distance owes the acknowledgement. These times ascend.
+    due_ns: u64,
 }
 
 impl SentBatch {
@@ -33,14 +37,26 @@ impl SentBatch {
 
 impl Default for SentLog {
     fn default() -> Self {
-        Self { batches: VecDeque::new(), bytes: 0, bytes_max: SENT_BYTES_MAX }
+        Self { batches: VecDeque::new(), freed_end: 0, bytes: 0, bytes_max: SENT_BYTES_MAX }
     }
 }
 
 impl SentLog {
-    /// Appends a batch. Sequence numbers must ascend.
-    pub(super) fn push(&mut self, seq: u64, deltas: Vec<Delta>, at_ns: u64, is_unreplicated: bool) {
-        let sent = SentBatch { seq, deltas, is_unreplicated, at_ns, is_freed: false };
+    /// Appends a batch. Sequence numbers must ascend. A peer may withhold its acknowledgement for
+    /// `gap_ns`, unless this batch or a later one has an earmark.
+    pub(super) fn push(
+        &mut self,
+        seq: u64,
+        deltas: Vec<Delta>,
+        (at_ns, gap_ns): (u64, u64),
+        is_unreplicated: bool,
+    ) {
+        let has_earmark = deltas.iter().any(|it| it.earmarked.is_some());
+        let due_ns = if has_earmark { at_ns } else { at_ns + gap_ns };
+        for earlier in self.batches.iter_mut().rev().take_while(|it| it.due_ns > due_ns) {
+            earlier.due_ns = due_ns;
+        }
+        let sent = SentBatch { seq, deltas, is_unreplicated, at_ns, due_ns };
         self.bytes += sent.bytes();
         self.batches.push_back(sent);
     }
@@ -73,18 +89,34 @@ impl SentLog {
         Some(self.batches[below.checked_sub(1)?].at_ns)
     }
 
+    /// Returns when the acknowledgement of each batch in `seqs` is due.
+    pub(super) fn due_ns(&self, seqs: Range<u64>) -> impl Iterator<Item = u64> {
+        between(&self.batches, seqs).map(|sent| sent.due_ns)
+    }
+
+    /// Returns the number after the last batch that was freed, or 0.
+    pub(super) fn freed_end(&self) -> u64 {
+        self.freed_end
+    }
+
+    /// Returns the units that the freed batches from `acked` on have spent in `bucket`.
+    pub(super) fn freed_units(&self, acked: u64, bucket: BucketId) -> i64 {
+        let deltas = between(&self.batches, acked..self.freed_end).flat_map(|sent| &sent.deltas);
+        deltas.filter(|it| it.bucket == bucket).map(|it| it.spent.max(0)).sum()
+    }
+
     /// Calls `freed` for the batches below `acked`, in order and once per batch.
     pub(super) fn free_acknowledged(&mut self, acked: u64, mut freed: impl FnMut(&[Delta])) {
-        let below = self.batches.iter_mut().take_while(|sent| sent.seq < acked);
-        for sent in below.filter(|sent| !sent.is_freed) {
-            sent.is_freed = true;
+        for sent in between(&self.batches, self.freed_end..acked) {
+            self.freed_end = sent.seq + 1;
             freed(&sent.deltas);
         }
     }
 
     /// Drops the freed batches below `acked`.
     pub(super) fn drop_below(&mut self, acked: u64) {
-        while let Some(sent) = self.batches.pop_front_if(|sent| sent.is_freed && sent.seq < acked) {
+        let end = acked.min(self.freed_end);
+        while let Some(sent) = self.batches.pop_front_if(|sent| sent.seq < end) {
             self.bytes -= sent.bytes();
         }
     }
@@ -97,4 +129,9 @@ impl SentLog {
     pub(super) fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
+}
+
+fn between(batches: &VecDeque<SentBatch>, seqs: Range<u64>) -> impl Iterator<Item = &SentBatch> {
+    let from = batches.partition_point(|sent| sent.seq < seqs.start);
+    batches.range(from..).take_while(move |sent| sent.seq < seqs.end)
 }

@@ -112,6 +112,11 @@ impl Earmarks {
         counted.fold(0, |sum, it| sum.saturating_add(it.units))
     }
 
+    /// The peers that have an earmark.
+    pub(crate) fn peers(&self) -> Members {
+        self.of_peers.iter().map(|it| it.peer).collect()
+    }
+
     /// The units spent here that some peer still treats as earmarked.
     pub(super) fn spent(&self) -> u64 {
         self.spent.iter().map(|(units, _)| units).sum()

@@ -145,6 +145,7 @@ impl ReplicatedBucket<'_> {
         let earmarks = hot.earmarks_or_default();
         let earmarked = delta.earmarked.map(|units| units.min(self.parameters.spent_max()));
         earmarks.receive(peer, &Delta { earmarked, ..*delta }, self.now.ns);
+        self.peers.earmarking = self.peers.earmarking.with(peer);
         if earmarks.own_units() > 0 {
             let left = self.share_in_group().remaining(self.parameters);
             let first = self.peers.group.view.before(self.id.hash);

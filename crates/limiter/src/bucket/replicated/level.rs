@@ -179,6 +179,7 @@ impl ReplicatedBucket<'_> {
         let least = -saturated(self.missing().into());
         let Some(unreplicated) = self.unreplicated_with_room(ticks) else {
             // In the common level the usage weighs only n/N on this group, but it is not lost.
+            self.peers.sync.count(SyncEvent::Untracked);
             return self.lower(ticks, when);
         };
         let Some(counter) = parameters.counter() else {
@@ -341,11 +342,7 @@ impl ReplicatedBucket<'_> {
 
     /// Whether the shard has room for the replication state that new local usage needs.
     #[inline]
-    pub(crate) fn can_replicate(&self) -> bool {
-        self.can_be_hot() && (self.peers.group.is_whole() || self.can_be_unreplicated())
-    }
-
-    fn can_be_hot(&self) -> bool {
+    pub(crate) fn can_be_hot(&self) -> bool {
         self.usage.hot.is_some() || self.headroom.others().hot < self.peers.rows_max
     }
 

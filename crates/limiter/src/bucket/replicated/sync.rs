@@ -121,7 +121,7 @@ impl ReplicatedBucket<'_> {
         is_wanted && !must_wait
     }
 
-    /// Handles the acknowledgement of a local `delta` by every reachable peer. Its usage no longer
+    /// Handles the acknowledgement of a local `delta` by every awaited peer. Its usage no longer
     /// occupies the share, and its demand enlarges the share.
     #[inline]
     pub(crate) fn acknowledge(&mut self, delta: &Delta) {

@@ -93,6 +93,9 @@ impl Share {
             round_trip_ns: u32::try_from(sync.round_trip().least_ns).unwrap_or(u32::MAX),
         };
         if group.reach > 1 {
+            if share.has_recent_denial {
+                share.set_aside(parameters, sync.skipped_peers());
+            }
             share.allowance = share.divide(parameters, &group.view, hash);
             debug_assert!(
                 share.allowance + announced <= capacity.min(available + unseen),
@@ -100,6 +103,19 @@ impl Share {
             );
         }
         share
+    }
+
+    /// Leaves an equal part of the burst alone for each of the `skipped` peers, as if they had
+    /// earmarked it. A key that is being denied takes all that it can get, also from them. The
+    /// result is rounded down to whole units, so that a small limit still passes something.
+    #[inline]
+    fn set_aside(&mut self, parameters: &Parameters, skipped: usize) {
+        if skipped > 0 {
+            let part = self.capacity * skipped as i128 / self.reach as i128;
+            let aside = parameters.ticks(whole_units(parameters, part));
+            self.earmarked += aside;
+            self.announced += aside;
+        }
     }
 
     /// This node's part of the free ticks, by its own demand and that of its peers.

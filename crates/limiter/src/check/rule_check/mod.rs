@@ -401,11 +401,12 @@ impl<'p> RuleCheck<'p> {
             intent.op == Op::Debit
                 || (intent.op == Op::Check && share.group_has(bucket.parameters.ticks(cost)))
         };
-        if bucket.peers.group.is_whole() || !adds() {
-            return true;
+        if !bucket.peers.group.is_whole() && adds() {
+            // Without room for this, the usage counts in the common level, which is booked already.
+            let growth = bucket.unreplicated_growth(cost.min(bucket.parameters.debit_max()));
+            shard.book(&mut self.bucket, growth);
         }
-        let growth = bucket.unreplicated_growth(cost.min(bucket.parameters.debit_max()));
-        shard.book(&mut self.bucket, growth)
+        true
     }
 
     /// Computes this node's share, if the cluster has other members.

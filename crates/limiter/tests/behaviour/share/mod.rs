@@ -36,11 +36,15 @@ impl Group {
     }
 
     fn of_all(n: u8, limits: &[Limit]) -> Self {
+        Self::with_memory(n, limits, 1 << 20)
+    }
+
+    fn with_memory(n: u8, limits: &[Limit], memory_bytes: u64) -> Self {
         let everyone: Members = (0..n).collect();
         let node = |me| {
             let plan = Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap();
             let store = StoreConfig {
-                memory_bytes: 1 << 20,
+                memory_bytes,
                 entries_max: None,
                 when_full: WhenFull::Overflow,
                 secret: [5; 16],

@@ -236,21 +236,55 @@ fn the_in_flight_usage_of_all_members_counts_exactly() {
     assert_eq!(group.nodes[4].share_counts().clipped, 0);
 }
 
-#[test]
-fn keys_beyond_the_bound_on_unreplicated_usage_share_the_overflow_bucket() {
-    let group = Group::sharing(2, bucket(100, 100, HOUR));
-    partition(&group, START, Members::only(0));
-    let rows_max = group.nodes[0].share_counts().rows_max;
-    for key in 0..rows_max * 2 {
-        group.passes(0, START, &format!("key-{key}"), 1);
+/// Spends one unit each of `keys` keys on the first node, which is cut off.
+fn spend_alone(group: &Group, keys: u64) {
+    for key in 0..keys {
+        assert_eq!(group.passes(0, START, &format!("key-{key}"), 1), 1, "key {key}");
+        group.nodes[0].replica().acknowledged(START, &group.due(0, START));
     }
-    let counts = group.nodes[0].share_counts();
-    assert!(
-        counts.unreplicated_buckets <= rows_max && counts.hot_buckets <= rows_max,
-        "{counts:?}"
-    );
-    assert!(counts.rows_full > 0);
-    assert!(group.nodes[0].counts().full > 0);
+}
+
+/// Such keys shared the overflow bucket, so a partition denied all of them.
+#[test]
+fn keys_beyond_the_bound_on_unreplicated_usage_get_at_most_the_whole_limit() {
+    for quota in [bucket(100, 100, HOUR), Quota::SlidingLog { limit: 100, period_ns: HOUR }] {
+        let group = Group::sharing(2, quota);
+        partition(&group, START, Members::only(0));
+        assert_eq!(group.passes(0, START, "early", 200), 50);
+        let rows_max = group.nodes[0].share_counts().rows_max;
+        spend_alone(&group, rows_max * 3 / 2);
+        let counts = group.nodes[0].share_counts();
+        assert_eq!(counts.unreplicated_buckets, rows_max);
+        assert_eq!(counts.untracked, rows_max / 2 + 1);
+        assert!((99..=100).contains(&group.passes(0, START, "late", 200)));
+        assert_eq!(group.nodes[0].counts().full, 0);
+    }
+}
+
+/// A change locked all shards until it had visited every bucket.
+#[test]
+fn overlapping_changes_go_in_bounded_steps_and_keep_all_usage() {
+    const KEYS: u64 = 8_000;
+    let limits = [limiter::Limit::new("l", bucket(100, 100, HOUR))];
+    let group = Group::with_memory(2, &limits, 16 << 20);
+    let node = &group.nodes[0];
+    let whole = view(2, 0, Members::only(0).with(1));
+    partition(&group, START, Members::only(0));
+    spend_alone(&group, KEYS);
+
+    node.replica().regain(START, &whole);
+    let merged = KEYS - node.share_counts().unreplicated_buckets;
+    assert!((1..2_000).contains(&merged), "the first step has merged {merged} buckets");
+    partition(&group, START, Members::only(0));
+    spend_alone(&group, KEYS);
+    node.replica().regain(START, &whole);
+    spend_alone(&group, KEYS);
+    assert!(node.sync_state().is_regrouping());
+
+    (0..100).for_each(|_| node.replica().regroup(START));
+    assert!(!node.sync_state().is_regrouping());
+    assert_eq!(node.share_counts().unreplicated_buckets, 0);
+    assert!((0..KEYS).all(|key| group.left(START, &format!("key-{key}"))[0] == 97));
 }
 
 /// Each of `spends` is a node, and the milliseconds before it is asked. After five seconds, the

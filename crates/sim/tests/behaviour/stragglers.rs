@@ -1,0 +1,104 @@
+//! One sick host makes no healthy member deny, and a flood gains little by it.
+
+use sim::attack::{Attack, AttackDamage};
+use sim::clock::SECOND;
+use sim::fleet::{FleetFault, FleetFigures, FleetKeys, FleetRun};
+use sim::{LimitSpec, Scenario, SimAlgorithm};
+
+use crate::fleets::{limits, on_a_lan};
+use crate::run_checked;
+
+fn sick(nodes: usize, limit: LimitSpec, keys: FleetKeys, fault: FleetFault) -> FleetRun {
+    FleetRun { fault: Some(fault), ..on_a_lan(nodes, limit, keys, 1_000 / nodes as u64) }
+}
+
+fn measure(run: &FleetRun) -> FleetFigures {
+    let figures = run.measure().unwrap();
+    assert_eq!(figures.violations, Vec::<String>::new(), "{run:?}");
+    figures
+}
+
+fn assert_nobody_suffers(nodes: usize, fault: FleetFault) {
+    for limit in limits() {
+        let run = sick(nodes, limit, FleetKeys::Zipf, fault);
+        let figures = measure(&run);
+        let holds = figures.needless_percent <= 0.1
+            && figures.bursts_denied_percent <= 1.0
+            && figures.honest_p99_ms <= 5.0;
+        assert!(holds, "{run:?}\n{figures:#?}");
+    }
+}
+
+fn assert_floods_gain_a_tenth(nodes: usize, algorithm: SimAlgorithm) {
+    for fault in [FleetFault::Stall, FleetFault::SlowLink] {
+        for limit in limits() {
+            let run = sick(nodes, limit.by(algorithm), FleetKeys::Floods, fault);
+            let figures = measure(&run);
+            assert!(figures.overshoot_units <= (limit.burst / 10).max(1), "{run:?}\n{figures:#?}");
+        }
+    }
+}
+
+#[test]
+fn a_stalled_or_dead_member_denies_no_honest_key() {
+    for nodes in [3, 8] {
+        assert_nobody_suffers(nodes, FleetFault::Stall);
+        assert_nobody_suffers(nodes, FleetFault::Death);
+    }
+    assert_nobody_suffers(8, FleetFault::ThreeStalls);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long variants`"]
+fn large_fleets_are_not_hurt_by_stragglers_either() {
+    for nodes in [32, 64] {
+        assert_nobody_suffers(nodes, FleetFault::Stall);
+        assert_nobody_suffers(nodes, FleetFault::Death);
+        assert_floods_gain_a_tenth(nodes, SimAlgorithm::TokenBucket);
+    }
+    assert_nobody_suffers(32, FleetFault::ThreeStalls);
+}
+
+#[test]
+fn a_flood_during_a_stall_or_on_a_slow_link_gains_at_most_a_tenth() {
+    for nodes in [3, 8] {
+        assert_floods_gain_a_tenth(nodes, SimAlgorithm::TokenBucket);
+    }
+    assert_floods_gain_a_tenth(5, SimAlgorithm::SlidingLog);
+}
+
+#[test]
+fn a_member_that_is_cut_off_adds_at_most_half_a_burst_and_one_unit() {
+    for (nodes, limit) in limits().into_iter().flat_map(|it| [(3, it), (8, it)]) {
+        let run = sick(nodes, limit, FleetKeys::Floods, FleetFault::Lag);
+        assert!(measure(&run).overshoot_units <= limit.burst / 2 + 1, "{run:?}");
+    }
+}
+
+#[test]
+fn waiting_for_late_peers_trades_that_overshoot_for_denials() {
+    let limit = LimitSpec::balanced(100, 100, 3_600 * SECOND);
+    let waiting = |keys| {
+        measure(&FleetRun { waits_for_late_peers: true, ..sick(8, limit, keys, FleetFault::Lag) })
+    };
+    assert_eq!(waiting(FleetKeys::Floods).overshoot_units, 0);
+    assert!(waiting(FleetKeys::Zipf).bursts_denied_percent > 10.0);
+}
+
+/// Three of seven members each earn a share, and are then cut off. All get a flood afterwards.
+#[test]
+fn three_cuts_in_turn_add_up_unless_the_members_wait() {
+    let attack = Attack::parse(
+        "N=7 seed=1 mode=balanced burst=1000 window=3600000 wait=8 delay=250 jitter=0 loss=0 \
+         ask=0:7f:1:1:1:0:0 ask=500000:1:0:40:1:1000:0 ask=530000:2:0:60:1:1000:0 \
+         ask=580000:4:0:100:1:1000:0 ask=650000:7f:0:1000:1:50000:0 cut=520000:900000:1:0 \
+         cut=570000:900000:2:0 cut=620000:900000:4:0",
+    );
+    let attack = attack.unwrap();
+    let [skipping, waiting] = [false, true].map(|waits_for_late_peers| {
+        let scenario = Scenario { waits_for_late_peers, ..attack.scenario_with_quiet_end() };
+        AttackDamage::of(&scenario, &run_checked(&scenario).0).units
+    });
+    assert!((502..=3 * 501).contains(&skipping), "{skipping}");
+    assert_eq!(waiting, 0);
+}
