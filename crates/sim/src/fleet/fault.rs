@@ -9,6 +9,9 @@ use crate::scenario::{Scenario, ScriptAction, all_nodes};
 /// The host is sick during these milliseconds of every [`CYCLE_NS`].
 const SPELLS_MS: [Range<u64>; 4] = [50..100, 300..700, 1_000..1_100, 1_500..1_700];
 const CYCLE_NS: u64 = 2 * SECOND;
+/// A link resumes up to 120 ms after its cut, and its last ping may have come 100 ms before. A longer
+/// cut would thus reach the failure timeout.
+const CUT_NS_MAX: u64 = 275 * MS;
 /// A host dies this long before the load ends.
 const UNDETECTED_NS: u64 = 400 * MS;
 const LOSS_PPM: u64 = 10_000;
@@ -112,7 +115,8 @@ fn pause(scenario: &mut Scenario, nodes: usize) {
 
 /// Cuts the first member off from the `peers` in this bit mask.
 fn cut(scenario: &mut Scenario, peers: u64) {
-    for Range { start: from_ns, end: to_ns } in spells(scenario.end_ns) {
+    for Range { start: from_ns, end } in spells(scenario.end_ns) {
+        let to_ns = end.min(from_ns + CUT_NS_MAX);
         scenario.links.partitions.push(Partition {
             from_ns,
             to_ns,

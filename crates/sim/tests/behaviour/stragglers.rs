@@ -31,8 +31,9 @@ fn assert_nobody_suffers(nodes: usize, fault: FleetFault) {
 
 fn assert_floods_gain_a_tenth(nodes: usize, algorithm: SimAlgorithm) {
     for fault in [FleetFault::Stall, FleetFault::SlowLink] {
-        for limit in limits() {
-            let run = sick(nodes, limit.by(algorithm), FleetKeys::Floods, fault);
+        for (seed, limit) in (0..).zip(limits()) {
+            let run =
+                FleetRun { seed, ..sick(nodes, limit.by(algorithm), FleetKeys::Floods, fault) };
             let figures = measure(&run);
             assert!(figures.overshoot_units <= (limit.burst / 10).max(1), "{run:?}\n{figures:#?}");
         }
