@@ -56,6 +56,9 @@ pub(crate) const CLUSTER: Schema<ClusterConfig> = Schema {
         Setting::restart("failure_timeout", r#"failure_timeout = "500ms""#, |it| {
             hash(&it.failure_timeout)
         }),
+        Setting::restart("wait_for_late_peers", "wait_for_late_peers = true", |it| {
+            hash(&it.wait_for_late_peers)
+        }),
     ],
     refused: &[],
 };
@@ -116,6 +119,8 @@ pub struct ClusterConfig {
     pub failure_timeout: Duration,
     /// How long an isolated group waits before it forgets the missing members, if it ever does.
     pub forget_isolated_after: Option<Duration>,
+    /// Whether checks wait for every reachable peer, instead of skipping a late minority.
+    pub wait_for_late_peers: bool,
     /// Whether the file puts the members of this cluster in more than one region.
     pub spans_regions: bool,
 }
@@ -162,6 +167,7 @@ pub(crate) fn read_cluster(
         read_duration(&mut section, "forget_isolated_after", FORGET_AFTER_RANGE, problems);
     let failure_timeout =
         read_duration(&mut section, "failure_timeout", FAILURE_TIMEOUT_RANGE, problems);
+    let wait_for_late_peers = section.take_bool("wait_for_late_peers", problems);
     report_missing(&section, problems);
     let (node, span, has_listen) = (node.to_owned(), section.span().clone(), section.has("listen"));
     section.finish(problems);
@@ -198,7 +204,14 @@ pub(crate) fn read_cluster(
             forget_after: forget_after.unwrap_or(DEFAULT_FORGET_AFTER),
         };
         let failure_timeout = failure_timeout.unwrap_or(DEFAULT_FAILURE_TIMEOUT);
-        Some(ClusterConfig { member, share, failure_timeout, forget_isolated_after, spans_regions })
+        Some(ClusterConfig {
+            member,
+            share,
+            failure_timeout,
+            forget_isolated_after,
+            wait_for_late_peers: wait_for_late_peers.is_some_and(Spanned::into_inner),
+            spans_regions,
+        })
     }
 }
 

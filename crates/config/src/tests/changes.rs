@@ -36,6 +36,7 @@ fn each_setting_that_differs_is_named_once() {
         (line(""), line("ready = \"early\""), "cluster.ready"),
         (line(""), line("region = \"eu\""), "cluster.region"),
         (line(""), line("forget_after = \"7s\""), "cluster.forget_after"),
+        (line(""), line("wait_for_late_peers = true"), "cluster.wait_for_late_peers"),
         (line(""), line("").replace("\"edge\"", "\"other\""), "cluster.name"),
     ] {
         assert_eq!(differing(&before, &after), [vec![needs_restart], vec![]], "{before}{after}");

@@ -137,6 +137,7 @@ fn start_engine(
     let (times, mut options) = (MemberTimes::from(&cluster), member::StartOptions::default());
     options.failure_timeout = cluster.failure_timeout;
     options.forget_isolated_after = cluster.forget_isolated_after;
+    options.wait_for_late_peers = cluster.wait_for_late_peers;
     options.witness = witness;
     options.paused_on = Some(socket);
     let clock = member::Clock { now_ns: clock::node_ns, unix_ns: clock::unix_ns };
