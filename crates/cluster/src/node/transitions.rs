@@ -96,8 +96,6 @@ impl ClusterNode {
 
     /// Ends the links of `peers` in one step. They must all be linked.
     pub(super) fn lose(&mut self, peers: Members, cause: Cause) {
-        // A synced node becomes ready without the peers that it loses.
-        self.members.mark_serving(self.cx.now_ns, peers.intersection(self.resyncs.synced()));
         let newcomers = peers.intersection(self.members.newcomers());
         let counted = peers.minus(newcomers);
         if !counted.is_empty() {
@@ -116,12 +114,14 @@ impl ClusterNode {
         }
     }
 
-    /// Counts the newcomers that have been synced for so long that they serve without this node.
+    /// Notes the peers that have been synced for so long that they serve without reaching this node.
     pub(super) fn count_serving(&mut self) {
         let Self { cx, members, resyncs, .. } = self;
         let has_waited = |since_ns| cx.elapsed_ns(since_ns) >= cx.timeouts.resync_ns();
         let serves = |peer: &u8| resyncs.synced_ns(*peer).is_some_and(has_waited);
-        if members.mark_serving(cx.now_ns, members.newcomers().iter().filter(serves).collect()) {
+        let waiting = members.unreachable().union(members.newcomers()).iter();
+        let serving = waiting.filter(|peer| members.peer(*peer).link.is_some()).filter(serves);
+        if members.mark_serving(cx.now_ns, serving.collect()) {
             cx.limiter.replica().resize(cx.now_ns, &members.view());
         }
     }

@@ -8,6 +8,7 @@ use crate::config::{MS, SECOND};
 
 /// The type of the frames that carry a snapshot.
 const MERGE: u8 = 0x8c;
+const RESYNC_ACK: u8 = 0x87;
 
 fn forgetting_after_3_s(names: &[&'static str]) -> Network {
     let mut net = Network::new();
@@ -65,6 +66,20 @@ fn a_member_that_crashes_whenever_it_joins_is_forgotten() {
         net.run(2_500 * MS);
         start_stuck(&mut net, "c", false);
         assert_eq!(net.remaining("a") == 100, round >= 1, "round {round}");
+    }
+}
+
+#[test]
+fn a_node_with_its_snapshot_counts_once_it_would_serve_without_its_peers() {
+    for (lives_ns, members) in [(SECOND, 3), (3 * SECOND, 4)] {
+        let mut net = Network::formed(&["a", "b", "c"]);
+        net.lost.extend(["a", "b", "c", "d"].map(|name| (name, RESYNC_ACK)));
+        net.start("d", config("d", 3), vec![hourly("l")]);
+        net.run(lives_ns);
+        assert_eq!(net.status("d").readiness == crate::Readiness::Ready, members == 4);
+        net.crash("d");
+        net.run(5 * SECOND);
+        assert_eq!(net.status("a").members, members);
     }
 }
 

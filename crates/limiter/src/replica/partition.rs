@@ -24,6 +24,8 @@ pub(super) enum GroupChange {
 /// The lists of a [`Loss`], by shard.
 #[derive(Debug)]
 pub(super) struct LostUsage {
+    /// The group before the loss.
+    old: Arc<GroupView>,
     age_ns_max: u64,
     fold: Vec<Vec<(BucketId, When, i64)>>,
     unknown: Vec<Vec<(BucketId, i64)>>,
@@ -57,21 +59,22 @@ impl GroupChange {
 }
 
 impl LostUsage {
-    pub(super) fn new(loss: &Loss<'_>, store: &Store) -> Self {
+    pub(super) fn new(loss: &Loss<'_>, old: Arc<GroupView>, store: &Store) -> Self {
         let mut fold = vec![Vec::new(); store.shards()];
         loss.fold.iter().for_each(|it| fold[store.shard_of(it.0.hash)].push(*it));
         let mut unknown = vec![Vec::new(); store.shards()];
         loss.unknown.iter().for_each(|it| unknown[store.shard_of(it.0.hash)].push(*it));
-        Self { age_ns_max: loss.age_ns_max, fold, unknown }
+        Self { old, age_ns_max: loss.age_ns_max, fold, unknown }
     }
 
     /// Takes the usage of the shard at `index` out of the common level, for the smaller `view`.
     fn set_apart(&mut self, shard: &mut LockedShard<'_>, index: usize, view: &View) {
         let mut lacking = std::mem::take(&mut self.fold[index]);
-        if shard.peers().group.is_whole() {
+        if !self.old.is_whole() {
+            relieve(shard, &self.unknown[index], &self.old.view, view);
+        } else if shard.peers().group.is_whole() {
+            // A shard that has the smaller quota already has set its newest usage apart by itself.
             collect_unpublished(shard, &mut lacking);
-        } else {
-            relieve(shard, &self.unknown[index], view);
         }
         for ((id, when), units) in sum_up(&lacking) {
             shard.with_replicated(id, |it| set_apart(it, (when, units), view, self.age_ns_max));
@@ -119,9 +122,14 @@ fn collect_unpublished(shard: &mut LockedShard<'_>, out: &mut Vec<(BucketId, Whe
 
 /// Handles a further loss during a partition. The newly lost members know most of the unreplicated
 /// usage, and pay for their part of it from their own partition quota.
-fn relieve(shard: &mut LockedShard<'_>, unknown_usage: &[(BucketId, i64)], view: &View) {
+fn relieve(
+    shard: &mut LockedShard<'_>,
+    unknown_usage: &[(BucketId, i64)],
+    old: &View,
+    view: &View,
+) {
     let reach = view.reach() as i128;
-    let old_reach = shard.peers().group.reach as i128;
+    let old_reach = old.reach() as i128;
     let mut unknown = HashMap::<BucketId, i128>::new();
     for (id, units) in unknown_usage {
         *unknown.entry(*id).or_default() += i128::from(*units);

@@ -1,9 +1,11 @@
 //! Takes a change of the group to the shards, a few at a time.
 //!
 //! A change visits every hot bucket and all unreplicated usage, which takes about a second for a
-//! million keys. No check and no peer can wait that long. So a shard keeps its old group until its
-//! turn comes, as if it had learned of the change a little later. That is safe at any lag, because
-//! a change only moves usage between the two numbers of a bucket.
+//! million keys. No check and no peer can wait that long. So the shards take turns. No usage is lost
+//! or repeated by that, because a change only moves usage between the two numbers of a bucket.
+//!
+//! A larger quota can wait for a shard's turn. A smaller one applies to all shards at once, because
+//! the lost peers no longer hold this node's shares back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,7 +43,11 @@ impl Replica<'_> {
     /// Existing unreplicated usage first drains at the old group's rate. Usage that the lost peers
     /// may lack then moves out of the common level, and the partition quota shrinks.
     pub fn lose(&self, now_ns: u64, loss: &Loss<'_>) {
-        self.change(now_ns, loss.view, GroupChange::Loss(LostUsage::new(loss, self.plan.store)));
+        let pending = self.regrouping.lock().pending.back().map(|it| Arc::clone(&it.group));
+        let old =
+            pending.unwrap_or_else(|| Arc::clone(&self.plan.lock_at(now_ns, 0).peers().group));
+        let lost = LostUsage::new(loss, old, self.plan.store);
+        self.change(now_ns, loss.view, GroupChange::Loss(lost));
     }
 
     /// Marks returning peers as reachable, and republishes the local demand that they missed. Once
@@ -84,7 +90,14 @@ impl Replica<'_> {
         );
         let group = Arc::new(GroupView::new(view.clone()));
         let shards_left = self.plan.store.shards();
-        self.regrouping.lock().pending.push_back(PendingChange { group, change, shards_left });
+        let may_shrink = !group.is_whole() && !matches!(change, GroupChange::Return);
+        let pending = PendingChange { group: Arc::clone(&group), change, shards_left };
+        self.regrouping.lock().pending.push_back(pending);
         self.regroup(now_ns);
+        if may_shrink && self.sync.is_regrouping() {
+            for mut shard in self.plan.lock_each(now_ns) {
+                shard.peers().group = Arc::clone(&group);
+            }
+        }
     }
 }

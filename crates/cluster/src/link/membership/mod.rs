@@ -130,9 +130,12 @@ impl Membership {
         self.changed_ns
     }
 
-    /// Records that the last change is still reaching the buckets.
+    /// Records that the last change is still reaching the buckets. Only the work of a whole cluster
+    /// waits for that. A partition's timers must not, or a crash loop would restart them for good.
     pub(crate) fn prolong_change(&mut self, now_ns: u64) {
-        self.changed_ns = now_ns;
+        if self.is_whole() {
+            self.changed_ns = now_ns;
+        }
     }
 
     pub(crate) fn version(&self) -> u64 {

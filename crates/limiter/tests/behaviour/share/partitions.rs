@@ -287,6 +287,25 @@ fn overlapping_changes_go_in_bounded_steps_and_keep_all_usage() {
     assert!((0..KEYS).all(|key| group.left(START, &format!("key-{key}"))[0] == 97));
 }
 
+#[test]
+fn a_smaller_quota_applies_before_a_shard_has_had_its_turn() {
+    let limits = [limiter::Limit::new("l", bucket(100, 100, HOUR))];
+    let group = Group::with_memory(2, &limits, 16 << 20);
+    let node = &group.nodes[0];
+    (0..8_000).for_each(|key| _ = group.passes(0, START, &format!("hot-{key}"), 1));
+    partition(&group, START, Members::only(0));
+    assert!(node.sync_state().is_regrouping());
+    let flood = |key| group.passes(0, START, &format!("flood-{key}"), 100);
+    assert!((0..50).all(|key| flood(key) == 50));
+    node.replica().acknowledged(START, &group.due(0, START));
+    assert!((0..50).all(|key| flood(key) == 0));
+    assert!((50..100).all(|key| flood(key) == 50));
+
+    node.replica().regain(START, &view(2, 0, Members::only(0).with(1)));
+    (0..100).for_each(|_| node.replica().regroup(START));
+    assert!((0..100).all(|key| group.left(START, &format!("flood-{key}"))[0] == 50));
+}
+
 /// Each of `spends` is a node, and the milliseconds before it is asked. After five seconds, the
 /// nodes in the bit set `side` are cut off from the others.
 fn assert_waits_are_exact(burst: u64, count: u64, spends: &[(usize, u64)], side: u64) {
