@@ -19,9 +19,10 @@ pub struct Status {
     pub transport: transport::Snapshot,
     /// The addresses at which this node looks for peers.
     pub addresses: Vec<AddressStatus>,
-    /// The entries of `peers` whose last lookup failed, each with the reason.
+    /// The entries of `peers` whose last lookup failed, each with the reason. An entry whose hosts
+    /// all left cleanly is omitted.
     pub unresolved: Vec<(String, String)>,
-    /// The entries of `peers` that lead to a host without a link.
+    /// The entries of `peers` that lead to a host without a link, unless it left cleanly.
     pub absent: Vec<AbsentHosts>,
     /// The members that were forgotten in the last hour without having left, and are not back.
     pub forgotten: Vec<ForgottenMember>,
@@ -63,7 +64,7 @@ pub struct AddressStatus {
     pub address: SocketAddr,
     /// The node last seen at this address, if any.
     pub node: Option<String>,
-    /// Whether the address comes from the configuration rather than from gossip.
+    /// Whether the address comes from the configuration rather than from peers.
     pub configured: bool,
     /// The result of the last dial.
     pub state: AddressState,

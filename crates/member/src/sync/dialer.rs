@@ -28,7 +28,8 @@ const ADDRESSES_MAX: usize = 256;
 #[derive(Debug)]
 struct DialTarget {
     configured: bool,
-    gossiped: bool,
+    /// The node that gossip or a contact list places at this address.
+    discovered: Option<String>,
     /// The node last seen at this address.
     node: Option<String>,
     /// The dial in progress, or the open connection that it produced.
@@ -77,15 +78,19 @@ impl Dialer {
         self.drop_unwanted();
     }
 
-    /// Replaces the addresses learned through gossip.
-    pub(super) fn set_gossiped(&mut self, nodes: &[(String, SocketAddr)]) {
-        for target in self.targets.values_mut() {
-            target.gossiped = false;
+    /// Replaces the addresses learned from peers.
+    pub(super) fn set_discovered(&mut self, nodes: &BTreeMap<SocketAddr, String>) {
+        for (address, target) in &mut self.targets {
+            target.discovered.take_if(|_| !nodes.contains_key(address));
         }
-        for (node, address) in nodes {
-            if let Some(target) = self.target(*address) {
-                target.gossiped = true;
-                target.node.get_or_insert_with(|| node.clone());
+        for (address, node) in nodes {
+            // Addresses pass from node to node, so news overrides what a dial once found. It does
+            // so only once, because the next dial may prove it wrong.
+            if let Some(target) = self.target(*address)
+                && target.discovered.as_ref() != Some(node)
+            {
+                target.discovered = Some(node.clone());
+                target.node = Some(node.clone());
             }
         }
         self.drop_unwanted();
@@ -99,7 +104,7 @@ impl Dialer {
         (self.seed, address).hash(&mut tiebreak);
         Some(self.targets.entry(address).or_insert(DialTarget {
             configured: false,
-            gossiped: false,
+            discovered: None,
             node: None,
             outbound: None,
             inbound: None,
@@ -110,8 +115,9 @@ impl Dialer {
     }
 
     fn drop_unwanted(&mut self) {
-        self.targets
-            .retain(|_, target| target.configured || target.gossiped || target.outbound.is_some());
+        self.targets.retain(|_, target| {
+            target.configured || target.discovered.is_some() || target.outbound.is_some()
+        });
     }
 
     /// Returns the addresses to dial, longest waiting first, and marks them as in progress.
@@ -195,6 +201,15 @@ impl Dialer {
         if let Some(target) = self.targets.get_mut(&address) {
             target.node = Some(node.to_owned());
         }
+    }
+
+    /// Returns the node last seen at `address`.
+    pub(super) fn node_at(&self, address: SocketAddr) -> Option<&str> {
+        self.targets.get(&address)?.node.as_deref()
+    }
+
+    pub(super) fn addresses_of(&self, node: &str) -> impl Iterator<Item = SocketAddr> {
+        self.targets.keys().copied().filter(move |address| self.node_at(*address) == Some(node))
     }
 
     /// Records a closed connection. `refusal` is set if either side refused the other.
@@ -349,6 +364,20 @@ mod tests {
     }
 
     #[test]
+    fn dials_the_old_address_of_a_linked_node_once_if_peers_see_another_there() {
+        let mut dialer = dialer(&[1]);
+        let news = [(address(1), "b".to_owned())].into();
+        dialer.identified(address(1), "a");
+        dialer.set_discovered(&news);
+        assert_eq!(dialer.due(S, |node| node == "a"), [address(1)]);
+        dialer.connected(address(1), LinkId(7));
+        dialer.identified(address(1), "a");
+        dialer.closed(LinkId(7), S, None, &Failure::ByUs);
+        dialer.set_discovered(&news);
+        assert_eq!(dialer.due(9 * S, |node| node == "a"), []);
+    }
+
+    #[test]
     fn drops_an_unlisted_address_once_it_is_closed() {
         let mut dialer = dialer(&[1, 2]);
         dialer.due(S, none_linked);
@@ -365,7 +394,7 @@ mod tests {
         let ports: Vec<u16> = (1..400).collect();
         let mut dialer = dialer(&ports);
         assert_eq!(dialer.status(none_linked).len(), ADDRESSES_MAX);
-        dialer.set_gossiped(&[("x".to_owned(), address(500))]);
+        dialer.set_discovered(&[(address(500), "x".to_owned())].into());
         assert_eq!(dialer.status(none_linked).len(), ADDRESSES_MAX);
     }
 

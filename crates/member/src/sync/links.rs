@@ -1,16 +1,15 @@
 //! Passes transport events to the state machine and tracks which peer is on each connection.
 
-use std::net::SocketAddr;
-
 use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer, is_exact, is_query};
 
-use super::gossip::Gossip;
+use super::contacts::Contacts;
 use super::run::SyncLoop;
 use crate::tls::Identity;
 use crate::transport::{CloseCode, Event, Failure, Link, LinkId};
 
 pub(super) struct OpenLink {
     pub(super) link: Link,
+    pub(super) opened_ns: u64,
     /// The latest receive time that was reported to the state machine.
     pub(super) reported_ns: u64,
     /// The peer's name, once the peer has sent it.
@@ -18,6 +17,8 @@ pub(super) struct OpenLink {
     /// The identity in the peer's certificate.
     identity: Identity,
     pub(super) refusal: Option<RefusalReason>,
+    /// The peer's latest contact list.
+    pub(super) contacts: Contacts,
 }
 
 impl SyncLoop {
@@ -67,14 +68,15 @@ impl SyncLoop {
             Some(address) => self.dialer.connected(address, id),
             None => self.dialer.accepted(link.remote(), id),
         }
-        self.begin_gossip(&link);
         let is_dialed = link.dialed().is_some();
         let open = OpenLink {
             link,
+            opened_ns: now_ns,
             reported_ns: 0,
             node: None,
             identity: identity.clone(),
             refusal: None,
+            contacts: Contacts::default(),
         };
         self.links.insert(id, open);
         if let Identity::Named(name) = &identity
@@ -146,23 +148,6 @@ impl SyncLoop {
 
     pub(super) fn link_to(&self, node: &str) -> Option<&OpenLink> {
         self.links.values().find(|open| open.node.as_deref() == Some(node))
-    }
-
-    /// Starts gossip once this node has an address that peers can dial. It prefers `advertise`,
-    /// then `listen`. If `listen` is a wildcard, it uses the first connection's local address.
-    fn begin_gossip(&mut self, link: &Link) {
-        let listen = self.endpoint.local();
-        let ip = if listen.ip().is_unspecified() { link.local_ip() } else { Some(listen.ip()) };
-        let arrived = ip.map(|ip| SocketAddr::new(ip, listen.port()));
-        if let (None, Some(address)) = (&self.gossip, self.settings.advertise.or(arrived)) {
-            let started_ms = (self.shared.clock.unix_ns)() / 1_000_000;
-            self.gossip = Some(Gossip::new(
-                self.settings.node.clone(),
-                address,
-                started_ms,
-                self.incarnation,
-            ));
-        }
     }
 
     pub(super) fn send_gossip(&mut self) {

@@ -3,7 +3,10 @@
 //! It has its own runtime, so that busy listeners cannot delay a ping or an acknowledgement. Member
 //! handles reach it through two bounded queues and one wake-up signal.
 
+mod contacts;
+mod departures;
 mod dialer;
+mod discovery;
 mod event_log;
 mod forgotten;
 mod gossip;

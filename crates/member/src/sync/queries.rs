@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use wire::peer::{PeerDecoded, PeerFrame, QueryFrame, decode_peer};
 
+use super::contacts::CONTACTS_QUERY_ID;
 use super::mailbox::AskedPeer;
 use super::run::SyncLoop;
 use crate::query::{PeerQuery, send};
@@ -47,7 +48,9 @@ impl SyncLoop {
         };
         let body = bytes.slice_ref(query.body);
         if query.is_reply {
-            if let Some(reply) = self.queries.replies.remove(&(link, query.id)) {
+            if query.id == CONTACTS_QUERY_ID {
+                self.handle_contacts(link, &body);
+            } else if let Some(reply) = self.queries.replies.remove(&(link, query.id)) {
                 // The caller may have stopped waiting.
                 let _ = reply.send(body);
             }

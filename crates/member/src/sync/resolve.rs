@@ -1,7 +1,7 @@
 //! Resolves the names in `peers` and derives the expected member count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use tokio::net::lookup_host;
@@ -59,16 +59,32 @@ impl AddressCache {
         answered < by_name.min(all.len())
     }
 
-    /// The entries with fewer hosts than they should have. `silent` has the addresses at which
-    /// neither this node nor a linked peer is.
-    pub(super) fn absent_hosts(&self, silent: &[&AddressStatus]) -> Vec<AbsentHosts> {
+    /// The entries with fewer hosts than they should have. `node_at` names the node that accounts
+    /// for an address, if any does.
+    pub(super) fn absent_hosts<'a>(
+        &self,
+        dialed: &'a [AddressStatus],
+        node_at: impl Fn(&'a AddressStatus) -> Option<&'a str>,
+    ) -> Vec<AbsentHosts> {
         let of_entry = |(entry, all): (&String, &BTreeSet<SocketAddr>)| {
-            let own = silent.iter().filter(|it| all.contains(&it.address));
-            let addresses: Vec<_> = own.map(|it| (*it).clone()).collect();
-            let hosts = hosts(all).saturating_sub(all.len() - addresses.len());
+            let mut by_node: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+            let mut addresses = Vec::new();
+            for status in dialed.iter().filter(|it| all.contains(&it.address)) {
+                if let Some(node) = node_at(status) {
+                    by_node.entry(node).or_default().insert(status.address);
+                } else {
+                    addresses.push(status.clone());
+                }
+            }
+            let present = by_node.values().map(hosts).sum();
+            let hosts = hosts(all).saturating_sub(present).min(addresses.len());
             (hosts > 0).then(|| AbsentHosts { entry: entry.clone(), hosts, addresses })
         };
         self.0.iter().filter_map(of_entry).collect()
+    }
+
+    pub(super) fn of_entry(&self, entry: &str) -> Option<&BTreeSet<SocketAddr>> {
+        self.0.get(entry)
     }
 
     pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {
@@ -134,6 +150,15 @@ fn is_local(address: SocketAddr) -> bool {
     ip.is_unspecified() || routed.is_ok_and(|source| source.ip() == ip)
 }
 
+/// Returns the address from which a wildcard socket sends to `remote`. It sends nothing.
+pub(super) fn source_towards(remote: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(remote).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,6 +221,21 @@ mod tests {
         let is_silent = |answered: &[&str]| found.has_silent_host(|it| set(answered).contains(&it));
         assert!(is_silent(&["192.0.2.1:1", "192.0.2.2:1"]));
         assert!(!is_silent(&["192.0.2.1:1", "192.0.2.2:1", "192.0.2.3:1"]));
+    }
+
+    #[test]
+    fn a_host_that_answers_in_both_families_hides_no_absent_one() {
+        let all = set(&["192.0.2.1:1", "[2001:db8::1]:1", "192.0.2.2:2", "[2001:db8::2]:2"]);
+        let status = |&address| AddressStatus {
+            address,
+            node: None,
+            configured: true,
+            state: crate::AddressState::Dialing,
+        };
+        let dialed: Vec<_> = all.iter().map(status).collect();
+        let found = AddressCache([("all".to_owned(), all)].into());
+        let absent = found.absent_hosts(&dialed, |it| (it.address.port() == 1).then_some("a"));
+        assert_eq!(absent[0].hosts, 1);
     }
 
     #[test]

@@ -13,6 +13,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use wire::peer::RefusalReason;
 
+use super::contacts::Contacts;
+use super::departures::Departures;
 use super::dialer::Dialer;
 use super::event_log::EventLog;
 use super::forgotten::ForgottenLog;
@@ -21,7 +23,7 @@ use super::links::OpenLink;
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::queries::OpenQueries;
 use super::resolve::{AddressCache, PeerLookup};
-use super::upkeep::RESOLVE_MISSING_NS;
+use super::upkeep::{DNS_STALE_NS, RESOLVE_MISSING_NS};
 use super::{StateMachine, SyncInbox};
 use crate::alarm::Alarm;
 use crate::settings::{Clock, Settings};
@@ -78,6 +80,9 @@ pub(super) struct SyncLoop {
     /// The peers that the state machine has reported as linked.
     pub(super) linked: HashSet<String>,
     pub(super) forgotten: ForgottenLog,
+    pub(super) departures: Departures,
+    /// The contact list that the peers have from this node.
+    pub(super) contacts: Contacts,
     pub(super) queries: OpenQueries,
     pub(super) dialer: Dialer,
     /// Addresses from which the endpoint refuses connections.
@@ -88,6 +93,8 @@ pub(super) struct SyncLoop {
     beats: watch::Receiver<u64>,
     pub(super) resolving: Option<JoinHandle<PeerLookup>>,
     pub(super) resolve_at_ns: u64,
+    /// Until this time, DNS may not show the last change of members.
+    pub(super) dns_stale_until_ns: u64,
     pub(super) found: AddressCache,
     pub(super) unresolved: Vec<(String, String)>,
     pub(super) upkeep_at_ns: u64,
@@ -146,6 +153,8 @@ impl SyncLoop {
             links: HashMap::new(),
             linked: HashSet::new(),
             forgotten: ForgottenLog::default(),
+            departures: Departures::default(),
+            contacts: Contacts::default(),
             queries: OpenQueries::default(),
             dialer,
             shunned: BTreeSet::new(),
@@ -154,6 +163,7 @@ impl SyncLoop {
             alarm: parts.alarm,
             resolving: None,
             resolve_at_ns: now_ns + RESOLVE_MISSING_NS,
+            dns_stale_until_ns: now_ns + DNS_STALE_NS,
             found,
             unresolved: parts.resolved.failed,
             upkeep_at_ns: now_ns,
@@ -384,20 +394,21 @@ impl SyncLoop {
                 self.linked.insert(peer.clone());
                 self.publish_links();
                 self.forgotten.remove(peer);
-                let remote = self.link_to(peer).map(|open| open.link.remote());
-                if let (Some(gossip), Some(remote)) = (&mut self.gossip, remote) {
-                    gossip.greet(now_ns, peer, remote);
-                    self.send_gossip();
-                }
+                self.greet(now_ns, peer);
+                self.resolve_soon(now_ns);
             }
             ClusterEvent::Lost { peers, .. } => {
+                self.resolve_soon(now_ns);
                 for peer in peers {
                     self.linked.remove(peer);
                 }
             }
             ClusterEvent::Forgotten { peer: Some(peer), left, .. } => {
                 self.linked.remove(peer);
-                if !left {
+                self.resolve_soon(now_ns);
+                if *left {
+                    self.note_departure(now_ns, peer);
+                } else {
                     self.forgotten.add(now_ns, peer);
                 }
                 self.gossip.iter_mut().for_each(|gossip| gossip.forget(now_ns, peer));

@@ -11,7 +11,7 @@ use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
 use super::resolve::{PeerLookup, is_own, resolve};
 use super::run::SyncLoop;
-use crate::status::{AddressState, AddressStatus, Status};
+use crate::status::Status;
 
 /// The interval while the cluster is not steady.
 const UPKEEP_EVERY_NS: u64 = DIAL_EVERY_NS / 4;
@@ -22,9 +22,13 @@ const STATUS_EVERY_NS: u64 = 190_000_000;
 /// The interval for values that are only displayed or rarely change.
 const SLOW_UPKEEP_EVERY_NS: u64 = 1_000_000_000;
 
-/// The lookup interval while a configured peer is missing.
+/// The lookup interval while a configured peer is missing, or DNS may be out of date.
 pub(super) const RESOLVE_MISSING_NS: u64 = 5_000_000_000;
 const RESOLVE_EVERY_NS: u64 = 60_000_000_000;
+/// The changes of members within this time share one lookup.
+const RESOLVE_SOON_NS: u64 = 1_000_000_000;
+/// How long DNS may lag behind a change: two caches of 30 s each, as is common in Kubernetes.
+pub(super) const DNS_STALE_NS: u64 = 60_000_000_000;
 
 impl SyncLoop {
     /// Returns whether this node is ready, reaches every member and misses no ping.
@@ -51,9 +55,8 @@ impl SyncLoop {
             if let Some(reason) = self.kept_out(now_ns) {
                 self.event_log.kept_out(now_ns, &reason);
             }
-            if let Some(gossip) = &self.gossip {
-                self.dialer.set_gossiped(&gossip.nodes());
-            }
+            self.publish_contacts(now_ns);
+            self.update_discovered();
         }
         if self.resolving.is_none() && now_ns >= self.resolve_at_ns {
             self.resolving = Some(tokio::spawn(resolve(self.settings.peers.clone())));
@@ -108,14 +111,21 @@ impl SyncLoop {
         self.upkeep_at_ns = now_ns;
     }
 
+    /// Call this when the members change, because the names in `peers` then tend to change too.
+    pub(super) fn resolve_soon(&mut self, now_ns: u64) {
+        self.resolve_at_ns = self.resolve_at_ns.min(now_ns + RESOLVE_SOON_NS);
+        self.dns_stale_until_ns = now_ns + DNS_STALE_NS;
+    }
+
     pub(super) fn handle_resolved(&mut self, mut resolved: PeerLookup) {
         self.resolving = None;
         self.found.take(&mut resolved);
         self.dialer.set_configured(&self.found.addresses());
         self.unresolved = resolved.failed;
         let linked = &self.linked;
-        let is_complete =
-            self.unresolved.is_empty() && self.dialer.has_reached_all(|node| linked.contains(node));
+        let is_complete = self.now_ns() >= self.dns_stale_until_ns
+            && self.unresolved.is_empty()
+            && self.dialer.has_reached_all(|node| linked.contains(node));
         let pause_ns = if is_complete { RESOLVE_EVERY_NS } else { RESOLVE_MISSING_NS };
         self.resolve_at_ns = self.now_ns() + pause_ns;
     }
@@ -123,21 +133,17 @@ impl SyncLoop {
     pub(super) fn refresh_status(&mut self, now_ns: u64) {
         self.status_at_ns = now_ns + STATUS_EVERY_NS;
         let addresses = self.dialer.status(|node| self.linked.contains(node));
-        let is_silent = |it: &&AddressStatus| {
-            !matches!(it.state, AddressState::Linked | AddressState::Itself)
-                && self.settings.advertise != Some(it.address)
-                && !is_own(it.address, self.endpoint.local())
-        };
-        let silent: Vec<_> = addresses.iter().filter(is_silent).collect();
+        let cluster = self.machine.status(now_ns);
+        self.update_departures(now_ns, &cluster);
         let status = Status {
-            absent: self.found.absent_hosts(&silent),
+            absent: self.absent_hosts(&addresses),
             forgotten: self.forgotten.status(now_ns),
-            cluster: self.machine.status(now_ns),
+            cluster,
             listen: self.endpoint.local(),
             certificate_expiry: self.certificate_expiry,
             transport: self.endpoint.counts().snapshot(),
             addresses,
-            unresolved: self.unresolved.clone(),
+            unresolved: self.unresolved_entries(),
             gossip: self.gossip.as_ref().map(Gossip::status).unwrap_or_default(),
             gossip_refused: self.gossip.as_ref().map_or(0, Gossip::refused),
             deferrals_refused: self.shared.deferrals_refused(),
