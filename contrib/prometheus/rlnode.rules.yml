@@ -33,6 +33,33 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reaches too few members. Repair its network."
+      - alert: RlnodeLinkBroken
+        expr: rlnode_cluster_indirect_nodes > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no link to a node that its peers reach, so a burst can pass at both. Check the firewall, the routes and advertise."
+      # A stalled node finds all its peers late, and so does every node of a busy fleet. Most observers
+      # must therefore find the member much worse than their best peer. A pair has none to compare with.
+      - alert: RlnodeMemberLate
+        expr: >
+          avg by (job, peer) (
+            rlnode_cluster_peer_late_percent >= bool on (job, instance) group_left ()
+            (10 + 2 * min by (job, instance) (rlnode_cluster_peer_late_percent)
+              * on (job, instance) (rlnode_cluster_reachable > bool 2))
+          ) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is often late. Check its CPU quota, steal time, swap and packet loss. In a pair, check both hosts."
+      - alert: RlnodeMemberDistant
+        expr: >
+          avg by (job, peer) (rlnode_cluster_peer_distant) > 0.5
+          and on (job) sum by (job) (rate(rlnode_short_wait_denials_total[10m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is too far from its region for the default wait. Check its route, or let callers opt in to the longer wait."
       - alert: RlnodeVersionsDiffer
         expr: count by (job) (count by (job, version) (rlnode_build_info)) > 1
         for: 1h
@@ -105,7 +132,12 @@ groups:
         expr: rlnode_cluster_debt_units / rlnode_cluster_ceiling_units > 1 and delta(rlnode_cluster_debt_units[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.limit }} has admitted more than its ceiling. See Too lenient in the page on metrics."
+          summary: "{{ $labels.limit }} has admitted more than its ceiling, which assumes that no peer is skipped (wait_for_late_peers). See Too lenient in the page on metrics."
+      - alert: RlnodeUsageUntracked
+        expr: rate(rlnode_cluster_untracked_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Some keys of {{ $labels.instance }} may get the whole limit in each group. End the partition, or raise max in [memory]."
       - alert: RlnodeRefusesForShare
         expr: >
           sum by (job, instance, limit) (rate(rlnode_cluster_share_denied_total[10m]))

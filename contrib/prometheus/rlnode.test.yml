@@ -176,7 +176,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode, instance: a, limit: api}
             exp_annotations:
-              summary: "api has admitted more than its ceiling. See Too lenient in the page on metrics."
+              summary: "api has admitted more than its ceiling, which assumes that no peer is skipped (wait_for_late_peers). See Too lenient in the page on metrics."
       - {alertname: RlnodeRefusesForShare, eval_time: 20m, exp_alerts: []}
       - alertname: RlnodeRefusesForShare
         eval_time: 35m
@@ -233,3 +233,80 @@ tests:
           - exp_labels: {severity: warning, job: rlnode}
             exp_annotations:
               summary: "The voters' table is 56 % full, and denies new keys at 75 %. Raise max in [memory] on the voters."
+  - name: one member of a busy fleet stalls, and finds the others late
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_reachable{job="rlnode", instance="a"}', values: 3x20}
+      - {series: 'rlnode_cluster_reachable{job="rlnode", instance="b"}', values: 3x20}
+      - {series: 'rlnode_cluster_reachable{job="rlnode", instance="c"}', values: 3x20}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="a", peer="b"}', values: 15x20}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="a", peer="c"}', values: 20x9 55x10}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="b", peer="a"}', values: 15x20}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="b", peer="c"}', values: 20x9 55x10}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="c", peer="a"}', values: 20x9 55x10}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="c", peer="b"}', values: 20x9 55x10}
+    alert_rule_test:
+      - {alertname: RlnodeMemberLate, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeMemberLate
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, peer: c}
+            exp_annotations:
+              summary: "c is often late. Check its CPU quota, steal time, swap and packet loss. In a pair, check both hosts."
+  - name: one member of a pair stalls
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_reachable{job="rlnode", instance="a"}', values: 2x20}
+      - {series: 'rlnode_cluster_reachable{job="rlnode", instance="b"}', values: 2x20}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="a", peer="b"}', values: 2x9 30x10}
+      - {series: 'rlnode_cluster_peer_late_percent{job="rlnode", instance="b", peer="a"}', values: 3x20}
+    alert_rule_test:
+      - {alertname: RlnodeMemberLate, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeMemberLate
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, peer: b}
+            exp_annotations:
+              summary: "b is often late. Check its CPU quota, steal time, swap and packet loss. In a pair, check both hosts."
+  - name: a distant member begins to cause denials
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_peer_distant{job="rlnode", instance="a", peer="b"}', values: 0x20}
+      - {series: 'rlnode_cluster_peer_distant{job="rlnode", instance="a", peer="c"}', values: 1x20}
+      - {series: 'rlnode_cluster_peer_distant{job="rlnode", instance="b", peer="a"}', values: 0x20}
+      - {series: 'rlnode_cluster_peer_distant{job="rlnode", instance="b", peer="c"}', values: 1x20}
+      - {series: 'rlnode_cluster_peer_distant{job="rlnode", instance="c", peer="a"}', values: 1x20}
+      - {series: 'rlnode_cluster_peer_distant{job="rlnode", instance="c", peer="b"}', values: 1x20}
+      - {series: 'rlnode_short_wait_denials_total{job="rlnode", instance="a"}', values: 0x9 1+1x10}
+    alert_rule_test:
+      - {alertname: RlnodeMemberDistant, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeMemberDistant
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, peer: c}
+            exp_annotations:
+              summary: "c is too far from its region for the default wait. Check its route, or let callers opt in to the longer wait."
+  - name: a link breaks
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_indirect_nodes{job="rlnode", instance="a"}', values: 0x9 1x10}
+    alert_rule_test:
+      - {alertname: RlnodeLinkBroken, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeLinkBroken
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a has no link to a node that its peers reach, so a burst can pass at both. Check the firewall, the routes and advertise."
+  - name: a partition has too many keys
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_untracked_total{job="rlnode", instance="a"}', values: 0x9 1+9x10}
+    alert_rule_test:
+      - {alertname: RlnodeUsageUntracked, eval_time: 9m, exp_alerts: []}
+      - alertname: RlnodeUsageUntracked
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "Some keys of a may get the whole limit in each group. End the partition, or raise max in [memory]."

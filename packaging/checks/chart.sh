@@ -192,6 +192,7 @@ validate
 render 100/day
 validate
 prints 'set cluster.expect' helm template "$chart" --set image.repository=rlnode
+prints 'wait_for_late_peers = true' template --set cluster.waitForLatePeers=true
 prints 'lisseners' helm template "$chart" --set "$VALUES,lisseners.udp=true"
 prints 'needs the ipFamily IPv4' template --set listeners.udp=true,ipFamily=IPv6
 prints 'set cluster.secret.name' template --set cluster.tlsSecretType=kubernetes.io/tls

@@ -26,6 +26,9 @@ cluster:
   # If half of the hosts or more are gone for this long, the others take over their part of each
   # limit. With "" they wait for an operator, and a long partition can admit no second limit.
   forgetIsolatedAfter: 5m
+  # With false, checks skip a host that is late, and one that is cut off may add half a burst. With
+  # true, the proven ceiling holds then too, but one slow host makes all others deny.
+  waitForLatePeers: false
   # The secret with the certificate. The default is the release's full name + "-tls".
   tlsSecret: ""
   # Opaque has ca.pem, fleet.pem and fleet.key. kubernetes.io/tls, which cert-manager writes, has

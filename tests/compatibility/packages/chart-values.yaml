@@ -13,6 +13,7 @@ config: |
 cluster:
   expect: null
   forgetIsolatedAfter: 5m
+  waitForLatePeers: false
   tlsSecret: ""
   tlsSecretType: Opaque
   secret:

@@ -7,7 +7,9 @@ use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use testkit::fleet::{HUNDRED_PER_HOUR, await_all_reachable, await_connected, await_reachable};
+use testkit::fleet::{
+    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_connected, await_reachable,
+};
 use testkit::time::PATIENCE;
 use testkit::{
     Config, Ended, Fleet, HttpConnection, Listener, Node, check, process, run, wait_until,
@@ -111,6 +113,8 @@ fn await_attention(node: &Node, want: &[&str]) -> Value {
     wait_until(&format!("attention to {want:?}"), 2 * PATIENCE, || {
         fleet = over_tcp(node, "/v1/fleet").json();
         let attention = fleet["attention"].as_array().expect("a list").iter();
+        // A busy machine can really starve one node, which is then reported for up to a minute.
+        let attention = attention.filter(|it| it["kind"] != "late");
         let text = |it: &Value| it.as_str().expect("text").to_owned();
         let found =
             attention.map(|it| format!("{} {}", text(&it["kind"]), text(&it["subjects"][0])));
@@ -230,6 +234,24 @@ fn a_node_sees_a_partition_between_two_others() {
     relay.block(1, 2);
     relay.block(2, 1);
     await_attention(&nodes[0], &["partition b", "partition c"]);
+}
+
+#[test]
+fn a_broken_link_is_named_after_its_ends_have_forgotten_each_other() {
+    let lines = "name = \"test\"\nforget_after = \"2s\"";
+    let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c"], lines, HUNDRED_PER_HOUR, 1);
+    let nodes = fleet.start();
+    relay.block(1, 2);
+    relay.block(2, 1);
+    for end in &nodes[1..] {
+        await_cluster(end, "has forgotten the other", |it| {
+            it["members"] == 2 && it["indirect"] == 1
+        });
+    }
+    await_attention(&nodes[0], &["partition b", "partition c"]);
+    wait_until("one end names the other", PATIENCE, || {
+        command(&nodes[1], &["status", "--fleet"]).stdout.contains("b: does not reach c, but")
+    });
 }
 
 /// Each abuser has one check in 500, and sends a third of them to each node.

@@ -91,9 +91,14 @@ impl<'c> Deployment<'c> {
             None if measured.is_some() => "no round trip measured yet".into(),
             None => "no round trip measured, since no node was asked".into(),
         };
+        let skipping = match cluster.wait_for_late_peers {
+            true => "`wait_for_late_peers` ensures that, if all members have it",
+            false => "only `wait_for_late_peers = true` in [cluster] ensures that",
+        };
         format!(
             "Bounds are for {} members, {source}, `sync_interval` {}, {round_trip}:\nmembers are \
-             assumed to acknowledge within {} ms, and checks to wait for {} ms at most.\n",
+             assumed to acknowledge within {} ms, and checks to wait for {} ms at most.\n\
+             They assume that no late peer is skipped: {skipping}.\n",
             profile.members,
             show_time(cluster.member.sync_interval.as_nanos(), 1),
             profile.acknowledged_within_ms(),
@@ -159,9 +164,10 @@ pub(super) fn describe_accuracy(
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
         return std::iter::once(proven).chain(found).collect();
     }
+    let within_ms = profile.acknowledged_within_ms();
     let mut lines = vec![
         ("proven:", format!("{at_most}, while every member reaches all others")),
-        ("", format!("and acknowledges within {} ms", profile.acknowledged_within_ms())),
+        ("", format!("and acknowledges within {within_ms} ms, and none is skipped")),
     ];
     lines.extend(describe_partition(cluster, limit.when_isolated));
     lines.extend([
@@ -183,7 +189,7 @@ fn describe_partition(
     match when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => vec![
             ("proven:", "during a partition, the quotas of all groups sum to the limit,".into()),
-            ("", format!("until one forgets the other ({forgotten})")),
+            ("", format!("until one forgets the other ({forgotten}), for the keys that it tracks")),
         ],
         WhenIsolated::Allow => {
             vec![("not proven:", "during a partition: an isolated member allows everything".into())]
@@ -322,10 +328,11 @@ mod tests {
             let words = render(&deployment, &limit, false);
             let want = format!(
                 "proven:       at most 100 + 100/h x t + {ceiling} in any window of t, while every \
-                 member reaches all others\n              and acknowledges within 32 ms\n\
+                 member reaches all others\n              and acknowledges within 32 ms, and none \
+                 is skipped\n\
                  proven:       during a partition, the quotas of all groups sum to the \
                  limit,\n              \
-                 until one forgets the other (1 min)\n\
+                 until one forgets the other (1 min), for the keys that it tracks\n\
                  not proven:   a ceiling for a window in which members come, go or are lost, \
                  and for\n              \
                  groups that share a member\n"
@@ -444,8 +451,13 @@ mod tests {
             by_file,
             "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
              measured, since no node was asked:\nmembers are assumed to acknowledge within 20 ms, \
-             and checks to wait for 50 ms at most.\n"
+             and checks to wait for 50 ms at most.\nThey assume that no late peer is skipped: \
+             only `wait_for_late_peers = true` in [cluster] ensures that.\n"
         );
+        let waiting = ClusterConfig { wait_for_late_peers: true, ..three.clone() };
+        let words =
+            Deployment::new(Some(&waiting), None, UNSTATED).describe_assumptions(None, UNSTATED);
+        assert!(words.ends_with("if all members have it.\n"), "{words}");
         let measured = measured(Some(400));
         let by_node = Deployment::new(Some(&three), Some(&measured), UNSTATED)
             .describe_assumptions(Some(&measured), UNSTATED);

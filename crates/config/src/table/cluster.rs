@@ -494,6 +494,16 @@ mod tests {
     }
 
     #[test]
+    fn late_peers_are_skipped_unless_the_file_says_to_wait() {
+        let waits = |line| {
+            let config = read_as("edge-1", &file(&[LISTEN, PEERS, TLS, line])).expect("a file");
+            config.cluster.expect("a cluster").wait_for_late_peers
+        };
+        let lines = ["", "wait_for_late_peers = false", "wait_for_late_peers = true"];
+        assert_eq!(lines.map(waits), [false, false, true]);
+    }
+
+    #[test]
     fn the_failure_timeout_is_half_a_second_unless_it_is_set() {
         let timeout_ms = |line| {
             let config = read_as("edge-1", &file(&[LISTEN, PEERS, TLS, line])).expect("a file");

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use config::display;
 use server::host::certificate::expiry_warning;
-use server::report::cluster_status::{ClusterStatusJson, PeerStatusJson};
+use server::report::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatusJson};
 use server::report::fleet::attention::of_former_members;
 
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
@@ -36,6 +36,7 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
     if let Some(advice) = &cluster.advice {
         let _ = writeln!(text, "** {advice}");
     }
+    text.push_str(&format_overshoot_causes(cluster));
     for host in of_former_members(cluster) {
         let _ = writeln!(text, "** {host}");
     }
@@ -76,6 +77,31 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
     text
 }
 
+/// Formats a line for each fault that lets the cluster exceed the ceiling, or has let it.
+fn format_overshoot_causes(cluster: &ClusterStatusJson) -> String {
+    let ClusterCounts { skips, untracked, batches_sent, .. } = cluster.counts;
+    let mut text = String::new();
+    if cluster.indirect > 0 {
+        let _ = writeln!(
+            text,
+            "** the peers reach {} that this node does not, so a burst can pass at both ends: run \
+             `rlnode status --fleet` for the names",
+            display::count(cluster.indirect, "node")
+        );
+    }
+    if skips > 0 {
+        let _ = writeln!(text, "late peers: skipped for {skips} of {batches_sent} batches");
+    }
+    if untracked > 0 {
+        let _ = writeln!(
+            text,
+            "untracked: {} in partitions counted against the whole limit, for lack of memory",
+            display::count(untracked, "charge")
+        );
+    }
+    text
+}
+
 /// Formats a peer: `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
 pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
     let mut text = match &peer.name {
@@ -95,6 +121,12 @@ pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
     }
     if let Some(rtt_us) = peer.rtt_us {
         let _ = write!(text, ", round trip {rtt_us} us");
+    }
+    if let Some(least_rtt_us) = peer.least_rtt_us {
+        let _ = write!(text, " (least {least_rtt_us} us)");
+    }
+    if let Some(percent) = peer.late_percent.filter(|percent| *percent > 0) {
+        let _ = write!(text, ", late for {percent} % of batches");
     }
     if !peer.region.is_empty() {
         let _ = write!(text, ", region {}", peer.region);
@@ -135,6 +167,24 @@ fn format_clock_skew(peer: &PeerStatusJson) -> Option<String> {
 mod tests {
     use super::*;
     use crate::command::samples;
+
+    #[test]
+    fn shows_late_peers_broken_links_and_untracked_usage() {
+        let mut cluster = ClusterStatusJson { indirect: 1, ..samples::cluster() };
+        cluster.counts =
+            ClusterCounts { skips: 4, batches_sent: 9, untracked: 7, ..cluster.counts };
+        cluster.peers[0].least_rtt_us = Some(90);
+        cluster.peers[0].late_percent = Some(45);
+        let words = format_cluster(&cluster, 0);
+        for want in [
+            "400 us (least 90 us), late for 45 % of batches",
+            "** the peers reach 1 node that",
+            "skipped for 4 of 9 batches",
+            "untracked: 7 charges",
+        ] {
+            assert!(words.contains(want), "{words}");
+        }
+    }
 
     #[test]
     fn cluster_status_includes_warnings_and_advice() {

@@ -98,6 +98,9 @@ name = "rlnode"
 listen = "{any_address}:{port}"
 peers = {peers:?}
 tls = {{ ca = "certs/ca.pem", cert = "certs/fleet.pem", key = "certs/fleet.key" }}
+# A dead host's part of each limit stays unused for this long. A host that is only cut off for longer
+# keeps serving its part, on top of the whole limit. The default is "60s"; between regions, use "1h".
+forget_after = "10s"
 # If half of the hosts or more are gone for this long, the others take over their part of each limit.
 forget_isolated_after = "5m"
 "#

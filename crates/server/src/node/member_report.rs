@@ -47,6 +47,14 @@ impl MemberReport {
         self.status.deferrals_refused.saturating_add(self.status.cluster.counts.deferrals_refused)
     }
 
+    /// Whether the current partition has more active keys than the node can track quotas for.
+    pub fn has_untracked_usage(&self) -> bool {
+        let cluster::Status { members, reached, shares, .. } = &self.status.cluster;
+        // The counter includes earlier partitions, and one shard fills before the whole table.
+        let is_crowded = shares.unreplicated_buckets >= shares.rows_max / 2;
+        shares.untracked > 0 && reached < members && is_crowded
+    }
+
     /// Yields the connections that this node refused, for every reason. The transport refuses some
     /// before the cluster's handshake.
     pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
@@ -103,6 +111,21 @@ impl From<&ClusterConfig> for MemberTimes {
 mod tests {
     use super::*;
     use crate::node::scripted::sample;
+
+    #[test]
+    fn untracked_usage_is_reported_only_during_a_crowded_partition() {
+        let is_reported = |untracked, buckets, reached| {
+            let mut report = sample();
+            let status = &mut report.status.cluster;
+            status.reached = reached;
+            status.shares.rows_max = 100;
+            status.shares.untracked = untracked;
+            status.shares.unreplicated_buckets = buckets;
+            report.has_untracked_usage()
+        };
+        assert!(is_reported(1, 95, 2));
+        assert!(!is_reported(0, 95, 2) && !is_reported(1, 5, 2) && !is_reported(1, 95, 3));
+    }
 
     #[test]
     fn lists_each_reason_for_a_refusal_once_except_itself() {

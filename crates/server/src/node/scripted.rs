@@ -165,8 +165,8 @@ pub(crate) fn peer(name: Option<&str>, state: PeerState) -> cluster::PeerStatus 
         unknown_there: vec!["login".into()],
         unknown_here: 1,
         owed: false,
-        least_rtt_us: None,
-        late_percent: None,
+        least_rtt_us: Some(300),
+        late_percent: Some(2),
         flapping: false,
     }
 }
@@ -176,7 +176,7 @@ pub(crate) fn sample() -> MemberReport {
     let cluster = cluster::Status {
         node: "b".into(),
         cluster: "edge".into(),
-        region: String::new(),
+        region: "eu".into(),
         incarnation: 0xab,
         members: 3,
         reached: 2,

@@ -26,6 +26,9 @@ pub struct ClusterStatusJson {
     pub members: u64,
     /// Reachable members, this node included.
     pub reached: u64,
+    /// The number of nodes that have a link with a peer, but none with this node.
+    #[serde(default)]
+    pub indirect: u64,
     /// Whether the node reaches too few members to take over the quota of missing members
     /// automatically.
     pub isolated: bool,
@@ -53,7 +56,7 @@ pub struct ClusterStatusJson {
     /// The settings that do not suit the distance to the peers, each with a remedy.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The other members, sorted by name. Members that never connected come last.
+    /// The other members and the newcomers, sorted by name. Members that never connected come last.
     pub peers: Vec<PeerStatusJson>,
     /// The counters and gauges.
     #[serde(flatten)]
@@ -127,8 +130,15 @@ pub struct ClusterCounts {
     pub unreplicated_buckets: u64,
     /// The maximum number of hot buckets, and of buckets with unreplicated usage.
     pub rows_max: u64,
-    /// Buckets that could not be tracked because `rows_max` was reached.
+    /// Buckets that could not become hot because `rows_max` was reached.
     pub rows_full: u64,
+    /// Charges during a partition that counted against the whole limit, because there was no room
+    /// to track their partition quota.
+    #[serde(default)]
+    pub untracked: u64,
+    /// Batches for which this node skipped a late peer.
+    #[serde(default)]
+    pub skips: u64,
     /// Deepest debt seen in any bucket, in thousandths of its capacity.
     pub debt_permille: u64,
     /// Buckets that peers reported for a limit that this node does not have.
@@ -159,6 +169,11 @@ pub struct PeerStatusJson {
     pub lag_ms: u64,
     /// Microseconds from a batch to its acknowledgement, once measured.
     pub rtt_us: Option<u64>,
+    /// The shortest such time, which is the peer's distance.
+    pub least_rtt_us: Option<u64>,
+    /// The percentage of the batches of the last 30 to 60 seconds that the peer has acknowledged
+    /// late. `None` means that the link is new, or had too few batches.
+    pub late_percent: Option<u64>,
     /// The peer's wall clock minus this node's, in milliseconds, measured within the last few
     /// seconds. `None` means that the peer is not connected.
     pub skew_ms: Option<i64>,
@@ -188,6 +203,7 @@ impl ClusterStatusJson {
             incarnation: format!("{:016x}", status.incarnation),
             members: status.members as u64,
             reached: status.reached as u64,
+            indirect: status.indirect as u64,
             isolated: status.isolated,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
             unresolved: member.status.unresolved.iter().cloned().collect(),
@@ -219,6 +235,8 @@ impl ClusterStatusJson {
                 unreplicated_buckets: shares.unreplicated_buckets,
                 rows_max: shares.rows_max,
                 rows_full: shares.rows_full,
+                untracked: shares.untracked,
+                skips: counts.skips,
                 debt_permille: shares.debt_permille,
                 unknown_limits: counts.unknown_limits,
             },
@@ -266,6 +284,8 @@ impl PeerStatusJson {
             unacknowledged: peer.unacknowledged,
             lag_ms: peer.lag_ms,
             rtt_us: peer.rtt_us,
+            least_rtt_us: peer.least_rtt_us,
+            late_percent: peer.late_percent,
             skew_ms: peer.skew_ms,
             clock_off: peer.clock_off,
             differing_limits: peer.differing_limits.clone(),

@@ -49,6 +49,17 @@ pub fn latency_warning(round_trip: RoundTrip, denied: u64) -> Option<String> {
     })
 }
 
+/// Returns the least round trip to a `peer` in the `region` of this node, in microseconds. It needs
+/// as many batches as `late_percent`, because the first few may all have met a busy host.
+pub(super) fn regional_distance_us(region: &str, peer: &cluster::PeerStatus) -> Option<u64> {
+    peer.least_rtt_us.filter(|_| peer.region == region && peer.late_percent.is_some())
+}
+
+/// Returns whether this round trip leaves the hosts too little of the default wait to react.
+pub(super) fn is_too_distant(least_rtt_us: u64) -> bool {
+    Duration::from_micros(least_rtt_us) >= DEFAULT_MAX_WAIT * 3 / 4
+}
+
 /// Returns a warning if a few lost packets would look like a failure, and a longer timeout helps.
 fn failure_timeout_warning(round_trip: RoundTrip, timeout_ns: u64) -> Option<String> {
     let times = |round_trips: u64| round_trip.smoothed_ns.saturating_mul(round_trips);
@@ -96,6 +107,16 @@ mod tests {
             assert!(words.contains(&format!("`failure_timeout = \"{wanted_ms}ms\"`")), "{words}");
             assert_eq!(warning(ms, wanted_ms), None);
         }
+    }
+
+    #[test]
+    fn a_regional_distance_needs_the_same_region_and_enough_batches() {
+        let mut peer = sample().status.cluster.peers.remove(0);
+        peer.least_rtt_us = Some(9_000);
+        peer.late_percent = None;
+        assert_eq!(regional_distance_us("eu", &peer), None);
+        peer.late_percent = Some(0);
+        assert_eq!(["eu", "us"].map(|it| regional_distance_us(it, &peer)), [Some(9_000), None]);
     }
 
     #[test]

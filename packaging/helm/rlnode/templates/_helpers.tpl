@@ -116,6 +116,9 @@ expect = {{ required "set cluster.expect to the smallest number of hosts that ru
 {{- with .Values.cluster.forgetIsolatedAfter }}
 forget_isolated_after = {{ quote . }}
 {{- end }}
+{{- if .Values.cluster.waitForLatePeers }}
+wait_for_late_peers = true
+{{- end }}
 {{- if (.Values.cluster.secret).name }}
 secret = "/etc/rlnode-secret/secret.pem"
 {{- end }}

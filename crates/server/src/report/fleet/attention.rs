@@ -7,6 +7,7 @@ use config::display;
 use exact::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
 use serde::{Deserialize, Serialize};
 
+use super::links::Links;
 use super::{FleetMember, Health, MemberState};
 use crate::host::certificate::expiry_state;
 use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
@@ -76,6 +77,9 @@ const CREDENTIALS: Kind = (Severity::Warning, "credentials");
 const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const LAG: Kind = (Severity::Warning, "lag");
+const LATE: Kind = (Severity::Warning, "late");
+const DISTANT: Kind = (Severity::Warning, "distant");
+const UNTRACKED: Kind = (Severity::Warning, "untracked");
 const CLOCK: Kind = (Severity::Warning, "clock");
 const NO_LEADER: Kind = (Severity::Critical, "no_leader");
 const VOTER: Kind = (Severity::Warning, "voter");
@@ -89,6 +93,9 @@ pub(super) fn find(
     unix_s: i64,
 ) -> Vec<Attention> {
     let mut findings = Findings::default();
+    let links = Links::new(members);
+    // A broken link comes first, because it explains why a running host is missing or absent.
+    findings.of_broken_links(own_name, members, &links);
     if let Some(cluster) = cluster {
         findings.of_links(own_name, cluster);
         findings.of_former_members(cluster);
@@ -97,20 +104,13 @@ pub(super) fn find(
         findings.of_voters(exact, unix_s);
     }
     findings.of_differences(members);
-    let is_reachable = |name: &&String| {
-        members.iter().any(|it| it.name == **name && it.state == MemberState::Reachable)
-    };
+    findings.of_slow_members(members, &links);
     for FleetMember { name, health, no_report, .. } in members {
         if *no_report == Some(NoReport::Silent) {
             let remedy = "ask again; if it stays silent, look at its CPU and its log";
             findings.add(NO_REPORT, name, "has a link, but sent no report in time", remedy);
         }
         let Some(health) = health else { continue };
-        let unreached: Vec<_> = health.unreached.iter().filter(is_reachable).cloned().collect();
-        if !unreached.is_empty() {
-            let problem = format!("does not reach {}, but {own_name} does", unreached.join(", "));
-            findings.add(PARTITION, name, problem, "open the peer port (UDP) between them");
-        }
         findings.of_files(name, health);
         findings.of_host(name, health, unix_s);
     }
@@ -155,7 +155,8 @@ impl Findings {
         for peer in cluster.peers.iter().filter(|peer| !peer.is_reachable()) {
             match &peer.name {
                 Some(name) if !peer.is_missing() => {
-                    let remedy = "wait for its resync; if it flaps, look for packet loss";
+                    let remedy =
+                        "wait until it has joined or resynced; if it flaps, look for packet loss";
                     self.add(NOT_READY, name, "has a link, but shares no usage yet", remedy);
                 }
                 name => {
@@ -179,6 +180,49 @@ impl Findings {
         }
     }
 
+    fn of_broken_links(&mut self, own_name: &str, members: &[FleetMember], links: &Links<'_>) {
+        let is_reachable = |name: &&str| {
+            members.iter().any(|it| it.name == *name && it.state == MemberState::Reachable)
+        };
+        for FleetMember { name, health, .. } in members {
+            let Some(health) = health else { continue };
+            let mut ends = links.indirect(name);
+            ends.extend(health.unreached.iter().map(String::as_str).filter(is_reachable));
+            let witness = if ends.iter().all(is_reachable) { own_name } else { "another member" };
+            let ends = Vec::from_iter(ends).join(", ");
+            let gap = match (ends.is_empty(), health.indirect) {
+                (true, 0) => continue,
+                (true, count) => format!("{}, but its peers do", display::count(count, "node")),
+                (false, _) => format!("{ends}, but {witness} does"),
+            };
+            let problem = format!("does not reach {gap}, so a burst can pass at both ends");
+            let remedy = "open the peer port (UDP) between them, and check routes and `advertise`";
+            self.add(PARTITION, name, problem, remedy);
+        }
+    }
+
+    fn of_slow_members(&mut self, members: &[FleetMember], links: &Links<'_>) {
+        let is_pair = members.iter().filter(|it| it.state == MemberState::Reachable).count() == 2;
+        let hosts = if is_pair { "both hosts, because either can cause this" } else { "its host" };
+        for FleetMember { name, .. } in members {
+            if let Some(percent) = links.late_percent(name) {
+                let problem = format!("is often late, for {percent} % of the recent batches");
+                let remedy =
+                    format!("check CPU quota, steal time, swap and packet loss on {hosts}");
+                self.add(LATE, name, problem, remedy);
+            }
+            if let Some(us) = links.distance_us(name) {
+                let problem = format!(
+                    "is always {} ms from its region, so callers with the default wait are denied",
+                    us / 1_000
+                );
+                let remedy = "check its route, or make it a client of the others; if it must be \
+                              there, let callers opt in to the needed wait and set its `region`";
+                self.add(DISTANT, name, problem, remedy);
+            }
+        }
+    }
+
     fn of_former_members(&mut self, cluster: &ClusterStatusJson) {
         let is_member =
             |name: &String| cluster.peers.iter().any(|it| it.name.as_ref() == Some(name));
@@ -194,7 +238,10 @@ impl Findings {
             let (problem, remedy) = match refused {
                 None => (
                     format!("no node answers at {place}"),
-                    "start it, or remove it from `peers` if it is gone for good",
+                    match cluster.indirect {
+                        0 => "start it, or remove it from `peers` if it is gone for good",
+                        _ => "repair the link if other members reach it, and otherwise start it",
+                    },
                 ),
                 Some(reason) => (
                     format!("the link to {place} is refused for `{reason}`"),
@@ -382,6 +429,12 @@ impl Findings {
             let problem = format!("more than {MEMORY_PERCENT_MAX} % of the entries are in use");
             self.add(MEMORY, name, problem, "raise `max` in `[memory]`, and restart");
         }
+        if health.has_untracked_usage {
+            let problem = "has too many active keys to track their partition quotas, so some may \
+                           get the whole limit in each group";
+            let remedy = "end the partition; to track more keys, raise `max` in `[memory]`";
+            self.add(UNTRACKED, name, problem, remedy);
+        }
         if health.is_lagging {
             let remedy = "look for packet loss, or a host that is short of CPU";
             self.add(LAG, name, "its peers acknowledge its usage late", remedy);
@@ -452,7 +505,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 18] = [
+        let faults: [(&str, Fault); 20] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
@@ -475,6 +528,8 @@ mod tests {
             ("storage", |it| it.storage.as_mut().expect("storage").saved_ago_ms = 31_000),
             ("storage", |it| it.storage.as_mut().expect("storage").error = Some("full".into())),
             ("memory", |it| it.entries = 81),
+            ("untracked", |it| it.has_untracked_usage = true),
+            ("partition", |it| it.indirect = 1),
             ("lag", |it| it.is_lagging = true),
             ("partition", |it| it.unreached = vec!["c".into(), "gone".into()]),
         ];

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::clock;
 use crate::node::Node;
+use crate::node::labels::ListenerKind;
 use crate::node::member_report::MemberReport;
 use crate::report::customers::CustomersStatus;
+use crate::report::distance::regional_distance_us;
 
 /// A message is cut to this many characters, so that a report always fits in a reply.
 const MESSAGE_CHARS_MAX: usize = 500;
@@ -49,6 +51,14 @@ pub struct Health {
     pub restart_error: Option<String>,
     /// The members that it counts but does not reach.
     pub unreached: Vec<String>,
+    /// Its links. A release before 0.4.0 reports none.
+    pub links: Vec<LinkHealth>,
+    /// The number of nodes that have a link with one of its peers, but none with it.
+    pub indirect: u64,
+    /// Checks that it has denied since its start because they could not wait for its peers.
+    pub short_wait_denials: u64,
+    /// Whether it is in a partition with more active keys than it can track quotas for.
+    pub has_untracked_usage: bool,
     /// The age of its oldest batch that a linked peer has not acknowledged, in milliseconds.
     pub lag_ms: u64,
     /// Whether that exceeds two sync intervals and two round trips.
@@ -61,6 +71,18 @@ pub struct Health {
     pub entries: u64,
     /// The maximum number of entries.
     pub entries_max: u64,
+}
+
+/// What a member measures on its link to one peer. A new or idle link has no measurements.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LinkHealth {
+    /// The peer's name.
+    pub name: String,
+    /// The percentage of recent batches that the peer has acknowledged late.
+    pub late_percent: Option<u64>,
+    /// The least round trip in microseconds, if both are in the same region.
+    pub distance_us: Option<u64>,
 }
 
 /// The state of a member's storage.
@@ -80,7 +102,10 @@ impl Health {
         let (digests, usage) = (node.limiter().plan_digests(), node.limiter().usage());
         let file = node.reloads().state();
         let peers = || member.into_iter().flat_map(|member| &member.status.cluster.peers);
-        let unreached = peers().filter(|peer| peer.state != PeerState::Counted);
+        let status = member.map(|it| &it.status.cluster);
+        // A newcomer is among the peers, but is no member.
+        let is_split = status.is_some_and(|it| it.reached < it.members);
+        let unreached = peers().filter(|peer| is_split && peer.state != PeerState::Counted);
         let linked = peers().filter(|peer| peer.heard_ms.is_some());
         let lag_ms = linked.map(|peer| peer.lag_ms).max().unwrap_or(0);
         let usual_ms = |it: &MemberReport| {
@@ -108,6 +133,13 @@ impl Health {
             not_renewed: file.not_renewed.iter().map(|why| first_line(why)).collect(),
             restart_error: node.restarts().status().restart_error.as_deref().map(first_line),
             unreached: unreached.filter_map(|peer| peer.name.clone()).collect(),
+            links: status.map(links_of).unwrap_or_default(),
+            indirect: status.map_or(0, |it| it.indirect as u64),
+            short_wait_denials: ListenerKind::ALL
+                .map(|it| node.counters().short_waits(it))
+                .iter()
+                .sum(),
+            has_untracked_usage: member.is_some_and(MemberReport::has_untracked_usage),
             lag_ms,
             is_lagging: member.is_some_and(|member| lag_ms > usual_ms(member)),
             storage: node.storage().map(|it| it.status()).map(|it| StorageHealth {
@@ -120,6 +152,17 @@ impl Health {
             entries_max: usage.entries_max,
         }
     }
+}
+
+fn links_of(status: &cluster::Status) -> Vec<LinkHealth> {
+    let link = |peer: &cluster::PeerStatus| {
+        Some(LinkHealth {
+            name: peer.name.clone()?,
+            late_percent: peer.late_percent,
+            distance_us: regional_distance_us(&status.region, peer),
+        })
+    };
+    status.peers.iter().filter(|peer| peer.heard_ms.is_some()).filter_map(link).collect()
 }
 
 fn first_line(message: &str) -> String {

@@ -5,6 +5,7 @@
 
 pub mod attention;
 mod health;
+mod links;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use limiter::TOP_MINUTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use self::attention::Attention;
-pub use self::health::{Health, StorageHealth};
+pub use self::health::{Health, LinkHealth, StorageHealth};
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, ask};

@@ -10,6 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::{Encoded, counter, counter_family, gauge, gauge_family};
 use crate::node::Node;
 use crate::node::member_report::MemberReport;
+use crate::report::distance::{is_too_distant, regional_distance_us};
 
 pub(super) fn encode(
     encoder: &mut DescriptorEncoder<'_>,
@@ -18,6 +19,7 @@ pub(super) fn encode(
 ) -> Encoded {
     encode_members(encoder, &member.status.cluster)?;
     encode_peers(encoder, &member.status.cluster)?;
+    encode_slow_peers(encoder, &member.status.cluster)?;
     encode_traffic(encoder, &member.status.cluster.counts)?;
     encode_shares(encoder, member)?;
     encode_limits(encoder, node, &member.cluster_profile())?;
@@ -65,6 +67,11 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
             status.reached as u64,
         ),
         (
+            "rlnode_cluster_indirect_nodes",
+            "Nodes that have a link with a peer, but none with this node",
+            status.indirect as u64,
+        ),
+        (
             "rlnode_cluster_isolated",
             "1 while the node reaches too few members",
             status.isolated.into(),
@@ -85,6 +92,11 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
     )?;
     let counters = [
         ("rlnode_cluster_splits", "Times members became unreachable", status.counts.splits),
+        (
+            "rlnode_cluster_untracked",
+            "Charges during a partition for which no partition quota could be tracked",
+            status.shares.untracked,
+        ),
         ("rlnode_cluster_heals", "Resyncs that made members reachable", status.counts.resyncs),
         (
             "rlnode_cluster_forgotten",
@@ -119,8 +131,7 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
 }
 
 fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -> Encoded {
-    // A peer that has never connected has no name to use as a label.
-    let named = || status.peers.iter().filter_map(|peer| Some((peer.name.as_deref()?, peer)));
+    let named = || named_peers(status);
     gauge_family(
         encoder,
         "rlnode_cluster_peer_counted",
@@ -167,6 +178,42 @@ fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -
         "Smoothed time from a batch to its acknowledgement",
         named().filter_map(|(name, peer)| Some((name, i64::try_from(peer.rtt_us?).ok()?))),
     )
+}
+
+fn encode_slow_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -> Encoded {
+    let named = || named_peers(status);
+    gauge_family(
+        encoder,
+        "rlnode_cluster_peer_late_percent",
+        "Percentage of the recent batches that a peer acknowledged late",
+        named().filter_map(|(name, peer)| Some(([("peer", name)], peer.late_percent?))),
+    )?;
+    seconds_family(
+        encoder,
+        "rlnode_cluster_peer_least_round_trip_seconds",
+        "Shortest time from a batch to its acknowledgement",
+        named().filter_map(|(name, peer)| Some((name, i64::try_from(peer.least_rtt_us?).ok()?))),
+    )?;
+    gauge_family(
+        encoder,
+        "rlnode_cluster_peer_distant",
+        "1 for a peer of the same region that is too far away for the default wait",
+        named().filter_map(|(name, peer)| {
+            let distance_us = regional_distance_us(&status.region, peer)?;
+            Some(([("peer", name)], u64::from(is_too_distant(distance_us))))
+        }),
+    )?;
+    counter(
+        encoder,
+        "rlnode_cluster_skips",
+        "Batches for which the node skipped a late peer",
+        status.counts.skips,
+    )
+}
+
+/// A peer that has never connected has no name to use as a label.
+fn named_peers(status: &cluster::Status) -> impl Iterator<Item = (&str, &cluster::PeerStatus)> {
+    status.peers.iter().filter_map(|peer| Some((peer.name.as_deref()?, peer)))
 }
 
 fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts) -> Encoded {
@@ -322,7 +369,8 @@ fn encode_limits(
     gauge_family(
         encoder,
         "rlnode_cluster_ceiling_units",
-        "Proven upper bound of the overshoot while all members are reachable",
+        "Proven upper bound of the overshoot while all members are reachable and none is skipped; \
+         see `wait_for_late_peers`",
         counted.iter().map(|(name, .., ceiling)| ([("limit", *name)], *ceiling)),
     )
 }

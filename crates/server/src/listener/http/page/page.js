@@ -204,7 +204,7 @@ function concerned(fleet, ...kinds) {
 /** @param {Fleet} fleet */
 function showAnswers(fleet) {
   const gone = concerned(fleet, "missing", "absent", "forgotten", "partition");
-  const count = fleet.members.length;
+  const count = fleet.members.filter((it) => it.state === "reachable").length;
   if (gone.length) answer("whole", "critical", `No: see ${listed(gone)}`);
   else if (fleet.cluster === null) answer("whole", "good", "Yes, one standalone node");
   else answer("whole", "good", `Yes, ${count} ${count === 1 ? "member" : "members"}`);
