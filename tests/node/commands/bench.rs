@@ -157,6 +157,18 @@ fn a_partition_fails_a_limit_that_an_isolated_node_does_not_enforce() {
 }
 
 #[test]
+fn a_slow_member_fails_a_cluster_that_waits_for_late_peers() {
+    let settings = "name = 'test'\nwait_for_late_peers = true";
+    let fleet = Fleet::with(&["a", "b", "c"], settings, "[[limit]]\nname = 'a'\nrate = '1/h'");
+    let arguments = "--duration 1500ms --rate 50 --max-wait 20ms --slow c@0s..1500ms";
+    let report = report(fleet.folder(), arguments, 1);
+    assert_eq!(report["cluster"]["faults"][0]["kind"], "slow");
+    let limit = &report["limits"][0];
+    assert_eq!(limit["thresholds"]["denied_percent"], 0.5);
+    assert!(limit["exceeded"].to_string().contains("denied"), "{report:#}");
+}
+
+#[test]
 fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
     let nodes = [(); 3].map(|()| Node::start(&Config::of_rate("20/h")));
     let report = report(folder().path(), &format!("{LIGHT} --yes --nodes {}", sockets(&nodes)), 1);
@@ -312,6 +324,8 @@ fn mistakes_are_named_before_any_node_starts() {
         ("--config missing.toml", "missing.toml"),
         ("--html no/page.html", "cannot be written"),
         ("--crash d@1s..2s", "`d`"),
+        ("--slow d@1s..2s", "`d`"),
+        ("--members 1 --slow a@1s..2s", "no healthy node"),
         ("--nodes 127.0.0.1:1 --crash a@1s..2s", "cannot be used with"),
         ("--max-overshoot much", "write whole units"),
         ("--merge missing.json", "cannot be read"),

@@ -224,8 +224,13 @@ impl OvershootOptions {
             duplicate_ppm: duplicate,
             reorder_ppm: reorder,
         };
-        let faults =
-            InjectedFaults { link, kill: kill.clone(), pause: pause.clone(), cut: cut.clone() };
+        let faults = InjectedFaults {
+            link,
+            kill: kill.clone(),
+            pause: pause.clone(),
+            cut: cut.clone(),
+            slow: Vec::new(),
+        };
         faults.verify(spec.members, spec.seconds * bench::clock::NS_PER_S).map(|()| faults)
     }
 }

@@ -29,8 +29,10 @@ pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'sta
         "an isolated node admits everything; set `when_isolated = \"split\"`"
     } else if limit.accuracy == Accuracy::Fast {
         "each node may admit 8 extra units; set `accuracy = \"balanced\"`"
-    } else if was_split || !recording.cluster.faults.is_empty() {
+    } else if was_split || recording.cluster.has_outages() {
         "a node that fails takes its latest usage with it; lower the burst or `sync_interval`"
+    } else if recording.cluster.slow_members() > 0 {
+        "a skipped member can spend its share again; lower the burst, or set `wait_for_late_peers`"
     } else {
         "usage reaches the peers late; look for lag in `rlnode status`, or lower `sync_interval`"
     }
@@ -60,6 +62,10 @@ pub(super) fn on_denials(
              no planned fault, read `rlnode status` and raise `failure_timeout`"
         }
         ("share", None) => "these nodes cannot wait as long as a check needs; upgrade them",
+        ("share", _) if recording.cluster.slow_members() > 0 => {
+            "checks may have waited for a slow member; nodes skip it only if the rest are a \
+             majority and `wait_for_late_peers` is off, and if the callers wait long enough"
+        }
         ("share", Some(needed_ms)) if wait_ms.is_some_and(|ms| ms < needed_ms) => {
             return format!("a check needs up to {needed_ms} ms for the peers; let callers wait");
         }

@@ -220,6 +220,7 @@ impl<'r> Judge<'r> {
     }
 
     /// Measures `rule`. A check in the `excused` times adds no overshoot, needless denial or latency.
+    /// One at a slow node can add only overshoot.
     pub(super) fn figures(&self, rule: TestedRule<'_>, excused: &StalledTimes) -> RuleFigures {
         let quota = ExactQuota::new(rule.quota(), self.recording.unix_ns);
         let step_ns = self.recording.length_ns.div_ceil(SLICES);
@@ -247,14 +248,13 @@ impl<'r> Judge<'r> {
                 let Some(answer) = &sent.check.answer else { continue };
                 let slice = to_usize((sent.sent_ns / step_ns).min(SLICES - 1));
                 let is_excused = excused.touch(sent.sent_ns, answer.received_ns);
-                latencies[slice].push(if is_excused {
-                    0
-                } else {
-                    answer.received_ns - sent.sent_ns
-                });
+                let faults = &self.recording.cluster.faults;
+                let is_judged = !faults.iter().any(|it| it.slows(sent.check, answer));
+                let latency_ns = if is_excused { 0 } else { answer.received_ns - sent.sent_ns };
+                latencies[slice].extend(is_judged.then_some(latency_ns));
                 let (in_own, in_others) = self.honesty(sent, rule);
                 figures.crowded_out += u64::from(in_own && !in_others);
-                let is_honest = in_own && in_others;
+                let is_honest = in_own && in_others && is_judged;
                 let needless = answer.blames(rule).filter(|_| is_honest && !is_excused);
                 key.honest_checks += u64::from(is_honest);
                 key.honest_denied += u64::from(needless.is_some());

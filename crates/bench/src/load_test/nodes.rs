@@ -38,7 +38,7 @@ pub struct FrameListener {
 pub struct LocalTest<'t> {
     /// The path of rlnode.
     pub program: &'t Path,
-    /// The user's file. The nodes take its memory cap and the times of its `[cluster]`.
+    /// The user's file. The nodes take its memory cap and the timing of its `[cluster]`.
     pub config: &'t Config,
     /// Nodes; at least 1.
     pub members: usize,
@@ -70,7 +70,7 @@ impl TestedNodes {
             relay: faults.needs_relay().then_some((0, faults.link)),
             memory_mib: config.memory.max_bytes.div_ceil(1 << 20),
             optional: &[],
-            cluster: &(cluster_times(config) + &voters(config, limits, members)?),
+            cluster: &(cluster_timing(config) + &voters(config, limits, members)?),
             limits: limits.text(),
         };
         let cluster =
@@ -86,6 +86,7 @@ impl TestedNodes {
             (FaultKind::Partition, &faults.cut),
             (FaultKind::Crash, &faults.kill),
             (FaultKind::Pause, &faults.pause),
+            (FaultKind::Slow, &faults.slow),
         ];
         for (kind, outages) in kinds {
             nodes.description.faults.extend(outages.iter().map(|it| Fault {
@@ -224,9 +225,9 @@ fn voters(config: &Config, limits: &Limits, members: usize) -> Result<String, Be
     }
 }
 
-/// The times of the file's `[cluster]` that differ from the defaults. An earlier release knows only
-/// some of these settings.
-fn cluster_times(config: &Config) -> String {
+/// The settings of the file's `[cluster]` that say how long nodes wait. It leaves out the defaults,
+/// because an earlier release knows only some of these settings.
+fn cluster_timing(config: &Config) -> String {
     let Some(cluster) = &config.cluster else { return String::new() };
     let times = [
         ("sync_interval", Some(cluster.member.sync_interval), member::DEFAULT_SYNC_INTERVAL),
@@ -237,7 +238,8 @@ fn cluster_times(config: &Config) -> String {
     let line = |(name, time, default): (&str, Option<Duration>, _)| {
         Some(format!("{name} = '{}ms'\n", time.filter(|it| *it != default)?.as_millis()))
     };
-    times.into_iter().filter_map(line).collect()
+    let waiting = cluster.wait_for_late_peers.then(|| "wait_for_late_peers = true\n".to_owned());
+    times.into_iter().filter_map(line).chain(waiting).collect()
 }
 
 /// Returns the node's Unix time minus our monotonic time, and the error of that figure.

@@ -77,12 +77,12 @@ pub fn play(
             if let Some(step) = steps.next_if(|it| started_ns + it.at_ns <= now_ns) {
                 let local = local.as_mut().expect("only a local cluster has faults");
                 // The watcher must not take a planned pause for a stall of the machine.
-                let watch_only = |nodes| *watched.lock().expect("the watcher runs") = nodes;
-                watch_only(Vec::new());
+                let watched = || watched.lock().expect("the watcher runs");
+                watched().retain(|pid| *pid != local.0.nodes()[step.node].pid());
                 if let Err(error) = local.0.perform(&step) {
                     break Err(error);
                 }
-                watch_only(meant_to_run(local, step.at_ns));
+                *watched() = meant_to_run(local, step.at_ns);
                 continue;
             }
             let [admitted, denied] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
@@ -103,11 +103,9 @@ pub fn play(
     Ok(recording)
 }
 
-/// The processes of the nodes that no fault has killed or paused at `at_ns`.
+/// The processes of the nodes that no fault has killed, paused or slowed down at `at_ns`.
 fn meant_to_run((cluster, faults): &(LocalCluster, InjectedFaults), at_ns: u64) -> Vec<Pid> {
-    let is_paused = |node| {
-        faults.pause.iter().any(|it| it.node == node && (it.from_ns..it.to_ns).contains(&at_ns))
-    };
+    let is_paused = |node| faults.pause.iter().chain(&faults.slow).any(|it| it.covers(node, at_ns));
     let nodes = cluster.nodes().iter().enumerate();
     nodes
         .filter(|(index, it)| !it.is_killed() && !is_paused(*index))

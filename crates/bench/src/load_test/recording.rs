@@ -2,7 +2,7 @@
 //!
 //! The file is this module's structs as JSON. docs/tools/bench.md describes it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,7 @@ use super::limits::Call;
 use super::stalls::Stall;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::error::BenchError;
+use crate::local::{SLOW_STOP_NS, node_name};
 
 pub(super) const FORMAT: &str = "rlnode-bench-recording-1";
 /// No time of a run is later, and no cluster's clocks are further apart.
@@ -70,6 +71,19 @@ pub(super) struct TestedCluster {
     pub(super) faults: Vec<Fault>,
 }
 
+impl TestedCluster {
+    /// Whether a fault may make the nodes lose a member. They must not lose a slow one.
+    pub(super) fn has_outages(&self) -> bool {
+        self.faults.iter().any(|it| it.kind != FaultKind::Slow)
+    }
+
+    /// Counts the members that the test has slowed down.
+    pub(super) fn slow_members(&self) -> usize {
+        let slow = self.faults.iter().filter(|it| it.kind == FaultKind::Slow);
+        slow.map(|it| &it.node).collect::<BTreeSet<_>>().len()
+    }
+}
+
 /// The incarnation of each member, by its name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Incarnations(pub(super) BTreeMap<String, String>);
@@ -100,6 +114,7 @@ pub(super) enum FaultKind {
     Partition,
     Crash,
     Pause,
+    Slow,
 }
 
 impl Fault {
@@ -108,8 +123,16 @@ impl Fault {
         let outage = self.from_ms.saturating_sub(OUTAGE_MARGIN_MS)
             ..self.to_ms.saturating_add(OUTAGE_MARGIN_MS);
         self.kind != FaultKind::Partition
-            && self.node == crate::local::node_name(check.node)
+            && self.node == node_name(check.node)
             && outage.contains(&(check.due_ns / NS_PER_MS))
+    }
+
+    /// Whether `check` was at a slow node, or at one that was catching up after its last stop.
+    pub(super) fn slows(&self, check: &Check, answer: &Answer) -> bool {
+        self.kind == FaultKind::Slow
+            && self.node == node_name(check.node)
+            && answer.received_ns / NS_PER_MS >= self.from_ms
+            && check.due_ns.saturating_sub(SLOW_STOP_NS) / NS_PER_MS < self.to_ms
     }
 }
 

@@ -8,7 +8,7 @@ use server::report::customers::CustomersStatus;
 use server::report::status::NodeStatusJson;
 
 use super::limits::Call;
-use super::recording::{Answer, Check, Incarnations};
+use super::recording::{Answer, Check, Fault, FaultKind, Incarnations};
 use super::stalls::Stall;
 use super::verdict::{Measure, RuleVerdict};
 use super::*;
@@ -160,6 +160,35 @@ fn three_limiters_that_share_nothing_overshoot_every_kind_of_limit() {
 fn the_default_threshold_fails_a_small_limit_that_nobody_shares() {
     let small = "[[limit]]\nname = 'login'\nrate = '5/15m'\n";
     let verdict = judged(&answered(local_test(small), small, 3));
+    assert_eq!(verdict.limits[0].exceeded, [Measure::Overshoot], "{verdict}");
+}
+
+fn with_slow_node(mut recording: Recording, node: &str, to_ms: u64) -> Recording {
+    let fault = Fault { kind: FaultKind::Slow, node: node.into(), from_ms: 0, to_ms };
+    recording.cluster.faults.push(fault);
+    recording
+}
+
+#[test]
+fn a_slow_node_excuses_only_its_own_denials_and_only_while_it_is_slow() {
+    let limit = "[[limit]]\nname = 'a'\nrate = '100/h'\n";
+    let mut recording = answered(local_test(limit), limit, 1);
+    for check in recording.checks.iter_mut().filter(|it| it.node == 0) {
+        check.answer.as_mut().unwrap().denial = Some("share".into());
+    }
+    let outcome = |node, to_ms| judged(&with_slow_node(recording.clone(), node, to_ms)).outcome;
+    assert_eq!(outcome("a", 6_000), Outcome::Holds);
+    assert_eq!(outcome("a", 3_000), Outcome::Fails);
+    assert_eq!(outcome("b", 6_000), Outcome::Fails);
+}
+
+#[test]
+fn a_slow_node_may_add_half_a_burst_and_one_unit() {
+    let limit = "[[limit]]\nname = 'a'\nrate = '100/h'\n";
+    let healthy = answered(local_test(limit), limit, 3);
+    let allowed = judged(&healthy).limits[0].thresholds.overshoot.unwrap();
+    let verdict = judged(&with_slow_node(healthy, "a", 6_000));
+    assert_eq!(verdict.limits[0].thresholds.overshoot, Some(allowed + 51.0));
     assert_eq!(verdict.limits[0].exceeded, [Measure::Overshoot], "{verdict}");
 }
 

@@ -66,6 +66,9 @@ impl Verdict {
             distance.unwrap_or_default()
         )];
         lines.extend(faults.iter().map(|it| format!("fault: {it}")));
+        if self.cluster.slow_members() > 0 {
+            lines.push("denials and latency leave out the checks at a slow node".into());
+        }
         let counts = [
             (self.run.split, "were decided while members were missing"),
             (self.run.unanswered, "got no decision"),
@@ -191,6 +194,7 @@ impl fmt::Display for Fault {
             FaultKind::Partition => "partitioned",
             FaultKind::Crash => "down after a crash",
             FaultKind::Pause => "paused",
+            FaultKind::Slow => "slow",
         };
         let [from, to] = [self.from_ms, self.to_ms].map(|ms| seconds(ms.saturating_mul(NS_PER_MS)));
         write!(f, "node {} was {what} from {from} to {to}", self.node)

@@ -42,7 +42,7 @@ pub struct Thresholds {
     /// By default, the lowest figure that `rlnode explain` gives.
     pub overshoot: Option<OvershootBound>,
     /// The honest checks that may be denied, in parts per million. By default 0.5 %, and no bound
-    /// under faults.
+    /// under faults other than a slow member.
     pub denied_ppm: Option<u32>,
     /// The p99 of the latency. By default no bound.
     pub latency: Option<Duration>,
@@ -326,16 +326,17 @@ struct Context<'c> {
 
 impl Context<'_> {
     fn judge(&self, rule: TestedRule<'_>, figures: RuleFigures) -> RuleVerdict {
-        let (burst, promised) = (capacity(rule.quota()), self.promise(rule));
+        let burst = capacity(rule.quota());
+        let promised = self.promise(rule, !self.recording.cluster.faults.is_empty());
         let of_ppm = |ppm: u32| f64::from(ppm) / 10_000.0;
-        let is_undisturbed = self.recording.cluster.faults.is_empty();
+        let stays_whole = !self.recording.cluster.has_outages();
         let denied_percent =
-            self.thresholds.denied_ppm.map(of_ppm).or(is_undisturbed.then_some(DENIED_PERCENT_MAX));
+            self.thresholds.denied_ppm.map(of_ppm).or(stays_whole.then_some(DENIED_PERCENT_MAX));
         let thresholds = AppliedThresholds {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
-                None => promised.map(|it| it.worst_found.min(self.unshared_half(rule)) as f64),
+                None => self.default_overshoot(rule).map(|units| units as f64),
             },
             denied_percent,
             key_denied_percent: denied_percent.map(|it| (it * KEY_DENIED_FACTOR).min(100.0)),
@@ -408,19 +409,31 @@ impl Context<'_> {
         wait_ns.min(pile_up_ns).clamp(BEARABLE_NS_MIN, BEARABLE_NS_MAX)
     }
 
+    /// The threshold without slow members, plus half a burst and one unit for each that the others
+    /// can skip. They skip only a minority, and never for an exact limit.
+    fn default_overshoot(&self, rule: TestedRule<'_>) -> Option<u64> {
+        let cluster = &self.recording.cluster;
+        let found = self.promise(rule, cluster.has_outages())?.worst_found;
+        let burst = capacity(rule.quota());
+        let skipped = cluster.slow_members().min(cluster.members.len().saturating_sub(1) / 2);
+        let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
+        let added = price.saturating_mul(skipped as u64);
+        Some(found.min(self.unshared_half(rule)).saturating_add(added))
+    }
+
     /// Half the overshoot of members that share nothing. The worst attack on a small limit comes
-    /// close to all of it, so it could not tell a cluster from such members. Faults and `fast`
+    /// close to all of it, so it could not tell a cluster from such members. Outages and `fast`
     /// limits have no such bound, because they do act alone for a while.
     fn unshared_half(&self, rule: TestedRule<'_>) -> u64 {
         let cluster = &self.recording.cluster;
-        if !cluster.faults.is_empty() || rule.limit.accuracy == limiter::Accuracy::Fast {
+        if cluster.has_outages() || rule.limit.accuracy == limiter::Accuracy::Fast {
             return u64::MAX;
         }
         let others = cluster.members.len().saturating_sub(1) as u64;
         capacity(rule.quota()).saturating_mul(others) / 2
     }
 
-    fn promise(&self, rule: TestedRule<'_>) -> Option<Promise> {
+    fn promise(&self, rule: TestedRule<'_>, is_disturbed: bool) -> Option<Promise> {
         let (cluster, burst) = (&self.recording.cluster, capacity(rule.quota()));
         let (members, accuracy) = (cluster.members.len(), rule.limit.accuracy);
         if members < 2 || burst == 0 || rule.rule.is_exact() {
@@ -430,7 +443,7 @@ impl Context<'_> {
             return None;
         }
         let [undisturbed, disturbed] = config::worst_overshoot(accuracy, members, burst);
-        if !cluster.faults.is_empty() {
+        if is_disturbed {
             return Some(Promise { proven: None, worst_found: disturbed });
         }
         let sync_interval_ns = cluster.sync_interval_ms.saturating_mul(NS_PER_MS);

@@ -1,15 +1,19 @@
-//! Plans fault injection: the link profile, and kills, pauses and partitions of single nodes. The
-//! cluster carries out the plan.
+//! Plans fault injection: the link profile, and kills, pauses, slowdowns and partitions of single
+//! nodes. The cluster carries out the plan.
 
 use std::fmt;
 
 pub use relay::LinkProfile;
 
 use crate::clock::{NS_PER_MS, NS_PER_S};
+use crate::convert::to_usize;
 use crate::units::parse_duration;
 
 /// 100 % in parts per million.
 const ALL_PPM: u32 = 1_000_000;
+/// A slow node alternately stops and runs for this long. That is longer than a check waits on a
+/// healthy LAN, and too short for its peers to lose it.
+pub(crate) const SLOW_STOP_NS: u64 = 150 * NS_PER_MS;
 
 /// The node and the time span of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +30,18 @@ impl NodeOutage {
     /// Name of the node.
     pub fn name(&self) -> String {
         node_name(self.node)
+    }
+
+    /// Whether it affects `node` at `at_ns`.
+    pub(crate) fn covers(&self, node: usize, at_ns: u64) -> bool {
+        self.node == node && (self.from_ns..self.to_ns).contains(&at_ns)
+    }
+
+    /// The steps between the first stop of a slowdown and its end.
+    fn slow_steps(&self) -> impl Iterator<Item = FaultStep> {
+        let times = (self.from_ns..self.to_ns).step_by(to_usize(SLOW_STOP_NS)).skip(1);
+        let actions = [FaultAction::Resume, FaultAction::Pause].into_iter().cycle();
+        times.zip(actions).map(|(at_ns, action)| FaultStep { at_ns, node: self.node, action })
     }
 }
 
@@ -87,6 +103,8 @@ pub struct InjectedFaults {
     pub pause: Vec<NodeOutage>,
     /// Nodes that are partitioned from their peers.
     pub cut: Vec<NodeOutage>,
+    /// Nodes that run only half of the time.
+    pub slow: Vec<NodeOutage>,
 }
 
 /// An action that begins or ends a fault.
@@ -126,9 +144,15 @@ impl InjectedFaults {
     /// Verifies that the faults fit a run of `members` nodes that lasts `length_ns`.
     ///
     /// # Errors
-    /// Names a fault of an unknown node, or one that ends after the run.
+    /// Names a fault of an unknown node, or one that ends after the run. Fails if every node
+    /// is slow at once.
     pub fn verify(&self, members: usize, length_ns: u64) -> Result<(), String> {
-        self.outages().try_for_each(|outage| {
+        let is_slow = |node, at_ns| self.slow.iter().any(|it| it.covers(node, at_ns));
+        let slows_all = |it: &&NodeOutage| (0..members).all(|node| is_slow(node, it.from_ns));
+        if let Some(last) = self.slow.iter().find(slows_all) {
+            return Err(format!("`{last}` leaves no healthy node to judge; raise --members"));
+        }
+        self.outages().chain(&self.slow).try_for_each(|outage| {
             if outage.node >= members {
                 let last = node_name(members - 1);
                 Err(format!("there is no node `{}`; name one of a to {last}", outage.name()))
@@ -158,6 +182,7 @@ impl InjectedFaults {
             (&self.kill, FaultAction::Kill, FaultAction::Start),
             (&self.pause, FaultAction::Pause, FaultAction::Resume),
             (&self.cut, FaultAction::Isolate, FaultAction::Rejoin),
+            (&self.slow, FaultAction::Pause, FaultAction::Resume),
         ];
         let mut steps: Vec<_> = kinds
             .into_iter()
@@ -166,7 +191,13 @@ impl InjectedFaults {
                 let step = |at_ns, action| FaultStep { at_ns, node: event.node, action };
                 [step(event.from_ns, first), step(event.to_ns, then)]
             })
+            .chain(self.slow.iter().flat_map(NodeOutage::slow_steps))
             .collect();
+        // One fault must not end the pause of another.
+        steps.retain(|step| {
+            step.action != FaultAction::Resume
+                || !self.pause.iter().any(|it| it.covers(step.node, step.at_ns))
+        });
         steps.sort_by_key(|step| step.at_ns);
         steps
     }
@@ -190,9 +221,12 @@ impl fmt::Display for InjectedFaults {
                 words.push(format!("{} % {what}", f64::from(ppm) / f64::from(ALL_PPM / 100)));
             }
         }
-        for (events, what) in
-            [(&self.kill, "kill"), (&self.pause, "pause"), (&self.cut, "partition")]
-        {
+        for (events, what) in [
+            (&self.kill, "kill"),
+            (&self.pause, "pause"),
+            (&self.cut, "partition"),
+            (&self.slow, "slow"),
+        ] {
             words.extend(events.iter().map(|event| format!("{what} {event}")));
         }
         f.write_str(&words.join(", "))
@@ -244,6 +278,20 @@ mod tests {
                 (0, FaultAction::Start)
             ]
         );
+    }
+
+    #[test]
+    fn a_slow_node_runs_half_of_the_time_unless_it_is_paused() {
+        let slow = vec![parse_outage("a@1s..1700ms").unwrap()];
+        let mut faults = InjectedFaults { slow, ..InjectedFaults::default() };
+        let times_ms = |faults: &InjectedFaults, action| -> Vec<u64> {
+            let steps = faults.steps().into_iter().filter(|it| it.action == action);
+            steps.map(|it| it.at_ns / NS_PER_MS).collect()
+        };
+        assert_eq!(times_ms(&faults, FaultAction::Pause), [1_000, 1_300, 1_600]);
+        assert_eq!(times_ms(&faults, FaultAction::Resume), [1_150, 1_450, 1_700]);
+        faults.pause.push(parse_outage("a@1200ms..2s").unwrap());
+        assert_eq!(times_ms(&faults, FaultAction::Resume), [1_150, 2_000]);
     }
 
     #[test]

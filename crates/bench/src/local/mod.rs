@@ -9,6 +9,7 @@ mod node;
 mod status;
 
 pub use self::cluster::{LocalCluster, LocalClusterConfig, delaying_relay, exact_table};
+pub(crate) use self::faults::SLOW_STOP_NS;
 pub use self::faults::{
     FaultAction, FaultStep, InjectedFaults, LinkProfile, NodeOutage, node_name, parse_outage,
     parse_percent,

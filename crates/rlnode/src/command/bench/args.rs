@@ -70,7 +70,7 @@ pub(super) struct ReportArgs {
     #[arg(long, value_name = "BOUND", value_parser = parse_overshoot)]
     max_overshoot: Option<OvershootBound>,
     /// Most honest checks that may be denied; one key may lose ten times this part [default: 0.5%,
-    /// and no bound under faults]
+    /// and no bound under faults other than --slow]
     #[arg(long, value_name = "PERCENT", value_parser = parse_percent)]
     max_denied: Option<u32>,
     /// Highest p99 of the latency [default: no bound]
@@ -103,6 +103,9 @@ pub(super) struct LocalArgs {
     /// Pause a node, and resume it
     #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_outage)]
     pause: Vec<NodeOutage>,
+    /// Stop a node for 150 ms of every 300, and judge the clients of the others as without a fault
+    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_outage)]
+    slow: Vec<NodeOutage>,
     /// Program to start as the nodes [default: this one]
     #[arg(long, value_name = "PATH")]
     pub(super) rlnode: Option<PathBuf>,
@@ -169,6 +172,7 @@ impl LocalArgs {
             kill: self.crash.clone(),
             pause: self.pause.clone(),
             cut: self.partition.clone(),
+            slow: self.slow.clone(),
         }
     }
 }
