@@ -11,8 +11,13 @@ use crate::time::PATIENCE;
 use crate::wait_until;
 
 /// The path of the program under test. Cargo puts it one folder above the tests' own programs.
+/// `RLNODE_TEST_PROGRAM` may give the absolute path of another build.
 pub fn rlnode_path() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
+        #[expect(clippy::disallowed_methods, reason = "whoever runs the tests sets it")]
+        if let Ok(path) = std::env::var("RLNODE_TEST_PROGRAM") {
+            return path;
+        }
         let test = std::env::current_exe().expect("the path of this test");
         let folder = test.ancestors().nth(2).expect("the folder of a build profile");
         folder.join("rlnode").to_str().expect("a path in UTF-8").to_owned()

@@ -2,6 +2,7 @@
 
 mod algorithms;
 mod dialing;
+mod discovery;
 mod distance;
 #[cfg(feature = "exact")]
 mod exact;
@@ -17,6 +18,7 @@ mod regions;
 mod reload_peers;
 mod renewal;
 mod replication;
+mod sick;
 mod tails;
 mod trust;
 mod upgrade;
