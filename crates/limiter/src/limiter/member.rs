@@ -1,0 +1,76 @@
+//! The calls that concern the replication of a cluster member.
+
+use super::Limiter;
+use crate::bucket::SyncState;
+use crate::history::HistoryGuard;
+use crate::model::{BucketId, BucketState, Freshness, ShareCounts};
+use crate::plan::Plan;
+use crate::replica::Replica;
+use crate::store::OpenBucket;
+
+/// # Cluster members
+impl Limiter {
+    /// Returns the handle through which the cluster state machine replicates buckets.
+    ///
+    /// # Panics
+    /// Panics unless the limiter comes from [`Limiter::new_member`].
+    pub fn replica(&self) -> Replica<'_> {
+        Replica::new(self.state.pin(), self.sync_state(), &self.state.history, &self.regrouping)
+    }
+
+    /// Keeps other threads from publishing, receiving or merging usage, until the result is
+    /// dropped. The sync thread holds this during each step. Any other holder thus finds that the
+    /// published usage of the buckets matches the history. Checks continue. Calls may nest.
+    pub fn lock_history(&self) -> HistoryGuard<'_> {
+        self.state.history.lock()
+    }
+
+    /// Returns the values that checks and the sync thread exchange.
+    ///
+    /// # Panics
+    /// Panics unless the limiter comes from [`Limiter::new_member`].
+    pub fn sync_state(&self) -> &SyncState {
+        self.state.sync.as_ref().expect("only a member's limiter replicates")
+    }
+
+    /// Returns whether an early flush was requested since the last call. Call this after a check,
+    /// and wake the sync thread if it returns `true`.
+    pub fn flush_wanted(&self) -> bool {
+        self.state.sync.as_deref().is_some_and(SyncState::take_flush_wanted)
+    }
+
+    /// Returns the `freshness` and `stale_ms` that decisions report.
+    pub fn freshness(&self) -> (Freshness, u32) {
+        self.state.freshness()
+    }
+
+    /// Returns the share counters since startup. This visits every shard.
+    pub fn share_counts(&self) -> ShareCounts {
+        let Some(sync) = &self.state.sync else { return ShareCounts::default() };
+        let mut counts = sync.counts();
+        self.state.store.count_rows(&mut counts);
+        counts
+    }
+
+    /// Returns the deepest debt of any bucket since startup for each rule of `plan`, in rule order
+    /// and in units rounded up. Debt comes from overshoot and debits. A standalone node returns
+    /// zeros.
+    pub fn deepest_debts(&self, plan: &Plan) -> Vec<u64> {
+        match &self.state.sync {
+            Some(sync) => sync.deepest_debts(plan.rules().iter().map(|rule| rule.rule_number)),
+            None => vec![0; plan.rules().len()],
+        }
+    }
+
+    /// Returns the state of `bucket` at `now_ns`, or `None` if the rule does not exist or the node
+    /// is standalone.
+    pub fn bucket_state(&self, now_ns: u64, bucket: BucketId) -> Option<BucketState> {
+        self.state.sync.as_ref()?;
+        let plan = self.state.pin();
+        plan.lock(now_ns, bucket.hash).with(bucket, |shard, open| {
+            let mut copy = OpenBucket::new(bucket, plan.parameters_of(bucket));
+            copy.record = open.record.clone();
+            shard.state(&mut copy)
+        })
+    }
+}
