@@ -9,9 +9,7 @@ use crate::model::{Accuracy, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickPar
 
 /// The units that a bucket's first-ranked node may have in flight, however small its share is.
 pub(super) const SLACK: u64 = 1;
-/// The units that the first-ranked node may have in flight if no peer has demand.
-pub(super) const TRUST: u64 = 1;
-/// Like [`TRUST`], but for every node, if the accuracy is `fast`.
+/// The units of a `fast` limit that every node may have in flight if no peer has demand.
 pub(super) const TRUST_FAST: u64 = 8;
 /// See [`Parameters::unpublished_max`].
 const UNPUBLISHED_PART: u64 = 8;
@@ -320,11 +318,10 @@ impl Clone for LargerUnits {
 
 /// Units of a bucket of `burst` that a node may have in flight however small its share is.
 pub(super) fn extra_units(accuracy: Accuracy, burst: u64) -> u64 {
-    let trust = match accuracy {
-        Accuracy::Balanced => TRUST,
-        Accuracy::Fast => TRUST_FAST,
-    };
-    SLACK.max(trust.min(burst / 2))
+    match accuracy {
+        Accuracy::Balanced => SLACK,
+        Accuracy::Fast => SLACK.max(TRUST_FAST.min(burst / 2)),
+    }
 }
 
 /// The longest sync interval that the configuration allows.

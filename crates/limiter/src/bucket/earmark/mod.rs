@@ -126,12 +126,11 @@ impl Earmarks {
         self.has_news || self.queue.units().unpublished > 0
     }
 
-    /// Whether deferred checks have earmarked, and no earlier earmark is in flight. Those that
-    /// come meanwhile share one delta, so a busy key sends one per round trip.
+    /// Whether deferred checks have earmarked, and no earlier one has an earmark in flight. Those
+    /// that come meanwhile share one delta, so a busy key sends one per round trip.
     pub(super) fn is_flush_due(&self) -> bool {
         let queue = self.queue.units();
-        let is_in_flight = |kept: KeptUnits| matches!(kept.progress, Progress::InFlight(_));
-        queue.unpublished > 0 && queue.in_flight == 0 && !self.kept.is_some_and(is_in_flight)
+        queue.unpublished > 0 && queue.in_flight == 0
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -8,7 +8,7 @@ use super::demand::{DemandFraction, IDLE};
 use super::earmark::{Earmarks, OwnEarmarks};
 use super::group::GroupView;
 use super::hot::HotState;
-use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
+use super::parameters::{Parameters, SLACK, TRUST_FAST};
 use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
@@ -137,13 +137,14 @@ impl Share {
             let ranks = units - if has_cushion { units / CUSHION_PART } else { 0 };
             ranks >= self.reach as u64 || view.rank(hash) < ranks
         };
-        let (slack, trust) = match parameters.accuracy {
-            Accuracy::Fast => (SLACK, TRUST_FAST),
-            Accuracy::Balanced if gets_a_unit() => (SLACK, TRUST),
-            Accuracy::Balanced => (0, 0),
-        };
-        let trusted = if self.demand.1 < IDLE { parameters.ticks(trust).min(free / 2) } else { 0 };
-        earned.max(parameters.ticks(slack).min(free)).max(trusted)
+        let topped_up = earned.max(parameters.ticks(SLACK).min(free));
+        match parameters.accuracy {
+            Accuracy::Fast if self.demand.1 < IDLE => {
+                topped_up.max(parameters.ticks(TRUST_FAST).min(free / 2))
+            }
+            Accuracy::Balanced if !gets_a_unit() => earned,
+            Accuracy::Fast | Accuracy::Balanced => topped_up,
+        }
     }
 
     /// The ticks that the nodes divide: the level that all of them can see, without earmarks.
@@ -197,9 +198,8 @@ impl Share {
     /// Units that cause an early flush are never that few. Beside a peer with demand, a busy node
     /// would otherwise always flush before it has enough to claim, and keep the least share.
     pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
-        self.has_only_ranks(parameters)
-            || (parameters.ticks(units) <= self.guaranteed()
-                && !self.is_running_out(parameters, saturated(units.into())))
+        parameters.ticks(units) <= self.guaranteed()
+            && !self.is_running_out(parameters, saturated(units.into()))
     }
 
     /// The least share of any node, in a bucket that is not small.
@@ -208,10 +208,9 @@ impl Share {
     }
 
     /// Whether the usage in flight would still pass, after the peers' news. Single units beyond
-    /// the earned share count only while no peer can have earned those too.
+    /// the earned share count only in a small bucket, where no peer can have earned those too.
     pub(super) fn covers_unseen(&self, parameters: &Parameters) -> bool {
-        let has_ranks =
-            self.has_only_ranks(parameters) || (parameters.may_wait() && self.demand.1 < IDLE);
+        let has_ranks = self.has_only_ranks(parameters);
         self.unseen <= if has_ranks { self.allowance } else { self.earned(parameters) }
     }
 
