@@ -26,6 +26,15 @@ FLEETS = [
     "rlnode-sim fleet zipf N=9 rtt=150 seconds=2",
     "rlnode-sim fleet zipf N=9 rtt=150 seconds=2 --algorithm sliding-window",
 ]
+SICK_FLEETS = [
+    "rlnode-sim fleet 5/15m 100/min zipf checks=125 seconds=2 N=8"
+    " stall death lag far skipping waiting",
+    "rlnode-sim fleet zipf checks=125 seconds=20 N=8 loss skipping waiting",
+    "rlnode-sim fleet 5/15m zipf checks=30 seconds=2 N=32"
+    " three-stalls skipping waiting",
+    "rlnode-sim fleet 5/15m zipf checks=15 seconds=2 N=64 stall death skipping waiting",
+    "rlnode-sim fleet 5/15m 100/min floods seconds=2 N=3 N=8 stall slow-link lag",
+]
 
 
 def attacks(reader: Reader) -> Iterator[str]:
@@ -78,6 +87,16 @@ SECTIONS = [
         [simulation.md](simulation.md#fleets) has the method.""",
         FLEETS,
         partial(tables, FLEETS),
+        parallel=True,
+        programs=["rlnode-sim"],
+    ),
+    Section(
+        "A sick host",
+        """The same simulated fleets with a [fault](simulation.md#fleets), on a LAN and
+        with the default wait of 8 ms. Denials and times are those of honest keys at
+        healthy members. *Waiting* is `wait_for_late_peers = true`.""",
+        SICK_FLEETS,
+        partial(tables, SICK_FLEETS),
         parallel=True,
         programs=["rlnode-sim"],
     ),

@@ -12,8 +12,11 @@ use limiter::{
 };
 use rng::Rng;
 use wire::peer::RefusalReason;
+use wire::peer::{PeerDecoded, PeerFrame, decode_peer, write_answer, write_hello};
 
 use crate::config::{MS, SECOND};
+use crate::link::hello::RECEIPTS;
+use crate::output::encode;
 use crate::{
     Channel, Cluster, ClusterEvent, Counts, Identity, LinkId, Mismatch, NodeSettings, Output,
     PeerState, PeerStatus, Readiness, Status,
@@ -48,6 +51,21 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
         forget_isolated_after_ns: None,
         waits_for_late_peers: false,
         keep_for_ns: 2 * SECOND,
+    }
+}
+
+/// Removes the capability for receipts from a frame of the handshake.
+fn hide_receipts(frame: Arc<[u8]>) -> Arc<[u8]> {
+    match decode_peer(&frame) {
+        Ok(PeerDecoded::Frame(PeerFrame::Hello(mut hello))) => {
+            hello.capabilities &= !RECEIPTS;
+            encode(|out| write_hello(out, &hello).unwrap())
+        }
+        Ok(PeerDecoded::Frame(PeerFrame::Answer(mut answer))) => {
+            answer.hello.capabilities &= !RECEIPTS;
+            encode(|out| write_answer(out, &answer).unwrap())
+        }
+        _ => frame,
     }
 }
 
@@ -195,6 +213,8 @@ pub(super) struct Network {
     pub(super) authorities: BTreeMap<&'static str, &'static str>,
     /// Frames that never arrive: the receiver and the frame's type.
     pub(super) lost: Vec<(&'static str, u8)>,
+    /// A node whose links have no receipts, as if it ran release 0.3.0.
+    pub(super) without_receipts: Option<&'static str>,
     /// A connection whose frames wait.
     pub(super) stalled: Option<LinkId>,
     /// Frames that arrived: the receiver and the frame's type.
@@ -217,6 +237,7 @@ impl Network {
             identities: BTreeMap::new(),
             authorities: BTreeMap::new(),
             lost: Vec::new(),
+            without_receipts: None,
             stalled: None,
             arrived: Vec::new(),
         }
@@ -580,7 +601,10 @@ impl Network {
             let node = self.nodes.get_mut(to).unwrap();
             match item {
                 Item::Frame(bytes) if self.lost.contains(&(to, bytes[0])) => {}
-                Item::Frame(bytes) => {
+                Item::Frame(mut bytes) => {
+                    if self.without_receipts.is_some_and(|it| it == from || it == to) {
+                        bytes = hide_receipts(bytes);
+                    }
                     self.arrived.push((to, bytes[0]));
                     node.cluster.received(now_ns, LinkId(id), &bytes);
                 }

@@ -500,3 +500,17 @@ fn usage_that_needs_an_early_flush_claims_a_share_beside_a_busy_peer() {
         group.deliver(1, START, &deltas);
     }
 }
+
+#[test]
+fn a_skipped_peer_does_not_starve_a_denied_key_with_a_burst_of_one() {
+    let group = Group::sharing(3, bucket(1, 1, SECOND));
+    group.nodes.iter().for_each(|node| node.sync_state().set_skipped_peers(1));
+    let first = (0..3).find(|at| {
+        let fresh = Group::sharing(3, bucket(1, 1, SECOND));
+        fresh.passes(*at, START, "k", 1) == 1
+    });
+    for now_ns in (0..5).map(|second| START + second * SECOND) {
+        assert_eq!(group.passes(first.unwrap(), now_ns, "k", 3), 1);
+        group.sync_round(now_ns);
+    }
+}
