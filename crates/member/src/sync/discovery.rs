@@ -119,7 +119,7 @@ impl SyncLoop {
         let listed = self.found.addresses();
         for &address in &listed {
             let is_vacant = self.dialer.seeks(address, |node| self.linked.contains(node));
-            if is_vacant && self.departures.node_at(address).is_none() {
+            if is_vacant && !self.departures.contains(address) {
                 let told = self.peer_links().find_map(|(_, open)| open.contacts.left.get(&address));
                 if let Some(node) = told.cloned() {
                     self.departures.add(now_ns, address, &node);
