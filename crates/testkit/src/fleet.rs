@@ -43,6 +43,13 @@ impl Fleet {
         Self::with(names, "name = \"test\"", limits)
     }
 
+    /// Like [`Self::new`], for a test with a tight bound on concurrent checks. A busy machine makes
+    /// nodes late, and only members that wait for those keep such a bound.
+    #[track_caller]
+    pub fn waiting(names: &[&str], limits: &str) -> Self {
+        Self::with(names, "name = \"test\"\nwait_for_late_peers = true", limits)
+    }
+
     /// Like [`Self::new`], with custom `[cluster]` settings, which must include `name`.
     #[track_caller]
     pub fn with(names: &[&str], lines: &str, limits: &str) -> Self {
@@ -276,6 +283,7 @@ pub fn drain(nodes: &[&Node], key: &str) -> usize {
     loop {
         let before = passed;
         for node in nodes {
+            nodes.iter().for_each(|sender| await_acknowledged(sender, node));
             let mut client = node.client(Listener::Stream);
             while check_batch(&mut client, key, 1, SHORT_WAIT) == 1 {
                 passed += 1;
@@ -287,6 +295,16 @@ pub fn drain(nodes: &[&Node], key: &str) -> usize {
         // Let the latest usage replicate before the next round.
         pause(SYNC_DEADLINE / 5);
     }
+}
+
+/// Waits until `peer` has all batches of `sender`. On a busy machine it may have been skipped, and
+/// would then spend its share of units that are gone.
+#[track_caller]
+fn await_acknowledged(sender: &Node, peer: &Node) {
+    await_cluster(sender, "has its batches acknowledged", |cluster| {
+        let mut peers = cluster["peers"].as_array().into_iter().flatten();
+        peers.all(|it| it["name"] != peer.fixture().node() || it["unacknowledged"] == 0)
+    });
 }
 
 /// Waits until `key` has exactly `units` left on `node`.

@@ -146,10 +146,20 @@ fn a_join_under_load_hands_out_nothing_twice() {
 /// Pauses of 0.4 s are too short for the peers to declare the node unreachable. Every check gets an
 /// answer.
 #[test]
-fn a_node_that_is_paused_again_and_again_costs_nothing() {
+fn a_node_that_is_paused_again_and_again_costs_nothing_if_its_peers_wait() {
+    pause_again_and_again("wait_for_late_peers = true", 0);
+}
+
+#[test]
+fn a_paused_node_that_is_skipped_costs_a_share_at_most() {
+    pause_again_and_again("", SHARE + BASE_OVERSHOOT);
+}
+
+#[track_caller]
+fn pause_again_and_again(setting: &str, overshoot_max: i64) {
     const PAUSES: usize = 4;
     // A busy machine prolongs the pauses, and they must not become partitions.
-    let cluster = format!("{CLUSTER}\nfailure_timeout = \"3s\"");
+    let cluster = format!("{CLUSTER}\nfailure_timeout = \"3s\"\n{setting}");
     let fleet = Fleet::with(&NAMES, &cluster, &load::limits());
     let nodes = fleet.start();
     let load = Load::on(&nodes, CHECK_INTERVAL);
@@ -161,7 +171,7 @@ fn a_node_that_is_paused_again_and_again_costs_nothing() {
     }
     pause(PHASE);
     let outcome = load.stop();
-    outcome.assert_invariants(&nodes, 0);
+    outcome.assert_invariants(&nodes, overshoot_max);
     assert!(outcome.utilisation_percent() >= 85, "{outcome}");
 }
 

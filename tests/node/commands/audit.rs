@@ -48,7 +48,7 @@ fn load(nodes: &[Node], keys: &[&str]) -> Vec<u64> {
 /// The recorded usage is exact, and the worst window of each key contains all of it.
 #[test]
 fn the_audit_matches_the_decisions_that_clients_received() {
-    let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
+    let fleet = Fleet::waiting(&["a", "b", "c"], RECORDED);
     let nodes = fleet.start();
     pause(SETTLED);
     let mut passed = load(&nodes, &["alice", "bob", "carol"]);

@@ -36,7 +36,7 @@ fn both() -> String {
 /// One node, and then three.
 fn on_one_and_three(limits: &str, test: impl Fn(&[Node])) {
     test(&[Node::start(&Config::new(limits))]);
-    test(&Fleet::new(&NAMES, limits).start());
+    test(&Fleet::waiting(&NAMES, limits).start());
 }
 
 fn post(http: &mut HttpConnection, route: &str, body: &Value) -> Value {

@@ -395,6 +395,12 @@ impl Context<'_> {
         if let (Measure::Latency, Some(most)) = (measure, self.thresholds.latency) {
             return to_ns(Duration::from_secs_f64(figures.p99_ms / 1e3).saturating_sub(most));
         }
+        // A node that stalls for a few milliseconds is skipped, however long its callers wait.
+        if measure == Measure::Overshoot
+            && figures.overshoot <= self.skipping_price(rule, usize::MAX) as f64
+        {
+            return BEARABLE_NS_MIN;
+        }
         // A delay harms a check that cannot wait that long, or a key whose checks pile up meanwhile.
         let wait_ns = self.recording.max_wait_us.map_or(WAIT_MARGIN_NS, |us| {
             let round_trip_us = self.recording.cluster.round_trip_us.unwrap_or_default();
@@ -409,15 +415,20 @@ impl Context<'_> {
         wait_ns.min(pile_up_ns).clamp(BEARABLE_NS_MIN, BEARABLE_NS_MAX)
     }
 
-    /// The threshold without slow members, plus half a burst and one unit for each that the others
-    /// can skip. They skip only a minority, and never for an exact limit.
+    /// Half a burst and one unit for each of the `late` members that the others can skip. They skip
+    /// only a minority, and never for an exact limit.
+    fn skipping_price(&self, rule: TestedRule<'_>, late: usize) -> u64 {
+        let burst = capacity(rule.quota());
+        let skipped = late.min(self.recording.cluster.members.len().saturating_sub(1) / 2);
+        let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
+        price.saturating_mul(skipped as u64)
+    }
+
+    /// The threshold without slow members, plus the price of skipping those.
     fn default_overshoot(&self, rule: TestedRule<'_>) -> Option<u64> {
         let cluster = &self.recording.cluster;
         let found = self.promise(rule, cluster.has_outages())?.worst_found;
-        let burst = capacity(rule.quota());
-        let skipped = cluster.slow_members().min(cluster.members.len().saturating_sub(1) / 2);
-        let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
-        let added = price.saturating_mul(skipped as u64);
+        let added = self.skipping_price(rule, cluster.slow_members());
         Some(found.min(self.unshared_half(rule)).saturating_add(added))
     }
 
