@@ -14,6 +14,9 @@ pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
 /// The longest failure timeout. An earmark of a peer lasts only a little longer.
 pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
+/// The longest time between two pings of the transport.
+const PING_EVERY_NS: u64 = 100 * MS;
+
 /// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.
 const CHUNK_ROUND_TRIPS: u64 = 6;
 
@@ -50,6 +53,12 @@ impl PeerTimeouts {
     /// fails together with any other peer, and its link yields to a new connection.
     pub(crate) fn suspect_ns(self) -> u64 {
         self.0 / 2
+    }
+
+    /// A peer that is silent for this long may have lost this node already. The last ping that it
+    /// got can be one interval older than the last frame that it sent.
+    pub(crate) fn given_up_ns(self) -> u64 {
+        self.0 - PING_EVERY_NS
     }
 
     /// A link that is lost sooner than this is a flap.

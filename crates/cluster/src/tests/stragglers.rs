@@ -73,6 +73,27 @@ fn a_denied_key_leaves_the_part_of_a_skipped_peer_alone() {
     assert_eq!(flood(&mut net), 20);
 }
 
+/// The peer noticed the cut first, and spent its quota while the others spent the whole refill.
+#[test]
+fn only_denied_keys_pause_once_a_skipped_peer_may_have_begun_a_partition() {
+    let mut net = Network::new();
+    let limit = bucket("l", 50, 3_600_000);
+    FIVE.into_iter().for_each(|name| net.start(name, config(name, 5), vec![limit.clone()]));
+    net.run(2 * SECOND);
+    net.node("e").paused = true;
+    let flood_until_silent_for = |net: &mut Network, ms| {
+        let mut passed = 0;
+        while net.peer("a", "e").heard_ms.unwrap() < ms {
+            passed += net.spend("a", 20);
+            net.run(5 * MS);
+        }
+        passed
+    };
+    assert!(flood_until_silent_for(&mut net, 430) > 200);
+    assert_eq!(flood_until_silent_for(&mut net, 490), 0);
+    assert_eq!(net.spend_key("a", b"honest", 5), 5);
+}
+
 #[test]
 fn a_node_can_be_told_to_wait_for_every_peer() {
     let mut net = Network::new();

@@ -263,7 +263,7 @@ impl BatchSender {
         // The buckets must set these peers' part aside before any share is free again.
         let freed_end = end.max(self.log.freed_end());
         let behind = late.iter().filter(|peer| self.peers[*peer].acked < freed_end);
-        cx.limiter.sync_state().set_skipped_peers(behind.count());
+        cx.limiter.sync_state().set_skipped_peers(parts_aside(cx, members, behind.collect()));
 
         self.log.free_acknowledged(self.lowest_ack(members.reachable()), |deltas| free(cx, deltas));
         self.log.free_acknowledged(end, |deltas| {
@@ -323,6 +323,16 @@ impl BatchSender {
         }
         cx.counts.batches_sent += 1;
     }
+}
+
+/// Returns for how many members a denied key leaves a part of its burst alone.
+///
+/// A `skipped` peer that has given up on this node spends its partition quota, and with that a part
+/// of the refill. From the moment that it may have, such keys pause until this node notices too.
+fn parts_aside(cx: &NodeContext, members: &Membership, skipped: Members) -> usize {
+    let may_have_split =
+        |peer| cx.elapsed_ns(members.link(peer).heard_ns) >= cx.timeouts.given_up_ns();
+    if skipped.iter().any(may_have_split) { members.reached() } else { skipped.len() }
 }
 
 /// Takes a batch out of this node's shares, and wakes the checks that wait for its buckets.
