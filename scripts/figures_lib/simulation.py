@@ -27,11 +27,15 @@ FLEETS = [
     "rlnode-sim fleet zipf N=9 rtt=150 seconds=2 --algorithm sliding-window",
 ]
 SICK_FLEETS = [
-    "rlnode-sim fleet 5/15m 100/min zipf checks=125 seconds=2 N=8"
-    " stall death lag far skipping waiting",
+    (
+        "rlnode-sim fleet 5/15m 100/min zipf checks=125 seconds=2 N=8"
+        " stall death lag far skipping waiting"
+    ),
     "rlnode-sim fleet zipf checks=125 seconds=20 N=8 loss skipping waiting",
-    "rlnode-sim fleet 5/15m zipf checks=30 seconds=2 N=32"
-    " three-stalls skipping waiting",
+    (
+        "rlnode-sim fleet 5/15m zipf checks=30 seconds=2 N=32"
+        " three-stalls skipping waiting"
+    ),
     "rlnode-sim fleet 5/15m zipf checks=15 seconds=2 N=64 stall death skipping waiting",
     "rlnode-sim fleet 5/15m 100/min floods seconds=2 N=3 N=8 stall slow-link lag",
 ]
