@@ -140,6 +140,9 @@ fn describe(frame: &PeerFrame<'_>) -> String {
             });
             format!("batch {} {deltas:?}", batch.seq)
         }
+        PeerFrame::Receipts(it) => {
+            format!("receipts {} {:?}", it.next, it.receipts().collect::<Vec<_>>())
+        }
         PeerFrame::Resync(resync) => {
             let backlog_entries: Vec<BacklogEntry> = resync.backlog_entries().collect();
             assert_eq!(backlog_entries.len(), resync.backlog_entries().len());
