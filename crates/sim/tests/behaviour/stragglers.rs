@@ -103,3 +103,17 @@ fn three_cuts_in_turn_add_up_unless_the_members_wait() {
     assert!((502..=3 * 501).contains(&skipping), "{skipping}");
     assert_eq!(waiting, 0);
 }
+
+/// The member is like a stalled host that answers its waiting clients before it reads its links.
+/// The others have denied nothing yet when they skip it.
+#[test]
+fn a_flood_of_a_new_key_leaves_a_skipped_member_its_part() {
+    for (nodes, all) in [(3, "7"), (8, "ff")] {
+        let attack = Attack::parse(&format!(
+            "N={nodes} seed=1 mode=balanced burst=100 window=3600000 wait=8 delay=250 jitter=0 \
+             loss=0 ask=0:{all}:1:1:1:0:0 ask=510000:{all}:0:100:1:0:0 cut=500000:600000:1:0"
+        ));
+        let scenario = attack.unwrap().scenario_with_quiet_end();
+        assert_eq!(AttackDamage::of(&scenario, &run_checked(&scenario).0).units, 0, "N={nodes}");
+    }
+}

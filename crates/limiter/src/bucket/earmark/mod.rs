@@ -47,6 +47,8 @@ pub(crate) struct Earmarks {
     has_seen_unspent: bool,
     /// This node denied a check, and no peer has reported demand since.
     has_denied_last: bool,
+    /// Until when the bucket counts as [overbooked](Self::is_overbooked).
+    overbooked_until_ns: Option<u64>,
 }
 
 /// This node's part of a bucket's earmarks, as a check sees it.
@@ -99,6 +101,18 @@ impl Earmarks {
 
     pub(super) fn is_contested(&self) -> bool {
         self.is_contested
+    }
+
+    /// Whether the nodes have recently earmarked more units than were left.
+    pub(super) fn is_overbooked(&self) -> bool {
+        self.overbooked_until_ns.is_some()
+    }
+
+    /// Notes whether the earmarks exceed the units that are `left`.
+    pub(super) fn note_overbooking(&mut self, left: u64, now_ns: u64) {
+        if self.units() > left {
+            self.overbooked_until_ns = Some(now_ns.saturating_add(LIFETIME_NS));
+        }
     }
 
     /// Units that all nodes have earmarked.
@@ -280,6 +294,7 @@ impl Earmarks {
             (self.has_news, self.has_seen_unspent) = (true, true);
         }
         self.of_peers.retain(|it| now_ns < it.until_ns);
+        self.overbooked_until_ns.take_if(|until_ns| now_ns >= *until_ns);
     }
 
     /// Handles a new delta of `spent` units, with which the bucket has `open_deltas` unacknowledged

@@ -149,7 +149,9 @@ impl ReplicatedBucket<'_> {
         if earmarks.own_units() > 0 {
             let left = self.share_in_group().remaining(self.parameters);
             let first = self.peers.group.view.before(self.id.hash);
+            let now_ns = self.now.ns;
             let shrink = |it: &mut Earmarks| {
+                it.note_overbooking(left, now_ns);
                 it.shrink_to(left.saturating_sub(it.of_peers(|peer| first.contains(peer))))
             };
             if self.earmarks().is_some_and(shrink) {

@@ -93,7 +93,7 @@ impl Share {
             round_trip_ns: u32::try_from(sync.round_trip().least_ns).unwrap_or(u32::MAX),
         };
         if group.reach > 1 {
-            if share.has_recent_denial {
+            if share.has_recent_denial || earmarks.is_some_and(Earmarks::is_overbooked) {
                 share.set_aside(parameters, sync.skipped_peers());
             }
             share.allowance = share.divide(parameters, &group.view, hash);
@@ -106,7 +106,7 @@ impl Share {
     }
 
     /// Leaves an equal part of the burst alone for each of the `skipped` peers, as if they had
-    /// earmarked it. A key that is being denied takes all that it can get, also from them. The
+    /// earmarked it. A key above its limit takes all that it can get, also from them. The
     /// result is rounded down to whole units, so that a small limit still passes something.
     #[inline]
     fn set_aside(&mut self, parameters: &Parameters, skipped: usize) {
