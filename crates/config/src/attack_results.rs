@@ -97,9 +97,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 69,
         },
         disturbed: Find {
-            permille: 780,
+            permille: 826,
             class: "disturbed",
-            seed: 300,
+            seed: 400,
             units: 49,
             units_class: "disturbed",
             units_seed: 17,
@@ -113,9 +113,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 7,
         },
         fast_disturbed: Find {
-            permille: 831,
+            permille: 1072,
             class: "disturbed",
-            seed: 302,
+            seed: 402,
             units: 47,
             units_class: "disturbed",
             units_seed: 67,
@@ -132,9 +132,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 301,
         },
         disturbed: Find {
-            permille: 992,
+            permille: 967,
             class: "disturbed",
-            seed: 300,
+            seed: 400,
             units: 98,
             units_class: "disturbed",
             units_seed: 301,
@@ -148,12 +148,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 23,
         },
         fast_disturbed: Find {
-            permille: 1369,
+            permille: 1395,
             class: "disturbed",
-            seed: 302,
-            units: 121,
+            seed: 402,
+            units: 122,
             units_class: "disturbed",
-            units_seed: 303,
+            units_seed: 403,
         },
     },
     Worst {
@@ -167,12 +167,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 1455,
+            permille: 1378,
             class: "disturbed",
-            seed: 300,
-            units: 80,
+            seed: 400,
+            units: 78,
             units_class: "disturbed",
-            units_seed: 301,
+            units_seed: 401,
         },
         fast_undisturbed: Find {
             permille: 85,
@@ -183,12 +183,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 27,
         },
         fast_disturbed: Find {
-            permille: 1617,
+            permille: 1629,
             class: "disturbed",
-            seed: 302,
-            units: 153,
+            seed: 402,
+            units: 156,
             units_class: "disturbed",
-            units_seed: 303,
+            units_seed: 403,
         },
     },
     Worst {
@@ -202,12 +202,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 1949,
+            permille: 1247,
             class: "disturbed",
-            seed: 300,
-            units: 170,
+            seed: 400,
+            units: 178,
             units_class: "disturbed",
-            units_seed: 301,
+            units_seed: 401,
         },
         fast_undisturbed: Find {
             permille: 90,
@@ -218,9 +218,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 1783,
+            permille: 1790,
             class: "disturbed",
-            seed: 302,
+            seed: 402,
             units: 176,
             units_class: "disturbed",
             units_seed: 303,
@@ -237,10 +237,10 @@ pub const WORST: [Worst; 7] = [
             units_seed: 21,
         },
         disturbed: Find {
-            permille: 1377,
+            permille: 1357,
             class: "disturbed",
             seed: 300,
-            units: 4,
+            units: 0,
             units_class: "disturbed",
             units_seed: 301,
         },
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-28", commit: "ff36684f", runs: 228_821 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-28", commit: "6c33f8f0", runs: 231_465 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
