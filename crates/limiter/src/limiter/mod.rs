@@ -248,6 +248,26 @@ impl Limiter {
         service_limits::find(&self.state, now_ns, request, &decision.verdict)
     }
 
+    /// Like [`Limiter::check`]. If that decides, it replaces `limits` by the decision's
+    /// [`Limiter::service_limits`]. A deferred check leaves `limits` empty.
+    ///
+    /// # Errors
+    /// See [`Limiter::decide`].
+    pub fn check_with_limits<'l>(
+        &'l self,
+        now_ns: u64,
+        request: &Request<'_>,
+        may_defer: bool,
+        limits: &mut Vec<ServiceLimit<'l>>,
+    ) -> Result<Answer<'l>, RequestError> {
+        limits.clear();
+        let answer = self.check(now_ns, request, may_defer)?;
+        if let Answer::Decided(decision) = &answer {
+            *limits = self.service_limits(now_ns, request, decision);
+        }
+        Ok(answer)
+    }
+
     /// Explains how a check with the costs of `request` would be decided at `now_ns`. This
     /// evaluates every rule, and changes no bucket or counter.
     ///
