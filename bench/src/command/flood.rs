@@ -176,9 +176,9 @@ fn start(options: &FloodOptions) -> Result<Server, BenchError> {
     Server::start_node(&NodeConfig {
         program: options.rlnode.as_deref(),
         cpus: options.pin.as_ref().map(|pins| &pins.server),
-        limit: LoadLimit { period_ms: options.rest_s * 1000, burst: BURST },
         memory_mib: options.memory_mib,
-        overrides: &overrides,
+        optional: &[],
+        tables: LoadLimit { period_ms: options.rest_s * 1000, burst: BURST }.to_toml() + &overrides,
     })
 }
 

@@ -136,9 +136,9 @@ fn start(options: &StorageOptions, section: &str) -> Result<Server, BenchError> 
     Server::start_node(&NodeConfig {
         program: options.rlnode.as_deref(),
         cpus: options.pin.as_ref().map(|pins| &pins.server),
-        limit: LoadLimit::DEFAULT,
         memory_mib: DEFAULT_MEMORY_MIB,
-        overrides: section,
+        optional: &[],
+        tables: LoadLimit::DEFAULT.to_toml() + section,
     })
 }
 

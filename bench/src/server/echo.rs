@@ -37,7 +37,7 @@ impl EchoServer {
             LoadListener::Udp => ServerAddress::Udp(self.udp),
             LoadListener::Unix => ServerAddress::Unix(self.folder.path().join(STREAM)),
             LoadListener::Seqpacket => ServerAddress::Seqpacket(self.folder.path().join(SEQPACKET)),
-            LoadListener::Http | LoadListener::HttpUnix => return None,
+            _ => return None,
         };
         Some(LoadTarget { address, codec: Codec::Echo })
     }

@@ -1,6 +1,7 @@
-//! Starts, watches and stops the servers under load. rlnode and Redis share one interface.
+//! Starts, watches and stops the servers under load. rlnode and its competitors share one interface.
 
 mod echo;
+pub(crate) mod nginx;
 mod node;
 mod pair;
 mod preload;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::local::{LocalCluster, LocalNode, StatusExcerpt};
-use bench::process::Process;
+use bench::process::{Folder, Process};
 use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
@@ -19,7 +20,7 @@ use serde::Serialize;
 pub(crate) use self::echo::EchoOptions;
 pub(crate) use self::node::{GivenNode, NodeConfig};
 pub(crate) use self::pair::{NodePair, wait_for_hold};
-pub(crate) use self::preload::{PreloadMemory, per_key, preload};
+pub(crate) use self::preload::{PreloadMemory, per_key, preload, preload_from};
 use crate::procfs::{self, ProcessActivity};
 use crate::traffic::LoadTarget;
 
@@ -28,6 +29,9 @@ pub(crate) const MEMBER_NEW_KEYS_PER_S: u64 = 150_000;
 
 /// A node's default memory cap.
 pub(crate) const DEFAULT_MEMORY_MIB: u64 = 1024;
+
+/// A bucket per key, a bucket per address and a calendar month, as a node's configuration.
+pub(crate) const THREE_LIMITS: &str = include_str!("three_limits/rlnode.toml");
 
 /// The token bucket of every key of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -64,11 +68,15 @@ pub(crate) enum LoadListener {
     Http,
     /// The same over a unix socket.
     HttpUnix,
+    /// `GET /v1/auth` over TCP.
+    Auth,
+    /// `RL.CHECK` over TCP.
+    Redis,
 }
 
 impl LoadListener {
-    /// Every listener.
-    pub(crate) const ALL: [Self; 5] =
+    /// The listeners that a load measures unless it names others.
+    pub(crate) const DEFAULT: [Self; 5] =
         [Self::Udp, Self::Unix, Self::Seqpacket, Self::Http, Self::HttpUnix];
 
     /// The name on the command line and in reports.
@@ -79,6 +87,8 @@ impl LoadListener {
             Self::Seqpacket => "seqpacket",
             Self::Http => "http",
             Self::HttpUnix => "http-unix",
+            Self::Auth => "auth",
+            Self::Redis => "redis",
         }
     }
 
@@ -118,6 +128,16 @@ enum ServerKind {
     Member(LocalCluster),
     Redis(redis::RedisServer),
     Echo(echo::EchoServer),
+    Single(SingleServer),
+}
+
+/// A server that compares with only one of the node's listeners.
+#[derive(Debug)]
+struct SingleServer {
+    process: Process,
+    listener: LoadListener,
+    target: LoadTarget,
+    _folder: Folder,
 }
 
 impl Server {
@@ -134,6 +154,7 @@ impl Server {
             ServerKind::Given(given, _) => given.target(listener),
             ServerKind::Echo(echo) => echo.target(listener),
             ServerKind::Redis(redis) => Some(redis.target(listener.is_unix())),
+            ServerKind::Single(it) => (it.listener == listener).then(|| it.target.clone()),
         }
     }
 
@@ -141,6 +162,7 @@ impl Server {
     pub(crate) fn preload_target(&self) -> LoadTarget {
         match &self.kind {
             ServerKind::Given(given, _) => given.own_target(),
+            ServerKind::Single(it) => it.target.clone(),
             _ => self.target(LoadListener::Unix).expect("a started server has a unix socket"),
         }
     }
@@ -187,6 +209,7 @@ impl Server {
             ServerKind::Given(..) => None,
             ServerKind::Echo(echo) => Some(&echo.process),
             ServerKind::Redis(redis) => Some(&redis.process),
+            ServerKind::Single(it) => Some(&it.process),
         }
     }
 
@@ -232,6 +255,7 @@ impl Server {
             // Dropping the echo server kills it.
             ServerKind::Given(..) | ServerKind::Echo(_) => Ok(()),
             ServerKind::Redis(mut redis) => redis.process.stop(),
+            ServerKind::Single(mut it) => it.process.stop(),
         }
     }
 }
@@ -248,12 +272,11 @@ mod tests {
 
     #[test]
     fn listener_names_match_the_command_line_and_json() {
-        for listener in LoadListener::ALL {
+        for listener in LoadListener::value_variants() {
             let value = listener.to_possible_value().unwrap();
             assert_eq!(value.get_name(), listener.as_str());
             assert_eq!(serde_json::to_value(listener).unwrap(), listener.as_str());
         }
-        assert_eq!(LoadListener::ALL.as_slice(), LoadListener::value_variants());
     }
 
     #[test]

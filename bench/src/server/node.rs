@@ -8,14 +8,14 @@ use std::time::Duration;
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::keys::Keys;
-use bench::local::{LocalNode, NodeSpec, PROGRAM};
+use bench::local::{LocalNode, NodeSpec, OptionalListener, PROGRAM};
 use bench::pin::{CpuList, Pins};
 use rustix::process::Pid;
 
 use super::pair::{start_members, wait_for_hold};
-use super::{LoadLimit, LoadListener, Server, ServerKind};
+use super::{LoadListener, Server, ServerKind};
 use crate::traffic::LoadTarget;
-use crate::traffic::codec::Codec;
+use crate::traffic::codec::{Codec, PageCodec, RedisCommand};
 
 /// The pause between checks of a node that is starting. It bounds the error of its startup time.
 const PROBE_INTERVAL: Duration = Duration::from_micros(100);
@@ -29,20 +29,19 @@ pub(crate) struct NodeConfig<'c> {
     pub(crate) program: Option<&'c Path>,
     /// The node's CPUs, if pinned.
     pub(crate) cpus: Option<&'c CpuList>,
-    /// The bucket of every key.
-    pub(crate) limit: LoadLimit,
     /// Memory for the tables, in MiB.
     pub(crate) memory_mib: u64,
-    /// TOML that follows the limit: its overrides, or further sections.
-    pub(crate) overrides: &'c str,
+    /// The listeners that it needs besides UDP, HTTP and the unix sockets.
+    pub(crate) optional: &'c [OptionalListener],
+    /// The limits and any further sections, as TOML.
+    pub(crate) tables: String,
 }
 
 impl NodeConfig<'_> {
     /// Starts a standalone node, and does not wait for it.
     pub(super) fn spawn(&self) -> Result<LocalNode, BenchError> {
-        let Self { program, cpus, limit, memory_mib, overrides } = *self;
-        let tables = &(limit.to_toml() + overrides);
-        LocalNode::spawn(&NodeSpec { program, cpus, memory_mib, optional: &[], tables })
+        let Self { program, cpus, memory_mib, optional, ref tables } = *self;
+        LocalNode::spawn(&NodeSpec { program, cpus, memory_mib, optional, tables })
     }
 }
 
@@ -59,6 +58,14 @@ impl LoadListener {
             }
             Self::Http => http(ServerAddress::Tcp(listeners.http)),
             Self::HttpUnix => http(ServerAddress::Unix(unix.with_extension("http"))),
+            Self::Auth => LoadTarget {
+                address: ServerAddress::Tcp(listeners.http),
+                codec: Codec::Get(PageCodec::auth(true)),
+            },
+            Self::Redis => LoadTarget {
+                address: ServerAddress::Tcp(listeners.redis),
+                codec: Codec::Command(RedisCommand::Check),
+            },
         }
     }
 }
@@ -179,7 +186,7 @@ mod tests {
             let node: GivenNode = text.parse().unwrap();
             assert_eq!(node.listener, listener);
             let sent: Vec<_> =
-                LoadListener::ALL.into_iter().filter(|d| node.target(*d).is_some()).collect();
+                LoadListener::DEFAULT.into_iter().filter(|d| node.target(*d).is_some()).collect();
             assert_eq!(sent, [listener]);
         }
     }

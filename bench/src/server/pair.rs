@@ -42,11 +42,12 @@ impl<'c> NodePair<'c> {
     pub(crate) fn start_with(
         program: Option<&'c Path>,
         pins: Option<&'c Pins>,
-        limits: &'c str,
+        limits: &str,
     ) -> Result<Self, BenchError> {
-        let (limit, memory_mib) = (LoadLimit::DEFAULT, DEFAULT_MEMORY_MIB);
+        let tables = LoadLimit::DEFAULT.to_toml() + limits;
         let cpus = pins.map(|pins| &pins.server);
-        let config = NodeConfig { program, cpus, limit, memory_mib, overrides: limits };
+        let config =
+            NodeConfig { program, cpus, memory_mib: DEFAULT_MEMORY_MIB, optional: &[], tables };
         let alone = config.spawn()?;
         alone.wait_until_ready()?;
         let cluster = start_members(&config, pins)?;
@@ -103,16 +104,16 @@ pub(super) fn start_members(
     config: &NodeConfig<'_>,
     pins: Option<&Pins>,
 ) -> Result<LocalCluster, BenchError> {
-    let NodeConfig { program, limit, memory_mib, overrides: limits, .. } = *config;
+    let NodeConfig { program, memory_mib, optional, .. } = *config;
     LocalCluster::start(&LocalClusterConfig {
         program,
         pins,
         nodes: MEMBERS,
         relay: None,
-        optional: &[OptionalListener::Envoy],
+        optional: &[&[OptionalListener::Envoy], optional].concat(),
         memory_mib,
         cluster: "",
-        limits: &(limit.to_toml() + limits),
+        limits: &config.tables,
     })
 }
 

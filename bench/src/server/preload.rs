@@ -42,10 +42,20 @@ pub(crate) fn preload(
     keys: u64,
     checks_per_s: Option<u64>,
 ) -> Result<Option<PreloadMemory>, BenchError> {
+    preload_from(server, Keys::sequence(0, keys), keys, checks_per_s)
+}
+
+/// Like [`preload`], for the first `keys` keys of `sequence`.
+pub(crate) fn preload_from(
+    server: &Server,
+    sequence: Keys,
+    keys: u64,
+    checks_per_s: Option<u64>,
+) -> Result<Option<PreloadMemory>, BenchError> {
     let checks = BATCH.min(keys);
     let shape = Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s };
     let target = server.preload_target();
-    let mut client = SteadyClient::open(&target, shape, Keys::sequence(0, keys))?;
+    let mut client = SteadyClient::open(&target, shape, sequence)?;
     let before = server.rss_bytes()?;
     // The last request may repeat some keys.
     let requests = keys.div_ceil(checks);

@@ -1,4 +1,4 @@
-//! Runs redis-server with a token bucket script, on free sockets.
+//! Runs redis-server with a script of limits, on free sockets.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -12,26 +12,29 @@ use bench::generator::ServerAddress;
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port};
 
-use super::{LoadLimit, Server, ServerKind};
+use super::{LoadLimit, LoadListener, Server, ServerKind, SingleServer};
 use crate::traffic::LoadTarget;
 use crate::traffic::codec::resp::{Reply, read_reply, write_command};
-use crate::traffic::codec::{BucketScript, Codec};
+use crate::traffic::codec::{BucketScript, Codec, RedisCommand};
 
-/// The script that every check runs.
-const SCRIPT: &str = include_str!("token_bucket.lua");
+const TOKEN_BUCKET: &str = include_str!("token_bucket.lua");
+const THREE_LIMITS: &str = include_str!("three_limits/redis.lua");
+const IN_MEMORY: &[&str] = &["--appendonly", "no"];
+const DURABLE: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
 /// The timeout of a setup command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply to such a command.
 const REPLY_BYTES_MAX: usize = 4096;
 
-/// A running Redis, its sockets, and the call of its loaded script.
+/// A running Redis, its sockets, and the command of a check.
 #[derive(Debug)]
 pub(super) struct RedisServer {
     pub(super) process: Process,
     tcp: SocketAddr,
     unix: PathBuf,
-    bucket: BucketScript,
-    _folder: Folder,
+    codec: Codec,
+    version: String,
+    folder: Folder,
 }
 
 impl RedisServer {
@@ -41,7 +44,20 @@ impl RedisServer {
         } else {
             ServerAddress::Tcp(self.tcp)
         };
-        LoadTarget { address, codec: Codec::Redis(self.bucket.clone()) }
+        LoadTarget { address, codec: self.codec.clone() }
+    }
+
+    /// Loads `script`, and makes it the command of a check. `codec` gets the script's digest.
+    fn with_script(
+        self,
+        script: &str,
+        codec: impl FnOnce(&str) -> Codec,
+    ) -> Result<Server, BenchError> {
+        let digest = call(&self.unix, &[b"SCRIPT", b"LOAD", script.as_bytes()])
+            .map_err(|error| BenchError::because("cannot load the script into Redis", error))?;
+        let codec = codec(&String::from_utf8_lossy(&digest));
+        let version = self.version.clone();
+        Ok(Server { name: "redis", version, kind: ServerKind::Redis(Self { codec, ..self }) })
     }
 }
 
@@ -69,7 +85,8 @@ impl Server {
         cpus: Option<&CpuList>,
         bucket: impl FnOnce(&str) -> BucketScript,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(program, cpus, &["--appendonly", "no"], bucket)
+        Self::spawn_redis(program, cpus, IN_MEMORY)?
+            .with_script(TOKEN_BUCKET, |digest| Codec::Redis(bucket(digest)))
     }
 
     /// Like [`Server::start_redis`], but each write reaches the disk before its reply.
@@ -80,20 +97,43 @@ impl Server {
         program: &Path,
         limit: LoadLimit,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(
-            program,
-            None,
-            &["--appendonly", "yes", "--appendfsync", "always"],
-            |digest| BucketScript::new(digest, limit.period_ms, limit.burst),
-        )
+        Self::spawn_redis(program, None, DURABLE)?.with_script(TOKEN_BUCKET, |digest| {
+            Codec::Redis(BucketScript::new(digest, limit.period_ms, limit.burst))
+        })
     }
 
+    /// Like [`Server::start_redis`], with a script for [`super::THREE_LIMITS`].
+    ///
+    /// # Errors
+    /// Fails if it is not installed or does not start.
+    pub(crate) fn start_redis_with_three_limits(
+        program: &Path,
+        cpus: Option<&CpuList>,
+    ) -> Result<Self, BenchError> {
+        Self::spawn_redis(program, cpus, IN_MEMORY)?.with_script(THREE_LIMITS, |digest| {
+            Codec::Command(RedisCommand::ThreeLimits(digest.into()))
+        })
+    }
+
+    /// Starts a Redis that gets a plain `INCR` for each check.
+    ///
+    /// # Errors
+    /// Fails if it is not installed or does not start.
+    pub(crate) fn start_incr(program: &Path, cpus: Option<&CpuList>) -> Result<Self, BenchError> {
+        let redis = Self::spawn_redis(program, cpus, IN_MEMORY)?;
+        let target = redis.target(false);
+        let RedisServer { process, version, folder, .. } = redis;
+        let server =
+            SingleServer { process, listener: LoadListener::Redis, target, _folder: folder };
+        Ok(Self { name: "incr", version, kind: ServerKind::Single(server) })
+    }
+
+    /// Starts a Redis without a script, whose check is `INCR`.
     fn spawn_redis(
         program: &Path,
         cpus: Option<&CpuList>,
         persistence: &[&str],
-        bucket: impl FnOnce(&str) -> BucketScript,
-    ) -> Result<Self, BenchError> {
+    ) -> Result<RedisServer, BenchError> {
         // The child has another working directory, so a path must be absolute. A bare name is
         // looked up in `PATH`.
         let absolute = program.components().count() > 1;
@@ -114,26 +154,18 @@ impl Server {
             .arg(folder.path());
         let process = Process::start("redis", &mut command, &folder, cpus)?;
         process.wait_until(|| call(&unix, &[b"PING"]).is_ok_and(|reply| reply == b"PONG"))?;
-        let digest = call(&unix, &[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()])
-            .map_err(|error| BenchError::because("cannot load the script into Redis", error))?;
-        let digest = String::from_utf8_lossy(&digest).into_owned();
-        let bucket = bucket(&digest);
         let tcp = SocketAddr::from(([127, 0, 0, 1], port));
-        Ok(Self {
-            name: "redis",
-            version,
-            kind: ServerKind::Redis(RedisServer { process, tcp, unix, bucket, _folder: folder }),
-        })
+        let codec = Codec::Command(RedisCommand::Incr);
+        Ok(RedisServer { process, tcp, unix, codec, version, folder })
     }
 }
 
 fn version(program: &Path) -> Result<String, BenchError> {
     let fail =
         |error: String| BenchError::because(format!("cannot run `{}`", program.display()), error);
-    let output = Command::new(program)
-        .arg("--version")
-        .output()
-        .map_err(|error| fail(format!("{error}; install redis-server, or leave out --redis")))?;
+    let output = Command::new(program).arg("--version").output().map_err(|error| {
+        fail(format!("{error}; install redis-server, or name it with --redis-server"))
+    })?;
     parse_version(&String::from_utf8_lossy(&output.stdout))
         .ok_or_else(|| fail("it reports no version".into()))
 }

@@ -73,5 +73,25 @@ fn measures_a_member_beside_an_echo_server_and_another_build() {
         assert!(medians.iter().all(|it| it["errors"] == 0.0 && it["p50_us"] != 0.0), "{cell:#}");
         let others: Vec<_> = cell["node_to"].as_object().expect("ratios").keys().collect();
         assert_eq!(others, ["before", "echo", "standalone"]);
+        assert!(medians[0]["peer_cpu_us"].is_number(), "{cell:#}");
+    }
+}
+
+/// The node denies a check that lacks its address.
+#[test]
+fn every_protocol_meets_three_limits() {
+    let report = report_of(
+        "load --three-limits --listener unix,http,auth,redis --batch 2 --echo --keys 100 --runs 1 \
+         --duration 300ms --warmup 0s --rate 200 --settle 0s",
+    );
+    for cell in report["cells"].as_array().expect("a list") {
+        let node = &cell["medians"][0];
+        assert!(node["checks_per_s"].as_f64() > Some(0.0), "{cell:#}");
+        assert!(node["errors"] == 0.0 && node["denied"] == 0.0, "{cell:#}");
+        assert!(cell["node_to"]["one-bucket"].is_object(), "{cell:#}");
+        assert_eq!(cell["node_to"]["echo"].is_object(), cell["door"] == "unix", "{cell:#}");
+    }
+    for figure in ["empty_bytes", "peak_bytes", "settled_bytes"] {
+        assert_positive(&report["subjects"][0], &["resident"], figure);
     }
 }

@@ -1,6 +1,8 @@
 //! Chooses the key of each check: uniformly, by Zipf's law, or in sequence. Keys have 20 bytes and
 //! are generated on demand, so even ten million need no memory.
 
+use std::net::Ipv4Addr;
+
 use rng::Rng;
 
 /// Bytes of a key.
@@ -29,6 +31,7 @@ pub struct Keys {
     count: u64,
     order: Order,
     rng: Rng,
+    has_addresses: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -42,26 +45,36 @@ enum Order {
 impl Keys {
     /// Draws uniformly from `count` keys, at least 1.
     pub fn uniform(count: u64, seed: u64) -> Self {
-        Self { count: count.max(1), order: Order::Uniform, rng: Rng::new(seed) }
+        Self::new(count, Order::Uniform, seed)
     }
 
     /// Draws key n with a weight of (n + 1)^-`exponent`. The exponent must be positive.
     pub fn zipf(count: u64, exponent: f64, seed: u64) -> Self {
         let count = count.max(1);
-        Self { count, order: Order::Zipf(Zipf::new(count, exponent)), rng: Rng::new(seed) }
+        Self::new(count, Order::Zipf(Zipf::new(count, exponent)), seed)
     }
 
     /// Cycles through the keys from `first` to `first + count - 1`.
     pub fn sequence(first: u64, count: u64) -> Self {
         let order = Order::Sequence { first, next: first };
-        Self { count: count.max(1), order, rng: Rng::new(0) }
+        Self::new(count, order, 0)
     }
 
     /// Counts up from `first` and yields every key `each` times, at least once.
     pub fn runs(first: u64, each: u64) -> Self {
         let each = each.max(1);
         let order = Order::Runs { each, drawn: first.saturating_mul(each) };
-        Self { count: u64::MAX, order, rng: Rng::new(0) }
+        Self::new(u64::MAX, order, 0)
+    }
+
+    fn new(count: u64, order: Order, seed: u64) -> Self {
+        Self { count: count.max(1), order, rng: Rng::new(seed), has_addresses: false }
+    }
+
+    /// Sets whether [`Keys::next_caller`] gives each key an address.
+    #[must_use]
+    pub fn with_addresses(self, has_addresses: bool) -> Self {
+        Self { has_addresses, ..self }
     }
 
     /// The number of the next key.
@@ -85,6 +98,15 @@ impl Keys {
     /// The text of the next key.
     pub fn next_key(&mut self) -> [u8; KEY_BYTES] {
         key_text(self.next_number())
+    }
+
+    /// The text of the next key, and its IP address if it has one. No two of the first
+    /// [`KEYS_MAX`] keys share an address.
+    pub fn next_caller(&mut self) -> ([u8; KEY_BYTES], Option<String>) {
+        let number = self.next_number();
+        let [.., high, middle, low] = number.to_be_bytes();
+        let address = self.has_addresses.then(|| Ipv4Addr::new(10, high, middle, low).to_string());
+        (key_text(number), address)
     }
 }
 

@@ -2,18 +2,16 @@
 //! `docs/connect/recipes/nginx.md`.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
-use bench::process::{Folder, Process, free_tcp_port};
+use bench::process::{Folder, free_tcp_port};
 
 use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN, replaced};
+use crate::server::nginx;
 
 const RECIPE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
-/// Packages install nginx in directories that may be missing from `PATH`.
-const PROGRAMS: [&str; 3] = ["nginx", "/usr/sbin/nginx", "/usr/local/sbin/nginx"];
 /// The node's address in the recipe.
 const RECIPE_NODE: &str = "127.0.0.1:7480";
 /// The recipe's application, which static files replace here.
@@ -30,40 +28,17 @@ pub(super) fn start(
     node: &ServerAddress,
     pages: &[&str],
 ) -> Result<GatewayProcess, BenchError> {
-    let (program, version) = find(program)?;
     let folder = Folder::new()?;
     for page in pages.iter().chain(&[PLAIN]) {
         folder.write(page, PAGE_BODY)?;
     }
     let address = SocketAddr::from(([127, 0, 0, 1], free_tcp_port()?));
-    folder.write("nginx.conf", &conf(folder.path(), address, node)?)?;
-    let mut command = Command::new(program);
-    command.arg("-p").arg(folder.path()).args(["-e", "stderr", "-c", "nginx.conf"]);
-    let process = Process::start("nginx", &mut command, &folder, None)?;
+    let http = conf(folder.path(), address, node)?;
+    let (process, version) = nginx::spawn(program, &folder, None, &http)?;
     GatewayProcess::ready(process, address, version, folder)
 }
 
-/// Returns the path and version of the first candidate that runs.
-fn find(named: Option<&Path>) -> Result<(PathBuf, String), BenchError> {
-    let candidates = match named {
-        // The path must be absolute, because the child has another working directory.
-        Some(path) => vec![std::path::absolute(path).unwrap_or_else(|_| path.to_owned())],
-        None => PROGRAMS.map(PathBuf::from).to_vec(),
-    };
-    let found = candidates.into_iter().find_map(|program| {
-        let output = Command::new(&program).arg("-v").stdin(Stdio::null()).output().ok()?;
-        // nginx prints its version to stderr.
-        let words = String::from_utf8_lossy(&output.stderr);
-        let version = words.trim().strip_prefix("nginx version: ")?.to_owned();
-        Some((program, version))
-    });
-    found.ok_or_else(|| {
-        let name = named.map_or_else(|| PROGRAMS[0].into(), |path| path.display().to_string());
-        BenchError::new(format!("cannot run `{name}`; install nginx, or name it with --nginx"))
-    })
-}
-
-/// Builds a configuration in which the recipe protects every file except [`PLAIN`].
+/// Builds an `http` block in which the recipe protects every file except [`PLAIN`].
 fn conf(folder: &Path, front: SocketAddr, node: &ServerAddress) -> Result<String, BenchError> {
     let node = match node {
         ServerAddress::Tcp(address) => address.to_string(),
@@ -75,15 +50,10 @@ fn conf(folder: &Path, front: SocketAddr, node: &ServerAddress) -> Result<String
     let subrequest = replaced(block("open")?, RECIPE_KEY, KEY)?;
     let root = folder.display();
     Ok(format!(
-        "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
-         events {{ worker_connections 2048; }}\n\
-         http {{\naccess_log off;\nclient_body_temp_path body;\nproxy_temp_path proxy;\n\
-         fastcgi_temp_path fastcgi;\nuwsgi_temp_path uwsgi;\nscgi_temp_path scgi;\n\
-         keepalive_requests 1000000000;\nkeepalive_timeout 1h;\n\
-         open_file_cache max=16 inactive=1h;\nopen_file_cache_valid 1h;\n\
+        "open_file_cache max=16 inactive=1h;\nopen_file_cache_valid 1h;\n\
          {upstream}\
          server {{\nlisten {front};\nroot {root};\nlocation = /{PLAIN} {{ }}\n\
-         {protected}{subrequest}}}\n}}\n"
+         {protected}{subrequest}}}\n"
     ))
 }
 
@@ -127,22 +97,6 @@ mod tests {
         assert!(conf(Path::new("/"), front, &udp).unwrap_err().to_string().contains("udp://"));
     }
 
-    #[test]
-    fn rejects_a_program_that_is_not_nginx() {
-        let failure = find(Some(Path::new("/nonexistent/nginx"))).unwrap_err().to_string();
-        assert!(
-            failure.contains("`/nonexistent/nginx`") && failure.contains("--nginx"),
-            "{failure}"
-        );
-        assert!(find(Some(Path::new("/bin/true"))).is_err());
-    }
-
-    /// Our CI must not skip a test, because the notice would go unread.
-    #[expect(clippy::disallowed_methods, reason = "the test must know whether it may skip")]
-    fn must_run_all() -> bool {
-        std::env::var_os("RLNODE_TEST_ALL").is_some_and(|value| !value.is_empty())
-    }
-
     /// Plays the node on one connection. It admits the first key and denies all others.
     fn answer(stream: UnixStream) {
         let mut writer = stream.try_clone().unwrap();
@@ -164,13 +118,7 @@ mod tests {
 
     #[test]
     fn nginx_checks_every_page_except_the_plain_one() {
-        if find(None).is_err() {
-            assert!(
-                !must_run_all(),
-                "nginx is not installed, and RLNODE_TEST_ALL forbids skipping"
-            );
-            let left_out = "\n*** LEFT OUT *** the nginx of the bench: nginx is not installed\n";
-            let _ = writeln!(std::io::stderr(), "{left_out}");
+        if nginx::is_left_out() {
             return;
         }
         let folder = Folder::new().unwrap();

@@ -34,7 +34,7 @@ pub(crate) struct LoadCase {
 /// Returns the cases that `options` select.
 ///
 /// # Errors
-/// Fails if there are fewer connections than threads.
+/// Fails if there are fewer connections than threads, or a server to compare with would get no case.
 pub(super) fn plan(
     options: &LoadOptions,
     pins: Option<&Pins>,
@@ -48,11 +48,20 @@ pub(super) fn plan(
     let listeners = match &options.addr {
         Some(node) => vec![node.listener],
         None if options.echo && options.listener.is_empty() => FRAMES.to_vec(),
-        None if options.matrix || options.listener.is_empty() => LoadListener::ALL.to_vec(),
+        None if options.matrix || options.listener.is_empty() => LoadListener::DEFAULT.to_vec(),
         None => options.listener.clone(),
     };
-    if let Some(other) = listeners.iter().find(|it| options.echo && !FRAMES.contains(it)) {
-        return Err(BenchError::new(format!("the echo server has no `{other}`; leave out --echo")));
+    for (flag, is_given, served) in [
+        ("--echo", options.echo, FRAMES.as_slice()),
+        ("--nginx", options.nginx.is_some(), &[LoadListener::Auth]),
+        ("--incr", options.incr, &[LoadListener::Redis]),
+    ] {
+        if is_given && !listeners.iter().any(|it| served.contains(it)) {
+            return Err(BenchError::new(format!(
+                "`{flag}` compares with none of these listeners; add `{}` to --listener",
+                served[0]
+            )));
+        }
     }
     let batches = if options.matrix { MATRIX_BATCHES.as_slice() } else { options.batch.as_slice() };
     let client_cpus = pins.map(|pins| pins.client.clone());
@@ -82,7 +91,7 @@ mod tests {
     #[test]
     fn a_matrix_combines_every_listener_with_every_batch() {
         let cases = planned("--matrix").unwrap();
-        assert_eq!(cases.len(), LoadListener::ALL.len() * MATRIX_BATCHES.len());
+        assert_eq!(cases.len(), LoadListener::DEFAULT.len() * MATRIX_BATCHES.len());
         assert!(cases.iter().all(|case| case.role == "figure"));
         assert_eq!((cases[0].listener, cases[0].batch), (LoadListener::Udp, 1));
     }
@@ -92,6 +101,18 @@ mod tests {
         let cases = planned("--addr seqpacket:///x.seq --batch 4,8").unwrap();
         assert!(cases.iter().all(|case| case.listener == LoadListener::Seqpacket));
         assert_eq!(cases.iter().map(|case| case.batch).collect::<Vec<_>>(), [4, 8]);
+    }
+
+    #[test]
+    fn a_server_to_compare_with_needs_one_of_its_listeners() {
+        let all = "--three-limits --echo --nginx --incr --listener";
+        assert_eq!(planned(&format!("{all} udp,auth,redis")).unwrap().len(), 3);
+        for (listeners, flag) in
+            [("auth,redis", "--echo"), ("udp,redis", "--nginx"), ("udp,auth", "--incr")]
+        {
+            let error = planned(&format!("{all} {listeners}")).unwrap_err().to_string();
+            assert!(error.contains(flag), "{error}");
+        }
     }
 
     #[test]

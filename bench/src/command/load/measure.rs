@@ -14,10 +14,11 @@ use super::case::LoadCase;
 use super::options::LoadOptions;
 use super::report::{Cpu, LoadFigures};
 use crate::arguments::RUNS_MAX;
+use crate::procfs::ProcessActivity;
 use crate::server::Server;
 use crate::traffic::{LoadTally, LoadTarget, Shape, SteadyClient, Until};
 
-/// Measures `case` on `server`. `seed` decides the order of keys.
+/// Measures `case` on `server`, if that has its listener. `seed` decides the order of keys.
 ///
 /// # Errors
 /// Fails if the server does not answer.
@@ -26,16 +27,11 @@ pub(super) fn measure(
     case: &LoadCase,
     options: &LoadOptions,
     seed: u64,
-) -> Result<LoadFigures, BenchError> {
-    let target = server.target(case.listener).ok_or_else(|| {
-        BenchError::new(format!(
-            "{} was given without an address for `{}`",
-            server.name, case.listener
-        ))
-    })?;
+) -> Result<Option<LoadFigures>, BenchError> {
+    let Some(target) = server.target(case.listener) else { return Ok(None) };
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let peers = server.peers().iter().filter(|_| options.rate.is_some());
+        let peers = server.peers().iter().filter(|_| options.has_loaded_peers());
         let loads: Vec<_> = (1..)
             .zip(peers)
             .map(|(number, peer)| {
@@ -48,7 +44,7 @@ pub(super) fn measure(
         loads
             .into_iter()
             .try_for_each(|it| it.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
-            .and(figures)
+            .and(figures.map(Some))
     })
 }
 
@@ -66,11 +62,15 @@ fn measure_at(
     if !options.warmup.is_zero() {
         run_all(&mut clients, options.warmup)?;
     }
+    let idle_peer = server.peers().first().filter(|_| !options.has_loaded_peers());
+    let peer_activity = || idle_peer.map(|it| ProcessActivity::of(it.pid())).transpose();
+    let peer_before = peer_activity()?;
     let (before, client_ns) = (server.activity()?, clock::process_cpu_ns());
     let tally = run_all(&mut clients, options.duration)?;
     let client_ns = clock::process_cpu_ns() - client_ns;
     let server_ns = server.activity()?.zip(before).map(|(now, before)| now.since(&before).cpu_ns);
-    Ok(LoadFigures::new(&tally, Cpu { server_ns, client_ns }))
+    let peer_ns = peer_activity()?.zip(peer_before).map(|(now, before)| now.since(&before).cpu_ns);
+    Ok(LoadFigures::new(&tally, Cpu { server_ns, peer_ns, client_ns }))
 }
 
 /// Gives a peer of the measured member the same open loop, from the peer's own CPUs.
@@ -95,10 +95,11 @@ fn load_peer(
 }
 
 fn keys(options: &LoadOptions, seed: u64) -> Keys {
-    match options.zipf {
+    let keys = match options.zipf {
         Some(exponent) => Keys::zipf(options.keys, exponent, seed),
         None => Keys::uniform(options.keys, seed),
-    }
+    };
+    keys.with_addresses(options.three_limits)
 }
 
 /// Opens a client per thread, dividing the connections and any rate between them.

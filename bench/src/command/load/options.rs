@@ -23,7 +23,7 @@ const ZIPF_MAX: f64 = 5.0;
 /// Options of `rlbench load`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
-    /// Listeners to measure [default: all, or that of --addr]
+    /// Listeners to measure [default: all but auth and redis, or that of --addr]
     #[arg(long, alias = "door", value_delimiter = ',', value_name = "LISTENER,...")]
     pub(crate) listener: Vec<LoadListener>,
     /// Checks per frame, or commands per Redis pipeline: 1 to 64
@@ -70,10 +70,17 @@ pub(crate) struct LoadOptions {
     /// Check every key once before the first run, and report the memory per key
     #[arg(long)]
     pub(crate) preload: bool,
+    /// After the runs, check every key once, wait this long, and report peak and settled memory
+    #[arg(long, value_name = "TIME", value_parser = parse_duration,
+          conflicts_with_all = ["addr", "denied"])]
+    pub(crate) settle: Option<Duration>,
+    /// Apply a bucket per key, a bucket per address and a calendar month [default: one bucket]
+    #[arg(long, conflicts_with_all = ["addr", "denied"])]
+    pub(crate) three_limits: bool,
     /// Give each key one unit, so that all measured checks are denied; implies --preload
     #[arg(long, conflicts_with = "addr")]
     pub(crate) denied: bool,
-    /// Measure every listener with batches of 1, 16 and 64; implies --preload
+    /// Measure the default listeners with batches of 1, 16 and 64; implies --preload
     #[arg(long, conflicts_with_all = ["listener", "batch", "addr"])]
     pub(crate) matrix: bool,
     /// Put the same load on Redis in alternating runs, and report the ratios
@@ -82,10 +89,20 @@ pub(crate) struct LoadOptions {
     /// Put the same load on a blocking echo server, the floor for UDP and the unix sockets
     #[arg(long, conflicts_with = "matrix")]
     pub(crate) echo: bool,
+    /// Put the load of `--listener auth` on nginx with three `limit_req` [default PATH: the
+    /// installed nginx]
+    #[arg(long, value_name = "PATH", requires = "three_limits")]
+    pub(crate) nginx: Option<Option<PathBuf>>,
+    /// Put the load of `--listener redis` on another Redis, with a plain INCR for each check
+    #[arg(long)]
+    pub(crate) incr: bool,
     /// Measure a member of three, and a standalone node beside it. With --rate, its peers get that
     /// load too
     #[arg(long, conflicts_with = "addr")]
     pub(crate) member: bool,
+    /// Give the member's peers no checks, even with --rate
+    #[arg(long, requires = "member")]
+    pub(crate) idle_peers: bool,
     /// Put the same load on another build of rlnode
     #[arg(long, value_name = "PATH", conflicts_with = "addr")]
     pub(crate) before: Option<PathBuf>,
@@ -111,7 +128,12 @@ impl LoadOptions {
         self.preload || self.matrix || self.denied
     }
 
-    /// The limit of the servers that the bench starts.
+    /// Whether the peers of a member get checks of their own.
+    pub(crate) fn has_loaded_peers(&self) -> bool {
+        self.rate.is_some() && !self.idle_peers
+    }
+
+    /// The limit of the servers that the bench starts with one bucket.
     pub(crate) fn limit(&self) -> LoadLimit {
         if self.denied { LoadLimit { burst: 1, ..LoadLimit::DEFAULT } } else { LoadLimit::DEFAULT }
     }
@@ -183,6 +205,10 @@ mod tests {
             "--matrix --addr udp://127.0.0.1:1",
             "--addr udp://127.0.0.1:1 --rlnode x",
             "--pid 1",
+            "--three-limits --denied",
+            "--settle 1s --denied",
+            "--nginx",
+            "--idle-peers",
         ] {
             assert!(load(arguments).is_err(), "{arguments}");
         }

@@ -1,7 +1,8 @@
 //! The tables of `rlbench load`.
 
-use super::report::{CaseReport, LoadFigures, LoadReport};
+use super::report::{CaseReport, LoadFigures, LoadReport, MeasuredServer, ResidentMemory};
 use crate::report::{Page, Report, Table};
+use crate::server::per_key;
 
 const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
@@ -13,6 +14,7 @@ impl Report for LoadReport {
             .column("p50 µs", |it| it.2.p50_us)
             .column("p99 µs", |it| it.2.p99_us)
             .column("CPU µs/check", |it| it.2.server_cpu_us)
+            .column("a peer's CPU", |it| it.2.peer_cpu_us)
             .column("errors", |it| it.2.errors.to_string());
         let is_open = self.method.checks_per_s.is_some();
         let details = self
@@ -45,7 +47,12 @@ impl Report for LoadReport {
             .column("after", |it| it.1.rss_after_bytes as f64 / BYTES_PER_MIB)
             .column("bytes/key", |it| it.1.bytes_per_key)
             .column("just after a table grew", |it| it.1.worst_bytes_per_key);
-        Page::new(self.describe_method()).table(speed).table(ratios).detail(details).table(memory)
+        Page::new(self.describe_method())
+            .table(speed)
+            .table(ratios)
+            .detail(details)
+            .table(memory)
+            .table(self.resident())
     }
 
     fn holds(&self) -> bool {
@@ -60,7 +67,7 @@ impl LoadReport {
             self.subjects
                 .iter()
                 .zip(&case.medians)
-                .map(move |(it, figures)| (case, it.name, figures))
+                .filter_map(move |(it, figures)| Some((case, it.name, figures.as_ref()?)))
         });
         Table::of(rows)
             .label("server", |it| it.1)
@@ -71,6 +78,17 @@ impl LoadReport {
             .column("batch", |it| it.0.case.batch)
     }
 
+    fn resident(&self) -> Table<(&MeasuredServer, ResidentMemory)> {
+        let keys = self.method.keys;
+        Table::of(self.subjects.iter().filter_map(|it| Some((it, it.resident?))))
+            .label("server", |it| format!("{} {}", it.0.name, it.0.version))
+            .column("empty MiB", |it| it.1.empty_bytes as f64 / BYTES_PER_MIB)
+            .column("peak MiB", |it| it.1.peak_bytes as f64 / BYTES_PER_MIB)
+            .column("settled MiB", |it| it.1.settled_bytes as f64 / BYTES_PER_MIB)
+            .column("peak bytes/key", |it| per_key(it.1.empty_bytes, it.1.peak_bytes, keys))
+            .column("settled bytes/key", |it| per_key(it.1.empty_bytes, it.1.settled_bytes, keys))
+    }
+
     fn describe_method(&self) -> String {
         let method = &self.method;
         let subjects: Vec<_> =
@@ -79,6 +97,7 @@ impl LoadReport {
             Some(exponent) => format!("by Zipf's law with exponent {exponent}"),
             None => "uniformly chosen".into(),
         };
+        let limits = if method.three_limits { ", under three limits" } else { "" };
         let pace = match method.checks_per_s {
             Some(rate) => format!("open loop, {rate} checks/s, latency from when each was due"),
             None => "closed loop".into(),
@@ -91,7 +110,7 @@ impl LoadReport {
         };
         [
             format!("{} on {}", subjects.join(" and "), self.machine),
-            format!("{} keys of {} bytes, {order}", method.keys, method.key_bytes),
+            format!("{} keys of {} bytes, {order}{limits}", method.keys, method.key_bytes),
             format!(
                 "{pace}; medians of {} interleaved runs of {} s, each after {} s of warm-up",
                 method.runs, method.seconds, method.warmup_seconds

@@ -51,8 +51,10 @@ pub(crate) struct LoadMethod {
     pub(crate) threads: u64,
     /// The CPUs of the servers and the generator, if pinned.
     pub(crate) pins: Option<Pins>,
-    /// The limit of every key, if the bench started the node.
+    /// The limit of every key, if the bench started the node with one bucket.
     pub(crate) limit: Option<LoadLimit>,
+    /// Whether a check meets a bucket per key, a bucket per address and a calendar month.
+    pub(crate) three_limits: bool,
 }
 
 /// A measured server.
@@ -64,6 +66,19 @@ pub(crate) struct MeasuredServer {
     pub(crate) version: String,
     /// The memory growth, if the keys were preloaded and the process id is known.
     pub(crate) memory: Option<PreloadMemory>,
+    /// The memory over the whole load, with `--settle`.
+    pub(crate) resident: Option<ResidentMemory>,
+}
+
+/// The resident memory of a server that has seen every key.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct ResidentMemory {
+    /// Before the first check.
+    pub(crate) empty_bytes: u64,
+    /// The kernel's high-water mark.
+    pub(crate) peak_bytes: u64,
+    /// After the wait that follows the last check.
+    pub(crate) settled_bytes: u64,
 }
 
 impl LoadReport {
@@ -83,7 +98,8 @@ impl LoadReport {
             checks_per_s: options.rate,
             threads: options.threads,
             pins,
-            limit: options.addr.is_none().then_some(options.limit()),
+            limit: (options.addr.is_none() && !options.three_limits).then_some(options.limit()),
+            three_limits: options.three_limits,
         };
         Self {
             version: env!("CARGO_PKG_VERSION"),
@@ -100,8 +116,9 @@ impl LoadReport {
 pub(crate) struct CaseReport {
     #[serde(flatten)]
     pub(crate) case: LoadCase,
-    /// Each server's medians over all runs, in the order of the subjects.
-    pub(crate) medians: Vec<LoadFigures>,
+    /// Each server's medians over all runs, in the order of the subjects. A server that lacks the
+    /// listener has none.
+    pub(crate) medians: Vec<Option<LoadFigures>>,
     /// Each server's runs.
     pub(crate) runs: Vec<Vec<LoadFigures>>,
     /// The node's figures divided by those of Redis.
@@ -111,14 +128,17 @@ pub(crate) struct CaseReport {
 }
 
 impl CaseReport {
-    /// Summarises a case. `runs` holds at least one run for each server.
+    /// Summarises a case. `runs` holds at least one run for each server that has its listener.
     pub(crate) fn new(
         case: LoadCase,
         servers: &[MeasuredServer],
         runs: Vec<Vec<LoadFigures>>,
     ) -> Self {
-        let medians = runs.iter().map(|runs| LoadFigures::median_of(runs)).collect();
-        let others = servers.iter().zip(&runs).skip(1);
+        let medians = runs
+            .iter()
+            .map(|runs| (!runs.is_empty()).then(|| LoadFigures::median_of(runs)))
+            .collect();
+        let others = servers.iter().zip(&runs).skip(1).filter(|(_, runs)| !runs.is_empty());
         let node_to: BTreeMap<_, _> = others
             .map(|(other, theirs)| (other.name, Ratios::median_of(&runs[0], theirs)))
             .collect();
@@ -131,6 +151,8 @@ impl CaseReport {
 pub(crate) struct Cpu {
     /// The server's time, if its process id is known.
     pub(crate) server_ns: Option<u64>,
+    /// The time of one of its peers, if those get no checks.
+    pub(crate) peer_ns: Option<u64>,
     /// This program's time.
     pub(crate) client_ns: u64,
 }
@@ -148,6 +170,8 @@ pub(crate) struct LoadFigures {
     pub(crate) max_us: f64,
     /// The server's CPU time per check in microseconds, if its process id is known.
     pub(crate) server_cpu_us: Option<f64>,
+    /// The same for one of its peers, if those get no checks.
+    pub(crate) peer_cpu_us: Option<f64>,
     /// CPU time of the generator for each check, in microseconds.
     pub(crate) client_cpu_us: f64,
     /// Checks denied.
@@ -176,6 +200,7 @@ impl LoadFigures {
             p999_us: us(latency, 0.999),
             max_us: us(latency, 1.0),
             server_cpu_us: cpu.server_ns.map(by_check),
+            peer_cpu_us: cpu.peer_ns.map(by_check),
             client_cpu_us: by_check(cpu.client_ns),
             denied: tally.denied as f64,
             errors: (tally.failed + tally.lost) as f64,
@@ -197,6 +222,7 @@ impl LoadFigures {
             p999_us: of(|run| run.p999_us),
             max_us: of(|run| run.max_us),
             server_cpu_us: median(runs.iter().filter_map(|run| run.server_cpu_us)),
+            peer_cpu_us: median(runs.iter().filter_map(|run| run.peer_cpu_us)),
             client_cpu_us: of(|run| run.client_cpu_us),
             denied: of(|run| run.denied),
             errors: of(|run| run.errors),
@@ -256,7 +282,7 @@ mod tests {
             elapsed_ns: 500_000_000,
             ..LoadTally::new()
         };
-        let cpu = Cpu { server_ns: Some(2_000_000), client_ns: 5_000_000 };
+        let cpu = Cpu { server_ns: Some(2_000_000), peer_ns: None, client_ns: 5_000_000 };
         let figures = LoadFigures::new(&tally, cpu);
         assert!(close(figures.checks_per_s, 2000.0));
         assert!(close(figures.server_cpu_us.unwrap(), 2.0));
@@ -266,7 +292,10 @@ mod tests {
 
     #[test]
     fn a_run_without_an_answer_has_figures_too() {
-        let figures = LoadFigures::new(&LoadTally::new(), Cpu { server_ns: None, client_ns: 0 });
+        let figures = LoadFigures::new(
+            &LoadTally::new(),
+            Cpu { server_ns: None, peer_ns: None, client_ns: 0 },
+        );
         assert!(close(figures.checks_per_s, 0.0) && close(figures.p50_us, 0.0));
         assert_eq!(figures.server_cpu_us, None);
     }

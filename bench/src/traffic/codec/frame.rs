@@ -16,8 +16,12 @@ pub(super) fn encode(
 ) {
     let mut frame = RequestWriter::new(out, id);
     for _ in 0..checks {
-        let key = keys.next_key();
-        let written = frame.check(&Request::check(ENDPOINT.as_bytes(), &key), max_wait_us);
+        let (key, address) = keys.next_caller();
+        let mut request = Request::check(ENDPOINT.as_bytes(), &key);
+        if let Some(address) = &address {
+            request = request.with_attribute(b"ip", address.as_bytes());
+        }
+        let written = frame.check(&request, max_wait_us);
         debug_assert!(written.is_ok(), "the command line bounds the checks of a frame");
     }
     let frame = if is_padded { frame.pad_for_reply() } else { frame };

@@ -1,10 +1,10 @@
-//! `GET` requests to a gateway that takes the key from a header. A response header shows whether
-//! rlnode decided the request.
+//! `GET` requests with the key in a header, to a gateway or to `/v1/auth`. A response header shows
+//! whether rlnode decided the request.
 
 use bench::keys::Keys;
 
-use super::ReplyCounts;
 use super::http::{self, Response};
+use super::{ENDPOINT, ReplyCounts};
 
 /// The header from which the gateway takes the key.
 const KEY_HEADER: &str = "X-Api-Key";
@@ -27,10 +27,24 @@ impl PageCodec {
         Self { before_key: text.into_bytes(), is_checked }
     }
 
+    /// Like [`PageCodec::new`], for the request that a gateway sends to `/v1/auth`.
+    pub(crate) fn auth(is_checked: bool) -> Self {
+        let text = format!(
+            "GET /v1/auth HTTP/1.1\r\nHost: rlnode\r\nX-RateLimit-Endpoint: {ENDPOINT}\r\n\
+             X-RateLimit-Key: "
+        );
+        Self { before_key: text.into_bytes(), is_checked }
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
         for _ in 0..checks {
+            let (key, address) = keys.next_caller();
             out.extend_from_slice(&self.before_key);
-            out.extend_from_slice(&keys.next_key());
+            out.extend_from_slice(&key);
+            if let Some(address) = address {
+                out.extend_from_slice(b"\r\nX-RateLimit-Attribute-Ip: ");
+                out.extend_from_slice(address.as_bytes());
+            }
             out.extend_from_slice(b"\r\n\r\n");
         }
     }

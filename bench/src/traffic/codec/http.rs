@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-use bench::keys::{KEY_BYTES, Keys};
+use bench::keys::Keys;
 
 use super::{ENDPOINT, ReplyCounts};
 
@@ -20,17 +20,8 @@ const ALLOWED: &str = r#""allowed":"#;
 
 pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
     let open = format!(r#"{{"endpoint":"{ENDPOINT}","key":""#);
-    let close = r#""}"#;
-    let check_bytes = open.len() + KEY_BYTES + close.len();
     let is_batch = checks > 1;
-    let framing = if is_batch { BATCH_OPEN.len() + checks - 1 + BATCH_CLOSE.len() } else { 0 };
-    let body_bytes = checks * check_bytes + framing;
-    let head = write!(
-        out,
-        "POST /v1/check HTTP/1.1\r\nHost: rlnode\r\nContent-Type: application/json\r\n\
-         Content-Length: {body_bytes}\r\n\r\n"
-    );
-    debug_assert!(head.is_ok(), "writing to a vector cannot fail");
+    let start = out.len();
     if is_batch {
         out.extend_from_slice(BATCH_OPEN.as_bytes());
     }
@@ -38,13 +29,27 @@ pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
         if index > 0 {
             out.push(b',');
         }
+        let (key, address) = keys.next_caller();
         out.extend_from_slice(open.as_bytes());
-        out.extend_from_slice(&keys.next_key());
-        out.extend_from_slice(close.as_bytes());
+        out.extend_from_slice(&key);
+        out.push(b'"');
+        if let Some(address) = address {
+            out.extend_from_slice(format!(r#","attributes":{{"ip":"{address}"}}"#).as_bytes());
+        }
+        out.push(b'}');
     }
     if is_batch {
         out.extend_from_slice(BATCH_CLOSE.as_bytes());
     }
+    let body_bytes = out.len() - start;
+    let head = write!(
+        out,
+        "POST /v1/check HTTP/1.1\r\nHost: rlnode\r\nContent-Type: application/json\r\n\
+         Content-Length: {body_bytes}\r\n\r\n"
+    );
+    debug_assert!(head.is_ok(), "writing to a vector cannot fail");
+    // The head needs the length of the body, so it is written last and moved to the front.
+    out[start..].rotate_left(body_bytes);
 }
 
 pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {

@@ -14,7 +14,7 @@ use std::fmt;
 use bench::keys::Keys;
 
 pub(crate) use get::PageCodec;
-pub(crate) use redis::BucketScript;
+pub(crate) use redis::{BucketScript, RedisCommand};
 
 /// The endpoint that every check names.
 pub(crate) const ENDPOINT: &str = "GET /";
@@ -33,10 +33,12 @@ pub(crate) enum Codec {
     Echo,
     /// `POST /v1/check` of rlnode.
     Http,
-    /// One pipelined `GET` per check, sent to a gateway in front of rlnode.
+    /// One pipelined `GET` per check, sent to a gateway or to `/v1/auth`.
     Get(PageCodec),
     /// A token bucket in Redis, one `EVALSHA` for each check, pipelined.
     Redis(BucketScript),
+    /// Another command of the Redis protocol for each check, pipelined.
+    Command(RedisCommand),
     /// `CL.THROTTLE` of rlnode, one for each check, pipelined.
     Throttle,
     /// `ShouldRateLimit` of rlnode, one check in a call.
@@ -104,6 +106,7 @@ impl Codec {
             Self::Http => http::encode(out, keys, checks),
             Self::Get(page) => page.encode(out, keys, checks),
             Self::Redis(bucket) => bucket.encode(out, keys, checks, now_ms),
+            Self::Command(command) => command.encode(out, keys, checks, now_ms),
             Self::Throttle => throttle::encode(out, keys, checks),
             Self::Grpc => grpc::encode(out, id, keys),
         }
@@ -126,7 +129,9 @@ impl Codec {
             Self::Echo => frame::read_echo(bytes, checks).map_err(CodecError::Frame),
             Self::Http => http::read(bytes, checks).map_err(CodecError::Http),
             Self::Get(page) => page.read(bytes, checks).map_err(CodecError::Http),
-            Self::Redis(_) => redis::read(bytes, checks).map_err(CodecError::Resp),
+            Self::Redis(_) | Self::Command(_) => {
+                redis::read(bytes, checks).map_err(CodecError::Resp)
+            }
             Self::Throttle => throttle::read(bytes, checks).map_err(CodecError::Resp),
             Self::Grpc => grpc::read(bytes).map_err(CodecError::Grpc),
         }

@@ -1,11 +1,11 @@
-//! A token bucket in Redis: one `EVALSHA` for each check.
+//! Checks in the Redis protocol, one command for each: a script, `RL.CHECK` or `INCR`.
 
 use std::io::Write;
 
 use bench::keys::Keys;
 
-use super::ReplyCounts;
 use super::resp::{self, Reply};
+use super::{ENDPOINT, ReplyCounts};
 
 /// The script in Redis and its arguments.
 #[derive(Clone, Debug)]
@@ -65,6 +65,41 @@ impl BucketScript {
     }
 }
 
+/// A command that names only the caller, because the server knows the limits.
+#[derive(Clone, Debug)]
+pub(crate) enum RedisCommand {
+    /// `RL.CHECK` of rlnode.
+    Check,
+    /// `INCR` of the key, which limits nothing.
+    Incr,
+    /// The script with three limits, by its digest.
+    ThreeLimits(String),
+}
+
+impl RedisCommand {
+    pub(super) fn encode(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize, now_ms: u64) {
+        let endpoint = ENDPOINT.as_bytes();
+        let mut write = |words: &[&[u8]]| resp::write_command(out, words);
+        for _ in 0..checks {
+            let (key, address) = keys.next_caller();
+            match (self, address.as_deref().map(str::as_bytes)) {
+                (Self::Check, None) => write(&[b"RL.CHECK", &key, endpoint]),
+                (Self::Check, Some(ip)) => {
+                    write(&[b"RL.CHECK", &key, endpoint, b"ATTR", b"ip", ip]);
+                }
+                (Self::Incr, _) => write(&[b"INCR", &key]),
+                (Self::ThreeLimits(digest), ip) => {
+                    let ip = ip.expect("the callers of three limits have addresses");
+                    // An application would put the number of the current month here.
+                    let month = [b"01:".as_slice(), &key].concat();
+                    let now = now_ms.to_string();
+                    write(&[b"EVALSHA", digest.as_bytes(), b"3", &key, ip, &month, now.as_bytes()]);
+                }
+            }
+        }
+    }
+}
+
 pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
     let mut answered = ReplyCounts::default();
     for _ in 0..checks {
@@ -73,10 +108,10 @@ pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &
         };
         answered.bytes += taken;
         match reply {
-            Reply::List { first: Some(1), .. } => answered.allowed += 1,
+            Reply::List { first: Some(1), .. } | Reply::Integer(_) => answered.allowed += 1,
             Reply::List { first: Some(0), .. } => answered.denied += 1,
             Reply::Error(_) => answered.failed += 1,
-            _ => return Err("it is not a result of the script"),
+            _ => return Err("it is not a result of the command"),
         }
     }
     Ok(Some(answered))
@@ -98,6 +133,19 @@ mod tests {
             resp::write_command(&mut expected, &words);
         }
         assert_eq!(out, expected);
+    }
+
+    #[test]
+    fn three_limits_have_three_keys() {
+        let mut out = Vec::new();
+        let mut keys = Keys::sequence(0x01_02_03, 1).with_addresses(true);
+        RedisCommand::ThreeLimits("abc".into()).encode(&mut out, &mut keys, 1, 1234);
+        let text = String::from_utf8(out).unwrap();
+        let words: Vec<_> = text.lines().skip(2).step_by(2).collect();
+        assert_eq!(
+            words.join(" "),
+            "EVALSHA abc 3 key:0000000000010203 10.1.2.3 01:key:0000000000010203 1234"
+        );
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::io::Write;
 const LINE_BYTES_MAX: usize = 1024;
 /// The longest bulk string.
 const TEXT_BYTES_MAX: usize = 4096;
-/// The longest array.
-const LIST_MAX: usize = 16;
+/// The longest array. The reply to `RL.CHECK` has 22 elements.
+const LIST_MAX: usize = 32;
 
 /// A reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub(crate) enum Reply<'a> {
     Integer(i64),
     /// A null string or array.
     Nil,
-    /// An array of scalars. The bench needs only the first element.
+    /// An array of scalars. The bench needs only the first number.
     List {
-        /// Its first element, if that is a number.
+        /// The first of its elements that is a number.
         first: Option<i64>,
         /// Number of its elements.
         len: usize,
@@ -60,10 +60,10 @@ pub(crate) fn read_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'s
     };
     let len = len.ok_or("an array has too many elements")?;
     let mut first = None;
-    for index in 0..len {
+    for _ in 0..len {
         let Some((value, taken)) = read_value(&bytes[end..])? else { return Ok(None) };
         end += taken;
-        if let (0, Reply::Integer(number)) = (index, value) {
+        if let (None, Reply::Integer(number)) = (first, value) {
             first = Some(number);
         }
     }
@@ -141,7 +141,7 @@ mod tests {
             (b"*-1\r\n", Reply::Nil),
             (b"*0\r\n", Reply::List { first: None, len: 0 }),
             (b"*3\r\n:1\r\n:99\r\n$1\r\nx\r\n", Reply::List { first: Some(1), len: 3 }),
-            (b"*2\r\n$1\r\n7\r\n:5\r\n", Reply::List { first: None, len: 2 }),
+            (b"*2\r\n$1\r\n7\r\n:5\r\n", Reply::List { first: Some(5), len: 2 }),
         ] {
             assert_eq!(read_reply(bytes), Ok(Some((reply, bytes.len()))));
             for end in 0..bytes.len() {
@@ -160,7 +160,7 @@ mod tests {
             b"$5\r\nabcdefg\r\n",
             b"$4097\r\n",
             b"$-2\r\n",
-            b"*17\r\n",
+            b"*33\r\n",
             b"*1\r\n*1\r\n:1\r\n",
             b"+a\rb",
             &[b'+'; LINE_BYTES_MAX + 1],
