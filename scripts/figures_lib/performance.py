@@ -4,6 +4,18 @@ from collections.abc import Iterator
 
 from .page import NOT_MEASURED, Reader, Section
 
+THREE_LIMITS = (
+    "rlbench load --three-limits --member --keys 100000 --zipf 1"
+    " --redis --redis-server valkey-server --warmup 200ms --runs 7"
+)
+THREE_BATCHES = (
+    f"{THREE_LIMITS} --listener udp --batch 64 --rate 50000 --idle-peers --pin 0:1"
+    " --window 8 --duration 1s --settle 30s"
+)
+THREE_SINGLE = (
+    f"{THREE_LIMITS} --listener udp,auth,redis --echo --nginx --incr --pin 0:0"
+    " --duration 600ms"
+)
 LOAD = (
     "rlbench load --batch 1,64 --redis --preload --pin 0:0"
     " --duration 1s --warmup 100ms --runs 3"
@@ -34,6 +46,25 @@ def gateways(reader: Reader) -> Iterator[str]:
 
 
 SECTIONS = [
+    Section(
+        "Three limits",
+        """Each check meets a bucket per key, a bucket per address and a calendar month.
+        100,000 keys follow Zipf's law, and none exists beforehand. The servers take
+        turns at 50,000 checks/s, in batches of 64. `redis` is Valkey with a script for
+        the same limits, and `one-bucket` is a standalone node with a single limit. A key
+        has up to three buckets at the peak, and only its month once memory has settled.
+        CPU times include waking up for each batch, so they exceed those at full speed.
+        A server that needs 20 µs per check cannot keep the rate, and its queue grows.""",
+        [THREE_BATCHES],
+    ),
+    Section(
+        "Three limits singly",
+        """The same servers get single checks from a client on their own CPU. UDP compares
+        with a blocking echo server, `/v1/auth` with three `limit_req` in nginx, and
+        `RL.CHECK` with a plain `INCR` in Valkey.
+        [bench/README.md](../../bench/README.md#three-limits) has the method.""",
+        [THREE_SINGLE],
+    ),
     Section(
         "Speed",
         """One client checks a million keys over one connection, on the same CPU as the
