@@ -7,6 +7,8 @@ use limiter::{DEFAULT_UNIT, ServiceLimit, Wait};
 
 /// Largest integer of a structured field: 15 digits.
 pub const INTEGER_MAX: u64 = 999_999_999_999_999;
+/// An item with a name of ordinary length fits in this, so its list need not grow.
+const ITEM_BYTES_USUAL: usize = 64;
 
 /// The values of both headers, in printable ASCII. An empty value means that there is no header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +22,8 @@ pub struct RateLimitFields {
 impl RateLimitFields {
     /// Encodes the first of `limits`, as many as fit in `bytes_max` for both values together.
     pub fn new(limits: &[ServiceLimit<'_>], bytes_max: usize) -> Self {
-        let mut fields = Self::default();
+        let list = || String::with_capacity(limits.len() * ITEM_BYTES_USUAL);
+        let mut fields = Self { state: list(), policy: list() };
         for limit in limits {
             let (state_end, policy_end) = (fields.state.len(), fields.policy.len());
             fields.push(limit);
@@ -35,41 +38,50 @@ impl RateLimitFields {
 
     fn push(&mut self, limit: &ServiceLimit<'_>) {
         let Self { state, policy } = self;
-        let (separator, name) = (if state.is_empty() { "" } else { ", " }, quote(limit.limit_name));
-        state.extend([separator, &name]);
+        let start = state.len();
+        if start > 0 {
+            state.push_str(", ");
+        }
+        push_quoted(state, limit.limit_name);
+        policy.push_str(&state[start..]);
         push_integer(state, ";r=", Some(limit.remaining));
         push_integer(state, ";t=", limit.more_after.and_then(Wait::to_secs));
-        policy.extend([separator, &name]);
         push_integer(policy, ";q=", Some(limit.limit));
         match limit.unit.as_str() {
             DEFAULT_UNIT => {}
             // The draft registers this name for bytes.
             "bytes" => policy.push_str(";qu=\"content-bytes\""),
-            unit => policy.extend([";qu=", &quote(unit)]),
+            unit => {
+                policy.push_str(";qu=");
+                push_quoted(policy, unit);
+            }
         }
         push_integer(policy, ";w=", limit.window.to_secs().filter(|seconds| *seconds > 0));
     }
 }
 
+#[inline]
 fn push_integer(item: &mut String, prefix: &str, value: Option<u64>) {
     if let Some(value) = value {
-        item.extend([prefix, &value.min(INTEGER_MAX).to_string()]);
+        item.push_str(prefix);
+        item.push_str(itoa::Buffer::new().format(value.min(INTEGER_MAX)));
     }
 }
 
-/// Quotes `text` as a structured field string. Characters other than printable ASCII become `?`.
-fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for character in text.chars() {
+/// Appends `text` as a structured field string. Characters other than printable ASCII become `?`.
+fn push_quoted(item: &mut String, text: &str) {
+    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+    let (plain, rest) = text.split_at(text.bytes().take_while(is_plain).count());
+    item.push('"');
+    item.push_str(plain);
+    for character in rest.chars() {
         match character {
-            '"' | '\\' => quoted.extend(['\\', character]),
-            ' '..='~' => quoted.push(character),
-            _ => quoted.push('?'),
+            '"' | '\\' => item.extend(['\\', character]),
+            ' '..='~' => item.push(character),
+            _ => item.push('?'),
         }
     }
-    quoted.push('"');
-    quoted
+    item.push('"');
 }
 
 #[cfg(test)]
@@ -98,7 +110,10 @@ mod tests {
 
     #[test]
     fn strings_stay_within_structured_fields() {
-        assert_eq!(quote("a\"b\\c\n\u{e9}~"), r#""a\"b\\c??~""#);
+        let texts = [" a~", "a\"b", "a\\b", "\n", "\x7f", "\u{e9}"];
+        let mut quoted = String::new();
+        texts.iter().for_each(|text| push_quoted(&mut quoted, text));
+        assert_eq!(quoted, r#"" a~""a\"b""a\\b""?""?""?""#);
     }
 
     #[test]

@@ -76,16 +76,23 @@ impl std::error::Error for RespError {}
 /// # Errors
 /// See [`RespError`].
 pub fn parse(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
-    let parsed = match bytes.first() {
-        None => return Ok(Parsed::Incomplete),
-        Some(b'*') => array(bytes)?,
-        Some(_) => super::inline::parse(bytes)?,
-    };
-    let is_too_long = match &parsed {
-        Parsed::Incomplete => bytes.len() >= COMMAND_BYTES_MAX,
-        Parsed::Command(_, length) | Parsed::Quoted(_, length) => *length > COMMAND_BYTES_MAX,
-    };
-    if is_too_long { Err(RespError::TooLong) } else { Ok(parsed) }
+    // Such input cannot be too long, and looking at the result would copy its kilobyte.
+    if bytes.len() < COMMAND_BYTES_MAX {
+        return command(bytes);
+    }
+    match command(bytes)? {
+        parsed @ (Parsed::Command(_, ..=COMMAND_BYTES_MAX)
+        | Parsed::Quoted(_, ..=COMMAND_BYTES_MAX)) => Ok(parsed),
+        _ => Err(RespError::TooLong),
+    }
+}
+
+fn command(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
+    match bytes.first() {
+        None => Ok(Parsed::Incomplete),
+        Some(b'*') => array(bytes),
+        Some(_) => super::inline::parse(bytes),
+    }
 }
 
 fn array(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
@@ -129,13 +136,20 @@ fn number(bytes: &[u8], at: &mut usize, error: RespError) -> Result<Option<i64>,
     let Some(end) = rest.iter().take(NUMBER_LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
         return if rest.len() >= NUMBER_LINE_BYTES_MAX { Err(error) } else { Ok(None) };
     };
-    let line = &rest[..end];
-    let digits = line.strip_suffix(b"\r").ok_or(error)?;
-    let is_plain = digits.first().is_some_and(|byte| byte.is_ascii_digit() || *byte == b'-');
-    let text = std::str::from_utf8(digits).ok().filter(|_| is_plain);
-    let number = text.and_then(|text| text.parse().ok()).ok_or(error)?;
+    let number = rest[..end].strip_suffix(b"\r").and_then(decimal).ok_or(error)?;
     *at += end + 1;
     Ok(Some(number))
+}
+
+/// Parses digits with an optional `-` in front.
+fn decimal(text: &[u8]) -> Option<i64> {
+    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
+    if digits.is_empty() {
+        return None;
+    }
+    digits.iter().try_fold(0_i64, |number, digit| {
+        number.checked_mul(10)?.checked_add(sign * i64::from(char::from(*digit).to_digit(10)?))
+    })
 }
 
 #[cfg(test)]
@@ -144,6 +158,15 @@ mod tests {
 
     fn command<'a>(arguments: &[&'a [u8]], length: usize) -> Parsed<'a> {
         Parsed::Command(arguments.iter().copied().collect(), length)
+    }
+
+    #[test]
+    fn numbers_parse_as_in_the_standard_library() {
+        for digits in ["", "0", "007", "-1", "1 ", "9223372036854775807", "9223372036854775808"] {
+            for text in [digits.to_owned(), format!("-{digits}"), format!("-{digits}0")] {
+                assert_eq!(decimal(text.as_bytes()), text.parse().ok(), "{text}");
+            }
+        }
     }
 
     #[test]

@@ -30,23 +30,23 @@ impl<'o> RespWriter<'o> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    fn length_line(&mut self, kind: u8, length: usize) {
-        self.out.push(kind);
-        self.digits(length as u64);
+    /// One decision has over twenty numbers. Most are the lengths of its field names, for which
+    /// the whole line is a constant.
+    #[inline]
+    fn number_line(&mut self, kind: u8, number: u64) {
+        match u8::try_from(number) {
+            Ok(small @ 0..10) => self.out.extend_from_slice(&[kind, b'0' + small, b'\r', b'\n']),
+            Ok(small @ 10..100) => {
+                let line = [kind, b'0' + small / 10, b'0' + small % 10, b'\r', b'\n'];
+                self.out.extend_from_slice(&line);
+            }
+            _ => self.any_number_line(kind, number),
+        }
     }
 
-    /// Ends the line with `number` in decimal. One decision has over twenty numbers, so this avoids
-    /// the allocation of `to_string`.
-    fn digits(&mut self, mut number: u64) {
-        let start = self.out.len();
-        loop {
-            self.out.push(b'0' + (number % 10) as u8);
-            number /= 10;
-            if number == 0 {
-                break;
-            }
-        }
-        self.out[start..].reverse();
+    fn any_number_line(&mut self, kind: u8, number: impl itoa::Integer) {
+        self.out.push(kind);
+        self.out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         self.out.extend_from_slice(b"\r\n");
     }
 
@@ -62,11 +62,10 @@ impl<'o> RespWriter<'o> {
 
     /// Writes an integer.
     pub fn integer(&mut self, number: i64) {
-        self.out.push(b':');
-        if number < 0 {
-            self.out.push(b'-');
+        match u64::try_from(number) {
+            Ok(number) => self.number_line(b':', number),
+            Err(_) => self.any_number_line(b':', number),
         }
-        self.digits(number.unsigned_abs());
     }
 
     /// Writes an integer, saturating at `i64::MAX`.
@@ -75,8 +74,9 @@ impl<'o> RespWriter<'o> {
     }
 
     /// Writes a bulk string.
+    #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.length_line(b'$', bytes.len());
+        self.number_line(b'$', bytes.len() as u64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
@@ -99,7 +99,7 @@ impl<'o> RespWriter<'o> {
 
     /// Starts an array of `count` elements.
     pub fn array(&mut self, count: usize) {
-        self.length_line(b'*', count);
+        self.number_line(b'*', count as u64);
     }
 
     /// Starts a map of `count` pairs, which is a flat array of keys and values in RESP2.
@@ -108,7 +108,7 @@ impl<'o> RespWriter<'o> {
             RespVersion::V2 => (b'*', count.saturating_mul(2)),
             RespVersion::V3 => (b'%', count),
         };
-        self.length_line(kind, count);
+        self.number_line(kind, count as u64);
     }
 }
 
@@ -129,6 +129,15 @@ mod tests {
         writer.array(2);
         writer.map(2);
         String::from_utf8(out).expect("text")
+    }
+
+    #[test]
+    fn integers_of_every_length_are_decimal() {
+        for number in (-300..1_100).chain([i64::MIN, i64::MAX]) {
+            let mut out = Vec::new();
+            RespWriter::new(&mut out, RespVersion::V2).integer(number);
+            assert_eq!(out, format!(":{number}\r\n").as_bytes());
+        }
     }
 
     #[test]
