@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::{Answer, Client, RateLimitFields, Source};
-use limiter::{Decision, Limiter, Op, Request, RequestError};
+use limiter::{Decision, Limiter, Op, Request, RequestError, ServiceLimit};
 use wire::WriteError;
 
 use crate::clock;
@@ -84,6 +84,7 @@ impl LimitBackend {
         &self,
         request: &Request<'_>,
     ) -> Result<(Answer, RateLimitFields), NoDecision> {
+        let mut limits = Vec::new();
         match self {
             Self::InProcess(limiter, timer) => {
                 let now_ns = clock::now_ns();
@@ -91,17 +92,20 @@ impl LimitBackend {
                     limiter.set_wall(now_ns, clock::to_unix_ns(clock::wall()));
                     sweep(limiter, now_ns);
                 }
-                let decision = limiter.decide(now_ns, request)?;
-                Ok(describe(limiter, now_ns, request, &decision))
+                match limiter.check_with_limits(now_ns, request, false, &mut limits)? {
+                    limiter::Answer::Decided(decision) => Ok(describe(&decision, &limits)),
+                    limiter::Answer::Held(_) => unreachable!("the check may not be deferred"),
+                }
             }
             #[cfg(feature = "member")]
             Self::Member(member, max_wait, timer) => {
-                let decision = member.acquire(request, member.wait_needed().min(*max_wait)).await?;
+                let max_wait = member.wait_needed().min(*max_wait);
+                let decision = member.acquire_with_limits(request, max_wait, &mut limits).await?;
                 let now_ns = (member.clock().now_ns)();
                 if timer.is_due(now_ns) {
                     sweep(member.limiter(), now_ns);
                 }
-                Ok(describe(member.limiter(), now_ns, request, &decision))
+                Ok(describe(&decision, &limits))
             }
             Self::Node(client, warning) => {
                 let (answer, fields) = client.check_with_headers(request).await?;
@@ -124,15 +128,9 @@ fn sweep(limiter: &Limiter, now_ns: u64) {
     limiter.sweep(now_ns, SWEEP_BUCKETS.min(limiter.sweep_round()));
 }
 
-fn describe<'l>(
-    limiter: &'l Limiter,
-    now_ns: u64,
-    request: &Request<'_>,
-    decision: &Decision<'l>,
-) -> (Answer, RateLimitFields) {
-    let limits = limiter.service_limits(now_ns, request, decision);
+fn describe(decision: &Decision<'_>, limits: &[ServiceLimit<'_>]) -> (Answer, RateLimitFields) {
     let answer = Answer::from_decision(Source::Node, decision, clock::wall());
-    (answer, RateLimitFields::new(&limits, HEADER_BYTES_MAX))
+    (answer, RateLimitFields::new(limits, HEADER_BYTES_MAX))
 }
 
 /// When the next sweep is due, in nanoseconds of the limiter's clock.

@@ -2,6 +2,7 @@
 
 mod queries;
 mod reservations;
+mod service_limits;
 mod wait;
 
 use std::fmt;

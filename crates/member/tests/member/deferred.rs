@@ -57,6 +57,19 @@ async fn a_cost_above_the_share_is_earmarked_and_passes() {
 }
 
 #[tokio::test]
+async fn a_check_gets_its_service_limits_whether_it_is_deferred_or_not() {
+    let fleet = MemberFleet::new(&["a", "b"]);
+    let members = fleet.start_all().await;
+    let mut limits = Vec::new();
+    for (key, cost) in [("at-once", 1), ("deferred", 80)] {
+        let request = Request::check(b"", key.as_bytes()).with_cost(cost);
+        let decision = members[0].acquire_with_limits(&request, TIMEOUT, &mut limits).await;
+        let remaining: Vec<_> = limits.iter().map(|limit| Some(limit.remaining)).collect();
+        assert_eq!(remaining, [decision.unwrap().verdict.remaining], "{key}");
+    }
+}
+
+#[tokio::test]
 async fn a_cancelled_check_spends_nothing() {
     let fleet = MemberFleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
