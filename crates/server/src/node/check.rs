@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use config::wait::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
 use futures_util::future::BoxFuture;
-use limiter::{Answer, BucketId, Decision, Reason, Request, Ticket, TogetherAnswer};
+use limiter::{Answer, BucketId, Decision, Reason, Request, ServiceLimit, Ticket, TogetherAnswer};
 
 use super::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use super::waiting::BucketWaiterGuard;
@@ -24,6 +24,7 @@ impl Node {
     ///
     /// # Errors
     /// The request cannot be decided; nothing was changed.
+    #[inline]
     pub fn submit(
         &self,
         now_ns: u64,
@@ -31,9 +32,26 @@ impl Node {
         listener: ListenerKind,
         max_wait: Option<Duration>,
     ) -> Result<Submission<'_, Decision<'_>>, Undecided> {
+        self.submit_with_limits(now_ns, request, listener, max_wait, None)
+    }
+
+    /// Like [`Node::submit`]. If the node decides at once, it also fills any `limits` with the
+    /// decision's service limits.
+    pub(crate) fn submit_with_limits<'n>(
+        &'n self,
+        now_ns: u64,
+        request: &Request<'_>,
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+        limits: Option<&mut Vec<ServiceLimit<'n>>>,
+    ) -> Result<Submission<'n, Decision<'n>>, Undecided> {
         self.ensure_started(listener)?;
         let wait = wait_of(max_wait);
-        let answer = self.limiter().check(now_ns, request, self.engine.may_defer(wait));
+        let may_defer = self.engine.may_defer(wait);
+        let answer = match limits {
+            Some(limits) => self.limiter().check_with_limits(now_ns, request, may_defer, limits),
+            None => self.limiter().check(now_ns, request, may_defer),
+        };
         self.engine.flush_if_wanted();
         match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
             Answer::Decided(decision) => {

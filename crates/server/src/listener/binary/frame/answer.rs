@@ -1,6 +1,6 @@
 //! The answers that cannot be written yet, because a record of their frame is deferred.
 
-use limiter::{Decision, Request, Reserved, Settled};
+use limiter::{Decision, Request, Reserved, ServiceLimit, Settled};
 use wire::{RequestFrame, RequestWriter, Status, UnknownCosts};
 
 use crate::node::Submission;
@@ -8,6 +8,8 @@ use crate::node::Submission;
 /// The answer to one record of a frame.
 pub(super) enum RecordAnswer<'n> {
     Decision(Decision<'n>),
+    /// A check that asks for headers, and was decided at once.
+    DecisionWithLimits(Decision<'n>, Vec<ServiceLimit<'n>>),
     Reserved(Reserved<'n>),
     Settled(Settled, UnknownCosts),
     Status(Status),

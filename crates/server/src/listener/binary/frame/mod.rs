@@ -4,6 +4,7 @@
 //! the limiter gives it. A reply is thus ready at once, unless its frame has deferred checks.
 
 mod answer;
+mod headers;
 mod reservation;
 mod wait;
 
@@ -12,7 +13,7 @@ use std::pin::Pin;
 
 use arrayvec::ArrayVec;
 use futures_util::future::join_all;
-use limiter::{BATCH_MAX, Decision, Op, Reason, Request};
+use limiter::{BATCH_MAX, Decision, Op, Reason, Request, ServiceLimit};
 use wire::{
     ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyExtra, ReplyWriter,
     RequestFrame, Status,
@@ -106,7 +107,6 @@ pub(super) fn answer_frames<'n>(
         frames,
         wait_needed_us: to_us(node.wait_needed()),
         reply: None,
-        wants_headers: false,
         answered: AnsweredFrames::default(),
     };
     responder.begin_reply(out);
@@ -141,7 +141,8 @@ async fn answer_deferred<'n>(
     out
 }
 
-/// Writes one answer. `headers_for` is its request, if that asks for headers.
+/// Writes one answer. `headers_for` is its request, if that asks for headers and the answer lacks
+/// their limits.
 fn write_answer(
     node: &Node,
     reply: &mut ReplyWriter<'_>,
@@ -149,35 +150,39 @@ fn write_answer(
     answer: &RecordAnswer<'_>,
     headers_for: Option<&Request<'_>>,
 ) {
+    let read_limits =
+        |decision| headers_for.map(|it| node.limiter().service_limits(now_ns, it, decision));
     match answer {
         RecordAnswer::Decision(decision) => {
-            write_decision(node, reply, now_ns, decision, headers_for);
+            write_decision(node, reply, now_ns, decision, read_limits(decision).as_deref());
+        }
+        RecordAnswer::DecisionWithLimits(decision, limits) => {
+            write_decision(node, reply, now_ns, decision, Some(limits));
         }
         RecordAnswer::Reserved(reserved) => {
             let decision = &reserved.decision;
             let reset_at_ms = node.clock().unix_ms(now_ns, decision.verdict.reset_after);
-            let limits = headers_for.map(|it| node.limiter().service_limits(now_ns, it, decision));
-            reply.reserved(reserved, reset_at_ms, limits.as_deref());
+            reply.reserved(reserved, reset_at_ms, read_limits(decision).as_deref());
         }
         RecordAnswer::Settled(settled, unknown) => reply.committed(*settled, *unknown),
         RecordAnswer::Status(status) => reply.status(*status),
     }
 }
 
-/// Like [`write_answer`], for the borrowed decision of a check.
+/// Writes the decision of a check, with the headers for any `limits`.
 #[inline]
 fn write_decision(
     node: &Node,
     reply: &mut ReplyWriter<'_>,
     now_ns: u64,
     decision: &Decision<'_>,
-    headers_for: Option<&Request<'_>>,
+    limits: Option<&[ServiceLimit<'_>]>,
 ) {
     let reset_at_ms = node.clock().unix_ms(now_ns, decision.verdict.reset_after);
-    let Some(request) = headers_for else { return reply.decision(decision, reset_at_ms) };
-    std::hint::cold_path();
-    let limits = node.limiter().service_limits(now_ns, request, decision);
-    reply.decision_with_headers(decision, reset_at_ms, &limits);
+    match limits {
+        Some(limits) => reply.decision_with_headers(decision, reset_at_ms, limits),
+        None => reply.decision(decision, reset_at_ms),
+    }
 }
 
 fn record_duration(node: &Node, listener: ListenerKind, started_ns: u64) {
@@ -240,8 +245,6 @@ struct FrameResponder<'n, 'f> {
     wait_needed_us: u32,
     /// The reply that takes the next answer. `None` means that the responder has stopped.
     reply: Option<OpenReply<'n, 'f>>,
-    /// The check that is being submitted asks for [`ReplyExtra::Headers`].
-    wants_headers: bool,
     answered: AnsweredFrames<'n>,
 }
 
@@ -250,7 +253,7 @@ struct OpenReply<'n, 'f> {
     writer: ReplyWriter<'f>,
     checks_left: usize,
     /// The first deferred check and all checks after it. They are submitted without waiting, so
-    /// that their waits do not add up. A check that asks for headers keeps its request.
+    /// that their waits do not add up. A record that still needs its headers keeps its request.
     unwritten: Vec<(RecordSubmission<'n>, Option<SavedRequest>)>,
 }
 
@@ -281,7 +284,8 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
                 }
                 Ok(ReplyExtra::Nothing) => None,
                 Ok(ReplyExtra::Headers) => {
-                    self.submit_with_headers(&requests, &max_waits_us);
+                    self.submit(&requests[..index], &max_waits_us);
+                    self.answer_with_headers(&requests[index], max_wait_us);
                     requests.clear();
                     None
                 }
@@ -302,55 +306,50 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
         self.submit(&requests, &max_waits_us);
     }
 
-    /// Submits a batch whose last check asks for headers.
-    #[cold]
-    fn submit_with_headers(&mut self, requests: &[Request<'_>], max_waits_us: &[Option<u32>]) {
-        let last = requests.len() - 1;
-        self.submit(&requests[..last], max_waits_us);
-        if self.reply.is_some() {
-            self.wants_headers = true;
-            self.submit(&requests[last..], &max_waits_us[last..]);
-            self.wants_headers = false;
-        }
-    }
-
     fn submit(&mut self, requests: &[Request<'_>], max_waits_us: &[Option<u32>]) {
         let (node, FrameOrigin { listener, may_defer, .. }) = (self.node, self.origin);
         let max_wait = |index: usize| max_wait(max_waits_us[index], may_defer);
         node.submit_batch(self.now_ns, requests, listener, max_wait, |index, submitted| {
-            // If the socket cannot defer more frames, count the denials that a wait might avoid.
-            if !may_defer
-                && max_waits_us[index] != Some(0)
-                && let Ok(Submission::Decided(decision)) = &submitted
-                && decision.verdict.reason == Reason::Share
-                && CheckOutcome::new(&requests[index], decision) == CheckOutcome::Denied
-            {
-                node.counters().count_fault(listener, ListenerFault::DeferralLimit);
+            if let Ok(Submission::Decided(decision)) = &submitted {
+                self.count_if_undeferred(&requests[index], decision, max_waits_us[index]);
             }
-            self.push(submitted, self.wants_headers.then(|| &requests[index]));
+            self.push(submitted);
             if self.reply.is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
+    }
+
+    /// If the socket cannot defer more frames, counts a denial that a wait might have avoided.
+    #[inline]
+    fn count_if_undeferred(
+        &self,
+        request: &Request<'_>,
+        decision: &Decision<'_>,
+        max_wait_us: Option<u32>,
+    ) {
+        if !self.origin.may_defer
+            && max_wait_us != Some(0)
+            && decision.verdict.reason == Reason::Share
+            && CheckOutcome::new(request, decision) == CheckOutcome::Denied
+        {
+            self.node.counters().count_fault(self.origin.listener, ListenerFault::DeferralLimit);
+        }
     }
 
     /// Answers the next check with `status`, unless the responder has stopped before it.
     fn refuse(&mut self, status: Status, fault: ListenerFault) {
         if self.reply.is_some() {
             self.node.count_undecided(self.origin.listener, fault);
-            self.push(Err(status), None);
+            self.push(Err(status));
         }
     }
 
     /// Adds the answer to the next check.
     #[inline]
-    fn push(
-        &mut self,
-        answer: Result<BatchSubmission<'n, '_>, impl Into<Status>>,
-        headers_for: Option<&Request<'_>>,
-    ) {
+    fn push(&mut self, answer: Result<BatchSubmission<'n, '_>, impl Into<Status>>) {
         let reply = self.reply.as_mut().expect("checks are submitted only while a reply is open");
         match answer {
             Ok(Submission::Decided(decision)) if reply.unwritten.is_empty() => {
-                write_decision(self.node, &mut reply.writer, self.now_ns, decision, headers_for);
+                write_decision(self.node, &mut reply.writer, self.now_ns, decision, None);
             }
             Err(status) if reply.unwritten.is_empty() => reply.writer.status(status.into()),
             answer => {
@@ -358,7 +357,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
                     Ok(submitted) => submitted.cloned().map(RecordAnswer::Decision),
                     Err(status) => Submission::Decided(RecordAnswer::Status(status.into())),
                 };
-                reply.unwritten.push((submitted, headers_for.map(SavedRequest::new)));
+                reply.unwritten.push((submitted, None));
             }
         }
         reply.checks_left -= 1;
@@ -690,10 +689,11 @@ mod tests {
     fn headers_never_make_a_reply_exceed_its_bound() {
         let node = Node::with_burst(2);
         let decision = node.decide(NOW_NS, &check(), ListenerKind::Udp).expect("a decision");
+        let answer = RecordAnswer::Decision(decision);
         let within = |bytes_max| {
             let mut out = Vec::new();
             let mut reply = ReplyWriter::bounded(&mut out, 42, 1, bytes_max);
-            write_decision(&node, &mut reply, NOW_NS, &decision, Some(&check()));
+            write_answer(&node, &mut reply, NOW_NS, &answer, Some(&check()));
             assert_eq!(outcomes(reply.finish()), [Ok((true, Some(1)))]);
             out
         };

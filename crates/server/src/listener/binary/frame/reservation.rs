@@ -65,7 +65,11 @@ impl<'n> FrameResponder<'n, '_> {
         submitted.map(RecordAnswer::Reserved)
     }
 
-    fn push_record(&mut self, submitted: RecordSubmission<'n>, headers_for: Option<&Request<'_>>) {
+    pub(super) fn push_record(
+        &mut self,
+        submitted: RecordSubmission<'n>,
+        headers_for: Option<&Request<'_>>,
+    ) {
         let reply = self.reply.as_mut().expect("records are answered only while a reply is open");
         match submitted {
             Submission::Decided(answer) if reply.unwritten.is_empty() => {
