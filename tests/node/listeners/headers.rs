@@ -143,6 +143,28 @@ fn every_limit_that_applied_is_listed() {
     }
 }
 
+/// The node asks the limiter only for what the dialects and the body need.
+#[test]
+fn each_dialect_and_kind_of_denial_gets_its_limits() {
+    let limits = "[[limit]]\nname = \"wide\"\nrate = \"9/h\"\n\
+                  [[limit]]\nname = \"narrow\"\nrate = \"1/h\"\n";
+    for (dialect, policy) in [
+        ("ratelimit", Some("\"narrow\";q=1;w=3600, \"wide\";q=9;w=3600")),
+        ("ratelimit-06", Some("1;w=3600, 9;w=3600")),
+        ("x-ratelimit", None),
+    ] {
+        let node = Node::start(&Config::new(limits).top(&format!("headers = [\"{dialect}\"]")));
+        let mut connection = node.connection();
+        for (deny, status) in [(403, 200), (403, 403), (429, 429)] {
+            let response = connection.get(&format!("/v1/auth?key=alice&deny={deny}"));
+            assert_eq!((response.status, response.header("RateLimit-Policy")), (status, policy));
+            if status == 429 {
+                assert_eq!(response.json()["violated-policies"], serde_json::json!(["narrow"]));
+            }
+        }
+    }
+}
+
 #[test]
 fn a_limit_in_another_unit_is_listed_with_it_and_only_if_used() {
     let node = Node::start(&Config::new(

@@ -269,14 +269,19 @@ fn malformed_http_is_refused() {
 fn a_request_names_one_host() {
     let node = Node::start(&Config::with_plenty());
     let body = format!("Content-Length: {}\r\n", BODY.len());
-    for hosts in ["", "Host: a\r\nHost: a\r\n", "Host: a\r\nhost: b\r\n"] {
-        let request = format!("POST /v1/check HTTP/1.1\r\n{hosts}{body}\r\n{BODY}");
-        let response = exchange(&node, request.as_bytes());
-        assert_eq!(statuses(&response), ["400"], "{hosts}");
-        assert!(response.contains("exactly one `Host` header"), "{response}");
+    let routes = ["POST /v1/check", "GET /v1/auth?key=alice"];
+    for route in routes {
+        for hosts in ["", "Host: a\r\nHost: a\r\n", "Host: a\r\nhost: b\r\n"] {
+            let request = format!("{route} HTTP/1.1\r\n{hosts}{body}\r\n{BODY}");
+            let response = exchange(&node, request.as_bytes());
+            assert_eq!(statuses(&response), ["400"], "{request}");
+            assert!(response.contains("exactly one `Host` header"), "{response}");
+        }
     }
-    wait_until_counted(&node, "malformed", 3);
+    wait_until_counted(&node, "malformed", 6);
     assert_eq!(left(&node), PLENTY, "nothing was charged");
-    let old = format!("POST /v1/check HTTP/1.0\r\n{body}\r\n{BODY}");
-    assert_eq!(statuses(&exchange(&node, old.as_bytes())), ["200"]);
+    for route in routes {
+        let old = format!("{route} HTTP/1.0\r\n{body}\r\n{BODY}");
+        assert_eq!(statuses(&exchange(&node, old.as_bytes())), ["200"], "{route}");
+    }
 }

@@ -3,7 +3,7 @@
 //! | module | protocol | where a request becomes a decision |
 //! |---|---|---|
 //! | `binary` | frames over UDP, a unix stream or seqpacket | `binary/frame/mod.rs` |
-//! | [`http`] | HTTP/1.1 | `http/routes.rs` |
+//! | [`http`] | HTTP/1.1 | `http/auth.rs` and `http/routes.rs` |
 //! | [`envoy`] | Envoy's rate limit service | `envoy/service.rs` |
 //! | [`redis`] | RESP2 and RESP3 | `redis/pipeline.rs` |
 //!
@@ -22,6 +22,7 @@ pub mod redis;
 mod redis_session;
 mod timeouts;
 pub(crate) mod transfer;
+mod when_woken;
 mod write_timeout;
 
 use std::io;

@@ -1,9 +1,10 @@
 //! Timeouts for idle connections and for incomplete frames.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::Sleep;
+
+use super::when_woken::WhenWoken;
 
 /// A connection that transfers no byte for this long is closed. The timeout is long because a
 /// connection that a client keeps for its next burst costs little.
@@ -18,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeouts of one connection. The caller passes in times from the daemon's clock.
 #[derive(Debug)]
 pub(super) struct ConnectionTimeouts {
-    timer: Pin<Box<Sleep>>,
+    timer: WhenWoken<Sleep>,
     last_progress_ns: u64,
     incomplete_since_ns: Option<u64>,
 }
@@ -26,7 +27,7 @@ pub(super) struct ConnectionTimeouts {
 impl ConnectionTimeouts {
     pub(super) fn new(now_ns: u64) -> Self {
         Self {
-            timer: Box::pin(tokio::time::sleep(POLL_INTERVAL)),
+            timer: WhenWoken::new(tokio::time::sleep(POLL_INTERVAL)),
             last_progress_ns: now_ns,
             incomplete_since_ns: None,
         }
@@ -49,8 +50,8 @@ impl ConnectionTimeouts {
 
     /// Waits until it is time to call [`ConnectionTimeouts::is_expired`] again.
     pub(super) async fn next_poll(&mut self) {
-        self.timer.as_mut().await;
-        self.timer.set(tokio::time::sleep(POLL_INTERVAL));
+        (&mut self.timer).await;
+        self.timer = WhenWoken::new(tokio::time::sleep(POLL_INTERVAL));
     }
 
     pub(super) fn is_expired(&self, now_ns: u64) -> bool {

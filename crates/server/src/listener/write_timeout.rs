@@ -75,6 +75,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // Most responses are one slice, and `send` skips the file layer that `writev` goes through.
+        if let [bytes] = slices {
+            return self.poll_write(cx, bytes);
+        }
         let polled = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
         self.with_timeout(cx, polled)
     }

@@ -1,16 +1,17 @@
-//! The owned form of a request, and the parser for the JSON body of `POST /v1/check`.
+//! The parsed form of a request, and the parser for the JSON body of `POST /v1/check`.
 //!
 //! Parsing is pure: it turns bytes into requests or an error message, and decides nothing.
 
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::Deref;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
-use limiter::{ATTRIBUTES_MAX, Attributes, COSTS_MAX, Costs, DEFAULT_UNIT, Op, Request};
+use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op, Request};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Unexpected, Visitor};
 
@@ -21,19 +22,19 @@ pub const CHECKS_MAX: usize = wire::CHECKS_MAX;
 /// The largest `max_wait_ms`. A client that would wait longer has no use for a limiter.
 pub const MAX_WAIT_MS_MAX: u64 = 60_000;
 
-/// A parsed request that owns its data.
+/// A parsed request whose byte strings have the type `B`. By default it owns them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ParsedCheck {
+pub struct ParsedCheck<B = Vec<u8>> {
     /// The operation.
     pub op: Op,
     /// The endpoint, which may be empty.
-    pub endpoint: Vec<u8>,
+    pub endpoint: B,
     /// The identity of the caller. The limiter validates its length.
-    pub key: Vec<u8>,
+    pub key: B,
     /// Attribute names and values, at most [`ATTRIBUTES_MAX`].
-    pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    pub attributes: Vec<(B, B)>,
     /// Costs by unit, at most [`COSTS_MAX`]. An empty list means one request.
-    pub costs: Vec<(Vec<u8>, u64)>,
+    pub costs: Vec<(B, u64)>,
     /// How long the check may be deferred, in milliseconds, at most [`MAX_WAIT_MS_MAX`]. `None`
     /// means the node's default. A node without peers never defers a check.
     pub max_wait_ms: Option<u64>,
@@ -42,11 +43,6 @@ pub struct ParsedCheck {
 }
 
 impl ParsedCheck {
-    /// How long the check may be deferred, on a route whose default is `default_wait`.
-    pub(super) fn max_wait_or(&self, default_wait: Duration) -> Duration {
-        self.max_wait_ms.map_or(default_wait, Duration::from_millis)
-    }
-
     /// A check that costs one request.
     pub(super) fn new(
         endpoint: Option<String>,
@@ -78,30 +74,35 @@ impl ParsedCheck {
             details: false,
         }
     }
+}
+
+impl<B: Deref<Target = [u8]> + From<Vec<u8>>> ParsedCheck<B> {
+    /// How long the check may be deferred, on a route whose default is `default_wait`.
+    pub(super) fn max_wait_or(&self, default_wait: Duration) -> Duration {
+        self.max_wait_ms.map_or(default_wait, Duration::from_millis)
+    }
 
     /// Normalises the endpoint according to `paths`, because a gateway forwards raw paths.
     #[must_use]
     pub(super) fn with_paths(mut self, paths: Paths) -> Self {
         if let Cow::Owned(endpoint) = paths.endpoint(&self.endpoint) {
-            self.endpoint = endpoint;
+            self.endpoint = endpoint.into();
         }
         self
     }
 
     /// Borrows the data as a request for the limiter.
+    #[inline]
     pub fn to_request(&self) -> Request<'_> {
         let attributes = self.attributes.iter().map(|(name, value)| (&**name, &**value));
         let costs = self.costs.iter().map(|(unit, cost)| (&**unit, *cost));
-        Request {
-            op: self.op,
-            endpoint: &self.endpoint,
-            key: &self.key,
-            // The fields are public, so they may exceed the bounds. The excess is ignored.
-            attributes: attributes.take(ATTRIBUTES_MAX).collect::<Attributes<'_>>(),
-            costs: costs.take(COSTS_MAX).collect::<Costs<'_>>(),
-            details: self.details,
-            terms: None,
-        }
+        let mut request = Request::check(&self.endpoint, &self.key);
+        request.op = self.op;
+        request.details = self.details;
+        // The fields are public, so they may exceed the bounds. The excess is ignored.
+        request.attributes.extend(attributes.take(ATTRIBUTES_MAX));
+        request.costs.extend(costs.take(COSTS_MAX));
+        request
     }
 }
 
@@ -176,13 +177,13 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
 }
 
 /// Returns the key, which a request must give either as text or as base64.
-pub(super) fn key_of(
-    text: Option<Vec<u8>>,
+pub(super) fn key_of<B: From<Vec<u8>>>(
+    text: Option<B>,
     base64: Option<&str>,
-) -> Result<Vec<u8>, InvalidHttpRequest> {
+) -> Result<B, InvalidHttpRequest> {
     match (text, base64) {
         (Some(key), None) => Ok(key),
-        (None, Some(base64)) => from_base64(base64).ok_or_else(|| {
+        (None, Some(base64)) => from_base64(base64).map(B::from).ok_or_else(|| {
             InvalidHttpRequest::new("`key_b64` is not base64; encode the key's bytes")
         }),
         (None, None) => Err(InvalidHttpRequest::new("there is no key; send `key`, or `key_b64`")),

@@ -4,8 +4,10 @@
 //! on its client's query would let the client choose its own identity.
 
 use std::borrow::Cow;
+use std::fmt;
+use std::sync::LazyLock;
 
-use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use config::descriptor::EMPTY_KEY;
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op};
 
@@ -19,11 +21,15 @@ const COST: &str = "x-ratelimit-cost";
 /// The rest of the header name is the attribute name, in lower case as in HTTP/2.
 const ATTRIBUTE_PREFIX: &str = "x-ratelimit-attribute-";
 
+/// Bytes of the request. They are copied only if they must be decoded or joined.
+type Text<'r> = Cow<'r, [u8]>;
+type AttributePairs<'r> = Vec<(Text<'r>, Text<'r>)>;
+
 /// A check that a gateway forwarded, and the status that it wants for a denial.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forwarded {
-    /// The check. It always requests details, because the response headers list every limit.
-    pub check: ParsedCheck,
+pub struct Forwarded<'r> {
+    /// The check. It requests details, which a caller that needs none can turn off.
+    pub check: ParsedCheck<Text<'r>>,
     /// The status of a denial: 429, or 403 for gateways that support no other.
     pub denied: StatusCode,
 }
@@ -41,35 +47,38 @@ pub struct Forwarded {
 /// # Errors
 /// The request has neither a key nor a gateway header, a parameter is unknown or repeated, a number
 /// is invalid, or a bound is exceeded.
-pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, InvalidHttpRequest> {
-    let mut raw = RawAuthQuery::from_query(query)?;
+pub fn parse_forwarded<'r>(
+    query: &'r str,
+    headers: &'r HeaderMap,
+) -> Result<Forwarded<'r>, InvalidHttpRequest> {
+    let mut raw = RawAuthQuery::default();
+    raw.read_query(query)?;
     raw.read_named_headers(headers)?;
-    let header = |name| single_header(headers, name);
+    let sent = GatewayHeaders::find(headers);
     let has_key = raw.key.is_some() || raw.key_b64.is_some();
-    if has_key && headers.contains_key(KEY) {
+    if has_key && sent.key.value.is_some() {
         return Err(given_twice("the key", KEY));
     }
-    let key = raw.key.or(header(KEY)?);
+    let key = raw.key.or(sent.key.single(KEY)?.map(Cow::Borrowed));
     // nginx omits empty headers, so any of the other headers also identifies a gateway.
-    let is_from_gateway = headers.keys().any(|name| is_gateway_header(name.as_str()));
     let key = match key_of(key, raw.key_b64.as_deref()) {
-        Ok(key) if key.is_empty() && is_from_gateway => EMPTY_KEY.to_vec(),
-        Err(_) if !has_key && is_from_gateway => EMPTY_KEY.to_vec(),
+        Ok(key) if key.is_empty() && sent.has_any => EMPTY_KEY.into(),
+        Err(_) if !has_key && sent.has_any => EMPTY_KEY.into(),
         key => key?,
     };
-    let endpoint = match (raw.endpoint, header(ENDPOINT)?) {
+    let endpoint = match (raw.endpoint, sent.endpoint.single(ENDPOINT)?.map(Cow::Borrowed)) {
         (Some(_), Some(_)) => return Err(given_twice("the endpoint", ENDPOINT)),
         (Some(endpoint), None) | (None, Some(endpoint)) => endpoint,
-        (None, None) => forwarded_endpoint(header(METHOD)?, header(URI)?),
+        (None, None) => forwarded_endpoint(sent.method.single(METHOD)?, sent.uri.single(URI)?),
     };
-    let cost = match (raw.cost, header(COST)?) {
+    let cost = match (raw.cost.as_deref(), sent.cost.single(COST)?) {
         (Some(_), Some(_)) => return Err(given_twice("the cost", COST)),
         (cost, other) => cost.or(other),
     };
-    let cost = cost.map(|text| parse_cost(&text)).transpose()?;
+    let cost = cost.map(parse_cost).transpose()?;
     let mut costs = raw.costs;
     if let Some(cost) = cost {
-        costs.push((DEFAULT_UNIT.as_bytes().to_vec(), cost));
+        costs.push((DEFAULT_UNIT.as_bytes().into(), cost));
     }
     if costs.len() > COSTS_MAX {
         return Err(too_many("costs", costs.len(), COSTS_MAX));
@@ -95,8 +104,10 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, In
 ///
 /// # Errors
 /// The same as for [`parse_forwarded`]. The parameters that only gateways need are refused too.
-pub(super) fn parse_why(query: &str) -> Result<ParsedCheck, InvalidHttpRequest> {
-    let raw = RawAuthQuery::from_query(query)?;
+pub(super) fn parse_why(query: &str) -> Result<ParsedCheck<Text<'_>>, InvalidHttpRequest> {
+    static NO_HEADERS: LazyLock<HeaderMap> = LazyLock::new(HeaderMap::new);
+    let mut raw = RawAuthQuery::default();
+    raw.read_query(query)?;
     if raw.denied.is_some() || raw.max_wait_ms.is_some() {
         let why = "`deny` and `max_wait_ms` do not apply to `/v1/why`; leave them out";
         return Err(InvalidHttpRequest::new(why));
@@ -106,64 +117,59 @@ pub(super) fn parse_why(query: &str) -> Result<ParsedCheck, InvalidHttpRequest> 
             "`/v1/why` reads no headers; send `key` and `attr.ip`",
         ));
     }
-    Ok(parse_forwarded(query, &HeaderMap::new())?.check)
+    Ok(parse_forwarded(query, &NO_HEADERS)?.check)
 }
 
 /// The parameters of the query, before they are merged with the headers.
 #[derive(Default)]
-struct RawAuthQuery {
-    endpoint: Option<Vec<u8>>,
-    key: Option<Vec<u8>>,
+struct RawAuthQuery<'r> {
+    endpoint: Option<Text<'r>>,
+    key: Option<Text<'r>>,
     key_b64: Option<String>,
     key_header: Option<HeaderName>,
     ip_header: Option<HeaderName>,
-    cost: Option<Vec<u8>>,
-    costs: Vec<(Vec<u8>, u64)>,
-    attributes: Vec<(Vec<u8>, Vec<u8>)>,
+    cost: Option<Text<'r>>,
+    costs: Vec<(Text<'r>, u64)>,
+    attributes: AttributePairs<'r>,
     max_wait_ms: Option<u64>,
     denied: Option<StatusCode>,
 }
 
-impl RawAuthQuery {
-    fn from_query(query: &str) -> Result<Self, InvalidHttpRequest> {
-        let mut raw = Self::default();
-        raw.read_query(query)?;
-        Ok(raw)
-    }
-
+impl<'r> RawAuthQuery<'r> {
     /// Takes the key and the address from the headers that the query names. Traefik needs this,
     /// because it cannot copy a value into a header of another name.
-    fn read_named_headers(&mut self, headers: &HeaderMap) -> Result<(), InvalidHttpRequest> {
+    fn read_named_headers(&mut self, headers: &'r HeaderMap) -> Result<(), InvalidHttpRequest> {
         if let Some(name) = &self.key_header {
             if self.key.is_some() || self.key_b64.is_some() {
                 return Err(given_twice("the key", name.as_str()));
             }
             // `parse_forwarded` reads the default header itself.
             if name != KEY || !headers.contains_key(KEY) {
-                let key = single_header(headers, name.as_str())?.filter(|key| !key.is_empty());
-                self.key = Some(key.unwrap_or_else(|| EMPTY_KEY.to_vec()));
+                let key = single_header(headers, name)?.filter(|key| !key.is_empty());
+                self.key = Some(key.unwrap_or(EMPTY_KEY).into());
             }
         }
         if let Some(name) = &self.ip_header
-            && let Some(address) = single_header(headers, name.as_str())?
-            && !push_new(&mut self.attributes, b"ip", address)
+            && let Some(address) = single_header(headers, name)?
+            && !push_new(&mut self.attributes, b"ip".into(), address.into())
         {
             return Err(given_twice("the address", name.as_str()));
         }
         Ok(())
     }
 
-    fn read_query(&mut self, query: &str) -> Result<(), InvalidHttpRequest> {
+    fn read_query(&mut self, query: &'r str) -> Result<(), InvalidHttpRequest> {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let name = percent_decoded(name);
-            let value = percent_decoded(value).into_owned();
-            let shown = String::from_utf8_lossy(&name).escape_debug().to_string();
+            let value = percent_decoded(value);
+            let shown =
+                fmt::from_fn(|f| write!(f, "{}", String::from_utf8_lossy(&name).escape_debug()));
             let is_new = match &*name {
                 b"endpoint" => self.endpoint.replace(value).is_none(),
                 b"key" => self.key.replace(value).is_none(),
                 b"key_b64" => {
-                    let text = String::from_utf8(value)
+                    let text = String::from_utf8(value.into_owned())
                         .map_err(|_| InvalidHttpRequest::new("`key_b64` is not base64"))?;
                     self.key_b64.replace(text).is_none()
                 }
@@ -172,10 +178,10 @@ impl RawAuthQuery {
                 b"cost" => self.cost.replace(value).is_none(),
                 b"max_wait_ms" => self.max_wait_ms.replace(parse_max_wait(&value)?).is_none(),
                 b"deny" => self.denied.replace(parse_denied(&value)?).is_none(),
-                other => {
-                    if let Some(name) = other.strip_prefix(b"attr.") {
+                _ => {
+                    if let Some(name) = without_prefix(&name, b"attr.") {
                         push_new(&mut self.attributes, name, value)
-                    } else if let Some(unit) = other.strip_prefix(b"cost.") {
+                    } else if let Some(unit) = without_prefix(&name, b"cost.") {
                         push_new(&mut self.costs, unit, parse_cost(&value)?)
                     } else {
                         return Err(InvalidHttpRequest::new(format!(
@@ -196,10 +202,17 @@ impl RawAuthQuery {
 }
 
 /// Appends a pair, and returns whether `name` is new.
-fn push_new<T>(pairs: &mut Vec<(Vec<u8>, T)>, name: &[u8], value: T) -> bool {
-    let is_new = pairs.iter().all(|(known, _)| known != name);
-    pairs.push((name.to_vec(), value));
+fn push_new<'r, T>(pairs: &mut Vec<(Text<'r>, T)>, name: Text<'r>, value: T) -> bool {
+    let is_new = pairs.iter().all(|(known, _)| *known != name);
+    pairs.push((name, value));
     is_new
+}
+
+fn without_prefix<'r>(text: &Text<'r>, prefix: &[u8]) -> Option<Text<'r>> {
+    match text {
+        Cow::Borrowed(text) => text.strip_prefix(prefix).map(Cow::Borrowed),
+        Cow::Owned(text) => text.strip_prefix(prefix).map(|rest| rest.to_vec().into()),
+    }
 }
 
 /// The error for a value that is in both the query and a header.
@@ -210,55 +223,98 @@ fn given_twice(what: &str, header: &str) -> InvalidHttpRequest {
     ))
 }
 
-fn is_gateway_header(name: &str) -> bool {
-    [KEY, ENDPOINT, COST, METHOD, URI].contains(&name) || name.starts_with(ATTRIBUTE_PREFIX)
+/// The error for a repeated header: one of the values may come from the gateway's client.
+fn repeated(header: &str) -> InvalidHttpRequest {
+    InvalidHttpRequest::new(format!(
+        "the header `{header}` appears twice; make the gateway replace the client's header"
+    ))
 }
 
-type AttributePairs = Vec<(Vec<u8>, Vec<u8>)>;
+/// The headers with fixed names. One pass over a request costs less than hashing each name.
+#[derive(Default)]
+struct GatewayHeaders<'r> {
+    key: SentHeader<'r>,
+    endpoint: SentHeader<'r>,
+    cost: SentHeader<'r>,
+    method: SentHeader<'r>,
+    uri: SentHeader<'r>,
+    /// The request has one of these headers, or an attribute's.
+    has_any: bool,
+}
 
-/// Returns the value of a header, and refuses duplicates: one of them may come from the gateway's
-/// client.
-fn single_header(headers: &HeaderMap, name: &str) -> Result<Option<Vec<u8>>, InvalidHttpRequest> {
-    let mut values = headers.get_all(name).iter();
-    let first = values.next().map(|value| value.as_bytes().to_vec());
-    match values.next() {
-        None => Ok(first),
-        Some(_) => Err(InvalidHttpRequest::new(format!(
-            "the header `{name}` appears twice; make the gateway replace the client's header"
-        ))),
+impl<'r> GatewayHeaders<'r> {
+    fn find(headers: &'r HeaderMap) -> Self {
+        let mut sent = Self::default();
+        for (name, value) in headers {
+            match name.as_str() {
+                KEY => sent.key.add(value),
+                ENDPOINT => sent.endpoint.add(value),
+                COST => sent.cost.add(value),
+                METHOD => sent.method.add(value),
+                URI => sent.uri.add(value),
+                name if name.starts_with(ATTRIBUTE_PREFIX) => {}
+                _ => continue,
+            }
+            sent.has_any = true;
+        }
+        sent
     }
 }
 
-fn with_header_attributes(
-    mut attributes: AttributePairs,
-    headers: &HeaderMap,
-) -> Result<AttributePairs, InvalidHttpRequest> {
-    for header in headers.keys() {
+/// What a request has under one header name.
+#[derive(Default)]
+struct SentHeader<'r> {
+    value: Option<&'r [u8]>,
+    is_repeated: bool,
+}
+
+impl<'r> SentHeader<'r> {
+    fn add(&mut self, value: &'r HeaderValue) {
+        self.is_repeated = self.value.replace(value.as_bytes()).is_some();
+    }
+
+    /// Returns the value, and refuses duplicates.
+    fn single(&self, name: &str) -> Result<Option<&'r [u8]>, InvalidHttpRequest> {
+        if self.is_repeated { Err(repeated(name)) } else { Ok(self.value) }
+    }
+}
+
+fn single_header<'r>(
+    headers: &'r HeaderMap,
+    name: &HeaderName,
+) -> Result<Option<&'r [u8]>, InvalidHttpRequest> {
+    let mut sent = SentHeader::default();
+    headers.get_all(name).iter().for_each(|value| sent.add(value));
+    sent.single(name.as_str())
+}
+
+fn with_header_attributes<'r>(
+    mut attributes: AttributePairs<'r>,
+    headers: &'r HeaderMap,
+) -> Result<AttributePairs<'r>, InvalidHttpRequest> {
+    let in_query = attributes.len();
+    for (header, value) in headers {
         let Some(name) = header.as_str().strip_prefix(ATTRIBUTE_PREFIX) else { continue };
-        if attributes.iter().any(|(known, _)| known == name.as_bytes()) {
-            return Err(given_twice("an attribute", header.as_str()));
+        match attributes.iter().position(|(known, _)| *known == name.as_bytes()) {
+            Some(at) if at < in_query => return Err(given_twice("an attribute", header.as_str())),
+            Some(_) => return Err(repeated(header.as_str())),
+            None => attributes.push((name.as_bytes().into(), value.as_bytes().into())),
         }
-        let value = single_header(headers, header.as_str())?.expect("a listed header has a value");
-        attributes.push((name.as_bytes().to_vec(), value));
     }
     Ok(attributes)
 }
 
 /// Builds `METHOD PATH`, omitting a part that the gateway did not send.
-fn forwarded_endpoint(method: Option<Vec<u8>>, uri: Option<Vec<u8>>) -> Vec<u8> {
-    let path = uri.map(|mut uri| match uri.iter().position(|byte| *byte == b'?') {
+fn forwarded_endpoint<'r>(method: Option<&'r [u8]>, uri: Option<&'r [u8]>) -> Text<'r> {
+    let path = uri.map(|uri| match uri.iter().position(|byte| *byte == b'?') {
         // nginx forwards `GET http://host?query` with an empty path.
-        Some(0) => b"/".to_vec(),
-        Some(end) => {
-            uri.truncate(end);
-            uri
-        }
+        Some(0) => b"/",
+        Some(end) => &uri[..end],
         None => uri,
     });
     match (method, path) {
-        (Some(method), Some(path)) => [method, path].join(&b' '),
-        (Some(only), None) | (None, Some(only)) => only,
-        (None, None) => Vec::new(),
+        (Some(method), Some(path)) => [method, path].join(&b' ').into(),
+        _ => method.or(path).unwrap_or_default().into(),
     }
 }
 
@@ -325,8 +381,6 @@ fn hex(digit: u8) -> Option<u8> {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
-
     use super::*;
 
     type Pairs<'p> = &'p [(&'static str, &'static [u8])];
@@ -341,8 +395,23 @@ mod tests {
             .collect()
     }
 
-    fn parsed(query: &str, pairs: Pairs<'_>) -> Forwarded {
-        parse_forwarded(query, &headers(pairs)).expect(query)
+    /// A [`Forwarded`] that outlives its request.
+    #[derive(Debug, PartialEq)]
+    struct Owned {
+        check: ParsedCheck,
+        denied: StatusCode,
+    }
+
+    fn parsed(query: &str, pairs: Pairs<'_>) -> Owned {
+        let headers = headers(pairs);
+        let Forwarded { check, denied } = parse_forwarded(query, &headers).expect(query);
+        let attributes = check.attributes.iter().map(|it| (it.0.to_vec(), it.1.to_vec()));
+        let check = ParsedCheck {
+            costs: check.costs.iter().map(|(unit, cost)| (unit.to_vec(), *cost)).collect(),
+            max_wait_ms: check.max_wait_ms,
+            ..ParsedCheck::from_bytes(&check.endpoint, &check.key, attributes.collect())
+        };
+        Owned { check, denied }
     }
 
     fn refusal(query: &str) -> String {
@@ -354,6 +423,10 @@ mod tests {
         let check = parsed("key=a%3Ab+c%2Bd%252F&endpoint=GET%20/x", &[]).check;
         assert_eq!(check.key, b"a:b c+d%2F");
         assert_eq!(check.endpoint, b"GET /x");
+        assert_eq!(
+            parsed("%6bey=k&attr%2eip=a&cost.%62=2", &[]),
+            parsed("key=k&attr.ip=a&cost.b=2", &[])
+        );
     }
 
     #[test]
@@ -408,7 +481,8 @@ mod tests {
             assert_eq!(parsed(query, pairs).check.key, b"-", "{query}");
         }
         assert_eq!(parsed("key=", &[]).check.key, b"", "the limiter refuses it");
-        let broken = parse_forwarded("key_b64=!", &headers(&[(URI, b"/x")]));
+        let sent = headers(&[(URI, b"/x")]);
+        let broken = parse_forwarded("key_b64=!", &sent);
         assert!(broken.expect_err("no base64").message.contains("not base64"));
     }
 
@@ -496,13 +570,12 @@ mod tests {
 
     #[test]
     fn a_gateway_can_set_max_wait() {
-        let wait = |query: &str| parse_forwarded(query, &HeaderMap::new());
-        let max_wait = |query: &str| wait(query).expect(query).check.max_wait_ms;
+        let max_wait = |query: &str| parsed(query, &[]).check.max_wait_ms;
         assert_eq!(max_wait("key=a"), None);
         assert_eq!(max_wait("key=a&max_wait_ms=0"), Some(0));
         assert_eq!(max_wait("key=a&max_wait_ms=60000"), Some(MAX_WAIT_MS_MAX));
         for query in ["max_wait_ms=60001", "max_wait_ms=", "max_wait_ms=1&max_wait_ms=1"] {
-            assert!(wait(&format!("key=a&{query}")).is_err(), "{query}");
+            assert!(refusal(&format!("key=a&{query}")).contains("`max_wait_ms`"), "{query}");
         }
     }
 }

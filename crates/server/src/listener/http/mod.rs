@@ -1,47 +1,53 @@
 //! The HTTP/1.1 listener, on TCP or a unix socket: checks, reservations, forward authentication
 //! for gateways, operator commands, status, metrics and the live page.
 //!
-//! This file serves connections and bounds the size and duration of request headers. `routes.rs`
-//! has the handlers and bounds the body. `response_headers.rs` builds the rate limit headers.
+//! This file serves connections and bounds the size of request headers. Every request then enters
+//! at `service.rs`. `auth.rs` answers gateways, and `routes.rs` has the other handlers and bounds
+//! the body.
 
+mod auth;
 pub mod check;
 mod fleet;
 mod forwarded;
+mod header_timeout;
 mod operations;
 mod problem;
 pub mod reservation_body;
 mod reservations;
 mod response_headers;
 mod routes;
+mod service;
 mod turns;
 mod usage;
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::task::Poll;
-use std::time::Duration;
 
-use axum::middleware::from_fn_with_state;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::transfer::{ConnectionState, ParkedConnection};
+use super::when_woken::WhenWoken;
 use super::write_timeout::{WriteTimeout, is_stalled};
+use crate::host::clock::node_ns;
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
 pub use forwarded::{Forwarded, parse_forwarded};
+use header_timeout::HeaderTimeout;
 use routes::ClientRole;
+use service::HttpService;
 use turns::{Turn, TurnStream};
 
-/// The request headers must be complete this long after the connection opened or the last response
-/// was sent. This is therefore also the idle timeout.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The buffer size for the request line and headers, which contain the key, up to 16 attributes,
 /// and the headers that a gateway adds. Hyper stops growing its buffer here, and responds with 431
 /// if the headers are still incomplete after its last read.
@@ -58,15 +64,12 @@ where
     let (for_operators, for_others) = (OnceLock::new(), OnceLock::new());
     serve_connections(socket, ListenerKind::Http, context, |io, state, node, shutdown| {
         let role = role_of::<L>(&io);
-        let router = match role {
+        let service = match role {
             ClientRole::Operator => &for_operators,
             ClientRole::Unprivileged => &for_others,
         };
-        let router = router.get_or_init(|| {
-            let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
-            routes::router(Arc::clone(&node), role).layer(require_host)
-        });
-        serve_connection::<L>(io, state, TowerToHyperService::new(router.clone()), node, shutdown)
+        let service = service.get_or_init(|| HttpService::new(node, role));
+        serve_connection::<L>(io, state, service.clone(), shutdown, node_ns)
     })
     .await;
 }
@@ -83,20 +86,35 @@ fn role_of<L: Accept>(connection: &L::Connection) -> ClientRole {
 async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>(
     io: L::Connection,
     state: ConnectionState,
-    service: TowerToHyperService<axum::Router>,
-    node: Arc<Node>,
+    service: HttpService,
     mut shutdown: Shutdown,
+    now_ns: fn() -> u64,
 ) -> Option<ParkedConnection> {
     let turn = Turn::default();
-    let io = TurnStream { io: WriteTimeout::new(io), unread: state.input, turn: &turn };
+    let timeout = &HeaderTimeout::new(now_ns);
+    let io = TurnStream { io: WriteTimeout::new(io), unread: state.input, turn: &turn, timeout };
+    let service = &service;
+    let answer = service_fn(|request: Request<Incoming>| {
+        timeout.record_request();
+        async move {
+            let response = service.answer(request).await;
+            timeout.record_response();
+            Ok::<_, Infallible>(response)
+        }
+    });
     let mut connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIMEOUT)
+        .header_read_timeout(None)
         .max_buf_size(HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(io), service);
+        .serve_connection(TokioIo::new(io), answer);
     let mut ended = tokio::select! {
+        // A busy client must not hold up the shutdown, and a request that has arrived is in time.
+        biased;
+        () = WhenWoken::new(shutdown.reached(ShutdownPhase::Closing)) => None,
         ended = &mut connection => Some(ended),
-        () = shutdown.reached(ShutdownPhase::Closing) => None,
+        () = WhenWoken::new(timeout.expired()) => {
+            service.node.counters().count_fault(ListenerKind::Http, ListenerFault::Timeout);
+            return None;
+        }
     };
     let is_handover = shutdown.is_handover();
     if ended.is_none() && !is_handover {
@@ -125,13 +143,13 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
         return ParkedConnection::new(ListenerKind::Http, L::detach(io.into_inner()), state);
     }
     if let Err(error) = ended {
-        count_failure(&node, &error);
+        count_failure(&service.node, &error);
     }
     None
 }
 
 fn count_failure(node: &Node, error: &hyper::Error) {
-    let fault = if error.is_timeout() || is_stalled(error) {
+    let fault = if is_stalled(error) {
         ListenerFault::Timeout
     } else if error.is_parse_too_large() {
         ListenerFault::TooLarge

@@ -20,18 +20,18 @@ const RESET_06: HeaderName = HeaderName::from_static("ratelimit-reset");
 const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
-/// Builds the headers for `decision`, which must include details. `reset_at_ms` is the Unix time in
-/// milliseconds at which the deciding bucket becomes idle. A limit without a capacity has no
-/// headers. `service_limits` runs only if a dialect needs it.
+/// Adds the headers for `decision`. `reset_at_ms` is the Unix time in milliseconds at which the
+/// deciding bucket becomes idle. A limit without a capacity has no headers.
 ///
-/// All times in the headers are seconds, rounded up.
-pub(super) fn rate_limit_headers<'l>(
+/// Only [`Dialect::RateLimit`] needs `service_limits`, and only [`Dialect::RateLimit06`] needs the
+/// decision's details. All times in the headers are seconds, rounded up.
+pub(super) fn add_rate_limit_headers(
+    headers: &mut HeaderMap,
     dialects: Dialects,
     decision: &Decision<'_>,
     reset_at_ms: Option<u64>,
-    service_limits: impl Fn() -> Vec<ServiceLimit<'l>>,
-) -> HeaderMap {
-    let mut headers = HeaderMap::new();
+    service_limits: &[ServiceLimit<'_>],
+) {
     let verdict = &decision.verdict;
     for dialect in Dialect::ALL.into_iter().filter(|dialect| dialects.has(*dialect)) {
         let reset = match dialect {
@@ -40,27 +40,26 @@ pub(super) fn rate_limit_headers<'l>(
         };
         match dialect {
             Dialect::XRateLimit | Dialect::XRateLimitDelta => {
-                insert_quota(&mut headers, [LIMIT, REMAINING, RESET], verdict, reset);
+                insert_quota(headers, [LIMIT, REMAINING, RESET], verdict, reset);
             }
             Dialect::RateLimit => {
-                let fields = RateLimitFields::new(&service_limits(), usize::MAX);
-                insert_list(&mut headers, RATE_LIMIT, fields.state);
-                insert_list(&mut headers, RATE_LIMIT_POLICY, fields.policy);
+                let fields = RateLimitFields::new(service_limits, usize::MAX);
+                insert_list(headers, RATE_LIMIT, fields.state);
+                insert_list(headers, RATE_LIMIT_POLICY, fields.policy);
             }
             Dialect::RateLimit06 => {
                 let names = [LIMIT_06, REMAINING_06, RESET_06];
-                insert_quota(&mut headers, names, verdict, reset);
+                insert_quota(headers, names, verdict, reset);
                 let policies: Vec<_> = counted_verdicts(decision).filter_map(policy_06).collect();
-                insert_list(&mut headers, RATE_LIMIT_POLICY, policies.join(", "));
+                insert_list(headers, RATE_LIMIT_POLICY, policies.join(", "));
             }
         }
     }
     if !verdict.allowed
         && let Some(seconds) = verdict.retry_after.to_secs()
     {
-        headers.insert(header::RETRY_AFTER, seconds.max(1).into());
+        headers.insert(header::RETRY_AFTER, number(seconds.max(1)));
     }
-    headers
 }
 
 /// Yields the deciding limit first, then the other limits that are not shadows.
@@ -92,11 +91,16 @@ fn insert_quota(
     reset: Option<u64>,
 ) {
     let (Some(limit), Some(remaining)) = (verdict.limit, verdict.remaining) else { return };
-    headers.insert(limit_name, limit.into());
-    headers.insert(remaining_name, remaining.into());
+    headers.insert(limit_name, number(limit));
+    headers.insert(remaining_name, number(remaining));
     if let Some(seconds) = reset {
-        headers.insert(reset_name, seconds.into());
+        headers.insert(reset_name, number(seconds));
     }
+}
+
+/// This allocates once, and `HeaderValue::from` twice.
+fn number(value: u64) -> HeaderValue {
+    HeaderValue::from_str(itoa::Buffer::new().format(value)).expect("digits are printable ASCII")
 }
 
 fn insert_list(headers: &mut HeaderMap, name: HeaderName, list: String) {
@@ -159,8 +163,10 @@ mod tests {
         decision: &Decision<'_>,
         reset_at_ms: Option<u64>,
     ) -> Vec<String> {
-        let limits = || counted_verdicts(decision).filter_map(as_fixed_window).collect();
-        rate_limit_headers(dialects, decision, reset_at_ms, limits)
+        let limits: Vec<_> = counted_verdicts(decision).filter_map(as_fixed_window).collect();
+        let mut headers = HeaderMap::new();
+        add_rate_limit_headers(&mut headers, dialects, decision, reset_at_ms, &limits);
+        headers
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.to_str().expect("text")))
             .collect()

@@ -8,21 +8,19 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, FailedToBufferBody};
 use axum::extract::{DefaultBodyLimit, FromRequest, Path, RawQuery, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Version, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use axum::{Json, Router};
-use config::wait::DEFAULT_MAX_WAIT;
 use futures_util::future::join_all;
 use limiter::{Decision, Replaced};
 use member::ForgetFailure;
 use serde::Serialize;
 
 use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse_body};
-use super::forwarded::{Forwarded, parse_forwarded, parse_why};
+use super::forwarded::parse_why;
 use super::problem::ProblemDetails;
-use super::response_headers::rate_limit_headers;
 use super::{fleet, operations, reservations};
 use crate::host::log::Throttle;
 use crate::node::labels::{ListenerFault, ListenerKind};
@@ -62,8 +60,8 @@ pub(super) fn router(node: Arc<Node>, role: ClientRole) -> Router {
         .merge(reservations::router())
         .merge(fleet::router(&node, role))
         .route("/v1/check", post(check))
-        // Refuse HEAD, because axum would handle it as a GET and charge the check.
-        .route("/v1/auth", get(auth).head(refuse_all_but_get).fallback(refuse_all_but_get))
+        // `service.rs` answers a GET. HEAD is refused too, because it would charge the check.
+        .route("/v1/auth", any(refuse_all_but_get))
         .route("/v1/status", get(move |node, headers| status(node, role, headers)))
         .route("/v1/why", get(move |node, headers, query| why(node, role, headers, query)))
         .route("/v1/openapi.json", get(openapi))
@@ -73,42 +71,21 @@ pub(super) fn router(node: Arc<Node>, role: ClientRole) -> Router {
         .fallback(refuse_path)
         .method_not_allowed_fallback(refuse_method)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(from_fn_with_state(Arc::clone(&node), add_common_headers))
+        .layer(map_response_with_state(Arc::clone(&node), with_common_headers))
         .with_state(node)
 }
 
 /// Forbids caching of every response, and closes the connection while the node stops.
-async fn add_common_headers(
-    State(node): State<Arc<Node>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let mut response = next.run(request).await;
-    let headers = response.headers_mut();
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+pub(super) fn add_common_headers(node: &Node, headers: &mut HeaderMap) {
+    headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
     if node.readiness() == NodeReadiness::Stopping {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    response
 }
 
-/// Requires exactly one `Host` header, as HTTP/1.1 does. Otherwise a proxy in front may have routed
-/// by a different host.
-pub(super) async fn require_host(
-    State(node): State<Arc<Node>>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let hosts = request.headers().get_all(header::HOST).iter().count();
-    if hosts == 1 || (hosts == 0 && request.version() < Version::HTTP_11) {
-        return next.run(request).await;
-    }
-    node.counters().count_fault(ListenerKind::Http, ListenerFault::Malformed);
-    let problem = ProblemDetails::new(
-        StatusCode::BAD_REQUEST,
-        "an HTTP/1.1 request must have exactly one `Host` header",
-    );
-    ([(header::CONNECTION, "close")], problem).into_response()
+async fn with_common_headers(State(node): State<Arc<Node>>, mut response: Response) -> Response {
+    add_common_headers(&node, response.headers_mut());
+    response
 }
 
 #[derive(Serialize)]
@@ -163,52 +140,6 @@ async fn answer_many(node: &Node, now_ns: u64, checks: &[ParsedCheck]) -> Respon
         (_, Err(undecided)) => BatchElementJson::Error { error: undecided.to_string() },
     });
     Json(Batch { decisions: elements.collect() }).into_response()
-}
-
-async fn auth(
-    State(node): State<Arc<Node>>,
-    RawQuery(query): RawQuery,
-    headers: HeaderMap,
-) -> Response {
-    measured(&node, async |now_ns| {
-        match parse_forwarded(query.as_deref().unwrap_or_default(), &headers) {
-            Ok(forwarded) => answer_forwarded(&node, now_ns, forwarded).await,
-            Err(error) => {
-                warn_of_refusal(&node, &error);
-                refuse_invalid(&node, error)
-            }
-        }
-    })
-    .await
-}
-
-async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Response {
-    let check = forwarded.check.with_paths(node.settings().paths);
-    // A gateway may time out after a few milliseconds, unless it sends `max_wait_ms`.
-    let submitted = submit(node, now_ns, &check, DEFAULT_MAX_WAIT);
-    let (at_ns, decision) = match await_decision(node, submitted).await {
-        (at_ns, Ok(decision)) => (at_ns, decision),
-        (_, Err(undecided)) => {
-            if let Undecided::Request(error) = undecided {
-                warn_of_refusal(node, error);
-            }
-            return refuse_undecided(undecided);
-        }
-    };
-    let reset_at_ms = node.clock().unix_ms(at_ns, decision.verdict.reset_after);
-    let limits = || node.limiter().service_limits(at_ns, &check.to_request(), &decision);
-    let headers = rate_limit_headers(node.settings().headers, &decision, reset_at_ms, limits);
-    if decision.verdict.allowed {
-        (StatusCode::OK, headers).into_response()
-    } else if forwarded.denied == StatusCode::FORBIDDEN {
-        // Gateways that want 403 do not read the body of a denial, and an unread body would make
-        // them close the connection.
-        (StatusCode::FORBIDDEN, headers).into_response()
-    } else {
-        let mut response = ProblemDetails::denial(forwarded.denied, &decision).into_response();
-        response.headers_mut().extend(headers);
-        response
-    }
 }
 
 pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n, Decision<'n>>, Undecided>);
@@ -481,6 +412,7 @@ mod tests {
     use serde_json::{Value, json};
     use tower::ServiceExt;
 
+    use super::super::HttpService;
     use super::*;
     use crate::node::scripted::Scripted;
 
@@ -501,10 +433,10 @@ mod tests {
     }
 
     async fn send(node: &Arc<Node>, method: Method, path: &str, body: impl Into<Body>) -> Answer {
-        let request = HttpRequest::builder().method(method).uri(path).body(body.into());
-        let router = router(Arc::clone(node), ClientRole::Unprivileged);
-        let response = router.oneshot(request.expect("a request")).await;
-        let (parts, body) = response.expect("an answer").into_parts();
+        let request = HttpRequest::builder().method(method).uri(path).header("host", "x");
+        let service = HttpService::new(Arc::clone(node), ClientRole::Unprivileged);
+        let response = service.answer(request.body(body.into()).expect("a request")).await;
+        let (parts, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await.expect("a body");
         let body = String::from_utf8(bytes.to_vec()).expect("text");
         Answer { status: parts.status, headers: parts.headers, body }

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
-use axum::http::{HeaderMap, HeaderName, Request, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use serde_json::Value;
 use tower::ServiceExt;
 
+use super::header_timeout::HEADER_TIMEOUT;
 use super::reservation_body::{ParsedReserve, ParsedSettlement};
-use super::{check, parse_forwarded, routes};
+use super::{HttpService, check, parse_forwarded, routes};
 use crate::node::Node;
 use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::scripted::Scripted;
@@ -44,10 +45,10 @@ fn members(value: &Value, prefix: &str, has_paths: bool, into: &mut BTreeSet<Str
     }
 }
 
-async fn send(node: &Arc<Node>, request: Request<Body>) -> (HeaderMap, Value) {
-    let answered =
-        routes::router(Arc::clone(node), routes::ClientRole::Unprivileged).oneshot(request).await;
-    let (parts, body) = answered.expect("an answer").into_parts();
+async fn send(node: &Arc<Node>, mut request: Request<Body>) -> (HeaderMap, Value) {
+    request.headers_mut().insert(header::HOST, HeaderValue::from_static("x"));
+    let service = HttpService::new(Arc::clone(node), routes::ClientRole::Unprivileged);
+    let (parts, body) = service.answer(request).await.into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("a body");
     (parts.headers, serde_json::from_slice(&body).unwrap_or_default())
 }
@@ -268,6 +269,6 @@ fn every_recipe_closes_idle_connections_before_the_node() {
     ] {
         let value = page.lines().find_map(|line| line.trim().strip_prefix(setting)).expect(setting);
         let seconds: u64 = value.trim_end_matches(['s', ';']).parse().expect(value);
-        assert!((1..super::HEADER_TIMEOUT.as_secs()).contains(&seconds), "{setting}{value}");
+        assert!((1..HEADER_TIMEOUT.as_secs()).contains(&seconds), "{setting}{value}");
     }
 }

@@ -9,6 +9,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::header_timeout::HeaderTimeout;
+
 const IDLE: u8 = 0;
 const BUSY: u8 = 1;
 /// Like [`IDLE`], and hyper's shutdown of the stream has no effect.
@@ -34,18 +36,20 @@ impl Turn {
     }
 }
 
-/// A stream that reports to a [`Turn`].
+/// A stream that reports to a [`Turn`] and a [`HeaderTimeout`].
 #[derive(Debug)]
 pub(super) struct TurnStream<'t, S> {
     pub(super) io: S,
     /// What the previous process read from the stream and did not use.
     pub(super) unread: Vec<u8>,
     pub(super) turn: &'t Turn,
+    pub(super) timeout: &'t HeaderTimeout,
 }
 
 impl<S> TurnStream<'_, S> {
     fn note_write(&self, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         self.turn.set(if polled.is_ready() { IDLE } else { BUSY });
+        self.timeout.record_write(polled.is_pending());
         polled
     }
 }

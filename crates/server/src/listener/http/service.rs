@@ -1,0 +1,167 @@
+//! The entry of every HTTP request.
+//!
+//! A gateway calls `GET /v1/auth` for each request of its own, so that route bypasses the router,
+//! whose layers and extractors clone and allocate. A rule that all routes must obey therefore
+//! belongs in [`HttpService::refusal`], and not in a layer.
+
+use std::sync::Arc;
+
+use axum::body::{Bytes, HttpBody};
+use axum::http::{Method, Request, StatusCode, Version, header};
+use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Router};
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+
+use super::auth;
+use super::problem::ProblemDetails;
+use super::routes::{ClientRole, add_common_headers, router};
+use crate::node::Node;
+use crate::node::labels::{ListenerFault, ListenerKind};
+
+/// Answers the requests of the clients of one role.
+#[derive(Clone)]
+pub(super) struct HttpService {
+    pub(super) node: Arc<Node>,
+    router: TowerToHyperService<Router>,
+}
+
+impl HttpService {
+    pub(super) fn new(node: Arc<Node>, role: ClientRole) -> Self {
+        Self { router: TowerToHyperService::new(router(Arc::clone(&node), role)), node }
+    }
+
+    pub(super) async fn answer<B>(&self, mut request: Request<B>) -> Response
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        if let Some(refusal) = self.refusal(&request) {
+            return refusal;
+        }
+        if request.method() != Method::GET || request.uri().path() != "/v1/auth" {
+            let Ok(response) = self.router.call(request).await;
+            return response;
+        }
+        let uri = std::mem::take(request.uri_mut());
+        let mut headers = std::mem::take(request.headers_mut());
+        // Hyper skips a body only once nobody can read it.
+        drop(request);
+        let query = uri.query().unwrap_or_default();
+        let mut response = auth::answer(&self.node, query, &mut headers).await;
+        add_common_headers(&self.node, response.headers_mut());
+        // Hyper would add the length too, but at another place among the headers than the router.
+        if let Some(length @ 1..) = response.body().size_hint().exact() {
+            response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+        }
+        response
+    }
+
+    /// Counts and answers a request that must reach no route.
+    ///
+    /// HTTP/1.1 requires exactly one `Host` header. Otherwise a proxy in front may have routed by a
+    /// different host.
+    fn refusal<B>(&self, request: &Request<B>) -> Option<Response> {
+        let hosts = request.headers().get_all(header::HOST).iter().count();
+        if hosts == 1 || (hosts == 0 && request.version() < Version::HTTP_11) {
+            return None;
+        }
+        self.node.counters().count_fault(ListenerKind::Http, ListenerFault::Malformed);
+        let problem = ProblemDetails::new(
+            StatusCode::BAD_REQUEST,
+            "an HTTP/1.1 request must have exactly one `Host` header",
+        );
+        Some(([(header::CONNECTION, "close")], problem).into_response())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use config::{Dialect, Dialects, LiveSettings};
+    use futures_util::future::poll_immediate;
+
+    use super::*;
+    use crate::node::NodeReadiness;
+    use crate::node::labels::CheckOutcome;
+    use crate::node::scripted::Scripted;
+
+    const HTTP: ListenerKind = ListenerKind::Http;
+
+    async fn get(node: &Arc<Node>, target: &str) -> Response {
+        let request = Request::get(target).header("host", "x").header("cookie", "secret");
+        let service = HttpService::new(Arc::clone(node), ClientRole::Unprivileged);
+        service.answer(request.body(Body::empty()).expect("a request")).await
+    }
+
+    #[tokio::test]
+    async fn every_response_has_the_common_headers_and_none_of_its_request() {
+        for readiness in [NodeReadiness::Ready, NodeReadiness::Stopping] {
+            let node = Node::with_burst(1);
+            node.set_readiness(readiness);
+            for (target, status) in [
+                ("/v1/auth?key=a", 200),
+                ("/v1/auth?key=a", 429),
+                ("/v1/auth?key=a&deny=403", 403),
+                ("/v1/auth?key=", 400),
+                ("/v1/auth", 400),
+                ("/v1/auth/?key=a", 404),
+                ("/v1/Auth?key=a", 404),
+                ("/v1/check", 405),
+                ("/livez", 200),
+            ] {
+                let response = get(&node, target).await;
+                let header = |name| response.headers().get(name).and_then(|it| it.to_str().ok());
+                let connection = (readiness == NodeReadiness::Stopping).then_some("close");
+                assert_eq!(response.status(), status, "{target}");
+                assert_eq!(
+                    ["cache-control", "connection", "host", "cookie"].map(header),
+                    [Some("no-store"), connection, None, None],
+                    "{target}"
+                );
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn auth_counts_requests_outcomes_faults_and_durations() {
+        let node = Node::with_burst(1);
+        for query in ["key=a", "key=a", "key=a&deny=403", "key=", "kye=a"] {
+            get(&node, &format!("/v1/auth?{query}")).await;
+        }
+        let counters = node.counters();
+        let outcomes = [CheckOutcome::Allowed, CheckOutcome::Denied, CheckOutcome::Error];
+        let faults = [ListenerFault::BadCheck, ListenerFault::Malformed];
+        assert_eq!(counters.frames(HTTP), 5);
+        assert_eq!(outcomes.map(|it| counters.checks(HTTP, it)), [1, 2, 1]);
+        assert_eq!(faults.map(|it| counters.faults(HTTP, it)), [1, 1]);
+        assert_eq!(counters.durations(HTTP).count(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_auth_gets_the_headers_of_its_dialects() {
+        for (dialect, policy) in
+            [(Dialect::RateLimit, "\"per-key\";q=10;w=36000"), (Dialect::RateLimit06, "10;w=36000")]
+        {
+            let (node, peer) = Scripted::node(10);
+            node.apply(LiveSettings {
+                headers: Dialects::NONE.with(dialect),
+                ..Default::default()
+            });
+            peer.spend_share(node.clock().now_ns(), b"a");
+            let mut response = Box::pin(get(&node, "/v1/auth?key=a"));
+            assert!(poll_immediate(&mut response).await.is_none());
+            peer.acknowledge();
+            let response = response.await;
+            assert_eq!(response.status(), 200);
+            assert_eq!(response.headers()["ratelimit-policy"], policy);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deferred_auth_counts_a_client_that_leaves() {
+        let (node, peer) = Scripted::node(10);
+        peer.spend_share(node.clock().now_ns(), b"a");
+        assert!(poll_immediate(get(&node, "/v1/auth?key=a")).await.is_none());
+        assert_eq!(node.counters().faults(HTTP, ListenerFault::Gone), 1);
+    }
+}
