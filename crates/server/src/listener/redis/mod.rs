@@ -24,6 +24,7 @@ use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::timeouts::ConnectionTimeouts;
 use super::transfer::{ConnectionState, ParkedConnection};
+use super::when_woken::WhenWoken;
 use super::write_timeout::WriteTimeout;
 use crate::host::log::Throttle;
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
@@ -126,9 +127,10 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
 
     /// Serves the client. Returns whether the connection outlives this listener.
     async fn run(&mut self, mut shutdown: Shutdown) -> bool {
+        let closing = WhenWoken::new(shutdown.reached(ShutdownPhase::Closing));
         let ended = tokio::select! {
             ended = self.serve() => ended,
-            () = shutdown.reached(ShutdownPhase::Closing) => match shutdown.is_handover() {
+            () = closing => match shutdown.is_handover() {
                 true => match self.answer().await {
                     Ok(()) => return true,
                     Err(end) => end,
@@ -248,30 +250,31 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                 break false;
             }
             let rest = &input[taken..];
-            let unquoted;
-            let (arguments, mut length) = match parse(rest) {
-                Ok(Parsed::Command(arguments, length)) => (arguments, length),
+            // The arguments take a kilobyte, so they stay where the parser has put them.
+            let parsed = parse(rest);
+            let unquoted: Vec<_>;
+            let (arguments, mut length) = match &parsed {
+                Ok(Parsed::Command(arguments, length)) => (&arguments[..], *length),
                 Ok(Parsed::Quoted(words, length)) => {
-                    unquoted = words;
-                    (unquoted.iter().map(Vec::as_slice).collect(), length)
+                    unquoted = words.iter().map(Vec::as_slice).collect();
+                    (&unquoted[..], *length)
                 }
                 Ok(Parsed::Incomplete) => break true,
                 Err(error) => {
-                    self.refuse(error);
+                    self.refuse(*error);
                     continue;
                 }
             };
-            if let Some(protocol) = other_protocol(rest, &arguments) {
+            if let Some(protocol) = other_protocol(rest, arguments) {
                 self.refuse_protocol(protocol);
                 continue;
             }
             let bytes = &rest[..length];
             let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
-            let reply = command::execute(self.node, &mut self.session, &arguments, bytes, out);
+            let reply = command::execute(self.node, &mut self.session, arguments, bytes, out);
             if let Execution::Check(parser) = reply {
-                length = self.execute_checks(parser, &arguments, length, rest);
+                length = self.execute_checks(parser, arguments, length, rest);
             }
-            drop(arguments);
             taken += length;
             self.released = self.released.saturating_sub(length);
             self.timeouts.record_frame_end();
@@ -284,6 +287,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                     self.has_barrier = true;
                 }
                 Execution::Release(commands) => {
+                    drop(parsed);
                     self.released = commands.len();
                     input.splice(..taken, commands);
                     taken = 0;
@@ -372,7 +376,9 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
 
     /// Writes the replies up to the first that is still pending.
     async fn write_ready(&mut self) -> Result<(), RedisCloseReason> {
-        while let Some(Some(reply)) = self.pending.next().now_or_never() {
+        while !self.pending.is_empty()
+            && let Some(Some(reply)) = self.pending.next().now_or_never()
+        {
             self.take_reply(&reply);
         }
         if self.output.is_empty() {

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use arrayvec::ArrayVec;
 use limiter::{BATCH_MAX, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
-use wire::resp::{Arguments, Parsed, RespWriter, parse};
+use wire::resp::{Parsed, RespWriter, parse};
 
 use super::command::{CheckParser, RedisCheck, RedisErrorText, check_parser, undecided_text};
 use super::{RedisConnection, other_protocol};
@@ -20,11 +20,29 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     pub(super) fn execute_checks<'i>(
         &mut self,
         parser: CheckParser,
-        arguments: &Arguments<'i>,
+        arguments: &[&'i [u8]],
         length: usize,
         input: &'i [u8],
     ) -> usize {
-        let (mut requests, mut checks) = (ArrayVec::new(), ArrayVec::<_, BATCH_MAX>::new());
+        if length == input.len() {
+            self.execute_batch::<1>(parser, arguments, length, input)
+        } else {
+            self.execute_batch::<BATCH_MAX>(parser, arguments, length, input)
+        }
+    }
+
+    /// Answers up to `N` checks. A full batch takes a dozen pages of stack, which the function
+    /// touches on entry. It stays out of line so that a single check does not pay for that.
+    #[inline(never)]
+    fn execute_batch<'i, const N: usize>(
+        &mut self,
+        parser: CheckParser,
+        arguments: &[&'i [u8]],
+        length: usize,
+        input: &'i [u8],
+    ) -> usize {
+        let mut requests = ArrayVec::<_, N>::new();
+        let mut checks = ArrayVec::<_, N>::new();
         match push_request(&mut requests, parser, arguments) {
             Ok(check) => checks.push((check, length)),
             Err(text) => {
@@ -93,10 +111,10 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
 }
 
 /// Parses a command in place at the end of `requests`. An invalid command adds no request.
-fn push_request<'i>(
-    requests: &mut ArrayVec<Request<'i>, BATCH_MAX>,
+fn push_request<'i, const N: usize>(
+    requests: &mut ArrayVec<Request<'i>, N>,
     parser: CheckParser,
-    arguments: &Arguments<'i>,
+    arguments: &[&'i [u8]],
 ) -> Result<RedisCheck, RedisErrorText> {
     let index = requests.len();
     requests.push(Request::check(b"", b""));

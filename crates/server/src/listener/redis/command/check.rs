@@ -128,26 +128,30 @@ pub(super) fn write_decision_fields(
     decision: &Decision<'_>,
 ) {
     let verdict = &decision.verdict;
-    let number = |reply: &mut RespWriter<'_>, name: &str, number: Option<u64>| {
-        reply.bulk(name.as_bytes());
-        match number {
-            Some(number) => reply.unsigned(number),
-            None => reply.null(),
-        }
+    let number = |reply: &mut RespWriter<'_>, number: Option<u64>| match number {
+        Some(number) => reply.unsigned(number),
+        None => reply.null(),
     };
     reply.bulk(b"allowed");
     reply.boolean(verdict.allowed);
     reply.bulk(b"limit_name");
     reply.bulk(verdict.limit_name.as_bytes());
-    number(reply, "limit", verdict.limit);
-    number(reply, "remaining", verdict.remaining);
-    number(reply, "reset_after_ms", verdict.reset_after.to_ms());
-    number(reply, "reset_at_ms", node.clock().unix_ms(now_ns, verdict.reset_after));
-    number(reply, "retry_after_ms", verdict.retry_after.to_ms());
-    number(reply, "delay_ms", verdict.delay.to_ms());
+    reply.bulk(b"limit");
+    number(reply, verdict.limit);
+    reply.bulk(b"remaining");
+    number(reply, verdict.remaining);
+    reply.bulk(b"reset_after_ms");
+    number(reply, verdict.reset_after.to_ms());
+    reply.bulk(b"reset_at_ms");
+    number(reply, node.clock().unix_ms(now_ns, verdict.reset_after));
+    reply.bulk(b"retry_after_ms");
+    number(reply, verdict.retry_after.to_ms());
+    reply.bulk(b"delay_ms");
+    number(reply, verdict.delay.to_ms());
     reply.bulk(b"reason");
     reply.bulk(verdict.reason.as_str().as_bytes());
     reply.bulk(b"freshness");
     reply.bulk(decision.freshness.as_str().as_bytes());
-    number(reply, "stale_ms", Some(decision.stale_ms.into()));
+    reply.bulk(b"stale_ms");
+    number(reply, Some(decision.stale_ms.into()));
 }

@@ -168,7 +168,7 @@ fn refuse<'n>(
 pub(super) fn execute<'n>(
     node: &'n Node,
     session: &mut RedisSession,
-    arguments: &Arguments<'_>,
+    arguments: &[&[u8]],
     bytes: &[u8],
     out: &mut Vec<u8>,
 ) -> Execution<'n> {
