@@ -84,16 +84,15 @@ impl DescriptorRequest {
 
     fn mapped_request(&self) -> Request<'_> {
         let unit = self.mapped_unit();
-        let mut request = Request::check(&self.mapped.endpoint, &self.mapped.key)
-            .with_op(self.op)
-            .with_unit_cost(unit.as_bytes(), self.cost);
+        let mut request = Request::check(&self.mapped.endpoint, &self.mapped.key);
+        request.op = self.op;
+        request.costs.push((unit.as_bytes(), self.cost));
         if unit != DEFAULT_UNIT {
             // A descriptor with another unit must not also count as one request.
-            request = request.with_cost(0);
+            request.costs.push((DEFAULT_UNIT.as_bytes(), 0));
         }
-        for (name, value) in self.mapped.attributes.iter().take(ATTRIBUTES_MAX) {
-            request = request.with_attribute(name, value);
-        }
+        let attributes = self.mapped.attributes.iter().map(|(name, value)| (&**name, &**value));
+        request.attributes.extend(attributes.take(ATTRIBUTES_MAX));
         request
     }
 

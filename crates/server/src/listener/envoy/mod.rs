@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use config::wait::DEFAULT_MAX_WAIT;
 use futures_util::FutureExt;
+use futures_util::future::poll_immediate;
 use hyper::body::Incoming;
 use hyper::header::HeaderMap;
 use hyper::server::conn::http2;
@@ -40,6 +41,7 @@ use tonic_prost::ProstCodec;
 
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
+use super::when_woken::WhenWoken;
 use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
@@ -90,17 +92,16 @@ async fn serve_connection(
     mut shutdown: Shutdown,
 ) {
     let io = Http2Filter::new(WriteTimeout::new(io), refusals.clone());
-    let (calls, permits) =
-        (Arc::new(CallTracker::default()), Arc::new(LongMessagePermits::default()));
-    let (call_node, call_shutdown, tracker) =
-        (Arc::clone(&node), shutdown.clone(), Arc::clone(&calls));
-    let service = service_fn(move |call: Request<Incoming>| {
-        let (node, shutdown) = (Arc::clone(&call_node), call_shutdown.clone());
-        let (open, refusals, permits) = (tracker.begin(), refusals.clone(), Arc::clone(&permits));
-        async move {
-            let answer = answer(node, call, &permits, open, shutdown, &refusals);
-            Ok::<_, Infallible>(answer.await)
-        }
+    let calls = Arc::new(CallTracker::default());
+    let context = Arc::new(CallContext {
+        node: Arc::clone(&node),
+        permits: LongMessagePermits::default(),
+        refusals,
+        shutdown: shutdown.clone(),
+    });
+    let service = service_fn(|call| {
+        // Spawning a call moves its future several times, and the future takes kilobytes.
+        Box::pin(answer(Arc::clone(&context), call, calls.begin())).map(Ok::<_, Infallible>)
     });
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -116,14 +117,14 @@ async fn serve_connection(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = calls.idle() => {
+        () = WhenWoken::new(calls.idle()) => {
             node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
             connection.as_mut().graceful_shutdown();
             // Only the GOAWAY handshake remains, and its outcome does not matter.
             let _ = connection.await;
             return;
         }
-        () = shutdown.reached(ShutdownPhase::Closing) => {
+        () = WhenWoken::new(shutdown.reached(ShutdownPhase::Closing)) => {
             // An unread call may already be in the socket. In a restart the client must move to the
             // next process at once, and the two steps of GOAWAY lose no call.
             let last_read = if shutdown.is_handover() { Duration::ZERO } else { FINAL_READ };
@@ -143,14 +144,21 @@ async fn serve_connection(
     }
 }
 
-async fn answer(
+/// What the calls of a connection share.
+struct CallContext {
     node: Arc<Node>,
-    call: Request<Incoming>,
-    permits: &LongMessagePermits,
-    open: OpenCall,
+    permits: LongMessagePermits,
+    refusals: RefusalReporter,
     shutdown: Shutdown,
-    refusals: &RefusalReporter,
+}
+
+async fn answer(
+    context: Arc<CallContext>,
+    call: Request<Incoming>,
+    open: OpenCall,
 ) -> Response<Body> {
+    let CallContext { node, permits, refusals, shutdown } = &*context;
+    let node = Arc::clone(node);
     let Some(method) = GrpcMethod::from_path(call.uri().path()) else {
         let reason = "there is no such method; only version 3 of Envoy's service is served";
         refusals.report(ListenerFault::Malformed, reason);
@@ -159,7 +167,7 @@ async fn answer(
     // Defer for at most half of the client's timeout, so that the response arrives in time.
     let max_wait =
         timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| node.wait_needed().min(it / 2));
-    let answered = async {
+    let mut answered = std::pin::pin!(async {
         let (head, body) = call.into_parts();
         let (message, _permit) = match permits.read(body).await {
             Ok(read) => read,
@@ -189,11 +197,17 @@ async fn answer(
             }
             GrpcMethod::Check => grpc().unary(HealthCheckHandler(node), call).await,
             GrpcMethod::Watch => {
-                grpc().server_streaming(HealthWatchHandler(node, shutdown, Some(open)), call).await
+                let handler = HealthWatchHandler(node, shutdown.clone(), Some(open));
+                grpc().server_streaming(handler, call).await
             }
         }
+    });
+    // The message usually arrives with its header, and the call then needs no timer.
+    let answered = match poll_immediate(&mut answered).await {
+        Some(response) => Ok(response),
+        None => tokio::time::timeout(MESSAGE_TIMEOUT, answered).await,
     };
-    let Ok(response) = tokio::time::timeout(MESSAGE_TIMEOUT, answered).await else {
+    let Ok(response) = answered else {
         refusals.report(ListenerFault::Timeout, "the message was not complete in time");
         return Status::deadline_exceeded("the message was not complete in time").into_http();
     };

@@ -29,7 +29,14 @@ pub(super) async fn should_rate_limit(
                 cost => (Op::Check, cost),
             }
         })?;
-    Ok(response(call.descriptors.len(), &decide_all(&node, &descriptors, max_wait).await?))
+    let decided = if descriptors.iter().all(|it| it.op == Op::Check) {
+        let checks: Vec<_> = descriptors.iter().map(DescriptorRequest::request).collect();
+        let decisions = check_all(&node, node.clock().now_ns(), &checks, max_wait).await?;
+        descriptors.iter().zip(decisions).map(|(it, decision)| it.decided(decision)).collect()
+    } else {
+        decide_all(&node, &descriptors, max_wait).await?
+    };
+    Ok(response(call.descriptors.len(), &decided))
 }
 
 /// Returns the decisions in the order of `descriptors`. The peeks are decided first, then the
@@ -55,10 +62,7 @@ async fn decide_all<'n>(
             let peeks: Vec<_> = checks.iter().map(|it| it.clone().with_op(Op::Peek)).collect();
             peek_each(node, now_ns, &peeks, max_wait).await?
         }
-        [check] => {
-            vec![node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))?.decided().await]
-        }
-        checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy, max_wait).await?,
+        checks => check_all(node, now_ns, checks, max_wait).await?,
     };
     let applied = submit_each(node, now_ns, &requests_of(&[Op::Debit, Op::Refund]))?;
     let [mut peeked, mut checked, mut applied] = [peeked, checked, applied].map(Vec::into_iter);
@@ -71,6 +75,19 @@ async fn decide_all<'n>(
         descriptor.decided(decision.expect("every request has a decision"))
     });
     Ok(decisions.collect())
+}
+
+/// Decides `checks`, all or nothing.
+async fn check_all<'n>(
+    node: &'n Node,
+    now_ns: u64,
+    checks: &[Request<'_>],
+    max_wait: Duration,
+) -> Result<Vec<Decision<'n>>, Undecided> {
+    let [check] = checks else {
+        return node.submit_atomic(now_ns, checks, ListenerKind::Envoy, max_wait).await;
+    };
+    Ok(vec![node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))?.decided().await])
 }
 
 /// The time now, and what is left of a `max_wait` that began at `began_ns`.
