@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
+use super::context::Stages;
 use super::intent::RuleMatch;
-use super::stages::Stages;
 use super::ticket::Answer;
 use crate::model::{Request, RequestError};
 use crate::state::LimiterState;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::intent::RuleMatch;
 use super::ticket::{Ticket, TicketMatch};
 use crate::counters::{RuleEvent, Sample};
-use crate::model::{Reason, Request};
+use crate::model::{Reason, Request, Terms};
 use crate::plan::{Matched, Plan};
 use crate::state::LimiterState;
 use crate::top::SampledCheck;
@@ -58,10 +58,19 @@ impl<'a, 'r> Callers<'a, 'r> {
         state: &LimiterState,
         plan: &Plan,
         matched: RuleMatch<'_>,
+        terms: Option<Terms>,
     ) -> TicketMatch {
         let RuleMatch { rule, hash, cost, place } = matched;
         let key = self.key_of(state, plan, &matched).unwrap_or_default().into();
-        TicketMatch { rule_number: rule.rule_number, rule_id: rule.id, hash, cost, place, key }
+        TicketMatch {
+            rule_number: rule.rule_number,
+            rule_id: rule.id,
+            hash,
+            cost,
+            place,
+            terms,
+            key,
+        }
     }
 
     /// The filled-in key template of `matched`. `None` means that nobody keeps heavy hitters.

@@ -1,16 +1,44 @@
 //! Retries or cancels a deferred check.
 
 use super::callers::Callers;
-use super::exact;
-use super::intent::{Intent, RuleMatches};
-use super::stages::Stages;
+use super::context::Stages;
+use super::exact::{self, ConcludedRule};
+use super::gather::GatheredRules;
+use super::intent::Intent;
 use super::ticket::{Answer, Ticket, TicketMatch, rematch};
 use super::verdicts::Verdicts;
 use crate::model::BucketId;
-use crate::state::LimiterState;
+use crate::state::{LimiterState, PinnedPlan};
 
-/// Takes the check through the stages again, from locking on. Bans and lists were applied when it
-/// arrived. The retry at the deadline clears `may_defer`.
+/// How a deferred request goes on. Rules that a reload has removed no longer apply.
+#[expect(clippy::large_enum_variant, reason = "the caller takes it apart at once")]
+pub(super) enum Resumed<'l, 'p> {
+    /// It has waited for the leader, and is decided.
+    Concluded(Vec<ConcludedRule<'l, 'p>>),
+    /// It takes the stages again, from locking on. Bans and lists were applied when it arrived.
+    Again(Intent, GatheredRules<'p>),
+}
+
+/// Takes up a deferred request of any kind. The retry at the deadline clears `may_defer`.
+pub(super) fn resume<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    plan: &'p PinnedPlan<'_>,
+    ticket: &mut Ticket,
+    may_defer: bool,
+) -> Resumed<'l, 'p> {
+    if let Some(question) = ticket.0.question.take() {
+        return Resumed::Concluded(exact::conclude(stages, plan, ticket, question));
+    }
+    let mut rules = GatheredRules::default();
+    for kept in &ticket.0.matches {
+        if let Some(matched) = rematch(plan, kept) {
+            rules.push(matched, kept.terms);
+        }
+    }
+    Resumed::Again(Intent { may_defer, is_retry: true, ..ticket.0.intent }, rules)
+}
+
+/// Resumes a single check.
 pub(crate) fn retry(
     state: &LimiterState,
     now_ns: u64,
@@ -19,16 +47,18 @@ pub(crate) fn retry(
 ) -> Answer<'_> {
     let plan = state.pin();
     let stages = Stages { state, plan: &plan, now_ns };
-    if let Some(question) = ticket.0.question.take() {
-        let mut verdicts = Verdicts::new(ticket.0.intent.details);
-        let rules = exact::conclude(stages, &plan, &ticket, question);
-        rules.into_iter().flatten().for_each(|rule| verdicts.add(rule.verdict));
-        return Answer::Decided(stages.answer(&ticket.0.intent, verdicts));
+    match resume(stages, &plan, &mut ticket, may_defer) {
+        Resumed::Concluded(rules) => {
+            let mut verdicts = Verdicts::new(ticket.0.intent.details);
+            rules.into_iter().for_each(|rule| verdicts.add(rule.verdict));
+            Answer::Decided(stages.answer(&ticket.0.intent, verdicts))
+        }
+        Resumed::Again(intent, rules) => {
+            let intent = Intent { is_peek: false, ..intent };
+            let answer = stages.decide(&intent, Callers::Deferred(&ticket), &rules.matches);
+            answer.expect("the plan is pinned")
+        }
     }
-    let intent = Intent { may_defer, is_retry: true, is_peek: false, ..ticket.0.intent };
-    let matches: RuleMatches<'_> =
-        ticket.0.matches.iter().filter_map(|it| rematch(&plan, it)).collect();
-    stages.decide(&intent, Callers::Deferred(&ticket), &matches).expect("the plan is pinned")
 }
 
 /// Frees the check's places, and releases its earmarks.

@@ -6,12 +6,12 @@
 //! 3. [`conclude`] joins the results. If the leader has denied, it returns the other limits' units.
 
 use super::callers::Callers;
+use super::context::Stages;
 use super::holds::{self, hold_of};
 use super::intent::RuleMatch;
+use super::outcome::Ending;
 use super::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
-use super::stages::{Stages, count};
 use super::ticket::{AskedRule, LeaderQuestion, Ticket, TicketMatch, TicketState, rematch};
-use super::verdicts::verdict;
 use crate::bucket::{BucketDenial, BucketReading};
 use crate::counters::RuleEvent;
 use crate::model::{
@@ -98,12 +98,17 @@ pub(super) fn ask<'p>(
         return None;
     }
     let reply = uplink.send(Take { op, buckets }, is_owed);
-    let mut rules: Vec<_> = rule_checks.iter_mut().map(|it| commit_for_now(request, it)).collect();
+    let rules = rule_checks.iter_mut().map(|it| AskedRule {
+        is_asked: it.needs_leader(&intent),
+        outcome: it.apply(request, false),
+        hold: None,
+    });
+    let mut rules: Vec<_> = rules.collect();
     // A hold may need the lock of the overflow buckets.
     request.overflow = None;
     for (rule_check, rule) in rule_checks.iter().zip(&mut rules) {
         if intent.op == Op::Check && rule_check.matched.hash.is_some() {
-            let reset_after = rule.reading.map_or(Wait::ZERO, |it| it.reset_after);
+            let reset_after = rule.outcome.reading.map_or(Wait::ZERO, |it| it.reset_after);
             rule.hold = Some(hold_of(
                 stages,
                 rule_check,
@@ -113,27 +118,11 @@ pub(super) fn ask<'p>(
         }
     }
     let matches = rule_checks.iter().map(|it| {
-        callers.to_ticket_match(stages.state, stages.plan, RuleMatch { place: None, ..it.matched })
+        let matched = RuleMatch { place: None, ..it.matched };
+        callers.to_ticket_match(stages.state, stages.plan, matched, it.terms)
     });
     let (matches, question) = (matches.collect(), Some(LeaderQuestion { reply, rules }));
     Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })))
-}
-
-fn commit_for_now<'p>(
-    request: &mut LockedRequest<'_, 'p>,
-    rule_check: &mut RuleCheck<'p>,
-) -> AskedRule {
-    let (is_asked, delay) =
-        (rule_check.needs_leader(request.intent), rule_check.queue_delay(request));
-    if request.intent.op == Op::Check {
-        rule_check.record_demand(request, false);
-    }
-    if rule_check.denial.is_none() && !(is_asked && request.intent.can_be_denied()) {
-        rule_check.commit(request);
-    }
-    let reading = rule_check.read(request);
-    rule_check.close(request);
-    AskedRule { is_asked, denial: rule_check.denial, reading, delay, hold: None }
 }
 
 /// The result of one rule in a request that has asked the leader.
@@ -143,20 +132,20 @@ pub(super) struct ConcludedRule<'l, 'p> {
     pub(super) hold: Option<BucketHold>,
 }
 
-/// Decides a request that has asked the leader, whether the answer has come or not. The result has
-/// an entry for each match of the ticket. `None` means that a reload has removed the rule.
+/// Decides a request that has asked the leader, whether the answer has come or not. The result
+/// leaves out the rules that a reload has removed.
 pub(super) fn conclude<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     plan: &'p PinnedPlan<'_>,
     ticket: &Ticket,
     LeaderQuestion { reply, rules }: LeaderQuestion,
-) -> Vec<Option<ConcludedRule<'l, 'p>>> {
+) -> Vec<ConcludedRule<'l, 'p>> {
     let (state, intent, taken) = (stages.state, &ticket.0.intent, reply.take());
     if taken.is_none() && intent.can_be_denied() {
         state.uplink.count_unanswered();
     }
     let (mut taken, mut cuts) = (taken.into_iter().flatten(), Vec::new());
-    let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
+    let rules = ticket.0.matches.iter().zip(rules).filter_map(|(matched, mut asked)| {
         let taken = asked.is_asked.then(|| taken.next()).flatten();
         let matched = rematch(plan, matched)?;
         match taken {
@@ -166,7 +155,7 @@ pub(super) fn conclude<'l: 'p, 'p>(
                 asked.adopt(&taken, intent.can_be_denied());
             }
             None if asked.is_asked && intent.can_be_denied() => {
-                asked.denial = unanswered(state, matched.rule);
+                asked.outcome.denial = unanswered(state, matched.rule);
             }
             None => {}
         }
@@ -174,28 +163,26 @@ pub(super) fn conclude<'l: 'p, 'p>(
     });
     let rules: Vec<_> = rules.collect();
     let refuses = |(matched, asked): &(RuleMatch<'_>, AskedRule)| {
-        asked.denial.is_some() && !matched.rule.shadow
+        asked.outcome.denial.is_some() && !matched.rule.shadow
     };
-    let is_refused = intent.op == Op::Check && rules.iter().flatten().any(refuses);
+    let is_refused = intent.op == Op::Check && rules.iter().any(refuses);
+    let ending = Ending { intent, callers: Callers::Deferred(ticket), is_refused };
 
     let conclude = |(mut matched, mut asked): (RuleMatch<'p>, AskedRule)| {
         let rule = matched.rule;
         let cut = cuts.iter().find(|(unit, _)| *unit == rule.unit_id && !rule.has_slots());
         matched.cost = cut.map_or(matched.cost, |(_, units)| matched.cost.min(*units));
         asked.keep(stages, plan, rule, if is_refused { 0 } else { matched.cost });
-        let mut rule_check = RuleCheck::new(matched);
-        rule_check.denial = asked.denial;
-        rule.counters()
-            .add(RuleEvent::ShareDenied, (rule_check.refuses() && rule_check.is_short()).into());
-        if let Some(sample) = count(intent, &rule_check, is_refused, asked.reading) {
-            let reason = asked.denial.map_or(Reason::Ok, |(reason, _)| reason);
-            Callers::Deferred(ticket).record(state, plan, &matched, reason, sample);
+        let mut outcome = asked.outcome;
+        if let Some((reason, _)) = outcome.denial {
+            outcome.delay = Wait::ZERO;
+            let is_short = reason == Reason::Share && !rule.shadow;
+            rule.counters().add(RuleEvent::ShareDenied, is_short.into());
         }
-        let delay = if asked.denial.is_none() { asked.delay } else { Wait::ZERO };
-        let verdict = Verdict { delay, ..verdict(&state.names, rule, asked.denial, asked.reading) };
+        let verdict = ending.record(stages, matched, &outcome);
         ConcludedRule { matched, verdict, hold: asked.hold }
     };
-    rules.into_iter().map(|rule| rule.map(conclude)).collect()
+    rules.into_iter().map(conclude).collect()
 }
 
 /// Returns what a request that no longer waits for the leader has spent in its other limits.
@@ -215,10 +202,10 @@ pub(super) fn abandon(
 impl AskedRule {
     fn adopt(&mut self, taken: &TakenBucket, can_be_denied: bool) {
         let TakenBucket { reason, limit, remaining, reset_after, window, .. } = *taken;
-        self.denial =
+        self.outcome.denial =
             (reason != Reason::Ok && can_be_denied).then_some((reason, taken.retry_after));
-        self.reading = Some(BucketReading { limit, remaining, reset_after, window });
-        self.delay = taken.delay;
+        self.outcome.reading = Some(BucketReading { limit, remaining, reset_after, window });
+        self.outcome.delay = taken.delay;
         if let Some(hold) = &mut self.hold {
             (hold.when, hold.is_charged) = (taken.when, reason == Reason::Ok);
         }
@@ -229,7 +216,7 @@ impl AskedRule {
         let Some(hold) = self.hold.as_mut().filter(|hold| hold.granted > units) else { return };
         if !rule.is_remote {
             let returned = holds::undo(stages, plan, (rule, hold), hold.granted - units);
-            if let Some(reading) = &mut self.reading {
+            if let Some(reading) = &mut self.outcome.reading {
                 reading.remaining = reading.remaining.saturating_add(returned).min(reading.limit);
             }
         }

@@ -2,8 +2,9 @@
 
 use smallvec::SmallVec;
 
+use super::context::Stages;
 use super::intent::{KeyFaults, RuleMatch, RuleMatches};
-use super::stages::{RuleChecks, Stages};
+use super::stages::RuleChecks;
 use crate::model::{Op, Request, RequestError, Terms};
 use crate::plan::{Listing, Matched};
 use crate::store::{LockedShards, StalePlan};

@@ -2,8 +2,8 @@
 
 use smallvec::SmallVec;
 
-use crate::bucket::PlaceId;
-use crate::model::{Op, Request, Terms};
+use crate::bucket::{BucketDenial, BucketReading, PlaceId};
+use crate::model::{Op, Request, Terms, Wait};
 use crate::plan::Rule;
 
 /// What a request wants from all of its rules.
@@ -58,6 +58,26 @@ pub(super) struct RuleMatch<'p> {
 
 /// The rules that apply to a request, in configuration order.
 pub(super) type RuleMatches<'p> = SmallVec<[RuleMatch<'p>; 16]>;
+
+/// What a request has come to in one rule.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RuleOutcome {
+    pub(super) denial: Option<BucketDenial>,
+    /// The bucket afterwards. `None` means that there is no capacity to report.
+    pub(super) reading: Option<BucketReading>,
+    /// A leaky bucket with a queue paces admitted calls. That is not a deferral.
+    pub(super) delay: Wait,
+    /// The rule lets the key use no bucket, so a debit spends nothing.
+    pub(super) is_blocked: bool,
+}
+
+impl RuleOutcome {
+    /// The outcome in a bucket without a queue.
+    #[inline(always)]
+    pub(super) fn counted(denial: Option<BucketDenial>, reading: BucketReading) -> Self {
+        Self { denial, reading: Some(reading), delay: Wait::ZERO, is_blocked: false }
+    }
+}
 
 /// The problems with a request's keys. They count once the request is decided.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,23 +1,27 @@
 //! Decides requests. Start with [`stages`], which takes one request from matching to its answer.
 //!
-//! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`holds`]
+//! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`settle`]
 //! are other ways into the same stages. For exact limits, [`exact`] asks and [`leader`] decides.
+//! Every request that is decided ends in [`outcome`].
 
 pub(crate) mod batch;
 mod callers;
+mod context;
 pub(crate) mod deferred;
 pub(crate) mod exact;
 mod gather;
-pub(crate) mod holds;
+mod holds;
 mod intent;
 pub(crate) mod key_usage;
 pub(crate) mod leader;
+mod outcome;
 mod plain;
 mod range;
 mod refusal;
 pub(crate) mod reserve;
 mod rule_check;
 pub(crate) mod service_limits;
+pub(crate) mod settle;
 pub(crate) mod stages;
 mod ticket;
 pub(crate) mod together;

@@ -4,12 +4,13 @@
 //! else makes it return `None` before it has spent or counted, and the full stages take over.
 
 use super::callers::Callers;
-use super::intent::RuleMatch;
-use super::verdicts::{Verdicts, verdict};
+use super::context::Stages;
+use super::intent::{Intent, RuleMatch, RuleOutcome};
+use super::outcome::Ending;
+use super::verdicts::Verdicts;
 use crate::bucket::{
     BucketDenial, BucketReading, CheckTurn, LocalLevel, Parameters, ReplicatedBucket,
 };
-use crate::counters::RuleEvent;
 use crate::model::{BucketId, Op, Reason, Request, Verdict};
 use crate::plan::ActivePlan;
 use crate::state::LimiterState;
@@ -30,7 +31,7 @@ pub(super) fn decide_one<'l>(
     request: &Request<'_>,
     matched: RuleMatch<'_>,
 ) -> Option<Verdict<'l>> {
-    let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(&matched)?, matched);
+    let ((id, parameters), RuleMatch { cost, .. }) = (token_bucket(&matched)?, matched);
     let Ok(mut shard) = state.store.lock(state.store.shard_of(id.hash), now_ns, plan) else {
         return cold_none();
     };
@@ -47,17 +48,10 @@ pub(super) fn decide_one<'l>(
         shard.with_replicated_level(id, parameters, |bucket| check_replicated(bucket, cost))??
     };
     drop(shard);
-    let sample = match denial {
-        None => rule.counters().add_allowed(cost, (reading.remaining, reading.limit)),
-        Some(_) => rule.counters().add_denied(RuleEvent::Denied),
-    };
-    if let Some(sample) = sample {
-        let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);
-        // A copy made here keeps `matched` in registers on the way of all other checks.
-        let matched = RuleMatch { rule, hash: Some(id.hash), cost, place: None };
-        Callers::one(request).record(state, plan, &matched, reason, sample);
-    }
-    Some(verdict(&state.names, rule, denial, Some(reading)))
+    let callers = Callers::one(request);
+    let ending = Ending { intent: &Intent::CHECK, callers, is_refused: denial.is_some() };
+    let outcome = RuleOutcome::counted(denial, reading);
+    Some(ending.record(Stages { state, plan, now_ns }, matched, &outcome))
 }
 
 #[inline(always)]
@@ -122,11 +116,10 @@ pub(super) fn admit_all<'l>(
             bucket.commit(Op::Check, cost);
             bucket.read()
         });
-        let left = reading.map_or((0, 0), |it| (it.remaining, it.limit));
-        if let Some(sample) = rule.counters().add_allowed(cost, left) {
-            Callers::one(request).record(state, plan, matched, Reason::Ok, sample);
-        }
-        verdicts.add(verdict(&state.names, rule, None, reading));
+        let callers = Callers::one(request);
+        let ending = Ending { intent: &Intent::CHECK, callers, is_refused: false };
+        let outcome = RuleOutcome::counted(None, reading.expect("the bucket was tested"));
+        verdicts.add(ending.record(Stages { state, plan, now_ns }, *matched, &outcome));
     }
     verdicts.strictest
 }

@@ -1,8 +1,8 @@
 //! Cuts the estimate of a reservation to what its buckets can grant.
 
+use super::context::Stages;
 use super::intent::Intent;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
-use super::stages::Stages;
 use super::why::find_counting;
 use crate::store::LockedShard;
 

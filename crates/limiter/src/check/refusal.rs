@@ -73,6 +73,7 @@ fn defer<'p>(
             request.state,
             request.plan,
             RuleMatch { place, ..rule_check.matched },
+            rule_check.terms,
         )
     });
     Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for, question: None }))

@@ -6,21 +6,22 @@ use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
 use super::callers::Callers;
-use super::deferred;
-use super::exact::{self, ConcludedRule};
+use super::context::Stages;
+use super::deferred::{self, Resumed};
+use super::exact::ConcludedRule;
 use super::gather::{DecidedBy, GatheredRules};
 use super::holds::hold_of;
 use super::intent::Intent;
 use super::range::RangeCut;
 use super::rule_check::{RuleCheck, UNKNOWN_WAIT};
-use super::stages::{RuleChecks, Stages};
-use super::ticket::{Ticket, rematch};
+use super::stages::RuleChecks;
+use super::ticket::Ticket;
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
 use crate::ledger::NewReservation;
 use crate::model::{
     BucketId, COSTS_MAX, Costs, Decision, Reason, Request, RequestError, Reservation,
-    ReserveOptions, Reserved, Terms, Unmatched, Verdict, validate_costs,
+    ReserveOptions, Reserved, Unmatched, Verdict, validate_costs,
 };
 use crate::plan::{Listing, Rule, unit_id};
 use crate::state::LimiterState;
@@ -58,8 +59,6 @@ impl ReserveTicket {
 #[derive(Debug)]
 struct DeferredReserve {
     ticket: Ticket,
-    /// For each match of the ticket.
-    terms: SmallVec<[Option<Terms>; 4]>,
     wanted: WantedUnits,
 }
 
@@ -126,7 +125,7 @@ pub(crate) fn check<'l>(
     }
     rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
     let details = requests.first().is_some_and(|first| first.details);
-    Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, callers, rules, wanted))
+    Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, callers, &rules, wanted))
 }
 
 /// The buckets of several requests that count another unit than their request's first. A commit
@@ -153,27 +152,22 @@ pub(crate) fn retry(
     ticket: ReserveTicket,
     may_defer: bool,
 ) -> ReserveAnswer<'_> {
-    let (plan, DeferredReserve { mut ticket, terms, wanted }) = (state.pin(), *ticket.0);
+    let DeferredReserve { mut ticket, wanted } = *ticket.0;
+    let plan = state.pin();
     let stages = Stages { state, plan: &plan, now_ns };
-    if let Some(question) = ticket.0.question.take() {
-        let rules = exact::conclude(stages, &plan, &ticket, question).into_iter().flatten();
-        return conclude(stages, &ticket.0.intent, rules, wanted);
-    }
-    let mut rules = GatheredRules::default();
-    for (matched, terms) in ticket.0.matches.iter().zip(terms) {
-        if let Some(matched) = rematch(&plan, matched) {
-            rules.push(matched, terms);
+    match deferred::resume(stages, &plan, &mut ticket, may_defer) {
+        Resumed::Concluded(rules) => conclude(stages, &ticket.0.intent, rules, wanted),
+        Resumed::Again(intent, rules) => {
+            decide(stages, intent, Callers::Deferred(&ticket), &rules, wanted)
         }
     }
-    let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
-    decide(stages, intent, Callers::Deferred(&ticket), rules, wanted)
 }
 
 /// Grants or denies a reservation that has asked the leader.
 fn conclude<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     intent: &Intent,
-    rules: impl Iterator<Item = ConcludedRule<'l, 'p>>,
+    rules: Vec<ConcludedRule<'l, 'p>>,
     mut wanted: WantedUnits,
 ) -> ReserveAnswer<'l> {
     let (mut verdicts, mut new) = (Verdicts::new(intent.details), NewReservation::default());
@@ -200,7 +194,7 @@ fn decide<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     intent: Intent,
     callers: Callers<'_, '_>,
-    rules: GatheredRules<'p>,
+    rules: &GatheredRules<'p>,
     mut wanted: WantedUnits,
 ) -> ReserveAnswer<'l> {
     let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
@@ -230,7 +224,7 @@ fn decide<'l: 'p, 'p>(
     stages.unlock(intent.op, &rule_checks, shards);
 
     if let Some(ticket) = ticket {
-        let deferred = DeferredReserve { ticket, terms: rules.terms, wanted };
+        let deferred = DeferredReserve { ticket, wanted };
         return ReserveAnswer::Deferred(ReserveTicket(Box::new(deferred)));
     }
     all.into_iter().for_each(|verdict| verdicts.add(verdict));

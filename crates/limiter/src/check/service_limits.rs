@@ -2,9 +2,10 @@
 //!
 //! This reads the buckets a second time, so a check that needs no headers pays nothing for them.
 
+use super::context::Stages;
 use super::intent::{Intent, RuleMatches};
 use super::rule_check::{LockedRequest, RuleCheck};
-use super::stages::{RuleChecks, Stages};
+use super::stages::RuleChecks;
 use super::verdicts::verdict;
 use super::why::find_counting;
 use crate::model::{Op, Reason, Request, Verdict, Wait};

@@ -17,20 +17,21 @@ use std::hint::cold_path;
 use smallvec::SmallVec;
 
 use super::callers::Callers;
+use super::context::Stages;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
+use super::outcome::Ending;
 use super::refusal::handle_refusal;
-use super::rule_check::{Counting, LockedRequest, RuleCheck};
+use super::rule_check::{LockedRequest, RuleCheck};
 use super::ticket::{Answer, Ticket};
-use super::verdicts::{Verdicts, verdict};
+use super::verdicts::Verdicts;
 use super::{exact, plain};
-use crate::bucket::{Allowance, BucketReading};
-use crate::counters::{LimiterEvent, RuleEvent, Sample};
+use crate::bucket::Allowance;
+use crate::counters::LimiterEvent;
 use crate::model::{
     Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
 };
 use crate::plan::{
-    ActivePlan, HasOpaqueAddress, Listing, Matched, MissingAttribute, OpaqueAddress, Rule,
-    RuleIndex,
+    HasOpaqueAddress, Listing, Matched, MissingAttribute, OpaqueAddress, Rule, RuleIndex,
 };
 use crate::state::LimiterState;
 use crate::store::{LockedShard, LockedShards, StalePlan};
@@ -66,14 +67,6 @@ pub(crate) fn check<'l, A>(
 
 /// A rule check is one rule's part in a request: its open bucket, and the results so far.
 pub(super) type RuleChecks<'p> = SmallVec<[RuleCheck<'p>; 4]>;
-
-/// The stages for one plan and one time.
-#[derive(Clone, Copy)]
-pub(super) struct Stages<'l, 'p> {
-    pub(super) state: &'l LimiterState,
-    pub(super) plan: &'p ActivePlan,
-    pub(super) now_ns: u64,
-}
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
     /// Stages 1 and 2: calls `found` with each matching rule and its bucket. This changes nothing.
@@ -341,26 +334,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             return Some(ticket);
         }
 
+        let ending = Ending { intent, callers, is_refused };
         for rule_check in rule_checks {
-            // A leaky bucket with a queue paces admitted calls. That is not a deferral.
-            let delay = rule_check.queue_delay(request);
-            if intent.op == Op::Check {
-                rule_check.record_demand(request, is_refused);
-            }
-            // A shadow limit can deny a request that passes. It then spends nothing.
-            if !is_refused && rule_check.denial.is_none() {
-                rule_check.commit(request);
-            }
-            let reading = rule_check.read(request);
-            if let Some(sample) = count(intent, rule_check, is_refused, reading) {
-                let reason = rule_check.denial.map_or(Reason::Ok, |(reason, _)| reason);
-                callers.record(self.state, self.plan, &rule_check.matched, reason, sample);
-            }
-            report(Verdict {
-                delay,
-                ..verdict(&self.state.names, rule_check.matched.rule, rule_check.denial, reading)
-            });
-            rule_check.close(request);
+            let outcome = rule_check.apply(request, is_refused);
+            report(ending.record(*self, rule_check.matched, &outcome));
         }
         None
     }
@@ -410,12 +387,6 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         Decision { details: details.unwrap_or_default(), ..self.decision(verdict) }
     }
 
-    #[inline(always)]
-    pub(super) fn decision(&self, verdict: Verdict<'l>) -> Decision<'l> {
-        let (freshness, stale_ms) = self.state.freshness();
-        Decision { verdict, freshness, stale_ms, details: Vec::new() }
-    }
-
     /// The ban or list entry that decides `op` for this caller, if any. A banned caller's debits
     /// and refunds still count, because they belong to calls that passed earlier.
     pub(super) fn listing(&self, request: &Request<'_>, op: Op) -> Option<Listing> {
@@ -447,37 +418,4 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         self.state.counters.add(LimiterEvent::Missing, faults.missing.into());
         self.state.counters.add(LimiterEvent::OpaqueAddress, faults.opaque_addresses.into());
     }
-}
-
-/// Counts the outcome for one rule, and may pick a check as a sample.
-#[inline(always)]
-pub(super) fn count<'p>(
-    intent: &Intent,
-    rule_check: &RuleCheck<'p>,
-    is_refused: bool,
-    reading: Option<BucketReading>,
-) -> Option<Sample<'p>> {
-    let RuleMatch { rule, cost, .. } = rule_check.matched;
-    let counters = rule.counters();
-    match intent.op {
-        _ if intent.is_peek => counters.add(RuleEvent::Peek, 1),
-        Op::Check if rule_check.refuses() => return counters.add_denied(RuleEvent::Denied),
-        Op::Check if rule_check.denial.is_some() => {
-            return counters.add_denied(RuleEvent::ShadowDenied);
-        }
-        Op::Check if !is_refused => {
-            return counters
-                .add_allowed(cost, reading.map_or((0, 0), |it| (it.remaining, it.limit)));
-        }
-        Op::Debit => {
-            counters.add(RuleEvent::Debit, 1);
-            if !matches!(rule_check.counting, Counting::Blocked { .. }) {
-                counters.add(RuleEvent::Units, cost);
-            }
-        }
-        Op::Refund => counters.add(RuleEvent::Refund, 1),
-        // A check that another rule refused counts only there.
-        Op::Check | Op::Peek | Op::Reset => {}
-    }
-    None
 }

@@ -1,8 +1,8 @@
 //! What the caller keeps of a deferred check.
 
-use super::intent::{Intent, RuleMatch};
-use crate::bucket::{BucketDenial, BucketReading, PlaceId};
-use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Wait};
+use super::intent::{Intent, RuleMatch, RuleOutcome};
+use crate::bucket::PlaceId;
+use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Terms};
 use crate::plan::Plan;
 use crate::uplink::PendingReply;
 
@@ -56,9 +56,7 @@ pub(super) struct LeaderQuestion {
 pub(super) struct AskedRule {
     /// Whether the rule's bucket is in the take.
     pub(super) is_asked: bool,
-    pub(super) denial: Option<BucketDenial>,
-    pub(super) reading: Option<BucketReading>,
-    pub(super) delay: Wait,
+    pub(super) outcome: RuleOutcome,
     /// What a check has in the rule's bucket.
     pub(super) hold: Option<BucketHold>,
 }
@@ -72,6 +70,8 @@ pub(super) struct TicketMatch {
     pub(super) hash: Option<u64>,
     pub(super) cost: u64,
     pub(super) place: Option<PlaceId>,
+    /// The request's own parameters, if the ticket covers several requests.
+    pub(super) terms: Option<Terms>,
     /// The key for the heavy hitters. It is empty if the limiter keeps none.
     pub(super) key: Box<[u8]>,
 }

@@ -3,14 +3,15 @@
 use smallvec::SmallVec;
 
 use super::callers::Callers;
+use super::context::Stages;
+use super::deferred::{self, Resumed};
 use super::gather::{DecidedBy, GatheredRules};
 use super::intent::Intent;
-use super::stages::{RuleChecks, Stages};
+use super::stages::RuleChecks;
 use super::ticket::{Ticket, rematch};
 use super::verdicts::Verdicts;
-use super::{deferred, exact};
 use crate::counters::LimiterEvent;
-use crate::model::{BucketId, Decision, Reason, Request, RequestError, Terms, Unmatched, Verdict};
+use crate::model::{BucketId, Decision, Reason, Request, RequestError, Unmatched, Verdict};
 use crate::plan::Listing;
 use crate::state::LimiterState;
 use crate::store::{LockedShards, StalePlan};
@@ -30,8 +31,6 @@ pub enum TogetherAnswer<'p> {
 #[must_use = "a ticket may stand for an earmark: retry it or abandon it"]
 pub struct TogetherTicket {
     ticket: Ticket,
-    /// For each match of the ticket.
-    terms: Vec<Option<Terms>>,
     checks: Vec<DecidedBy>,
 }
 
@@ -72,33 +71,30 @@ pub(crate) fn check<'l>(
 pub(crate) fn retry(
     state: &LimiterState,
     now_ns: u64,
-    TogetherTicket { mut ticket, terms, mut checks }: TogetherTicket,
+    TogetherTicket { mut ticket, mut checks }: TogetherTicket,
     may_defer: bool,
 ) -> TogetherAnswer<'_> {
-    let (plan, mut rules) = (state.pin(), GatheredRules::default());
+    let plan = state.pin();
     // A reload may have removed some rules, which moves the others.
-    let places = ticket.0.matches.iter().zip(terms).map(|(matched, terms)| {
-        rules.push(rematch(&plan, matched)?, terms);
-        Some(rules.matches.len() - 1)
-    });
+    let mut next = 0..;
+    let places = ticket.0.matches.iter().map(|it| rematch(&plan, it).and_then(|_| next.next()));
     let places: Vec<_> = places.collect();
     for check in &mut checks {
         if let DecidedBy::Rules(own) = check {
             *own = own.iter().filter_map(|at| places[*at]).collect();
         }
     }
-    let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
     let stages = Stages { state, plan: &plan, now_ns };
-    if let Some(question) = ticket.0.question.take() {
-        let concluded = exact::conclude(stages, &plan, &ticket, question).into_iter().flatten();
-        return answer(
-            stages,
-            &intent,
-            &checks,
-            &concluded.map(|it| it.verdict).collect::<Vec<_>>(),
-        );
+    match deferred::resume(stages, &plan, &mut ticket, may_defer) {
+        Resumed::Concluded(rules) => {
+            let all: Vec<_> = rules.iter().map(|it| it.verdict).collect();
+            answer(stages, &ticket.0.intent, &checks, &all)
+        }
+        Resumed::Again(intent, rules) => {
+            attempt(stages, intent, Callers::Deferred(&ticket), &rules, checks)
+                .expect("the plan is pinned")
+        }
     }
-    attempt(stages, intent, Callers::Deferred(&ticket), &rules, checks).expect("the plan is pinned")
 }
 
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: TogetherTicket) {
@@ -125,8 +121,7 @@ fn attempt<'l: 'p, 'p>(
         stages.test_and_commit(&intent, callers, &mut rule_checks, &mut shards, is_refused, report);
     stages.unlock(intent.op, &rule_checks, shards);
     if let Some(ticket) = ticket {
-        let terms = rules.terms.to_vec();
-        return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, terms, checks }));
+        return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, checks }));
     }
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
     if stages.plan.unmatched() == Unmatched::Deny {

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use super::context::Stages;
 use super::intent::{Intent, RuleMatches};
 use super::refusal::is_worth_waiting;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
-use super::stages::{RuleChecks, Stages};
+use super::stages::RuleChecks;
 use super::verdicts::{Verdicts, verdict};
 use crate::model::{BucketId, BucketState, Decision, Reason, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Plan};

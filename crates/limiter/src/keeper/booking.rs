@@ -1,7 +1,7 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
 use crate::check::exact;
-use crate::check::holds::{self, ChangedHold, HoldChange};
+use crate::check::settle::{self, ChangedHold, HoldChange};
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
     Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
@@ -205,7 +205,7 @@ impl<'a> Bookkeeper<'a> {
             };
         }
         ledger.feeds.add_bucket(BucketId { rule_number: hold.0.rule_number(), hash: hold.1.hash });
-        holds::change(self.state, self.plan, self.now_ns, hold, change)
+        settle::change(self.state, self.plan, self.now_ns, hold, change)
     }
 
     /// Pairs each hold with its rule. A rule that a reload has removed, or that no longer counts,

@@ -5,7 +5,7 @@ mod mirrored;
 
 use parking_lot::MutexGuard;
 
-use super::intent::{Intent, RuleMatch};
+use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
     Allowance, BucketDenial, BucketReading, CheckTurn, Committed, LocalBucket, Parameters, Share,
     SyncEvent,
@@ -192,10 +192,33 @@ impl<'p> RuleCheck<'p> {
         };
     }
 
+    /// Applies the decided request to the bucket, reads the bucket and closes it.
+    #[inline(always)]
+    pub(super) fn apply(
+        &mut self,
+        request: &mut LockedRequest<'_, 'p>,
+        is_refused: bool,
+    ) -> RuleOutcome {
+        let intent = request.intent;
+        let delay = self.queue_delay(request);
+        if intent.op == Op::Check {
+            self.record_demand(request, is_refused);
+        }
+        let awaits_leader = self.needs_leader(intent) && intent.can_be_denied();
+        // A shadow limit can deny a request that passes. It then spends nothing.
+        if !is_refused && self.denial.is_none() && !awaits_leader {
+            self.commit(request);
+        }
+        let reading = self.read(request);
+        self.close(request);
+        let is_blocked = matches!(self.counting, Counting::Blocked { .. });
+        RuleOutcome { denial: self.denial, reading, delay, is_blocked }
+    }
+
     /// Records the demand of a decided check in a replicated bucket, unless the cost can never fit.
     /// If the check `is_refused`, only the buckets that deny it count it.
     #[inline(always)]
-    pub(super) fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>, is_refused: bool) {
+    fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>, is_refused: bool) {
         let Counting::Replicated(share) = &self.counting else { return self.refresh_copy(request) };
         let (cost, is_denied) = (self.matched.cost, self.denial.is_some());
         let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
@@ -206,7 +229,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Applies the request to the bucket.
     #[inline(always)]
-    pub(super) fn commit(&mut self, request: &mut LockedRequest<'_, 'p>) {
+    fn commit(&mut self, request: &mut LockedRequest<'_, 'p>) {
         if self.only_tests_slots() {
             return;
         }

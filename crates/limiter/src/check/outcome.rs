@@ -1,0 +1,62 @@
+//! The end of every request: each rule's outcome is counted, sampled and turned into a verdict.
+
+use super::callers::Callers;
+use super::context::Stages;
+use super::intent::{Intent, RuleMatch, RuleOutcome};
+use super::verdicts::verdict;
+use crate::counters::{RuleEvent, Sample};
+use crate::model::{Op, Reason, Verdict};
+
+/// A request that is decided.
+#[derive(Clone, Copy)]
+pub(super) struct Ending<'a, 'r> {
+    pub(super) intent: &'a Intent,
+    pub(super) callers: Callers<'a, 'r>,
+    /// The request is a check, and has not passed.
+    pub(super) is_refused: bool,
+}
+
+impl Ending<'_, '_> {
+    /// Records the `outcome` of one rule, and returns the rule's verdict.
+    #[inline(always)]
+    pub(super) fn record<'l>(
+        self,
+        Stages { state, plan, .. }: Stages<'l, '_>,
+        matched: RuleMatch<'_>,
+        outcome: &RuleOutcome,
+    ) -> Verdict<'l> {
+        let RuleOutcome { denial, reading, delay, .. } = *outcome;
+        if let Some(sample) = self.count(matched, outcome) {
+            let reason = denial.map_or(Reason::Ok, |(reason, _)| reason);
+            // A copy made here keeps `matched` in registers on the way of all other checks.
+            self.callers.record(state, plan, &RuleMatch { place: None, ..matched }, reason, sample);
+        }
+        Verdict { delay, ..verdict(&state.names, matched.rule, denial, reading) }
+    }
+
+    /// Counts the outcome, and may pick a check as a sample.
+    #[inline(always)]
+    fn count<'p>(self, matched: RuleMatch<'p>, outcome: &RuleOutcome) -> Option<Sample<'p>> {
+        let RuleMatch { rule, cost, .. } = matched;
+        let counters = rule.counters();
+        match self.intent.op {
+            _ if self.intent.is_peek => counters.add(RuleEvent::Peek, 1),
+            Op::Check if outcome.denial.is_some() => {
+                let event = if rule.shadow { RuleEvent::ShadowDenied } else { RuleEvent::Denied };
+                return counters.add_denied(event);
+            }
+            Op::Check if !self.is_refused => {
+                let left = outcome.reading.map_or((0, 0), |it| (it.remaining, it.limit));
+                return counters.add_allowed(cost, left);
+            }
+            Op::Debit => {
+                counters.add(RuleEvent::Debit, 1);
+                counters.add(RuleEvent::Units, if outcome.is_blocked { 0 } else { cost });
+            }
+            Op::Refund => counters.add(RuleEvent::Refund, 1),
+            // A check that another rule refused counts only there.
+            Op::Check | Op::Peek | Op::Reset => {}
+        }
+        None
+    }
+}
