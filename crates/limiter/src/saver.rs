@@ -199,6 +199,9 @@ fn load(
     shard.advance(bucket);
     let Some((parameters, usage)) = bucket.split() else { return true };
     let mut spent = Spent::load(saved, parameters, shard.group().map(|it| it.size), shard.now);
+    if let (Some(counter), Spent::Count(count)) = (parameters.counter(), &mut spent) {
+        counter.align(count, shard.now);
+    }
     let is_published = mode == LoadMode::Published && shard.replicates();
     if mode != LoadMode::Replace && !is_published {
         spent = usage.spent.larger(spent, parameters, shard.now);

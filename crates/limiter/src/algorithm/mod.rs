@@ -15,7 +15,7 @@ pub(crate) use count::{Count, Counter, later};
 use log::SlidingLog;
 pub(crate) use now::Now;
 pub(crate) use token_bucket::{CostFit, TokenBucket};
-use window::WindowCounter;
+pub(crate) use window::{WindowCount, WindowCounter};
 
 use crate::model::{Quota, Rate};
 

@@ -66,6 +66,18 @@ impl Counter {
         (!self.is_idle(&count, now.ns)).then_some(count)
     }
 
+    /// Lets a loaded window end with the one that a new key would get, if the two nearly agree.
+    /// They then share their bounds in the table. Each save dates its windows a little differently.
+    pub(crate) fn align(&self, count: &mut Count, now: Now) {
+        const NEARLY_NS: u64 = 10 * MS;
+        if let (Count::Window(count), Count::Window(new)) = (count, self.fresh(now))
+            && count.start_ms == new.start_ms
+            && count.ends_ns.abs_diff(new.ends_ns) < NEARLY_NS
+        {
+            count.ends_ns = new.ends_ns;
+        }
+    }
+
     /// The smallest count that contains both, given that they may describe the same usage.
     pub(crate) fn larger(&self, own: &Count, other: Count, now: Now) -> Count {
         match (self, own, other) {

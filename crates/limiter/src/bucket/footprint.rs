@@ -4,7 +4,8 @@ use std::ops::{Add, Sub};
 
 /// Memory is measured in cells. A cell is what a level takes in a table at its maximum load.
 pub(crate) const CELL_BYTES: usize = 25;
-/// The cells of a window or log, without the times of a log.
+/// The cells of a window or log, without the times of a log. Most windows take only one, but
+/// each must be able to outgrow its entry.
 pub(crate) const COUNT_CELLS: u32 = 4;
 
 /// The capacity of one shard.

@@ -8,6 +8,7 @@
 
 mod adopt;
 mod changes;
+mod entry;
 mod layout;
 mod locked;
 mod overflow;
@@ -19,6 +20,7 @@ mod saving;
 mod shard;
 mod sweep;
 mod table;
+mod windows;
 
 use std::ops::Range;
 use std::sync::Arc;

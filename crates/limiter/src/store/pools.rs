@@ -1,9 +1,11 @@
 //! Stores the records that do not fit into a table entry. Each common shape of a record has its
 //! own pool, so that a bucket pays only for the parts that it has.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::pool::{RowIndex, RowPool};
+use super::windows::SharedBounds;
 use crate::algorithm::Count;
 use crate::bucket::{Allowance, BucketRecord, BucketUsage, HotState, Spent, Unreplicated};
 use crate::model::BucketId;
@@ -30,6 +32,8 @@ pub(super) struct RecordPools {
     counts: RowPool<Count>,
     /// Any other record, with its bucket.
     others: RowPool<(BucketId, BucketRecord)>,
+    /// The part of each packed window that does not fit into its entry.
+    pub(super) bounds: SharedBounds,
 }
 
 /// A token bucket that a member has used recently.
@@ -42,11 +46,11 @@ pub(super) struct HotLevel {
 }
 
 /// A record as the sweep sees it, without taking it out.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct RecordPeek<'a> {
     pub(super) own: Option<&'a Allowance>,
     pub(super) full_at: Option<u64>,
-    pub(super) count: Option<&'a Count>,
+    pub(super) count: Option<Cow<'a, Count>>,
     pub(super) hot: Option<&'a HotState>,
     pub(super) unreplicated: Option<&'a Unreplicated>,
 }
@@ -101,13 +105,15 @@ impl RecordPools {
                 let (full_at, own) = self.own_levels.row(row);
                 RecordPeek { full_at: Some(*full_at), own: Some(own), ..empty }
             }
-            RecordShape::Count => RecordPeek { count: Some(self.counts.row(row)), ..empty },
+            RecordShape::Count => {
+                RecordPeek { count: Some(Cow::Borrowed(self.counts.row(row))), ..empty }
+            }
             RecordShape::Other => {
                 let (_, BucketRecord { own, usage }) = self.others.row(row);
                 RecordPeek {
                     own: own.as_deref(),
                     full_at: usage.spent.full_at(),
-                    count: usage.spent.count(),
+                    count: usage.spent.count().map(Cow::Borrowed),
                     hot: usage.hot.as_ref(),
                     unreplicated: usage.unreplicated.as_deref(),
                 }
@@ -144,6 +150,7 @@ impl RecordPools {
             own_levels: self.own_levels.fitted(),
             counts: self.counts.fitted(),
             others: self.others.fitted(),
+            bounds: self.bounds.clone(),
         }
     }
 

@@ -74,7 +74,7 @@ impl LockedShard<'_> {
         let RecordPeek { own, full_at, count, hot, unreplicated } = record;
         let unreplicated = unreplicated.filter(|_| part != SavedPart::Common);
         let unpublished = hot.filter(|_| part == SavedPart::Published);
-        let parts = UsageParts { full_at, count, unreplicated, unpublished };
+        let parts = UsageParts { full_at, count: count.as_deref(), unreplicated, unpublished };
         let parameters =
             own.and_then(Allowance::parameters).or_else(|| rule.parameters_of(id.hash));
         let usage = parameters.map_or(SavedUsage::Nothing, |it| parts.save(it, self.now));

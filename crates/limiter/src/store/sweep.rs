@@ -62,7 +62,7 @@ pub(super) fn could_evict(shard: &Shard, now_ns: u64, plan: &Plan) -> bool {
 fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<BucketId> {
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
     let parameters = own.and_then(Allowance::parameters).or_else(|| plan.parameters_of(id));
-    let is_idle = match (full_at, count, parameters.map(|it| &it.algorithm)) {
+    let is_idle = match (full_at, count.as_deref(), parameters.map(|it| &it.algorithm)) {
         (None, None, _) => hot.is_none() && own.and_then(Allowance::terms).is_some(),
         (Some(full_at), _, Some(Algorithm::Level(level))) => {
             TokenBucket::missing(full_at, level.tick(now_ns)) == 0

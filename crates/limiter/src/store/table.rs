@@ -1,13 +1,16 @@
 //! The hash table of one shard. One lookup finds the whole record of a bucket.
 //!
-//! A token bucket without further state lives in its 18-byte entry. Any other record lives in a
-//! [pool](super::pools), and its entry links to it.
+//! A level or [window](super::windows) without further state lives in its entry. Any other record
+//! lives in a [pool](super::pools), and its entry links to it.
+
+use std::borrow::Cow;
 
 use hashbrown::HashTable;
 
-use super::pool::RowIndex;
+use super::entry::{NO_LEVEL, RecordPlace, TableEntry};
 use super::pools::{HotLevel, RecordPeek, RecordPools, RecordShape};
 use super::prefetch::{prefetch, prefetch_value};
+use crate::algorithm::Count;
 use crate::bucket::{BucketRecord, BucketUsage, HotState, Spent};
 use crate::model::{BucketId, RuleNumber};
 
@@ -36,61 +39,6 @@ pub(super) struct BucketTable {
     pools: Option<Box<RecordPools>>,
 }
 
-/// Where a record is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RecordPlace {
-    /// It is only this [`Spent::Level`].
-    Inline(u64),
-    Pooled(RecordShape, RowIndex),
-    /// The holder of the shard's lock has taken it out.
-    Taken,
-}
-
-/// A [`BucketId`] and a [`RecordPlace`] in 18 bytes.
-#[derive(Clone, Copy, Debug)]
-#[repr(C, packed(2))]
-struct TableEntry {
-    /// The level, or for a link the row (32 bits), the shape (16 bits) and the rule number (16
-    /// bits).
-    word: u64,
-    hash: u64,
-    /// The rule number, or [`LINK`].
-    tag: RuleNumber,
-}
-
-/// Marks an entry as a link. Buckets of the rule with this number are therefore always pooled.
-const LINK: RuleNumber = RuleNumber::MAX;
-
-impl TableEntry {
-    #[inline]
-    fn new(BucketId { rule_number, hash }: BucketId, place: RecordPlace) -> Self {
-        let (shape, row) = match place {
-            RecordPlace::Inline(word) => return Self { word, hash, tag: rule_number },
-            RecordPlace::Pooled(shape, row) => (shape as u64, u64::from(row)),
-            RecordPlace::Taken => (RecordShape::ALL.len() as u64, 0),
-        };
-        Self { word: row << 32 | shape << 16 | u64::from(rule_number), hash, tag: LINK }
-    }
-
-    #[inline]
-    fn id(&self) -> BucketId {
-        let rule_number =
-            if self.tag == LINK { (self.word & 0xffff) as RuleNumber } else { self.tag };
-        BucketId { rule_number, hash: self.hash }
-    }
-
-    #[inline]
-    fn place(&self) -> RecordPlace {
-        if self.tag != LINK {
-            return RecordPlace::Inline(self.word);
-        }
-        let shape = RecordShape::ALL.get((self.word >> 16 & 0xffff) as usize);
-        shape.map_or(RecordPlace::Taken, |shape| {
-            RecordPlace::Pooled(*shape, (self.word >> 32) as RowIndex)
-        })
-    }
-}
-
 impl BucketTable {
     /// Moves the record of `id` into `record`, which must be empty. Returns the position and rule
     /// number of its entry, if it has one. [`Self::put`] must follow.
@@ -104,9 +52,13 @@ impl BucketTable {
         let (position, entry) = (found.bucket_index(), found.get_mut());
         let rule_number = entry.id().rule_number;
         match std::mem::replace(entry, TableEntry::new(id, RecordPlace::Taken)).place() {
-            RecordPlace::Inline(full_at) => record.usage.spent = Spent::Level(full_at),
+            RecordPlace::Level(full_at) => record.usage.spent = Spent::Level(full_at),
             RecordPlace::Pooled(shape, row) => {
                 self.pools.as_mut().expect("a link has a pool").remove(shape, row, record);
+            }
+            RecordPlace::Window(packed) => {
+                let bounds = &mut self.pools.as_mut().expect("a window has bounds").bounds;
+                record.usage.spent = Spent::Count(Count::Window(bounds.release(packed)));
             }
             // Two buckets of one request have the same 64-bit hash.
             RecordPlace::Taken => {}
@@ -126,8 +78,14 @@ impl BucketTable {
         let BucketUsage { spent, hot, unreplicated } = &record.usage;
         let is_bare = record.own.is_none() && hot.is_none() && unreplicated.is_none();
         let place = match spent {
-            Spent::Level(full_at) if is_bare && id.rule_number != LINK => {
-                RecordPlace::Inline(*full_at)
+            Spent::Level(full_at) if is_bare && id.rule_number != NO_LEVEL => {
+                RecordPlace::Level(*full_at)
+            }
+            Spent::Count(Count::Window(count))
+                if is_bare
+                    && let Some(packed) = self.pools.get_or_insert_default().bounds.pack(count) =>
+            {
+                RecordPlace::Window(packed)
             }
             Spent::Nothing if is_bare => {
                 self.remove(id.hash);
@@ -155,9 +113,9 @@ impl BucketTable {
         change: impl FnOnce(u64) -> (u64, R),
     ) -> Option<R> {
         let entry = self.entries.find_mut(hash, |entry| entry.hash == hash)?;
-        let RecordPlace::Inline(full_at) = entry.place() else { return None };
+        let RecordPlace::Level(full_at) = entry.place() else { return None };
         let (full_at, result) = change(full_at);
-        entry.word = full_at;
+        entry.set_level(full_at);
         Some(result)
     }
 
@@ -171,8 +129,8 @@ impl BucketTable {
     ) -> Option<R> {
         let entry = self.entries.find_mut(id.hash, |entry| entry.id() == id)?;
         let (mut full_at, row, mut hot) = match entry.place() {
-            RecordPlace::Inline(full_at) => (full_at, None, None),
-            RecordPlace::Pooled(RecordShape::HotLevel, row) if id.rule_number != LINK => {
+            RecordPlace::Level(full_at) => (full_at, None, None),
+            RecordPlace::Pooled(RecordShape::HotLevel, row) if id.rule_number != NO_LEVEL => {
                 let level = self.pools.as_mut()?.hot_levels.row_mut(row);
                 (level.full_at, Some(row), level.hot.take())
             }
@@ -180,7 +138,7 @@ impl BucketTable {
         };
         let result = change(&mut full_at, &mut hot);
         if row.is_none() && hot.is_none() {
-            entry.word = full_at;
+            entry.set_level(full_at);
             return Some(result);
         }
         let pool = &mut self.pools.get_or_insert_default().hot_levels;
@@ -189,7 +147,7 @@ impl BucketTable {
             Some(row) if level.hot.is_some() => *pool.row_mut(row) = level,
             Some(row) => {
                 pool.remove(row);
-                *entry = TableEntry::new(id, RecordPlace::Inline(full_at));
+                *entry = TableEntry::new(id, RecordPlace::Level(full_at));
             }
             None => {
                 let place = RecordPlace::Pooled(RecordShape::HotLevel, pool.insert(level));
@@ -247,10 +205,14 @@ impl BucketTable {
     #[inline]
     fn peek_at(&self, entry: &TableEntry) -> Option<(BucketId, RecordPeek<'_>)> {
         let record = match entry.place() {
-            RecordPlace::Inline(full_at) => {
+            RecordPlace::Level(full_at) => {
                 RecordPeek { full_at: Some(full_at), ..RecordPeek::default() }
             }
             RecordPlace::Pooled(shape, row) => self.pools.as_ref()?.peek(shape, row),
+            RecordPlace::Window(packed) => {
+                let count = Count::Window(self.pools.as_ref()?.bounds.unpack(packed));
+                RecordPeek { count: Some(Cow::Owned(count)), ..RecordPeek::default() }
+            }
             RecordPlace::Taken => return None,
         };
         Some((entry.id(), record))
@@ -288,19 +250,20 @@ impl BucketTable {
         } else if entries_of(positions) > SHRINK_CAPACITY_MIN && len < self.entries.capacity() / 4 {
             self.entries.shrink_to(len * 2, |entry| entry.hash);
         }
-        // The margin exceeds a pool's growth step, so that growing and compacting cannot alternate.
-        let is_sparse = |pools: &mut Box<RecordPools>| {
-            let used = pools.used_bytes();
-            used == 0 || pools.bytes() > used + if is_tight { used / 4 } else { used } + 1_024
-        };
-        if let Some(mut sparse) = self.pools.take_if(is_sparse).filter(|it| it.used_bytes() > 0) {
-            self.compact(&mut sparse);
-        }
+        self.pools.take_if(|pools| pools.used_bytes() == 0 && pools.bounds.is_unused());
+        self.compact(is_tight);
         self.positions() != positions
     }
 
-    fn compact(&mut self, sparse: &mut RecordPools) {
-        let pools = self.pools.insert(Box::new(sparse.fitted()));
+    fn compact(&mut self, is_tight: bool) {
+        let Some(pools) = self.pools.as_deref_mut() else { return };
+        let used = pools.used_bytes();
+        // The margin exceeds a pool's growth step, so that growing and compacting cannot alternate.
+        let margin = if used == 0 { 0 } else { 1_024 + if is_tight { used / 4 } else { used } };
+        if pools.bytes() <= used + margin {
+            return;
+        }
+        let mut sparse = std::mem::replace(pools, pools.fitted());
         for entry in &mut self.entries {
             if let RecordPlace::Pooled(shape, row) = entry.place() {
                 let mut record = BucketRecord::default();
@@ -393,8 +356,10 @@ mod tests {
     #[test]
     fn every_slot_and_level_survives_packing_and_compaction() {
         let mut table = BucketTable::default();
-        let id =
-            |hash: u64| BucketId { rule_number: [0, LINK - 1, LINK][(hash % 3) as usize], hash };
+        let id = |hash: u64| BucketId {
+            rule_number: [0, NO_LEVEL - 1, NO_LEVEL][(hash % 3) as usize],
+            hash,
+        };
         (0..900).for_each(|hash| put_level(&mut table, id(hash), u64::MAX - hash));
         for hash in 0..870 {
             let position = table.take(id(hash), &mut BucketRecord::default()).map(|it| it.0);
