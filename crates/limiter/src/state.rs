@@ -188,6 +188,13 @@ impl LimiterState {
         self.has_bans.store(has_bans, Ordering::Relaxed);
     }
 
+    /// Whether checks and deltas may change buckets without opening them. Only the full stages
+    /// tell a witness of their usage, so a node that has one needs no tallies either.
+    #[inline(always)]
+    pub(crate) fn has_short_path(&self) -> bool {
+        self.witness.is_none()
+    }
+
     /// Whether there are any bans or lists.
     #[inline]
     pub(crate) fn has_listings(&self, plan: &Plan) -> bool {

@@ -89,7 +89,7 @@ impl LimitBackend {
             Self::InProcess(limiter, timer) => {
                 let now_ns = clock::now_ns();
                 if timer.is_due(now_ns) {
-                    limiter.set_wall(now_ns, clock::to_unix_ns(clock::wall()));
+                    limiter.follow_wall(now_ns, clock::to_unix_ns(clock::wall()));
                     sweep(limiter, now_ns);
                 }
                 match limiter.check_with_limits(now_ns, request, false, &mut limits)? {

@@ -160,6 +160,7 @@ impl WindowCounter {
     }
 
     /// Advances `count` to `now`. `None` gives an empty count.
+    #[inline(always)]
     pub(crate) fn count_at(&self, count: Option<WindowCount>, now: Now) -> WindowCount {
         match count {
             Some(count) if now.ns < count.ends_ns => count,
@@ -189,6 +190,7 @@ impl WindowCounter {
     }
 
     /// Advances a count whose window has ended, possibly several windows ago.
+    #[inline(never)]
     fn roll(&self, ended: WindowCount, now: Now) -> WindowCount {
         let mut window = self.current_window(now.unix_ns / MS);
         let mut ends_ns = now.ns.saturating_add(until_end_ns(window, now));
@@ -225,6 +227,7 @@ impl WindowCounter {
     }
 
     /// The missing ticks. `count` must be advanced to `now_ns`.
+    #[inline(always)]
     pub(crate) fn missing(&self, count: &WindowCount, now_ns: u64) -> u64 {
         let current = u128::from(count.current) * u128::from(self.per_unit);
         let previous = if self.sliding {
@@ -243,6 +246,7 @@ impl WindowCounter {
 
     /// The shortest wait until at most `most` ticks are missing, without further usage. `count`
     /// must be advanced to `now_ns`.
+    #[inline]
     pub(crate) fn until(&self, count: &WindowCount, now_ns: u64, most: u64) -> Wait {
         if self.missing(count, now_ns) <= most {
             return Wait::ZERO;
@@ -286,6 +290,7 @@ impl WindowCounter {
     }
 
     /// The start and length of the window at `now`, in Unix milliseconds.
+    #[inline(always)]
     pub(crate) fn window(&self, count: &WindowCount, now: Now) -> (u64, u64) {
         let window = self.window_at(self.count_at(Some(*count), now).start_ms);
         (window.start_ms, window.length_ms())
@@ -385,6 +390,7 @@ impl WindowCounter {
         window
     }
 
+    #[inline]
     fn window_at(&self, unix_ms: u64) -> WindowSpan {
         match &self.grid {
             WindowGrid::Period(period_ms) => {

@@ -9,6 +9,8 @@ use super::ticks::divide;
 pub(crate) const ONE: u64 = 256;
 /// Demand below one half counts as idle.
 pub(crate) const IDLE: u32 = 128;
+/// The nodes divide one in this many units equally, whatever their demand: `1/phi`.
+pub(super) const GUARANTEED_PART: u64 = 5;
 /// The decay advances in discrete steps.
 pub(super) const STEPS_PER_SECOND: u64 = 64;
 /// Even the maximum demand decays to zero within this time.
@@ -127,12 +129,12 @@ impl DemandFraction {
         }
         let (n, own) = (n as u64, u64::from(own));
         let all = own + u64::from(others) + ONE;
-        Self { part: all + 4 * (n * own + ONE), of: 5 * n * all }
+        Self { part: all + (GUARANTEED_PART - 1) * (n * own + ONE), of: GUARANTEED_PART * n * all }
     }
 
     /// The least share of one of `n` nodes: `phi/n`.
     pub(crate) fn guaranteed(n: usize) -> Self {
-        Self { part: 1, of: 5 * n as u64 }
+        Self { part: 1, of: GUARANTEED_PART * n as u64 }
     }
 
     /// The share of `ticks`, which are not negative, rounded down.

@@ -22,6 +22,12 @@ impl GroupView {
         self.reach == self.size
     }
 
+    /// Whether neither a partition quota nor `when_isolated` applies.
+    #[inline(always)]
+    pub(crate) fn is_undisturbed(&self) -> bool {
+        self.is_whole() && !self.view.isolated
+    }
+
     /// The ticks of `level` that belong to this group in the bucket `hash`.
     #[inline]
     pub(super) fn quota(&self, parameters: &Parameters, level: i128, hash: u64) -> i128 {

@@ -10,6 +10,7 @@ use super::correction::LowerPeer;
 use super::demand::{Fading, IDLE, ONE, STEPS_PER_SECOND, step_at};
 use super::earmark::Earmarks;
 use super::parameters::Parameters;
+use super::tally::Tally;
 use crate::algorithm::{Counter, later};
 use crate::model::When;
 
@@ -87,6 +88,16 @@ struct RareState {
     is_flush_postponed: bool,
 }
 
+impl RareState {
+    fn is_empty(&self) -> bool {
+        self.times.is_empty()
+            && self.returned == 0
+            && self.earmarks.is_none()
+            && self.lower_peer.is_none()
+            && !self.is_flush_postponed
+    }
+}
+
 impl HotState {
     pub(super) fn new(now_ns: u64) -> Self {
         Self {
@@ -103,6 +114,36 @@ impl HotState {
             flags: HotFlags::NONE,
             rare: None,
         }
+    }
+
+    /// The state that `tally` stands for. The caller must list a bucket with unpublished usage for
+    /// the next sync round.
+    pub(crate) fn from_tally(tally: &Tally, now_ns: u64) -> Self {
+        let mut hot = Self {
+            unpublished: tally.unpublished.into(),
+            attempted: tally.unpublished.into(),
+            in_flight: tally.in_flight.into(),
+            open_deltas: (tally.in_flight > 0).into(),
+            ..Self::new(now_ns)
+        };
+        if tally.unpublished > 0 {
+            hot.flags = HotFlags::IN_ROUND;
+            if let when @ When::Window { .. } = tally.stamp.when() {
+                hot.rare.get_or_insert_default().times.push((when, hot.unpublished));
+            }
+        }
+        hot
+    }
+
+    /// The usage of the open delta, if this state has nothing else.
+    #[inline]
+    pub(super) fn only_in_flight(&self) -> Option<u32> {
+        let has_only_that = (self.own_demand, self.peer_demand, self.demand_in_flight) == (0, 0, 0)
+            && (self.unpublished, self.attempted, self.denial_steps) == (0, 0, 0)
+            && self.open_deltas == 1
+            && self.flags == HotFlags::NONE
+            && self.rare.as_deref().is_none_or(RareState::is_empty);
+        u32::try_from(self.in_flight).ok().filter(|units| *units > 0 && has_only_that)
     }
 
     /// Fades demand and expires earmarks up to `now_ns`. Call this before reading either.
@@ -284,12 +325,7 @@ impl HotState {
         let Some(rare) = &mut self.rare else { return false };
         let was_postponed = std::mem::take(&mut rare.is_flush_postponed);
         // The box counts against the memory cap, where it displaces four token buckets.
-        self.rare.take_if(|it| {
-            it.times.is_empty()
-                && it.returned == 0
-                && it.earmarks.is_none()
-                && it.lower_peer.is_none()
-        });
+        self.rare.take_if(|it| it.is_empty());
         was_postponed
     }
 

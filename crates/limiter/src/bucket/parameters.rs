@@ -128,6 +128,12 @@ impl Parameters {
         self.capacity
     }
 
+    /// Whether `cost` is more than nothing, and fits into a full bucket.
+    #[inline(always)]
+    pub(crate) fn can_admit(&self, cost: u64) -> bool {
+        (1..=self.capacity).contains(&cost)
+    }
+
     /// The most units that one debit can take: a full bucket and the maximum debt.
     pub(crate) fn debit_max(&self) -> u64 {
         self.capacity.saturating_mul(2)

@@ -6,20 +6,25 @@ use std::sync::atomic::Ordering;
 use super::earmark::PlaceId;
 use super::group::GroupView;
 use super::sync_state::SyncState;
+use super::tally::{Tallies, Tally};
 use crate::model::{BucketId, Members};
 
 /// The replication state of one shard. The shard's lock guards it.
 #[derive(Debug)]
+// A bucket with a tally needs only the first cache line.
+#[repr(C, align(64))]
 pub(crate) struct ShardPeers {
     /// A change reaches the shards one after the other.
     pub(crate) group: Arc<GroupView>,
     pub(crate) sync: Arc<SyncState>,
-    /// The most hot buckets, and separately the most buckets with unreplicated usage.
+    /// A bucket has a tally or a hot state, but never both.
+    tallies: Tallies,
+    /// The most hot buckets and tallies, and separately the most buckets with unreplicated usage.
     pub(crate) rows_max: u16,
-    /// The buckets that the next sync round visits.
-    dirty: Vec<BucketId>,
     /// Whether even a sole member publishes its usage, for nodes that may return.
     pub(crate) publishes_alone: bool,
+    /// The hot buckets that the next sync round visits.
+    dirty: Vec<BucketId>,
     /// The peers that may have earmarks here. The loss of any other needs no search.
     pub(crate) earmarking: Members,
     /// When the shard last dropped the hot state of idle buckets.
@@ -33,6 +38,7 @@ impl ShardPeers {
         Self {
             group,
             sync,
+            tallies: Tallies::new(),
             rows_max,
             dirty,
             publishes_alone: false,
@@ -48,8 +54,20 @@ impl ShardPeers {
         self.group.size > 1 || self.publishes_alone
     }
 
+    /// Whether checks have the whole limit: no member is missing, and the sync thread runs.
+    #[inline(always)]
+    pub(crate) fn is_undisturbed(&self, now_ns: u64) -> bool {
+        self.group.is_undisturbed() && self.sync.is_alive(now_ns)
+    }
+
+    /// Whether a shard with this many `hot` buckets has room for another, or for a tally.
+    #[inline(always)]
+    pub(crate) fn has_row(&self, hot: u16) -> bool {
+        usize::from(hot) + self.tallies.len() < self.rows_max.into()
+    }
+
     #[inline]
-    pub(super) fn push_dirty(&mut self, id: BucketId) {
+    pub(crate) fn push_dirty(&mut self, id: BucketId) {
         if self.dirty.is_empty() {
             self.sync.dirty_shards.fetch_add(1, Ordering::Relaxed);
         }
@@ -78,5 +96,75 @@ impl ShardPeers {
     /// Releases the memory that `hot` buckets cannot use.
     pub(crate) fn shrink_to(&mut self, hot: usize) {
         self.dirty.shrink_to(hot);
+    }
+}
+
+/// # Tallies
+///
+/// A shard counts as dirty once more for as long as it has any.
+impl ShardPeers {
+    #[inline(always)]
+    pub(crate) fn tallies(&self) -> &Tallies {
+        &self.tallies
+    }
+
+    /// Returns the tally of `hash`, and its index for [`Self::tally_at`].
+    #[inline(always)]
+    pub(crate) fn find_tally(&self, hash: u64) -> Option<(usize, &Tally)> {
+        if self.tallies.is_empty() {
+            return None;
+        }
+        let index = self.tallies.find_bucket_index(hash, |it| it.hash == hash)?;
+        Some((index, self.tallies.get_bucket(index)?))
+    }
+
+    #[inline(always)]
+    pub(crate) fn tally_at(&mut self, index: usize) -> &mut Tally {
+        self.tallies.get_bucket_mut(index).expect("the tallies have not changed")
+    }
+
+    /// The tallies that a sync round publishes. Each has one open delta at a time.
+    #[inline]
+    pub(crate) fn due_tallies(&mut self) -> impl Iterator<Item = &mut Tally> {
+        self.tallies.iter_mut().filter(|it| it.in_flight == 0)
+    }
+
+    /// Adds the tally of a bucket that has none. Returns whether the tallies may have moved.
+    #[inline]
+    pub(crate) fn insert_tally(&mut self, tally: Tally) -> bool {
+        if self.tallies.is_empty() {
+            self.sync.dirty_shards.fetch_add(1, Ordering::Relaxed);
+        }
+        let is_full = self.tallies.len() == self.tallies.capacity();
+        self.tallies.insert_unique(tally.hash, tally, |it| it.hash);
+        is_full
+    }
+
+    #[inline]
+    pub(crate) fn remove_tally(&mut self, index: usize) -> Tally {
+        let entry = self.tallies.get_bucket_entry(index).ok();
+        let (tally, _) = entry.expect("the tallies have not changed").remove();
+        if self.tallies.is_empty() {
+            self.sync.dirty_shards.fetch_sub(1, Ordering::Relaxed);
+        }
+        tally
+    }
+
+    /// Handles the acknowledgement of a delta of `id`. Returns `false` unless a tally has that open.
+    #[inline(always)]
+    pub(crate) fn acknowledge_tally(&mut self, id: BucketId) -> bool {
+        match self.find_tally(id.hash).filter(|(_, it)| it.id() == id && it.in_flight > 0) {
+            Some((index, tally)) if tally.unpublished > 0 => self.tally_at(index).in_flight = 0,
+            Some((index, _)) => _ = self.remove_tally(index),
+            None => return false,
+        }
+        true
+    }
+
+    /// Releases the memory of the tallies that have ended. Returns whether the others have moved.
+    pub(crate) fn shrink_tallies(&mut self) -> bool {
+        let bytes = self.tallies.allocation_size();
+        self.tallies.shrink_to(2 * self.tallies.len(), |it| it.hash);
+        self.tallies.allocation_size() != bytes
     }
 }

@@ -45,10 +45,17 @@ pub(crate) fn check<'l>(
         }
         for (range, faults) in &prepared {
             let (request, matches) = (&requests[index], &matches[range.clone()]);
-            let flow = if let (&[matched], &Ok(faults)) = (matches, faults)
-                && let Some(verdict) = stages.try_plain(request, matched, faults)
+            let is_single = matches.len() == 1 && !request.details;
+            let flow = if let Ok(faults) = *faults
+                && is_single
+                && let Some(verdict) = stages.try_short_verdict(request, matches[0], faults)
             {
                 answer(index, Ok(Answer::Decided(stages.decision(verdict))))
+            } else if let Ok(faults) = *faults
+                && !is_single
+                && let Some(decision) = stages.try_short(request, matches, faults)
+            {
+                answer(index, Ok(Answer::Decided(decision)))
             } else {
                 cold_path();
                 answer(

@@ -1,15 +1,19 @@
 //! Finds what to tell a caller about its quota after a decision.
 //!
-//! This reads the buckets a second time, so a check that needs no headers pays nothing for them.
+//! The short path reads it while it decides. After the full stages, the buckets are read again.
+
+use arrayvec::ArrayVec;
 
 use super::context::Stages;
 use super::intent::{Intent, RuleMatches};
-use super::rule_check::{LockedRequest, RuleCheck};
+use super::rule_check::LockedRequest;
+use super::short::RULES_MAX;
 use super::stages::RuleChecks;
-use super::verdicts::verdict;
+use super::ticket::Answer;
+use super::verdicts::{Verdicts, verdict};
 use super::why::find_counting;
-use crate::model::{Op, Reason, Request, Verdict, Wait};
-use crate::plan::ActivePlan;
+use crate::model::{Op, Reason, Request, RequestError, Verdict, Wait};
+use crate::plan::{ActivePlan, Rule};
 use crate::state::LimiterState;
 use crate::store::{LockedShards, StalePlan};
 
@@ -35,6 +39,40 @@ pub struct ServiceLimit<'p> {
     ///
     /// It is `None` if waiting does not help, or if a denied request may be retried sooner.
     pub more_after: Option<Wait>,
+}
+
+/// See [`crate::Limiter::check_with_limits`].
+pub(crate) fn check<'l>(
+    state: &'l LimiterState,
+    now_ns: u64,
+    request: &Request<'_>,
+    may_defer: bool,
+    limits: &mut Vec<ServiceLimit<'l>>,
+) -> Result<Answer<'l>, RequestError> {
+    limits.clear();
+    let plan = state.plan();
+    let stages = Stages { state, plan: &plan, now_ns };
+    let mut matches = RuleMatches::new();
+    let faults = stages.match_rules(request, |matched| matches.push(matched))?;
+    let mut results = ArrayVec::<_, RULES_MAX>::new();
+    let report = |verdict, next_unit| results.push((verdict, next_unit));
+    if stages.check_short(request, (&matches, faults), true, report).is_none() {
+        let answer = stages.finish(request, may_defer, &matches, faults)?;
+        if let Answer::Decided(decision) = &answer {
+            *limits = find(state, now_ns, request, &decision.verdict);
+        }
+        return Ok(answer);
+    }
+    let mut verdicts = Verdicts::new(request.details);
+    results.iter().for_each(|(verdict, _)| verdicts.add(*verdict));
+    let decision = stages.answer(&Intent::CHECK, verdicts);
+    limits.reserve(matches.len());
+    for (matched, (own, next_unit)) in matches.iter().zip(&results) {
+        if !own.shadow {
+            add(limits, (matched.rule, own), &decision.verdict, |_| *next_unit);
+        }
+    }
+    Ok(Answer::Decided(decision))
 }
 
 pub(crate) fn find<'l>(
@@ -80,44 +118,48 @@ fn read_all<'l: 'p, 'p>(
             rule_check.denial,
             rule_check.read(locked),
         );
-        let is_deciding = current.limit_name == deciding.limit_name;
-        let own = if is_deciding { deciding } else { &current };
-        let has_slots = rule_check.matched.rule.has_slots();
-        let is_used = rule_check.matched.cost > 0 || has_slots || !own.allowed || intent.is_peek;
-        if is_used && let Some((limit, remaining)) = own.limit.zip(own.remaining) {
-            let wait = until_more(rule_check, locked, own, remaining);
-            // The draft asks that `Retry-After` is never earlier than this time, in whole seconds.
-            let retry_s = deciding.retry_after.to_secs().filter(|_| !deciding.allowed);
-            let is_told = wait.to_secs().is_some_and(|s| retry_s.is_none_or(|most| s <= most));
-            let service_limit = ServiceLimit {
-                limit_name: own.limit_name,
-                unit: if has_slots { SLOTS_UNIT } else { &rule_check.matched.rule.unit }.to_owned(),
-                limit,
-                window: if has_slots { Wait::ZERO } else { own.window },
-                remaining,
-                more_after: is_told.then_some(wait),
-            };
-            limits.insert(if is_deciding { 0 } else { limits.len() }, service_limit);
+        let matched = rule_check.matched;
+        let own = if current.limit_name == deciding.limit_name { deciding } else { &current };
+        if matched.cost > 0 || matched.rule.has_slots() || !own.allowed || intent.is_peek {
+            let until_available = |units| rule_check.until_available(locked, units);
+            add(&mut limits, (matched.rule, own), deciding, until_available);
         }
         rule_check.close(locked);
     }
     Ok(limits)
 }
 
-fn until_more<'p>(
-    rule_check: &mut RuleCheck<'p>,
-    locked: &mut LockedRequest<'_, 'p>,
-    verdict: &Verdict<'_>,
-    remaining: u64,
-) -> Wait {
-    match verdict.reason {
-        Reason::Ok if verdict.remaining == verdict.limit => Wait::ZERO,
-        Reason::Ok => rule_check.until_available(locked, remaining + 1),
+/// Adds the service limit of a `rule` with the verdict `own`, if it has a capacity.
+/// `until_available` gives the time until its bucket has some units.
+#[inline]
+fn add<'l>(
+    limits: &mut Vec<ServiceLimit<'l>>,
+    (rule, own): (&Rule, &Verdict<'l>),
+    deciding: &Verdict<'l>,
+    until_available: impl FnOnce(u64) -> Wait,
+) {
+    let Some((limit, remaining)) = own.limit.zip(own.remaining) else { return };
+    let wait = match own.reason {
+        Reason::Ok if remaining == limit => Wait::ZERO,
+        Reason::Ok => until_available(remaining + 1),
         // Other requests may have spent since the decision, which must not move this past the
         // retry.
-        Reason::Limit if verdict.retry_after != Wait::NEVER => {
-            rule_check.until_available(locked, remaining + 1).min(verdict.retry_after)
+        Reason::Limit if own.retry_after != Wait::NEVER => {
+            until_available(remaining + 1).min(own.retry_after)
         }
-        _ => verdict.retry_after,
-    }
+        _ => own.retry_after,
+    };
+    // The draft asks that `Retry-After` is never earlier than this time, in whole seconds.
+    let retry_s = deciding.retry_after.to_secs().filter(|_| !deciding.allowed);
+    let is_told = wait.to_secs().is_some_and(|s| retry_s.is_none_or(|most| s <= most));
+    let service_limit = ServiceLimit {
+        limit_name: own.limit_name,
+        unit: if rule.has_slots() { SLOTS_UNIT } else { &rule.unit }.to_owned(),
+        limit,
+        window: if rule.has_slots() { Wait::ZERO } else { own.window },
+        remaining,
+        more_after: is_told.then_some(wait),
+    };
+    let is_deciding = own.limit_name == deciding.limit_name;
+    limits.insert(if is_deciding { 0 } else { limits.len() }, service_limit);
 }

@@ -9,8 +9,8 @@
 //! | 5. commit | `test_and_commit` | All buckets spend, or none. |
 //! | 6. answer | `answer` | The strictest rule's verdict becomes the decision. |
 //!
-//! Most requests are plain checks of known token buckets. For them, [`plain`] runs stages 3 to 5
-//! directly on the stored records.
+//! Most requests are checks of levels and windows. For them, the [short path](super::short) runs
+//! stages 3 to 5 directly on the stored records.
 
 use std::hint::cold_path;
 
@@ -18,17 +18,19 @@ use smallvec::SmallVec;
 
 use super::callers::Callers;
 use super::context::Stages;
+use super::exact;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::outcome::Ending;
 use super::refusal::handle_refusal;
 use super::rule_check::{LockedRequest, RuleCheck};
+use super::short::cold_none;
 use super::ticket::{Answer, Ticket};
 use super::verdicts::Verdicts;
-use super::{exact, plain};
 use crate::bucket::Allowance;
 use crate::counters::LimiterEvent;
 use crate::model::{
     Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
+    Wait,
 };
 use crate::plan::{
     HasOpaqueAddress, Listing, Matched, MissingAttribute, OpaqueAddress, Rule, RuleIndex,
@@ -51,13 +53,12 @@ pub(crate) fn check<'l, A>(
     let (plan, mut buffer, mut faults) = (state.plan(), Matched::new(), KeyFaults::default());
     let stages = || Stages { state, plan: &plan, now_ns };
     let rules = plan.deciding(request, &mut buffer).inspect_err(|_| cold_path())?;
-    let &[rule] = rules else {
-        cold_path();
+    let (&[rule], false) = (rules, request.details) else {
         return stages().check_many(request, may_defer, rules).map(convert);
     };
     let matched = stages().hash(plan.rule_at(rule), request, &mut faults);
     if let Some(matched) = matched
-        && let Some(verdict) = stages().try_plain(request, matched, faults)
+        && let Some(verdict) = stages().try_short_verdict(request, matched, faults)
     {
         return Ok(convert(Answer::Decided(stages().decision(verdict))));
     }
@@ -131,30 +132,70 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Answer<'l>, RequestError> {
         let mut matches = RuleMatches::new();
         let faults = self.hash_all(rules, request, |matched| matches.push(matched));
-        self.finish(request, may_defer, &matches, faults)
+        match self.try_short(request, &matches, faults) {
+            Some(decision) => Ok(Answer::Decided(decision)),
+            None => self.finish(request, may_defer, &matches, faults),
+        }
     }
 
-    /// Stages 3 to 5 on the short path, if the request with its one rule qualifies.
+    /// Like [`Self::try_short`], for a request that needs only one verdict. That stays in registers.
     #[inline(always)]
-    pub(super) fn try_plain(
+    pub(super) fn try_short_verdict(
         &self,
         request: &Request<'_>,
         matched: RuleMatch<'p>,
         faults: KeyFaults,
     ) -> Option<Verdict<'l>> {
+        let mut only = None;
+        self.check_short(request, (&[matched], faults), false, |it, _| only = Some(it))?;
+        only
+    }
+
+    /// Stages 3 to 6 on the short path, if the request qualifies.
+    #[inline(never)]
+    pub(super) fn try_short(
+        &self,
+        request: &Request<'_>,
+        matches: &[RuleMatch<'p>],
+        faults: KeyFaults,
+    ) -> Option<Decision<'l>> {
+        let mut verdicts = Verdicts::new(request.details);
+        self.check_short(
+            request,
+            (matches, faults),
+            false,
+            #[inline(always)]
+            |verdict, _| verdicts.add(verdict),
+        )?;
+        Some(self.answer(&Intent::CHECK, verdicts))
+    }
+
+    /// Calls [`Self::decide_short`], if `request` is a check that no ban or list decides.
+    #[inline(always)]
+    pub(super) fn check_short(
+        &self,
+        request: &Request<'_>,
+        (matches, faults): (&[RuleMatch<'p>], KeyFaults),
+        wants_next_unit: bool,
+        report: impl FnMut(Verdict<'l>, Wait),
+    ) -> Option<()> {
         let Self { state, plan, now_ns } = *self;
-        if faults != KeyFaults::default()
-            || !plain::is_plain(state, request)
+        if request.op != Op::Check
             || (state.has_listings(plan)
                 && !matches!(state.listing(now_ns, plan, request), Ok(None)))
         {
-            return plain::cold_none();
+            return cold_none();
         }
-        plain::decide_one(state, plan, now_ns, request, matched)
+        self.decide_short(Callers::one(request), matches, wants_next_unit, report)?;
+        if faults != KeyFaults::default() {
+            cold_path();
+            self.count_faults(faults);
+        }
+        Some(())
     }
 
-    /// Answers a matched request. One plan decides all of it: if a reload overtakes the request, it
-    /// starts again.
+    /// Answers a matched request on the full stages. One plan decides all of it: if a reload
+    /// overtakes the request, it starts again.
     #[inline(never)]
     pub(super) fn finish(
         &self,
@@ -188,19 +229,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         matches: &[RuleMatch<'p>],
         faults: KeyFaults,
     ) -> Result<Answer<'l>, StalePlan> {
-        let Self { state, plan, now_ns } = *self;
-        if state.has_listings(plan)
+        if self.state.has_listings(self.plan)
             && let Some(listing) = self.listing(request, request.op)
         {
             return Ok(Answer::Decided(self.answer_listed(listing)));
         }
         self.count_faults(faults);
-        if matches.len() > 1
-            && plain::is_plain(state, request)
-            && let Some(verdict) = plain::admit_all(state, plan, now_ns, request, matches)
-        {
-            return Ok(Answer::Decided(self.decision(verdict)));
-        }
         self.decide(&Intent::of(request, may_defer), Callers::one(request), matches)
     }
 

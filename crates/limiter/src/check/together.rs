@@ -113,15 +113,26 @@ fn attempt<'l: 'p, 'p>(
         || checks.iter().any(|check| matches!(check, DecidedBy::Listing(Listing::Banned(_))));
     intent.may_defer &= !is_refused;
 
-    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
-    rules.lock(stages, &mut rule_checks, &mut shards)?;
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
-    let report = &mut |verdict| all.push(verdict);
-    let ticket =
-        stages.test_and_commit(&intent, callers, &mut rule_checks, &mut shards, is_refused, report);
-    stages.unlock(intent.op, &rule_checks, shards);
-    if let Some(ticket) = ticket {
-        return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, checks }));
+    if is_refused
+        || intent.is_retry
+        || stages.decide_short(callers, &rules.matches, false, |it, _| all.push(it)).is_none()
+    {
+        let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
+        rules.lock(stages, &mut rule_checks, &mut shards)?;
+        let report = &mut |verdict| all.push(verdict);
+        let ticket = stages.test_and_commit(
+            &intent,
+            callers,
+            &mut rule_checks,
+            &mut shards,
+            is_refused,
+            report,
+        );
+        stages.unlock(intent.op, &rule_checks, shards);
+        if let Some(ticket) = ticket {
+            return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, checks }));
+        }
     }
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
     if stages.plan.unmatched() == Unmatched::Deny {

@@ -15,7 +15,7 @@ impl Limiter {
     /// # Panics
     /// Panics unless the limiter comes from [`Limiter::new_member`].
     pub fn replica(&self) -> Replica<'_> {
-        Replica::new(self.state.pin(), self.sync_state(), &self.state.history, &self.regrouping)
+        Replica::new(&self.state, self.sync_state(), &self.regrouping)
     }
 
     /// Keeps other threads from publishing, receiving or merging usage, until the result is

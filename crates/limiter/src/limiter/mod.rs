@@ -85,6 +85,15 @@ impl Limiter {
         self.state.store.set_wall(now_ns, unix_ns);
     }
 
+    /// Like [`Limiter::set_wall`], for repeated readings of a real clock. It puts the wall clock
+    /// ahead by less than 0.1 ms, so that readings which differ only by jitter agree. Windows then
+    /// have equal ends, and take less than half the memory.
+    pub fn follow_wall(&self, now_ns: u64, unix_ns: u64) {
+        const STEP_NS: u64 = 100_000;
+        let ahead_ns = (STEP_NS + now_ns % STEP_NS - unix_ns % STEP_NS) % STEP_NS;
+        self.set_wall(now_ns, unix_ns.saturating_add(ahead_ns));
+    }
+
     /// Activates `plan` at `now_ns`. Each request is decided entirely by one plan.
     ///
     /// A rule with an unchanged [`crate::Rule::id`] keeps its slot and its usage in units, even if
@@ -251,6 +260,8 @@ impl Limiter {
     /// Like [`Limiter::check`]. If that decides, it replaces `limits` by the decision's
     /// [`Limiter::service_limits`]. A deferred check leaves `limits` empty.
     ///
+    /// This is faster than the two calls, because it usually reads each bucket once.
+    ///
     /// # Errors
     /// See [`Limiter::decide`].
     pub fn check_with_limits<'l>(
@@ -260,12 +271,7 @@ impl Limiter {
         may_defer: bool,
         limits: &mut Vec<ServiceLimit<'l>>,
     ) -> Result<Answer<'l>, RequestError> {
-        limits.clear();
-        let answer = self.check(now_ns, request, may_defer)?;
-        if let Answer::Decided(decision) = &answer {
-            *limits = self.service_limits(now_ns, request, decision);
-        }
-        Ok(answer)
+        service_limits::check(&self.state, now_ns, request, may_defer, limits)
     }
 
     /// Explains how a check with the costs of `request` would be decided at `now_ns`. This

@@ -39,6 +39,29 @@ pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
     out
 }
 
+/// Like [`normalise`] for a bare IPv4 address, which most callers have, and several times faster.
+#[inline]
+pub(crate) fn normalise_dotted(mut text: &[u8]) -> Option<[u8; 5]> {
+    let mut out = [TAG_V4; 5];
+    for (index, octet) in out[1..].iter_mut().enumerate() {
+        if index > 0 {
+            text = text.strip_prefix(b".")?;
+        }
+        let digit = |byte: &u8| u16::from(byte - b'0');
+        let (value, rest) = match text {
+            [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', rest @ ..] => {
+                (100 * digit(a) + 10 * digit(b) + digit(c), rest)
+            }
+            [a @ b'1'..=b'9', b @ b'0'..=b'9', rest @ ..] => (10 * digit(a) + digit(b), rest),
+            [a @ b'0'..=b'9', rest @ ..] => (digit(a), rest),
+            _ => return None,
+        };
+        *octet = u8::try_from(value).ok()?;
+        text = rest;
+    }
+    text.is_empty().then_some(out)
+}
+
 /// Like [`normalise`], but readable: `192.0.2.7` or `2001:db8::/64`.
 pub(crate) fn to_text(text: &[u8], ipv6_prefix: u8) -> Cow<'_, [u8]> {
     match parse(text).map(|address| caller_network(address, ipv6_prefix)) {
@@ -168,6 +191,17 @@ mod tests {
     fn same(a: &str, b: &str) -> bool {
         let normalise = |text: &str| normalise(text.as_bytes(), 64);
         normalise(a) == normalise(b)
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_quick_way_takes_exactly_the_bare_ipv4_addresses(
+            text in "([12]?[0-9]{1,2}[.]){3}[0-9]{1,3}[.: 0]?|[0-9.]{0,16}"
+        ) {
+            let is_bare = text.parse::<std::net::Ipv4Addr>().is_ok();
+            let expected = is_bare.then(|| normalise(text.as_bytes(), 64).to_vec());
+            assert_eq!(normalise_dotted(text.as_bytes()).map(Vec::from), expected);
+        }
     }
 
     #[test]

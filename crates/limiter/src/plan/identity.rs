@@ -100,6 +100,9 @@ impl BucketHasher {
         template: &KeyTemplate,
         request: &Request<'_>,
     ) -> Result<(u64, HasOpaqueAddress), MissingAttribute> {
+        if let Some(address) = template.whole_address(request) {
+            return Ok((self.hash_key(id, &address), HasOpaqueAddress(false)));
+        }
         let mut hasher = self.start(id);
         let has_opaque_address = template.write(request, &self.digester, &mut hasher)?;
         Ok((hasher.finish(), has_opaque_address))

@@ -23,6 +23,8 @@ pub(crate) struct KeyTemplate {
     ipv6_prefix: u8,
     /// The template is `{key}`.
     is_key: bool,
+    /// The template is `{ip}`.
+    is_address: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +89,7 @@ impl KeyTemplate {
             return Err(format!("the key is longer than {TEXT_BYTES_MAX} bytes"));
         }
         if text == "*" {
-            return Ok(Self { parts: Vec::new(), ipv6_prefix, is_key: false });
+            return Ok(Self { parts: Vec::new(), ipv6_prefix, is_key: false, is_address: false });
         }
         let mut parts = Vec::new();
         let mut rest = text;
@@ -126,7 +128,7 @@ impl KeyTemplate {
         if parts.len() > PARTS_MAX {
             return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
         }
-        Ok(Self { parts, ipv6_prefix, is_key: text == "{key}" })
+        Ok(Self { parts, ipv6_prefix, is_key: text == "{key}", is_address: text == "{ip}" })
     }
 
     /// The one source of a template that is a single `{name}`.
@@ -160,6 +162,12 @@ impl KeyTemplate {
     #[inline(always)]
     pub(crate) fn whole_key<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {
         (self.is_key && request.key.len() <= KEY_VERBATIM_BYTES_MAX).then_some(request.key)
+    }
+
+    /// The request's address in its normal form, if that is the only part and a bare IPv4 address.
+    #[inline(always)]
+    pub(crate) fn whole_address(&self, request: &Request<'_>) -> Option<[u8; 5]> {
+        ip::normalise_dotted(self.is_address.then(|| request.attribute(ip::ATTRIBUTE))??)
     }
 
     /// Writes the key of `request` to `out`. Each part has a length prefix, so different parts

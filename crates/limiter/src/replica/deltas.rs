@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Delta, Sender, StorePart};
-use crate::store::LockedShard;
+use crate::store::{LockedShard, Store};
 
 impl Replica<'_> {
     /// Collects the deltas of a sync round, starting at `from`, until `out` has at least `max`
@@ -20,18 +20,24 @@ impl Replica<'_> {
         out: &mut Vec<Delta>,
     ) -> Option<StorePart> {
         let is_idle = self.sync.dirty_shards.load(Ordering::Relaxed) == 0;
-        let (mut next, mut dirty) = ((!is_idle).then_some(from), Vec::new());
-        while let Some(from) = next.filter(|_| out.len() < max) {
+        let mut shards = from.0..if is_idle { 0 } else { self.plan.store.shards() };
+        let mut dirty = Vec::new();
+        while !shards.is_empty() {
+            if out.len() >= max {
+                return Some(StorePart(shards.start));
+            }
             dirty.clear();
-            next = self.plan.scan(now_ns, (from, max - out.len()), &mut dirty, |shard, dirty| {
-                shard.peers().take_dirty(dirty);
-            });
+            while out.len() + dirty.len() < max
+                && let Some(index) = shards.next()
+            {
+                let mut shard = self.plan.lock_at(now_ns, index);
+                shard.publish_tallies(is_calm, out);
+                shard.peers().take_dirty(&mut dirty);
+            }
             self.collect(now_ns, &dirty, Flush::Round { is_calm }, out);
         }
-        if next.is_none() {
-            self.collect_early(now_ns, out);
-        }
-        next
+        self.collect_early(now_ns, out);
+        None
     }
 
     /// Collects the deltas of the buckets that requested an early flush.
@@ -53,12 +59,18 @@ impl Replica<'_> {
 
     fn collect(&self, now_ns: u64, buckets: &[BucketId], flush: Flush, out: &mut Vec<Delta>) {
         out.reserve(buckets.len());
+        let makes_tallies = self.has_short_path && matches!(flush, Flush::Round { .. });
         self.visit(
             now_ns,
             buckets,
             |id| *id,
             |shard, id| {
-                let mut publish = |bucket: &mut ReplicatedBucket<'_>| bucket.publish(flush, out);
+                let mut publish = |bucket: &mut ReplicatedBucket<'_>| {
+                    bucket.publish(flush, out);
+                    if makes_tallies {
+                        bucket.shrink_to_tally();
+                    }
+                };
                 if self.in_place(shard, *id, &mut publish).is_none() {
                     shard.with_replicated(*id, publish);
                 }
@@ -69,13 +81,16 @@ impl Replica<'_> {
     /// Records that every awaited peer has acknowledged the local batch with `deltas`. Call this
     /// once per batch, in order. Then retry the deferred checks of those buckets.
     pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta]) {
-        self.visit(
+        self.visit_after(
+            Store::prefetch_tally,
             now_ns,
             deltas,
             |delta| delta.bucket,
             |shard, delta| {
                 let acknowledge = |bucket: &mut ReplicatedBucket<'_>| bucket.acknowledge(delta);
-                if self.in_place(shard, delta.bucket, acknowledge).is_none() {
+                if !shard.peers().acknowledge_tally(delta.bucket)
+                    && self.in_place(shard, delta.bucket, acknowledge).is_none()
+                {
                     shard.with_replicated(delta.bucket, acknowledge);
                 }
             },
@@ -98,6 +113,9 @@ impl Replica<'_> {
             deltas,
             |delta| delta.bucket,
             |shard, delta| {
+                if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
+                    return;
+                }
                 let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
                 let must_publish = self
                     .in_place(shard, delta.bucket, receive)
@@ -128,7 +146,7 @@ impl Replica<'_> {
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 
-    /// See [`LockedShard::with_replicated_level`], which serves nearly all deltas.
+    /// See [`LockedShard::with_replicated_level`], which serves nearly all deltas of hot buckets.
     #[inline(always)]
     fn in_place<R>(
         &self,

@@ -6,8 +6,8 @@ use super::regroup::Regrouping;
 use crate::bucket::SyncState;
 use crate::history::SharedHistory;
 use crate::model::BucketId;
-use crate::state::PinnedPlan;
-use crate::store::LockedShard;
+use crate::state::{LimiterState, PinnedPlan};
+use crate::store::{LockedShard, Store};
 
 /// The buckets that replication prefetches together, and visits under one lock at most.
 const VISIT_MAX: usize = 32;
@@ -21,16 +21,18 @@ pub struct Replica<'l> {
     pub(super) sync: &'l SyncState,
     pub(super) history: &'l SharedHistory,
     pub(super) regrouping: &'l Mutex<Regrouping>,
+    /// See [`LimiterState::has_short_path`].
+    pub(super) has_short_path: bool,
 }
 
 impl<'l> Replica<'l> {
     pub(crate) fn new(
-        plan: PinnedPlan<'l>,
+        state: &'l LimiterState,
         sync: &'l SyncState,
-        history: &'l SharedHistory,
         regrouping: &'l Mutex<Regrouping>,
     ) -> Self {
-        Self { plan, sync, history, regrouping }
+        let has_short_path = state.has_short_path();
+        Self { plan: state.pin(), sync, history: &state.history, regrouping, has_short_path }
     }
 
     /// Calls `act` for each of `items` in order, with the shard of its bucket. A sync round lists
@@ -41,16 +43,31 @@ impl<'l> Replica<'l> {
         now_ns: u64,
         items: &[T],
         id: impl Fn(&T) -> BucketId,
+        act: impl FnMut(&mut LockedShard<'_>, &T),
+    ) {
+        self.visit_after(Store::prefetch, now_ns, items, id, act);
+    }
+
+    /// Like [`Self::visit`], with another way to `prefetch` a bucket.
+    #[inline]
+    pub(super) fn visit_after<T>(
+        &self,
+        prefetch: impl Fn(&Store, u64),
+        now_ns: u64,
+        items: &[T],
+        id: impl Fn(&T) -> BucketId,
         mut act: impl FnMut(&mut LockedShard<'_>, &T),
     ) {
         let store = self.plan.store;
         for chunk in items.chunks(VISIT_MAX) {
-            chunk.iter().for_each(|item| store.prefetch(id(item).hash));
+            chunk.iter().for_each(|item| prefetch(store, id(item).hash));
             for run in
                 chunk.chunk_by(|a, b| store.shard_of(id(a).hash) == store.shard_of(id(b).hash))
             {
                 let mut shard = self.plan.lock(now_ns, id(&run[0]).hash);
-                run.iter().for_each(|item| shard.prefetch_record(id(item).hash));
+                if shard.has_mostly_hot_rows() {
+                    run.iter().for_each(|item| shard.prefetch_record(id(item).hash));
+                }
                 run.iter().for_each(|item| act(&mut shard, item));
             }
         }

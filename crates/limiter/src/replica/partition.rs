@@ -44,7 +44,7 @@ impl GroupChange {
             buckets += lost.fold[index].len() + lost.unknown[index].len();
             lost.set_apart(shard, index, &group.view);
         }
-        shard.peers().group = Arc::clone(group);
+        shard.regroup(group);
         end_earmarks(shard);
         if let Self::Return = self {
             shard.for_each_unreplicated(|it| it.set_relief(0));
@@ -100,7 +100,7 @@ impl Replica<'_> {
 
 /// Ends this node's earmarks. Their buckets are dirty, so the next sync round announces it.
 fn end_earmarks(shard: &mut LockedShard<'_>) {
-    for id in shard.hot_buckets(|hot| hot.earmarks().is_some()) {
+    for id in shard.earmarked_buckets() {
         shard.with(id, |_, bucket| {
             if let Some(earmarks) =
                 bucket.record.usage.hot.as_mut().and_then(HotState::earmarks_mut)

@@ -66,7 +66,7 @@ impl Replica<'_> {
                 continue;
             }
             let mut earmarking = Members::EMPTY;
-            for id in shard.hot_buckets(|hot| hot.earmarks().is_some()) {
+            for id in shard.earmarked_buckets() {
                 shard.with_replicated(id, |bucket| {
                     act(bucket);
                     if let Some(earmarks) = bucket.earmarks() {

@@ -17,6 +17,9 @@ pub(super) fn adopt(
     plan: &ActivePlan,
 ) {
     shard.generation = plan.generation;
+    if !plan.changes.is_empty() {
+        shard.expand_tallies();
+    }
     let own_horizon_ns = shard.own.as_ref().map_or(u64::MAX, |own| own.horizon_ns);
     let horizon_ns = plan.horizon_ns.min(plan.previous_horizon_ns).min(own_horizon_ns);
     if !plan.changes.is_empty() || now.ns - shard.swept_ns > horizon_ns {

@@ -2,6 +2,7 @@
 
 use hashbrown::HashTable;
 
+use crate::bucket::Parameters;
 use crate::model::{BucketId, SaveScope};
 
 /// Beyond this many changed buckets, the whole shard counts as changed. That bounds the memory of
@@ -45,6 +46,12 @@ impl ShardChanges {
                 changed.mark(id, &is_emptied);
             }
         }
+    }
+
+    /// Notes that the bucket `id` has more usage to save.
+    #[inline]
+    pub(super) fn mark_used(&mut self, id: BucketId, parameters: &Parameters) {
+        self.mark(id, |scope| parameters.is_in(scope), || false);
     }
 
     pub(super) fn mark_whole(&mut self) {

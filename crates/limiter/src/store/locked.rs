@@ -1,7 +1,6 @@
 //! A locked shard, through which all other modules reach buckets.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::MutexGuard;
 
@@ -10,12 +9,12 @@ use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
-use crate::algorithm::{Now, TokenBucket};
+use crate::algorithm::Now;
 use crate::bucket::{
-    Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, LocalLevel,
-    Parameters, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
+    Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
+    ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
-use crate::model::{BucketId, BucketState, Terms};
+use crate::model::{BucketId, BucketState, Delta, Terms};
 use crate::plan::ActivePlan;
 
 /// The least time between two coolings of a shard that has reached its bound of hot buckets.
@@ -24,8 +23,8 @@ const COOL_WHEN_FULL_NS: u64 = 50_000_000;
 /// A shard that is locked for one plan at one time.
 pub(crate) struct LockedShard<'s> {
     pub(super) shard: MutexGuard<'s, Shard>,
-    /// Where the store publishes the table's address for prefetching.
-    address: &'s AtomicU64,
+    store: &'s Store,
+    index: usize,
     pub(super) plan: &'s ActivePlan,
     /// The caller's time, or later if the shard has already seen a later one.
     pub(crate) now: Now,
@@ -51,7 +50,7 @@ impl<'s> LockedShard<'s> {
             catch_up(&mut shard, now, |id| plan.parameters_of(id));
         }
         shard.now_ns = now.ns;
-        Self { shard, address: &store.addresses[index], plan, now, evicted: 0 }
+        Self { shard, store, index, plan, now, evicted: 0 }
     }
 
     /// Takes the bucket's record out of the table. [`Self::close`] must follow.
@@ -164,27 +163,22 @@ impl<'s> LockedShard<'s> {
         })
     }
 
-    /// Runs `act` without opening the bucket, if its record is nothing but a level.
-    #[inline(always)]
-    pub(crate) fn with_plain_level<R>(
+    /// Like [`Self::with_replicated`], if the level or window has its rule's quota, and the shard has
+    /// room for it to be used and hot.
+    #[inline(never)]
+    pub(crate) fn with_ordinary<R>(
         &mut self,
         id: BucketId,
-        parameters: &Parameters,
-        act: impl FnOnce(&mut LocalLevel<'_>) -> R,
+        act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
     ) -> Option<R> {
-        let (level, now_ns) = (parameters.level()?, self.now.ns);
-        let result = self.shard.table.with_plain_level(
-            id.hash,
-            #[inline(always)]
-            |full_at| {
-                let tick = level.tick(now_ns);
-                let mut bucket = LocalLevel { level, missing: TokenBucket::missing(full_at, tick) };
-                let result = act(&mut bucket);
-                (tick.wrapping_add(bucket.missing), result)
-            },
-        )?;
-        self.shard.mark_level(id, parameters, self.now.ns);
-        Some(result)
+        self.with(id, |shard, bucket| {
+            let growth = bucket.record.usage.spent.growth(bucket.parameters()?, 1);
+            let has_room = growth == Footprint::NONE || shard.has_room(growth);
+            if bucket.record.own.is_some() || !has_room || !shard.book(bucket, growth) {
+                return None;
+            }
+            shard.advance(bucket).filter(ReplicatedBucket::can_be_hot).as_mut().map(act)
+        })
     }
 
     /// Runs `act` without opening the bucket, if its record is nothing but a level, hot or not, and
@@ -199,7 +193,10 @@ impl<'s> LockedShard<'s> {
         let (Shard { table, peers, used, .. }, now) = (&mut *self.shard, self.now);
         // The full stages make room if the shard has too many hot buckets.
         let peers = peers.as_mut().filter(|peers| {
-            peers.group.is_whole() && used.hot < peers.rows_max && parameters.level().is_some()
+            peers.group.is_whole()
+                && peers.has_row(used.hot)
+                && parameters.level().is_some()
+                && peers.find_tally(id.hash).is_none()
         })?;
         let space = &self.plan.space;
         let result = table.with_level(
@@ -319,13 +316,14 @@ impl<'s> LockedShard<'s> {
 
     #[inline]
     fn make_hot_room(&mut self, bucket: &OpenBucket<'_>) {
-        let is_full = |peers: &ShardPeers| self.shard.used.hot >= peers.rows_max;
+        let is_full = |peers: &ShardPeers| !peers.has_row(self.shard.used.hot);
         if bucket.record.usage.hot.is_none() && self.shard.peers.as_deref().is_some_and(is_full) {
             sweep::cool(&mut self.shard, self.now.ns, COOL_WHEN_FULL_NS);
         }
     }
 
-    fn has_room(&self, growth: Footprint) -> bool {
+    #[inline]
+    pub(super) fn has_room(&self, growth: Footprint) -> bool {
         (self.shard.used + growth).fits(self.plan.space)
     }
 
@@ -396,14 +394,49 @@ impl<'s> LockedShard<'s> {
         self.shard.table.ids()
     }
 
-    /// The hot buckets that `select` picks.
+    /// The hot buckets that `select` picks, after expanding all tallies.
     pub(crate) fn hot_buckets(&mut self, select: impl Fn(&HotState) -> bool) -> Vec<BucketId> {
+        self.shard.expand_tallies();
         self.shard.table.hot(|hot| select(hot))
+    }
+
+    /// The buckets in which some node has had an earmark lately.
+    pub(crate) fn earmarked_buckets(&mut self) -> Vec<BucketId> {
+        self.shard.table.hot(|hot| hot.earmarks().is_some())
+    }
+
+    /// Switches to `group`. Whether a bucket has plenty depends on that, so no tally stays.
+    pub(crate) fn regroup(&mut self, group: &Arc<GroupView>) {
+        self.shard.expand_tallies();
+        self.peers().group = Arc::clone(group);
+    }
+
+    /// Appends the deltas of the tallies to `out`, for a sync round. A tally that cannot tell its
+    /// delta is expanded, which lists its bucket as dirty.
+    pub(crate) fn publish_tallies(&mut self, is_calm: bool, out: &mut Vec<Delta>) {
+        let Shard { peers, changes, .. } = &mut *self.shard;
+        let peers = peers.as_mut().expect("only a member replicates");
+        // A loss reaches a shard before its turn to regroup.
+        let is_whole = peers.group.is_whole();
+        let mut outdated = Vec::new();
+        for tally in peers.due_tallies() {
+            if !is_whole || tally.is_outdated(self.now) {
+                outdated.push(tally.id());
+                continue;
+            }
+            let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
+            // The journal has only the usage that is published.
+            if let Some(changes) = changes {
+                changes.mark_used(tally.id(), parameters);
+            }
+            out.push(tally.publish(parameters, self.now.ns, is_calm));
+        }
+        outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));
     }
 
     /// The number of hot buckets, plus that of the buckets with unreplicated usage.
     pub(crate) fn replicated_buckets(&self) -> usize {
-        usize::from(self.shard.used.hot) + usize::from(self.shard.used.unreplicated)
+        self.shard.hot_rows() + usize::from(self.shard.used.unreplicated)
     }
 
     /// The buckets with unreplicated usage.
@@ -438,6 +471,12 @@ impl<'s> LockedShard<'s> {
         });
     }
 
+    /// Whether more buckets have a hot state than a tally.
+    #[inline]
+    pub(crate) fn has_mostly_hot_rows(&self) -> bool {
+        2 * usize::from(self.shard.used.hot) > self.shard.hot_rows()
+    }
+
     /// Starts loading a record that lies outside its entry.
     #[inline]
     pub(crate) fn prefetch_record(&self, hash: u64) {
@@ -449,16 +488,16 @@ impl Drop for LockedShard<'_> {
     #[inline(always)]
     fn drop(&mut self) {
         if self.shard.has_moved {
-            publish_move(&mut self.shard, self.plan, self.address);
+            publish_move(&mut self.shard, self.plan, (self.store, self.index));
         }
     }
 }
 
 #[cold]
-fn publish_move(shard: &mut Shard, plan: &ActivePlan, address: &AtomicU64) {
+fn publish_move(shard: &mut Shard, plan: &ActivePlan, (store, index): (&Store, usize)) {
     shard.limit_slack(plan.space);
     shard.has_moved = false;
-    address.store(shard.table.address().0, Ordering::Relaxed);
+    store.addresses.publish(index, shard);
 }
 
 fn quota_of(terms: Terms) -> Arc<Allowance> {

@@ -1,12 +1,15 @@
 //! Stores the records of all buckets within the memory cap. A bucket without a record is full.
 //!
 //! The hash of a bucket selects a shard, and each shard has one lock and one [table](table). To use
-//! a bucket, lock its shard, open the bucket, operate on it, and close it.
+//! a bucket, lock its shard, open the bucket, operate on it, and close it. A [`bare`] bucket
+//! needs no opening.
 //!
 //! Locks are taken in the order of the shards, and the overflow buckets' lock comes last. Requests
 //! with several limits therefore cannot deadlock.
 
+mod addresses;
 mod adopt;
+mod bare;
 mod changes;
 mod entry;
 mod layout;
@@ -24,7 +27,7 @@ mod windows;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
@@ -34,13 +37,15 @@ use crate::algorithm::Now;
 use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
 use crate::model::{PARTS, ShareCounts, View};
 use crate::plan::{ActivePlan, Plan, Rule};
+use addresses::ShardAddresses;
+pub(crate) use bare::FoundBare;
 use layout::{StoreBounds, rows_of};
 pub(crate) use locked::LockedShard;
 pub(crate) use overflow::OverflowBuckets;
 pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;
-use table::{TableAddress, positions_of};
+use table::positions_of;
 
 /// The positions that the sweep visits under one lock, which takes some microseconds.
 const SWEEP_POSITIONS_PER_LOCK: usize = 1024;
@@ -57,9 +62,7 @@ pub(crate) struct StalePlan;
 #[derive(Debug)]
 pub(crate) struct Store {
     shards: Box<[CachePadded<Mutex<Shard>>]>,
-    /// The [`TableAddress`] of each shard. This list stays in the cache, so a shard and its table
-    /// can load at the same time.
-    addresses: Box<[AtomicU64]>,
+    addresses: ShardAddresses,
     overflow: CachePadded<Mutex<OverflowBuckets>>,
     bounds: StoreBounds,
     /// See [`ShardPeers::rows_max`].
@@ -87,7 +90,7 @@ impl Store {
         let shard = || Shard { peers: peers().map(Box::new), ..Shard::default() };
         Self {
             shards: (0..shards).map(|_| CachePadded::new(Mutex::new(shard()))).collect(),
-            addresses: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+            addresses: ShardAddresses::new(shards),
             overflow: CachePadded::default(),
             bounds,
             rows_max,
@@ -103,29 +106,57 @@ impl Store {
         ((u128::from(hash.rotate_left(32)) * self.shards.len() as u128) >> 64) as usize
     }
 
-    /// Starts loading the entry of `hash`. This takes no lock.
+    /// Starts loading the entry of `hash` on a member, and its tally. This takes no lock.
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
         let index = self.shard_of(hash);
-        TableAddress(self.addresses[index].load(Ordering::Relaxed)).prefetch(hash);
         prefetch::prefetch_value(&self.shards[index]);
+        self.addresses.prefetch_entry(index, hash);
+        self.addresses.prefetch_tally(index, hash);
     }
 
-    /// Like [`Self::prefetch`], and starts loading the key's row in the table of `rule`.
+    /// Like [`Self::prefetch`], without the entry if the bucket probably has a tally.
+    #[inline(always)]
+    pub(crate) fn prefetch_tally(&self, hash: u64) {
+        let index = self.shard_of(hash);
+        prefetch::prefetch_value(&self.shards[index]);
+        if self.addresses.has_tallies(index) {
+            self.addresses.prefetch_tally(index, hash);
+        } else {
+            self.addresses.prefetch_entry(index, hash);
+        }
+    }
+
+    /// Starts loading what a check of the bucket `hash` in `rule` reads first.
     #[inline(always)]
     pub(crate) fn prefetch_in(&self, rule: &Rule, hash: u64) {
         if let Some(customers) = &rule.customers {
             prefetch::prefetch(customers.address(hash));
         }
-        self.prefetch(hash);
+        let index = self.shard_of(hash);
+        prefetch::prefetch_value(&self.shards[index]);
+        self.addresses.prefetch_entry(index, hash);
+        if self.bounds.is_member {
+            self.addresses.prefetch_tally(index, hash);
+        }
+        if rule.parameters().is_some_and(|it| it.counter().is_some()) {
+            self.addresses.prefetch_bounds(index);
+        }
     }
 
-    /// Starts loading what checks of `hashes` touch on a member beyond their entries. It skips busy
-    /// shards. Each pass follows one level of pointers, so that the misses of all checks overlap.
+    /// Whether the buckets that are in use in the shard of `hash` probably have hot states.
+    #[inline(always)]
+    pub(crate) fn expects_hot(&self, hash: u64) -> bool {
+        !self.addresses.has_tallies(self.shard_of(hash))
+    }
+
+    /// Starts loading what checks of `hashes` touch in hot buckets beyond their entries. It skips
+    /// busy shards. Each pass follows one level of pointers, so that the misses of all checks overlap.
     #[inline]
-    pub(crate) fn prefetch_records(&self, hashes: impl Iterator<Item = u64> + Clone) {
+    pub(crate) fn prefetch_records(&self, hashes: impl Iterator<Item = u64>) {
+        let hashes: SmallVec<[u64; 80]> = hashes.filter(|it| self.expects_hot(*it)).collect();
         let shards = || {
-            hashes.clone().filter_map(|it| Some((it, self.shards[self.shard_of(it)].try_lock()?)))
+            hashes.iter().filter_map(|it| Some((*it, self.shards[self.shard_of(*it)].try_lock()?)))
         };
         for (_, shard) in shards() {
             shard.peers.iter().for_each(|peers| prefetch::prefetch_value(&**peers));
@@ -165,33 +196,6 @@ impl Store {
     ) -> Result<(), StalePlan> {
         let mut guards = ShardGuards::new();
         indices.for_each(|index| guards.push((index, self.shards[index].lock())));
-        self.enter_all(&mut guards, now_ns, plan, shards)
-    }
-
-    /// Locks the shard of each of `hashes` into `shards`, in any order. That cannot deadlock,
-    /// because it gives up if a shard is busy or comes twice.
-    #[inline(always)]
-    pub(crate) fn try_lock_each<'s>(
-        &'s self,
-        hashes: impl Iterator<Item = u64>,
-        now_ns: u64,
-        plan: &'s ActivePlan,
-        shards: &mut LockedShards<'s>,
-    ) -> Option<()> {
-        let mut guards = ShardGuards::new();
-        for index in hashes.map(|hash| self.shard_of(hash)) {
-            guards.push((index, self.shards[index].try_lock()?));
-        }
-        self.enter_all(&mut guards, now_ns, plan, shards).ok()
-    }
-
-    fn enter_all<'s>(
-        &'s self,
-        guards: &mut ShardGuards<'s>,
-        now_ns: u64,
-        plan: &'s ActivePlan,
-        shards: &mut LockedShards<'s>,
-    ) -> Result<(), StalePlan> {
         if guards.iter().any(|(_, shard)| shard.generation > plan.generation) {
             return Err(StalePlan);
         }
@@ -278,9 +282,9 @@ impl Store {
     /// Adds the size of the replication state to `counts`.
     pub(crate) fn count_rows(&self, counts: &mut ShareCounts) {
         for shard in &self.shards {
-            let used = shard.lock().used;
-            counts.hot_buckets += u64::from(used.hot);
-            counts.unreplicated_buckets += u64::from(used.unreplicated);
+            let shard = shard.lock();
+            counts.hot_buckets += shard.hot_rows() as u64;
+            counts.unreplicated_buckets += u64::from(shard.used.unreplicated);
             counts.rows_max += u64::from(self.rows_max);
         }
     }

@@ -29,7 +29,7 @@ pub(super) struct RecordPools {
     pub(super) hot_levels: RowPool<HotLevel>,
     /// Levels with their own quota: mostly those of the per-request limit.
     own_levels: RowPool<(u64, Arc<Allowance>)>,
-    counts: RowPool<Count>,
+    pub(super) counts: RowPool<Count>,
     /// Any other record, with its bucket.
     others: RowPool<(BucketId, BucketRecord)>,
     /// The part of each packed window that does not fit into its entry.

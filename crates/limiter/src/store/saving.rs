@@ -3,7 +3,7 @@
 use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
-use crate::bucket::{Allowance, UsageParts};
+use crate::bucket::{Allowance, HotState, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
@@ -73,7 +73,9 @@ impl LockedShard<'_> {
         let rule = self.plan.rule(id.rule_number)?;
         let RecordPeek { own, full_at, count, hot, unreplicated } = record;
         let unreplicated = unreplicated.filter(|_| part != SavedPart::Common);
-        let unpublished = hot.filter(|_| part == SavedPart::Published);
+        let tally = self.shard.peers.as_ref().and_then(|it| it.find_tally(id.hash));
+        let tallied = tally.map(|(_, it)| HotState::from_tally(it, self.now.ns));
+        let unpublished = hot.or(tallied.as_ref()).filter(|_| part == SavedPart::Published);
         let parts = UsageParts { full_at, count: count.as_deref(), unreplicated, unpublished };
         let parameters =
             own.and_then(Allowance::parameters).or_else(|| rule.parameters_of(id.hash));

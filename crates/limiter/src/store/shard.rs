@@ -7,8 +7,8 @@ use super::own::OwnQuotas;
 use super::table::BucketTable;
 use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{
-    Allowance, BucketRecord, BucketUsage, CELL_BYTES, Footprint, GroupView, Parameters, ShardPeers,
-    Space, Unreplicated,
+    Allowance, BareUsage, BucketRecord, BucketUsage, CELL_BYTES, Footprint, GroupView, HotState,
+    Parameters, ShardPeers, Space, Tally, Unreplicated,
 };
 use crate::model::{BucketId, RuleNumber, Terms};
 
@@ -33,7 +33,7 @@ pub(super) struct Shard {
     pub(super) pass_started_ns: u64,
     /// The next position that the sweep visits.
     pub(super) sweep_at: u32,
-    /// The table has moved since its address was published.
+    /// Some of the data has moved since its address was published.
     pub(super) has_moved: bool,
 }
 
@@ -84,11 +84,27 @@ impl<'p> OpenBucket<'p> {
 }
 
 impl Shard {
-    /// Returns the rule number under which the bucket was stored, if it was.
+    /// Expands the bucket's tally, if it has one. Returns the rule number under which the bucket
+    /// was stored, if it was.
     pub(super) fn open(&mut self, bucket: &mut OpenBucket<'_>) -> Option<RuleNumber> {
-        let (position, rule_number) = self.table.take(bucket.id, &mut bucket.record)?;
-        (bucket.position, bucket.booked) = (Some(position), bucket.record.usage.footprint());
-        Some(rule_number)
+        let (position, mut rule_number) = self.table.take(bucket.id, &mut bucket.record).unzip();
+        let usage = &mut bucket.record.usage;
+        bucket.position = position;
+        bucket.booked = usage.footprint();
+        if let Some(peers) = &mut self.peers
+            && let Some((index, _)) = peers.find_tally(bucket.id.hash)
+        {
+            let tally = peers.remove_tally(index);
+            debug_assert!(usage.hot.is_none(), "a bucket with a tally has no hot state");
+            usage.hot = Some(HotState::from_tally(&tally, self.now_ns));
+            if tally.unpublished > 0 {
+                peers.push_dirty(tally.id());
+            }
+            bucket.booked.hot = 1;
+            self.used.hot += 1;
+            rule_number = Some(tally.id().rule_number);
+        }
+        rule_number
     }
 
     pub(super) fn close(&mut self, bucket: &mut OpenBucket<'_>) {
@@ -126,7 +142,7 @@ impl Shard {
         }
     }
 
-    /// Changes the record of an existing bucket. No entry moves.
+    /// Changes the record of a bucket. If it has an entry, no entry moves.
     pub(super) fn update(
         &mut self,
         id: BucketId,
@@ -136,6 +152,36 @@ impl Shard {
         self.open(&mut bucket);
         change(self, &mut bucket.record);
         self.close(&mut bucket);
+    }
+
+    /// Stores a bare bucket that has no entry.
+    #[inline(never)]
+    pub(super) fn insert_bare(&mut self, id: BucketId, usage: BareUsage, space: Space) {
+        if self.table.insert_bare(id, usage) {
+            self.handle_move();
+        }
+        // Only a window can have made a pool grow. Tallies must keep their places for now.
+        if let BareUsage::Window(_) = usage {
+            self.has_moved |= self.has_slack(space);
+        }
+    }
+
+    /// Turns every tally into a hot state. Entries may move.
+    pub(super) fn expand_tallies(&mut self) {
+        let tallies = self.peers.iter().flat_map(|it| it.tallies());
+        for id in tallies.map(Tally::id).collect::<Vec<_>>() {
+            self.update(id, |_, _| {});
+        }
+        self.shrink_tallies();
+    }
+
+    fn shrink_tallies(&mut self) {
+        self.has_moved |= self.peers.as_mut().is_some_and(|it| it.shrink_tallies());
+    }
+
+    /// The hot buckets, including those that have a tally instead.
+    pub(super) fn hot_rows(&self) -> usize {
+        usize::from(self.used.hot) + self.peers.as_ref().map_or(0, |it| it.tallies().len())
     }
 
     /// Changes the unreplicated usage of every bucket that has some, in place.
@@ -182,14 +228,19 @@ impl Shard {
         if self.table.shrink(is_tight) {
             self.handle_move();
         }
+        self.shrink_tallies();
     }
 
     /// Releases unused capacity once the shard has allocated a quarter more than its cells. That
     /// happens when buckets of one kind replace those of another.
     pub(super) fn limit_slack(&mut self, space: Space) {
-        if self.bytes() > space.cells as usize * CELL_BYTES / 4 * 5 {
+        if self.has_slack(space) {
             self.shrink(true);
         }
+    }
+
+    fn has_slack(&self, space: Space) -> bool {
+        self.bytes() > space.cells as usize * CELL_BYTES / 4 * 5
     }
 
     fn handle_move(&mut self) {
@@ -206,6 +257,7 @@ impl Shard {
     pub(super) fn bytes(&self) -> usize {
         self.table.bytes()
             + self.own.as_deref().map_or(0, OwnQuotas::bytes)
+            + self.peers.as_ref().map_or(0, |it| it.tallies().allocation_size())
             + self.used.heap_bytes as usize
             + usize::from(self.used.unreplicated) * size_of::<Unreplicated>()
     }

@@ -46,6 +46,8 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
     if finished.is_some() {
         (shard.sweep_at, shard.swept_ns) = (0, shard.pass_started_ns);
         shard.shrink(false);
+        // Not every allocation announces itself.
+        shard.has_moved = true;
     }
     SweepStep { dropped: (entries - shard.used.entries).into(), finished }
 }

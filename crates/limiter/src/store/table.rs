@@ -9,9 +9,9 @@ use hashbrown::HashTable;
 
 use super::entry::{NO_LEVEL, RecordPlace, TableEntry};
 use super::pools::{HotLevel, RecordPeek, RecordPools, RecordShape};
-use super::prefetch::{prefetch, prefetch_value};
-use crate::algorithm::Count;
-use crate::bucket::{BucketRecord, BucketUsage, HotState, Spent};
+use super::prefetch::{TableAddress, prefetch_value};
+use crate::algorithm::{Count, WindowCount};
+use crate::bucket::{BareUsage, BucketRecord, BucketUsage, HotState, Spent};
 use crate::model::{BucketId, RuleNumber};
 
 /// The positions of a table at its largest. Moving its entries to a new table is the longest work
@@ -105,18 +105,74 @@ impl BucketTable {
         false
     }
 
-    /// Changes a bucket in place, if its record is nothing but a level.
     #[inline(always)]
-    pub(super) fn with_plain_level<R>(
-        &mut self,
-        hash: u64,
-        change: impl FnOnce(u64) -> (u64, R),
-    ) -> Option<R> {
-        let entry = self.entries.find_mut(hash, |entry| entry.hash == hash)?;
-        let RecordPlace::Level(full_at) = entry.place() else { return None };
-        let (full_at, result) = change(full_at);
-        entry.set_level(full_at);
-        Some(result)
+    pub(super) fn position(&self, hash: u64) -> Option<usize> {
+        self.entries.find_bucket_index(hash, |entry| entry.hash == hash)
+    }
+
+    /// The record at `position`, if it is that of `id` and nothing but a level or window.
+    #[inline(always)]
+    pub(super) fn bare(&self, id: BucketId, position: usize) -> Option<BareUsage> {
+        let entry = self.entries.get_bucket(position)?;
+        let usage = match entry.place() {
+            RecordPlace::Level(full_at) => BareUsage::Level(full_at),
+            RecordPlace::Window(it) => BareUsage::Window(self.pools.as_ref()?.bounds.unpack(it)),
+            RecordPlace::Pooled(RecordShape::Count, row) => {
+                let Count::Window(count) = self.pools.as_ref()?.counts.row(row) else {
+                    return None;
+                };
+                BareUsage::Window(*count)
+            }
+            RecordPlace::Pooled(..) | RecordPlace::Taken => return None,
+        };
+        (entry.id().rule_number == id.rule_number).then_some(usage)
+    }
+
+    /// Replaces what [`Self::bare`] has found. No entry moves.
+    #[inline(always)]
+    pub(super) fn set_bare(&mut self, id: BucketId, position: usize, usage: BareUsage) {
+        let entry = self.entries.get_bucket_mut(position).expect("the table has not changed");
+        match (usage, entry.place(), &mut self.pools) {
+            (BareUsage::Level(full_at), ..) => entry.set_level(full_at),
+            (BareUsage::Window(count), RecordPlace::Window(old), Some(pools)) => {
+                let Some(new) = pools.bounds.repack(old, &count) else {
+                    return self.move_window(id, count);
+                };
+                *entry = TableEntry::new(id, RecordPlace::Window(new));
+            }
+            (BareUsage::Window(count), RecordPlace::Pooled(_, row), Some(pools)) => {
+                let old = pools.counts.row_mut(row);
+                // The next window may fit into the entry.
+                if !matches!(old, Count::Window(old) if old.ends_ns == count.ends_ns) {
+                    return self.move_window(id, count);
+                }
+                *old = Count::Window(count);
+            }
+            _ => unreachable!("a bare window is packed or pooled"),
+        }
+    }
+
+    /// Replaces a bare window by one that may need another place.
+    #[inline(never)]
+    fn move_window(&mut self, id: BucketId, count: WindowCount) {
+        let mut record = BucketRecord::default();
+        let position = self.take(id, &mut record).map(|(position, _)| position);
+        record.usage.spent = Spent::Count(Count::Window(count));
+        self.put(id, position, &mut record);
+    }
+
+    /// Stores a bare bucket that has no entry. Returns whether the entries have moved.
+    #[inline(always)]
+    pub(super) fn insert_bare(&mut self, id: BucketId, usage: BareUsage) -> bool {
+        let spent = match usage {
+            BareUsage::Level(full_at) if id.rule_number != NO_LEVEL => {
+                return self.insert(TableEntry::new(id, RecordPlace::Level(full_at)));
+            }
+            BareUsage::Level(full_at) => Spent::Level(full_at),
+            BareUsage::Window(count) => Spent::Count(Count::Window(count)),
+        };
+        let usage = BucketUsage { spent, ..BucketUsage::default() };
+        self.put(id, None, &mut BucketRecord { own: None, usage })
     }
 
     /// Changes a bucket with one lookup, if its record is nothing but a level, hot or not. `change`
@@ -298,36 +354,12 @@ impl BucketTable {
     }
 
     pub(super) fn address(&self) -> TableAddress {
-        let first = (0..self.positions()).find_map(|at| Some((at, self.entries.get_bucket(at)?)));
-        let Some((position, entry)) = first else { return TableAddress(0) };
-        let control = std::ptr::from_ref(entry).addr() + (position + 1) * size_of::<TableEntry>();
-        TableAddress((control as u64) << 16 | (self.positions() as u64 - 1) & 0xffff)
-    }
-}
-
-/// Where a table lies in memory, for prefetching without its lock: the address of its control bytes
-/// (48 bits) and its size minus one (16 bits).
-///
-/// hashbrown puts the control bytes after that address, and the entries in reverse before it. It
-/// does not promise this layout, so a test checks it. A wrong or outdated address costs only speed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TableAddress(pub(super) u64);
-
-impl TableAddress {
-    #[inline(always)]
-    pub(super) fn prefetch(self, hash: u64) {
-        let (control, entry_end) = self.of(hash);
-        prefetch(control);
-        prefetch(entry_end.wrapping_sub(1));
-        // An entry often lies a few positions after its first choice.
-        prefetch(entry_end.wrapping_sub(65));
+        TableAddress::of(&self.entries)
     }
 
-    /// The control byte and the end of the entry at which the search for `hash` starts.
-    #[inline(always)]
-    fn of(self, hash: u64) -> (usize, usize) {
-        let (control, position) = ((self.0 >> 16) as usize, (hash & self.0 & 0xffff) as usize);
-        (control.wrapping_add(position), control.wrapping_sub(position * size_of::<TableEntry>()))
+    /// The address of the bounds that windows share, or 0.
+    pub(super) fn bounds_address(&self) -> usize {
+        self.pools.as_ref().map_or(0, |pools| std::ptr::from_ref(&pools.bounds).addr())
     }
 }
 
@@ -349,7 +381,11 @@ mod tests {
             put_level(&mut table, BucketId { rule_number: 0, hash }, 1);
             let entry = table.entries.find(hash, |entry| entry.hash == hash).unwrap();
             let end = std::ptr::from_ref(entry).addr() + size_of::<TableEntry>();
-            assert_eq!(table.address().of(hash).1, end, "hashbrown has changed its layout");
+            assert_eq!(
+                table.address().start::<TableEntry>(hash).1,
+                end,
+                "hashbrown has changed its layout"
+            );
         }
     }
 

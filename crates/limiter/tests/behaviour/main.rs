@@ -24,6 +24,7 @@ mod reservations;
 mod saving;
 mod service_limits;
 mod share;
+mod short_path;
 mod support;
 mod together;
 mod top;

@@ -187,7 +187,7 @@ async fn begin(
     }
     let limiter = Arc::new(limiter);
     // Set the wall clock before the first check, or the first windows would be misaligned.
-    limiter.set_wall((clock.now_ns)(), (clock.unix_ns)());
+    limiter.follow_wall((clock.now_ns)(), (clock.unix_ns)());
     let mut machine =
         StateMachine::new(config, Arc::clone(&limiter), incarnation, (clock.now_ns)());
     let trust = credentials.trust().clone();

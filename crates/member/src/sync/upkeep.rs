@@ -89,7 +89,7 @@ impl SyncLoop {
     pub(super) fn read_wall_clock(&mut self) {
         // Read both clocks together, because a gap would look like a clock step.
         let (now_ns, unix_ns) = (self.now_ns(), (self.shared.clock.unix_ns)());
-        self.shared.limiter.set_wall(now_ns, unix_ns);
+        self.shared.limiter.follow_wall(now_ns, unix_ns);
         self.machine.set_wall_clock(now_ns, unix_ns / 1_000_000);
     }
 

@@ -134,7 +134,7 @@ impl Node {
     /// every [`crate::host::clock::REFRESH`].
     pub fn refresh_clock(&self) {
         let (now_ns, unix_ns) = self.clock.refresh();
-        self.limiter().set_wall(now_ns, unix_ns);
+        self.limiter().follow_wall(now_ns, unix_ns);
     }
 
     /// Sets the audit that records the node's usage.

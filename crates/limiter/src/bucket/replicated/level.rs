@@ -343,7 +343,7 @@ impl ReplicatedBucket<'_> {
     /// Whether the shard has room for the replication state that new local usage needs.
     #[inline]
     pub(crate) fn can_be_hot(&self) -> bool {
-        self.usage.hot.is_some() || self.headroom.others().hot < self.peers.rows_max
+        self.usage.hot.is_some() || self.peers.has_row(self.headroom.others().hot)
     }
 
     fn can_be_unreplicated(&self) -> bool {

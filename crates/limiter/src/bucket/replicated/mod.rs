@@ -9,7 +9,8 @@
 //! rest.
 //!
 //! That bookkeeping exists only while a bucket is *hot*. A request makes its bucket hot when it
-//! opens it, and the sweep cools it after the demand has faded.
+//! opens it, and the sweep cools it after the demand has faded. A bucket that is far from its
+//! limit needs only a [tally](super::tally).
 //!
 //! - [`level`] has the type, and changes the level.
 //! - [`request`] serves a request: `test`, `record_demand`, `commit`, `read`.
@@ -25,4 +26,4 @@ mod sync;
 
 pub(crate) use earmarking::RefusedCheck;
 pub(crate) use level::ReplicatedBucket;
-pub(crate) use sync::Flush;
+pub(crate) use sync::{Flush, level_excess};

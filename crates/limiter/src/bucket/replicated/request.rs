@@ -42,6 +42,12 @@ impl ReplicatedBucket<'_> {
         Some((Reason::Share, acknowledged.max(share.until_unit_each(parameters))))
     }
 
+    /// Like [`Self::test`] for a new check, but without the denials that only the share causes.
+    #[inline(never)]
+    pub(crate) fn test_limit(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
+        self.test(share, cost, CheckTurn::New).filter(|(reason, _)| *reason == Reason::Limit)
+    }
+
     /// The denial of `cost` units that the group has, but that other checks will take.
     #[inline(always)]
     pub(crate) fn overload_denial(&self, share: &Share, cost: u64) -> BucketDenial {

@@ -3,8 +3,10 @@
 
 use super::level::ReplicatedBucket;
 use crate::bucket::hot::{HotFlags, HotState};
-use crate::bucket::parameters::SLACK;
+use crate::bucket::parameters::{Parameters, SLACK};
+use crate::bucket::share::has_plenty;
 use crate::bucket::sync_state::SyncEvent;
+use crate::bucket::tally::Tally;
 use crate::bucket::ticks::divide;
 use crate::model::{Delta, Sender, When};
 
@@ -81,6 +83,22 @@ impl ReplicatedBucket<'_> {
             out.push(Delta { spent, demand: own, earmarked: None, level: None, when, ..last });
         }
         out.push(Delta { demand, ..last });
+    }
+
+    /// Replaces the hot state of a bucket that has just published by a tally, if that loses nothing
+    /// and the bucket has plenty. A busy bucket would otherwise stay hot once it was opened.
+    #[inline]
+    pub(crate) fn shrink_to_tally(&mut self) {
+        let group = &self.peers.group;
+        if let Some(in_flight) = self.usage.hot.as_ref().and_then(HotState::only_in_flight)
+            && group.is_undisturbed()
+            && has_plenty(self.parameters, self.missing(), in_flight, group.size)
+        {
+            let mut tally = Tally::new(self.id);
+            tally.in_flight = in_flight;
+            self.peers.insert_tally(tally);
+            self.usage.hot = None;
+        }
     }
 
     /// The demand that the next delta reports. A key that is far from its limit claims nothing, so
@@ -203,19 +221,25 @@ impl ReplicatedBucket<'_> {
     /// may be slower. Raising a level would discard usage that only this node knows.
     fn correct_level(&mut self, peer: u8, theirs: i128) {
         let unacknowledged = self.usage.hot.as_ref().map_or(0, HotState::unacknowledged);
-        let difference = self.level() + self.parameters.signed_ticks(unacknowledged) - theirs;
+        let known = self.level() + self.parameters.signed_ticks(unacknowledged);
+        let excess = level_excess(self.parameters, known, theirs);
         let full = self.parameters.full();
-        let band = self.parameters.ticks(2) + divide(full, CORRECTION_BAND_DIVISOR);
         // Only a hot bucket can remember how long the difference lasts.
-        let (is_lower, now_ns) = (difference > band, self.now.ns);
+        let (is_lower, now_ns) = (excess > 0, self.now.ns);
         let hot = if is_lower { self.heat() } else { self.usage.hot.as_mut() };
         if hot.is_some_and(|hot| hot.receive_level(peer, is_lower, now_ns)) {
-            let correction =
-                ((difference - band) / CORRECTION_STEP_DIVISOR).min(full / CORRECTION_MAX_DIVISOR);
+            let correction = (excess / CORRECTION_STEP_DIVISOR).min(full / CORRECTION_MAX_DIVISOR);
             if correction > 0 {
                 self.lower(correction, When::Untimed);
                 self.peers.sync.count(SyncEvent::LevelCorrection);
             }
         }
     }
+}
+
+/// The ticks by which this node's level exceeds `theirs`, beyond the band in which levels count as
+/// equal. `known` is the level without the usage that the peer may lack.
+#[inline]
+pub(crate) fn level_excess(parameters: &Parameters, known: i128, theirs: i128) -> i128 {
+    known - theirs - parameters.ticks(2) - divide(parameters.full(), CORRECTION_BAND_DIVISOR)
 }

@@ -4,7 +4,7 @@ mod earmarked;
 mod overload;
 mod waits;
 
-use super::demand::{DemandFraction, IDLE};
+use super::demand::{DemandFraction, GUARANTEED_PART, IDLE};
 use super::earmark::{Earmarks, OwnEarmarks};
 use super::group::GroupView;
 use super::hot::HotState;
@@ -16,6 +16,7 @@ use crate::model::{Accuracy, View};
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
 const FLUSH_PART: i128 = 4;
+const _: () = assert!(FLUSH_PART < GUARANTEED_PART as i128, "a tally requests no early flush");
 /// In an overloaded level, the ranks leave one in this many units alone. Single units stay in
 /// flight until the next sync round there, and this cushion absorbs those that their peers spend
 /// again.
@@ -135,7 +136,7 @@ impl Share {
             let has_cushion = parameters.level().is_some() && self.is_drained(parameters);
             let units = whole_units(parameters, free);
             let ranks = units - if has_cushion { units / CUSHION_PART } else { 0 };
-            ranks >= self.reach as u64 || view.rank(hash) < ranks
+            ranks >= self.reach as u64 || (ranks > 0 && view.rank(hash) < ranks)
         };
         let topped_up = earned.max(parameters.ticks(SLACK).min(free));
         match parameters.accuracy {
@@ -260,6 +261,18 @@ impl Share {
     pub(super) fn remaining(&self, parameters: &Parameters) -> u64 {
         whole_units(parameters, self.available)
     }
+}
+
+/// Whether `unseen` units are within the guaranteed share of what is left, in a bucket that is
+/// `missing` ticks below full. Unless one of the `nodes` has claimed demand, they then pass, and
+/// stay [`Share::is_plenty`] until the level falls again.
+#[inline(always)]
+pub(crate) fn has_plenty(parameters: &Parameters, missing: u64, unseen: u32, nodes: usize) -> bool {
+    let needed = u64::from(unseen) * GUARANTEED_PART * nodes as u64;
+    parameters
+        .capacity()
+        .checked_sub(needed)
+        .is_some_and(|it| missing <= it * parameters.per_unit())
 }
 
 /// Whether the bucket has fewer than two units for each of `nodes`.

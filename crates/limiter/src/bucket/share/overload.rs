@@ -3,6 +3,7 @@
 
 use super::Share;
 use crate::bucket::parameters::Parameters;
+use crate::bucket::ticks::divide;
 
 /// A level is low below the refill of this many sync intervals and round trips. Under steady
 /// overload, the shares keep it at a little more than one of each.
@@ -72,7 +73,7 @@ impl Share {
         }
         let refill = parameters
             .flow(LOW_INTERVALS * (self.sync_interval_ns + u64::from(self.round_trip_ns)));
-        let mark = (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2);
+        let mark = divide(refill * self.reach as i128, self.size as u64).min(self.capacity / 2);
         // A partition quota grows by whole units, so a fraction would count as one more.
         let unit = parameters.ticks(1);
         if self.is_whole() || mark < unit { mark } else { mark - mark % unit }

@@ -7,8 +7,7 @@ use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, CheckTurn, Committed, LocalBucket, Parameters, Share,
-    SyncEvent,
+    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, Share, SyncEvent,
 };
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
@@ -222,7 +221,7 @@ impl<'p> RuleCheck<'p> {
         let Counting::Replicated(share) = &self.counting else { return self.refresh_copy(request) };
         let (cost, is_denied) = (self.matched.cost, self.denial.is_some());
         let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
-        if (is_denied || !is_refused) && (1..=bucket.parameters.capacity()).contains(&cost) {
+        if (is_denied || !is_refused) && bucket.parameters.can_admit(cost) {
             bucket.record_demand(share, cost, is_denied);
         }
     }
@@ -296,10 +295,7 @@ impl<'p> RuleCheck<'p> {
         let denial = match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(units),
             Counting::Replicated(share) => {
-                let bucket = request.shards[self.shard].replicated(&mut self.bucket);
-                bucket
-                    .test(share, units, CheckTurn::New)
-                    .filter(|(reason, _)| *reason == Reason::Limit)
+                request.shards[self.shard].replicated(&mut self.bucket).test_limit(share, units)
             }
             &(Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {
                 self.weighted(request).test(units.saturating_mul(weight))

@@ -1,8 +1,9 @@
 //! The memory cap for every algorithm: eviction, new keys in a full store, and releasing memory.
 
+use limiter::replication::{LoadMode, StorePart};
 use limiter::{LOG_MAX, Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
 
-use super::{each, log, sliding};
+use super::{NOON, each, fixed, log, sliding};
 use crate::support::{HOUR, SECOND, START, bounded, check, limiter, passes, per_key, submit};
 
 const MINUTE: u64 = 60 * SECOND;
@@ -181,4 +182,24 @@ fn many_keys_of_two_algorithms_share_the_memory() {
     let later: usize =
         (0..1_000).map(|n| passes(&limiter, START + 2 * MINUTE, &format!("n{n}"), 1)).sum();
     assert_eq!((later, limiter.usage().entries), (250, 500));
+}
+
+/// No two readings of a real clock agree, and no two saves date a window alike.
+#[test]
+fn windows_stay_small_under_a_jittering_clock_and_after_a_load() {
+    const KEYS: u64 = 20_000;
+    let [first, second] = [(); 2].map(|()| per_key(fixed(5, HOUR)));
+    for n in 0..KEYS {
+        first.follow_wall(START + n, NOON + n + n * 7 % 20_000);
+        check(&first, START + n, &format!("k{n}"));
+    }
+    let mut saved = Vec::new();
+    first.saver().save_lasting(START + SECOND, (StorePart::START, usize::MAX), &mut saved);
+    second.follow_wall(START, NOON);
+    for (late_ns, bucket) in (0..).zip(saved.chunks(1)) {
+        second.saver().load(START + SECOND, late_ns, bucket, LoadMode::Replace);
+    }
+    for usage in [first.usage(), second.usage()] {
+        assert!(usage.entries == KEYS && usage.table_bytes <= KEYS * 44, "{usage:?}");
+    }
 }

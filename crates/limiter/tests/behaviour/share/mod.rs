@@ -7,6 +7,7 @@ mod quotas;
 mod replication;
 mod reservations;
 mod scarcity;
+mod tallies;
 
 use limiter::replication::{Delta, Members, Sender, ShareConfig, View, ViewMember, member_id};
 use limiter::{
@@ -19,10 +20,10 @@ use crate::support::MS;
 /// Names of the members, in the order of their indices on every node.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 /// A cursor and bound that cover the whole store.
-const ALL: (limiter::replication::StorePart, usize) =
+pub(crate) const ALL: (limiter::replication::StorePart, usize) =
     (limiter::replication::StorePart::START, usize::MAX);
 /// The sync interval.
-const INTERVAL: u64 = 200 * MS;
+pub(crate) const INTERVAL: u64 = 200 * MS;
 
 /// Members whose sync rounds the test triggers.
 struct Group {
@@ -124,7 +125,7 @@ fn sender(index: usize) -> Sender {
     Sender { index: u8::try_from(index).unwrap(), is_calm: false, adds_usage: true }
 }
 
-fn view(n: u8, me: u8, reachable: Members) -> View {
+pub(crate) fn view(n: u8, me: u8, reachable: Members) -> View {
     let member = |index: u8| ViewMember { index, id: Some(member_id(NAMES[usize::from(index)])) };
     View { members: (0..n).map(member).collect(), me, reachable, isolated: false }
 }

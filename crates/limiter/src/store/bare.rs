@@ -1,0 +1,169 @@
+//! Reads and changes [bare buckets](crate::bucket::BareBucket) without opening them.
+
+use super::locked::LockedShard;
+use super::shard::Shard;
+use crate::algorithm::{Algorithm, Counter};
+use crate::bucket::{
+    BareBucket, BareLevel, BareWindow, Parameters, Tally, has_plenty, level_excess,
+};
+use crate::model::{BucketId, Delta};
+
+/// A copy of a bare bucket. Its shard must not change before [`LockedShard::spend_bare`].
+pub(crate) struct FoundBare<'p, B> {
+    pub(crate) bucket: B,
+    id: BucketId,
+    parameters: &'p Parameters,
+    /// The position of its entry, if it has one.
+    position: Option<usize>,
+    tally: TallyPlace,
+}
+
+#[derive(Clone, Copy)]
+enum TallyPlace {
+    /// The bucket has no tally, and gets none.
+    None,
+    New,
+    At(usize),
+}
+
+impl LockedShard<'_> {
+    /// Finds a bucket that can decide a check of `cost` as a bare one. On a member it must still
+    /// have plenty afterwards. The cost is from 1 to the capacity.
+    #[inline(always)]
+    pub(crate) fn bare_for_check<'p, B: BareBucket<'p>>(
+        &self,
+        id: BucketId,
+        (parameters, algorithm): (&'p Parameters, &'p B::Algorithm),
+        cost: u64,
+    ) -> Option<FoundBare<'p, B>> {
+        let mut found = self.find_bare(id, parameters, algorithm)?;
+        if let Some(peers) = self.shard.peers.as_deref().filter(|it| it.replicates()) {
+            self.find_tally(&mut found, cost, cost).filter(|_| peers.sync.is_alive(self.now.ns))?;
+            if let TallyPlace::None = found.tally {
+                found.tally = peers.has_row(self.shard.used.hot).then_some(TallyPlace::New)?;
+            }
+        }
+        Some(found)
+    }
+
+    /// Spends the `cost` for which [`Self::bare_for_check`] has found the bucket. It must fit.
+    #[inline(always)]
+    pub(crate) fn spend_bare<'p, B: BareBucket<'p>>(
+        &mut self,
+        found: &mut FoundBare<'p, B>,
+        cost: u64,
+    ) {
+        found.bucket.spend(cost);
+        self.store_bare(found, cost);
+    }
+
+    /// Applies a peer's delta, if that changes nothing but the usage of a bare bucket. Such a delta
+    /// forces no flush. Returns `None` if it has changed nothing.
+    #[inline(always)]
+    pub(crate) fn receive_bare(&mut self, delta: &Delta) -> Option<()> {
+        if delta.demand > 0 || delta.earmarked.is_some() {
+            return None;
+        }
+        let parameters = self.plan.parameters_of(delta.bucket)?;
+        match &parameters.algorithm {
+            Algorithm::Level(level) => self.receive_as::<BareLevel<'_>>(delta, parameters, level),
+            Algorithm::Count(Counter::Window(window)) => {
+                self.receive_as::<BareWindow<'_>>(delta, parameters, window)
+            }
+            Algorithm::Count(Counter::Log(_)) => None,
+        }
+    }
+
+    #[inline(always)]
+    fn receive_as<'p, B: BareBucket<'p>>(
+        &mut self,
+        delta: &Delta,
+        parameters: &'p Parameters,
+        algorithm: &'p B::Algorithm,
+    ) -> Option<()> {
+        let units = u64::try_from(delta.spent).ok().filter(|it| parameters.can_admit(*it))?;
+        let mut found = self.find_bare::<B>(delta.bucket, parameters, algorithm)?;
+        let unseen = self.find_tally(&mut found, units, 0)?;
+        found.bucket.spend(units);
+        let needs_correction = delta.level.is_some_and(|theirs| {
+            let level = parameters.full() - i128::from(found.bucket.missing());
+            level_excess(parameters, level + parameters.ticks(unseen), theirs.into()) > 0
+        });
+        if needs_correction || delta.when != found.bucket.stamp().when() {
+            return None;
+        }
+        self.store_bare(&found, 0);
+        Some(())
+    }
+
+    /// Finds a bucket that is bare, or new and has room.
+    #[inline(always)]
+    fn find_bare<'p, B: BareBucket<'p>>(
+        &self,
+        id: BucketId,
+        parameters: &'p Parameters,
+        algorithm: &'p B::Algorithm,
+    ) -> Option<FoundBare<'p, B>> {
+        let position = self.shard.table.position(id.hash);
+        let usage = match position {
+            Some(position) => Some(self.shard.table.bare(id, position)?),
+            None if self.has_room(B::FOOTPRINT) => None,
+            None => return None,
+        };
+        let bucket = B::new(algorithm, usage, self.now)?;
+        Some(FoundBare { bucket, id, parameters, position, tally: TallyPlace::None })
+    }
+
+    /// Finds the bucket's tally, if it has one. Returns the units that peers will lack after
+    /// `units` more, of which `own` are this node's, provided that the bucket then has plenty.
+    #[inline(always)]
+    fn find_tally<'p, B: BareBucket<'p>>(
+        &self,
+        found: &mut FoundBare<'p, B>,
+        units: u64,
+        own: u64,
+    ) -> Option<u64> {
+        let peers = self.shard.peers.as_deref().filter(|it| it.group.is_undisturbed())?;
+        let mut unseen = own;
+        if let Some((index, tally)) = peers.find_tally(found.id.hash) {
+            if tally.id() != found.id || !tally.accepts(found.bucket.stamp()) {
+                return None;
+            }
+            found.tally = TallyPlace::At(index);
+            unseen += tally.unseen();
+        }
+        let missing = found.bucket.missing().saturating_add(units * found.parameters.per_unit());
+        has_plenty(found.parameters, missing, unseen.try_into().ok()?, peers.group.size)
+            .then_some(unseen)
+    }
+
+    /// Writes a bucket back that has spent, and adds `own` units to its tally.
+    #[inline(always)]
+    fn store_bare<'p, B: BareBucket<'p>>(&mut self, found: &FoundBare<'p, B>, own: u64) {
+        let shard = &mut *self.shard;
+        let usage = found.bucket.usage();
+        if let Some(position) = found.position {
+            shard.table.set_bare(found.id, position, usage);
+        } else {
+            shard.used = shard.used + B::FOOTPRINT;
+            shard.insert_bare(found.id, usage, self.plan.space);
+        }
+        let Shard { peers, changes, has_moved, .. } = shard;
+        let add = |tally: &mut Tally| {
+            tally.stamp = found.bucket.stamp();
+            tally.unpublished += u32::try_from(own).expect("`find_tally` has tested the sum");
+        };
+        match (found.tally, peers) {
+            (TallyPlace::At(index), Some(peers)) => add(peers.tally_at(index)),
+            (TallyPlace::New, Some(peers)) => {
+                let mut tally = Tally::new(found.id);
+                add(&mut tally);
+                *has_moved |= peers.insert_tally(tally);
+            }
+            _ => {}
+        }
+        if let Some(changes) = changes {
+            changes.mark_used(found.id, found.parameters);
+        }
+    }
+}

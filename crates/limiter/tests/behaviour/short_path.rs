@@ -1,0 +1,305 @@
+//! The short path and tallies change nothing that a caller, a peer or the storage can see.
+//!
+//! A limiter with a witness uses neither. Each seed thus plays the same history on two fleets, one
+//! with witnesses and one without, and compares all that they say.
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use limiter::replication::{
+    Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
+};
+use limiter::{
+    Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation, Plan, Quota,
+    Request, StoreConfig, Ticket, Unmatched, Window,
+};
+use rng::Rng;
+
+use crate::share::{ALL, INTERVAL, view};
+use crate::support::{HOUR, MS, SECOND, START, bucket};
+use crate::witness::Recorder;
+
+const STEPS: usize = 2_000;
+/// Several shards, so that the buckets of a check sometimes share one, and mostly do not.
+const MEMORY_BYTES: u64 = 16 << 20;
+
+#[test]
+fn the_short_path_equals_the_full_stages() {
+    (0..80).for_each(compare);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long variants`"]
+fn the_short_path_equals_the_full_stages_with_many_seeds() {
+    (80..2_000).for_each(compare);
+}
+
+fn compare(seed: u64) {
+    let [mut full, mut short] = [true, false].map(|has_witness| Fleet::new(seed, has_witness));
+    for step in 0..STEPS {
+        assert_eq!(full.step(), short.step(), "seed {seed}, step {step}");
+    }
+}
+
+struct Fleet {
+    seed: u64,
+    rng: Rng,
+    now_ns: u64,
+    /// 0 means a standalone node.
+    members: u8,
+    nodes: Vec<Node>,
+    is_split: bool,
+}
+
+struct Node {
+    limiter: Limiter,
+    /// It loads what `limiter` writes to its journal.
+    restored: Limiter,
+    unsent: VecDeque<Vec<Delta>>,
+    unacknowledged: VecDeque<Vec<Delta>>,
+    tickets: VecDeque<Ticket>,
+}
+
+impl Fleet {
+    fn new(seed: u64, has_witness: bool) -> Self {
+        let mut rng = Rng::new(seed);
+        let members = rng.one_of(&[0, 1, 2, 3, 3, 5]);
+        let store = StoreConfig::new(MEMORY_BYTES, [5; 16]);
+        let node = |me: u8| {
+            let view = view(members, me, (0..members).collect());
+            let share = ShareConfig { sync_interval_ns: INTERVAL, view };
+            let mut limiter = match members {
+                0 => Limiter::new(plan(seed, 1), store),
+                _ => Limiter::new_member(plan(seed, 1), store, share),
+            };
+            if has_witness {
+                limiter = limiter.with_witness(Arc::new(Recorder::default()));
+            }
+            if members == 1 {
+                limiter.replica().publish_alone(START, seed.is_multiple_of(2));
+            }
+            limiter.set_wall(START, START + u64::from(me) * 30 * MS);
+            limiter.saver().track(START, SaveScope::Lasting, false);
+            Node {
+                limiter,
+                restored: Limiter::new(plan(seed, 1), store),
+                unsent: VecDeque::new(),
+                unacknowledged: VecDeque::new(),
+                tickets: VecDeque::new(),
+            }
+        };
+        let nodes = (0..members.max(1)).map(node).collect();
+        Self { seed, rng, now_ns: START, members, nodes, is_split: false }
+    }
+
+    /// Does one thing on one node, and describes the result.
+    fn step(&mut self) -> String {
+        let pause_ns_max = if self.rng.chance(2_000) { 5 * SECOND } else { 4 * MS };
+        self.now_ns += self.rng.below(pause_ns_max);
+        let at = self.rng.index(self.nodes.len());
+        let result = match self.rng.below(1_000) {
+            0..200 if self.members > 0 => self.replicate(at),
+            200..215 => self.save(at),
+            215..222 => self.disturb(at),
+            _ => self.request(at),
+        };
+        format!("{result} {}", self.nodes[at].limiter.flush_wanted())
+    }
+
+    fn request(&mut self, at: usize) -> String {
+        let Self { rng, now_ns, .. } = self;
+        let Node { limiter, tickets, .. } = &mut self.nodes[at];
+        let keys = [(); 2].map(|()| {
+            let keys = rng.one_of(&[1, 4, 200]);
+            rng.below(keys).to_string()
+        });
+        let ip = rng.one_of(&["192.0.2.1", "192.0.2.2", "opaque"]);
+        let requests = keys.each_ref().map(|key| {
+            let cost =
+                if rng.chance(100_000) { rng.one_of(&[0, 2, 7, 1 << 21, 1 << 31]) } else { 1 };
+            let name: &[u8] = if rng.chance(50_000) { b"other" } else { b"ip" };
+            let request = Request::check(b"", key.as_bytes()).with_attribute(name, ip.as_bytes());
+            Request { details: rng.chance(500_000), ..request.with_cost(cost) }
+        });
+        let mut limits = Vec::new();
+        let answer = match rng.below(40) {
+            0 => {
+                let op = rng.one_of(&[Op::Peek, Op::Debit, Op::Refund, Op::Reset]);
+                return show(limiter.decide(*now_ns, &requests[0].clone().with_op(op)));
+            }
+            1..4 => return show(limiter.decide_together(*now_ns, &requests)),
+            4..10 => {
+                let mut decisions = Vec::new();
+                limiter.decide_batch(*now_ns, &requests, |it| decisions.push(it));
+                return show(decisions);
+            }
+            10..16 if let Some(ticket) = tickets.pop_front() => {
+                limiter.retry(*now_ns, ticket, rng.chance(500_000))
+            }
+            16..28 => limiter.check_with_limits(*now_ns, &requests[0], false, &mut limits).unwrap(),
+            _ => limiter.check(*now_ns, &requests[0], true).unwrap(),
+        };
+        let shown = show((&answer, limits));
+        if let Answer::Held(ticket) = answer {
+            tickets.push_back(ticket);
+        }
+        shown
+    }
+
+    fn replicate(&mut self, at: usize) -> String {
+        let now_ns = self.now_ns;
+        let node = &mut self.nodes[at];
+        let mut deltas = Vec::new();
+        match self.rng.below(10) {
+            0..2 => {
+                _ = node.limiter.replica().collect_due(now_ns, !self.is_split, ALL, &mut deltas);
+            }
+            2 => node.limiter.replica().collect_early(now_ns, &mut deltas),
+            3..7 => return self.deliver(at),
+            _ => {
+                for batch in node.unacknowledged.drain(..) {
+                    node.limiter.replica().acknowledged(now_ns, &batch);
+                }
+            }
+        }
+        node.send(deltas)
+    }
+
+    fn deliver(&mut self, from: usize) -> String {
+        let index = u8::try_from(from).unwrap();
+        let sender = Sender { index, is_calm: !self.is_split, adds_usage: true };
+        let mut shown = String::new();
+        while let Some(batch) = self.nodes[from].unsent.pop_front() {
+            for (_, node) in self.nodes.iter_mut().enumerate().filter(|(to, _)| *to != from) {
+                // A batch that a node misses makes the levels differ, so that they are corrected.
+                if self.rng.chance(20_000) {
+                    continue;
+                }
+                let mut forced = Vec::new();
+                node.limiter.replica().receive(self.now_ns, &batch, sender, &mut forced);
+                let mut deltas = Vec::new();
+                node.limiter.replica().collect_forced(self.now_ns, &forced, &mut deltas);
+                shown += &node.send(deltas);
+            }
+            self.nodes[from].unacknowledged.push_back(batch);
+        }
+        shown
+    }
+
+    /// Describes the counters and the usage, and what a restart would find in the journal.
+    fn save(&self, at: usize) -> String {
+        let Node { limiter, restored, .. } = &self.nodes[at];
+        let now_ns = self.now_ns;
+        let changes =
+            saved(|out| limiter.saver().save_changes(now_ns, SaveScope::Lasting, ALL, out));
+        restored.saver().load(now_ns, 0, &changes, LoadMode::Replace);
+        let journal = saved(|out| restored.saver().save_lasting(now_ns, ALL, out));
+        show((
+            limiter.counts(),
+            saved(|out| limiter.saver().save_common(now_ns, ALL, out)),
+            saved(|out| limiter.saver().save_lasting(now_ns, ALL, out)),
+            journal,
+        ))
+    }
+
+    fn disturb(&mut self, at: usize) -> String {
+        let now_ns = self.now_ns;
+        let Node { limiter, restored, .. } = &self.nodes[at];
+        match self.rng.below(8) {
+            0 => {
+                let factor = self.rng.between(1, 3);
+                return show(
+                    [limiter, restored].map(|it| it.replace(now_ns, plan(self.seed, factor))),
+                );
+            }
+            1 => {
+                let request = Request::check(b"", b"1");
+                let quota = Quota::Unlimited;
+                let command =
+                    Operation::Override { request, limit: "0", quota, for_ns: Some(SECOND) };
+                return show(limiter.operate(now_ns, &command));
+            }
+            2 if self.members > 0 => {
+                let is_stalled = self.rng.chance(300_000);
+                limiter.sync_state().set_alive_until(if is_stalled { now_ns } else { u64::MAX });
+            }
+            kind if self.members > 1 && (kind == 3 || self.is_split) => self.split_or_reunite(),
+            _ => limiter.sweep(now_ns, limiter.sweep_round()),
+        }
+        String::new()
+    }
+
+    fn split_or_reunite(&mut self) {
+        self.is_split = !self.is_split;
+        for (me, node) in (0..).zip(&self.nodes) {
+            let replica = node.limiter.replica();
+            if self.is_split {
+                let view = &view(self.members, me, Members::only(me));
+                replica
+                    .lose(self.now_ns, &Loss { view, age_ns_max: SECOND, fold: &[], unknown: &[] });
+            } else {
+                replica.regain(self.now_ns, &view(self.members, me, (0..self.members).collect()));
+            }
+            while node.limiter.sync_state().is_regrouping() {
+                replica.regroup(self.now_ns);
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Queues a batch. Only the deltas of one bucket have an order.
+    fn send(&mut self, mut deltas: Vec<Delta>) -> String {
+        deltas.sort_by_key(|it| it.bucket);
+        let shown = show(&deltas);
+        self.unsent.extend((!deltas.is_empty()).then_some(deltas));
+        shown
+    }
+}
+
+/// One to four limits, whose quotas grow with `factor`. The first has a table of customers.
+fn plan(seed: u64, factor: u64) -> Plan {
+    let mut rng = Rng::new(seed).fork(1);
+    let mut limits = Vec::new();
+    let mut listed = None;
+    for index in 0..rng.between(1, 4) {
+        let kind = rng.below(4);
+        let period_ns = rng.one_of(&[SECOND, HOUR]);
+        let quota = |limit| match kind {
+            0 => Quota::FixedWindow { limit, window: Window::Period(period_ns) },
+            1 => Quota::SlidingWindow { limit, period_ns },
+            _ => bucket(limit, limit, period_ns),
+        };
+        let largest = if period_ns == HOUR { 36_000_000_000 } else { 100_000_000 };
+        let units = rng.one_of(&[10, 40, 200, 1_000, 100_000, largest]);
+        listed.get_or_insert_with(|| quota(factor * 70));
+        // A reload with an even factor changes only the table.
+        let own = quota(units * if factor.is_multiple_of(2) { 1 } else { factor });
+        limits.push(Limit {
+            key: if index == 0 { "{key}" } else { rng.one_of(&["{key}", "{ip}", "*"]) }.into(),
+            shadow: rng.chance(150_000),
+            accuracy: if rng.chance(200_000) { Accuracy::Fast } else { Accuracy::Balanced },
+            ..Limit::new(index.to_string(), own)
+        });
+    }
+    let mut table = CustomerTable::builder(&limits[0]).unwrap();
+    for (key, quota) in [("2", listed.unwrap()), ("5", Quota::Deny), ("6", Quota::Unlimited)] {
+        let plan = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+        table.add_row(key.as_bytes(), plan).unwrap();
+    }
+    let table = table.finish();
+    let plan = Plan::compile(limits, rng.one_of(&[Unmatched::Allow, Unmatched::Deny])).unwrap();
+    plan.with_customers("0", table).unwrap()
+}
+
+fn saved<T>(save: impl FnOnce(&mut Vec<SavedBucket>) -> T) -> Vec<SavedBucket> {
+    let mut buckets = Vec::new();
+    save(&mut buckets);
+    buckets.sort_by_key(|it| it.hash);
+    buckets
+}
+
+fn show(value: impl Debug) -> String {
+    format!("{value:?}")
+}
