@@ -36,14 +36,15 @@ impl Ledger {
         Self { caller, right, recent: Vec::new() }
     }
 
-    /// Books the checks of this ledger's caller. Those of a node that is then killed `may_be_lost`.
-    pub(super) fn add(&mut self, exchanges: &[Exchange], may_be_lost: bool) {
+    /// Books the checks of this ledger's caller. A node that `is_killed` may lose what it has
+    /// granted, and leave an earmark for what it has denied. No check may count twice.
+    pub(super) fn add(&mut self, exchanges: &[Exchange], is_killed: bool) {
         for exchange in exchanges.iter().filter(|it| it.caller == self.caller) {
             for (index, key) in exchange.keys.iter().enumerate() {
                 let passed = exchange.passed.as_ref().map(|it| it[index]);
                 let right = self.right.entry(*key).or_default();
-                right.least += u64::from(passed == Some(true) && !may_be_lost);
-                right.most += u64::from(passed != Some(false));
+                right.least += u64::from(passed == Some(true) && !is_killed);
+                right.most += u64::from(passed != Some(false) || is_killed);
             }
             self.recent.extend(&exchange.keys);
         }
