@@ -34,6 +34,7 @@ pub(crate) fn check<'l>(
         for request in requests[index..].iter().take(BATCH_MAX) {
             let start = matches.len();
             let faults = stages.match_rules(request, |matched| matches.push(matched));
+            stages.prefetch(&matches[start..]);
             prepared.push((start..matches.len(), faults));
             // More prefetched buckets would push each other out of the first-level cache.
             if matches.len() >= BATCH_MAX {

@@ -42,6 +42,7 @@ impl<'p> GatheredRules<'p> {
             return Ok(DecidedBy::Listing(listing));
         }
         let (mut own, mut faults) = (SmallVec::new(), KeyFaults::default());
+        let start = self.matches.len();
         for rule in rules.iter().map(|index| stages.plan.rule_at(*index)) {
             let Some(new) = stages.hash(rule, request, &mut faults) else { continue };
             let same = self.matches.iter().position(|it| it.hash.is_some() && it.hash == new.hash);
@@ -51,6 +52,7 @@ impl<'p> GatheredRules<'p> {
                 None => self.push(new, request.terms),
             }
         }
+        stages.prefetch(&self.matches[start..]);
         stages.count_faults(faults);
         Ok(DecidedBy::Rules(own))
     }

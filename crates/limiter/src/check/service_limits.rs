@@ -54,6 +54,7 @@ pub(crate) fn check<'l>(
     let stages = Stages { state, plan: &plan, now_ns };
     let mut matches = RuleMatches::new();
     let faults = stages.match_rules(request, |matched| matches.push(matched))?;
+    stages.prefetch(&matches);
     let mut results = ArrayVec::<_, RULES_MAX>::new();
     let report = |verdict, next_unit| results.push((verdict, next_unit));
     if stages.check_short(request, (&matches, faults), true, report).is_none() {

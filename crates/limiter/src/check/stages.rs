@@ -57,6 +57,7 @@ pub(crate) fn check<'l, A>(
         return stages().check_many(request, may_defer, rules).map(convert);
     };
     let matched = stages().hash(plan.rule_at(rule), request, &mut faults);
+    matched.into_iter().for_each(|it| stages().prefetch(&[it]));
     if let Some(matched) = matched
         && let Some(verdict) = stages().try_short_verdict(request, matched, faults)
     {
@@ -97,7 +98,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         faults
     }
 
-    /// Stage 2: names the bucket of `rule`, and starts loading it. `None` skips the rule.
+    /// Stage 2: names the bucket of `rule`. `None` skips the rule.
     #[inline(always)]
     pub(super) fn hash(
         &self,
@@ -111,13 +112,23 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
         match self.state.hasher.hash(rule.id, &rule.template, request) {
             Ok((hash, HasOpaqueAddress(is_opaque))) => {
-                self.state.store.prefetch_in(rule, hash);
                 faults.opaque_addresses += u32::from(is_opaque);
                 Some(matched(Some(hash)))
             }
             Err(MissingAttribute) => {
                 faults.missing += 1;
                 (rule.missing == Missing::Deny).then(|| matched(None))
+            }
+        }
+    }
+
+    /// Starts loading the buckets of one request. Each load may need a walk of the page tables.
+    /// Those overlap only if no hashing lies between them.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, matches: &[RuleMatch<'p>]) {
+        for matched in matches {
+            if let Some(hash) = matched.hash {
+                self.state.store.prefetch_in(matched.rule, hash);
             }
         }
     }
@@ -132,6 +143,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Answer<'l>, RequestError> {
         let mut matches = RuleMatches::new();
         let faults = self.hash_all(rules, request, |matched| matches.push(matched));
+        self.prefetch(&matches);
         match self.try_short(request, &matches, faults) {
             Some(decision) => Ok(Answer::Decided(decision)),
             None => self.finish(request, may_defer, &matches, faults),

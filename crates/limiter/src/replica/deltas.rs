@@ -7,6 +7,9 @@ use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Delta, Sender, StorePart};
 use crate::store::{LockedShard, Store};
 
+/// A sync round starts loading the shard that comes this much later.
+const SHARDS_AHEAD: usize = 3;
+
 impl Replica<'_> {
     /// Collects the deltas of a sync round, starting at `from`, until `out` has at least `max`
     /// entries. Returns where to resume, or `None` when the round is complete.
@@ -30,6 +33,7 @@ impl Replica<'_> {
             while out.len() + dirty.len() < max
                 && let Some(index) = shards.next()
             {
+                self.plan.store.prefetch_round(index + SHARDS_AHEAD);
                 let mut shard = self.plan.lock_at(now_ns, index);
                 shard.publish_tallies(is_calm, out);
                 shard.peers().take_dirty(&mut dirty);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use super::entry::TableEntry;
 use super::prefetch::{TableAddress, prefetch};
 use super::shard::Shard;
-use crate::bucket::Tally;
+use crate::bucket::{ShardPeers, Tally};
 
 /// These lists stay in the cache, so a shard and its data can load at the same time.
 #[derive(Debug)]
@@ -67,6 +67,19 @@ impl ShardAddresses {
         match others.tallies.load(Ordering::Relaxed) {
             0 => {}
             address => TableAddress(address).prefetch::<Tally>(hash),
+        }
+    }
+
+    /// Starts loading the shard's replication state, and its first tallies.
+    #[inline]
+    pub(super) fn prefetch_news(&self, index: usize) {
+        let others = &self.others[index];
+        let peers = others.peers.load(Ordering::Relaxed);
+        prefetch(peers);
+        prefetch(peers + size_of::<ShardPeers>() - 1);
+        match others.tallies.load(Ordering::Relaxed) {
+            0 => {}
+            address => TableAddress(address).prefetch_first::<Tally>(32),
         }
     }
 

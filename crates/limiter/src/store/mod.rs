@@ -144,19 +144,25 @@ impl Store {
         }
     }
 
-    /// Whether the buckets that are in use in the shard of `hash` probably have hot states.
-    #[inline(always)]
-    pub(crate) fn expects_hot(&self, hash: u64) -> bool {
-        !self.addresses.has_tallies(self.shard_of(hash))
+    /// Starts loading what a sync round reads in the shard at `index`, if there is one.
+    #[inline]
+    pub(crate) fn prefetch_round(&self, index: usize) {
+        if let Some(shard) = self.shards.get(index) {
+            prefetch::prefetch_value(shard);
+            self.addresses.prefetch_news(index);
+        }
     }
 
     /// Starts loading what checks of `hashes` touch in hot buckets beyond their entries. It skips
     /// busy shards. Each pass follows one level of pointers, so that the misses of all checks overlap.
     #[inline]
-    pub(crate) fn prefetch_records(&self, hashes: impl Iterator<Item = u64>) {
-        let hashes: SmallVec<[u64; 80]> = hashes.filter(|it| self.expects_hot(*it)).collect();
+    pub(crate) fn prefetch_records(&self, hashes: impl Iterator<Item = u64> + Clone) {
+        // All shards get the same mix of buckets, so one stands for the others.
+        if hashes.clone().next().is_some_and(|it| self.addresses.has_tallies(self.shard_of(it))) {
+            return;
+        }
         let shards = || {
-            hashes.iter().filter_map(|it| Some((*it, self.shards[self.shard_of(*it)].try_lock()?)))
+            hashes.clone().filter_map(|it| Some((it, self.shards[self.shard_of(it)].try_lock()?)))
         };
         for (_, shard) in shards() {
             shard.peers.iter().for_each(|peers| prefetch::prefetch_value(&**peers));

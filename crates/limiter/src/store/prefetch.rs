@@ -56,9 +56,19 @@ impl TableAddress {
     pub(super) fn prefetch<T>(self, hash: u64) {
         let (control, entry_end) = self.start::<T>(hash);
         prefetch(control);
+        // A search reads 16 control bytes at once.
+        prefetch(control.wrapping_add(15));
         prefetch(entry_end.wrapping_sub(1));
         // An entry often lies a few positions after its first choice.
         prefetch(entry_end.wrapping_sub(65));
+    }
+
+    /// Starts loading up to `count` entries, for a pass over the table.
+    #[inline]
+    pub(super) fn prefetch_first<T>(self, count: usize) {
+        let (control, _) = self.start::<T>(0);
+        let bytes = count.min((self.0 & 0xffff) as usize + 1) * size_of::<T>();
+        (0..bytes + 64).step_by(64).for_each(|before| prefetch(control.wrapping_sub(before)));
     }
 
     /// The control byte and the end of the entry at which the search for `hash` starts.

@@ -208,7 +208,7 @@ impl Fleet {
         let Node { limiter, restored, .. } = &self.nodes[at];
         match self.rng.below(8) {
             0 => {
-                let factor = self.rng.between(1, 3);
+                let factor = self.rng.between(1, 4);
                 return show(
                     [limiter, restored].map(|it| it.replace(now_ns, plan(self.seed, factor))),
                 );
@@ -223,6 +223,11 @@ impl Fleet {
             2 if self.members > 0 => {
                 let is_stalled = self.rng.chance(300_000);
                 limiter.sync_state().set_alive_until(if is_stalled { now_ns } else { u64::MAX });
+            }
+            4 => {
+                let usage =
+                    saved(|out| self.nodes[0].limiter.saver().save_common(now_ns, ALL, out));
+                return show(limiter.saver().load(now_ns, 0, &usage, LoadMode::Larger));
             }
             kind if self.members > 1 && (kind == 3 || self.is_split) => self.split_or_reunite(),
             _ => limiter.sweep(now_ns, limiter.sweep_round()),
@@ -258,7 +263,8 @@ impl Node {
     }
 }
 
-/// One to four limits, whose quotas grow with `factor`. The first has a table of customers.
+/// One to four limits, whose quotas grow with `factor`. The first has a table of customers, and is
+/// the only one at a factor of 4.
 fn plan(seed: u64, factor: u64) -> Plan {
     let mut rng = Rng::new(seed).fork(1);
     let mut limits = Vec::new();
@@ -274,7 +280,7 @@ fn plan(seed: u64, factor: u64) -> Plan {
         let largest = if period_ns == HOUR { 36_000_000_000 } else { 100_000_000 };
         let units = rng.one_of(&[10, 40, 200, 1_000, 100_000, largest]);
         listed.get_or_insert_with(|| quota(factor * 70));
-        // A reload with an even factor changes only the table.
+        // A reload with an even factor leaves the limit's own quota alone.
         let own = quota(units * if factor.is_multiple_of(2) { 1 } else { factor });
         limits.push(Limit {
             key: if index == 0 { "{key}" } else { rng.one_of(&["{key}", "{ip}", "*"]) }.into(),
@@ -282,6 +288,9 @@ fn plan(seed: u64, factor: u64) -> Plan {
             accuracy: if rng.chance(200_000) { Accuracy::Fast } else { Accuracy::Balanced },
             ..Limit::new(index.to_string(), own)
         });
+    }
+    if factor == 4 {
+        limits.truncate(1);
     }
     let mut table = CustomerTable::builder(&limits[0]).unwrap();
     for (key, quota) in [("2", listed.unwrap()), ("5", Quota::Deny), ("6", Quota::Unlimited)] {
