@@ -12,7 +12,7 @@ const TESTKIT: &str = "rlnode-testkit";
 const MAY_IMPORT: [(&str, &[&str]); 22] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
-    ("rlnode-limiter", &[]),
+    ("rlnode-limiter", &["rlnode-rng"]),
     ("rlnode-wire", &["rlnode-limiter"]),
     ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-cluster", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),

@@ -14,7 +14,7 @@ use crate::bucket::{
     Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
     ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
-use crate::model::{BucketId, BucketState, Delta, Terms};
+use crate::model::{BucketId, BucketState, Terms};
 use crate::plan::ActivePlan;
 
 /// The least time between two coolings of a shard that has reached its bound of hot buckets.
@@ -403,35 +403,6 @@ impl<'s> LockedShard<'s> {
     /// The buckets in which some node has had an earmark lately.
     pub(crate) fn earmarked_buckets(&mut self) -> Vec<BucketId> {
         self.shard.table.hot(|hot| hot.earmarks().is_some())
-    }
-
-    /// Switches to `group`. Whether a bucket has plenty depends on that, so no tally stays.
-    pub(crate) fn regroup(&mut self, group: &Arc<GroupView>) {
-        self.shard.expand_tallies();
-        self.peers().group = Arc::clone(group);
-    }
-
-    /// Appends the deltas of the tallies to `out`, for a sync round. A tally that cannot tell its
-    /// delta is expanded, which lists its bucket as dirty.
-    pub(crate) fn publish_tallies(&mut self, is_calm: bool, out: &mut Vec<Delta>) {
-        let Shard { peers, changes, .. } = &mut *self.shard;
-        let peers = peers.as_mut().expect("only a member replicates");
-        // A loss reaches a shard before its turn to regroup.
-        let is_whole = peers.group.is_whole();
-        let mut outdated = Vec::new();
-        for tally in peers.due_tallies() {
-            if !is_whole || tally.is_outdated(self.now) {
-                outdated.push(tally.id());
-                continue;
-            }
-            let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
-            // The journal has only the usage that is published.
-            if let Some(changes) = changes {
-                changes.mark_used(tally.id(), parameters);
-            }
-            out.push(tally.publish(parameters, self.now.ns, is_calm));
-        }
-        outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));
     }
 
     /// The number of hot buckets, plus that of the buckets with unreplicated usage.

@@ -23,6 +23,7 @@ mod saving;
 mod shard;
 mod sweep;
 mod table;
+mod tallies;
 mod windows;
 
 use std::ops::Range;

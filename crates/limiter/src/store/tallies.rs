@@ -1,0 +1,39 @@
+//! What a sync round and a change of the group do to the [tallies](crate::bucket::Tally) of a shard.
+
+use std::sync::Arc;
+
+use super::locked::LockedShard;
+use super::shard::Shard;
+use crate::bucket::GroupView;
+use crate::model::Delta;
+
+impl LockedShard<'_> {
+    /// Switches to `group`. Whether a bucket has plenty depends on that, so no tally stays.
+    pub(crate) fn regroup(&mut self, group: &Arc<GroupView>) {
+        self.shard.expand_tallies();
+        self.peers().group = Arc::clone(group);
+    }
+
+    /// Appends the deltas of the tallies to `out`, for a sync round. A tally that cannot tell its
+    /// delta is expanded, which lists its bucket as dirty.
+    pub(crate) fn publish_tallies(&mut self, is_calm: bool, out: &mut Vec<Delta>) {
+        let Shard { peers, changes, .. } = &mut *self.shard;
+        let peers = peers.as_mut().expect("only a member replicates");
+        // A loss reaches a shard before its turn to regroup.
+        let is_whole = peers.group.is_whole();
+        let mut outdated = Vec::new();
+        for tally in peers.due_tallies() {
+            if !is_whole || tally.is_outdated(self.now) {
+                outdated.push(tally.id());
+                continue;
+            }
+            let parameters = self.plan.parameters_of(tally.id()).expect("a tally's rule counts");
+            // The journal has only the usage that is published.
+            if let Some(changes) = changes {
+                changes.mark_used(tally.id(), parameters);
+            }
+            out.push(tally.publish(parameters, self.now.ns, is_calm));
+        }
+        outdated.into_iter().for_each(|id| self.shard.update(id, |_, _| {}));
+    }
+}
