@@ -183,9 +183,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 27,
         },
         fast_disturbed: Find {
-            permille: 1629,
+            permille: 1617,
             class: "disturbed",
-            seed: 402,
+            seed: 302,
             units: 156,
             units_class: "disturbed",
             units_seed: 403,
