@@ -172,6 +172,8 @@ impl FromStr for GivenNode {
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum;
+
     use super::*;
 
     #[test]
@@ -185,8 +187,8 @@ mod tests {
         ] {
             let node: GivenNode = text.parse().unwrap();
             assert_eq!(node.listener, listener);
-            let sent: Vec<_> =
-                LoadListener::DEFAULT.into_iter().filter(|d| node.target(*d).is_some()).collect();
+            let all = LoadListener::value_variants().iter().copied();
+            let sent: Vec<_> = all.filter(|d| node.target(*d).is_some()).collect();
             assert_eq!(sent, [listener]);
         }
     }

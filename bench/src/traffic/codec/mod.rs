@@ -129,6 +129,9 @@ impl Codec {
             Self::Echo => frame::read_echo(bytes, checks).map_err(CodecError::Frame),
             Self::Http => http::read(bytes, checks).map_err(CodecError::Http),
             Self::Get(page) => page.read(bytes, checks).map_err(CodecError::Http),
+            Self::Command(RedisCommand::Incr) => {
+                redis::read_incr(bytes, checks).map_err(CodecError::Resp)
+            }
             Self::Redis(_) | Self::Command(_) => {
                 redis::read(bytes, checks).map_err(CodecError::Resp)
             }

@@ -100,18 +100,36 @@ impl RedisCommand {
     }
 }
 
+/// Reads the verdicts of a script or of `RL.CHECK`.
 pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
+    count(bytes, checks, |reply| match reply {
+        Reply::List { first: Some(1), .. } => Some(true),
+        Reply::List { first: Some(0), .. } => Some(false),
+        _ => None,
+    })
+}
+
+/// Reads the replies to `INCR`. Each number counts as an allowed check.
+pub(super) fn read_incr(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
+    count(bytes, checks, |reply| matches!(reply, Reply::Integer(_)).then_some(true))
+}
+
+fn count(
+    bytes: &[u8],
+    checks: usize,
+    is_allowed: impl Fn(&Reply<'_>) -> Option<bool>,
+) -> Result<Option<ReplyCounts>, &'static str> {
     let mut answered = ReplyCounts::default();
     for _ in 0..checks {
         let Some((reply, taken)) = resp::read_reply(&bytes[answered.bytes..])? else {
             return Ok(None);
         };
         answered.bytes += taken;
-        match reply {
-            Reply::List { first: Some(1), .. } | Reply::Integer(_) => answered.allowed += 1,
-            Reply::List { first: Some(0), .. } => answered.denied += 1,
-            Reply::Error(_) => answered.failed += 1,
-            _ => return Err("it is not a result of the command"),
+        match is_allowed(&reply) {
+            Some(true) => answered.allowed += 1,
+            Some(false) => answered.denied += 1,
+            None if matches!(reply, Reply::Error(_)) => answered.failed += 1,
+            None => return Err("it is not a result of the command"),
         }
     }
     Ok(Some(answered))
@@ -174,5 +192,13 @@ mod tests {
     fn a_reply_that_the_script_does_not_give_is_refused() {
         assert!(read(b"+OK\r\n", 1).is_err());
         assert!(read(b"*1\r\n:2\r\n", 1).is_err());
+        assert!(read(b":1\r\n", 1).is_err());
+    }
+
+    #[test]
+    fn incr_replies_with_numbers() {
+        let answered = read_incr(b":7\r\n-ERR x\r\n", 2).unwrap().unwrap();
+        assert_eq!((answered.allowed, answered.denied, answered.failed), (1, 0, 1));
+        assert!(read_incr(b"*1\r\n:1\r\n", 1).is_err());
     }
 }
