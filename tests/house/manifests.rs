@@ -12,6 +12,7 @@ const TESTKIT: &str = "rlnode-testkit";
 const MAY_IMPORT: [(&str, &[&str]); 22] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
+    // Only its tests and examples import the generator, for their seeded inputs.
     ("rlnode-limiter", &["rlnode-rng"]),
     ("rlnode-wire", &["rlnode-limiter"]),
     ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),

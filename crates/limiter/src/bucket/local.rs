@@ -28,10 +28,10 @@ pub(crate) struct BucketReading {
 }
 
 /// A token or leaky bucket at one moment.
-pub(crate) struct LocalLevel<'a> {
-    pub(crate) level: &'a TokenBucket,
+pub(super) struct LocalLevel<'a> {
+    pub(super) level: &'a TokenBucket,
     /// The ticks by which the bucket is below full.
-    pub(crate) missing: u64,
+    pub(super) missing: u64,
 }
 
 impl LocalLevel<'_> {

@@ -56,7 +56,7 @@ impl ShardPeers {
 
     /// Whether checks have the whole limit: no member is missing, and the sync thread runs.
     #[inline(always)]
-    pub(crate) fn is_undisturbed(&self, now_ns: u64) -> bool {
+    pub(crate) fn has_whole_limit(&self, now_ns: u64) -> bool {
         self.group.is_undisturbed() && self.sync.is_alive(now_ns)
     }
 

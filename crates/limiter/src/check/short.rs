@@ -194,7 +194,7 @@ impl<'p> BucketCheck<'p> {
         mut others: impl AskOthers,
     ) -> Option<BucketResult> {
         let now_ns = shard.now.ns;
-        if !shard.replicates() || !shard.peers().is_undisturbed(now_ns) {
+        if !shard.replicates() || !shard.peers().has_whole_limit(now_ns) {
             return None;
         }
         let mut decide =

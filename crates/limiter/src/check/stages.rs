@@ -57,7 +57,9 @@ pub(crate) fn check<'l, A>(
         return stages().check_many(request, may_defer, rules).map(convert);
     };
     let matched = stages().hash(plan.rule_at(rule), request, &mut faults);
-    matched.into_iter().for_each(|it| stages().prefetch(&[it]));
+    if let Some(matched) = matched {
+        stages().prefetch(&[matched]);
+    }
     if let Some(matched) = matched
         && let Some(verdict) = stages().try_short_verdict(request, matched, faults)
     {
