@@ -194,13 +194,15 @@ impl Share {
     }
 
     /// Whether `units` of new usage are so few that every node may have them in flight, whatever
-    /// its peers claim. Claiming them would earn nothing that this node needs.
+    /// its peers claim. Claiming them would earn nothing that this node needs. In a small bucket
+    /// no claim earns anything.
     ///
     /// Units that cause an early flush are never that few. Beside a peer with demand, a busy node
     /// would otherwise always flush before it has enough to claim, and keep the least share.
     pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
-        parameters.ticks(units) <= self.guaranteed()
-            && !self.is_running_out(parameters, saturated(units.into()))
+        self.has_only_ranks(parameters)
+            || (parameters.ticks(units) <= self.guaranteed()
+                && !self.is_running_out(parameters, saturated(units.into())))
     }
 
     /// The least share of any node, in a bucket that is not small.

@@ -514,3 +514,13 @@ fn a_skipped_peer_does_not_starve_a_denied_key_with_a_burst_of_one() {
         group.sync_round(now_ns);
     }
 }
+
+/// Such claims earn nothing, and made a denied flood send nearly three times the deltas.
+#[test]
+fn a_spent_key_of_a_small_limit_claims_nothing() {
+    let group = Group::sharing(3, bucket(1, 1, HOUR));
+    let at = (0..3).find(|at| group.passes(*at, START, "k", 1) == 1).unwrap();
+    (0..10).for_each(|second| group.sync_round(START + second * SECOND));
+    assert_eq!(group.passes(at, START + 10 * SECOND, "k", 5), 0);
+    assert_eq!(group.due(at, START + 10 * SECOND), []);
+}
