@@ -40,6 +40,7 @@ impl Replica<'_> {
                     if bucket.terms() != Some(terms) {
                         self.sync.count(SyncEvent::Dropped);
                     }
+                    shard.await_usage(bucket);
                 });
             },
         );

@@ -352,6 +352,18 @@ impl<'s> LockedShard<'s> {
         }
     }
 
+    /// Makes a full level count as full only since now. The sweep then leaves its per-request
+    /// parameters alone until a peer's usage has followed them.
+    pub(crate) fn await_usage(&mut self, bucket: &mut OpenBucket<'_>) {
+        let Some(full) = self.advance(bucket).filter(|it| it.missing() == 0) else { return };
+        let growth = full.usage.spent.growth(full.parameters, 0);
+        if let Some(&level) = full.parameters.level()
+            && self.book(bucket, growth)
+        {
+            bucket.record.usage.spent.set_missing(&level, self.now.ns, 0);
+        }
+    }
+
     /// Like [`Self::set_terms`], for a detached bucket.
     pub(crate) fn assume_terms(&mut self, bucket: &mut OpenBucket<'_>, terms: Terms) {
         let own = quota_of(terms);

@@ -12,6 +12,9 @@ pub(super) const EVICTION_POSITIONS: usize = 64;
 /// The least time between two coolings. Cooling forgets a small rest of demand, and the ceiling
 /// assumes that this happens at most once a second.
 const COOL_EVERY_NS: u64 = 1_000_000_000;
+/// A member keeps the per-request parameters of a full bucket this long. A peer sends them one
+/// frame ahead of its usage, and is lost within three seconds if that frame does not come.
+const TERMS_GRACE_NS: u64 = 3_000_000_000;
 
 /// What one step of the sweep did.
 pub(super) struct SweepStep {
@@ -64,10 +67,13 @@ pub(super) fn could_evict(shard: &Shard, now_ns: u64, plan: &Plan) -> bool {
 fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<BucketId> {
     let (id, RecordPeek { own, full_at, count, hot, unreplicated }) = shard.table.peek(position)?;
     let parameters = own.and_then(Allowance::parameters).or_else(|| plan.parameters_of(id));
+    let has_terms = own.and_then(Allowance::terms).is_some();
     let is_idle = match (full_at, count.as_deref(), parameters.map(|it| &it.algorithm)) {
-        (None, None, _) => hot.is_none() && own.and_then(Allowance::terms).is_some(),
+        (None, None, _) => hot.is_none() && has_terms,
         (Some(full_at), _, Some(Algorithm::Level(level))) => {
-            TokenBucket::missing(full_at, level.tick(now_ns)) == 0
+            let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
+            let has_grace = has_terms && shard.peers.is_some();
+            is_full(now_ns) && (!has_grace || is_full(now_ns.wrapping_sub(TERMS_GRACE_NS)))
         }
         (_, Some(count), Some(Algorithm::Count(counter))) => counter.is_idle(count, now_ns),
         _ => true,

@@ -1,7 +1,7 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
 use limiter::replication::{BatchPlace, ChunkScope, PARTS, Sender};
-use limiter::{Accuracy, Limit, Op, Quota, Reason, Request};
+use limiter::{Accuracy, Limit, Op, Plan, Quota, Rate, Reason, Request, Terms, Unmatched};
 
 use super::Group;
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};
@@ -212,7 +212,7 @@ fn a_window_has_no_level_to_correct() {
 #[test]
 fn a_delta_of_a_removed_rule_leaves_the_new_rules_bucket_alone() {
     let limit = |name| Limit::new(name, bucket(100, 1, HOUR));
-    let plan = |name| limiter::Plan::compile(vec![limit(name)], limiter::Unmatched::Allow).unwrap();
+    let plan = |name| Plan::compile(vec![limit(name)], Unmatched::Allow).unwrap();
     let group = Group::of_all(2, &[limit("other"), limit("l")]);
     let node = &group.nodes[0];
     assert_eq!(group.passes(0, START, "k", 1), 1);
@@ -257,4 +257,30 @@ fn a_batch_that_only_the_peer_has_expired_is_no_refund_in_a_merge() {
     own.merge(now_ns, chunk, |_| true, Some);
     // The sums cannot show the peer's last unit.
     assert_eq!(group.left(now_ns, "alice")[1], 79);
+}
+
+/// The sweep took the bucket for idle and dropped its parameters, so the usage was lost.
+#[test]
+fn a_sweep_keeps_per_request_parameters_until_their_usage_arrives() {
+    let group = Group::of_all(2, &[]);
+    for node in &group.nodes {
+        let plan = Plan::compile(Vec::new(), Unmatched::Allow).unwrap().with_carried();
+        node.replace(START, plan).unwrap();
+    }
+    let [own, peer] = &group.nodes[..] else { unreachable!() };
+    let terms = Terms { rate: Rate { count: 1, period_ns: HOUR }, burst: 16 };
+    let request = Request::check(b"", b"k").with_terms(terms);
+    // The second time, the peer still has the bucket, which has long been full.
+    for now_ns in [START, START + 2 * HOUR] {
+        own.decide(now_ns, &request).unwrap();
+        let deltas = group.due(0, now_ns);
+        let announced = own.replica().request_parameters(now_ns, deltas.iter().map(|it| it.bucket));
+        peer.replica().receive_request_parameters(now_ns, &announced);
+        peer.sweep(now_ns + SECOND, peer.sweep_round());
+        group.deliver(0, now_ns + SECOND, &deltas);
+        let peeked = peer.decide(now_ns + SECOND, &request.clone().with_op(Op::Peek)).unwrap();
+        assert_eq!(peeked.verdict.remaining, Some(15));
+    }
+    peer.sweep(START + 4 * HOUR, peer.sweep_round());
+    assert_eq!(peer.usage().entries, 0);
 }
