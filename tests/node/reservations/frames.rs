@@ -144,11 +144,12 @@ fn a_reserve_beyond_the_nodes_share_is_deferred_and_keeps_its_place_in_the_frame
     let nodes = Fleet::new(&["a", "b"], TOKENS).start();
     fleet::await_connected(&nodes);
     for listener in Listener::FRAMES {
-        let request = Request { details: true, ..tokens(listener.label(), 4_000) };
+        let request = Request { details: true, ..tokens(listener.label(), 4_900) };
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, 1);
         writer.want_headers(true);
-        // The node's share covers the first reserve. The same one passes again only if it may wait.
+        // The node's share covers the first reserve. The same one passes again only if it may wait:
+        // no share covers nearly all of the rest, even if the peer acknowledges in between.
         for max_wait_us in [1_000_000, 0, 1_000_000] {
             writer.reserve(&request, &ReserveOptions::default(), Some(max_wait_us)).unwrap();
         }
@@ -166,7 +167,7 @@ fn a_reserve_beyond_the_nodes_share_is_deferred_and_keeps_its_place_in_the_frame
             [granted, (Reason::Share, false), granted, checked]
         );
         assert_eq!(answers[2].details.len(), 1);
-        assert!(answers[2].header_values().unwrap().state.starts_with("\"tokens\";r=2000;"));
+        assert!(answers[2].header_values().unwrap().state.starts_with("\"tokens\";r=200;"));
     }
 }
 
