@@ -4,7 +4,7 @@ use limiter::replication::UplinkCounts;
 
 /// A table that is this full takes no further marks, so reservations return no units.
 pub const MARKS_PERCENT_MAX: u64 = 50;
-/// A table that is this full takes no further keys. The rest is for their logs to grow in.
+/// A table that is this full takes only listed keys, and each limit's part of a margin.
 pub const KEYS_PERCENT_MAX: u64 = 75;
 
 /// The voters, as one member sees them.

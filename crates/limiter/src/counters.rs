@@ -74,6 +74,7 @@ pub(crate) enum RuleEvent {
     Debit,
     Refund,
     Units,
+    Evicted,
     ShareDenied,
 }
 
@@ -120,6 +121,10 @@ impl RuleCounters {
     pub(crate) fn sample_all(&self) {
         self.allowed.bound.store(u64::MAX, Ordering::Relaxed);
         self.denied.bound.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    pub(crate) fn evicted(&self) -> u64 {
+        self.events.sum(RuleEvent::Evicted as usize)
     }
 
     pub(crate) fn near_limit(&self) -> u64 {

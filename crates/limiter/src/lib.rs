@@ -85,4 +85,5 @@ pub use plan::{
 #[doc(hidden)]
 pub use released::*;
 pub use state::StoreConfig;
+pub use store::Occupancy;
 pub use top::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};

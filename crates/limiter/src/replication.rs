@@ -8,13 +8,13 @@ pub use crate::history::HistoryGuard;
 pub use crate::keeper::{LedgerHandle, SlotRestoration};
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
-    ChunkScope, Closing, Delta, EXACT_LOG_MAX, ExactTable, ExactUsage, HOLDS_MAX, LedgerPart,
-    LedgerReader, LoadCounts, LoadMode, Loss, MEMBERS_MAX, Members, MergeBase, MergeChunk,
-    ORIGINS_MAX, OriginVersion, PARTS, PartSet, ReservationExpiry, ReservationRecord, RoundTrip,
-    SEGMENT_BITS, SaveScope, SavedBucket, SavedHistory, SavedUsage, Sender, ShareCounts,
-    SnapshotEntry, StorePart, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket, TakeOp, TakenBucket,
-    TickParameters, VersionVector, View, ViewMember, When, member_id, part_of, rendezvous,
-    segment_end, segment_start,
+    BucketOwner, ChunkScope, Closing, Delta, EXACT_LISTED_PERCENT, EXACT_LOG_MAX, ExactTable,
+    ExactUsage, HOLDS_MAX, LedgerPart, LedgerReader, LoadCounts, LoadMode, Loss, MEMBERS_MAX,
+    Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, PARTS, PartSet, ReservationExpiry,
+    ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
+    Sender, ShareCounts, SnapshotEntry, StorePart, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket,
+    TakeOp, TakenBucket, TickParameters, VersionVector, View, ViewMember, When, member_id, part_of,
+    rendezvous, segment_end, segment_start,
 };
 pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
 pub use crate::replica::Replica;

@@ -8,7 +8,7 @@ use crate::model::{
 };
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
-use crate::store::{LockedShard, OpenBucket, SavedPart};
+use crate::store::{Claim, LockedShard, OpenBucket, SavedPart};
 
 /// The buckets that a load visits under one lock at most.
 const LOAD_MAX: usize = 256;
@@ -92,6 +92,7 @@ impl<'l> Saver<'l> {
         };
         for run in buckets.chunks(LOAD_MAX).flat_map(|chunk| chunk.chunk_by(is_same_shard)) {
             let mut shard = plan.lock(now_ns, run[0].hash);
+            shard.claim = Claim::Load;
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
             for saved in run {
@@ -112,6 +113,7 @@ impl<'l> Saver<'l> {
                 });
                 counts.dropped += u64::from(!is_loaded);
             }
+            counts.dropped += shard.shed;
         }
         counts
     }
@@ -206,7 +208,7 @@ fn load(
     if mode != LoadMode::Replace && !is_published {
         spent = usage.spent.larger(spent, parameters, shard.now);
     }
-    let growth = spent.footprint().beyond(usage.spent.footprint());
+    let growth = spent.footprint().beyond(usage.spent.footprint() + usage.kept_entry());
     let has_room = shard.book(bucket, growth);
     if has_room && is_published {
         let usage = PublishedUsage { total: spent, apart: Vec::new() };
@@ -214,6 +216,8 @@ fn load(
     }
     if has_room {
         bucket.record.usage.spent = spent;
+    } else {
+        shard.note_gap(bucket);
     }
     has_room
 }

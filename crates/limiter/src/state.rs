@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
@@ -16,7 +16,7 @@ use crate::plan::{
     ActivePlan, Bans, BucketHasher, CustomerTable, Listing, Names, OpaqueAddress, Plan,
     ReplaceError, Replaced,
 };
-use crate::store::{LockedShard, Store};
+use crate::store::{LockedShard, Store, StoreBounds};
 use crate::top::HeavyHitters;
 use crate::uplink::Uplink;
 
@@ -41,6 +41,13 @@ impl StoreConfig {
     pub fn new(memory_bytes: u64, secret: [u8; 16]) -> Self {
         Self { memory_bytes, entries_max: None, when_full: WhenFull::Overflow, secret }
     }
+
+    /// Returns how much the listed keys of `plan` need, in percent of the most that such a store
+    /// sets aside for them. Above 100, other keys can take their room.
+    pub fn listed_percent(&self, plan: &Plan, is_member: bool) -> u64 {
+        let Self { memory_bytes, entries_max, .. } = *self;
+        StoreBounds { memory_bytes, entries_max, is_member }.listed_percent(plan)
+    }
 }
 
 /// The initial cluster settings of a member's limiter.
@@ -56,7 +63,7 @@ pub struct ShareConfig {
 pub(crate) struct LimiterState {
     plan: ArcSwap<ActivePlan>,
     /// The generation of `plan`, which is cheaper to read here.
-    generation: AtomicU64,
+    generation: AtomicU32,
     /// A reload locks this exclusively while it converts buckets. See [`PinnedPlan`].
     pin: RecursiveRwLock<()>,
     /// Only one reload runs at a time.
@@ -90,18 +97,19 @@ impl LimiterState {
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
         let (space, names) = (store.space_for(&plan), Names::default());
         let hasher = BucketHasher::new(&config.secret);
+        let plan = store.with_budget(ActivePlan::first(plan, space, &names, &hasher), &hasher);
         Self {
             has_per_request_space: AtomicBool::new(plan.uses_per_request()),
-            plan: ArcSwap::from_pointee(ActivePlan::first(plan, space, &names, &hasher)),
-            generation: AtomicU64::new(0),
+            plan: ArcSwap::from_pointee(plan),
+            generation: AtomicU32::new(0),
             pin: RecursiveRwLock::new(()),
             reloading: Mutex::new(()),
             bans: ArcSwap::default(),
             has_bans: AtomicBool::new(false),
             names,
             hasher,
+            ledger: Ledger::new(&config.secret, member, store.reserved.clone()),
             store,
-            ledger: Ledger::new(&config.secret, member),
             history: SharedHistory::new(config.memory_bytes),
             when_full: config.when_full,
             counters: EventCounters::default(),
@@ -172,6 +180,7 @@ impl LimiterState {
     }
 
     fn activate(&self, now_ns: u64, new: ActivePlan) {
+        let new = self.store.with_budget(new, &self.hasher);
         let (new, _exclusive) = (Arc::new(new), self.pin.write());
         self.plan.store(Arc::clone(&new));
         self.generation.store(new.generation, Ordering::Relaxed);

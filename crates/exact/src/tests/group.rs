@@ -365,6 +365,25 @@ fn a_full_table_denies_new_keys_until_rows_expire_and_forgets_none() {
 }
 
 #[test]
+fn a_flooded_limit_leaves_room_in_the_table_for_another() {
+    simulate(async {
+        let mut fleet = Fleet::new(1, 3, &[LOGINS, LOGINS], None);
+        fleet.settings.table_bytes_max = 32 << 10;
+        fleet.heal();
+        fleet.whole().await;
+        let mut admitted = [0, 0];
+        for (limit, key) in (0..2).flat_map(|limit| (0..400).map(move |key| (limit, key))) {
+            admitted[limit] +=
+                u32::from(fleet.check(ASKER, (limit, key), 1).await == Some(Reason::Ok));
+        }
+        assert!(
+            (150..175).contains(&admitted[0]) && (10..20).contains(&admitted[1]),
+            "{admitted:?}"
+        );
+    });
+}
+
+#[test]
 fn a_key_that_is_checked_under_a_slower_limit_keeps_its_usage_for_that_limit() {
     simulate(async {
         let mut fleet =

@@ -8,11 +8,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use limiter::replication::{ExactTable, ExactUsage, TakeClock, TakenBucket};
+use limiter::Plan;
+use limiter::replication::{
+    BucketOwner, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, TakeClock, TakenBucket,
+};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
 
+use super::margin::TableMargin;
 use super::running::Voter;
 use crate::context::{Context, LOG_TARGET};
 use crate::rules::{CLOCK_SPREAD_NS_MAX, Rule, Rules};
@@ -24,6 +29,8 @@ use crate::table::{Table, bytes_of, end_ns};
 const ENTRY_BYTES_MAX: u64 = 1 << 20;
 /// A larger step of the wall clock ends the epoch, so that windows follow it.
 const CLOCK_STEP_NS_MAX: u64 = 100_000_000;
+/// Shadow limits grow only in a table that is less full, so they never cost a mark by themselves.
+const SHADOW_PERCENT_MAX: u64 = 25;
 
 type TakesQueue = mpsc::Receiver<(Arc<str>, Takes)>;
 
@@ -67,6 +74,8 @@ struct Epoch<'v> {
     /// Unix time minus monotonic time, wrapping.
     clock_offset_ns: u64,
     has_warned: AtomicBool,
+    /// Present while the table is nearly full.
+    margin: Mutex<Option<TableMargin>>,
 }
 
 impl<'v> Epoch<'v> {
@@ -80,6 +89,7 @@ impl<'v> Epoch<'v> {
             number: 0,
             clock_offset_ns: unix_ns.wrapping_sub(now_ns),
             has_warned: AtomicBool::new(false),
+            margin: Mutex::default(),
         };
         if voter.rules.has(Rule::Barrier) {
             epoch.number = epoch.commit(Proposal::Barrier(unix_ns)).await?;
@@ -126,6 +136,8 @@ impl<'v> Epoch<'v> {
         let (state, bytes_max) = (state.lock(), context.settings.borrow().table_bytes_max);
         let mut draft = Draft {
             table: &state.table,
+            plan: &context.host.limiter().plan(),
+            margin: &self.margin,
             rules,
             epoch: self.number,
             unix_ns,
@@ -133,6 +145,7 @@ impl<'v> Epoch<'v> {
             bytes: 0,
             bytes_max,
             lacks_room: false,
+            needs_sweep: false,
         };
         let (mut answers, mut next) = (Vec::new(), Some(first));
         while let Some((from, Takes { id, sender_ns, takes })) = next {
@@ -148,7 +161,7 @@ impl<'v> Epoch<'v> {
             tracing::warn!(target: LOG_TARGET, rows, "the voters' table is nearly full and turns away new rows; raise `max` in [memory] on the voters");
         }
         // Only an entry sweeps the table, so a full one needs entries even without rows.
-        let is_needed = !draft.rows.is_empty() || draft.lacks_room;
+        let is_needed = !draft.rows.is_empty() || draft.lacks_room || draft.needs_sweep;
         (
             answers,
             is_needed
@@ -185,6 +198,8 @@ impl<'v> Epoch<'v> {
 /// The committed table with the rows of the next entry on top.
 struct Draft<'d> {
     table: &'d Table,
+    plan: &'d Plan,
+    margin: &'d Mutex<Option<TableMargin>>,
     rules: &'d Rules,
     epoch: u64,
     unix_ns: u64,
@@ -193,15 +208,40 @@ struct Draft<'d> {
     bytes: u64,
     bytes_max: u64,
     lacks_room: bool,
+    /// A shadow limit has found no room, which is no reason for a warning.
+    needs_sweep: bool,
 }
 
 impl Draft<'_> {
+    /// The bytes that are left until `percent` of the bound is in use.
+    fn room_below(&self, percent: u64) -> u64 {
+        self.bytes_max
+            .saturating_mul(percent)
+            .div_ceil(100)
+            .saturating_sub(self.table.bytes + self.bytes)
+    }
+
     /// Whether less than `percent` of the bound is in use.
     fn is_below(&mut self, percent: u64) -> bool {
-        let is_below =
-            (self.table.bytes + self.bytes) * 100 < self.bytes_max.saturating_mul(percent);
+        let is_below = self.room_below(percent) > 0;
         self.lacks_room |= !is_below;
         is_below
+    }
+
+    /// Whether a row of `limit` that no table lists may take `growth` more bytes.
+    fn admits(&mut self, (limit, hash): (u16, u64), growth: u64) -> bool {
+        let mut margin = self.margin.lock();
+        if self.is_below(KEYS_PERCENT_MAX) {
+            *margin = None;
+            return true;
+        }
+        let free = self.room_below(100 - EXACT_LISTED_PERCENT);
+        *margin = margin.take().or_else(|| TableMargin::new(self.plan, free));
+        let bytes_of = |hash| self.read(hash).map_or(0, |(usage, _)| usage.table_bytes() as u64);
+        match &mut *margin {
+            Some(margin) => free > 0 && margin.admits((limit, hash), growth, bytes_of),
+            None => bytes_of(hash) > 0 && self.is_below(100),
+        }
     }
 }
 
@@ -227,8 +267,17 @@ impl ExactTable for Draft<'_> {
         life_ns > 0 && row.is_some_and(|row| end_ns(row) < self.unix_ns.saturating_add(life_ns))
     }
 
-    fn has_room(&mut self, hash: u64) -> bool {
-        self.is_below(if self.read(hash).is_some() { 100 } else { KEYS_PERCENT_MAX })
+    fn has_room(&mut self, hash: u64, owner: BucketOwner) -> bool {
+        let growth = self.read(hash).map_or(ExactUsage::NOTHING.table_bytes(), |it| it.0.growth());
+        match owner {
+            _ if growth == 0 => true,
+            BucketOwner::Listed => self.is_below(100),
+            BucketOwner::Limit(limit) => self.admits((limit, hash), growth as u64),
+            BucketOwner::Shadow => {
+                self.needs_sweep |= self.room_below(SHADOW_PERCENT_MAX) == 0;
+                !self.needs_sweep
+            }
+        }
     }
 
     /// Marks must not crowd out keys.

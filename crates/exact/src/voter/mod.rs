@@ -10,6 +10,7 @@
 mod election;
 mod founding;
 mod lead;
+mod margin;
 mod membership;
 mod running;
 

@@ -2,14 +2,21 @@
 
 use std::ops::{Add, Sub};
 
+use crate::model::BucketId;
+
 /// Memory is measured in cells. A cell is what a level takes in a table at its maximum load.
 pub(crate) const CELL_BYTES: usize = 25;
 /// The cells of a window or log, without the times of a log. Most windows take only one, but
 /// each must be able to outgrow its entry.
 pub(crate) const COUNT_CELLS: u32 = 4;
+/// The hot states of a shard may take its free cells, and this much more. They last only seconds,
+/// so they never deny a bucket its cells.
+const HOT_BYTES: usize = 80 << 10;
+/// About the [`Footprint::hot_bytes`] of a bucket with an earmark.
+const EARMARKED_BYTES: usize = 400;
 
 /// The capacity of one shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Space {
     pub(crate) entries: u32,
     pub(crate) cells: u32,
@@ -23,6 +30,8 @@ pub(crate) struct Footprint {
     pub(crate) cells: u32,
     /// Memory of variable size, which takes further cells.
     pub(crate) heap_bytes: u32,
+    /// What hot states take beyond their rows, mostly for earmarks.
+    pub(crate) hot_bytes: u32,
     /// Hot buckets.
     pub(crate) hot: u16,
     /// Buckets with unreplicated usage.
@@ -31,16 +40,20 @@ pub(crate) struct Footprint {
 
 impl Footprint {
     pub(crate) const NONE: Self =
-        Self { entries: 0, cells: 0, heap_bytes: 0, hot: 0, unreplicated: 0 };
+        Self { entries: 0, cells: 0, heap_bytes: 0, hot_bytes: 0, hot: 0, unreplicated: 0 };
     pub(crate) const LEVEL: Self = Self { entries: 1, cells: 1, ..Self::NONE };
     pub(crate) const COUNT: Self = Self { entries: 1, cells: COUNT_CELLS, ..Self::NONE };
-    pub(crate) const HOT: Self = Self { hot: 1, ..Self::NONE };
     pub(crate) const UNREPLICATED: Self = Self { unreplicated: 1, ..Self::NONE };
 
     /// A peer can claim any size. Beyond a gibibyte it fits no shard, so the value stops there.
     #[expect(clippy::cast_possible_truncation, reason = "the value is capped")]
     pub(crate) fn heap(bytes: usize) -> Self {
         Self { heap_bytes: bytes.min(1 << 30) as u32, ..Self::NONE }
+    }
+
+    /// A hot state with `bytes` of variable size.
+    pub(crate) fn hot(bytes: usize) -> Self {
+        Self { hot: 1, hot_bytes: Self::heap(bytes).heap_bytes, ..Self::NONE }
     }
 
     /// The memory that this takes beyond `other`.
@@ -54,8 +67,24 @@ impl Footprint {
     }
 
     pub(crate) fn fits(self, space: Space) -> bool {
-        let bytes = self.cells as usize * CELL_BYTES + self.heap_bytes as usize;
-        self.entries <= space.entries && bytes <= space.cells as usize * CELL_BYTES
+        self.entries <= space.entries && self.bytes() <= space.cells as usize * CELL_BYTES
+    }
+
+    /// The memory that counts against the cells of a shard.
+    pub(crate) fn bytes(self) -> usize {
+        self.cells as usize * CELL_BYTES + self.heap_bytes as usize
+    }
+
+    /// How many more hot states fit beside it, if each has an earmark.
+    pub(crate) fn hot_room(self, space: Space) -> usize {
+        let free = (space.cells as usize * CELL_BYTES).saturating_sub(self.bytes());
+        (HOT_BYTES + free).saturating_sub(self.hot_bytes as usize) / EARMARKED_BYTES
+    }
+
+    /// Whether [`Self::hot_room`] is surely above an eighth of a shard's rows.
+    #[inline(always)]
+    pub(crate) fn has_few_hot_bytes(self) -> bool {
+        (self.hot_bytes as usize) < HOT_BYTES / 2
     }
 
     /// Its cells, including those that its memory of variable size takes.
@@ -79,6 +108,7 @@ impl Add for Footprint {
             entries: self.entries + other.entries,
             cells: self.cells + other.cells,
             heap_bytes: self.heap_bytes + other.heap_bytes,
+            hot_bytes: self.hot_bytes + other.hot_bytes,
             hot: self.hot + other.hot,
             unreplicated: self.unreplicated + other.unreplicated,
         }
@@ -94,6 +124,7 @@ impl Sub for Footprint {
             entries: self.entries - other.entries,
             cells: self.cells - other.cells,
             heap_bytes: self.heap_bytes - other.heap_bytes,
+            hot_bytes: self.hot_bytes - other.hot_bytes,
             hot: self.hot - other.hot,
             unreplicated: self.unreplicated - other.unreplicated,
         }
@@ -101,13 +132,15 @@ impl Sub for Footprint {
 }
 
 /// What one bucket needs to know of its shard before it grows.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct Headroom<'a> {
     pub(crate) space: &'a Space,
     /// The footprint of the shard.
     pub(crate) used: &'a Footprint,
     /// The part of `used` that is booked for this bucket.
     pub(crate) booked: &'a Footprint,
+    /// `None` means that the bucket may take whatever is free.
+    pub(crate) rationing: Option<&'a dyn Rationing>,
 }
 
 impl Headroom<'_> {
@@ -115,4 +148,20 @@ impl Headroom<'_> {
     pub(super) fn others(self) -> Footprint {
         *self.used - *self.booked
     }
+}
+
+/// Divides the last room of a shard among the owners of its buckets, which only the store knows.
+pub(crate) trait Rationing {
+    /// Whether the bucket `id` may take the shard's footprint from `before` to `after`.
+    fn grants(&self, id: BucketId, before: Footprint, after: Footprint) -> bool;
+
+    /// Whether it may have one of the `free` rows of `kind`, of which `taken` are in use.
+    fn grants_row(&self, id: BucketId, kind: RowKind, taken: usize, free: usize) -> bool;
+}
+
+/// The replication state that a member has a bounded number of rows for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RowKind {
+    Hot,
+    Unreplicated,
 }

@@ -26,6 +26,7 @@ mod peer_parameters;
 mod peers;
 mod record;
 mod replicated;
+mod reserved;
 mod saved;
 mod share;
 mod spent;
@@ -36,7 +37,9 @@ mod unreplicated;
 
 pub(crate) use bare::{BareBucket, BareLevel, BareUsage, BareWindow};
 pub(crate) use earmark::{CheckTurn, PlaceId};
-pub(crate) use footprint::{CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Space};
+pub(crate) use footprint::{
+    CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Rationing, RowKind, Space,
+};
 pub(crate) use group::GroupView;
 pub(crate) use hot::HotState;
 pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
@@ -45,6 +48,7 @@ pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
 pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket, level_excess};
+pub(crate) use reserved::{ReservedBuckets, ReservedGuard};
 pub(crate) use saved::UsageParts;
 pub(crate) use share::{Share, has_plenty};
 pub(crate) use spent::Spent;

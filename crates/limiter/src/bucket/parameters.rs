@@ -134,6 +134,11 @@ impl Parameters {
         (1..=self.capacity).contains(&cost)
     }
 
+    /// Whether eviction may forget `ticks` of usage: at most half of the capacity, and no slots.
+    pub(crate) fn is_light(&self, ticks: i128) -> bool {
+        2 * ticks <= self.full() && !self.counter().is_some_and(Counter::has_slots)
+    }
+
     /// The most units that one debit can take: a full bucket and the maximum debt.
     pub(crate) fn debit_max(&self) -> u64 {
         self.capacity.saturating_mul(2)

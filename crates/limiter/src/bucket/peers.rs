@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::earmark::PlaceId;
+use super::footprint::{Footprint, Space};
 use super::group::GroupView;
 use super::sync_state::SyncState;
 use super::tally::{Tallies, Tally};
@@ -60,10 +61,16 @@ impl ShardPeers {
         self.group.is_undisturbed() && self.sync.is_alive(now_ns)
     }
 
-    /// Whether a shard with this many `hot` buckets has room for another, or for a tally.
+    /// The hot buckets and tallies of a shard that has `used`.
     #[inline(always)]
-    pub(crate) fn has_row(&self, hot: u16) -> bool {
-        usize::from(hot) + self.tallies.len() < self.rows_max.into()
+    pub(crate) fn hot_rows(&self, used: Footprint) -> usize {
+        usize::from(used.hot) + self.tallies.len()
+    }
+
+    /// How many more of them fit.
+    #[inline]
+    pub(crate) fn free_rows(&self, used: Footprint, space: Space) -> usize {
+        usize::from(self.rows_max).saturating_sub(self.hot_rows(used)).min(used.hot_room(space))
     }
 
     #[inline]

@@ -119,14 +119,30 @@ impl BucketUsage {
         self.unreplicated.take_if(|it| it.is_replicated());
     }
 
+    /// The additional memory that `units` more in the common level would take.
+    #[inline]
+    pub(crate) fn growth(&self, parameters: &Parameters, units: u64) -> Footprint {
+        let growth = self.spent.growth(parameters, units);
+        if self.unreplicated.is_some() { growth.beyond(self.kept_entry()) } else { growth }
+    }
+
+    /// The entry that is kept free for the unreplicated usage, which will join the common level.
+    pub(crate) fn kept_entry(&self) -> Footprint {
+        let alone = self.unreplicated.as_deref().filter(|_| self.spent.is_nothing());
+        alone.map_or(Footprint::NONE, Unreplicated::entry)
+    }
+
     #[inline]
     pub(crate) fn footprint(&self) -> Footprint {
         let mut footprint = self.spent.footprint();
         if let Some(hot) = &self.hot {
-            footprint = footprint + Footprint::HOT + Footprint::heap(hot.heap_bytes());
+            footprint = footprint + Footprint::hot(hot.heap_bytes());
         }
         if let Some(it) = &self.unreplicated {
-            footprint = footprint + Footprint::UNREPLICATED + Footprint::heap(it.heap_bytes());
+            footprint = footprint
+                + Footprint::UNREPLICATED
+                + Footprint::heap(it.heap_bytes())
+                + self.kept_entry();
         }
         footprint
     }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::parameters::Parameters;
 use super::peer_parameters::LargerParameters;
+use crate::algorithm::Now;
 use crate::model::{BucketId, Freshness, RoundTrip, RuleNumber, ShareCounts, Wait, part_of};
 
 /// The values that a member's checks and its sync thread exchange.
@@ -47,6 +48,9 @@ pub struct SyncState {
     /// Freshness in the upper half, age in milliseconds in the lower.
     freshness: AtomicU64,
     events: [AtomicU64; EVENTS],
+    /// By rule: the Unix time until which dropped usage could count. The history takes these over.
+    new_gaps: Mutex<HashMap<RuleNumber, u64>>,
+    gaps_taken: AtomicU64,
     debt_permille: AtomicU64,
     /// The deepest debt in units, for each rule that had any.
     debts: Mutex<HashMap<RuleNumber, u64>>,
@@ -93,6 +97,8 @@ impl SyncState {
             whole_at_ns: AtomicU64::new(u64::MAX),
             freshness: AtomicU64::new((Freshness::Starting as u64) << 32),
             events: Default::default(),
+            new_gaps: Mutex::default(),
+            gaps_taken: AtomicU64::new(0),
             debt_permille: AtomicU64::new(0),
             debts: Mutex::default(),
             cut_parts: Mutex::default(),
@@ -281,6 +287,26 @@ impl SyncState {
 
     pub(crate) fn count(&self, event: SyncEvent) {
         self.events[event as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes that this node lacks usage of the bucket `id`, for want of room.
+    pub(crate) fn note_gap(&self, id: BucketId, parameters: &Parameters, now: Now) {
+        let mut gaps = self.new_gaps.lock();
+        let end_ns = gaps.entry(id.rule_number).or_default();
+        *end_ns = now.unix_ns.saturating_add(parameters.lifetime_ns()).max(*end_ns);
+    }
+
+    /// Takes the gaps that were noted since the last call. Returns the last end among those of the
+    /// rules that `matter`.
+    pub(crate) fn take_gap_end_ns(&self, matter: impl Fn(RuleNumber) -> bool) -> Option<u64> {
+        let end_ns = self.new_gaps.lock().drain().filter(|it| matter(it.0)).map(|it| it.1).max();
+        self.gaps_taken.fetch_add(end_ns.is_some().into(), Ordering::Relaxed);
+        end_ns
+    }
+
+    /// How often that has returned an end.
+    pub(crate) fn gaps_taken(&self) -> u64 {
+        self.gaps_taken.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_cut_return(&self, bucket: BucketId) {

@@ -1,6 +1,7 @@
 //! Usage that missing members may lack. It stays outside the common level during a partition, so
 //! that it comes off this group's partition quota in full.
 
+use super::footprint::Footprint;
 use super::parameters::Parameters;
 use super::ticks::saturated;
 use crate::algorithm::{Count, Counter, Now};
@@ -73,6 +74,11 @@ impl Unreplicated {
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
         self.count().map_or(0, |count| size_of::<Count>() + count.heap_bytes())
+    }
+
+    /// The entry that this usage needs in the common level.
+    pub(crate) fn entry(&self) -> Footprint {
+        if self.count.is_some() { Footprint::COUNT } else { Footprint::LEVEL }
     }
 
     /// The usage of a window or log, if there is any.

@@ -18,6 +18,8 @@ pub(super) struct Intent {
     pub(super) is_retry: bool,
     /// The debit belongs to a call that has passed, so it counts even if an operator denies the key.
     pub(super) is_settlement: bool,
+    /// The check is that of a reservation.
+    pub(super) is_reservation: bool,
     pub(super) terms: Option<Terms>,
 }
 
@@ -29,6 +31,7 @@ impl Intent {
         may_defer: false,
         is_retry: false,
         is_settlement: false,
+        is_reservation: false,
         terms: None,
     };
 

@@ -100,7 +100,8 @@ impl<'p> LoadedBucket<'p> {
 
     fn test(&mut self, table: &mut dyn ExactTable) {
         let TakeBucket { hash, cost, .. } = self.asked;
-        let is_full = || (!table.has_room(hash)).then_some((Reason::Full, UNKNOWN_WAIT));
+        let owner = self.rule.owner_of(hash);
+        let is_full = || (!table.has_room(hash, owner)).then_some((Reason::Full, UNKNOWN_WAIT));
         self.denial = self.local().test(cost).or_else(is_full);
     }
 
@@ -114,7 +115,9 @@ impl<'p> LoadedBucket<'p> {
             TakeOp::Check if !is_refused && self.denial.is_none() => {
                 self.local().commit(Op::Check, cost).units
             }
-            TakeOp::Debit if table.has_room(hash) => self.local().commit(Op::Debit, cost).units,
+            TakeOp::Debit if table.has_room(hash, self.rule.owner_of(hash)) => {
+                self.local().commit(Op::Debit, cost).units
+            }
             TakeOp::Refund => self.local().commit(Op::Refund, cost).units,
             TakeOp::Return { when, mark, mark_ns } => self.give_back(when, (mark, mark_ns), table),
             TakeOp::Debit => {

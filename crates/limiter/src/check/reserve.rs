@@ -125,7 +125,13 @@ pub(crate) fn check<'l>(
     }
     rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
     let details = requests.first().is_some_and(|first| first.details);
-    Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, callers, &rules, wanted))
+    Ok(decide(
+        stages,
+        Intent { details, may_defer, is_reservation: true, ..Intent::CHECK },
+        callers,
+        &rules,
+        wanted,
+    ))
 }
 
 /// The buckets of several requests that count another unit than their request's first. A commit
@@ -221,6 +227,11 @@ fn decide<'l: 'p, 'p>(
             }
         }
     }
+    // The ledger protects the buckets only from the grant on.
+    let mut evicting = rules.matches.iter().filter(|it| it.rule.evicts).peekable();
+    let reserved = &stages.state.store.reserved;
+    let _guard =
+        evicting.peek().is_some().then(|| reserved.protect(evicting.filter_map(|it| it.hash)));
     stages.unlock(intent.op, &rule_checks, shards);
 
     if let Some(ticket) = ticket {

@@ -204,8 +204,10 @@ pub(super) fn find_counting<'p>(
     rule_check.find_share(shard);
     let (state, parameters) = state.zip(rule_check.bucket.parameters()).expect("the bucket counts");
     let has_room = (state.has_entry
-        || shard.could_book(rule_check.bucket.record.usage.spent.growth(parameters, 1)))
-        && (!shard.replicates() || shard.replicated(&mut rule_check.bucket).can_be_hot());
+        || shard.could_book(id, rule_check.bucket.record.usage.growth(parameters, 1)))
+        && (!shard.replicates()
+            || rule_check.matched.rule.evicts
+            || shard.replicated(&mut rule_check.bucket).can_be_hot());
     if has_room || rule_check.terms(request.intent).is_some() {
         return Counted::Bucket(id, state);
     }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::bucket::ReservedBuckets;
 pub(crate) use record::NewReservation;
 pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable};
 
@@ -27,9 +28,9 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// `member` is this node's [`crate::replication::member_id`], if it is in a cluster.
-    pub(crate) fn new(secret: &[u8; 16], member: Option<u64>) -> Self {
+    pub(crate) fn new(secret: &[u8; 16], member: Option<u64>, reserved: ReservedBuckets) -> Self {
         Self {
-            table: Mutex::new(LedgerTable::new(secret, member)),
+            table: Mutex::new(LedgerTable::new(secret, member, reserved)),
             due_ns: AtomicU64::new(u64::MAX),
             is_full: AtomicBool::new(false),
             has_changes_for_peers: AtomicBool::new(false),

@@ -10,6 +10,7 @@ use super::feed::{LedgerFeed, LedgerFeeds};
 use super::ids::IdIssuer;
 use super::record::{NewReservation, cut_ttl_ns, ns};
 use crate::algorithm::Now;
+use crate::bucket::{ReservedBuckets, ReservedGuard};
 use crate::model::{
     Booking, BookingStage, BucketHold, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, LedgerPart,
     LedgerReader, ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX,
@@ -29,6 +30,7 @@ pub(crate) struct LedgerTable {
     /// All others, by the time at which they ended.
     ended: BTreeSet<(u64, ReservationId)>,
     ids: IdIssuer,
+    reserved: ReservedBuckets,
     /// While the other process of a restart is the keeper: the reservations with a settlement that
     /// waits for this one. See [`crate::replication::LedgerHandle::pause`].
     pub(crate) paused: Option<BTreeSet<ReservationId>>,
@@ -47,6 +49,8 @@ pub(crate) struct LedgerEntry {
     pub(crate) is_secondhand: bool,
     /// The entry's time in `open` or `ended`, once it has been there.
     place_ns: Option<u64>,
+    /// Keeps eviction from its buckets while it is open.
+    guard: Option<ReservedGuard>,
 }
 
 /// Where a change of a record comes from.
@@ -60,12 +64,12 @@ pub(crate) enum ChangeOrigin {
 
 impl LedgerEntry {
     pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
-        Box::new(Self { record, is_kept: false, is_secondhand: false, place_ns: None })
+        Box::new(Self { record, is_kept: false, is_secondhand: false, place_ns: None, guard: None })
     }
 }
 
 impl LedgerTable {
-    pub(super) fn new(secret: &[u8; 16], member: Option<u64>) -> Self {
+    pub(super) fn new(secret: &[u8; 16], member: Option<u64>, reserved: ReservedBuckets) -> Self {
         let mut feeds = LedgerFeeds::default();
         *feeds.of(LedgerReader::Peers) = member.map(|_| LedgerFeed::default());
         Self {
@@ -74,6 +78,7 @@ impl LedgerTable {
             open: BTreeSet::new(),
             ended: BTreeSet::new(),
             ids: IdIssuer::new(secret),
+            reserved,
             paused: None,
             feeds,
             counts: ReservationCounts {
@@ -149,6 +154,8 @@ impl LedgerTable {
             (false, Some(place_ns)) => change.map_or(place_ns, |_| now_ns),
         };
         entry.place_ns = Some(place_ns);
+        let hashes = entry.record.booking.holds.iter().map(|hold| hold.hash);
+        entry.guard = is_open.then(|| self.reserved.protect(hashes));
         if is_open { &mut self.open } else { &mut self.ended }.insert((place_ns, id));
         self.entries.insert(id, entry);
         // Two for one, so that a surplus shrinks.

@@ -3,6 +3,7 @@
 use super::Limiter;
 use crate::counters::Counts;
 use crate::plan::Plan;
+use crate::store::Occupancy;
 use crate::top::Top;
 
 /// Hashes of the active plan. They are keyed with the secret, so only the members of one cluster
@@ -25,6 +26,12 @@ impl Limiter {
     pub fn counts_of(&self, plan: &Plan) -> Counts {
         let rules = plan.rules().iter().map(|rule| rule.counters.as_ref().map(|it| it.read()));
         self.state.counters.read(rules.map(Option::unwrap_or_default).collect())
+    }
+
+    /// Returns how full the tables are, whatever the algorithms. This visits every shard and some
+    /// thousand buckets, so do not call it per request.
+    pub fn occupancy(&self) -> Occupancy {
+        self.state.store.occupancy(&self.state.plan())
     }
 
     /// Starts to keep the heavy hitters. Their minutes advance with [`Self::sweep`].

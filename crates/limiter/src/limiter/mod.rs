@@ -340,7 +340,7 @@ impl Limiter {
 
     /// Returns the generation of the active plan, which grows with each change.
     pub fn plan_number(&self) -> u64 {
-        self.state.plan().generation
+        self.state.plan().generation.into()
     }
 
     /// Returns a fingerprint of the secret. Limiters with equal fingerprints hash buckets

@@ -2,6 +2,7 @@
 
 use super::decision::{Reason, Wait};
 use super::delta::When;
+use super::owner::BucketOwner;
 use super::saved::SavedUsage;
 
 /// The most units of an exact sliding log. Every admitted check replicates the whole log.
@@ -100,7 +101,15 @@ impl ExactUsage {
         let times = if let SavedUsage::Log(times) = &self.0 { times.as_slice() } else { &[] };
         ROW_BYTES + size_of_val(times)
     }
+
+    /// Returns by how much one more check can raise that.
+    pub fn growth(&self) -> usize {
+        if let SavedUsage::Log(_) = self.0 { size_of::<(u64, u64)>() } else { 0 }
+    }
 }
+
+/// The part of the voters' table that only listed keys may use.
+pub const EXACT_LISTED_PERCENT: u64 = 5;
 
 /// The usage on which the leader decides.
 pub trait ExactTable {
@@ -111,8 +120,8 @@ pub trait ExactTable {
     /// Whether the table may drop the row of `hash` within `life_ns`, as after a change to a slower limit.
     fn expires_before(&self, hash: u64, life_ns: u64) -> bool;
 
-    /// Returns whether the bucket `hash` may get more usage.
-    fn has_room(&mut self, hash: u64) -> bool;
+    /// Returns whether the bucket `hash` of `owner` may get more usage.
+    fn has_room(&mut self, hash: u64, owner: BucketOwner) -> bool;
 
     /// Returns whether the mark of a reservation fits.
     fn has_room_for_mark(&mut self) -> bool;

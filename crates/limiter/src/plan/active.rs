@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
 
+use super::budget::MemoryBudget;
 use super::compiled::Plan;
 use super::customers::CustomerMoves;
 use super::identity::BucketHasher;
@@ -18,7 +19,7 @@ use crate::model::{BucketId, RULES_MAX, RuleNumber};
 pub(crate) struct ActivePlan {
     pub(crate) plan: Arc<Plan>,
     /// The number of plans that were active before.
-    pub(crate) generation: u64,
+    pub(crate) generation: u32,
     /// The longest time that a level may go unread before its ticks become ambiguous.
     pub(crate) horizon_ns: u64,
     /// The same for the previous plan.
@@ -27,6 +28,8 @@ pub(crate) struct ActivePlan {
     pub(crate) lifetime_ns: u64,
     /// The capacity of each shard, which depends on the algorithms in use.
     pub(crate) space: Space,
+    /// How the owners of the buckets divide that. The store sets it.
+    pub(crate) budget: MemoryBudget,
     /// The rules of the previous plan whose buckets must change.
     pub(crate) changes: HashMap<RuleNumber, RuleChange>,
     /// The customers whose buckets must change.
@@ -55,11 +58,12 @@ impl ActivePlan {
             rule.counters = Some(Arc::default());
             activate_customers(rule, hasher);
         }
+        plan.assign_owners();
         Self::unchanged(Arc::new(plan), 0, space)
     }
 
     /// A plan for which no bucket must change.
-    fn unchanged(plan: Arc<Plan>, generation: u64, space: Space) -> Self {
+    fn unchanged(plan: Arc<Plan>, generation: u32, space: Space) -> Self {
         let horizon_ns = plan.horizon_ns();
         Self {
             lifetime_ns: plan.all_parameters().map(Parameters::lifetime_ns).max().unwrap_or(0),
@@ -68,6 +72,7 @@ impl ActivePlan {
             horizon_ns,
             previous_horizon_ns: horizon_ns,
             space,
+            budget: MemoryBudget::default(),
             changes: HashMap::new(),
             moves: CustomerMoves::default(),
             rule_numbers: OnceLock::new(),
@@ -121,6 +126,7 @@ impl ActivePlan {
         replaced.removed = previous.len();
         changes.extend(previous.values().map(|(rule, _)| (rule.rule_number, RuleChange::Removed)));
         plan.assign_numbers(&rule_numbers);
+        plan.assign_owners();
         moves.sort();
         let next = Self::unchanged(Arc::new(plan), self.generation + 1, space);
         Ok((Self { previous_horizon_ns: self.horizon_ns, changes, moves, ..next }, replaced))

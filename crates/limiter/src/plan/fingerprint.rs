@@ -70,6 +70,9 @@ impl Plan {
             if rule.on_expiry() == OnExpiry::Return {
                 encoder.number(1);
             }
+            if rule.evicts() {
+                encoder.number(2);
+            }
             encoder.hash()
         };
         self.rules().iter().map(of_rule).collect()

@@ -1,6 +1,7 @@
 //! The compiled limits: which rules apply to a request, and which bucket each rule counts it in.
 
 mod active;
+mod budget;
 mod compile;
 mod compiled;
 mod customers;
@@ -13,11 +14,13 @@ mod matching;
 mod names;
 mod naming;
 mod other_buckets;
+mod owners;
 mod rule;
 mod template;
 
 pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
+pub(crate) use budget::MemoryBudget;
 pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
 pub use customers::{

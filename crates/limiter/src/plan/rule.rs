@@ -9,8 +9,8 @@ use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::model::{
-    Accuracy, DEFAULT_UNIT, Limit, Missing, OnExpiry, Quota, Request, RuleNumber, TickParameters,
-    WhenIsolated,
+    Accuracy, BucketOwner, DEFAULT_UNIT, Limit, Missing, OnExpiry, Quota, Request, RuleNumber,
+    TickParameters, WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -24,6 +24,7 @@ pub struct RuleAt {
 
 /// One compiled limit or override.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct Rule {
     pub(crate) name: String,
     /// See [`Self::label`].
@@ -51,6 +52,10 @@ pub struct Rule {
     pub(crate) is_exact: bool,
     /// The rule is exact and this node is a member, so the leader has its buckets.
     pub(crate) is_remote: bool,
+    /// See [`Self::evicts`].
+    pub(crate) evicts: bool,
+    /// The owner of the buckets that no table lists. It is set when the plan becomes active.
+    pub(crate) owner: BucketOwner,
     /// The [`unit_id`] of `unit`.
     pub(crate) unit_id: u64,
     /// The cost of a request that names no costs.
@@ -87,6 +92,8 @@ impl Rule {
             on_expiry: OnExpiry::default(),
             is_exact: false,
             is_remote: false,
+            evicts: false,
+            owner: BucketOwner::Limit(rule_number),
             unit_id: unit_id(limit.unit.as_bytes()),
             default_cost: u64::from(limit.unit == DEFAULT_UNIT),
         }
@@ -200,6 +207,23 @@ impl Rule {
     /// Returns whether the rule belongs to an exact limit. See [`crate::Plan::with_exact`].
     pub fn is_exact(&self) -> bool {
         self.is_exact
+    }
+
+    /// Returns whether the rule's limit evicts. See [`crate::Plan::with_eviction`].
+    pub fn evicts(&self) -> bool {
+        self.evicts
+    }
+
+    /// Returns how many of the rule's buckets were evicted while they had usage.
+    pub fn evicted_count(&self) -> u64 {
+        self.counters.as_ref().map_or(0, |it| it.evicted())
+    }
+
+    /// The owner of the bucket `hash`.
+    #[inline]
+    pub(crate) fn owner_of(&self, hash: u64) -> BucketOwner {
+        let is_listed = !self.shadow && self.customer_plan(hash).is_some();
+        if is_listed { BucketOwner::Listed } else { self.owner }
     }
 
     /// Whether admitted requests get a delay.

@@ -28,6 +28,7 @@ impl Replica<'_> {
         theirs: &VersionVector,
         scope: ChunkScope,
     ) -> MergeChunk {
+        self.extend_gap(now_ns, 0);
         let (vector, end) = self.history.with(|history| history.origins.run(&parts));
         let is_enough = theirs.can_catch_up(&vector, self.horizon_ns(now_ns));
         let scope = if is_enough { scope } else { ChunkScope::All };
@@ -133,7 +134,13 @@ impl Replica<'_> {
                 // In a comparison, the late rows are so new that both sums are exact. The larger
                 // wins.
                 let is_comparison = chunk.scope == ChunkScope::Lasting && base == MergeBase::Either;
-                let base = if is_comparison { MergeBase::Fork } else { base };
+                // A state with a gap must not replace usage that the other one has.
+                let has_gap = match base {
+                    MergeBase::Theirs => self.is_gap_in(now_ns, &chunk.vector),
+                    MergeBase::Own => self.is_gap_in(now_ns, &own),
+                    MergeBase::Either | MergeBase::Fork => false,
+                };
+                let base = if is_comparison || has_gap { MergeBase::Fork } else { base };
                 let run = PartMerge { parts: parts.start..end, own: &own, chunk: &chunk, base };
                 let new_rows = self.merge_buckets(now_ns, &run, &is_shared);
                 self.history.with(|history| {
@@ -214,10 +221,16 @@ impl Replica<'_> {
                 let demand =
                     entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
                 if merged.is_some() || demand.is_some() {
-                    let units = entries
-                        .iter()
-                        .map(|it: &SnapshotEntry| it.missing.saturating_add(it.unreplicated));
-                    shard.with_room(*id, units.fold(1, i64::saturating_add), |bucket| {
+                    let ticks = |entries: &[SnapshotEntry]| {
+                        let each =
+                            entries.iter().map(|it| it.missing.saturating_add(it.unreplicated));
+                        each.fold(0, i64::saturating_add)
+                    };
+                    // Only a log needs memory for each unit, and its ticks are units.
+                    let late =
+                        new_rows[first..].iter().map(|it| it.units).fold(0, i64::saturating_add);
+                    let units = ticks(entries).saturating_sub(ticks(&own_entries)).max(late).max(1);
+                    shard.with_room(*id, units, |bucket| {
                         if let Some(merged) = merged {
                             write_merged(bucket, merged, &new_rows[first..]);
                         }

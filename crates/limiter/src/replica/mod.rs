@@ -5,6 +5,7 @@
 
 mod backlog;
 mod deltas;
+mod gap;
 mod handle;
 mod history;
 mod merge;

@@ -39,6 +39,9 @@ impl Replica<'_> {
                     }
                     if bucket.terms() != Some(terms) {
                         self.sync.count(SyncEvent::Dropped);
+                        if terms.make_a_bucket() {
+                            self.sync.note_gap(id(hash), &Parameters::from_terms(terms), shard.now);
+                        }
                     }
                     shard.await_usage(bucket);
                 });

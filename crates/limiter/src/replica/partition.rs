@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use super::handle::Replica;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Loss, View, When};
-use crate::store::{LockedShard, Store};
+use crate::store::{Claim, LockedShard, Store};
 
 /// Why the group changes.
 #[derive(Debug)]
@@ -211,6 +211,7 @@ fn merge_if_whole(shard: &mut LockedShard<'_>) {
     let taken: Vec<_> = ids
         .filter_map(|id| shard.with(id, |_, it| Some((id, it.record.usage.unreplicated.take()?))))
         .collect();
+    let claim = std::mem::replace(&mut shard.claim, Claim::Whole);
     for (id, unreplicated) in taken {
         shard.with_room(id, unreplicated.ticks, |bucket| {
             match (bucket.parameters.counter(), unreplicated.count()) {
@@ -226,4 +227,5 @@ fn merge_if_whole(shard: &mut LockedShard<'_>) {
             }
         });
     }
+    shard.claim = claim;
 }

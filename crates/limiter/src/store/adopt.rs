@@ -16,6 +16,14 @@ pub(super) fn adopt(
     now: Now,
     plan: &ActivePlan,
 ) {
+    let previous = shard.accounts.take();
+    convert(shard, (store, index), now, plan);
+    if previous.is_some() {
+        shard.open_accounts((plan, index), previous.as_deref());
+    }
+}
+
+fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &ActivePlan) {
     shard.generation = plan.generation;
     if !plan.changes.is_empty() {
         shard.expand_tallies();
@@ -46,7 +54,7 @@ pub(super) fn adopt(
         match plan.changes.get(&id.rule_number) {
             Some(RuleChange::Removed) => shard.update(id, |shard, record| {
                 record.usage = BucketUsage::default();
-                shard.replace_own(record, None);
+                shard.replace_own(id, record, None);
             }),
             Some(RuleChange::From(_)) if follows_rule => shard.update(id, |shard, record| {
                 let both = plan.previous_parameters(id).zip(plan.parameters_of(id));

@@ -4,7 +4,7 @@ use super::locked::LockedShard;
 use super::shard::Shard;
 use crate::algorithm::{Algorithm, Counter};
 use crate::bucket::{
-    BareBucket, BareLevel, BareWindow, Parameters, Tally, has_plenty, level_excess,
+    BareBucket, BareLevel, BareWindow, Footprint, Parameters, Tally, has_plenty, level_excess,
 };
 use crate::model::{BucketId, Delta};
 
@@ -40,7 +40,7 @@ impl LockedShard<'_> {
         if let Some(peers) = self.shard.peers.as_deref().filter(|it| it.replicates()) {
             self.find_tally(&mut found, cost, cost).filter(|_| peers.sync.is_alive(self.now.ns))?;
             if let TallyPlace::None = found.tally {
-                found.tally = peers.has_row(self.shard.used.hot).then_some(TallyPlace::New)?;
+                found.tally = self.has_tally_row(peers, id).then_some(TallyPlace::New)?;
             }
         }
         Some(found)
@@ -107,7 +107,7 @@ impl LockedShard<'_> {
         let position = self.shard.table.position(id.hash);
         let usage = match position {
             Some(position) => Some(self.shard.table.bare(id, position)?),
-            None if self.has_room(B::FOOTPRINT) => None,
+            None if self.has_room(id, B::FOOTPRINT) => None,
             None => return None,
         };
         let bucket = B::new(algorithm, usage, self.now)?;
@@ -145,7 +145,7 @@ impl LockedShard<'_> {
         if let Some(position) = found.position {
             shard.table.set_bare(found.id, position, usage);
         } else {
-            shard.used = shard.used + B::FOOTPRINT;
+            shard.account(found.id, Footprint::NONE, B::FOOTPRINT);
             shard.insert_bare(found.id, usage, self.plan.space);
         }
         let Shard { peers, changes, has_moved, .. } = shard;

@@ -7,29 +7,30 @@ use parking_lot::MutexGuard;
 use super::Store;
 use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
+use super::room::Claim;
 use super::shard::{OpenBucket, Shard};
-use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
+use super::sweep::{self, SweepStep};
 use crate::algorithm::Now;
 use crate::bucket::{
     Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
-    ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
+    Rationing, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
 use crate::model::{BucketId, BucketState, Terms};
 use crate::plan::ActivePlan;
 
-/// The least time between two coolings of a shard that has reached its bound of hot buckets.
-const COOL_WHEN_FULL_NS: u64 = 50_000_000;
-
 /// A shard that is locked for one plan at one time.
 pub(crate) struct LockedShard<'s> {
     pub(super) shard: MutexGuard<'s, Shard>,
-    store: &'s Store,
-    index: usize,
+    pub(super) store: &'s Store,
+    pub(super) index: usize,
     pub(super) plan: &'s ActivePlan,
     /// The caller's time, or later if the shard has already seen a later one.
     pub(crate) now: Now,
     /// The idle buckets that made room for others under this lock.
     pub(crate) evicted: u64,
+    pub(crate) claim: Claim,
+    /// The buckets that a load has left out again under this lock.
+    pub(crate) shed: u64,
 }
 
 impl<'s> LockedShard<'s> {
@@ -50,7 +51,7 @@ impl<'s> LockedShard<'s> {
             catch_up(&mut shard, now, |id| plan.parameters_of(id));
         }
         shard.now_ns = now.ns;
-        Self { shard, store, index, plan, now, evicted: 0 }
+        Self { shard, store, index, plan, now, evicted: 0, claim: Claim::Rationed, shed: 0 }
     }
 
     /// Takes the bucket's record out of the table. [`Self::close`] must follow.
@@ -155,10 +156,12 @@ impl<'s> LockedShard<'s> {
         act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
     ) -> Option<R> {
         self.with(id, |shard, bucket| {
-            shard.make_room(
-                bucket.record.usage.spent.growth(bucket.parameters()?, units.max(0).unsigned_abs()),
-            );
-            shard.make_hot_room(bucket);
+            let (parameters, units) = (bucket.parameters()?, units.max(0).unsigned_abs());
+            // Earmarks and claims need no entry, so nothing is evicted for them.
+            if units > 0 {
+                shard.make_room(id, bucket.record.usage.growth(parameters, units));
+            }
+            shard.review_rows();
             shard.advance(bucket).as_mut().map(act)
         })
     }
@@ -172,11 +175,12 @@ impl<'s> LockedShard<'s> {
         act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
     ) -> Option<R> {
         self.with(id, |shard, bucket| {
-            let growth = bucket.record.usage.spent.growth(bucket.parameters()?, 1);
-            let has_room = growth == Footprint::NONE || shard.has_room(growth);
+            let growth = bucket.record.usage.growth(bucket.parameters()?, 1);
+            let has_room = growth == Footprint::NONE || shard.has_room(id, growth);
             if bucket.record.own.is_some() || !has_room || !shard.book(bucket, growth) {
                 return None;
             }
+            shard.review_rows();
             shard.advance(bucket).filter(ReplicatedBucket::can_be_hot).as_mut().map(act)
         })
     }
@@ -194,7 +198,7 @@ impl<'s> LockedShard<'s> {
         // The full stages make room if the shard has too many hot buckets.
         let peers = peers.as_mut().filter(|peers| {
             peers.group.is_whole()
-                && peers.has_row(used.hot)
+                && self.plan.budget.has_calm_rows(*used, peers.hot_rows(*used))
                 && parameters.level().is_some()
                 && peers.find_tally(id.hash).is_none()
         })?;
@@ -207,7 +211,7 @@ impl<'s> LockedShard<'s> {
                 let usage = &mut BucketUsage { spent, hot: hot.take(), unreplicated: None };
                 let booked = &usage.footprint();
                 usage.advance(parameters, &peers.group, now);
-                let headroom = Headroom { space, used, booked };
+                let headroom = Headroom { space, used, booked, rationing: None };
                 let result =
                     act(&mut ReplicatedBucket { id, parameters, usage, peers, headroom, now });
                 *used = *used - *booked + usage.footprint();
@@ -235,8 +239,12 @@ impl<'s> LockedShard<'s> {
         bucket: &'b mut OpenBucket<'_>,
     ) -> ReplicatedBucket<'b> {
         let (parameters, usage) = bucket.record.split(bucket.of_rule).expect("the bucket counts");
-        let Shard { peers, used, .. } = &mut *self.shard;
-        let headroom = Headroom { space: &self.plan.space, used, booked: &bucket.booked };
+        let Shard { peers, used, accounts, .. } = &mut *self.shard;
+        let is_rationed = || self.claim == Claim::Rationed && self.plan.budget.is_contested;
+        let accounts = accounts.as_deref().filter(|_| is_rationed());
+        let rationing = accounts.map(|it| -> &dyn Rationing { it });
+        let headroom =
+            Headroom { space: &self.plan.space, used, booked: &bucket.booked, rationing };
         let peers = peers.as_mut().expect("only a member replicates");
         ReplicatedBucket { id: bucket.id, parameters, usage, peers, headroom, now: self.now }
     }
@@ -277,65 +285,17 @@ impl<'s> LockedShard<'s> {
         })
     }
 
-    /// Sets `growth` aside for an open bucket until it closes. Returns `false` if there is no room.
-    #[inline]
-    pub(crate) fn book(&mut self, bucket: &mut OpenBucket<'_>, growth: Footprint) -> bool {
-        if growth == Footprint::NONE {
-            return true;
+    /// Notes on a member that the usage of `bucket` is lost for want of room.
+    pub(crate) fn note_gap(&self, bucket: &OpenBucket<'_>) {
+        if let Some((peers, parameters)) = self.shard.peers.as_ref().zip(bucket.parameters()) {
+            peers.sync.note_gap(bucket.id, parameters, self.now);
         }
-        let has_room = self.make_room(growth);
-        if has_room {
-            (self.shard.used, bucket.booked) = (self.shard.used + growth, bucket.booked + growth);
-        }
-        has_room
-    }
-
-    /// Makes an open bucket hot for new local usage. Returns `false` if there is no room.
-    #[inline]
-    pub(crate) fn heat(&mut self, bucket: &mut OpenBucket<'_>) -> bool {
-        self.make_hot_room(bucket);
-        let is_hot = self.replicated(bucket).heat().is_some();
-        if is_hot && bucket.booked.hot == 0 {
-            bucket.booked.hot = 1;
-            self.shard.used.hot += 1;
-        }
-        is_hot
-    }
-
-    /// Returns whether `growth` fits, after evicting some idle buckets if necessary.
-    fn make_room(&mut self, growth: Footprint) -> bool {
-        if growth == Footprint::NONE {
-            return true;
-        }
-        if !self.has_room(growth) {
-            self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
-        }
-        self.shard.limit_slack(self.plan.space);
-        self.has_room(growth)
-    }
-
-    #[inline]
-    fn make_hot_room(&mut self, bucket: &OpenBucket<'_>) {
-        let is_full = |peers: &ShardPeers| !peers.has_row(self.shard.used.hot);
-        if bucket.record.usage.hot.is_none() && self.shard.peers.as_deref().is_some_and(is_full) {
-            sweep::cool(&mut self.shard, self.now.ns, COOL_WHEN_FULL_NS);
-        }
-    }
-
-    #[inline]
-    pub(super) fn has_room(&self, growth: Footprint) -> bool {
-        (self.shard.used + growth).fits(self.plan.space)
-    }
-
-    /// Whether [`Self::book`] would probably succeed. This changes nothing.
-    pub(crate) fn could_book(&self, growth: Footprint) -> bool {
-        self.has_room(growth) || sweep::could_evict(&self.shard, self.now.ns, self.plan)
     }
 
     /// Gives an open bucket its own quota, or its rule's for `None`. It keeps its usage in units.
     pub(crate) fn set_own(&mut self, bucket: &mut OpenBucket<'_>, own: Option<Arc<Allowance>>) {
         self.convert(bucket, own.as_deref());
-        self.shard.replace_own(&mut bucket.record, own);
+        self.shard.replace_own(bucket.id, &mut bucket.record, own);
     }
 
     /// Gives an open bucket of the per-request limit the valid parameters `terms`. Without room for
@@ -347,7 +307,7 @@ impl<'s> LockedShard<'s> {
             if bucket.record.usage.spent.is_nothing() { Footprint::LEVEL } else { Footprint::NONE };
         growth.cells += if bucket.record.own.is_none() { OWN_CELLS } else { 0 };
         growth.cells += if known.is_none() { TERMS_CELLS } else { 0 };
-        if self.make_room(growth) {
+        if self.make_room(bucket.id, growth) {
             self.set_own(bucket, Some(known.unwrap_or_else(|| quota_of(terms))));
         }
     }
@@ -356,7 +316,7 @@ impl<'s> LockedShard<'s> {
     /// parameters alone until a peer's usage has followed them.
     pub(crate) fn await_usage(&mut self, bucket: &mut OpenBucket<'_>) {
         let Some(full) = self.advance(bucket).filter(|it| it.missing() == 0) else { return };
-        let growth = full.usage.spent.growth(full.parameters, 0);
+        let growth = full.usage.growth(full.parameters, 0);
         if let Some(&level) = full.parameters.level()
             && self.book(bucket, growth)
         {

@@ -7,18 +7,22 @@
 //! Locks are taken in the order of the shards, and the overflow buckets' lock comes last. Requests
 //! with several limits therefore cannot deadlock.
 
+mod accounts;
 mod addresses;
 mod adopt;
 mod bare;
 mod changes;
 mod entry;
+mod evict;
 mod layout;
 mod locked;
+mod occupancy;
 mod overflow;
 mod own;
 mod pool;
 mod pools;
 mod prefetch;
+mod room;
 mod saving;
 mod shard;
 mod sweep;
@@ -35,14 +39,17 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use crate::algorithm::Now;
-use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
+use crate::bucket::{GroupView, ReservedBuckets, ShardPeers, Space, SyncState, saturated};
 use crate::model::{PARTS, ShareCounts, View};
-use crate::plan::{ActivePlan, Plan, Rule};
+use crate::plan::{ActivePlan, BucketHasher, MemoryBudget, Plan, Rule};
 use addresses::ShardAddresses;
 pub(crate) use bare::FoundBare;
-use layout::{StoreBounds, rows_of};
+pub(crate) use layout::StoreBounds;
+use layout::rows_of;
 pub(crate) use locked::LockedShard;
+pub use occupancy::Occupancy;
 pub(crate) use overflow::OverflowBuckets;
+pub(crate) use room::Claim;
 pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;
@@ -66,6 +73,7 @@ pub(crate) struct Store {
     addresses: ShardAddresses,
     overflow: CachePadded<Mutex<OverflowBuckets>>,
     bounds: StoreBounds,
+    pub(crate) reserved: ReservedBuckets,
     /// See [`ShardPeers::rows_max`].
     rows_max: u16,
     /// The shard that the sweep visits next.
@@ -94,6 +102,7 @@ impl Store {
             addresses: ShardAddresses::new(shards),
             overflow: CachePadded::default(),
             bounds,
+            reserved: ReservedBuckets::default(),
             rows_max,
             sweep_at: AtomicUsize::new(0),
             wall_offset_ns: AtomicI64::new(0),
@@ -223,7 +232,7 @@ impl Store {
     /// Moves every bucket to `plan`, which has just become active.
     pub(crate) fn adopt(&self, now_ns: u64, plan: &ActivePlan) {
         for index in 0..self.shards() {
-            self.lock(index, now_ns, plan).expect("one reload runs at a time");
+            self.lock(index, now_ns, plan).expect("one reload runs at a time").review_accounts();
         }
         self.lock_overflow().adopt(plan, self.now(now_ns));
     }
@@ -234,10 +243,12 @@ impl Store {
         while left > 0 {
             let index = self.sweep_at.load(Ordering::Relaxed) % self.shards();
             let visit = left.min(SWEEP_POSITIONS_PER_LOCK);
-            let step = self.lock(index, now_ns, plan).expect("the plan is pinned").sweep(visit);
+            let mut shard = self.lock(index, now_ns, plan).expect("the plan is pinned");
+            let step = shard.sweep(visit);
             dropped += step.dropped;
             left -= visit;
             if let Some(size) = step.finished {
+                shard.review_accounts();
                 // A small table counts like the largest, so a round takes equally long at any load.
                 left = left
                     .saturating_sub(positions_of(plan.space.cells as usize).saturating_sub(size));
@@ -272,6 +283,13 @@ impl Store {
     /// The capacity of each shard under `plan`.
     pub(crate) fn space_for(&self, plan: &Plan) -> Space {
         self.bounds.space(plan, self.shards())
+    }
+
+    /// Completes `plan` with its budget for these shards.
+    pub(crate) fn with_budget(&self, mut plan: ActivePlan, hasher: &BucketHasher) -> ActivePlan {
+        let shards = (self.shards(), plan.space, self.rows_max.into());
+        plan.budget = MemoryBudget::new((&plan, hasher), shards, |hash| self.shard_of(hash));
+        plan
     }
 
     /// How many more levels fit, if each shard has `space`.

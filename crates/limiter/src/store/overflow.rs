@@ -22,7 +22,7 @@ pub(crate) struct OverflowBuckets {
 struct OverflowBucket {
     parameters: Parameters,
     /// The plan that `parameters` come from.
-    generation: u64,
+    generation: u32,
     spent: Spent,
     /// The latest time at which the bucket was read.
     read_ns: u64,
@@ -87,7 +87,7 @@ impl OverflowBucket {
         LocalBucket { parameters: &self.parameters, spent: &mut self.spent, now }
     }
 
-    fn adopt(&mut self, generation: u64, to: &Parameters, now: Now) {
+    fn adopt(&mut self, generation: u32, to: &Parameters, now: Now) {
         if self.generation != generation {
             let LocalBucket { parameters: from, spent, .. } = self.at(now);
             spent.convert(from, to, None, now);

@@ -4,10 +4,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::own::OWN_CELLS;
 use super::pool::{RowIndex, RowPool};
 use super::windows::SharedBounds;
 use crate::algorithm::Count;
-use crate::bucket::{Allowance, BucketRecord, BucketUsage, HotState, Spent, Unreplicated};
+use crate::bucket::{
+    Allowance, BucketRecord, BucketUsage, Footprint, HotState, Spent, Unreplicated,
+};
 use crate::model::BucketId;
 
 /// Which pool has a record.
@@ -53,6 +56,22 @@ pub(super) struct RecordPeek<'a> {
     pub(super) count: Option<Cow<'a, Count>>,
     pub(super) hot: Option<&'a HotState>,
     pub(super) unreplicated: Option<&'a Unreplicated>,
+}
+
+impl RecordPeek<'_> {
+    /// What the record takes, without its hot state.
+    pub(super) fn footprint(&self) -> Footprint {
+        let mut footprint = match (self.full_at, &self.count) {
+            (Some(_), _) => Footprint::LEVEL,
+            (_, Some(count)) => Footprint::COUNT + Footprint::heap(count.heap_bytes()),
+            _ => self.unreplicated.map_or(Footprint::NONE, Unreplicated::entry),
+        };
+        if let Some(it) = self.unreplicated {
+            footprint = footprint + Footprint::UNREPLICATED + Footprint::heap(it.heap_bytes());
+        }
+        footprint.cells += self.own.map_or(0, |_| OWN_CELLS);
+        footprint
+    }
 }
 
 impl RecordPools {

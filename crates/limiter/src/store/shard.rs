@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::accounts::{Holdings, ShardAccounts};
 use super::changes::ShardChanges;
 use super::own::OwnQuotas;
 use super::table::BucketTable;
@@ -11,6 +12,7 @@ use crate::bucket::{
     Parameters, ShardPeers, Space, Tally, Unreplicated,
 };
 use crate::model::{BucketId, RuleNumber, Terms};
+use crate::plan::{ActivePlan, Plan};
 
 /// With its lock, a shard takes two cache lines.
 #[derive(Debug, Default)]
@@ -18,21 +20,23 @@ pub(super) struct Shard {
     pub(super) table: BucketTable,
     /// What the buckets take, and what open buckets have booked.
     pub(super) used: Footprint,
+    /// `None` while every owner surely has room.
+    pub(super) accounts: Option<Box<ShardAccounts>>,
     pub(super) own: Option<Box<OwnQuotas>>,
     /// `None` on a standalone node.
     pub(super) peers: Option<Box<ShardPeers>>,
     /// `None` unless the buckets are being saved.
     pub(super) changes: Option<Box<ShardChanges>>,
     /// The plan that the buckets belong to.
-    pub(super) generation: u64,
+    pub(super) generation: u32,
     /// When the shard was last locked. Its time never goes back.
     pub(super) now_ns: u64,
     /// No level here has been full since before this time.
     pub(super) swept_ns: u64,
-    /// When the sweep last started at the first position.
-    pub(super) pass_started_ns: u64,
+    /// The sweep last started at the first position at least this long after `swept_ns`.
+    pub(super) pass_started_ms: u32,
     /// The next position that the sweep visits.
-    pub(super) sweep_at: u32,
+    pub(super) sweep_at: u16,
     /// Some of the data has moved since its address was published.
     pub(super) has_moved: bool,
 }
@@ -109,10 +113,49 @@ impl Shard {
 
     pub(super) fn close(&mut self, bucket: &mut OpenBucket<'_>) {
         bucket.record.usage.drop_replicated();
-        self.used = self.used - bucket.booked + bucket.record.usage.footprint();
+        self.account(bucket.id, bucket.booked, bucket.record.usage.footprint());
         if self.table.put(bucket.id, bucket.position, &mut bucket.record) {
             self.handle_move();
         }
+    }
+
+    /// Records that the bucket `id` takes `after` instead of `before`.
+    #[inline(always)]
+    pub(super) fn account(&mut self, id: BucketId, before: Footprint, after: Footprint) {
+        let used = self.used - before + after;
+        if let Some(accounts) = &mut self.accounts {
+            accounts.record(id, self.used, used);
+        }
+        self.used = used;
+    }
+
+    /// See [`ShardAccounts::new`].
+    pub(super) fn open_accounts(
+        &mut self,
+        (plan, index): (&ActivePlan, usize),
+        previous: Option<&ShardAccounts>,
+    ) {
+        let accounts = ShardAccounts::new(
+            (plan, index),
+            (self.used, &self.holdings(plan)),
+            (previous, self.now_ns),
+        );
+        self.accounts = Some(Box::new(accounts));
+    }
+
+    pub(super) fn holdings(&self, plan: &Plan) -> Holdings {
+        let mut holdings = Holdings::new();
+        for (id, footprint) in self.footprints() {
+            let held = holdings.entry(plan.owner_of(id)).or_default();
+            *held = *held + footprint;
+        }
+        holdings
+    }
+
+    /// What each bucket takes that is not open.
+    pub(super) fn footprints(&self) -> impl Iterator<Item = (BucketId, Footprint)> {
+        let records = (0..self.table.positions()).filter_map(|position| self.table.peek(position));
+        records.map(|(id, record)| (id, record.footprint()))
     }
 
     /// Notes that an open bucket may have changed. One that was and stays full has not.
@@ -180,8 +223,9 @@ impl Shard {
     }
 
     /// The hot buckets, including those that have a tally instead.
+    #[inline(always)]
     pub(super) fn hot_rows(&self) -> usize {
-        usize::from(self.used.hot) + self.peers.as_ref().map_or(0, |it| it.tallies().len())
+        self.peers.as_ref().map_or(0, |it| it.hot_rows(self.used))
     }
 
     /// Changes the unreplicated usage of every bucket that has some, in place.
@@ -197,7 +241,9 @@ impl Shard {
             let before = record.usage.footprint();
             change(*id, record, &peers.group);
             record.usage.drop_replicated();
-            self.used = self.used - before + record.usage.footprint();
+            let used = self.used - before + record.usage.footprint();
+            self.accounts.iter_mut().for_each(|it| it.record(*id, self.used, used));
+            self.used = used;
             if record.usage.unreplicated.is_none() {
                 replicated.push(*id);
             }
@@ -207,19 +253,25 @@ impl Shard {
     }
 
     /// Replaces the own quota of an open record, without converting its usage.
-    pub(super) fn replace_own(&mut self, record: &mut BucketRecord, new: Option<Arc<Allowance>>) {
+    pub(super) fn replace_own(
+        &mut self,
+        id: BucketId,
+        record: &mut BucketRecord,
+        new: Option<Arc<Allowance>>,
+    ) {
         if record.own.is_none() && new.is_none() {
             return;
         }
         let quotas = self.own.get_or_insert_default();
-        self.used.cells -= quotas.cells();
+        let before = Footprint { cells: quotas.cells(), ..Footprint::NONE };
         if let Some(new) = &new {
             quotas.add(new);
         }
         if let Some(old) = std::mem::replace(&mut record.own, new) {
             quotas.remove(&old);
         }
-        self.used.cells += quotas.cells();
+        let after = Footprint { cells: quotas.cells(), ..Footprint::NONE };
+        self.account(id, before, after);
         self.own.take_if(|quotas| quotas.is_empty());
     }
 
@@ -259,6 +311,7 @@ impl Shard {
             + self.own.as_deref().map_or(0, OwnQuotas::bytes)
             + self.peers.as_ref().map_or(0, |it| it.tallies().allocation_size())
             + self.used.heap_bytes as usize
+            + self.used.hot_bytes as usize
             + usize::from(self.used.unreplicated) * size_of::<Unreplicated>()
     }
 }

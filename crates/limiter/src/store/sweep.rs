@@ -7,6 +7,7 @@ use crate::bucket::{Allowance, Spent};
 use crate::model::BucketId;
 use crate::plan::Plan;
 
+const MS_NS: u64 = 1_000_000;
 /// The positions that a new key may search for an idle bucket when the shard is full.
 pub(super) const EVICTION_POSITIONS: usize = 64;
 /// The least time between two coolings. Cooling forgets a small rest of demand, and the ceiling
@@ -26,7 +27,8 @@ pub(super) struct SweepStep {
 /// Visits the next `positions`, but stops at the end of the table and releases memory there.
 pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) -> SweepStep {
     if shard.sweep_at == 0 {
-        shard.pass_started_ns = now.ns;
+        shard.pass_started_ms =
+            u32::try_from((now.ns - shard.swept_ns) / MS_NS).unwrap_or(u32::MAX);
         drain(shard, now, plan);
         cool(shard, now.ns, COOL_EVERY_NS);
     }
@@ -39,15 +41,16 @@ pub(super) fn sweep(shard: &mut Shard, positions: usize, now: Now, plan: &Plan) 
                 if record.usage.hot.is_none()
                     && record.own.as_deref().and_then(Allowance::terms).is_some()
                 {
-                    shard.replace_own(record, None);
+                    shard.replace_own(id, record, None);
                 }
             });
         }
     }
-    shard.sweep_at = u32::try_from(end).expect("a table is small");
+    shard.sweep_at = u16::try_from(end).expect("a table is small");
     let finished = (end == shard.table.positions()).then_some(end);
     if finished.is_some() {
-        (shard.sweep_at, shard.swept_ns) = (0, shard.pass_started_ns);
+        shard.sweep_at = 0;
+        shard.swept_ns += u64::from(shard.pass_started_ms) * MS_NS;
         shard.shrink(false);
         // Not every allocation announces itself.
         shard.has_moved = true;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
 
-use limiter::replication::{ExactTable, ExactUsage, Take, TakeClock, TakeOp};
+use limiter::replication::{BucketOwner, ExactTable, ExactUsage, Take, TakeClock, TakeOp};
 use limiter::{
     Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, ShareConfig, StoreConfig,
     Ticket, Unmatched, Verdict, View, ViewMember, WhenFull, WhenIsolated, Window,
@@ -31,7 +31,7 @@ impl ExactTable for Leader {
         false
     }
 
-    fn has_room(&mut self, _: u64) -> bool {
+    fn has_room(&mut self, _: u64, _: BucketOwner) -> bool {
         !self.is_full
     }
 

@@ -11,6 +11,7 @@ mod batch;
 mod concurrency;
 mod customers;
 mod exact;
+mod floods;
 mod key_overrides;
 mod limits;
 mod long_values;

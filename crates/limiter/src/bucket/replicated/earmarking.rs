@@ -169,7 +169,10 @@ impl ReplicatedBucket<'_> {
     /// finds a single unit at the node that ranks first, unless it has left an earmark behind.
     fn keeps_units_for(&mut self, cost: u64, is_earmarked: bool) -> bool {
         let will_return = self.earmarks().is_none_or(Earmarks::expects_return);
-        self.peers.sync.keeps_units() && (will_return || cost > 1 || is_earmarked)
+        // The keys of a flood never return, and their earmarks would hold all rows for seconds.
+        let (taken, free) = self.hot_rows();
+        let is_flood = self.is_new() && taken > free;
+        self.peers.sync.keeps_units() && !is_flood && (will_return || cost > 1 || is_earmarked)
     }
 
     /// Keeps `cost` units, which may be `earmarked` already. Returns the time until every peer

@@ -1,7 +1,7 @@
 //! Reads and changes the level of a replicated bucket, whichever node's usage it is.
 
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
-use crate::bucket::footprint::{Footprint, Headroom};
+use crate::bucket::footprint::{Footprint, Headroom, RowKind};
 use crate::bucket::group::GroupView;
 use crate::bucket::hot::{HotFlags, HotState};
 use crate::bucket::parameters::Parameters;
@@ -166,8 +166,15 @@ impl ReplicatedBucket<'_> {
         match self.charge(ticks, when) {
             Charged::Whole => {}
             Charged::Clipped => self.peers.sync.count(SyncEvent::Clipped),
-            Charged::Dropped => self.peers.sync.count(SyncEvent::Dropped),
+            Charged::Dropped => self.note_dropped(),
         }
+    }
+
+    /// Notes that a peer's usage has found no room.
+    #[cold]
+    pub(super) fn note_dropped(&self) {
+        self.peers.sync.count(SyncEvent::Dropped);
+        self.peers.sync.note_gap(self.id, self.parameters, self.now);
     }
 
     #[cold]
@@ -220,7 +227,7 @@ impl ReplicatedBucket<'_> {
             counter.add(&mut count, *when, 1, now);
         }
         let lacking = counter.missing(Some(&count), now).saturating_sub(self.missing());
-        if self.has_room(self.usage.spent.growth(parameters, lacking)) {
+        if self.has_room(self.usage.growth(parameters, lacking)) {
             self.usage.spent =
                 Spent::Count(count).larger(self.usage.spent.clone(), parameters, now);
         }
@@ -269,7 +276,7 @@ impl ReplicatedBucket<'_> {
         if self.usage.spent.is_nothing() {
             if kept == 0 {
                 return Charged::Whole;
-            } else if !self.has_room(Footprint::LEVEL) {
+            } else if !self.has_room(self.usage.growth(self.parameters, 0)) {
                 return Charged::Dropped;
             }
         }
@@ -285,7 +292,7 @@ impl ReplicatedBucket<'_> {
         if units < 0 && self.usage.spent.count().is_none() {
             return Charged::Whole;
         }
-        if !self.has_room(self.usage.spent.growth(parameters, units.max(0).unsigned_abs())) {
+        if !self.has_room(self.usage.growth(parameters, units.max(0).unsigned_abs())) {
             return if units > 0 { Charged::Dropped } else { Charged::Whole };
         }
         counter.add(self.usage.spent.count_or_fresh(counter, now), when, units, now);
@@ -343,12 +350,33 @@ impl ReplicatedBucket<'_> {
     /// Whether the shard has room for the replication state that new local usage needs.
     #[inline]
     pub(crate) fn can_be_hot(&self) -> bool {
-        self.usage.hot.is_some() || self.peers.has_row(self.headroom.others().hot)
+        self.usage.hot.is_some() || {
+            let (taken, free) = self.hot_rows();
+            // A key with usage sees twice the free rows, so a flood of new keys leaves it some.
+            self.gets_row(RowKind::Hot, taken, if self.is_new() { free } else { 2 * free })
+        }
+    }
+
+    /// The hot rows that the shard's other buckets have, and those that are free.
+    pub(super) fn hot_rows(&self) -> (usize, usize) {
+        let others = self.headroom.others();
+        (self.peers.hot_rows(others), self.peers.free_rows(others, *self.headroom.space))
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        self.usage.spent.is_nothing() && self.usage.unreplicated.is_none()
+    }
+
+    fn gets_row(&self, kind: RowKind, taken: usize, free: usize) -> bool {
+        free > 0
+            && self.headroom.rationing.is_none_or(|it| it.grants_row(self.id, kind, taken, free))
     }
 
     fn can_be_unreplicated(&self) -> bool {
+        let taken = self.headroom.others().unreplicated;
+        let free = self.peers.rows_max.saturating_sub(taken);
         self.usage.unreplicated.is_some()
-            || self.headroom.others().unreplicated < self.peers.rows_max
+            || self.gets_row(RowKind::Unreplicated, taken.into(), free.into())
     }
 
     /// The additional memory that `units` more of unreplicated usage would take.
@@ -361,7 +389,9 @@ impl ReplicatedBucket<'_> {
 
     fn unreplicated_with_room(&mut self, ticks: i128) -> Option<&mut Unreplicated> {
         let units = self.parameters.within(ticks, self.missing_max(), self.unreplicated_ticks());
-        let has_room = units <= 0 || self.has_room(self.unreplicated_growth(units.unsigned_abs()));
+        let entry = self.usage.growth(self.parameters, 0);
+        let has_room =
+            units <= 0 || self.has_room(entry + self.unreplicated_growth(units.unsigned_abs()));
         if !has_room || !self.can_be_unreplicated() {
             return None;
         }
@@ -371,8 +401,11 @@ impl ReplicatedBucket<'_> {
     }
 
     pub(super) fn has_room(&self, growth: Footprint) -> bool {
-        growth == Footprint::NONE
-            || (self.headroom.others() + self.usage.footprint() + growth).fits(*self.headroom.space)
+        growth == Footprint::NONE || {
+            let Headroom { space, used, rationing, .. } = self.headroom;
+            let after = self.headroom.others() + self.usage.footprint() + growth;
+            after.fits(*space) && rationing.is_none_or(|it| it.grants(self.id, *used, after))
+        }
     }
 
     /// Makes the next sync round visit this hot bucket.

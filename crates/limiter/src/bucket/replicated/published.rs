@@ -4,7 +4,6 @@ use super::level::ReplicatedBucket;
 use crate::algorithm::{Count, Counter};
 use crate::bucket::merge::{PublishedUsage, TimedTicks, UsageMath};
 use crate::bucket::spent::Spent;
-use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
 use crate::model::{SnapshotEntry, When};
 
@@ -73,8 +72,10 @@ impl ReplicatedBucket<'_> {
         let (parameters, now) = (self.parameters, self.now);
         let unpublished = self.unpublished_by_time();
         let total = self.math().plus(total, &unpublished);
-        if !self.has_room(total.footprint().beyond(self.usage.spent.footprint())) {
-            self.peers.sync.count(SyncEvent::Dropped);
+        if !self.has_room(
+            total.footprint().beyond(self.usage.spent.footprint() + self.usage.kept_entry()),
+        ) {
+            self.note_dropped();
             return false;
         }
         self.allow_debt(

@@ -10,7 +10,7 @@ use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, Share, SyncEvent,
 };
 use crate::counters::LimiterEvent;
-use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
+use crate::model::{BucketId, BucketOwner, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
 use crate::plan::ActivePlan;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
@@ -377,7 +377,7 @@ impl<'p> RuleCheck<'p> {
 
     /// The most units that the request can add to the bucket.
     fn units_added(&self, op: Op, parameters: &Parameters) -> u64 {
-        if matches!(op, Op::Check | Op::Debit) {
+        if op == Op::Debit || (op == Op::Check && parameters.can_admit(self.matched.cost)) {
             self.matched.cost.min(parameters.debit_max())
         } else {
             0
@@ -388,12 +388,8 @@ impl<'p> RuleCheck<'p> {
     #[inline(always)]
     fn book(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
         let Some(parameters) = self.bucket.parameters() else { return false };
-        let growth = self
-            .bucket
-            .record
-            .usage
-            .spent
-            .growth(parameters, self.units_added(intent.op, parameters));
+        let growth =
+            self.bucket.record.usage.growth(parameters, self.units_added(intent.op, parameters));
         // An exhausted log needs no memory to deny. In the overflow bucket its key could pass.
         shard.book(&mut self.bucket, growth)
             || (intent.op == Op::Check
@@ -412,8 +408,7 @@ impl<'p> RuleCheck<'p> {
             return true;
         }
         if !shard.heat(&mut self.bucket) {
-            shard.peers().sync.count(SyncEvent::RowsFull);
-            return false;
+            return self.open_without_row(shard, intent);
         }
         let bucket = shard.replicated(&mut self.bucket);
         let adds = || {
@@ -426,6 +421,31 @@ impl<'p> RuleCheck<'p> {
             shard.book(&mut self.bucket, growth);
         }
         true
+    }
+
+    /// Returns whether the key's bucket can decide although it cannot be hot.
+    #[cold]
+    fn open_without_row(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+        shard.peers().sync.count(SyncEvent::RowsFull);
+        let is_spared = intent.is_reservation || self.bucket.record.own.is_some();
+        let (RuleMatch { rule, cost, .. }, bucket) =
+            (self.matched, shard.replicated(&mut self.bucket));
+        let (parameters, is_isolated) = (bucket.parameters, bucket.peers.group.view.isolated);
+        let used =
+            parameters.full() - bucket.level() + parameters.ticks(cost.min(parameters.debit_max()));
+        if intent.op != Op::Check || (is_isolated && rule.when_isolated != WhenIsolated::Split) {
+            return false;
+        } else if rule.evicts
+            && !is_spared
+            && parameters.is_light(used)
+            && rule.owner_of(bucket.id.hash) != BucketOwner::Listed
+        {
+            // To the peers, usage that stays here is like usage that they have evicted.
+            self.counting = Counting::Local;
+            return true;
+        }
+        // A denial needs no row. In the overflow bucket a spent key could pass.
+        used > parameters.full()
     }
 
     /// Computes this node's share, if the cluster has other members.

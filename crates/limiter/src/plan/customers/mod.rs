@@ -92,6 +92,16 @@ impl Customers {
         self.index.find(hash).map(|plan| &self.table.plans()[plan.index()])
     }
 
+    /// The hashes of all listed buckets.
+    pub(super) fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.index.entries().map(|(hash, _)| hash)
+    }
+
+    /// The number of keys in each plan, with its parameters if it counts.
+    pub(super) fn plan_sizes(&self) -> impl Iterator<Item = (usize, Option<&Parameters>)> {
+        self.table.plan_sizes().into_iter().zip(self.allowances.iter().map(Allowance::parameters))
+    }
+
     /// Where the lookup of `hash` begins, for a prefetch.
     #[inline]
     pub(crate) fn address(&self, hash: u64) -> usize {

@@ -176,12 +176,14 @@ fn many_keys_of_two_algorithms_share_the_memory() {
         vec![Limit::new("log", log(100, MINUTE)), Limit::new("window", sliding(100, MINUTE))];
     let limiter = bounded(limits, 500, WhenFull::Deny);
     let passed: usize = (0..1_000).map(|n| passes(&limiter, START, &format!("k{n}"), 1)).sum();
-    assert_eq!(limiter.usage().entries, 500);
-    assert_eq!(passed, 250);
+    // One limit may use up its part of the margin a few keys before the other.
+    let is_full_with =
+        |keys: usize| (240..=250).contains(&keys) && limiter.usage().entries == 2 * keys as u64;
+    assert!(is_full_with(passed), "{passed}");
     // The logs become idle after one minute, and the windows after two.
     let later: usize =
         (0..1_000).map(|n| passes(&limiter, START + 2 * MINUTE, &format!("n{n}"), 1)).sum();
-    assert_eq!((later, limiter.usage().entries), (250, 500));
+    assert!(is_full_with(later), "{later}, {:?}", limiter.usage());
 }
 
 /// No two readings of a real clock agree, and no two saves date a window alike.

@@ -1,0 +1,61 @@
+//! Keeps a node that has dropped usage from claiming to be complete. See [`GAP_ORIGIN`].
+
+use super::handle::Replica;
+use crate::model::{Freshness, GAP_ORIGIN, OriginVersion, VersionVector};
+use crate::store::Claim;
+
+impl Replica<'_> {
+    /// Returns whether this node lacks usage that may still count, because some node had no room.
+    pub fn has_gap(&self, now_ns: u64) -> bool {
+        self.extend_gap(now_ns, 0) > self.plan.store.now(now_ns).unix_ns
+    }
+
+    /// Returns the same for a state with `vector`.
+    pub fn is_gap_in(&self, now_ns: u64, vector: &VersionVector) -> bool {
+        vector.of(GAP_ORIGIN).gap_end_ns() > self.plan.store.now(now_ns).unix_ns
+    }
+
+    /// Records that this node has taken a snapshot of a state with `vector`.
+    pub fn inherit_gap(&self, now_ns: u64, vector: &VersionVector) {
+        self.extend_gap(now_ns, vector.of(GAP_ORIGIN).gap_end_ns());
+    }
+
+    /// Returns a number that grows whenever this node drops usage of an enforced limit.
+    pub fn gap_changes(&self, now_ns: u64) -> u64 {
+        self.extend_gap(now_ns, 0);
+        self.sync.gaps_taken()
+    }
+
+    /// Records that this node has merged all usage of a complete peer.
+    pub fn close_gap(&self) {
+        self.disown(GAP_ORIGIN);
+    }
+
+    /// Returns whether a snapshot should be [loaded whole](Self::loading_whole). Nodes with gaps
+    /// have kept different keys of a flood, so the sum of their states would fill the margin.
+    pub fn awaits_first_state(&self, now_ns: u64) -> bool {
+        self.sync.freshness().0 == Freshness::Starting && !self.has_gap(now_ns)
+    }
+
+    /// Lets merges fill the store, even beyond a limit's part of it.
+    #[must_use]
+    pub fn loading_whole(self) -> Self {
+        Self { claim: Claim::Load, ..self }
+    }
+
+    /// Extends the gap in the history to `end_ns`, and by what the buckets have dropped since the
+    /// last call. Returns its end.
+    pub(super) fn extend_gap(&self, now_ns: u64, end_ns: u64) -> u64 {
+        self.history.with(|history| {
+            let is_enforced =
+                |rule_number| self.plan.rule(rule_number).is_some_and(|it| !it.shadow);
+            let end_ns = self.sync.take_gap_end_ns(is_enforced).map_or(end_ns, |it| it.max(end_ns));
+            if end_ns > history.origins.version(GAP_ORIGIN).gap_end_ns() {
+                // This marks the origin for the journal.
+                history.origins.clear(GAP_ORIGIN);
+                history.origins.load(GAP_ORIGIN, &[(0, OriginVersion::from_gap(now_ns, end_ns))]);
+            }
+            history.origins.version(GAP_ORIGIN).gap_end_ns()
+        })
+    }
+}

@@ -1,0 +1,315 @@
+//! Divides a nearly full shard among the [owners](BucketOwner) of its buckets.
+//!
+//! 1. Room for the listed keys is set aside.
+//! 2. Any limit may use the first seven eighths of the rest.
+//! 3. The last eighth is the *margin*. Each enforced limit may add an equal part of it.
+//! 4. Shadow limits stay out of the margin, and give way to any bucket that would enter it.
+//! 5. A limit leaves another one what that has recently held, up to its own size. A flood would
+//!    otherwise take the memory of every window that ends.
+//!
+//! The accounts count what a limit has added since the shard reached the margin, and not its size.
+//! A large limit that does not grow is thus safe from a smaller one that is flooded. And a shard
+//! with room needs no accounts at all.
+//!
+//! Rows for replication change hands within moments, so they follow a *dynamic threshold*, as the
+//! buffers of a switch do: an owner may hold a multiple of what is free.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::bucket::{Footprint, Rationing, RowKind, Space};
+use crate::model::{BucketId, BucketOwner};
+use crate::plan::{ActivePlan, Plan};
+
+/// What a limit has held counts for one to two times this long.
+const PEAK_NS: u64 = 3_600_000_000_000;
+const MARGIN_PART: i64 = 8;
+/// With more limits than this, the parts overlap. Smaller ones would hold too few keys.
+const PARTS_MAX: i64 = 16;
+/// An owner may hold this many times the free rows, which is seven eighths of all if it is alone.
+pub(super) const ROWS_PER_FREE: usize = 7;
+/// Shadow limits cannot give rows back. They get one only while this many are free per taken one.
+pub(super) const FREE_PER_SHADOW_ROW: usize = 3;
+
+/// What each owner holds in some shards.
+pub(super) type Holdings = BTreeMap<BucketOwner, Footprint>;
+
+/// The accounts of one shard under one plan.
+#[derive(Debug)]
+pub(super) struct ShardAccounts {
+    plan: Arc<Plan>,
+    /// One for the entries, and one for the bytes. Either can run out first.
+    resources: [Resource; 2],
+    unreplicated_rows: BTreeMap<BucketOwner, i64>,
+    /// The result of the last count, because tallies come and go too often to follow them.
+    pub(super) hot_rows: BTreeMap<BucketOwner, usize>,
+    pub(super) counted_ns: Option<u64>,
+    /// For an owner that had little to evict: the requests to refuse before it searches again.
+    pub(super) backoff: BTreeMap<BucketOwner, usize>,
+    /// A load has not fitted. Its rest must leave the other limits their parts.
+    pub(super) has_overflowed: bool,
+    /// The number of the current period of [`PEAK_NS`].
+    period: u64,
+}
+
+/// The division of the entries or of the bytes. A count misses the buckets that are open, so sums
+/// can be slightly negative.
+#[derive(Debug)]
+struct Resource {
+    capacity: i64,
+    set_aside: i64,
+    /// Where the margin begins.
+    start: i64,
+    part: i64,
+    listed: i64,
+    shadow: i64,
+    /// What each owner has added in the margin, less what it has freed there.
+    added: BTreeMap<BucketOwner, i64>,
+    sizes: BTreeMap<BucketOwner, LimitSize>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct LimitSize {
+    held: i64,
+    /// The most that it has held in the current period, and in the one before.
+    peaks: [i64; 2],
+}
+
+impl LimitSize {
+    fn set(&mut self, held: i64) {
+        (self.held, self.peaks[0]) = (held, self.peaks[0].max(held));
+    }
+
+    /// What it may take back from a limit that holds `other`.
+    fn claim(&self, other: i64) -> i64 {
+        (self.peaks[0].max(self.peaks[1]).min(other) - self.held).max(0)
+    }
+}
+
+impl ShardAccounts {
+    /// The accounts of the shard at `index`. They continue the `previous` ones of another plan. The
+    /// part of the margin that those do not explain goes to the largest limit.
+    pub(super) fn new(
+        (plan, index): (&ActivePlan, usize),
+        (used, holdings): (Footprint, &Holdings),
+        (previous, now_ns): (Option<&Self>, u64),
+    ) -> Self {
+        let held = |owner| amounts(holdings.get(&owner).copied().unwrap_or_default());
+        let parts = i64::try_from(plan.budget.limits).expect("a plan is small").clamp(1, PARTS_MAX);
+        let resources = [0, 1].map(|at| {
+            let [capacity, set_aside] =
+                [plan.space, plan.budget.listed(index)].map(|it| capacities(it)[at]);
+            let part = (capacity - set_aside) / MARGIN_PART / parts;
+            let added = previous.iter().flat_map(|it| it.resources[at].added.clone());
+            let mut sizes = previous.map(|it| it.resources[at].sizes.clone()).unwrap_or_default();
+            holdings.keys().for_each(|owner| _ = sizes.entry(*owner).or_default());
+            sizes.retain(|owner, size| {
+                size.set(held(*owner)[at]);
+                let BucketOwner::Limit(rule_number) = *owner else { return false };
+                plan.rule(rule_number).is_some_and(|rule| rule.owner == *owner)
+            });
+            let mut resource = Resource {
+                sizes,
+                capacity,
+                set_aside,
+                start: capacity - set_aside - part * parts,
+                part,
+                listed: held(BucketOwner::Listed)[at],
+                shadow: held(BucketOwner::Shadow)[at],
+                added: added.filter(|(owner, _)| holdings.contains_key(owner)).collect(),
+            };
+            if let Some(owner) = largest_limit(holdings) {
+                resource.settle(owner, amounts(used)[at]);
+            }
+            resource
+        });
+        Self {
+            plan: Arc::clone(&plan.plan),
+            resources,
+            unreplicated_rows: holdings
+                .iter()
+                .map(|(of, it)| (*of, it.unreplicated.into()))
+                .collect(),
+            hot_rows: BTreeMap::new(),
+            counted_ns: None,
+            backoff: BTreeMap::new(),
+            has_overflowed: false,
+            period: previous.map_or(now_ns / PEAK_NS, |it| it.period),
+        }
+    }
+
+    /// Forgets old peaks.
+    pub(super) fn age(&mut self, now_ns: u64) {
+        let periods = now_ns / PEAK_NS - std::mem::replace(&mut self.period, now_ns / PEAK_NS);
+        for _ in 0..periods.min(2) {
+            let sizes = self.resources.iter_mut().flat_map(|it| it.sizes.values_mut());
+            sizes.for_each(|size| size.peaks = [size.held, size.peaks[0]]);
+        }
+    }
+
+    /// Whether some limit may take back more than its part.
+    pub(super) fn has_claims(&self) -> bool {
+        self.resources.iter().any(|it| it.sizes.values().any(|size| size.claim(i64::MAX) > it.part))
+    }
+
+    /// Records that the bucket `id` has taken the shard's footprint from `before` to `after`.
+    #[inline(never)]
+    pub(super) fn record(&mut self, id: BucketId, before: Footprint, after: Footprint) {
+        let rows = i64::from(after.unreplicated) - i64::from(before.unreplicated);
+        let (before, after) = (amounts(before), amounts(after));
+        if before == after && rows == 0 {
+            return;
+        }
+        let owner = self.plan.owner_of(id);
+        if rows != 0 {
+            *self.unreplicated_rows.entry(owner).or_default() += rows;
+        }
+        for (at, resource) in self.resources.iter_mut().enumerate() {
+            resource.record(owner, before[at], after[at]);
+        }
+    }
+
+    /// Whether `owner` may take the shard's footprint from `before` to `after`.
+    pub(super) fn admits(&self, owner: BucketOwner, before: Footprint, after: Footprint) -> bool {
+        let (before, after) = (amounts(before), amounts(after));
+        (0..).zip(&self.resources).all(|(at, it)| it.admits(owner, before[at], after[at]))
+    }
+
+    /// Whether shadow limits must give way before the shard has the footprint `used`.
+    pub(super) fn displaces_shadow(&self, used: Footprint) -> bool {
+        self.resources
+            .iter()
+            .zip(amounts(used))
+            .any(|(it, used)| it.shadow > 0 && it.depth(used) > 0)
+    }
+
+    /// Whether the footprint `used` takes at most one part of the margin.
+    pub(super) fn is_within_one_part(&self, used: Footprint) -> bool {
+        self.resources.iter().zip(amounts(used)).all(|(it, used)| it.depth(used) <= it.part)
+    }
+
+    /// Charges all that `used` takes of the margin to `owner`.
+    pub(super) fn charge_all(&mut self, owner: BucketOwner, used: Footprint) {
+        for (resource, used) in self.resources.iter_mut().zip(amounts(used)) {
+            resource.added.clear();
+            resource.sizes.values_mut().for_each(|size| size.peaks = [size.held; 2]);
+            resource.settle(owner, used);
+        }
+    }
+
+    /// The owners that a load or reload has left with more than their part.
+    pub(super) fn overdrawn(&self) -> Vec<BucketOwner> {
+        let of = |it: &Resource| {
+            Vec::from_iter(it.added.iter().filter(|(_, added)| **added > it.part).map(|it| *it.0))
+        };
+        self.resources.iter().flat_map(of).collect()
+    }
+
+    /// The spare room that one eviction makes, so that many new keys share its search. With more
+    /// than a part, another flooded limit could take what it frees.
+    pub(super) fn eviction_step(&self) -> Footprint {
+        let step = |it: &Resource| u32::try_from(it.step()).expect("a shard is small");
+        let [entries, heap_bytes] = self.resources.each_ref().map(step);
+        Footprint { entries, heap_bytes, ..Footprint::NONE }
+    }
+}
+
+impl Rationing for ShardAccounts {
+    fn grants(&self, id: BucketId, before: Footprint, after: Footprint) -> bool {
+        self.admits(self.plan.owner_of(id), before, after)
+    }
+
+    fn grants_row(&self, id: BucketId, kind: RowKind, taken: usize, free: usize) -> bool {
+        let owner = self.plan.owner_of(id);
+        let held = match (owner, kind) {
+            (BucketOwner::Shadow, _) => return taken * FREE_PER_SHADOW_ROW < free,
+            (_, RowKind::Hot) => self.hot_rows.get(&owner).copied(),
+            (_, RowKind::Unreplicated) => {
+                self.unreplicated_rows.get(&owner).and_then(|rows| usize::try_from(*rows).ok())
+            }
+        };
+        held.unwrap_or(0).min(taken) < ROWS_PER_FREE * free
+    }
+}
+
+impl Resource {
+    /// How much of `used` lies outside the room that is set aside.
+    fn common(&self, used: i64) -> i64 {
+        used - self.listed.min(self.set_aside)
+    }
+
+    /// How far `used` reaches into the margin.
+    fn depth(&self, used: i64) -> i64 {
+        (self.common(used) - self.start).max(0)
+    }
+
+    fn step(&self) -> i64 {
+        (self.part / 2).min(self.capacity / 32)
+    }
+
+    fn admits(&self, owner: BucketOwner, before: i64, after: i64) -> bool {
+        let is_within_part = || {
+            let added = self.added.get(&owner).copied().unwrap_or(0);
+            added + self.depth(after) - self.depth(before) <= self.part
+                && self.common(after) <= self.capacity - self.set_aside
+        };
+        after <= before
+            || (after <= self.capacity
+                && match owner {
+                    BucketOwner::Listed => true,
+                    BucketOwner::Limit(_) => is_within_part() && self.leaves_claims(owner, after),
+                    // They would otherwise take back at once what they have just given up.
+                    BucketOwner::Shadow => self.common(after) + self.step() <= self.start,
+                })
+    }
+
+    /// Whether `owner` would be within its part at `used`, if the others took back what they may.
+    fn leaves_claims(&self, owner: BucketOwner, used: i64) -> bool {
+        let held = self.sizes.get(&owner).map_or(0, |it| it.held);
+        let claims = self.sizes.values().map(|size| size.claim(held));
+        let added = self.added.iter().filter(|it| *it.0 != owner).map(|it| *it.1.max(&0));
+        self.common(used) + claims.sum::<i64>() - added.sum::<i64>() <= self.start + self.part
+    }
+
+    fn record(&mut self, owner: BucketOwner, before: i64, after: i64) {
+        let depth_before = self.depth(before);
+        match owner {
+            BucketOwner::Listed => self.listed += after - before,
+            BucketOwner::Shadow => self.shadow += after - before,
+            BucketOwner::Limit(_) => {
+                let size = self.sizes.entry(owner).or_default();
+                size.set(size.held + after - before);
+            }
+        }
+        self.add(owner, self.depth(after) - depth_before, after);
+    }
+
+    /// Makes the additions sum up to the depth of `used`, at the expense of `owner`.
+    fn settle(&mut self, owner: BucketOwner, used: i64) {
+        self.add(owner, self.depth(used) - self.added.values().sum::<i64>(), used);
+    }
+
+    fn add(&mut self, owner: BucketOwner, amount: i64, used: i64) {
+        if self.depth(used) == 0 {
+            self.added.clear();
+        } else {
+            *self.added.entry(owner).or_default() += amount;
+        }
+    }
+}
+
+/// The enforced limit that holds the most memory.
+pub(super) fn largest_limit(holdings: &Holdings) -> Option<BucketOwner> {
+    let limits = holdings.iter().filter(|(owner, _)| matches!(owner, BucketOwner::Limit(_)));
+    limits.max_by_key(|(_, held)| held.bytes()).map(|(owner, _)| *owner)
+}
+
+/// The entries and the bytes of `footprint`.
+pub(super) fn amounts(footprint: Footprint) -> [i64; 2] {
+    [footprint.entries.into(), (footprint.bytes() as u64).cast_signed()]
+}
+
+/// The entries and the bytes that fit into `space`.
+pub(super) fn capacities(Space { entries, cells }: Space) -> [i64; 2] {
+    amounts(Footprint { entries, cells, ..Footprint::NONE })
+}

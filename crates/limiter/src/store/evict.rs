@@ -1,0 +1,120 @@
+//! Drops buckets that have usage, those with the least first. [`room`](super::room) decides when.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use super::locked::LockedShard;
+use super::pools::RecordPeek;
+use crate::algorithm::{Algorithm, TokenBucket};
+use crate::bucket::{Allowance, Spent};
+use crate::counters::RuleEvent;
+use crate::model::{BucketId, BucketOwner};
+
+/// After a search that finds too little, the owner skips one request per this many positions. A
+/// flood of spent keys then costs about as much as without eviction.
+const POSITIONS_PER_BACKOFF: usize = 128;
+
+/// Which of an owner's buckets may go. Those with an open reservation never do, except in shadow
+/// limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Victims {
+    /// Those of a limit that evicts, if they have used at most half of their capacity.
+    Light,
+    Any,
+}
+
+/// A bucket in the order of eviction.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    /// A key that is in use right now may be about to spend more.
+    is_hot: bool,
+    /// The used part of its capacity, in 2^-16.
+    used: u32,
+    /// Breaks ties differently each time, so that no key is always the first to go.
+    lot: u64,
+    id: BucketId,
+}
+
+impl LockedShard<'_> {
+    /// Evicts buckets of `owner` until that `is_enough`, and returns how many.
+    ///
+    /// It searches the whole table, which takes about as long as growing it.
+    pub(super) fn evict(
+        &mut self,
+        owner: BucketOwner,
+        victims: Victims,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> u64 {
+        let backoff = &mut self.accounts().backoff;
+        if let Some(left @ 1..) = backoff.remove(&owner) {
+            backoff.insert(owner, left - 1);
+            return 0;
+        }
+        let (table, mut evicted) = (&self.shard.table, 0);
+        let positions = table.positions();
+        let records = (0..positions).filter_map(|position| table.peek(position));
+        let candidates = records.filter_map(|(id, it)| self.candidate(id, &it, (owner, victims)));
+        let mut candidates: BinaryHeap<_> = candidates.map(Reverse).collect();
+        while !is_enough(self) {
+            let Some(Reverse(Candidate { id, .. })) = candidates.pop() else {
+                let requests = positions / POSITIONS_PER_BACKOFF;
+                let unpaid = requests.saturating_sub(evicted);
+                self.accounts().backoff.insert(owner, unpaid);
+                break;
+            };
+            if owner == BucketOwner::Shadow || !self.store.reserved.contains(id.hash) {
+                self.drop_usage(id);
+                evicted += 1;
+            }
+        }
+        evicted as u64
+    }
+
+    fn candidate(
+        &self,
+        id: BucketId,
+        record: &RecordPeek<'_>,
+        (owner, victims): (BucketOwner, Victims),
+    ) -> Option<Candidate> {
+        let rule = self.plan.rule(id.rule_number).filter(|rule| rule.owner == owner)?;
+        let has_operator_quota = record.own.is_some() && !rule.is_carried();
+        if has_operator_quota || rule.owner_of(id.hash) != owner || record.footprint().entries == 0
+        {
+            return None;
+        }
+        let own = record.own.and_then(Allowance::parameters);
+        let parameters = own.or_else(|| rule.parameters_of(id.hash))?;
+        let common = match &parameters.algorithm {
+            Algorithm::Level(level) => {
+                record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(self.now.ns)))
+            }
+            Algorithm::Count(counter) => counter.missing(record.count.as_deref(), self.now),
+        };
+        let ticks = i128::from(common) + i128::from(record.unreplicated.map_or(0, |it| it.ticks));
+        if victims == Victims::Light && !(rule.evicts && parameters.is_light(ticks)) {
+            return None;
+        }
+        let has_tally =
+            self.shard.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
+        Some(Candidate {
+            is_hot: has_tally || record.hot.is_some_and(|hot| !hot.is_idle()),
+            used: u32::try_from((ticks.max(0) << 16) / parameters.full()).unwrap_or(u32::MAX),
+            lot: id.hash.wrapping_mul(self.now.ns | 1),
+            id,
+        })
+    }
+
+    /// A hot state stays, so that its usage still reaches the peers.
+    fn drop_usage(&mut self, id: BucketId) {
+        self.with(id, |locked, bucket| {
+            locked.note_gap(bucket);
+            let usage = &mut bucket.record.usage;
+            (usage.spent, usage.unreplicated) = (Spent::Nothing, None);
+            if usage.hot.is_none() {
+                locked.shard.replace_own(id, &mut bucket.record, None);
+            }
+        });
+        let rule = self.plan.rule(id.rule_number).expect("a candidate has a rule");
+        rule.counters().add(RuleEvent::Evicted, 1);
+    }
+}

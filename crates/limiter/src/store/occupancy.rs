@@ -1,0 +1,58 @@
+//! Tells how full the store is, and which limit fills it.
+
+use std::collections::BTreeMap;
+
+use super::Store;
+use super::accounts::{amounts, capacities};
+use crate::model::BucketOwner;
+use crate::plan::ActivePlan;
+
+/// Hashes spread evenly, so the shards with this many buckets stand for all.
+const SAMPLE_BUCKETS: usize = 8_192;
+
+/// How full the tables are. See [`crate::Limiter::occupancy`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Occupancy {
+    /// The thousandths that are in use, of the memory or of the entries, whichever is more. Room
+    /// that is set aside for listed keys counts as used.
+    pub used_permille: u64,
+    /// The limit that holds the most, with its estimated thousandths of what all buckets take.
+    pub largest: Option<(String, u64)>,
+}
+
+impl Store {
+    pub(crate) fn occupancy(&self, plan: &ActivePlan) -> Occupancy {
+        let (mut used, mut set_aside, mut listed) = ([0; 2], [0; 2], [0; 2]);
+        let add = |sum: &mut [i64; 2], more: [i64; 2]| *sum = [sum[0] + more[0], sum[1] + more[1]];
+        let (mut by_limit, mut buckets, mut sampled) = (BTreeMap::<_, u64>::new(), 0, 0);
+        for (index, shard) in self.shards.iter().enumerate() {
+            let shard = shard.lock();
+            add(&mut used, amounts(shard.used));
+            add(&mut set_aside, capacities(plan.budget.listed(index)));
+            if buckets >= SAMPLE_BUCKETS {
+                continue;
+            }
+            sampled += 1;
+            for (id, footprint) in shard.footprints() {
+                let Some(rule) = plan.rule(id.rule_number) else { continue };
+                buckets += 1;
+                *by_limit.entry(rule.limit_name()).or_default() += footprint.bytes() as u64;
+                if rule.owner_of(id.hash) == BucketOwner::Listed {
+                    add(&mut listed, amounts(footprint));
+                }
+            }
+        }
+        let shards = (self.shards() as u64).cast_signed();
+        let permille = |at: usize| {
+            let unused = (set_aside[at] - listed[at] * shards / sampled).max(0);
+            ((used[at] + unused) * 1_000 / (capacities(plan.space)[at] * shards)).unsigned_abs()
+        };
+        let all: u64 = by_limit.values().sum();
+        let largest = by_limit.into_iter().filter(|it| it.1 > 0).max_by_key(|it| it.1);
+        Occupancy {
+            used_permille: permille(0).max(permille(1)).min(1_000),
+            largest: largest.map(|(name, bytes)| (name.to_owned(), bytes * 1_000 / all)),
+        }
+    }
+}

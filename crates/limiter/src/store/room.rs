@@ -1,0 +1,230 @@
+//! Finds room for a bucket that grows, within the rules of the [accounts](super::accounts).
+
+use super::accounts::{ROWS_PER_FREE, ShardAccounts, largest_limit};
+use super::evict::Victims;
+use super::locked::LockedShard;
+use super::shard::{OpenBucket, Shard};
+use super::sweep::{self, EVICTION_POSITIONS};
+use crate::bucket::{Footprint, ShardPeers, Tally};
+use crate::model::{BucketId, BucketOwner};
+
+/// The least time between two coolings, and two counts, of a shard that is short of hot rows.
+const REVIEW_ROWS_NS: u64 = 50_000_000;
+
+/// How much of a shard the holder of its lock may fill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// Each limit keeps to its part.
+    Rationed,
+    /// All of it, with usage that only changes its form.
+    Whole,
+    /// All of it, with the usage from which a node starts. If that does not fit, the largest limit
+    /// loses its lightest buckets.
+    Load,
+}
+
+/// # Cells and entries
+impl LockedShard<'_> {
+    /// Sets `growth` aside for an open bucket until it closes. Returns `false` if there is no room.
+    #[inline]
+    pub(crate) fn book(&mut self, bucket: &mut OpenBucket<'_>, growth: Footprint) -> bool {
+        if growth == Footprint::NONE {
+            return true;
+        }
+        let has_room = self.make_room(bucket.id, growth);
+        if has_room {
+            self.shard.account(bucket.id, Footprint::NONE, growth);
+            bucket.booked = bucket.booked + growth;
+        }
+        has_room
+    }
+
+    /// Whether the bucket `id` can grow without any work. [`Self::book`] may succeed anyway.
+    #[inline(always)]
+    pub(super) fn has_room(&self, id: BucketId, growth: Footprint) -> bool {
+        match self.shard.accounts {
+            None => (self.shard.used + growth).fits(self.plan.budget.calm),
+            Some(_) => self.has_rationed_room(id, growth),
+        }
+    }
+
+    #[inline(never)]
+    fn has_rationed_room(&self, id: BucketId, growth: Footprint) -> bool {
+        !self.displaces_shadow(growth) && self.admits(self.plan.owner_of(id), growth)
+    }
+
+    /// Whether [`Self::book`] would probably succeed. This changes no bucket.
+    pub(crate) fn could_book(&mut self, id: BucketId, growth: Footprint) -> bool {
+        if growth == Footprint::NONE || self.has_room(id, growth) {
+            return true;
+        }
+        self.open_accounts();
+        let owner = self.plan.owner_of(id);
+        self.admits(owner, growth)
+            || sweep::could_evict(&self.shard, self.now.ns, self.plan)
+            || (self.evicts(id) && !self.accounts().backoff.contains_key(&owner))
+    }
+
+    /// Returns whether the bucket `id` can grow, after dropping other buckets if necessary.
+    pub(super) fn make_room(&mut self, id: BucketId, growth: Footprint) -> bool {
+        if growth == Footprint::NONE {
+            return true;
+        }
+        let has_room = self.has_room(id, growth) || self.free_room(id, growth);
+        self.shard.limit_slack(self.plan.space);
+        has_room
+    }
+
+    #[cold]
+    fn free_room(&mut self, id: BucketId, growth: Footprint) -> bool {
+        self.open_accounts();
+        let (owner, now_ns) = (self.plan.owner_of(id), self.now.ns);
+        self.accounts().age(now_ns);
+        let ample = growth + self.accounts().eviction_step();
+        let may_displace = self.claim == Claim::Rationed || !self.admits(owner, growth);
+        if owner != BucketOwner::Shadow && may_displace && self.displaces_shadow(growth) {
+            self.evict(BucketOwner::Shadow, Victims::Any, |it| !it.displaces_shadow(ample));
+        }
+        if !self.admits(owner, growth) {
+            self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
+        }
+        if !self.admits(owner, growth) && self.evicts(id) {
+            self.evict(owner, Victims::Light, |it| it.admits(owner, ample));
+        }
+        let may_shed = self.claim == Claim::Load && self.plan.budget.is_contested;
+        if may_shed && owner != BucketOwner::Shadow && !self.admits(owner, growth) {
+            self.shed_load(ample);
+        }
+        self.admits(owner, growth)
+    }
+
+    /// Makes `room` for the rest of a load that does not fit. Usage is lost either way, and the
+    /// largest limit is the likely cause.
+    fn shed_load(&mut self, room: Footprint) {
+        let is_backing_off = self.accounts().has_overflowed && !self.accounts().backoff.is_empty();
+        let holdings = (!is_backing_off).then(|| self.shard.holdings(self.plan));
+        let Some(owner) = holdings.as_ref().and_then(largest_limit) else { return };
+        self.accounts().has_overflowed = true;
+        self.shed += self.evict(owner, Victims::Any, |it| it.admits(owner, room));
+        let used = self.shard.used;
+        self.accounts().charge_all(owner, used);
+    }
+
+    fn admits(&self, owner: BucketOwner, growth: Footprint) -> bool {
+        let (before, after) = (self.shard.used, self.shard.used + growth);
+        let accounts = self.shard.accounts.as_ref().filter(|_| self.plan.budget.is_contested);
+        after.fits(self.plan.space)
+            && accounts.is_none_or(|it| match self.claim {
+                Claim::Rationed => it.admits(owner, before, after),
+                Claim::Load if it.has_overflowed && owner != BucketOwner::Listed => {
+                    it.is_within_one_part(after)
+                }
+                Claim::Load | Claim::Whole => true,
+            })
+    }
+
+    fn displaces_shadow(&self, growth: Footprint) -> bool {
+        self.shard.accounts.as_ref().is_some_and(|it| it.displaces_shadow(self.shard.used + growth))
+    }
+
+    fn evicts(&self, id: BucketId) -> bool {
+        let rule = self.plan.rule(id.rule_number);
+        rule.is_some_and(|it| it.evicts && it.owner_of(id.hash) != BucketOwner::Listed)
+    }
+}
+
+/// # Rows for replication
+impl LockedShard<'_> {
+    /// Makes an open bucket hot for new local usage. Returns `false` if there is no room.
+    #[inline]
+    pub(crate) fn heat(&mut self, bucket: &mut OpenBucket<'_>) -> bool {
+        self.review_rows();
+        let is_hot = self.replicated(bucket).heat().is_some();
+        if is_hot && bucket.booked.hot == 0 {
+            bucket.booked.hot = 1;
+            self.shard.used.hot += 1;
+        }
+        is_hot
+    }
+
+    /// Whether the bucket `id` can have a tally without any work.
+    #[inline(always)]
+    pub(super) fn has_tally_row(&self, peers: &ShardPeers, id: BucketId) -> bool {
+        let rows = peers.hot_rows(self.shard.used);
+        rows < self.plan.budget.calm_rows
+            || (!self.is_short_of_rows() && self.plan.owner_of(id) != BucketOwner::Shadow)
+    }
+
+    /// Prepares for a bucket that may need a row.
+    #[inline]
+    pub(super) fn review_rows(&mut self) {
+        if self.shard.peers.is_some() && !self.has_calm_rows() {
+            self.review_scarce_rows();
+        }
+    }
+
+    #[cold]
+    fn review_scarce_rows(&mut self) {
+        let (now_ns, plan) = (self.now.ns, self.plan);
+        self.open_accounts();
+        if !self.is_short_of_rows() {
+            return;
+        }
+        sweep::cool(&mut self.shard, now_ns, REVIEW_ROWS_NS);
+        let Shard { accounts: Some(accounts), table, peers, .. } = &mut *self.shard else { return };
+        if accounts.counted_ns.is_none_or(|ns| now_ns - ns >= REVIEW_ROWS_NS) {
+            accounts.counted_ns = Some(now_ns);
+            accounts.hot_rows.clear();
+            let tallied = peers.iter().flat_map(|it| it.tallies()).map(Tally::id);
+            for id in table.hot(|_| true).into_iter().chain(tallied) {
+                *accounts.hot_rows.entry(plan.owner_of(id)).or_default() += 1;
+            }
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn has_calm_rows(&self) -> bool {
+        self.plan.budget.has_calm_rows(self.shard.used, self.shard.hot_rows())
+    }
+
+    #[inline(never)]
+    fn is_short_of_rows(&self) -> bool {
+        let (used, peers) = (self.shard.used, self.shard.peers.as_ref());
+        peers.is_some_and(|it| {
+            it.hot_rows(used) >= ROWS_PER_FREE * it.free_rows(used, self.plan.space)
+        })
+    }
+}
+
+/// # The life of the accounts
+impl LockedShard<'_> {
+    fn open_accounts(&mut self) {
+        if self.shard.accounts.is_none() {
+            self.shard.open_accounts((self.plan, self.index), None);
+        }
+    }
+
+    pub(super) fn accounts(&mut self) -> &mut ShardAccounts {
+        self.shard.accounts.as_mut().expect("the accounts are open")
+    }
+
+    /// Closes accounts that the shard no longer needs. Otherwise the limits that evict give up
+    /// what exceeds their parts.
+    pub(super) fn review_accounts(&mut self) {
+        self.shard.accounts.iter_mut().for_each(|it| it.age(self.now.ns));
+        let has_claims = self.shard.accounts.as_ref().is_some_and(|it| it.has_claims());
+        if !has_claims && self.shard.used.fits(self.plan.budget.calm) && self.has_calm_rows() {
+            self.shard.accounts = None;
+            return;
+        }
+        self.open_accounts();
+        self.accounts().backoff.clear();
+        let step = self.accounts().eviction_step() + Footprint::LEVEL;
+        for owner in self.accounts().overdrawn() {
+            let BucketOwner::Limit(rule_number) = owner else { continue };
+            if self.plan.rule(rule_number).is_some_and(|rule| rule.evicts) {
+                self.evict(owner, Victims::Light, |it| it.admits(owner, step));
+            }
+        }
+    }
+}
