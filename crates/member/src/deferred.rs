@@ -12,18 +12,19 @@ use limiter::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::sync::{AckWaiter, MemberShared};
+use crate::sync::{AckWaiter, MemberShared, WaitingPlaces};
 
 /// The way of deferred checks to the sync thread.
 #[derive(Debug)]
 pub(crate) struct Deferrals {
     waiters: mpsc::Sender<AckWaiter>,
+    places: WaitingPlaces,
     has_ended: watch::Sender<bool>,
 }
 
 impl Deferrals {
     pub(crate) fn new(waiters: mpsc::Sender<AckWaiter>) -> Self {
-        Self { waiters, has_ended: watch::Sender::new(false) }
+        Self { waiters, places: WaitingPlaces::default(), has_ended: watch::Sender::new(false) }
     }
 
     /// Ends all current and future waits.
@@ -77,12 +78,14 @@ impl Deferrals {
             }
             let ticket = guard.ticket.as_ref().expect("an undecided check has a ticket");
             let (waker, woken) = oneshot::channel();
-            let waiter = AckWaiter { bucket: ticket.bucket(), seen, waker };
-            let is_queued = self.waiters.try_send(waiter).is_ok();
+            let bucket = ticket.bucket();
+            let place = self.places.take(shared.limiter.plan().owner_of(bucket));
+            let waiter = place.map(|place| AckWaiter { bucket, seen, waker, place });
+            let is_queued = waiter.is_some_and(|waiter| self.waiters.try_send(waiter).is_ok());
             if !is_queued {
                 shared.count_refused_waiter();
             }
-            // The next retry is final if a queue is full, the sync thread is gone or time is up.
+            // The next retry is final if no place is free, the sync thread is gone or time is up.
             is_last = !is_queued
                 || tokio::select! {
                     biased;

@@ -6,7 +6,7 @@ use std::vec;
 use limiter::BucketId;
 
 /// The maximum number of deferred checks. Each waits for milliseconds, and further ones are denied.
-pub const DEFERRED_CHECKS_MAX: usize = 1_024;
+pub const DEFERRED_CHECKS_MAX: usize = 2_048;
 
 /// The wakers of deferred checks, first in, first out per bucket.
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::grant::OwnedGrant;
+use super::places::WaitingPlace;
 use super::renewal::RenewError;
 use crate::exact::ExactLinks;
 use crate::query::PeerQuery;
@@ -20,9 +21,8 @@ use crate::tls::{Credentials, TlsTrust};
 /// The capacity of the command queue. Only operators and shutdown send commands.
 pub(crate) const COMMANDS_MAX: usize = 64;
 
-/// The capacity of the queue of deferred checks. The state machine keeps as many again
-/// (`cluster::DEFERRED_CHECKS_MAX`).
-pub(crate) const WAITERS_MAX: usize = 1_024;
+/// The capacity of the queue of deferred checks. Each has a place, so it never overflows.
+pub(crate) const WAITERS_MAX: usize = cluster::DEFERRED_CHECKS_MAX;
 
 /// A deferred check to wake when its bucket is acknowledged.
 #[derive(Debug)]
@@ -31,6 +31,15 @@ pub(crate) struct AckWaiter {
     /// [`MemberShared::progress`] before the check was last tried.
     pub(crate) seen: u64,
     pub(crate) waker: oneshot::Sender<()>,
+    pub(crate) place: WaitingPlace,
+}
+
+impl AckWaiter {
+    pub(super) fn wake(self) {
+        // The check may need the place again at once.
+        drop(self.place);
+        let _ = self.waker.send(());
+    }
 }
 
 /// A linked peer, and its reply to a query.

@@ -14,6 +14,7 @@ mod grant;
 mod links;
 mod mailbox;
 mod pace;
+mod places;
 mod queries;
 mod renewal;
 mod resolve;
@@ -31,12 +32,13 @@ use std::time::Duration;
 use cluster::{Cluster, Restored};
 use limiter::replication::ShareConfig;
 use limiter::{Limiter, Plan, StoreConfig};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
 pub(crate) use self::grant::OwnedGrant;
 pub(crate) use self::mailbox::{
     AckWaiter, AskedPeer, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX,
 };
+pub(crate) use self::places::WaitingPlaces;
 pub use self::renewal::RenewError;
 use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;
@@ -59,7 +61,7 @@ pub(crate) struct SyncInbox {
 }
 
 /// Each deferred check is woken through its own channel.
-type StateMachine = Cluster<oneshot::Sender<()>>;
+type StateMachine = Cluster<AckWaiter>;
 
 struct SyncThreadArgs {
     settings: Settings,

@@ -314,13 +314,11 @@ impl SyncLoop {
     }
 
     fn handle_waiter(&mut self, waiter: AckWaiter) {
-        let AckWaiter { bucket, seen, waker } = waiter;
-        if seen == self.shared.progress() {
-            // If too many checks wait, the dropped waker makes this one stop waiting.
-            let _ = self.machine.defer(bucket, waker);
+        if waiter.seen == self.shared.progress() {
+            self.machine.defer(waiter.bucket, waiter).expect("every waiter has a place");
         } else {
             // The acknowledgement may have overtaken the waiter, so retry the check now.
-            let _ = waker.send(());
+            waiter.wake();
         }
     }
 
@@ -377,7 +375,7 @@ impl SyncLoop {
                     }
                 }
                 // The caller may have stopped waiting.
-                Output::Wake(waker) => drop(waker.send(())),
+                Output::Wake(waiter) => waiter.wake(),
                 Output::Ready => {}
                 Output::Left => self.has_left = true,
                 Output::Event(event) => self.handle_cluster_event(now_ns, &event),

@@ -26,7 +26,7 @@ use crate::node::{BatchSubmission, Node, Submission};
 
 /// The maximum number of deferred frames per connection or UDP socket. The node decides further
 /// frames at once, because their clients would time out if it stopped reading. With one check per
-/// frame, this is a quarter of all checks that the node may defer.
+/// frame, this is a quarter of the checks that one limit may defer.
 pub(super) const DEFERRED_FRAMES_MAX: usize = 256;
 /// A connection flushes once this many bytes of replies are pending, before it decides more
 /// frames. This size plus one reply bounds the memory for a client that does not read.
