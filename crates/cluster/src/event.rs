@@ -103,6 +103,8 @@ pub enum ClusterEvent {
         /// The number of buckets loaded.
         buckets: u64,
     },
+    /// Every peer that this node could join had dropped usage for want of room.
+    JoinedWithGap,
     /// Both this node and a peer had dropped batches that the other lacks.
     Forked {
         /// The peer's name.
@@ -174,6 +176,10 @@ impl fmt::Display for ClusterEvent {
                 f,
                 "this node and `{peer}` have no complete record of their time apart: each bucket \
                  keeps the larger usage, so repeat the resets of that time"
+            ),
+            Self::JoinedWithGap => f.write_str(
+                "no peer has all usage, because their memory was full: this node starts with what \
+                 they have, so some keys may get units again; raise `max` in [memory]",
             ),
             Self::TailFull => f.write_str(
                 "the log of recent usage is full, and was dropped: nodes that are missing may not \

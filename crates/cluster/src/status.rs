@@ -181,6 +181,8 @@ pub struct Status {
     pub tail_bytes: u64,
     /// Whether the node keeps its whole tail, because it may yet meet another cluster.
     pub retains_tail: bool,
+    /// Whether the node lacks usage that may still count, because it or a peer had no room.
+    pub has_gap: bool,
     /// The cluster counters since startup.
     pub counts: Counts,
     /// The share counters since startup.

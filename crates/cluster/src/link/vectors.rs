@@ -48,6 +48,12 @@ impl VectorExchange {
         &self.peers[peer]
     }
 
+    /// Returns whether `peer` lacks usage that it had no room for, once it has reported.
+    pub(crate) fn has_gap(&self, cx: &NodeContext, peer: u8) -> Option<bool> {
+        let PeerVector { vector, position, .. } = self.of(peer);
+        position.map(|_| cx.limiter.replica().is_gap_in(cx.now_ns, vector))
+    }
+
     /// Returns the origin and the [position](PeerVector::position) of each peer.
     pub(crate) fn delivered(&self, members: &Membership) -> Vec<(u64, u64)> {
         let origin = |peer| members.link(peer).greeting.incarnation;

@@ -4,6 +4,7 @@ use limiter::replication::{ChunkScope, MergeBase, MergeChunk};
 use wire::peer::{MergeFrame, MergeStep, SnapshotChunk};
 
 use super::ClusterNode;
+use crate::event::ClusterEvent;
 use crate::link::hello::is_name;
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
@@ -39,7 +40,7 @@ impl ClusterNode {
     fn poll_join(&mut self) {
         let Self { cx, members, replication, merges, .. } = self;
         let synced = self.resyncs.synced();
-        let server = self.joining.choose_server(cx, members, synced);
+        let server = self.joining.choose_server(cx, (members, &replication.vectors), synced);
         if let Some(server) =
             server.filter(|_| merges.busy().is_empty() && self.old_peers.snapshot.is_none())
         {
@@ -119,6 +120,14 @@ impl ClusterNode {
                 }
                 let Some(finished) = self.merges.finish(cx, members, peer) else { return Ok(()) };
                 self.merges.compare_next(cx, members, vectors);
+                let synced = self.resyncs.synced();
+                let joins = !self.joining.is_synced() && finished.scope == ChunkScope::All;
+                if joins && finished.has_gap && synced.contains(peer) {
+                    if self.joining.handle_gap(members, peer, synced) {
+                        return Ok(());
+                    }
+                    cx.outbox.event(ClusterEvent::JoinedWithGap);
+                }
                 if finished.scope != ChunkScope::Lasting {
                     self.finish_merge(
                         peer,

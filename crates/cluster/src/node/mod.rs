@@ -343,6 +343,7 @@ impl ClusterNode {
             log_bytes: (sent.bytes() + replication.received().bytes()) as u64,
             handshakes: self.handshakes.len(),
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
+            has_gap: cx.limiter.replica().has_gap(now_ns),
             retains_tail: now_ns < self.retention.retain_until_ns(),
             counts: Counts { bytes_sent, ..cx.counts },
             shares: cx.limiter.share_counts(),

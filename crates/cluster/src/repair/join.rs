@@ -2,6 +2,9 @@
 //!
 //! A node merges a snapshot from a synced peer. If it finds none, it merges with the other starting
 //! nodes, and forms a new cluster. It stays synced from then on.
+//!
+//! A peer that has dropped usage has a *gap*. The node prefers any peer without one. Otherwise it
+//! merges several snapshots, because each may have what the others lack.
 
 use limiter::replication::Members;
 
@@ -9,6 +12,10 @@ use super::formation::StartingGroup;
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
 use crate::link::membership::Membership;
+use crate::link::vectors::VectorExchange;
+
+/// The most snapshots with gaps that delay a start. The comparisons after it cover all other peers.
+const SNAPSHOTS_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Joining {
@@ -18,6 +25,8 @@ pub(crate) struct Joining {
     since_ns: u64,
     /// Since when a synced peer has been linked, if any is.
     gather_since_ns: Option<u64>,
+    /// The incarnations whose snapshots have left a gap.
+    tried: Vec<u64>,
     /// Whether some host in `peers` has yet to answer.
     has_silent_seeds: bool,
     /// Whether the node has the usage of an earlier process. It is no newcomer then.
@@ -35,6 +44,7 @@ impl Joining {
             started_ns: now_ns,
             since_ns: now_ns,
             gather_since_ns: None,
+            tried: Vec::new(),
             has_silent_seeds: false,
             is_restored: false,
             formed_ns: now_ns,
@@ -101,12 +111,12 @@ impl Joining {
         self.has_formed_alone &= !members.is_whole();
     }
 
-    /// Returns the peer that should serve the snapshot, among the `synced` ones. One in another
-    /// region does so only after the node has waited for links to the other members.
+    /// Returns the peer that should serve the snapshot, among the `synced` ones. One with a gap or
+    /// in another region does so only after the node has waited for links to the other members.
     pub(crate) fn choose_server(
         &mut self,
         cx: &NodeContext,
-        members: &Membership,
+        (members, vectors): (&Membership, &VectorExchange),
         synced: Members,
     ) -> Option<u8> {
         if synced.is_empty() {
@@ -116,14 +126,26 @@ impl Joining {
         self.since_ns = cx.now_ns;
         let rank = |peer: &u8| {
             let greeting = &members.link(*peer).greeting;
-            (!greeting.merges, greeting.region != cx.config.region)
+            let may_lack = greeting.merges && vectors.has_gap(cx, *peer) != Some(false);
+            let is_tried = self.tried.contains(&greeting.incarnation);
+            [is_tried, may_lack, !greeting.merges, greeting.region != cx.config.region]
         };
         let best = synced.iter().min_by_key(rank)?;
         let since_ns = *self.gather_since_ns.get_or_insert(cx.now_ns);
         let mut listed = synced.iter().flat_map(|peer| &members.link(peer).greeting.members);
         let has_gathered = cx.elapsed_ns(since_ns) >= cx.timeouts.gather_links_ns()
-            || listed.all(|name| members.is_me(name) || members.link_to(name).is_some());
-        (rank(&best) == (false, false) || has_gathered).then_some(best)
+            || (listed.all(|name| members.is_me(name) || members.link_to(name).is_some())
+                && vectors.merging().iter().all(|peer| vectors.of(peer).position.is_some()));
+        (rank(&best) == [false; 4] || has_gathered).then_some(best)
+    }
+
+    /// Handles a snapshot with a gap from `server`. Returns whether another of the `synced` peers
+    /// should serve one too.
+    pub(crate) fn handle_gap(&mut self, members: &Membership, server: u8, synced: Members) -> bool {
+        let incarnation = |peer| members.link(peer).greeting.incarnation;
+        self.tried.push(incarnation(server));
+        self.tried.len() < SNAPSHOTS_MAX
+            && synced.iter().any(|peer| !self.tried.contains(&incarnation(peer)))
     }
 
     /// Returns when the wait for links ends, if that is still to come.

@@ -8,6 +8,8 @@ mod corrections;
 mod customers;
 mod disk;
 mod faults;
+mod floods;
+mod gaps;
 mod handshake;
 mod joining;
 mod membership;

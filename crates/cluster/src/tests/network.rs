@@ -28,6 +28,7 @@ pub(super) const DELAY_NS: u64 = MS;
 const FAR_NS: u64 = 150 * MS;
 /// The resolution of virtual time.
 const STEP_NS: u64 = MS / 4;
+const MEMORY_BYTES: u64 = 1 << 28;
 const PING_NS: u64 = 100 * MS;
 /// How often a node that has a wall clock reads it.
 const WALL_NS: u64 = SECOND;
@@ -110,9 +111,22 @@ impl TestNode {
         incarnation: u64,
         now_ns: u64,
     ) -> Self {
-        let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+        Self::within(
+            config,
+            (Plan::compile(limits, Unmatched::Allow).unwrap(), MEMORY_BYTES),
+            incarnation,
+            now_ns,
+        )
+    }
+
+    fn within(
+        config: NodeSettings,
+        (plan, memory_bytes): (Plan, u64),
+        incarnation: u64,
+        now_ns: u64,
+    ) -> Self {
         let store = StoreConfig {
-            memory_bytes: 1 << 28,
+            memory_bytes,
             entries_max: None,
             when_full: WhenFull::Overflow,
             secret: config.secret,
@@ -265,9 +279,23 @@ impl Network {
     }
 
     pub(super) fn start(&mut self, name: &'static str, config: NodeSettings, limits: Vec<Limit>) {
+        self.start_within(
+            name,
+            config,
+            (Plan::compile(limits, Unmatched::Allow).unwrap(), MEMORY_BYTES),
+        );
+    }
+
+    /// Starts a node with a plan and the memory of its tables.
+    pub(super) fn start_within(
+        &mut self,
+        name: &'static str,
+        config: NodeSettings,
+        store: (Plan, u64),
+    ) {
         self.incarnations += 1;
         self.far.regions.insert(name, config.region.clone());
-        let mut node = TestNode::new(config, limits, self.incarnations, self.now_ns);
+        let mut node = TestNode::within(config, store, self.incarnations, self.now_ns);
         if let Some(off_ms) = self.walls.get(name) {
             node.read_wall(self.now_ns, *off_ms);
         }

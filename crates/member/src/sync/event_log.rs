@@ -33,6 +33,7 @@ impl EventLog {
             ClusterEvent::Lost { .. }
             | ClusterEvent::LimitsDiffer { .. }
             | ClusterEvent::Rejoins { .. }
+            | ClusterEvent::JoinedWithGap
             | ClusterEvent::Forked { .. } => {
                 warn!(target: LOG_TARGET, "{event}");
             }

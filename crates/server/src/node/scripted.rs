@@ -192,6 +192,7 @@ pub(crate) fn sample() -> MemberReport {
         handshakes: 0,
         tail_bytes: 0,
         retains_tail: false,
+        has_gap: false,
         counts: cluster::Counts { splits: 1, deferrals_refused: 3, ..cluster::Counts::default() },
         shares: ShareCounts::default(),
     };

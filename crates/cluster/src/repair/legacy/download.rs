@@ -91,7 +91,10 @@ impl OldSnapshot {
             start = parts.end;
             let chunk =
                 MergeChunk { parts, vector: vector.clone(), scope, states, rows: Vec::new() };
-            cx.limiter.replica().merge(
+            let replica = cx.limiter.replica();
+            let is_first = replica.awaits_first_state(cx.now_ns);
+            let replica = if is_first { replica.loading_whole() } else { replica };
+            replica.merge(
                 cx.now_ns,
                 chunk,
                 |rule_number| shared.contains(&rule_number),

@@ -27,12 +27,20 @@ struct MergeRequest {
     since_ns: u64,
     buckets: u64,
     has_forked: bool,
+    /// Whether this is the state from which the node starts.
+    is_first_state: bool,
+    /// Whether the peer had a gap in any chunk.
+    has_gap: bool,
+    /// The changes of this node's gap at the time of the request, if the peer has all its limits.
+    gap_changes: Option<u64>,
 }
 
 /// A merge whose last chunk has arrived.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FinishedMerge {
     pub(crate) scope: ChunkScope,
+    /// Whether the peer lacks usage that some node had no room for.
+    pub(crate) has_gap: bool,
 }
 
 impl MergeDownload {
@@ -56,8 +64,17 @@ impl MergeDownload {
         base: Option<MergeBase>,
     ) {
         send_step(cx, link, &MergeStep::Request(scope));
-        self.request =
-            Some(MergeRequest { scope, base, since_ns: cx.now_ns, buckets: 0, has_forked: false });
+        self.request = Some(MergeRequest {
+            scope,
+            base,
+            since_ns: cx.now_ns,
+            buckets: 0,
+            has_forked: false,
+            is_first_state: scope == ChunkScope::All
+                && cx.limiter.replica().awaits_first_state(cx.now_ns),
+            has_gap: false,
+            gap_changes: Some(cx.limiter.replica().gap_changes(cx.now_ns)),
+        });
     }
 
     pub(crate) fn add_rows(
@@ -89,12 +106,23 @@ impl MergeDownload {
         // No peer can know more of this node's batches than it has sent.
         let sent = cx.limiter.replica().version(cx.incarnation).seen;
         chunk.vector.0.entry(cx.incarnation).and_modify(|it| it.seen = it.seen.min(sent));
+        let mut replica = cx.limiter.replica();
+        if let Some(request) = self.request.as_mut().filter(|_| is_requested) {
+            request.has_gap |= replica.is_gap_in(cx.now_ns, &chunk.vector);
+            if request.scope != ChunkScope::Lasting && chunk.scope == ChunkScope::All {
+                replica.inherit_gap(cx.now_ns, &chunk.vector);
+            }
+            request.gap_changes.take_if(|_| !rule_map.unknown_there.is_empty());
+            if request.is_first_state {
+                replica = replica.loading_whole();
+            }
+        }
         let is_urgent = |it: &&mut MergeRequest| is_requested && it.scope != ChunkScope::Lasting;
         let (mut request, shared) = (self.request.as_mut().filter(is_urgent), rule_map.shared());
         if let Some(request) = &mut request {
             request.buckets += count_buckets(&chunk.states);
         }
-        cx.limiter.replica().merge(
+        replica.merge(
             cx.now_ns,
             chunk,
             |rule_number| shared.contains(&rule_number),
@@ -119,7 +147,14 @@ impl MergeDownload {
         members: &Membership,
         peer: u8,
     ) -> Option<FinishedMerge> {
-        let MergeRequest { scope, buckets, has_forked, .. } = self.request.take()?;
+        let MergeRequest { scope, buckets, has_forked, has_gap, gap_changes, .. } =
+            self.request.take()?;
+        if scope != ChunkScope::Lacking
+            && !has_gap
+            && gap_changes == Some(cx.limiter.replica().gap_changes(cx.now_ns))
+        {
+            cx.limiter.replica().close_gap();
+        }
         cx.counts.merges += u64::from(scope != ChunkScope::Lasting);
         if has_forked {
             cx.counts.forks += 1;
@@ -129,6 +164,6 @@ impl MergeDownload {
             cx.counts.buckets_taken += buckets;
             cx.outbox.event(ClusterEvent::Joined { from: members.name(peer), buckets });
         }
-        Some(FinishedMerge { scope })
+        Some(FinishedMerge { scope, has_gap })
     }
 }

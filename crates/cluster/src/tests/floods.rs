@@ -1,0 +1,140 @@
+//! Ten times as many made-up keys as fit, while honest users call.
+
+use limiter::{
+    Answer, Limit, Op, Override, Plan, Quota, Rate, Request, Selector, Unmatched, Window,
+};
+
+use super::network::{Network, config};
+use crate::config::{MS, SECOND};
+
+const YEAR_NS: u64 = 365 * 86_400 * SECOND;
+const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+/// One table of 1,536 cells.
+const MEMORY_BYTES: u64 = 80_000;
+const STEPS: usize = 400;
+/// Honest users call once per this many steps.
+const HONEST_EVERY: usize = 20;
+
+#[derive(Clone, Debug)]
+struct Flood {
+    members: usize,
+    quota: Quota,
+    burst: u64,
+    evicts: bool,
+    is_at_all: bool,
+    has_dead_member: bool,
+}
+
+fn quotas(limit: u64) -> [Quota; 4] {
+    [
+        Quota::TokenBucket { rate: Rate { count: limit, period_ns: YEAR_NS }, burst: limit },
+        Quota::FixedWindow { limit, window: Window::Period(YEAR_NS) },
+        Quota::SlidingWindow { limit, period_ns: YEAR_NS },
+        Quota::SlidingLog { limit, period_ns: YEAR_NS },
+    ]
+}
+
+/// Sends a check that may wait, and returns whether it passes.
+fn passes(net: &mut Network, name: &'static str, limit: &str, key: &str) -> bool {
+    let (now_ns, node) = (net.now_ns, net.node(name));
+    match node
+        .limiter
+        .check(now_ns, &Request::check(limit.as_bytes(), key.as_bytes()), true)
+        .unwrap()
+    {
+        Answer::Decided(decision) => return decision.verdict.allowed,
+        Answer::Held(ticket) => node.cluster.defer(ticket.bucket(), ticket).unwrap(),
+    }
+    net.touch(name);
+    net.run(8 * MS);
+    net.node(name).decided.pop() == Some(true)
+}
+
+impl Flood {
+    fn plan(&self) -> Plan {
+        let limit = |name: &str, quota: &Quota| Limit {
+            selector: Selector { endpoint: Some(name.into()), ..Selector::default() },
+            ..Limit::new(name, quota.clone())
+        };
+        let keys =
+            (0..STEPS).step_by(4 * HONEST_EVERY).map(|it| format!("customer{it}").into()).collect();
+        let selector = Selector { keys, ..Selector::default() };
+        let overrides = vec![Override { name: None, selector, quota: self.quota.clone() }];
+        let limits = vec![
+            Limit { overrides, ..limit("flooded", &self.quota) },
+            limit("login", &quotas(5)[0]),
+        ];
+        let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+        if self.evicts { plan.with_eviction("flooded").unwrap() } else { plan }
+    }
+
+    fn run(&self) {
+        let (mut net, mut names) = (Network::new(), &NAMES[..self.members]);
+        for name in names {
+            net.start_within(name, config(name, self.members), (self.plan(), MEMORY_BYTES));
+        }
+        net.run(1_500 * MS);
+        let debit = Request::check(b"flooded", b"spent").with_op(Op::Debit).with_cost(self.burst);
+        net.nodes["a"].limiter.decide(net.now_ns, &debit).unwrap();
+        net.run(300 * MS);
+        if self.has_dead_member {
+            net.crash(names.split_off_last().unwrap());
+            net.run(700 * MS);
+        }
+        let limiter = &net.nodes["a"].limiter;
+        let keys = 10 * limiter.usage().entries_max / limiter.entries_for(0, 1);
+        for step in 0..STEPS {
+            let target = names[if self.is_at_all { step % names.len() } else { 0 }];
+            for key in (0..keys.div_ceil(STEPS as u64)).map(|n| format!("{step}-{n}")) {
+                let request = Request::check(b"flooded", key.as_bytes());
+                // A debit takes its room even where the check would have to wait.
+                let op = if step % 2 == 0 { Op::Check } else { Op::Debit };
+                net.nodes[target].limiter.decide(net.now_ns, &request.with_op(op)).unwrap();
+            }
+            net.run(25 * MS);
+            if step % HONEST_EVERY == 0 {
+                self.call_honestly(&mut net, names[step / HONEST_EVERY % names.len()], step);
+            }
+        }
+        assert!(net.nodes["b"].limiter.occupancy().used_permille > 850, "{self:?}");
+        assert!(names.iter().all(|it| net.members(it).0 == names.len()), "{self:?}");
+        let tries = names.iter().cycle().take(3 * usize::try_from(self.burst).unwrap());
+        let abused =
+            tries.filter(|name| passes(&mut net, name, "flooded", "abuser")).count() as u64;
+        assert!(abused <= self.burst + 1, "{abused} in {self:?}");
+    }
+
+    fn call_honestly(&self, net: &mut Network, name: &'static str, step: usize) {
+        let mut passes = |limit, key: &str| passes(net, name, limit, key);
+        let user = format!("user{step}");
+        assert!(passes("login", &user), "step {step} of {self:?}");
+        assert!(!self.evicts || passes("flooded", &user), "step {step} of {self:?}");
+        assert!(!passes("flooded", "spent"), "step {step} of {self:?}");
+        if step.is_multiple_of(4 * HONEST_EVERY) {
+            assert!(passes("flooded", &format!("customer{step}")), "step {step} of {self:?}");
+        }
+    }
+}
+
+fn flood_all(members: usize, burst: u64) {
+    for quota in quotas(burst) {
+        for flags in 0..8 {
+            let [evicts, is_at_all, has_dead_member] = [1, 2, 4].map(|bit| flags & bit != 0);
+            Flood { members, quota: quota.clone(), burst, evicts, is_at_all, has_dead_member }
+                .run();
+        }
+    }
+}
+
+#[test]
+fn a_flood_of_three_members_hurts_nobody_else() {
+    flood_all(3, 40);
+    flood_all(3, 2);
+}
+
+#[test]
+#[ignore = "takes a minute; `scripts/long variants` runs it"]
+fn a_flood_of_eight_members_hurts_nobody_else() {
+    flood_all(8, 60);
+    flood_all(8, 5);
+}
