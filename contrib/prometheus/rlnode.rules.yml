@@ -103,11 +103,12 @@ groups:
         annotations:
           summary: "New keys do not fit on {{ $labels.instance }}. Raise max in [memory]."
       - alert: RlnodeMemorySoonFull
-        expr: rlnode_entries / rlnode_entries_max > 0.8
+        # Releases before 0.4.0 report only their entries.
+        expr: (rlnode_memory_used_ratio or rlnode_entries / rlnode_entries_max) > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses over 80 % of its entries. Raise max in [memory]."
+          summary: "{{ $labels.instance }} uses over 80 % of its tables. rlnode status --fleet names the limit."
       - alert: RlnodeRefusesConnections
         expr: sum by (job, instance) (rate(rlnode_errors_total{kind=~"accept|connection_limit"}[5m])) > 0
         labels: {severity: critical}

@@ -116,7 +116,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'rlnode_full_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
-      - {series: 'rlnode_entries{job="rlnode", instance="a"}', values: 70x4 90x20}
+      - {series: 'rlnode_memory_used_ratio{job="rlnode", instance="a"}', values: 0.7x4 0.9x20}
+      - {series: 'rlnode_entries{job="rlnode", instance="a"}', values: 22x25}
       - {series: 'rlnode_entries_max{job="rlnode", instance="a"}', values: 100x25}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="accept"}', values: 0x4 1+1x20}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="malformed"}', values: 0+1x25}
@@ -138,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
-              summary: "a uses over 80 % of its entries. Raise max in [memory]."
+              summary: "a uses over 80 % of its tables. rlnode status --fleet names the limit."
       - {alertname: RlnodeRefusesConnections, eval_time: 4m, exp_alerts: []}
       - alertname: RlnodeRefusesConnections
         eval_time: 7m

@@ -61,6 +61,9 @@ impl Toml {
         if rule.is_exact() {
             self.value("exact", true);
         }
+        if rule.evicts() {
+            self.value("evict", true);
+        }
         match limit.when_isolated {
             WhenIsolated::Split => self.text_if(rule.is_exact(), "when_isolated", "split"),
             WhenIsolated::Allow => self.text("when_isolated", "allow"),

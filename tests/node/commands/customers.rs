@@ -84,6 +84,17 @@ fn a_changed_table_applies_by_itself_and_a_bad_one_changes_nothing() {
 }
 
 #[test]
+fn validate_warns_if_the_customers_do_not_fit() {
+    for (entries, warns) in [(2, true), (4, false)] {
+        let node =
+            start(&format!("[memory]\nmax_entries = {entries}\n{LIMIT}"), "ann,pro\nbob,pro\n");
+        let ended = run_in(node.fixture().folder(), &["validate"]);
+        let has_warned = format!("{ended:?}").contains("raise `max_entries` in [memory]");
+        assert_eq!((ended.code, has_warned), (Some(0), warns), "{ended:?}");
+    }
+}
+
+#[test]
 fn an_export_in_progress_is_not_loaded_even_on_request() {
     let node = start(LIMIT, "ann,pro\n");
     let mut file = File::create(node.fixture().folder().join("customers.csv")).expect("a file");

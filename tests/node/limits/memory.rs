@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use testkit::{Answer, Config, Listener, Node, NodeClient, Stopwatch, check, pause, wait_until};
+use testkit::time::PATIENCE;
+use testkit::{
+    Answer, Config, Listener, Node, NodeClient, Stopwatch, check, pause, run, wait_until,
+};
 
 /// The log level of the message about a full table.
 const WARNING: &str = " WARN ";
@@ -132,4 +135,28 @@ fn a_background_thread_releases_freed_memory() {
     });
     let names: Vec<_> = names.collect();
     assert!(names.iter().any(|name| name.starts_with("jemalloc_bg")), "{names:?}");
+}
+
+/// A window takes four cells, so the gauge of entries stayed at a quarter.
+#[test]
+fn an_operator_sees_a_flood_and_ends_its_lockout_by_a_reload() {
+    let limits = "algorithm = 'sliding-window'\nlimit = '1000 per 1d'\nevict = false\n\
+                  [[limit.override]]\nendpoint = '/login'\nunlimited = true\n\
+                  [[limit]]\nname = 'login'\nendpoint = '/login'\nrate = '5/15m'";
+    let node = Node::start(&config("max = '1MiB'\nwhen_full = 'deny'", limits));
+    let mut client = node.client(Listener::Stream);
+    check_each(&mut client, &keys("flood", 30_000));
+    assert!(!client.decide(&check("", "alice")).allowed);
+    assert!(keys("user", 200).iter().all(|key| client.decide(&check("/login", key)).allowed));
+
+    assert!(node.metrics().text().contains("rlnode_memory_used_ratio 0.9"));
+    let status = run(&["status", "--fleet", "--addr", &node.stream_path().display().to_string()]);
+    assert!(status.stdout.contains("the limit `per-key` holds the most"), "{status:?}");
+
+    let file = node.fixture().config_path();
+    let text = std::fs::read_to_string(&file).expect("the file");
+    std::fs::write(&file, text.replace("evict = false", "evict = true")).expect("a writable file");
+    wait_until("the reload", PATIENCE, || node.status()["file"]["reloads"] == 1);
+    assert!(check_each(&mut client, &keys("new", 10_000)).iter().all(|it| it.allowed));
+    assert!(node.metrics().sum("rlnode_usage_evicted_total", &[("limit", "per-key")]) >= 10_000);
 }

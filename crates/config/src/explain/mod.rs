@@ -176,6 +176,7 @@ struct ExplainedRule<'c> {
     quota: &'c Quota,
     on_expiry: OnExpiry,
     is_exact: bool,
+    evicts: bool,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionPart, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
@@ -214,6 +215,7 @@ impl<'c> ExplainedRule<'c> {
             quota,
             on_expiry,
             is_exact: rule.is_exact(),
+            evicts: rule.evicts(),
             share,
             deployment,
             customers,
@@ -307,6 +309,9 @@ impl fmt::Display for ExplainedRule<'_> {
         }
         if self.limit.missing == Missing::Deny {
             row("missing", "denies a request that lacks an attribute of the key")?;
+        }
+        if self.evicts && counts_units(self.quota) {
+            row("evicts", "keys that have used at most half, if memory is full")?;
         }
         if self.limit.shadow {
             row("shadow", "counted and reported, decides nothing")?;

@@ -29,6 +29,7 @@ pub fn read_customers(mut config: Config) -> Result<Config, ConfigErrors> {
         let plan = config.plan.with_customers(&limit.name, table);
         config.plan = plan.expect("the table was built for this limit");
     }
+    config.warnings.extend(config.memory.listed_warning(&config.plan, config.cluster.is_some()));
     Ok(config)
 }
 

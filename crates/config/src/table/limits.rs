@@ -48,6 +48,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("missing", r#"missing = "skip""#),
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
         Setting::plain("shadow", "shadow = true"),
+        Setting::plain("evict", "evict = true"),
         Setting::plain("share", r#"share = "all""#),
         Setting::plain("customers", r#"customers = "customers.csv""#),
         Setting::plain("columns", r#"columns = { key = "api_key" }"#),
@@ -125,6 +126,8 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) on_expiry: OnExpiry,
     /// The position of `exact = true`.
     pub(crate) exact: Option<SourceSpan>,
+    /// The position of `evict = true`.
+    pub(crate) evict: Option<SourceSpan>,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
     /// The tables of the limit and then of its overrides.
@@ -258,6 +261,7 @@ fn read_limit<'v>(
     let missing = section.take_word("missing", &missing_words, problems);
     let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
+    let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
     let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
     let customers = CustomerSettings::read(&mut section, (&options, folder), problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
@@ -288,6 +292,7 @@ fn read_limit<'v>(
         limit,
         on_expiry: reservations.on_expiry,
         exact,
+        evict,
         span: name.span(),
         override_spans: spans,
         tables,

@@ -35,6 +35,7 @@ fn what_cannot_work_is_refused() {
     let whole = file(rate, VOTERS);
     for (text, expected) in [
         (file("concurrency = 5", VOTERS), "cannot be exact"),
+        (file("rate = \"5/h\"\nevict = true", VOTERS), "cannot evict"),
         (file(long_log, VOTERS), "100 at most"),
         (file(long_override, VOTERS), "100 at most"),
         (file("rate = \"5/h\"\naccuracy = \"fast\"", VOTERS), "no effect"),

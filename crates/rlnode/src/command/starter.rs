@@ -37,8 +37,9 @@ pub(super) struct StarterFlags {
 }
 
 impl StarterFlags {
-    /// Renders the configuration. With `peers`, the node is a member of their cluster.
-    pub(super) fn to_toml(&self, peers: &[String]) -> String {
+    /// Renders the configuration. With `peers`, the node is a member of their cluster. Only a file
+    /// `evicts`, because its reader sees the setting.
+    pub(super) fn to_toml(&self, peers: &[String], evicts: bool) -> String {
         let or_default = |port: Option<SocketAddr>, default: &str| {
             Some(port.map_or_else(|| default.to_owned(), |port| port.to_string()))
         };
@@ -69,6 +70,7 @@ impl StarterFlags {
 name = "per-key"
 rate = {rate:?}
 {burst}
+evict = {evicts}  # if memory is full, forget the keys that have used the least; not for logins
 
 # A request must pass every limit that matches it. This one counts by the client's address.
 # [[limit]]

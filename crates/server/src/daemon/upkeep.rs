@@ -138,8 +138,9 @@ async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
         if full > reported && throttle.pass(node.clock().now_ns()).is_some() {
             tracing::warn!(target: LOG_TARGET, checks = full - reported,
                 entries_max = node.limiter().usage().entries_max,
+                largest_limit = node.limiter().occupancy().largest.map(|(name, _)| name),
                 "the memory is full of keys in use: new keys are answered by `when_full`; raise \
-                 `max` in [memory]"
+                 `max` in [memory], or give the limit `evict = true`"
             );
             reported = full;
         }

@@ -5,6 +5,7 @@ use std::fmt;
 
 use config::display;
 use exact::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
+use limiter::CARRIED;
 use serde::{Deserialize, Serialize};
 
 use super::links::Links;
@@ -76,6 +77,7 @@ const RESTART: Kind = (Severity::Warning, "restart");
 const CREDENTIALS: Kind = (Severity::Warning, "credentials");
 const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
+const GAP: Kind = (Severity::Warning, "gap");
 const LAG: Kind = (Severity::Warning, "lag");
 const LATE: Kind = (Severity::Warning, "late");
 const DISTANT: Kind = (Severity::Warning, "distant");
@@ -113,6 +115,7 @@ pub(super) fn find(
         let Some(health) = health else { continue };
         findings.of_files(name, health);
         findings.of_host(name, health, unix_s);
+        findings.of_memory(name, health);
     }
     findings.0.sort_by_key(|it| it.severity);
     findings.0
@@ -402,6 +405,27 @@ impl Findings {
         }
     }
 
+    fn of_memory(&mut self, name: &str, health: &Health) {
+        const RAISE: &str = "raise `max` in `[memory]`, and restart";
+        // Earlier releases report only their entries.
+        let entries_percent = health.entries.saturating_mul(100) / health.entries_max.max(1);
+        if health.memory_percent.max(entries_percent) > MEMORY_PERCENT_MAX {
+            let problem = format!("more than {MEMORY_PERCENT_MAX} % of the memory is in use");
+            let largest = health.largest_limit.as_ref();
+            let holder = largest.map(|it| format!(", and the limit `{}` holds the most", it.name));
+            let remedy = match largest.filter(|it| it.name != CARRIED).map(|it| it.evicts) {
+                Some(false) => format!("in a flood of keys, give it `evict = true`; or {RAISE}"),
+                Some(true) => format!("it evicts to make room; if this is no flood, {RAISE}"),
+                None => RAISE.to_owned(),
+            };
+            self.add(MEMORY, name, problem + &holder.unwrap_or_default(), remedy);
+        }
+        if health.has_gap {
+            let problem = "lacks usage that found no room, so some keys may get units again there";
+            self.add(GAP, name, problem, format!("wait until that usage has expired, or {RAISE}"));
+        }
+    }
+
     fn of_host(&mut self, name: &str, health: &Health, unix_s: i64) {
         if health.readiness != "ready" {
             let remedy = "if that lasts, `rlnode status` there says why";
@@ -422,12 +446,6 @@ impl Findings {
             let problem =
                 format!("a crash would lose usage: {}", storage.error.as_ref().unwrap_or(&slow));
             self.add(STORAGE, name, problem, "look at the disk, and at the folder's owner");
-        }
-        if health.entries.saturating_mul(100)
-            > health.entries_max.saturating_mul(MEMORY_PERCENT_MAX)
-        {
-            let problem = format!("more than {MEMORY_PERCENT_MAX} % of the entries are in use");
-            self.add(MEMORY, name, problem, "raise `max` in `[memory]`, and restart");
         }
         if health.has_untracked_usage {
             let problem = "has too many active keys to track their partition quotas, so some may \
@@ -505,7 +523,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 20] = [
+        let faults: [(&str, Fault); 22] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
@@ -528,6 +546,8 @@ mod tests {
             ("storage", |it| it.storage.as_mut().expect("storage").saved_ago_ms = 31_000),
             ("storage", |it| it.storage.as_mut().expect("storage").error = Some("full".into())),
             ("memory", |it| it.entries = 81),
+            ("memory", |it| it.memory_percent = 81),
+            ("gap", |it| it.has_gap = true),
             ("untracked", |it| it.has_untracked_usage = true),
             ("partition", |it| it.indirect = 1),
             ("lag", |it| it.is_lagging = true),

@@ -71,6 +71,24 @@ pub struct Health {
     pub entries: u64,
     /// The maximum number of entries.
     pub entries_max: u64,
+    /// How full its tables are, in percent. A release before 0.4.0 reports 0.
+    pub memory_percent: u64,
+    /// The limit that holds the most of them.
+    pub largest_limit: Option<LargestLimit>,
+    /// Whether it lacks usage that may still count, because it or a peer had no room.
+    pub has_gap: bool,
+}
+
+/// The limit that holds the most memory on a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LargestLimit {
+    /// Its name.
+    pub name: String,
+    /// Its estimated part of the memory in use, in percent.
+    pub percent: u64,
+    /// Whether it evicts.
+    pub evicts: bool,
 }
 
 /// What a member measures on its link to one peer. A new or idle link has no measurements.
@@ -100,6 +118,7 @@ pub struct StorageHealth {
 impl Health {
     pub(super) fn of(node: &Node, member: Option<&MemberReport>) -> Self {
         let (digests, usage) = (node.limiter().plan_digests(), node.limiter().usage());
+        let (occupancy, plan) = (node.limiter().occupancy(), node.limiter().plan());
         let file = node.reloads().state();
         let peers = || member.into_iter().flat_map(|member| &member.status.cluster.peers);
         let status = member.map(|it| &it.status.cluster);
@@ -125,7 +144,7 @@ impl Health {
                 .flat_map(|it| it.voters)
                 .map(|it| it.name)
                 .collect(),
-            customers: CustomersStatus::of(&node.limiter().plan()),
+            customers: CustomersStatus::of(&plan),
             reload_warnings: file.warnings.iter().map(|it| first_line(it)).collect(),
             failed_reloads: node.reloads().failures(),
             reload_error: file.failure.map(|failure| first_line(&failure.error)),
@@ -150,6 +169,13 @@ impl Health {
             certificate_ends_s: member.map(|it| it.status.certificate_expiry.unix_s),
             entries: usage.entries,
             entries_max: usage.entries_max,
+            memory_percent: occupancy.used_permille / 10,
+            largest_limit: occupancy.largest.map(|(name, permille)| LargestLimit {
+                evicts: plan.rules().iter().any(|rule| rule.name() == name && rule.evicts()),
+                name,
+                percent: permille / 10,
+            }),
+            has_gap: status.is_some_and(|it| it.has_gap),
         }
     }
 }

@@ -13,7 +13,7 @@ use limiter::TOP_MINUTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use self::attention::Attention;
-pub use self::health::{Health, LinkHealth, StorageHealth};
+pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, ask};

@@ -282,6 +282,11 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, member: &MemberReport) -> 
             member.status.cluster.retains_tail.into(),
         ),
         (
+            "rlnode_cluster_gap",
+            "1 if the node lacks usage that found no room",
+            member.status.cluster.has_gap.into(),
+        ),
+        (
             "rlnode_cluster_tail_bytes",
             "Memory of the log of usage that another node may lack",
             member.status.cluster.tail_bytes,

@@ -85,6 +85,7 @@ impl Collector for NodeCollector {
         encode_limits(&mut encoder, &plan, &counts)?;
         customers::encode(&mut encoder, &plan)?;
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
+        encode_memory(&mut encoder, node)?;
         encode_listeners(&mut encoder, node)?;
         reservations::encode(&mut encoder, node)?;
         encode_operations(&mut encoder, node)?;
@@ -231,6 +232,24 @@ fn encode_store(encoder: &mut DescriptorEncoder<'_>, usage: &Usage, counts: &Cou
     gauge(encoder, "rlnode_entries", "Entries stored", usage.entries)?;
     gauge(encoder, "rlnode_entries_max", "Maximum number of entries", usage.entries_max)?;
     gauge(encoder, "rlnode_table_bytes", "Bytes of the tables", usage.table_bytes)
+}
+
+#[expect(clippy::float_arithmetic, reason = "a ratio in a metric decides no request")]
+fn encode_memory(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
+    let permille = u32::try_from(node.limiter().occupancy().used_permille).expect("at most 1000");
+    let (name, help) = ("rlnode_memory_used_ratio", "How full the tables are, from 0 to 1");
+    let descriptor = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    ConstGauge::new(f64::from(permille) / 1_000.0).encode(descriptor)?;
+    counter_family(
+        encoder,
+        "rlnode_usage_evicted",
+        "Buckets evicted while they had usage, by limit",
+        node.limiter()
+            .plan()
+            .rules()
+            .iter()
+            .map(|it| ([("limit", it.label())], it.evicted_count())),
+    )
 }
 
 fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
