@@ -27,6 +27,11 @@ use crate::node::labels::{ListenerFault, ListenerKind};
 const BURST: usize = 64;
 /// One byte more than the longest frame, so that an oversized datagram is detected.
 const DATAGRAM_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
+/// All clients and limits share a socket, so a flood of one limit must use up its places on the node
+/// before it fills the socket. Beyond [`DEFERRED_FRAMES_MAX`], frames of this many bytes may wait.
+const DEFERRED_BYTES_MAX: usize = 1 << 20;
+/// A shorter frame counts as this long.
+const DEFERRED_FRAME_BYTES_MIN: usize = 256;
 /// The pause after a receive error, so that a persistent error does not monopolise the thread.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 
@@ -47,13 +52,14 @@ pub(crate) async fn serve(socket: UdpSocket, is_exposed: bool, context: Listener
         // The timeout is the normal exit: the socket is drained by then.
         let _ = tokio::time::timeout(FINAL_READ, service.answer_all()).await;
     }
-    while let Some((answer, sender)) = service.deferred.next().await {
-        service.send(&answer, &sender);
+    while let Some(ready) = service.deferred.next().await {
+        service.send_deferred(ready);
     }
 }
 
-/// A deferred reply and its destination.
-type DeferredDatagram<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddrAny)> + Send + 'n>>;
+/// A reply, its destination, and the bytes that its frame has counted for while it waited.
+type ReadyDatagram = (Vec<u8>, SocketAddrAny, usize);
+type DeferredDatagram<'n> = Pin<Box<dyn Future<Output = ReadyDatagram> + Send + 'n>>;
 
 struct UdpService<'n> {
     /// Another process shares this socket during a restart, and may have it in blocking mode. So
@@ -65,8 +71,9 @@ struct UdpService<'n> {
     traffic: Traffic,
     datagram: Vec<u8>,
     answer: Vec<u8>,
-    /// Replies that wait for a deferred check, at most [`DEFERRED_FRAMES_MAX`].
+    /// Replies that wait for a deferred check.
     deferred: FuturesUnordered<DeferredDatagram<'n>>,
+    deferred_bytes: usize,
 }
 
 impl<'n> UdpService<'n> {
@@ -83,6 +90,7 @@ impl<'n> UdpService<'n> {
             datagram: vec![0; DATAGRAM_BYTES_MAX],
             answer: Vec::with_capacity(wire::FRAME_BYTES_MAX),
             deferred: FuturesUnordered::new(),
+            deferred_bytes: 0,
         }
     }
 
@@ -111,8 +119,8 @@ impl<'n> UdpService<'n> {
                         Ok(()) => tokio::task::yield_now().await,
                     }
                 }
-                Some((answer, sender)) = self.deferred.next(), if !self.deferred.is_empty() => {
-                    self.send(&answer, &sender);
+                Some(ready) = self.deferred.next(), if !self.deferred.is_empty() => {
+                    self.send_deferred(ready);
                 }
             }
             self.send_ready();
@@ -144,7 +152,8 @@ impl<'n> UdpService<'n> {
         let sender = sender.expect("a UDP datagram has a sender");
         self.answer.clear();
         let (frame, now_ns) = (&self.datagram[..length], self.node.clock().now_ns());
-        let may_defer = self.deferred.len() < DEFERRED_FRAMES_MAX;
+        let may_defer =
+            self.deferred.len() < DEFERRED_FRAMES_MAX || self.deferred_bytes < DEFERRED_BYTES_MAX;
         let origin = FrameOrigin { may_defer, ..self.origin };
         // The node counts any error and writes its error frame to `answer`.
         let deferred = answer_frame(self.node, now_ns, frame, &mut self.answer, origin);
@@ -152,7 +161,9 @@ impl<'n> UdpService<'n> {
             self.send(&self.answer, &sender);
         }
         if let Ok(Some(deferred)) = deferred {
-            self.deferred.push(Box::pin(async move { (deferred.await, sender) }));
+            let bytes = length.max(DEFERRED_FRAME_BYTES_MIN);
+            self.deferred_bytes += bytes;
+            self.deferred.push(Box::pin(async move { (deferred.await, sender, bytes) }));
         }
         Ok(now_ns)
     }
@@ -160,9 +171,14 @@ impl<'n> UdpService<'n> {
     /// Sends every deferred reply that is ready. One reply per loop iteration would fall behind,
     /// because an iteration can defer a whole burst of datagrams.
     fn send_ready(&mut self) {
-        while let Some(Some((answer, sender))) = self.deferred.next().now_or_never() {
-            self.send(&answer, &sender);
+        while let Some(Some(ready)) = self.deferred.next().now_or_never() {
+            self.send_deferred(ready);
         }
+    }
+
+    fn send_deferred(&mut self, (answer, sender, bytes): ReadyDatagram) {
+        self.deferred_bytes -= bytes;
+        self.send(&answer, &sender);
     }
 
     /// Sends a reply, or drops and counts it: an unreachable client must not delay the others.
@@ -271,14 +287,29 @@ mod tests {
         assert_eq!(id_of_next(&client).await, 1);
     }
 
-    fn one_check(id: u64) -> Vec<u8> {
-        deferrable_frame(id, "bob", 1)
+    #[tokio::test]
+    async fn a_socket_defers_more_short_frames_than_the_node_has_places() {
+        let (node, peer) = Scripted::node(100_000);
+        peer.spend_share(node.clock().now_ns(), b"bob");
+        let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+        let client = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+        client.connect(socket.local_addr().expect("an address")).await.expect("a route");
+        let context = ListenerContext::for_test(&node, Stop::new().1);
+        let mut service = UdpService::new(socket.as_fd(), false, &context);
+        for id in 0..4_100 {
+            client.send(&deferrable_frame(id, "bob", 1)).await.expect("buffer space");
+            socket.peek_sender().await.expect("a datagram");
+            service.answer_on_worker().expect("a datagram");
+        }
+        assert_eq!(service.deferred.len(), 2 * cluster::DEFERRED_CHECKS_MAX);
     }
 
     #[tokio::test]
     async fn a_socket_has_a_bounded_number_of_frames_that_wait() {
         let (node, peer) = Scripted::node(1_000);
-        peer.spend_share(node.clock().now_ns(), b"bob");
+        let key = "k".repeat(DEFERRED_BYTES_MAX / DEFERRED_FRAMES_MAX);
+        let one_check = |id| deferrable_frame(id, &key, 1);
+        peer.spend_share(node.clock().now_ns(), key.as_bytes());
         let (client, node, _stop, _task) = serve_node(node).await;
         for id in 0..DEFERRED_FRAMES_MAX as u64 {
             client.send(&one_check(1_000 + id)).await.expect("buffer space");
@@ -323,7 +354,7 @@ mod tests {
         let node = Node::with_burst(1);
         let deferred: FuturesUnordered<DeferredDatagram<'_>> = FuturesUnordered::new();
         for id in 0..BURST {
-            deferred.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to.into()) }));
+            deferred.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to.into(), 0) }));
         }
         deferred.push(Box::pin(std::future::pending()));
         let context = ListenerContext::for_test(&node, Stop::new().1);

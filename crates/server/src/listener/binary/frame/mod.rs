@@ -24,7 +24,7 @@ use self::wait::{announce_wait, max_wait, records_of, to_us};
 use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{BatchSubmission, Node, Submission};
 
-/// The maximum number of deferred frames per connection or UDP socket. The node decides further
+/// The maximum number of deferred frames per connection. The node decides further
 /// frames at once, because their clients would time out if it stopped reading. With one check per
 /// frame, this is a quarter of the checks that one limit may defer.
 pub(super) const DEFERRED_FRAMES_MAX: usize = 256;
