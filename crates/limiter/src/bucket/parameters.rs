@@ -139,6 +139,15 @@ impl Parameters {
         2 * ticks <= self.full() && !self.counter().is_some_and(Counter::has_slots)
     }
 
+    /// The part of the capacity that `ticks` of usage are, in 2^-16.
+    #[inline]
+    pub(crate) fn used_part(&self, ticks: i128) -> u32 {
+        // Dropping low bits keeps the division within 64 bits.
+        let full = self.capacity * self.per_unit;
+        let shift = full.ilog2().saturating_sub(32);
+        u32::try_from(divide(ticks.max(0) >> shift << 16, full >> shift)).unwrap_or(u32::MAX)
+    }
+
     /// The most units that one debit can take: a full bucket and the maximum debt.
     pub(crate) fn debit_max(&self) -> u64 {
         self.capacity.saturating_mul(2)

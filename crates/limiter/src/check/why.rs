@@ -206,7 +206,7 @@ pub(super) fn find_counting<'p>(
     let has_room = (state.has_entry
         || shard.could_book(id, rule_check.bucket.record.usage.growth(parameters, 1)))
         && (!shard.replicates()
-            || rule_check.matched.rule.evicts
+            || rule_check.matched.rule.may_evict(id.hash)
             || shard.replicated(&mut rule_check.bucket).can_be_hot());
     if has_room || rule_check.terms(request.intent).is_some() {
         return Counted::Bucket(id, state);

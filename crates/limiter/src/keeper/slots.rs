@@ -109,7 +109,7 @@ impl SlotRestoration {
     fn search(&mut self, plan: &PinnedPlan<'_>, now_ns: u64) {
         let mut searched = 0;
         while let Some(from) = self.search_from.filter(|_| searched < STEP_BUCKETS) {
-            let end = plan.store.parts_end(from);
+            let end = plan.store.parts_end(from, usize::MAX);
             let ids = plan.buckets_in(now_ns, &(from..end));
             searched += ids.len();
             for id in

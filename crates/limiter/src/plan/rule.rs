@@ -219,6 +219,11 @@ impl Rule {
         self.counters.as_ref().map_or(0, |it| it.evicted())
     }
 
+    /// Whether the limit evicts, and no list protects the bucket `hash`.
+    pub(crate) fn may_evict(&self, hash: u64) -> bool {
+        self.evicts && self.owner_of(hash) != BucketOwner::Listed
+    }
+
     /// The owner of the bucket `hash`.
     #[inline]
     pub(crate) fn owner_of(&self, hash: u64) -> BucketOwner {

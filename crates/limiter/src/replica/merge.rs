@@ -11,6 +11,7 @@ use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SnapshotEntry,
     TailRow, VersionVector, When, part_of, segment_start,
 };
+use crate::store::Claim;
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
 const OVERTAKE_NS: u64 = 500_000_000;
@@ -39,7 +40,8 @@ impl Replica<'_> {
             && chunk.states.len() + chunk.rows.len() < max
             && searched / SEARCH_FACTOR < max
         {
-            let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end).min(end);
+            let room = max - chunk.states.len() - chunk.rows.len();
+            let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end, room).min(end);
             chunk.parts.end = step.end;
             searched += self.read_parts(now_ns, &step, theirs, &mut chunk);
         }
@@ -214,6 +216,12 @@ impl Replica<'_> {
                     };
                     let theirs = MergeSide { entries, late: &new_rows[first..] };
                     merged = bucket.math().merge([own, theirs], base);
+                    // Full nodes would otherwise trade the keys of a flood for each other's.
+                    let evicts =
+                        self.plan.rule(id.rule_number).is_some_and(|it| it.may_evict(id.hash));
+                    if self.claim == Claim::Rationed && evicts && own_entries.is_empty() {
+                        merged.take_if(|it| bucket.declines_light(it));
+                    }
                 });
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
@@ -331,5 +339,5 @@ fn sort_buckets(ids: &mut Vec<BucketId>) {
 /// Returns the `items` of the bucket `id`. They must be sorted by hash.
 fn of_bucket<T>(items: &[T], id: BucketId, bucket: impl Fn(&T) -> BucketId) -> &[T] {
     let from = &items[items.partition_point(|it| bucket(it).hash < id.hash)..];
-    &from[..from.partition_point(|it| bucket(it).hash == id.hash)]
+    &from[..from.iter().take_while(|it| bucket(it).hash == id.hash).count()]
 }

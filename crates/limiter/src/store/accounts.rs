@@ -28,8 +28,10 @@ const MARGIN_PART: i64 = 8;
 const PARTS_MAX: i64 = 16;
 /// An owner may hold this many times the free rows, which is seven eighths of all if it is alone.
 pub(super) const ROWS_PER_FREE: usize = 7;
+/// It may always hold this many, because the hot states of others can outgrow their memory.
+const ROWS_GRANTED: usize = 32;
 /// Shadow limits cannot give rows back. They get one only while this many are free per taken one.
-pub(super) const FREE_PER_SHADOW_ROW: usize = 3;
+const FREE_PER_SHADOW_ROW: usize = 3;
 
 /// What each owner holds in some shards.
 pub(super) type Holdings = BTreeMap<BucketOwner, Footprint>;
@@ -43,7 +45,8 @@ pub(super) struct ShardAccounts {
     unreplicated_rows: BTreeMap<BucketOwner, i64>,
     /// The result of the last count, because tallies come and go too often to follow them.
     pub(super) hot_rows: BTreeMap<BucketOwner, usize>,
-    pub(super) counted_ns: Option<u64>,
+    /// The time and the sum of that count.
+    pub(super) last_count: Option<(u64, usize)>,
     /// For an owner that had little to evict: the requests to refuse before it searches again.
     pub(super) backoff: BTreeMap<BucketOwner, usize>,
     /// A load has not fitted. Its rest must leave the other limits their parts.
@@ -131,7 +134,7 @@ impl ShardAccounts {
                 .map(|(of, it)| (*of, it.unreplicated.into()))
                 .collect(),
             hot_rows: BTreeMap::new(),
-            counted_ns: None,
+            last_count: None,
             backoff: BTreeMap::new(),
             has_overflowed: false,
             period: previous.map_or(now_ns / PEAK_NS, |it| it.period),
@@ -228,7 +231,7 @@ impl Rationing for ShardAccounts {
                 self.unreplicated_rows.get(&owner).and_then(|rows| usize::try_from(*rows).ok())
             }
         };
-        held.unwrap_or(0).min(taken) < ROWS_PER_FREE * free
+        held.unwrap_or(0).min(taken) < ROWS_GRANTED.max(ROWS_PER_FREE * free)
     }
 }
 

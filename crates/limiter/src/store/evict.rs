@@ -23,17 +23,12 @@ pub(super) enum Victims {
     Any,
 }
 
-/// A bucket in the order of eviction.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Candidate {
-    /// A key that is in use right now may be about to spend more.
-    is_hot: bool,
-    /// The used part of its capacity, in 2^-16.
-    used: u32,
-    /// Breaks ties differently each time, so that no key is always the first to go.
-    lot: u64,
-    id: BucketId,
-}
+/// A bucket after its rank in the order of eviction. From the highest bit, a rank has:
+///
+/// - whether the bucket is hot, because a key in use may be about to spend more;
+/// - the used part of its capacity in 2^-16, in 31 bits;
+/// - a lot that breaks ties differently each time, so that no key is always the first to go.
+type Candidate = (u64, BucketId);
 
 impl LockedShard<'_> {
     /// Evicts buckets of `owner` until that `is_enough`, and returns how many.
@@ -52,11 +47,11 @@ impl LockedShard<'_> {
         }
         let (table, mut evicted) = (&self.shard.table, 0);
         let positions = table.positions();
-        let records = (0..positions).filter_map(|position| table.peek(position));
-        let candidates = records.filter_map(|(id, it)| self.candidate(id, &it, (owner, victims)));
+        let candidates =
+            table.records().filter_map(|(id, it)| self.candidate(id, &it, (owner, victims)));
         let mut candidates: BinaryHeap<_> = candidates.map(Reverse).collect();
         while !is_enough(self) {
-            let Some(Reverse(Candidate { id, .. })) = candidates.pop() else {
+            let Some(Reverse((_, id))) = candidates.pop() else {
                 let requests = positions / POSITIONS_PER_BACKOFF;
                 let unpaid = requests.saturating_sub(evicted);
                 self.accounts().backoff.insert(owner, unpaid);
@@ -70,6 +65,7 @@ impl LockedShard<'_> {
         evicted as u64
     }
 
+    #[inline(always)]
     fn candidate(
         &self,
         id: BucketId,
@@ -83,7 +79,10 @@ impl LockedShard<'_> {
             return None;
         }
         let own = record.own.and_then(Allowance::parameters);
-        let parameters = own.or_else(|| rule.parameters_of(id.hash))?;
+        let parameters =
+            own.or_else(
+                || if rule.shadow { rule.parameters_of(id.hash) } else { rule.parameters() },
+            )?;
         let common = match &parameters.algorithm {
             Algorithm::Level(level) => {
                 record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(self.now.ns)))
@@ -96,12 +95,10 @@ impl LockedShard<'_> {
         }
         let has_tally =
             self.shard.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
-        Some(Candidate {
-            is_hot: has_tally || record.hot.is_some_and(|hot| !hot.is_idle()),
-            used: u32::try_from((ticks.max(0) << 16) / parameters.full()).unwrap_or(u32::MAX),
-            lot: id.hash.wrapping_mul(self.now.ns | 1),
-            id,
-        })
+        let is_hot = has_tally || record.hot.is_some_and(|hot| !hot.is_idle());
+        let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));
+        let lot = id.hash.wrapping_mul(self.now.ns | 1) >> 32;
+        Some((u64::from(is_hot) << 63 | used << 32 | lot, id))
     }
 
     /// A hot state stays, so that its usage still reaches the peers.

@@ -273,10 +273,14 @@ impl Store {
         first * self.shards() / usize::from(PARTS)..(end * self.shards()).div_ceil(PARTS.into())
     }
 
-    /// The part after the last one that begins in the same shard as `part`.
-    pub(crate) fn parts_end(&self, part: u16) -> u16 {
+    /// The end of a step from `part` that stays in its shard, and has at most about `entries_max`.
+    /// A step has at least one part.
+    pub(crate) fn parts_end(&self, part: u16, entries_max: usize) -> u16 {
         let shard = self.shards_of(&(part..part + 1)).start;
         let end = ((shard + 1) * usize::from(PARTS)).div_ceil(self.shards());
+        let entries = self.shards[shard].lock().used.entries as usize;
+        let per_part = (entries * self.shards() / usize::from(PARTS)).max(1);
+        let end = end.min((entries_max / per_part).max(1).saturating_add(part.into()));
         u16::try_from(end).expect("the last shard ends with the last part")
     }
 

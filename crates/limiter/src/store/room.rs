@@ -8,7 +8,7 @@ use super::sweep::{self, EVICTION_POSITIONS};
 use crate::bucket::{Footprint, ShardPeers, Tally};
 use crate::model::{BucketId, BucketOwner};
 
-/// The least time between two coolings, and two counts, of a shard that is short of hot rows.
+/// The least time between two coolings of a shard that is short of hot rows.
 const REVIEW_ROWS_NS: u64 = 50_000_000;
 
 /// How much of a shard the holder of its lock may fill.
@@ -128,8 +128,7 @@ impl LockedShard<'_> {
     }
 
     fn evicts(&self, id: BucketId) -> bool {
-        let rule = self.plan.rule(id.rule_number);
-        rule.is_some_and(|it| it.evicts && it.owner_of(id.hash) != BucketOwner::Listed)
+        self.plan.rule(id.rule_number).is_some_and(|rule| rule.may_evict(id.hash))
     }
 }
 
@@ -171,11 +170,20 @@ impl LockedShard<'_> {
             return;
         }
         sweep::cool(&mut self.shard, now_ns, REVIEW_ROWS_NS);
-        let Shard { accounts: Some(accounts), table, peers, .. } = &mut *self.shard else { return };
-        if accounts.counted_ns.is_none_or(|ns| now_ns - ns >= REVIEW_ROWS_NS) {
-            accounts.counted_ns = Some(now_ns);
+        let Shard { accounts: Some(accounts), peers: Some(peers), table, used, .. } =
+            &mut *self.shard
+        else {
+            return;
+        };
+        let rows = peers.hot_rows(*used);
+        // A count is also outdated once the rows have grown by a good part of those that are free.
+        let is_current = |(ns, counted): (u64, usize)| {
+            now_ns - ns < REVIEW_ROWS_NS && rows <= counted + peers.free_rows(*used, plan.space) / 4
+        };
+        if !accounts.last_count.is_some_and(is_current) {
+            accounts.last_count = Some((now_ns, rows));
             accounts.hot_rows.clear();
-            let tallied = peers.iter().flat_map(|it| it.tallies()).map(Tally::id);
+            let tallied = peers.tallies().iter().map(Tally::id);
             for id in table.hot(|_| true).into_iter().chain(tallied) {
                 *accounts.hot_rows.entry(plan.owner_of(id)).or_default() += 1;
             }

@@ -154,8 +154,7 @@ impl Shard {
 
     /// What each bucket takes that is not open.
     pub(super) fn footprints(&self) -> impl Iterator<Item = (BucketId, Footprint)> {
-        let records = (0..self.table.positions()).filter_map(|position| self.table.peek(position));
-        records.map(|(id, record)| (id, record.footprint()))
+        self.table.records().map(|(id, record)| (id, record.footprint()))
     }
 
     /// Notes that an open bucket may have changed. One that was and stays full has not.

@@ -253,6 +253,12 @@ impl BucketTable {
         self.peek_at(self.entries.get_bucket(position)?)
     }
 
+    /// Every bucket whose record is not taken.
+    #[inline]
+    pub(super) fn records(&self) -> impl Iterator<Item = (BucketId, RecordPeek<'_>)> {
+        self.entries.iter().filter_map(|entry| self.peek_at(entry))
+    }
+
     /// Like [`Self::peek`], for the bucket with this hash.
     pub(super) fn find(&self, hash: u64) -> Option<(BucketId, RecordPeek<'_>)> {
         self.peek_at(self.entries.find(hash, |entry| entry.hash == hash)?)

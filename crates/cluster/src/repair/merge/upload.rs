@@ -88,15 +88,18 @@ impl MergeUploads {
             );
             vectors.send_chunk(cx, link, &chunk, true);
             cx.counts.buckets_given += count_buckets(&chunk.states);
+            // A single part of a large store can have several chunks' worth of entries.
+            let size = chunk.states.len() + chunk.rows.len();
             let pause_ns =
-                if upload.scope == ChunkScope::Lasting { COMPARISON_PAUSE_NS } else { 0 };
+                COMPARISON_PAUSE_NS * size.max(CHUNK_ENTRIES) as u64 / CHUNK_ENTRIES as u64;
+            let pause_ns = if upload.scope == ChunkScope::Lasting { pause_ns } else { 0 };
             (upload.next_part, upload.due_ns) = (chunk.parts.end, cx.now_ns + pause_ns);
             upload.open_chunks += 1;
             if upload.next_part == PARTS {
                 let size = u8::try_from(members.size()).expect("a cluster is small");
                 send_step(cx, link, &MergeStep::End { size, members: members.names() });
             }
-            entries += chunk.states.len() + chunk.rows.len();
+            entries += size;
             if entries >= CHUNK_ENTRIES {
                 self.due_ns = cx.now_ns + PAUSE_NS;
             }

@@ -368,8 +368,12 @@ impl ReplicatedBucket<'_> {
     }
 
     fn gets_row(&self, kind: RowKind, taken: usize, free: usize) -> bool {
-        free > 0
-            && self.headroom.rationing.is_none_or(|it| it.grants_row(self.id, kind, taken, free))
+        match self.headroom.rationing {
+            Some(it) => {
+                taken < self.peers.rows_max.into() && it.grants_row(self.id, kind, taken, free)
+            }
+            None => free > 0,
+        }
     }
 
     fn can_be_unreplicated(&self) -> bool {

@@ -98,6 +98,17 @@ impl ReplicatedBucket<'_> {
         true
     }
 
+    /// Returns whether `usage` has no room and could be evicted anyway. It is then a gap.
+    pub(crate) fn declines_light(&self, usage: &PublishedUsage) -> bool {
+        let is_light =
+            self.parameters.is_light(usage.total.missing(self.parameters, self.now).into());
+        let declines = is_light && !self.has_room(usage.total.footprint());
+        if declines {
+            self.peers.sync.note_gap(self.id, self.parameters, self.now);
+        }
+        declines
+    }
+
     /// Moves up to `ticks` of the time `when` from the common level to the unreplicated usage.
     pub(crate) fn move_apart(&mut self, when: When, ticks: i128) {
         let moved = match self.parameters.counter() {

@@ -10,7 +10,7 @@ use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, Share, SyncEvent,
 };
 use crate::counters::LimiterEvent;
-use crate::model::{BucketId, BucketOwner, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
+use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
 use crate::plan::ActivePlan;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
@@ -435,11 +435,7 @@ impl<'p> RuleCheck<'p> {
             parameters.full() - bucket.level() + parameters.ticks(cost.min(parameters.debit_max()));
         if intent.op != Op::Check || (is_isolated && rule.when_isolated != WhenIsolated::Split) {
             return false;
-        } else if rule.evicts
-            && !is_spared
-            && parameters.is_light(used)
-            && rule.owner_of(bucket.id.hash) != BucketOwner::Listed
-        {
+        } else if rule.may_evict(bucket.id.hash) && !is_spared && parameters.is_light(used) {
             // To the peers, usage that stays here is like usage that they have evicted.
             self.counting = Counting::Local;
             return true;
