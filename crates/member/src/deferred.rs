@@ -76,13 +76,14 @@ impl Deferrals {
             } else if guard.leader_reply().is_some() {
                 continue;
             }
-            let ticket = guard.ticket.as_ref().expect("an undecided check has a ticket");
+            let ticket = guard.ticket.as_mut().expect("an undecided check has a ticket");
             let (waker, woken) = oneshot::channel();
             let bucket = ticket.bucket();
             let place = self.places.take(shared.limiter.plan().owner_of(bucket));
             let waiter = place.map(|place| AckWaiter { bucket, seen, waker, place });
             let is_queued = waiter.is_some_and(|waiter| self.waiters.try_send(waiter).is_ok());
             if !is_queued {
+                ticket.refuse_place();
                 shared.count_refused_waiter();
             }
             // The next retry is final if no place is free, the sync thread is gone or time is up.
@@ -105,6 +106,9 @@ pub(crate) trait Deferrable: Send + Sized {
 
     fn bucket(&self) -> BucketId;
 
+    /// See [`Ticket::refuse_place`]. It changes nothing for a reservation.
+    fn refuse_place(&mut self) {}
+
     fn leader_reply(&self) -> Option<&PendingReply>;
 
     /// Returns the decision, or the new ticket if it is deferred again.
@@ -120,6 +124,10 @@ pub(crate) trait Deferrable: Send + Sized {
 
 impl Deferrable for Ticket {
     type Decided<'m> = Decision<'m>;
+
+    fn refuse_place(&mut self) {
+        self.refuse_place();
+    }
 
     fn bucket(&self) -> BucketId {
         self.bucket()
@@ -166,6 +174,10 @@ impl Deferrable for ReserveTicket {
 
 impl Deferrable for TogetherTicket {
     type Decided<'m> = Vec<Decision<'m>>;
+
+    fn refuse_place(&mut self) {
+        self.refuse_place();
+    }
 
     fn bucket(&self) -> BucketId {
         self.bucket()

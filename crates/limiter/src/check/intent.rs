@@ -16,6 +16,8 @@ pub(super) struct Intent {
     pub(super) may_defer: bool,
     /// The check was deferred before, and has been counted.
     pub(super) is_retry: bool,
+    /// It could not wait, because too many checks of its limit did.
+    pub(super) has_no_place: bool,
     /// The debit belongs to a call that has passed, so it counts even if an operator denies the key.
     pub(super) is_settlement: bool,
     /// The check is that of a reservation.
@@ -30,6 +32,7 @@ impl Intent {
         details: false,
         may_defer: false,
         is_retry: false,
+        has_no_place: false,
         is_settlement: false,
         is_reservation: false,
         terms: None,

@@ -27,6 +27,12 @@ impl Ticket {
         self.0.waits_for
     }
 
+    /// Tells the last retry that too many checks were waiting for this one to join them.
+    #[doc(hidden)]
+    pub fn refuse_place(&mut self) {
+        self.0.intent.has_no_place = true;
+    }
+
     /// Returns the answer that the check waits for instead, if it has asked the leader of an exact
     /// limit. The next retry then decides it.
     #[doc(hidden)]

@@ -40,6 +40,12 @@ impl TogetherTicket {
         self.ticket.bucket()
     }
 
+    /// See [`Ticket::refuse_place`].
+    #[doc(hidden)]
+    pub fn refuse_place(&mut self) {
+        self.ticket.refuse_place();
+    }
+
     /// See [`Ticket::leader_reply`].
     #[doc(hidden)]
     pub fn leader_reply(&self) -> Option<&PendingReply> {

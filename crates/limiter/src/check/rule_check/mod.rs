@@ -1,13 +1,14 @@
 //! One rule's part in a request: it finds out what counts the request, and passes each stage on to
 //! that bucket.
 
+mod crowded;
 mod mirrored;
 
 use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, Share, SyncEvent,
+    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, Share,
 };
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
@@ -189,6 +190,12 @@ impl<'p> RuleCheck<'p> {
             Counting::Uncounted { .. } | Counting::Unlimited => None,
             Counting::Blocked { denial, .. } => Some(*denial),
         };
+        if request.intent.has_no_place
+            && self.is_short()
+            && self.stays_evictable(&mut request.shards[self.shard], request.intent)
+        {
+            self.denial = None;
+        }
     }
 
     /// Applies the decided request to the bucket, reads the bucket and closes it.
@@ -421,27 +428,6 @@ impl<'p> RuleCheck<'p> {
             shard.book(&mut self.bucket, growth);
         }
         true
-    }
-
-    /// Returns whether the key's bucket can decide although it cannot be hot.
-    #[cold]
-    fn open_without_row(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
-        shard.peers().sync.count(SyncEvent::RowsFull);
-        let is_spared = intent.is_reservation || self.bucket.record.own.is_some();
-        let (RuleMatch { rule, cost, .. }, bucket) =
-            (self.matched, shard.replicated(&mut self.bucket));
-        let (parameters, is_isolated) = (bucket.parameters, bucket.peers.group.view.isolated);
-        let used =
-            parameters.full() - bucket.level() + parameters.ticks(cost.min(parameters.debit_max()));
-        if intent.op != Op::Check || (is_isolated && rule.when_isolated != WhenIsolated::Split) {
-            return false;
-        } else if rule.may_evict(bucket.id.hash) && !is_spared && parameters.is_light(used) {
-            // To the peers, usage that stays here is like usage that they have evicted.
-            self.counting = Counting::Local;
-            return true;
-        }
-        // A denial needs no row. In the overflow bucket a spent key could pass.
-        used > parameters.full()
     }
 
     /// Computes this node's share, if the cluster has other members.

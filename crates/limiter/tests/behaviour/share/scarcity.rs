@@ -1,7 +1,7 @@
 //! Nodes coordinate only where units are scarce.
 
 use limiter::replication::{Delta, RoundTrip};
-use limiter::{Answer, Limit, Op, Quota, Reason, Request, Ticket, TogetherAnswer};
+use limiter::{Answer, Limit, Op, Plan, Quota, Reason, Request, Ticket, TogetherAnswer, Unmatched};
 
 use super::{Group, decided, deferred, sender};
 use crate::support::{HOUR, MS, SECOND, START, bucket};
@@ -465,7 +465,7 @@ fn a_reload_removes_a_limit_from_checks_that_wait_together() {
     else {
         panic!("the first cost exceeds the share")
     };
-    let plan = limiter::Plan::compile(vec![limit("kept", 2_000)], limiter::Unmatched::Allow);
+    let plan = Plan::compile(vec![limit("kept", 2_000)], Unmatched::Allow);
     node.replace(START, plan.unwrap()).unwrap();
     let TogetherAnswer::Decided(decisions) = node.retry_together(START, ticket, false) else {
         panic!("the share covers the second cost")
@@ -523,4 +523,20 @@ fn a_spent_key_of_a_small_limit_claims_nothing() {
     (0..10).for_each(|second| group.sync_round(START + second * SECOND));
     assert_eq!(group.passes(at, START + 10 * SECOND, "k", 5), 0);
     assert_eq!(group.due(at, START + 10 * SECOND), []);
+}
+
+#[test]
+fn a_check_without_a_place_passes_only_if_its_bucket_could_be_evicted() {
+    for (evicts, cost, passes) in [(true, 50, true), (true, 51, false), (false, 50, false)] {
+        let limit = Limit::new("l", bucket(100, 100, HOUR));
+        let (group, plan) =
+            (Group::of(3, &limit), Plan::compile(vec![limit], Unmatched::Allow).unwrap());
+        let node = &group.nodes[0];
+        node.replace(START, if evicts { plan.with_eviction("l").unwrap() } else { plan }).unwrap();
+        let mut ticket = deferred(node.check(START, &alice().with_cost(cost), true).unwrap());
+        ticket.refuse_place();
+        assert_eq!(node.give_up(START, ticket).verdict.allowed, passes);
+        group.sync_round(START);
+        assert_eq!(group.left(START, "alice"), [if passes { 50 } else { 100 }; 3]);
+    }
 }

@@ -1,0 +1,50 @@
+//! The rule check on a member that has no hot row or no waiting place for it.
+//!
+//! A limit that evicts may forget the first half of a key anyway. So it admits that half without
+//! its peers, and a flood of its own keys locks nobody out.
+
+use super::{Counting, RuleCheck};
+use crate::bucket::{ReplicatedBucket, SyncEvent};
+use crate::check::intent::Intent;
+use crate::model::{Op, WhenIsolated};
+use crate::store::LockedShard;
+
+impl<'p> RuleCheck<'p> {
+    /// Returns whether the key's bucket can decide although it cannot be hot.
+    #[cold]
+    pub(super) fn open_without_row(
+        &mut self,
+        shard: &mut LockedShard<'p>,
+        intent: &Intent,
+    ) -> bool {
+        shard.peers().sync.count(SyncEvent::RowsFull);
+        let is_isolated = shard.peers().group.view.isolated;
+        if intent.op != Op::Check
+            || (is_isolated && self.matched.rule.when_isolated != WhenIsolated::Split)
+        {
+            return false;
+        } else if self.stays_evictable(shard, intent) {
+            self.counting = Counting::Local;
+            return true;
+        }
+        // A denial needs no row. In the overflow bucket a spent key could pass.
+        let bucket = shard.replicated(&mut self.bucket);
+        used_after(&bucket, self.matched.cost) > bucket.parameters.full()
+    }
+
+    /// Whether eviction could drop the bucket, even after this check has passed.
+    #[cold]
+    pub(super) fn stays_evictable(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+        let is_spared = intent.is_reservation || self.bucket.record.own.is_some();
+        let bucket = shard.replicated(&mut self.bucket);
+        !is_spared
+            && self.matched.rule.may_evict(bucket.id.hash)
+            && bucket.parameters.is_light(used_after(&bucket, self.matched.cost))
+    }
+}
+
+/// The ticks that `bucket` has used after `cost` more units.
+fn used_after(bucket: &ReplicatedBucket<'_>, cost: u64) -> i128 {
+    let parameters = bucket.parameters;
+    parameters.full() - bucket.level() + parameters.ticks(cost.min(parameters.debit_max()))
+}
