@@ -8,7 +8,7 @@ use crate::model::{
 };
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
-use crate::store::{Claim, LockedShard, OpenBucket, SavedPart};
+use crate::store::{Filling, LockedShard, OpenBucket, SavedPart};
 
 /// The buckets that a load visits under one lock at most.
 const LOAD_MAX: usize = 256;
@@ -92,7 +92,7 @@ impl<'l> Saver<'l> {
         };
         for run in buckets.chunks(LOAD_MAX).flat_map(|chunk| chunk.chunk_by(is_same_shard)) {
             let mut shard = plan.lock(now_ns, run[0].hash);
-            shard.claim = Claim::Load;
+            shard.filling = Filling::Load;
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
             for saved in run {

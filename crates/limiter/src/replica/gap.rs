@@ -2,7 +2,7 @@
 
 use super::handle::Replica;
 use crate::model::{Freshness, GAP_ORIGIN, OriginVersion, VersionVector};
-use crate::store::Claim;
+use crate::store::Filling;
 
 impl Replica<'_> {
     /// Returns whether this node lacks usage that may still count, because some node had no room.
@@ -40,7 +40,7 @@ impl Replica<'_> {
     /// Lets merges fill the store, even beyond a limit's part of it.
     #[must_use]
     pub fn loading_whole(self) -> Self {
-        Self { claim: Claim::Load, ..self }
+        Self { filling: Filling::Load, ..self }
     }
 
     /// Extends the gap in the history to `end_ns`, and by what the buckets have dropped since the

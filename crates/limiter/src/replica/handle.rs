@@ -7,7 +7,7 @@ use crate::bucket::SyncState;
 use crate::history::SharedHistory;
 use crate::model::BucketId;
 use crate::state::{LimiterState, PinnedPlan};
-use crate::store::{Claim, LockedShard, Store};
+use crate::store::{Filling, LockedShard, Store};
 
 /// The buckets that replication prefetches together, and visits under one lock at most.
 const VISIT_MAX: usize = 32;
@@ -23,7 +23,7 @@ pub struct Replica<'l> {
     pub(super) regrouping: &'l Mutex<Regrouping>,
     /// See [`LimiterState::has_short_path`].
     pub(super) has_short_path: bool,
-    pub(super) claim: Claim,
+    pub(super) filling: Filling,
 }
 
 impl<'l> Replica<'l> {
@@ -39,7 +39,7 @@ impl<'l> Replica<'l> {
             history: &state.history,
             regrouping,
             has_short_path,
-            claim: Claim::Rationed,
+            filling: Filling::Rationed,
         }
     }
 
@@ -73,7 +73,7 @@ impl<'l> Replica<'l> {
                 chunk.chunk_by(|a, b| store.shard_of(id(a).hash) == store.shard_of(id(b).hash))
             {
                 let mut shard = self.plan.lock(now_ns, id(&run[0]).hash);
-                shard.claim = self.claim;
+                shard.filling = self.filling;
                 if shard.has_mostly_hot_rows() {
                     run.iter().for_each(|item| shard.prefetch_record(id(item).hash));
                 }

@@ -11,7 +11,7 @@ use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SnapshotEntry,
     TailRow, VersionVector, When, part_of, segment_start,
 };
-use crate::store::Claim;
+use crate::store::Filling;
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
 const OVERTAKE_NS: u64 = 500_000_000;
@@ -219,7 +219,7 @@ impl Replica<'_> {
                     // Full nodes would otherwise trade the keys of a flood for each other's.
                     let evicts =
                         self.plan.rule(id.rule_number).is_some_and(|it| it.may_evict(id.hash));
-                    if self.claim == Claim::Rationed && evicts && own_entries.is_empty() {
+                    if self.filling == Filling::Rationed && evicts && own_entries.is_empty() {
                         merged.take_if(|it| bucket.declines_light(it));
                     }
                 });

@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use super::handle::Replica;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Loss, View, When};
-use crate::store::{Claim, LockedShard, Store};
+use crate::store::{Filling, LockedShard, Store};
 
 /// Why the group changes.
 #[derive(Debug)]
@@ -211,7 +211,7 @@ fn merge_if_whole(shard: &mut LockedShard<'_>) {
     let taken: Vec<_> = ids
         .filter_map(|id| shard.with(id, |_, it| Some((id, it.record.usage.unreplicated.take()?))))
         .collect();
-    let claim = std::mem::replace(&mut shard.claim, Claim::Whole);
+    let filling = std::mem::replace(&mut shard.filling, Filling::Whole);
     for (id, unreplicated) in taken {
         shard.with_room(id, unreplicated.ticks, |bucket| {
             match (bucket.parameters.counter(), unreplicated.count()) {
@@ -227,5 +227,5 @@ fn merge_if_whole(shard: &mut LockedShard<'_>) {
             }
         });
     }
-    shard.claim = claim;
+    shard.filling = filling;
 }

@@ -84,7 +84,7 @@ impl LimitSize {
     }
 
     /// What it may take back from a limit that holds `other`.
-    fn claim(&self, other: i64) -> i64 {
+    fn reclaimable(&self, other: i64) -> i64 {
         (self.peaks[0].max(self.peaks[1]).min(other) - self.held).max(0)
     }
 }
@@ -151,8 +151,10 @@ impl ShardAccounts {
     }
 
     /// Whether some limit may take back more than its part.
-    pub(super) fn has_claims(&self) -> bool {
-        self.resources.iter().any(|it| it.sizes.values().any(|size| size.claim(i64::MAX) > it.part))
+    pub(super) fn has_reclaimable(&self) -> bool {
+        self.resources
+            .iter()
+            .any(|it| it.sizes.values().any(|size| size.reclaimable(i64::MAX) > it.part))
     }
 
     /// Records that the bucket `id` has taken the shard's footprint from `before` to `after`.
@@ -260,18 +262,20 @@ impl Resource {
             || (after <= self.capacity
                 && match owner {
                     BucketOwner::Listed => true,
-                    BucketOwner::Limit(_) => is_within_part() && self.leaves_claims(owner, after),
+                    BucketOwner::Limit(_) => {
+                        is_within_part() && self.leaves_reclaimable(owner, after)
+                    }
                     // They would otherwise take back at once what they have just given up.
                     BucketOwner::Shadow => self.common(after) + self.step() <= self.start,
                 })
     }
 
     /// Whether `owner` would be within its part at `used`, if the others took back what they may.
-    fn leaves_claims(&self, owner: BucketOwner, used: i64) -> bool {
+    fn leaves_reclaimable(&self, owner: BucketOwner, used: i64) -> bool {
         let held = self.sizes.get(&owner).map_or(0, |it| it.held);
-        let claims = self.sizes.values().map(|size| size.claim(held));
+        let reclaimable = self.sizes.values().map(|size| size.reclaimable(held));
         let added = self.added.iter().filter(|it| *it.0 != owner).map(|it| *it.1.max(&0));
-        self.common(used) + claims.sum::<i64>() - added.sum::<i64>() <= self.start + self.part
+        self.common(used) + reclaimable.sum::<i64>() - added.sum::<i64>() <= self.start + self.part
     }
 
     fn record(&mut self, owner: BucketOwner, before: i64, after: i64) {

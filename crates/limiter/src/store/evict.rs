@@ -79,10 +79,9 @@ impl LockedShard<'_> {
             return None;
         }
         let own = record.own.and_then(Allowance::parameters);
-        let parameters =
-            own.or_else(
-                || if rule.shadow { rule.parameters_of(id.hash) } else { rule.parameters() },
-            )?;
+        // Only in a shadow limit can a table list a candidate.
+        let of_rule = if rule.shadow { rule.parameters_of(id.hash) } else { rule.parameters() };
+        let parameters = own.or(of_rule)?;
         let common = match &parameters.algorithm {
             Algorithm::Level(level) => {
                 record.full_at.map_or(0, |at| TokenBucket::missing(at, level.tick(self.now.ns)))

@@ -7,7 +7,7 @@ use parking_lot::MutexGuard;
 use super::Store;
 use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
-use super::room::Claim;
+use super::room::Filling;
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, SweepStep};
 use crate::algorithm::Now;
@@ -28,7 +28,7 @@ pub(crate) struct LockedShard<'s> {
     pub(crate) now: Now,
     /// The idle buckets that made room for others under this lock.
     pub(crate) evicted: u64,
-    pub(crate) claim: Claim,
+    pub(crate) filling: Filling,
     /// The buckets that a load has left out again under this lock.
     pub(crate) shed: u64,
 }
@@ -51,7 +51,7 @@ impl<'s> LockedShard<'s> {
             catch_up(&mut shard, now, |id| plan.parameters_of(id));
         }
         shard.now_ns = now.ns;
-        Self { shard, store, index, plan, now, evicted: 0, claim: Claim::Rationed, shed: 0 }
+        Self { shard, store, index, plan, now, evicted: 0, filling: Filling::Rationed, shed: 0 }
     }
 
     /// Takes the bucket's record out of the table. [`Self::close`] must follow.
@@ -240,7 +240,7 @@ impl<'s> LockedShard<'s> {
     ) -> ReplicatedBucket<'b> {
         let (parameters, usage) = bucket.record.split(bucket.of_rule).expect("the bucket counts");
         let Shard { peers, used, accounts, .. } = &mut *self.shard;
-        let is_rationed = || self.claim == Claim::Rationed && self.plan.budget.is_contested;
+        let is_rationed = || self.filling == Filling::Rationed && self.plan.budget.is_contested;
         let accounts = accounts.as_deref().filter(|_| is_rationed());
         let rationing = accounts.map(|it| -> &dyn Rationing { it });
         let headroom =

@@ -49,7 +49,7 @@ use layout::rows_of;
 pub(crate) use locked::LockedShard;
 pub use occupancy::Occupancy;
 pub(crate) use overflow::OverflowBuckets;
-pub(crate) use room::Claim;
+pub(crate) use room::Filling;
 pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;

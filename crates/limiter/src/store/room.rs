@@ -13,7 +13,7 @@ const REVIEW_ROWS_NS: u64 = 50_000_000;
 
 /// How much of a shard the holder of its lock may fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum Filling {
     /// Each limit keeps to its part.
     Rationed,
     /// All of it, with usage that only changes its form.
@@ -81,7 +81,7 @@ impl LockedShard<'_> {
         let (owner, now_ns) = (self.plan.owner_of(id), self.now.ns);
         self.accounts().age(now_ns);
         let ample = growth + self.accounts().eviction_step();
-        let may_displace = self.claim == Claim::Rationed || !self.admits(owner, growth);
+        let may_displace = self.filling == Filling::Rationed || !self.admits(owner, growth);
         if owner != BucketOwner::Shadow && may_displace && self.displaces_shadow(growth) {
             self.evict(BucketOwner::Shadow, Victims::Any, |it| !it.displaces_shadow(ample));
         }
@@ -91,7 +91,7 @@ impl LockedShard<'_> {
         if !self.admits(owner, growth) && self.evicts(id) {
             self.evict(owner, Victims::Light, |it| it.admits(owner, ample));
         }
-        let may_shed = self.claim == Claim::Load && self.plan.budget.is_contested;
+        let may_shed = self.filling == Filling::Load && self.plan.budget.is_contested;
         if may_shed && owner != BucketOwner::Shadow && !self.admits(owner, growth) {
             self.shed_load(ample);
         }
@@ -114,12 +114,12 @@ impl LockedShard<'_> {
         let (before, after) = (self.shard.used, self.shard.used + growth);
         let accounts = self.shard.accounts.as_ref().filter(|_| self.plan.budget.is_contested);
         after.fits(self.plan.space)
-            && accounts.is_none_or(|it| match self.claim {
-                Claim::Rationed => it.admits(owner, before, after),
-                Claim::Load if it.has_overflowed && owner != BucketOwner::Listed => {
+            && accounts.is_none_or(|it| match self.filling {
+                Filling::Rationed => it.admits(owner, before, after),
+                Filling::Load if it.has_overflowed && owner != BucketOwner::Listed => {
                     it.is_within_one_part(after)
                 }
-                Claim::Load | Claim::Whole => true,
+                Filling::Load | Filling::Whole => true,
             })
     }
 
@@ -220,8 +220,8 @@ impl LockedShard<'_> {
     /// what exceeds their parts.
     pub(super) fn review_accounts(&mut self) {
         self.shard.accounts.iter_mut().for_each(|it| it.age(self.now.ns));
-        let has_claims = self.shard.accounts.as_ref().is_some_and(|it| it.has_claims());
-        if !has_claims && self.shard.used.fits(self.plan.budget.calm) && self.has_calm_rows() {
+        let has_reclaimable = self.shard.accounts.as_ref().is_some_and(|it| it.has_reclaimable());
+        if !has_reclaimable && self.shard.used.fits(self.plan.budget.calm) && self.has_calm_rows() {
             self.shard.accounts = None;
             return;
         }
