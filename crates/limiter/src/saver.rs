@@ -92,7 +92,7 @@ impl<'l> Saver<'l> {
         };
         for run in buckets.chunks(LOAD_MAX).flat_map(|chunk| chunk.chunk_by(is_same_shard)) {
             let mut shard = plan.lock(now_ns, run[0].hash);
-            shard.filling = Filling::Load;
+            shard.filling = if mode == LoadMode::Replace { Filling::Load } else { Filling::Whole };
             // The shard may have seen a later time than the caller.
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
             for saved in run {

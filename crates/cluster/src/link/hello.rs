@@ -56,6 +56,11 @@ pub(crate) struct Greeting {
 }
 
 impl Greeting {
+    /// Whether the peer's vector shows if it has dropped usage. That came with the receipts.
+    pub(crate) fn reports_gaps(&self) -> bool {
+        self.merges && self.sends_receipts
+    }
+
     /// `unix_ms` is this node's wall clock, if known.
     pub(crate) fn new(hello: Hello, now_ns: u64, unix_ms: Option<u64>) -> Self {
         let age_ms = hello.origin.filter(|_| hello.synced).map(|origin| origin.cluster_age_ms);

@@ -31,10 +31,14 @@ impl Replica<'_> {
         self.disown(GAP_ORIGIN);
     }
 
-    /// Returns whether a snapshot should be [loaded whole](Self::loading_whole). Nodes with gaps
-    /// have kept different keys of a flood, so the sum of their states would fill the margin.
-    pub fn awaits_first_state(&self, now_ns: u64) -> bool {
-        self.sync.freshness().0 == Freshness::Starting && !self.has_gap(now_ns)
+    /// Returns whether a snapshot should be [loaded whole](Self::loading_whole). Full nodes have
+    /// kept different keys of a flood, so the sum of two states would fill the margin.
+    pub fn awaits_first_state(&self) -> bool {
+        // Some batches may have overtaken the snapshot.
+        let (store, space) = (self.plan.store, self.plan.space);
+        let is_nearly_empty =
+            || store.room(space) >= store.shards() as u64 * u64::from(space.entries) / 64 * 63;
+        self.sync.freshness().0 == Freshness::Starting && is_nearly_empty()
     }
 
     /// Lets merges fill the store, even beyond a limit's part of it.

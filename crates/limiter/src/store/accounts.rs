@@ -4,8 +4,8 @@
 //! 2. Any limit may use the first seven eighths of the rest.
 //! 3. The last eighth is the *margin*. Each enforced limit may add an equal part of it.
 //! 4. Shadow limits stay out of the margin, and give way to any bucket that would enter it.
-//! 5. A limit leaves another one what that has recently held, up to its own size. A flood would
-//!    otherwise take the memory of every window that ends.
+//! 5. A limit that has run out of room leaves the others what they have recently held, up to its
+//!    own size. A flood would otherwise take the memory of every window that ends.
 //!
 //! The accounts count what a limit has added since the shard reached the margin, and not its size.
 //! A large limit that does not grow is thus safe from a smaller one that is flooded. And a shard
@@ -76,6 +76,8 @@ struct LimitSize {
     held: i64,
     /// The most that it has held in the current period, and in the one before.
     peaks: [i64; 2],
+    /// Whether it has run out of room in those periods.
+    was_full: [bool; 2],
 }
 
 impl LimitSize {
@@ -83,8 +85,11 @@ impl LimitSize {
         (self.held, self.peaks[0]) = (held, self.peaks[0].max(held));
     }
 
-    /// What it may take back from a limit that holds `other`.
+    /// What it may take back from a limit that holds `other`. A flood earns nothing.
     fn reclaimable(&self, other: i64) -> i64 {
+        if self.was_full.contains(&true) {
+            return 0;
+        }
         (self.peaks[0].max(self.peaks[1]).min(other) - self.held).max(0)
     }
 }
@@ -146,8 +151,23 @@ impl ShardAccounts {
         let periods = now_ns / PEAK_NS - std::mem::replace(&mut self.period, now_ns / PEAK_NS);
         for _ in 0..periods.min(2) {
             let sizes = self.resources.iter_mut().flat_map(|it| it.sizes.values_mut());
-            sizes.for_each(|size| size.peaks = [size.held, size.peaks[0]]);
+            for size in sizes {
+                (size.peaks, size.was_full) =
+                    ([size.held, size.peaks[0]], [false, size.was_full[0]]);
+            }
         }
+    }
+
+    pub(super) fn note_full(&mut self, owner: BucketOwner) {
+        let sizes = self.resources.iter_mut().filter_map(|it| it.sizes.get_mut(&owner));
+        sizes.for_each(|size| size.was_full[0] = true);
+    }
+
+    /// The free entries and bytes that some limit must leave to the others.
+    pub(super) fn withheld(&self) -> [i64; 2] {
+        self.resources
+            .each_ref()
+            .map(|it| it.sizes.values().map(|size| it.withheld_from(size)).max().unwrap_or(0))
     }
 
     /// Whether some limit may take back more than its part.
@@ -255,8 +275,10 @@ impl Resource {
     fn admits(&self, owner: BucketOwner, before: i64, after: i64) -> bool {
         let is_within_part = || {
             let added = self.added.get(&owner).copied().unwrap_or(0);
+            // A limit beyond its part, as after a reload with more customers, costs no other its own.
+            let overdrawn: i64 = self.added.values().map(|it| (it - self.part).max(0)).sum();
             added + self.depth(after) - self.depth(before) <= self.part
-                && self.common(after) <= self.capacity - self.set_aside
+                && self.common(after) - overdrawn <= self.capacity - self.set_aside
         };
         after <= before
             || (after <= self.capacity
@@ -272,10 +294,14 @@ impl Resource {
 
     /// Whether `owner` would be within its part at `used`, if the others took back what they may.
     fn leaves_reclaimable(&self, owner: BucketOwner, used: i64) -> bool {
-        let held = self.sizes.get(&owner).map_or(0, |it| it.held);
-        let reclaimable = self.sizes.values().map(|size| size.reclaimable(held));
+        let withheld = self.sizes.get(&owner).map_or(0, |size| self.withheld_from(size));
         let added = self.added.iter().filter(|it| *it.0 != owner).map(|it| *it.1.max(&0));
-        self.common(used) + reclaimable.sum::<i64>() - added.sum::<i64>() <= self.start + self.part
+        self.common(used) + withheld - added.sum::<i64>() <= self.start + self.part
+    }
+
+    fn withheld_from(&self, limit: &LimitSize) -> i64 {
+        let each = self.sizes.values().map(|size| size.reclaimable(limit.held));
+        if limit.was_full.contains(&true) { each.sum() } else { 0 }
     }
 
     fn record(&mut self, owner: BucketOwner, before: i64, after: i64) {

@@ -15,7 +15,7 @@ const SAMPLE_BUCKETS: usize = 8_192;
 #[non_exhaustive]
 pub struct Occupancy {
     /// The thousandths that are in use, of the memory or of the entries, whichever is more. Room
-    /// that is set aside for listed keys counts as used.
+    /// that is set aside for listed keys, or kept from a flooded limit, counts as used.
     pub used_permille: u64,
     /// The limit that holds the most, with its estimated thousandths of what all buckets take.
     pub largest: Option<(String, u64)>,
@@ -29,6 +29,7 @@ impl Store {
         for (index, shard) in self.shards.iter().enumerate() {
             let shard = shard.lock();
             add(&mut used, amounts(shard.used));
+            shard.accounts.iter().for_each(|it| add(&mut used, it.withheld()));
             add(&mut set_aside, capacities(plan.budget.listed(index)));
             if buckets >= SAMPLE_BUCKETS {
                 continue;

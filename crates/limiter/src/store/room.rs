@@ -16,7 +16,7 @@ const REVIEW_ROWS_NS: u64 = 50_000_000;
 pub(crate) enum Filling {
     /// Each limit keeps to its part.
     Rationed,
-    /// All of it, with usage that only changes its form.
+    /// All of it, with usage that only changes its form, or that completes a load.
     Whole,
     /// All of it, with the usage from which a node starts. If that does not fit, the largest limit
     /// loses its lightest buckets.
@@ -86,6 +86,7 @@ impl LockedShard<'_> {
             self.evict(BucketOwner::Shadow, Victims::Any, |it| !it.displaces_shadow(ample));
         }
         if !self.admits(owner, growth) {
+            self.accounts().note_full(owner);
             self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
         }
         if !self.admits(owner, growth) && self.evicts(id) {

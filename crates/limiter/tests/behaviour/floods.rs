@@ -129,6 +129,27 @@ fn a_flood_leaves_a_limit_the_memory_that_it_has_recently_freed() {
 }
 
 #[test]
+fn a_flood_that_has_expired_keeps_no_memory_from_the_others() {
+    let daily = bucket(10, 1, DAY);
+    let limiter =
+        start(plan_of(vec![limit("flooded", &bucket(1, 1, SECOND)), limit("other", &daily)]));
+    flood(&limiter, 1);
+    (2..4).for_each(|seconds| limiter.sweep(START + seconds * SECOND, limiter.sweep_round()));
+    assert_eq!(spend(&limiter, "other", ("user", FLOOD), 1) * 100 / capacity(&daily), 93);
+}
+
+#[test]
+fn customers_that_are_added_after_a_flood_leave_the_other_limits_their_parts() {
+    let quota = bucket(10, 10, DAY);
+    let limiter = start(plan(&quota));
+    flood(&limiter, 1);
+    limiter.replace(START, with_customers(plan(&quota), 3_000)).unwrap();
+    assert_eq!(spend(&limiter, "other", ("user", 500), 1), 500);
+    limiter.replace(START, with_customers(evicting(&quota), 3_000)).unwrap();
+    assert_eq!(spend(&limiter, "flooded", ("customer", 3_000), 1), 3_000);
+}
+
+#[test]
 fn a_cost_that_can_never_pass_evicts_nothing() {
     let limiter = start(evicting(&Quota::SlidingLog { limit: 10_000, period_ns: DAY }));
     spend(&limiter, "flooded", ("user", 4_000), 1);

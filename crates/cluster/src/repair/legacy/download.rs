@@ -23,6 +23,8 @@ pub(crate) struct OldSnapshot {
     /// The snapshot must have the server's batches before this position.
     required: u64,
     base: MergeBase,
+    /// Whether this is the state from which the node starts. The first chunk decides that.
+    is_first_state: Option<bool>,
     request_at_ns: u64,
     /// Where the next chunk starts, as a rotated hash.
     next_first: u64,
@@ -38,6 +40,7 @@ impl OldSnapshot {
             server,
             required,
             base,
+            is_first_state: None,
             request_at_ns: 0,
             next_first: 0,
             unfinished: None,
@@ -92,7 +95,7 @@ impl OldSnapshot {
             let chunk =
                 MergeChunk { parts, vector: vector.clone(), scope, states, rows: Vec::new() };
             let replica = cx.limiter.replica();
-            let is_first = replica.awaits_first_state(cx.now_ns);
+            let is_first = *self.is_first_state.get_or_insert_with(|| replica.awaits_first_state());
             let replica = if is_first { replica.loading_whole() } else { replica };
             replica.merge(
                 cx.now_ns,

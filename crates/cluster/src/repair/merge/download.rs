@@ -70,8 +70,7 @@ impl MergeDownload {
             since_ns: cx.now_ns,
             buckets: 0,
             has_forked: false,
-            is_first_state: scope == ChunkScope::All
-                && cx.limiter.replica().awaits_first_state(cx.now_ns),
+            is_first_state: scope == ChunkScope::All && cx.limiter.replica().awaits_first_state(),
             has_gap: false,
             gap_changes: Some(cx.limiter.replica().gap_changes(cx.now_ns)),
         });
@@ -151,6 +150,7 @@ impl MergeDownload {
             self.request.take()?;
         if scope != ChunkScope::Lacking
             && !has_gap
+            && members.link(peer).greeting.reports_gaps()
             && gap_changes == Some(cx.limiter.replica().gap_changes(cx.now_ns))
         {
             cx.limiter.replica().close_gap();
