@@ -62,9 +62,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 520,
+            permille: 527,
             class: "disturbed",
-            seed: 300,
+            seed: 0,
             units: 81,
             units_class: "disturbed",
             units_seed: 45,
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-28", commit: "6c33f8f0", runs: 231_465 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-29", commit: "81bc561d", runs: 231_775 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
