@@ -29,7 +29,7 @@ use crate::table::{Table, bytes_of, end_ns};
 const ENTRY_BYTES_MAX: u64 = 1 << 20;
 /// A larger step of the wall clock ends the epoch, so that windows follow it.
 const CLOCK_STEP_NS_MAX: u64 = 100_000_000;
-/// Shadow limits grow only in a table that is less full, so they never cost a mark by themselves.
+/// Shadow limits stop growing when the table is this full, well below [`MARKS_PERCENT_MAX`].
 const SHADOW_PERCENT_MAX: u64 = 25;
 
 type TakesQueue = mpsc::Receiver<(Arc<str>, Takes)>;

@@ -8,8 +8,8 @@
 //!    own size. A flood would otherwise take the memory of every window that ends.
 //!
 //! The accounts count what a limit has added since the shard reached the margin, and not its size.
-//! A large limit that does not grow is thus safe from a smaller one that is flooded. And a shard
-//! with room needs no accounts at all.
+//! A large limit thus keeps its part beside a smaller one that is flooded, and a shard with room
+//! needs no accounts. They do not survive a restart: a load charges the limits by their sizes.
 //!
 //! Rows for replication change hands within moments, so they follow a *dynamic threshold*, as the
 //! buffers of a switch do: an owner may hold a multiple of what is free.
@@ -33,7 +33,7 @@ const ROWS_GRANTED: usize = 32;
 /// Shadow limits cannot give rows back. They get one only while this many are free per taken one.
 const FREE_PER_SHADOW_ROW: usize = 3;
 
-/// What each owner holds in some shards.
+/// What each owner holds in one shard.
 pub(super) type Holdings = BTreeMap<BucketOwner, Footprint>;
 
 /// The accounts of one shard under one plan.
@@ -275,7 +275,7 @@ impl Resource {
     fn admits(&self, owner: BucketOwner, before: i64, after: i64) -> bool {
         let is_within_part = || {
             let added = self.added.get(&owner).copied().unwrap_or(0);
-            // A limit beyond its part, as after a reload with more customers, costs no other its own.
+            // A reload can leave a limit above its part. That excess must not shrink the other parts.
             let overdrawn: i64 = self.added.values().map(|it| (it - self.part).max(0)).sum();
             added + self.depth(after) - self.depth(before) <= self.part
                 && self.common(after) - overdrawn <= self.capacity - self.set_aside

@@ -1,7 +1,7 @@
 //! The rule check on a member that has no hot row or no waiting place for it.
 //!
 //! A limit that evicts may forget the first half of a key anyway. So it admits that half without
-//! its peers, and a flood of its own keys locks nobody out.
+//! its peers, instead of denying new users during a flood.
 
 use super::{Counting, RuleCheck};
 use crate::bucket::{ReplicatedBucket, SyncEvent};
