@@ -32,7 +32,11 @@ const FILES_AT_START_MAX: usize = 8;
 /// within that time can distort how long the node was down.
 const IDLE_NS_MAX: u64 = 60_000_000_000;
 /// A member copies its changes at most this often before it stops replication for the rest.
-const PASSES_MAX: usize = 3;
+const FREE_PASSES_MAX: usize = 3;
+/// Replication waits for about this many changes at a time, so that no peer takes it for a stall.
+const PAUSE_CHANGES: usize = 16_384;
+/// After this many further passes, it waits for all that are left.
+const THROTTLED_PASSES_MAX: usize = 8;
 
 /// Makes `limiter` remember the changes that the journal must save.
 pub fn track(limiter: &Limiter, now_ns: u64) {
@@ -70,6 +74,21 @@ struct JournalRound {
     /// Where the next slice starts. `None` means that only the old files remain to be removed.
     from: Option<StorePart>,
     bytes: u64,
+}
+
+/// Where a pass over the changed buckets, and then over the rows of a member's tail, resumes.
+#[derive(Clone, Copy, Debug)]
+struct ChangesCursor {
+    buckets: Option<StorePart>,
+    rows: Option<u16>,
+}
+
+impl ChangesCursor {
+    const START: Self = Self { buckets: Some(StorePart::START), rows: Some(0) };
+
+    fn is_done(self) -> bool {
+        self.buckets.is_none() && self.rows.is_none()
+    }
 }
 
 impl JournalWriter {
@@ -163,7 +182,7 @@ impl JournalWriter {
         self.append()?;
         self.add_commands(input);
         self.new_reservations.extend(input.limiter.ledger().take_new(LedgerReader::Storage));
-        self.add_changes(input, APPEND_BYTES).map(drop)
+        self.add_pass(input, ChangesCursor { rows: None, ..ChangesCursor::START }).map(drop)
     }
 
     /// Commits a member's usage, and removes the files that a complete round has replaced.
@@ -186,57 +205,89 @@ impl JournalWriter {
         Ok(())
     }
 
+    /// The last pass over the changes must run while replication waits. As in the live migration of a
+    /// virtual machine, earlier passes shorten it, and slow replication down if they do not converge.
     fn commit(&mut self, input: JournalInput<'_>) -> io::Result<()> {
-        for _ in 0..PASSES_MAX {
-            if self.add_rows(input, APPEND_BYTES)? + self.add_changes(input, APPEND_BYTES)?
-                <= PART_BUCKETS
-            {
+        for _ in 0..FREE_PASSES_MAX {
+            if self.add_pass(input, ChangesCursor::START)? <= PART_BUCKETS {
                 break;
             }
         }
-        // Replication waits from here on, so nothing may touch the disk.
-        let (_history, mut origins) = (input.limiter.lock_history(), Vec::new());
-        self.add_changes(input, usize::MAX)?;
-        self.add_rows(input, usize::MAX)?;
-        input.limiter.saver().save_origins(SaveScope::Lasting, &mut origins);
-        self.pending.add_history(input, FrameContent::Origins, &mut origins);
-        self.pending.add_commit(input);
+        for _ in 0..THROTTLED_PASSES_MAX {
+            let Some(mut rest) = self.try_commit(input, PAUSE_CHANGES) else { return Ok(()) };
+            while !rest.is_done() {
+                self.add_changes(input, &mut rest, PAUSE_CHANGES);
+                self.append_from(APPEND_BYTES)?;
+                let _history = input.limiter.lock_history();
+                self.add_changes(input, &mut rest, PAUSE_CHANGES);
+            }
+        }
+        self.try_commit(input, usize::MAX);
         Ok(())
     }
 
-    /// Adds the buckets that have changed, and returns their number. It appends whenever
-    /// `bytes_max` are pending.
-    fn add_changes(&mut self, input: JournalInput<'_>, bytes_max: usize) -> io::Result<usize> {
-        let (mut from, mut buckets, mut count) = (Some(StorePart::START), Vec::new(), 0);
-        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
-            let clocks = (input.read_clocks)();
-            from = input.limiter.saver().save_changes(
-                clocks.node_ns(),
-                SaveScope::Lasting,
-                part,
-                &mut buckets,
-            );
-            count += buckets.len();
-            self.pending.add_buckets(input, clocks, &mut buckets);
-            self.append_from(bytes_max)?;
+    /// Commits, unless there are more than `changes_max` changes. It then returns the rest.
+    fn try_commit(&mut self, input: JournalInput<'_>, changes_max: usize) -> Option<ChangesCursor> {
+        // Replication waits from here on, so nothing may touch the disk.
+        let (_history, mut cursor) = (input.limiter.lock_history(), ChangesCursor::START);
+        self.add_changes(input, &mut cursor, changes_max);
+        if !cursor.is_done() {
+            return Some(cursor);
+        }
+        let mut origins = Vec::new();
+        input.limiter.saver().save_origins(SaveScope::Lasting, &mut origins);
+        self.pending.add_history(input, FrameContent::Origins, &mut origins);
+        self.pending.add_commit(input);
+        None
+    }
+
+    /// Adds all changes from `cursor` on, and returns their number. It appends as it goes.
+    fn add_pass(
+        &mut self,
+        input: JournalInput<'_>,
+        mut cursor: ChangesCursor,
+    ) -> io::Result<usize> {
+        let mut count = 0;
+        while !cursor.is_done() {
+            count += self.add_changes(input, &mut cursor, PART_BUCKETS);
+            self.append_from(APPEND_BYTES)?;
         }
         Ok(count)
     }
 
-    /// Like [`Self::add_changes`], for the rows of a member's tail.
-    fn add_rows(&mut self, input: JournalInput<'_>, bytes_max: usize) -> io::Result<usize> {
-        let (mut from, mut rows, mut count) = (Some(0), Vec::new(), 0);
-        while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
-            from = input.limiter.saver().save_tail(SaveScope::Lasting, part, &mut rows);
+    /// Adds about `max` changed buckets and rows, and returns their number.
+    fn add_changes(
+        &mut self,
+        input: JournalInput<'_>,
+        cursor: &mut ChangesCursor,
+        max: usize,
+    ) -> usize {
+        let (mut buckets, mut rows, mut count) = (Vec::new(), Vec::new(), 0);
+        while let Some(from) = cursor.buckets.filter(|_| count < max) {
+            let clocks = (input.read_clocks)();
+            cursor.buckets = input.limiter.saver().save_changes(
+                clocks.node_ns(),
+                SaveScope::Lasting,
+                (from, PART_BUCKETS),
+                &mut buckets,
+            );
+            count += buckets.len();
+            self.pending.add_buckets(input, clocks, &mut buckets);
+        }
+        while let Some(from) = cursor.rows.filter(|_| count < max) {
+            cursor.rows = input.limiter.saver().save_tail(
+                SaveScope::Lasting,
+                (from, PART_BUCKETS),
+                &mut rows,
+            );
             count += rows.len();
             let before = self.pending.made_bytes;
             self.pending.add_history(input, FrameContent::Rows, &mut rows);
             if let Some(round) = &mut self.round {
                 round.bytes += self.pending.made_bytes - before;
             }
-            self.append_from(bytes_max)?;
         }
-        Ok(count)
+        count
     }
 
     fn advance_round(&mut self, input: JournalInput<'_>, slice_bytes: u64) -> io::Result<()> {
