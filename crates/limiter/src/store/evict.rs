@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use rng::Rng;
+
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
 use crate::algorithm::{Algorithm, TokenBucket};
@@ -14,12 +16,17 @@ use crate::model::{BucketId, BucketOwner};
 /// flood of spent keys then costs about as much as without eviction.
 const POSITIONS_PER_BACKOFF: usize = 128;
 
+/// The quick search gives up after this many positions in a row without a victim.
+const MISSES_MAX: usize = 64;
+
 /// Which of an owner's buckets may go. Those with an open reservation never do, except in shadow
 /// limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victims {
     /// Those of a limit that evicts, if they have used at most half of their capacity.
     Light,
+    /// Those of them that have used at most one unit, and are not hot. No check uses less.
+    Lightest,
     Any,
 }
 
@@ -33,7 +40,7 @@ type Candidate = (u64, BucketId);
 impl LockedShard<'_> {
     /// Evicts buckets of `owner` until that `is_enough`, and returns how many.
     ///
-    /// It searches the whole table, which takes about as long as growing it.
+    /// It may search the whole table, which takes about as long as growing it.
     pub(super) fn evict(
         &mut self,
         owner: BucketOwner,
@@ -45,7 +52,11 @@ impl LockedShard<'_> {
             backoff.insert(owner, left - 1);
             return 0;
         }
-        let (table, mut evicted) = (&self.shard.table, 0);
+        let mut evicted = self.evict_lightest(owner, &is_enough);
+        if is_enough(self) {
+            return evicted as u64;
+        }
+        let table = &self.shard.table;
         let positions = table.positions();
         let candidates =
             table.records().filter_map(|(id, it)| self.candidate(id, &it, (owner, victims)));
@@ -57,12 +68,25 @@ impl LockedShard<'_> {
                 self.accounts().backoff.insert(owner, unpaid);
                 break;
             };
-            if owner == BucketOwner::Shadow || !self.store.reserved.contains(id.hash) {
-                self.drop_usage(id);
-                evicted += 1;
-            }
+            evicted += usize::from(self.drop_unreserved(owner, id));
         }
         evicted as u64
+    }
+
+    /// The keys of most floods are used once, and lie all over the table. They need no ranking.
+    fn evict_lightest(&mut self, owner: BucketOwner, is_enough: impl Fn(&Self) -> bool) -> usize {
+        let (mut lots, mut evicted, mut misses) = (Rng::new(self.now.ns), 0, 0);
+        while misses < MISSES_MAX && (misses > 0 || !is_enough(self)) {
+            let table = &self.shard.table;
+            let found = table.peek(lots.index(table.positions().max(1)));
+            let victim =
+                found.and_then(|(id, it)| self.candidate(id, &it, (owner, Victims::Lightest)));
+            match victim.is_some_and(|(_, id)| self.drop_unreserved(owner, id)) {
+                true => (evicted, misses) = (evicted + 1, 0),
+                false => misses += 1,
+            }
+        }
+        evicted
     }
 
     #[inline(always)]
@@ -89,19 +113,25 @@ impl LockedShard<'_> {
             Algorithm::Count(counter) => counter.missing(record.count.as_deref(), self.now),
         };
         let ticks = i128::from(common) + i128::from(record.unreplicated.map_or(0, |it| it.ticks));
-        if victims == Victims::Light && !(rule.evicts && parameters.is_light(ticks)) {
+        if victims != Victims::Any && !(rule.evicts && parameters.is_light(ticks)) {
             return None;
         }
         let has_tally =
             self.shard.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
         let is_hot = has_tally || record.hot.is_some_and(|hot| !hot.is_idle());
+        if victims == Victims::Lightest && (is_hot || ticks > parameters.ticks(1)) {
+            return None;
+        }
         let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));
         let lot = id.hash.wrapping_mul(self.now.ns | 1) >> 32;
         Some((u64::from(is_hot) << 63 | used << 32 | lot, id))
     }
 
-    /// A hot state stays, so that its usage still reaches the peers.
-    fn drop_usage(&mut self, id: BucketId) {
+    /// Returns whether it has dropped the usage. A hot state stays, so that the peers still get it.
+    fn drop_unreserved(&mut self, owner: BucketOwner, id: BucketId) -> bool {
+        if owner != BucketOwner::Shadow && self.store.reserved.contains(id.hash) {
+            return false;
+        }
         self.with(id, |locked, bucket| {
             locked.note_gap(bucket);
             let usage = &mut bucket.record.usage;
@@ -112,5 +142,6 @@ impl LockedShard<'_> {
         });
         let rule = self.plan.rule(id.rule_number).expect("a candidate has a rule");
         rule.counters().add(RuleEvent::Evicted, 1);
+        true
     }
 }
