@@ -61,6 +61,11 @@ impl PeerTimeouts {
         self.0 - PING_EVERY_NS
     }
 
+    /// An overloaded cluster waits up to this much longer for an acknowledgement.
+    pub(crate) fn overload_ns(self) -> u64 {
+        2 * self.0
+    }
+
     /// A link that is lost sooner than this is a flap.
     pub(crate) fn flap_ns(self) -> u64 {
         2 * self.0

@@ -62,9 +62,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 527,
+            permille: 514,
             class: "disturbed",
-            seed: 0,
+            seed: 500,
             units: 81,
             units_class: "disturbed",
             units_seed: 45,
@@ -91,10 +91,10 @@ pub const WORST: [Worst; 7] = [
         undisturbed: Find {
             permille: 135,
             class: "undisturbed",
-            seed: 36,
-            units: 13,
+            seed: 500,
+            units: 11,
             units_class: "undisturbed",
-            units_seed: 69,
+            units_seed: 501,
         },
         disturbed: Find {
             permille: 826,
@@ -113,12 +113,12 @@ pub const WORST: [Worst; 7] = [
             units_seed: 7,
         },
         fast_disturbed: Find {
-            permille: 1072,
+            permille: 1077,
             class: "disturbed",
-            seed: 402,
+            seed: 502,
             units: 47,
             units_class: "disturbed",
-            units_seed: 67,
+            units_seed: 503,
         },
     },
     Worst {
@@ -129,15 +129,15 @@ pub const WORST: [Worst; 7] = [
             seed: 20,
             units: 5,
             units_class: "undisturbed",
-            units_seed: 301,
+            units_seed: 501,
         },
         disturbed: Find {
-            permille: 967,
+            permille: 889,
             class: "disturbed",
             seed: 400,
             units: 98,
             units_class: "disturbed",
-            units_seed: 301,
+            units_seed: 501,
         },
         fast_undisturbed: Find {
             permille: 116,
@@ -148,66 +148,66 @@ pub const WORST: [Worst; 7] = [
             units_seed: 23,
         },
         fast_disturbed: Find {
-            permille: 1395,
+            permille: 1396,
             class: "disturbed",
-            seed: 402,
-            units: 122,
+            seed: 502,
+            units: 123,
             units_class: "disturbed",
-            units_seed: 403,
+            units_seed: 503,
         },
     },
     Worst {
         members: 7,
         undisturbed: Find {
-            permille: 117,
+            permille: 92,
             class: "undisturbed",
-            seed: 48,
+            seed: 500,
             units: 4,
             units_class: "undisturbed",
             units_seed: 57,
         },
         disturbed: Find {
-            permille: 1378,
+            permille: 1420,
             class: "disturbed",
-            seed: 400,
-            units: 78,
+            seed: 500,
+            units: 75,
             units_class: "disturbed",
-            units_seed: 401,
+            units_seed: 501,
         },
         fast_undisturbed: Find {
-            permille: 85,
+            permille: 69,
             class: "undisturbed",
-            seed: 302,
+            seed: 502,
             units: 40,
             units_class: "undisturbed",
             units_seed: 27,
         },
         fast_disturbed: Find {
-            permille: 1617,
+            permille: 1664,
             class: "disturbed",
-            seed: 302,
-            units: 156,
+            seed: 502,
+            units: 154,
             units_class: "disturbed",
-            units_seed: 403,
+            units_seed: 503,
         },
     },
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 71,
+            permille: 58,
             class: "undisturbed",
-            seed: 300,
+            seed: 500,
             units: 9,
             units_class: "undisturbed",
-            units_seed: 17,
+            units_seed: 501,
         },
         disturbed: Find {
-            permille: 1247,
+            permille: 1250,
             class: "disturbed",
-            seed: 400,
-            units: 178,
+            seed: 500,
+            units: 180,
             units_class: "disturbed",
-            units_seed: 401,
+            units_seed: 501,
         },
         fast_undisturbed: Find {
             permille: 90,
@@ -218,10 +218,10 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 1790,
+            permille: 1651,
             class: "disturbed",
-            seed: 402,
-            units: 176,
+            seed: 502,
+            units: 164,
             units_class: "disturbed",
             units_seed: 303,
         },
@@ -229,7 +229,7 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 32,
         undisturbed: Find {
-            permille: 67,
+            permille: 57,
             class: "undisturbed",
             seed: 20,
             units: 1,
@@ -237,7 +237,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 21,
         },
         disturbed: Find {
-            permille: 1357,
+            permille: 999,
             class: "disturbed",
             seed: 300,
             units: 0,
@@ -253,7 +253,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 1537,
+            permille: 1541,
             class: "disturbed",
             seed: 302,
             units: 240,
@@ -299,7 +299,7 @@ pub const WORST: [Worst; 7] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-29", commit: "81bc561d", runs: 231_775 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-29", commit: "46ce9f99", runs: 234_884 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.

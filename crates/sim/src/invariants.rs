@@ -119,7 +119,8 @@ impl Inspector {
             }
         };
         let slowest = scenario.links.delay_ns.iter().flatten().max().copied().unwrap_or(0);
-        let resent = if scenario.links.loss_ppm > 0 { 3 * (2 * slowest + 25 * MS) } else { 0 };
+        let resent =
+            if scenario.links.loss_ppm > 0 { 3 * crate::network::repair_ns(slowest) } else { 0 };
         let rates = scenario.clocks.iter().map(|clock| i64::from(clock.rate_ppm));
         let (slow, fast) = (rates.clone().min().unwrap_or(0), rates.max().unwrap_or(0));
         let own = scenario.clocks.iter().zip(&scenario.walls);

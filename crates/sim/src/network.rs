@@ -95,7 +95,7 @@ pub struct LinkMatrix {
     pub delay_ns: Vec<Vec<u64>>,
     /// The maximum random addition to a delay, in ns.
     pub jitter_ns: u64,
-    /// The loss rate in parts per million. A lost frame is resent after a round trip plus 25 ms.
+    /// The loss rate in parts per million. A lost frame comes two round trips and 3 ms later.
     pub loss_ppm: u64,
     /// For each node, the bandwidth to and from each peer. `None` means unlimited.
     pub bytes_per_s: Vec<Option<u64>>,
@@ -347,10 +347,17 @@ impl SimNetwork {
             if self.links.loss_ppm == 0 || !self.rng.chance(self.links.loss_ppm) {
                 break;
             }
-            travel_ns += 2 * delay_ns + 25 * MS;
+            travel_ns += repair_ns(delay_ns);
         }
         travel_ns
     }
+}
+
+/// How much later a lost packet arrives on a link with `delay_ns`. QUIC sends a probe after a round
+/// trip and its timers, and the data once that is acknowledged. Between real nodes, a loss cost about
+/// 4 ms at a round trip of 0.5 ms, and 23 ms at one of 10.5 ms.
+pub(crate) fn repair_ns(delay_ns: u64) -> u64 {
+    4 * delay_ns + 3 * MS
 }
 
 /// A packet always arrives after this many retransmissions.

@@ -154,7 +154,7 @@ impl ClusterNode {
 
     fn poll_membership(&mut self) {
         self.handshakes.expire(&mut self.cx);
-        if let Some((peers, cause)) = self.detector().failed(self.cx.now_ns) {
+        if let Some((peers, cause)) = self.detector().failed() {
             self.lose(peers, cause);
         }
         self.poll_merges();
@@ -230,6 +230,7 @@ impl ClusterNode {
 
     fn detector(&self) -> FailureDetector<'_> {
         FailureDetector {
+            now_ns: self.cx.now_ns,
             timeouts: self.cx.timeouts,
             members: &self.members,
             sender: self.replication.sender(),

@@ -7,14 +7,18 @@ use crate::config::SECOND;
 use crate::event::Cause;
 use crate::link::membership::{Membership, PROBATION_NS, PeerLink};
 use crate::timeouts::PeerTimeouts;
+use crate::usage::flush::ack_delay_max_ns;
 use crate::usage::replication::BatchSender;
 
 /// A joining peer must load its snapshot within this time.
 const JOIN_TIMEOUT_NS: u64 = 30 * SECOND;
+/// A peer may take this many times the common delay on top of the failure timeout.
+const COMMON_DELAYS: u64 = 8;
 
 /// Derives the peers' deadlines from the state of other components.
 #[derive(Debug)]
 pub(crate) struct FailureDetector<'n> {
+    pub(crate) now_ns: u64,
     pub(crate) timeouts: PeerTimeouts,
     pub(crate) members: &'n Membership,
     pub(crate) sender: &'n BatchSender,
@@ -29,7 +33,8 @@ pub(crate) struct FailureDetector<'n> {
 
 impl FailureDetector<'_> {
     /// Returns the failed peers, if any, and why the first of them failed.
-    pub(crate) fn failed(&self, now_ns: u64) -> Option<(Members, Cause)> {
+    pub(crate) fn failed(&self) -> Option<(Members, Cause)> {
+        let now_ns = self.now_ns;
         let mut overdue = self.members.links().filter_map(|(peer, link)| {
             let (deadline_ns, cause) = self.deadline(peer, link);
             (now_ns > deadline_ns).then_some((peer, cause))
@@ -62,10 +67,21 @@ impl FailureDetector<'_> {
         let ack_ns =
             oldest_ns.zip(since_ns).map(|(sent_ns, since_ns)| sent_ns.max(since_ns) + failure_ns);
         let others = [
-            ack_ns.map(|at_ns| (at_ns, Cause::Unacknowledged)),
+            ack_ns.map(|at_ns| (self.extended_ns(at_ns), Cause::Unacknowledged)),
             self.resync_deadline_ns(peer, link).map(|at_ns| (at_ns, Cause::Uncounted)),
         ];
         others.into_iter().flatten().fold(silent, |a, b| std::cmp::min_by_key(a, b, |it| it.0))
+    }
+
+    /// Extends a deadline for an acknowledgement that has passed. If most peers are slow, then the
+    /// cluster or this node is overloaded, and a partition would only add work.
+    fn extended_ns(&self, deadline_ns: u64) -> u64 {
+        if self.now_ns <= deadline_ns {
+            return deadline_ns;
+        }
+        let usual_ns = ack_delay_max_ns(self.members.size());
+        let delay_ns = self.sender.common_delay_ns().saturating_sub(usual_ns);
+        deadline_ns + (COMMON_DELAYS * delay_ns).min(self.timeouts.overload_ns())
     }
 
     fn resync_deadline_ns(&self, peer: u8, link: &PeerLink) -> Option<u64> {

@@ -138,3 +138,33 @@ fn a_flood_of_eight_members_hurts_nobody_else() {
     flood_all(8, 60);
     flood_all(8, 5);
 }
+
+/// A flood queued batches faster than the peers applied them, until those counted as lost.
+#[test]
+fn new_keys_wait_for_a_peer_that_is_behind_and_honest_checks_do_not() {
+    for burst in [100, 2] {
+        let quota = quotas(burst)[0].clone();
+        let (evicts, is_at_all, has_dead_member) = (true, false, false);
+        let flood = Flood { members: 3, quota, burst, evicts, is_at_all, has_dead_member };
+        let mut net = Network::new();
+        for name in &NAMES[..3] {
+            net.start_within(name, config(name, 3), (flood.plan(), 64 << 20));
+        }
+        net.run(1_500 * MS);
+        net.node("c").paused = true;
+        for step in 0..2 {
+            for key in (0..5_000).map(|n| format!("{step}-{n}")) {
+                let debit = Request::check(b"flooded", key.as_bytes()).with_op(Op::Debit);
+                net.nodes["a"].limiter.decide(net.now_ns, &debit).unwrap();
+            }
+            net.touch("a");
+            net.run(210 * MS);
+        }
+        assert!(net.counts("a").deltas_sent <= 5_000, "burst {burst}");
+        assert!((0..5).all(|_| passes(&mut net, "a", "login", "ann")), "burst {burst}");
+        net.node("c").paused = false;
+        net.run(SECOND);
+        assert_eq!(net.nodes["c"].limiter.usage().entries, 10_001, "burst {burst}");
+        assert_eq!(net.counts("a").splits, 0);
+    }
+}

@@ -2,6 +2,9 @@
 //!
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
+//!
+//! A sync round pauses while a peer is behind. Admitting a new key costs one node less than applying
+//! it costs all others, so a flood would otherwise queue batches until the peers count as lost.
 
 use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
@@ -14,7 +17,7 @@ use crate::ledger;
 use crate::link::membership::Membership;
 use crate::timeouts::budget_gap_ns;
 
-/// How long an early flush waits for further buckets.
+/// How long an early flush waits for further buckets. An awaited one waits half as long.
 const COALESCE_NS: u64 = MS / 2;
 /// The minimum time between early flushes that are not awaited.
 const APART_NS: u64 = MS;
@@ -33,13 +36,15 @@ pub(crate) struct FlushSchedule {
     round_from: Option<StorePart>,
     /// The number of deltas in the last step, which predicts that of the next.
     last_step_len: usize,
+    /// Some peer is behind. Its acknowledgement or its loss ends that.
+    is_congested: bool,
 }
 
 impl FlushSchedule {
     pub(crate) fn new(cx: &NodeContext) -> Self {
         let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
         cx.limiter.sync_state().set_exchange(pace.next_round_ns);
-        Self { pace, round_from: None, last_step_len: 0 }
+        Self { pace, round_from: None, last_step_len: 0, is_congested: false }
     }
 
     /// Returns whether a sync interval has ended. If so, a round begins.
@@ -63,8 +68,12 @@ impl FlushSchedule {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
+        let is_congested = replication.sender().is_congested(now_ns, members);
+        if std::mem::replace(&mut self.is_congested, is_congested) != is_congested {
+            cx.limiter.sync_state().set_congested(is_congested);
+        }
         // A round goes in steps, so that other work does not wait for all of it.
-        if let Some(from) = self.round_from {
+        if let Some(from) = self.next_step() {
             self.step_round(cx, members, replication, (from, STEP_DELTAS));
         }
         let is_awaited = self.plan_early(cx, replication);
@@ -89,11 +98,15 @@ impl FlushSchedule {
     }
 
     pub(crate) fn due_ns(&self) -> u64 {
-        match (self.round_from, self.pace.early_ns) {
+        match (self.next_step(), self.pace.early_ns) {
             (Some(_), _) => 0,
             (None, Some(early_ns)) => early_ns.min(self.pace.next_round_ns),
             (None, None) => self.pace.next_round_ns,
         }
+    }
+
+    fn next_step(&self) -> Option<StorePart> {
+        self.round_from.filter(|_| !self.is_congested)
     }
 
     /// Plans the early flush, if one is needed. Returns whether it is awaited.
@@ -104,7 +117,8 @@ impl FlushSchedule {
             // The peer has coalesced its checks already.
             self.pace.request_early(cx.now_ns, is_awaited);
         } else if sync.has_early() {
-            self.pace.request_early(cx.now_ns + COALESCE_NS, is_awaited);
+            let coalesce_ns = if is_awaited { COALESCE_NS / 2 } else { COALESCE_NS };
+            self.pace.request_early(cx.now_ns + coalesce_ns, is_awaited);
         }
         is_awaited
     }

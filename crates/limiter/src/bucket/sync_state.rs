@@ -38,6 +38,7 @@ pub struct SyncState {
     smoothed_ns: AtomicU64,
     /// The late peers that this node's shares do not wait for.
     skipped_peers: AtomicUsize,
+    is_congested: AtomicBool,
     is_regrouping: AtomicBool,
     /// The end of the sync thread's lease.
     alive_until_ns: AtomicU64,
@@ -91,6 +92,7 @@ impl SyncState {
             least_ns: AtomicU64::new(0),
             smoothed_ns: AtomicU64::new(0),
             skipped_peers: AtomicUsize::new(0),
+            is_congested: AtomicBool::new(false),
             is_regrouping: AtomicBool::new(false),
             alive_until_ns: AtomicU64::new(u64::MAX),
             connected_until_ns: AtomicU64::new(u64::MAX),
@@ -228,6 +230,16 @@ impl SyncState {
     /// Sets how many late peers lack usage that no longer occupies this node's shares.
     pub fn set_skipped_peers(&self, peers: usize) {
         self.skipped_peers.store(peers, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        self.is_congested.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether a peer is behind with this node's deltas. New keys then wait for the sync round,
+    /// unless a deferred check needs their flush.
+    pub fn set_congested(&self, is_congested: bool) {
+        self.is_congested.store(is_congested, Ordering::Relaxed);
     }
 
     /// Returns whether some shards have yet to get the latest change of the group.

@@ -24,10 +24,10 @@ pub(super) const BIDI_STREAMS_MAX: u32 = 1;
 /// stream of credit, and a slow reader does not look dead.
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (UNI_STREAMS_MAX + BIDI_STREAMS_MAX + 1);
 
-/// This delay only matters on tail loss, as when a busy receiver's kernel buffer overflows. QUIC
-/// then retransmits after about one round trip plus this delay. Such a batch measured 29 ms with
-/// the default of 25 ms, and 7 ms with this value.
-const ACK_DELAY_MAX: Duration = Duration::from_millis(2);
+/// The least delay that Quinn allows. It only matters on tail loss, which QUIC repairs after two round
+/// trips, this delay and its timers. That should happen before the peer counts as late. On loopback
+/// such a batch measured 29 ms with the default of 25 ms, and 6 ms with this value.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// With this estimate QUIC retransmits a lost first packet after 100 ms. The default of 333 ms
 /// would make that a second.

@@ -117,3 +117,19 @@ fn a_flood_of_a_new_key_leaves_a_skipped_member_its_part() {
         assert_eq!(AttackDamage::of(&scenario, &run_checked(&scenario).0).units, 0, "N={nodes}");
     }
 }
+
+/// A peer that missed the earmark for a whole burst was skipped, and spent its third meanwhile.
+#[test]
+fn a_peer_that_misses_one_packet_is_not_skipped() {
+    for (delay, later) in [(250, 4_400), (20_000, 70_000)] {
+        for seed in 1..=60 {
+            let attack = Attack::parse(&format!(
+                "N=3 seed={seed} mode=balanced burst=300 window=3600000 wait=210 delay={delay} \
+                 jitter=0 loss=20000 ask=0:1:0:1:300:0:0 ask={later}:6:0:100:1:0:0"
+            ));
+            let scenario = attack.unwrap().scenario_with_quiet_end();
+            let damage = AttackDamage::of(&scenario, &run_checked(&scenario).0);
+            assert_eq!(damage.units, 0, "delay {delay}, seed {seed}");
+        }
+    }
+}

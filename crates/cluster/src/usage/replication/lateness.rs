@@ -2,8 +2,8 @@
 
 use crate::config::{MS, SECOND};
 
-/// The time that a healthy host may need to react. With it, a check that skips a late peer on a LAN
-/// still ends well within the 8 ms that every caller waits.
+/// The time for the timers of one retransmission, or for a healthy host to react. With it, a check
+/// that skips a late peer on a LAN still ends within the 8 ms that every caller waits.
 pub(super) const REACTION_NS: u64 = 3 * MS;
 /// The tally covers between one and two of these periods.
 const PERIOD_NS: u64 = 30 * SECOND;
@@ -12,8 +12,11 @@ const LINK_NS_MIN: u64 = 10 * SECOND;
 const BATCHES_MIN: u64 = 20;
 
 /// Returns how long after it is due an acknowledgement may arrive from a peer at this distance.
+///
+/// That allows for one lost packet, which QUIC repairs in about two round trips. A peer that has
+/// only missed a packet still serves, so skipping it would let it spend its share again.
 pub(super) fn patience_ns(least_rtt_ns: u64) -> u64 {
-    least_rtt_ns + least_rtt_ns / 4 + REACTION_NS
+    3 * least_rtt_ns + least_rtt_ns / 8 + REACTION_NS
 }
 
 /// Counts the recent batches that one peer has acknowledged, for operators.

@@ -22,6 +22,9 @@ use crate::timeouts::budget_gap_ns;
 /// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
 /// reach this one.
 pub(crate) const FIRST_POSITION: u64 = 1 << 40;
+/// The deltas that all members together let wait at one peer. A host that needs the failure timeout
+/// for so few is sick. It is then lost, and does not set the pace of the fleet.
+const QUEUED_DELTAS_MAX: u64 = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct BatchSender {
@@ -121,6 +124,24 @@ impl BatchSender {
     /// Returns whether any batch still occupies a share.
     fn has_waiting(&self) -> bool {
         self.log.freed_end() < self.batches_end
+    }
+
+    /// Returns whether a reachable peer is behind: this node's part of [`QUEUED_DELTAS_MAX`] has had
+    /// the time for a round trip, and is not acknowledged.
+    pub(crate) fn is_congested(&self, now_ns: u64, members: &Membership) -> bool {
+        let deltas = QUEUED_DELTAS_MAX / members.reachable().len().max(1) as u64;
+        let has_queued = |peer: u8| {
+            let PeerAcks { acked, least_rtt_ns, .. } = self.peers[peer];
+            self.log.deltas_between(acked, now_ns.saturating_sub(least_rtt_ns)) > deltas
+        };
+        self.log.deltas_between(0, now_ns) > deltas && members.reachable().iter().any(has_queued)
+    }
+
+    /// Returns how much longer than their distance the faster half of the peers take to acknowledge.
+    pub(crate) fn common_delay_ns(&self) -> u64 {
+        let delay_ns = |it: &PeerAcks| Some(it.rtt_ns?.saturating_sub(it.least_rtt_ns));
+        let mut delays: Vec<_> = self.peers.iter().filter_map(|(_, it)| delay_ns(it)).collect();
+        delays.len().checked_sub(1).map_or(0, |last| *delays.select_nth_unstable(last / 2).1)
     }
 
     /// Returns the slowest peer if the log exceeds its bound.

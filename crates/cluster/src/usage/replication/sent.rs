@@ -14,6 +14,8 @@ pub(crate) struct SentLog {
     batches: VecDeque<SentBatch>,
     /// The batches below this number no longer occupy any share.
     freed_end: u64,
+    /// The deltas of all batches so far.
+    deltas: u64,
     bytes: usize,
     bytes_max: usize,
 }
@@ -24,6 +26,8 @@ pub(super) struct SentBatch {
     pub(super) deltas: Vec<Delta>,
     /// Whether the limiter counts the usage as unreplicated, outside the common level.
     pub(super) is_unreplicated: bool,
+    /// The deltas of all earlier batches.
+    deltas_before: u64,
     at_ns: u64,
     /// When a peer at no distance owes the acknowledgement. These times ascend.
     due_ns: u64,
@@ -37,7 +41,13 @@ impl SentBatch {
 
 impl Default for SentLog {
     fn default() -> Self {
-        Self { batches: VecDeque::new(), freed_end: 0, bytes: 0, bytes_max: SENT_BYTES_MAX }
+        Self {
+            batches: VecDeque::new(),
+            freed_end: 0,
+            deltas: 0,
+            bytes: 0,
+            bytes_max: SENT_BYTES_MAX,
+        }
     }
 }
 
@@ -56,7 +66,9 @@ impl SentLog {
         for earlier in self.batches.iter_mut().rev().take_while(|it| it.due_ns > due_ns) {
             earlier.due_ns = due_ns;
         }
-        let sent = SentBatch { seq, deltas, is_unreplicated, at_ns, due_ns };
+        let sent =
+            SentBatch { seq, deltas, is_unreplicated, deltas_before: self.deltas, at_ns, due_ns };
+        self.deltas += sent.deltas.len() as u64;
         self.bytes += sent.bytes();
         self.batches.push_back(sent);
     }
@@ -81,6 +93,14 @@ impl SentLog {
     pub(super) fn unacknowledged(&self, acked: u64) -> (usize, Option<u64>) {
         let from = self.batches.partition_point(|sent| sent.seq < acked);
         (self.batches.len() - from, self.batches.get(from).map(|sent| sent.at_ns))
+    }
+
+    /// Returns the number of deltas in the batches from `acked` on that were sent until `at_ns`.
+    pub(super) fn deltas_between(&self, acked: u64, at_ns: u64) -> u64 {
+        let before = |index| self.batches.get(index).map_or(self.deltas, |it| it.deltas_before);
+        let first = self.batches.partition_point(|sent| sent.seq < acked);
+        let end = self.batches.partition_point(|sent| sent.at_ns <= at_ns);
+        before(end).saturating_sub(before(first))
     }
 
     /// Returns when the last batch below `acked` was sent, if it is still in the log.

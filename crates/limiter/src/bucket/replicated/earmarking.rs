@@ -124,16 +124,16 @@ impl ReplicatedBucket<'_> {
     #[inline]
     pub(super) fn flush_earmarked(&mut self) {
         if self.earmarks().is_some_and(|it| it.is_flush_due()) {
-            self.flush_early();
-            self.peers.sync.await_early();
+            self.flush_awaited();
         }
     }
 
     /// Flushes the end of an earmark. If it was contested, a deferred check may wait for that.
     fn announce_end(&mut self) {
-        self.flush_early();
         if self.earmarks().is_some_and(|it| it.is_contested()) {
-            self.peers.sync.await_early();
+            self.flush_awaited();
+        } else {
+            self.flush_early();
         }
     }
 
@@ -197,10 +197,7 @@ impl ReplicatedBucket<'_> {
     /// the objection, gives its client some time, and announces the release in its next sync round.
     fn ask_peers_to_release(&mut self, is_deferred: bool) -> Wait {
         if self.earmarks().is_some_and(Earmarks::object) {
-            self.flush_early();
-            if is_deferred {
-                self.peers.sync.await_early();
-            }
+            if is_deferred { self.flush_awaited() } else { self.flush_early() }
         }
         let sync = &self.peers.sync;
         Wait::from_ns(

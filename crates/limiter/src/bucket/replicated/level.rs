@@ -363,7 +363,7 @@ impl ReplicatedBucket<'_> {
         (self.peers.hot_rows(others), self.peers.free_rows(others, *self.headroom.space))
     }
 
-    pub(super) fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.usage.spent.is_nothing() && self.usage.unreplicated.is_none()
     }
 
@@ -420,9 +420,33 @@ impl ReplicatedBucket<'_> {
         }
     }
 
-    /// Requests an early flush of this hot bucket. While a delta is open, the request waits for the
-    /// acknowledgement, unless an earmark has changed.
+    /// Requests an early flush of this hot bucket. The keys of a flood must not evade the flow
+    /// control of the sync round that way.
     pub(super) fn flush_early(&mut self) {
+        if self.peers.sync.is_congested() && self.is_unknown_to_peers() {
+            self.mark_dirty();
+        } else {
+            self.queue_early();
+        }
+    }
+
+    /// Requests an early flush for which a deferred check waits.
+    pub(super) fn flush_awaited(&mut self) {
+        self.queue_early();
+        self.peers.sync.await_early();
+    }
+
+    #[cold]
+    fn is_unknown_to_peers(&self) -> bool {
+        self.usage.hot.as_ref().is_some_and(|hot| {
+            let used = self.parameters.full() - self.level();
+            hot.own_demand == 0 && used <= self.parameters.signed_ticks(hot.unpublished)
+        })
+    }
+
+    /// While a delta is open, the request waits for the acknowledgement, unless an earmark has
+    /// changed.
+    fn queue_early(&mut self) {
         let Some(hot) = &mut self.usage.hot else { return };
         if hot.open_deltas > 0 && !hot.needs_publishing() {
             hot.postpone_flush();
