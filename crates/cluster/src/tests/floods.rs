@@ -5,6 +5,7 @@ use limiter::{
 };
 
 use super::network::{Network, config};
+use crate::NodeSettings;
 use crate::config::{MS, SECOND};
 
 const YEAR_NS: u64 = 365 * 86_400 * SECOND;
@@ -139,32 +140,42 @@ fn a_flood_of_eight_members_hurts_nobody_else() {
     flood_all(8, 5);
 }
 
+/// Sends two waves of 5,000 new keys to `a` while `paused` do not run. Returns how many have gone out.
+fn keys_sent_past(paused: &[&str], burst: u64) -> u64 {
+    let quota = quotas(burst)[0].clone();
+    let (evicts, is_at_all, has_dead_member) = (true, false, false);
+    let flood = Flood { members: 3, quota, burst, evicts, is_at_all, has_dead_member };
+    let mut net = Network::new();
+    for name in &NAMES[..3] {
+        // Two sync intervals of silence must not lose a peer.
+        let settings = NodeSettings { failure_timeout_ns: SECOND, ..config(name, 3) };
+        net.start_within(name, settings, (flood.plan(), 64 << 20));
+    }
+    net.run(1_500 * MS);
+    paused.iter().for_each(|name| net.node(name).paused = true);
+    for wave in 0..2 {
+        net.touch("a");
+        net.run(MS);
+        for key in (0..5_000).map(|n| format!("{wave}-{n}")) {
+            let debit = Request::check(b"flooded", key.as_bytes()).with_op(Op::Debit);
+            net.nodes["a"].limiter.decide(net.now_ns, &debit).unwrap();
+        }
+        net.touch("a");
+        net.run(205 * MS);
+    }
+    let sent = net.counts("a").deltas_sent;
+    paused.iter().for_each(|name| net.node(name).paused = false);
+    net.run(SECOND);
+    assert_eq!(net.nodes["c"].limiter.usage().entries, 10_000, "burst {burst}");
+    assert_eq!(net.counts("a").splits, 0);
+    sent
+}
+
 /// A flood queued batches faster than the peers applied them, until those counted as lost.
 #[test]
-fn new_keys_wait_for_a_peer_that_is_behind_and_honest_checks_do_not() {
+fn new_keys_wait_while_most_peers_are_behind_but_not_for_one_that_is_paused() {
     for burst in [100, 2] {
-        let quota = quotas(burst)[0].clone();
-        let (evicts, is_at_all, has_dead_member) = (true, false, false);
-        let flood = Flood { members: 3, quota, burst, evicts, is_at_all, has_dead_member };
-        let mut net = Network::new();
-        for name in &NAMES[..3] {
-            net.start_within(name, config(name, 3), (flood.plan(), 64 << 20));
-        }
-        net.run(1_500 * MS);
-        net.node("c").paused = true;
-        for step in 0..2 {
-            for key in (0..5_000).map(|n| format!("{step}-{n}")) {
-                let debit = Request::check(b"flooded", key.as_bytes()).with_op(Op::Debit);
-                net.nodes["a"].limiter.decide(net.now_ns, &debit).unwrap();
-            }
-            net.touch("a");
-            net.run(210 * MS);
-        }
-        assert!(net.counts("a").deltas_sent <= 5_000, "burst {burst}");
-        assert!((0..5).all(|_| passes(&mut net, "a", "login", "ann")), "burst {burst}");
-        net.node("c").paused = false;
-        net.run(SECOND);
-        assert_eq!(net.nodes["c"].limiter.usage().entries, 10_001, "burst {burst}");
-        assert_eq!(net.counts("a").splits, 0);
+        assert!(keys_sent_past(&["b", "c"], burst) <= 5_000, "burst {burst}");
+        assert_eq!(keys_sent_past(&["c"], burst), 10_000, "burst {burst}");
     }
 }

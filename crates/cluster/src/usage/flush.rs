@@ -3,8 +3,8 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 //!
-//! A sync round pauses while a peer is behind. Admitting a new key costs one node less than applying
-//! it costs all others, so a flood would otherwise queue batches until the peers count as lost.
+//! A sync round pauses while the peers are behind. Admitting a new key costs one node less than
+//! applying it costs all others, so a flood would otherwise queue batches until they are lost.
 
 use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
@@ -28,6 +28,8 @@ const BURST: u64 = 4;
 const AWAITED_GAP_NS: u64 = 2 * MS;
 /// A step of a sync round ends after this many deltas, which take about 25 kB.
 const STEP_DELTAS: usize = 1_024;
+/// Any large round makes a brief queue. Only one that lasts this long holds back early flushes too.
+const LASTING_NS: u64 = 50 * MS;
 
 #[derive(Debug)]
 pub(crate) struct FlushSchedule {
@@ -36,7 +38,7 @@ pub(crate) struct FlushSchedule {
     round_from: Option<StorePart>,
     /// The number of deltas in the last step, which predicts that of the next.
     last_step_len: usize,
-    /// Some peer is behind. Its acknowledgement or its loss ends that.
+    /// The peers are behind.
     is_congested: bool,
 }
 
@@ -68,10 +70,9 @@ impl FlushSchedule {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
-        let is_congested = replication.sender().is_congested(now_ns, members);
-        if std::mem::replace(&mut self.is_congested, is_congested) != is_congested {
-            cx.limiter.sync_state().set_congested(is_congested);
-        }
+        let is_congested = |for_ns| replication.sender().is_congested(now_ns, members, for_ns);
+        self.is_congested = is_congested(0);
+        cx.limiter.sync_state().set_congested(self.is_congested && is_congested(LASTING_NS));
         // A round goes in steps, so that other work does not wait for all of it.
         if let Some(from) = self.next_step() {
             self.step_round(cx, members, replication, (from, STEP_DELTAS));

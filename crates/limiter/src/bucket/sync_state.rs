@@ -236,8 +236,8 @@ impl SyncState {
         self.is_congested.load(Ordering::Relaxed)
     }
 
-    /// Sets whether a peer is behind with this node's deltas. New keys then wait for the sync round,
-    /// unless a deferred check needs their flush.
+    /// Sets whether the peers are behind with this node's deltas. New keys then wait for the sync
+    /// round, unless a deferred check needs their flush.
     pub fn set_congested(&self, is_congested: bool) {
         self.is_congested.store(is_congested, Ordering::Relaxed);
     }

@@ -22,8 +22,8 @@ use crate::timeouts::budget_gap_ns;
 /// The sequence number of a batch is its position. Releases before 0.3.0 count from 0, and never
 /// reach this one.
 pub(crate) const FIRST_POSITION: u64 = 1 << 40;
-/// The deltas that all members together let wait at one peer. A host that needs the failure timeout
-/// for so few is sick. It is then lost, and does not set the pace of the fleet.
+/// The deltas that all members together let wait at one peer. Even a host that is short of CPU
+/// applies them well within the failure timeout.
 const QUEUED_DELTAS_MAX: u64 = 4_096;
 
 #[derive(Debug)]
@@ -126,15 +126,18 @@ impl BatchSender {
         self.log.freed_end() < self.batches_end
     }
 
-    /// Returns whether a reachable peer is behind: this node's part of [`QUEUED_DELTAS_MAX`] has had
-    /// the time for a round trip, and is not acknowledged.
-    pub(crate) fn is_congested(&self, now_ns: u64, members: &Membership) -> bool {
-        let deltas = QUEUED_DELTAS_MAX / members.reachable().len().max(1) as u64;
-        let has_queued = |peer: u8| {
-            let PeerAcks { acked, least_rtt_ns, .. } = self.peers[peer];
-            self.log.deltas_between(acked, now_ns.saturating_sub(least_rtt_ns)) > deltas
+    /// Returns whether most peers have had a queue of this node's deltas for `for_ns`. A single one
+    /// never counts, because a sick host must not set the pace of the others.
+    pub(crate) fn is_congested(&self, now_ns: u64, members: &Membership, for_ns: u64) -> bool {
+        let peers = members.reachable();
+        let deltas_max = QUEUED_DELTAS_MAX / peers.len().max(1) as u64;
+        let has_queue = |peer: &u8| {
+            let PeerAcks { acked, least_rtt_ns, .. } = self.peers[*peer];
+            let sent_ns = now_ns.saturating_sub(least_rtt_ns + for_ns);
+            self.log.deltas_between(acked, sent_ns) > deltas_max
         };
-        self.log.deltas_between(0, now_ns) > deltas && members.reachable().iter().any(has_queued)
+        self.log.deltas_between(0, now_ns) > deltas_max
+            && peers.iter().filter(has_queue).count() > (peers.len() / 2).max(1)
     }
 
     /// Returns how much longer than their distance the faster half of the peers take to acknowledge.

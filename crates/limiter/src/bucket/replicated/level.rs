@@ -363,7 +363,7 @@ impl ReplicatedBucket<'_> {
         (self.peers.hot_rows(others), self.peers.free_rows(others, *self.headroom.space))
     }
 
-    pub(crate) fn is_new(&self) -> bool {
+    pub(super) fn is_new(&self) -> bool {
         self.usage.spent.is_nothing() && self.usage.unreplicated.is_none()
     }
 

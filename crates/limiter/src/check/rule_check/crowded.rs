@@ -1,4 +1,4 @@
-//! The rule check on a member that has no hot row or no waiting place for it, or whose peers are behind.
+//! The rule check on a member that has no hot row or no waiting place for it.
 //!
 //! A limit that evicts may forget the first half of a key anyway. So it admits that half without
 //! its peers, instead of denying new users during a flood.
@@ -32,18 +32,9 @@ impl<'p> RuleCheck<'p> {
         used_after(&bucket, self.matched.cost) > bucket.parameters.full()
     }
 
-    /// Whether a check passes although the share does not cover it. Peers can be behind without a
-    /// flood, so that excuses only the first unit of a key.
-    #[inline(never)]
-    pub(super) fn passes_in_crowd(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
-        let is_first_unit = self.matched.cost == 1 && shard.replicated(&mut self.bucket).is_new();
-        (intent.has_no_place || (is_first_unit && shard.peers().sync.is_congested()))
-            && self.stays_evictable(shard, intent)
-    }
-
     /// Whether eviction could drop the bucket, even after this check has passed.
     #[cold]
-    fn stays_evictable(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+    pub(super) fn stays_evictable(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
         let is_spared = intent.is_reservation || self.bucket.record.own.is_some();
         let bucket = shard.replicated(&mut self.bucket);
         !is_spared

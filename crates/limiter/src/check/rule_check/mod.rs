@@ -190,7 +190,9 @@ impl<'p> RuleCheck<'p> {
             Counting::Uncounted { .. } | Counting::Unlimited => None,
             Counting::Blocked { denial, .. } => Some(*denial),
         };
-        if self.is_short() && self.passes_in_crowd(&mut request.shards[self.shard], request.intent)
+        if request.intent.has_no_place
+            && self.is_short()
+            && self.stays_evictable(&mut request.shards[self.shard], request.intent)
         {
             self.denial = None;
         }
