@@ -24,6 +24,8 @@ pub struct JournalIndex {
     frames: Vec<FramePlace>,
     /// The files with content that cannot be loaded, by index, each with the cause.
     faults: BTreeMap<usize, String>,
+    /// Frames are lost that no crash can have torn, so a commit may vouch for usage that is gone.
+    has_hole: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,16 +59,19 @@ impl JournalIndex {
     pub fn read(mut folder: JournalFolder) -> io::Result<Self> {
         folder.open()?;
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut has_hole = false;
         for (file, listed) in folder.files.iter().enumerate() {
             let (read, mut whole) = (folder.read(listed.number, &mut bytes), 0);
             for (offset, length, head) in frames(&bytes) {
                 places.push(FramePlace { head, file, offset: offset as u64, length });
+                has_hole |= offset as u64 > whole;
                 whole += length as u64;
             }
             if let Err(error) = read {
                 if error.kind() == io::ErrorKind::PermissionDenied {
                     return Err(error);
                 }
+                has_hole = true;
                 faults.insert(file, format!("cannot be read: {error}"));
             } else if whole < listed.bytes {
                 let rest = listed.bytes - whole;
@@ -77,7 +82,7 @@ impl JournalIndex {
             }
         }
         places.sort_by_key(|place| place.head.journal_ns);
-        Ok(Self { folder, frames: places, faults })
+        Ok(Self { folder, frames: places, faults, has_hole })
     }
 
     /// The identity in the files, if they have any.
@@ -139,11 +144,13 @@ impl JournalIndex {
                 self.faults.entry(place.file).or_insert_with(|| fault.to_owned());
             }
         }
-        // No history describes buckets that were saved without one.
+        // No history describes buckets that were saved without one, or of which some are lost. They
+        // then fork with those of the peers, and the larger usage stays.
+        let is_whole = !self.has_hole;
         let is_bare = |it: &&FramePlace| !it.head.needs_commit && it.length > HEAD_BYTES;
         let bare_ns = with(FrameContent::Buckets).rfind(is_bare).map(|it| it.head.journal_ns);
         let history = with(FrameContent::Origins).chain(with(FrameContent::Rows));
-        for place in history.filter(|it| Some(it.head.journal_ns) > bare_ns) {
+        for place in history.filter(|it| is_whole && Some(it.head.journal_ns) > bare_ns) {
             let written_ns = now_ns.saturating_sub(age_ns(place));
             if let Some(pieces) = self.decode(place, |bytes| read_history(bytes, written_ns)) {
                 limiter.saver().load_history(now_ns, &pieces);
@@ -189,6 +196,7 @@ impl JournalIndex {
         let read = self.folder.read_at(number, place.offset, place.length);
         let decoded = read.ok().and_then(|bytes| decode(FrameHead::read(&bytes)?.1));
         if decoded.is_none() {
+            self.has_hole = true;
             self.faults.insert(place.file, "has a frame that cannot be decoded".to_owned());
         }
         decoded

@@ -215,3 +215,23 @@ fn buckets_that_an_older_release_has_added_end_the_history() {
     }
     assert_eq!(MemberProcess::start(dir.path(), None).counts(), [2, 0, 0]);
 }
+
+/// The vector still claimed the lost usage, so the peers took these buckets in place of their own.
+#[test]
+fn a_damaged_frame_leaves_no_history_that_claims_more_than_the_buckets_have() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut process = MemberProcess::start(dir.path(), None);
+    for _ in 0..3 {
+        process.publish(5);
+        process.step();
+    }
+    let file = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap();
+    let bytes = fs::read(file.path()).unwrap();
+    for (at, length, _) in frames(&bytes) {
+        let (copy, mut damaged) = (tempfile::tempdir().unwrap(), bytes.clone());
+        damaged[at + length - 1] ^= 1;
+        fs::write(copy.path().join(file.file_name()), damaged).unwrap();
+        let [used, rows, batches] = MemberProcess::start(copy.path(), None).counts();
+        assert!(used >= 2 && rows == batches && [0, used].contains(&batches), "frame at {at}");
+    }
+}
