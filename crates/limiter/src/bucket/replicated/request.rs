@@ -94,9 +94,7 @@ impl ReplicatedBucket<'_> {
             (Op::Check | Op::Debit, _) => {
                 self.spend(wanted.min(self.whole_units(self.level() + parameters.full())))
             }
-            (Op::Refund, None) => {
-                self.spend(-wanted.min(self.whole_units(parameters.full() - self.level())))
-            }
+            (Op::Refund, None) => self.spend(-wanted.min(self.units_used())),
             (Op::Reset, None) => self.spend(-self.units_used()),
             (Op::Refund, Some(counter)) => -self.refund_count(counter, cost),
             (Op::Reset, Some(counter)) => -self.refund_count(counter, u64::MAX),

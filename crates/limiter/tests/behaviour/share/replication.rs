@@ -284,3 +284,14 @@ fn a_sweep_keeps_per_request_parameters_until_their_usage_arrives() {
     peer.sweep(START + 4 * HOUR, peer.sweep_round());
     assert_eq!(peer.usage().entries, 0);
 }
+
+/// The refund was rounded down to whole units, so the key stayed spent for an hour.
+#[test]
+fn a_refund_returns_a_unit_that_has_begun_to_refill() {
+    let group = Group::sharing(3, Rate::per_hour(1).with_burst(1));
+    for (op, now_ns, left) in [(Op::Debit, START, 0), (Op::Refund, START + SECOND, 1)] {
+        group.nodes[0].decide(now_ns, &Request::check(b"", b"k").with_op(op)).unwrap();
+        group.sync_round(now_ns);
+        assert_eq!(group.left(now_ns, "k"), [left; 3]);
+    }
+}
