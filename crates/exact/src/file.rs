@@ -55,6 +55,14 @@ pub(crate) fn frames(mut file: &[u8]) -> impl Iterator<Item = Result<Vec<VoterRe
     })
 }
 
+/// Whether `file` consists of sound frames only.
+pub(crate) fn is_whole(mut file: &[u8]) -> bool {
+    while let Some((_, payload)) = whole_frame(file) {
+        file = &file[HEAD_BYTES + payload.len()..];
+    }
+    file.is_empty()
+}
+
 /// The format and the payload of the frame at the start of `bytes`.
 fn whole_frame(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let (checksum, checked) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;

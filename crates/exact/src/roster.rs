@@ -12,7 +12,9 @@ use crate::status::{GroupStatus, VoterState, VoterStatus};
 pub(crate) struct Roster {
     heard: BTreeMap<Arc<str>, HeardVoter>,
     failure_timeout_ns: u64,
-    /// When a voter last said that it leads, or else when this node started.
+    /// The group that this node follows, or 0 if it has heard of none.
+    group: u64,
+    /// When a voter of that group last said that it leads, or else when this node started.
     pub(crate) led_ns: u64,
 }
 
@@ -32,15 +34,29 @@ impl HeardVoter {
 
 impl Roster {
     pub(crate) fn new(now_ns: u64, failure_timeout_ns: u64) -> Self {
-        Self { heard: BTreeMap::new(), failure_timeout_ns, led_ns: now_ns }
+        Self { heard: BTreeMap::new(), failure_timeout_ns, group: 0, led_ns: now_ns }
     }
 
-    pub(crate) fn handle_beacon(&mut self, now_ns: u64, from: Arc<str>, beacon: Beacon) {
-        if beacon.is_leading {
-            self.led_ns = now_ns;
-        }
+    /// `named` are the voters of the settings. The node follows the first group that it hears of from
+    /// them, until most of them have another. Replaced voters that return thus have no say.
+    pub(crate) fn handle_beacon(
+        &mut self,
+        now_ns: u64,
+        from: Arc<str>,
+        beacon: Beacon,
+        named: &[String],
+    ) {
+        let Beacon { group, is_leading, .. } = beacon;
         self.heard.retain(|_, it| now_ns.saturating_sub(it.at_ns) < self.failure_timeout_ns);
         self.heard.insert(from, HeardVoter { beacon, at_ns: now_ns });
+        let heard = named.iter().filter_map(|name| self.heard.get(name.as_str()));
+        let backers = heard.filter(|it| it.beacon.group == group).count();
+        if group != 0 && (backers > named.len() / 2 || (backers > 0 && self.group == 0)) {
+            self.group = group;
+        }
+        if is_leading && group == self.group {
+            self.led_ns = now_ns;
+        }
     }
 
     /// Takes `name` for no leader until its next beacon.
@@ -62,14 +78,18 @@ impl Roster {
 
     /// A deposed leader may not know it yet, so the highest term counts.
     pub(crate) fn leader(&self, now_ns: u64) -> Option<(&Arc<str>, &Beacon)> {
-        let beacons = self.voters(now_ns).map(|(name, voter)| (name, &voter.beacon));
-        beacons.filter(|(_, it)| it.is_leading).max_by_key(|(_, it)| (it.term, it.id))
+        self.followed(now_ns).filter(|(_, it)| it.is_leading).max_by_key(|(_, it)| (it.term, it.id))
     }
 
     /// The beacon that knows most about the group.
     fn authority(&self, now_ns: u64) -> Option<&Beacon> {
-        let beacons = self.voters(now_ns).map(|(_, it)| &it.beacon).filter(|it| it.group != 0);
-        beacons.max_by_key(|it| (it.is_leading, it.last))
+        self.followed(now_ns).map(|(_, it)| it).max_by_key(|it| (it.is_leading, it.last))
+    }
+
+    /// The beacons of the group that this node follows.
+    fn followed(&self, now_ns: u64) -> impl Iterator<Item = (&Arc<str>, &Beacon)> {
+        let beacons = self.voters(now_ns).map(|(name, voter)| (name, &voter.beacon));
+        beacons.filter(|(_, it)| it.group != 0 && it.group == self.group)
     }
 
     pub(crate) fn group(&self, now_ns: u64) -> Option<GroupStatus> {
@@ -85,8 +105,8 @@ impl Roster {
             (None, _) => VoterState::Silent,
             (Some(own), _) if !own.fault.is_empty() => VoterState::Failed,
             _ if is_leader => VoterState::Leader,
-            (Some(Beacon { group: 0, .. }), _) | (_, None) => VoterState::Empty,
-            (Some(own), Some(group)) if own.group != group.group => VoterState::Foreign,
+            (Some(Beacon { group: 0, .. }), _) => VoterState::Empty,
+            (Some(own), _) if own.group != self.group => VoterState::Foreign,
             (Some(own), Some(group)) if group.voters.contains(&own.id) => VoterState::Follower,
             _ => VoterState::Joining,
         };

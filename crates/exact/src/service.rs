@@ -133,7 +133,8 @@ impl Exact {
     fn handle(&self, gateway: &mut Gateway<'_>, from: Arc<str>, message: ExactMessage) {
         match message {
             ExactMessage::Beacon(beacon) => {
-                self.context.roster.lock().handle_beacon(self.context.host.now_ns(), from, beacon);
+                let Context { roster, settings, host, .. } = &*self.context;
+                roster.lock().handle_beacon(host.now_ns(), from, beacon, &settings.borrow().voters);
                 gateway.follow_roster();
             }
             ExactMessage::Taken(id, outcome) => gateway.handle_taken(&from, id, outcome),

@@ -163,6 +163,11 @@ impl LogView {
         }
     }
 
+    /// Whether the disk has yet to sync entries that this voter has proposed.
+    pub(crate) fn is_syncing(&self) -> bool {
+        matches!(*self.early_write.borrow(), EarlyWrite::Running(_))
+    }
+
     /// Why an early write has failed. The engine learns of that only at its next write.
     pub(crate) fn fault(&self) -> Option<String> {
         match &*self.early_write.borrow() {

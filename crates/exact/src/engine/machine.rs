@@ -14,7 +14,8 @@ use wire::exact::{EntryContent, LogEntry, LogPosition, Proposal, SnapshotHead, V
 use super::convert::{
     Entry, LogId, Stored, Types, disk_error, from_entry, to_log_id, to_membership,
 };
-use crate::file::{FileFault, append_frame, frames};
+use crate::context::LOG_TARGET;
+use crate::file::{FileFault, append_frame, frames, is_whole};
 use crate::host::Folder;
 use crate::rules::{Rule, Rules};
 use crate::table::Table;
@@ -112,7 +113,7 @@ impl Machine {
     /// Saves `file`, unless a later snapshot is on disk.
     async fn save(&self, last: Option<LogPosition>, file: Bytes) -> Stored<()> {
         let _turn = self.turn_to_save.acquire().await.expect("it is never closed");
-        if last > *self.saved.borrow() {
+        if last >= *self.saved.borrow() {
             self.folder.replace(Self::FILE, file).await.map_err(disk_error)?;
             self.saved.send_replace(last);
         }
@@ -183,6 +184,14 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {
-        Ok(to_snapshot(self.folder.read(Self::FILE).await.map_err(disk_error)?))
+        if self.saved.borrow().is_none() {
+            return Ok(None);
+        }
+        let file = self.folder.read(Self::FILE).await.ok().filter(|file| is_whole(file));
+        if let Some(snapshot) = file.and_then(to_snapshot) {
+            return Ok(Some(snapshot));
+        }
+        tracing::error!(target: LOG_TARGET, "the snapshot is damaged, so this voter writes it again from memory; look at its disk");
+        self.build_snapshot().await.map(Some)
     }
 }

@@ -107,14 +107,14 @@ impl Connection {
         log.synced(last.index).await.map_err(|_| unreachable_voter())
     }
 
-    /// Waits until the peer is no longer heard. Its link may then have lost a call.
-    async fn fallen_silent(&self) {
+    /// Waits for as long as the peer is `heard`, or as long as it is not.
+    async fn while_heard_is(&self, heard: bool) {
         let context = &self.network.context;
         let is_heard = || {
             let roster = context.roster.lock();
             roster.find(context.host.now_ns(), &self.name).is_some_and(|it| it.beacon.id == self.id)
         };
-        while is_heard() {
+        while is_heard() == heard {
             tokio::time::sleep(context.ticks(2)).await;
         }
     }
@@ -210,7 +210,8 @@ impl RaftNetwork<Types> for Connection {
                 let reply = tokio::select! {
                     biased;
                     reply = timeout(context.ticks(SNAPSHOT_PART_TICKS), call) => reply,
-                    () = self.fallen_silent() => break,
+                    // Its link may have lost the call.
+                    () = self.while_heard_is(true) => break,
                 };
                 match reply {
                     Ok(RaftReply::Done) => {}
@@ -218,6 +219,9 @@ impl RaftNetwork<Types> for Connection {
                     _ => break,
                 }
             }
+            // Each attempt reads the whole file, so the next one waits until it can succeed.
+            drop(file);
+            self.while_heard_is(false).await;
             Err(unreachable_voter())
         };
         tokio::select! {

@@ -73,7 +73,7 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
     let (status, machines) = (fleet.status(), fleet.machines());
     let any = rng.index(machines - 1);
     let victim = status.leader.as_deref().filter(|_| rng.chance(500_000)).map_or(any, machine_of);
-    match rng.below(21) {
+    match rng.below(22) {
         0 | 1 => fleet.kill(victim),
         2 => (0..status.voters.len()).for_each(|voter| fleet.kill(voter)),
         3 | 4 => fleet.pause(victim),
@@ -95,6 +95,7 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
             sleep_ms(1).await;
             fleet.start(victim);
         }
+        13 => fleet.world().machines[victim].disk_delay_ms = rng.between(100, 1_000),
         _ => fleet.heal(),
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use limiter::{
-    Answer, Limit, Limiter, Members, Plan, Quota, Reason, Request, Selector, ShareConfig,
+    Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, Selector, ShareConfig,
     StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -161,6 +161,7 @@ impl Fleet {
         (world.cuts, world.loss_ppm) = Default::default();
         for machine in &mut world.machines {
             (machine.is_disk_full, machine.is_disk_hung) = (false, false);
+            machine.disk_delay_ms = 0;
         }
         drop(world);
         (0..self.machines()).for_each(|machine| self.start(machine));
@@ -238,6 +239,14 @@ impl Fleet {
         let checks = (0..count).map(|_| self.check(machine, (0, key), 1));
         let reasons = futures_util::future::join_all(checks).await;
         reasons.into_iter().filter(|it| *it == Some(Reason::Ok)).count()
+    }
+
+    /// Refunds one unit of `key` of the first quota, and does not wait for the leader.
+    pub(super) fn refund(&self, machine: usize, key: u64) {
+        let (process, key) =
+            (&self.nodes[machine].as_ref().expect("it runs").process, key.to_string());
+        let request = Request::check(b"0", key.as_bytes()).with_op(Op::Refund);
+        process.limiter.decide(process.now_ns(), &request).expect("a valid request");
     }
 
     pub(super) fn admitted(&self) -> usize {

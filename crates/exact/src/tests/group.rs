@@ -6,14 +6,14 @@ use super::fleet::{Fleet, simulate, sleep_ms};
 use super::host::{MS, SECOND, name_of};
 use crate::{KEYS_PERCENT_MAX, Status, VoterState};
 
-const LOGINS: Quota = Quota::SlidingLog { limit: 5, period_ns: 900 * SECOND };
+pub(super) const LOGINS: Quota = Quota::SlidingLog { limit: 5, period_ns: 900 * SECOND };
 /// A machine that does not vote at first.
-const ASKER: usize = 3;
+pub(super) const ASKER: usize = 3;
 /// Their rows fill several snapshots.
 const KEYS: u64 = 600;
 
 /// A fleet in which each of the keys has used 3 of its 5 units.
-async fn used_fleet() -> Fleet {
+pub(super) async fn used_fleet() -> Fleet {
     let fleet = Fleet::started(LOGINS, None).await;
     for key in 0..KEYS {
         assert_eq!(fleet.check(ASKER, (0, key), 3).await, Some(Reason::Ok));
@@ -21,7 +21,7 @@ async fn used_fleet() -> Fleet {
     fleet
 }
 
-async fn assert_usage_is_kept(fleet: &Fleet) {
+pub(super) async fn assert_usage_is_kept(fleet: &Fleet) {
     fleet.whole().await;
     for key in (0..KEYS).step_by(7) {
         assert_eq!(fleet.passes(ASKER, key, 5).await, 2, "key {key}");

@@ -43,6 +43,9 @@ pub(super) struct Machine {
     pub(super) is_disk_full: bool,
     /// Writes wait, and a kill loses them.
     pub(super) is_disk_hung: bool,
+    /// Each write takes this much longer.
+    pub(super) disk_delay_ms: u64,
+    pub(super) reads: u64,
     pub(super) clock_offset_ns: i64,
     pub(super) inbox: Option<mpsc::Sender<(Arc<str>, Bytes)>>,
 }
@@ -141,6 +144,7 @@ impl Process {
             let (mut life, (least, most)) =
                 (process.life.subscribe(), process.world.lock().disk_ms);
             let ms = process.world.lock().rng.between(least, most);
+            let ms = ms + process.world.lock().machines[process.machine].disk_delay_ms;
             let is_hung = || process.world.lock().machines[process.machine].is_disk_hung;
             let work = async {
                 sleep(Duration::from_millis(ms)).await;
@@ -205,6 +209,7 @@ impl Host for Process {
 
 impl Folder for Process {
     fn read(&self, name: &'static str) -> BoxFuture<'static, io::Result<Bytes>> {
+        self.world.lock().machines[self.machine].reads += 1;
         let file = self.world.lock().machines[self.machine].files.get(name).cloned();
         Box::pin(std::future::ready(Ok(file.unwrap_or_default().into())))
     }

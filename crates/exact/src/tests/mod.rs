@@ -7,6 +7,7 @@
 //! | `faults` | seeds of random faults |
 //! | `mistakes` | each rule of exactness, dropped in turn |
 //! | `group` | founding, lost disks, new voters, and a full table |
+//! | `operations` | slow disks, bad bits, clocks that go back, and former voters |
 
 mod faults;
 mod fleet;
@@ -14,3 +15,4 @@ mod group;
 mod host;
 mod judge;
 mod mistakes;
+mod operations;

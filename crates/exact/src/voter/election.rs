@@ -98,9 +98,11 @@ fn beacon(voter: &Voter, metrics: &Metrics, (is_leading, hears_leader): (bool, b
     }
 }
 
-/// Without heartbeats, the others can replace a leader whose clock has jumped.
+/// Without heartbeats, the others can replace a leader whose clock has jumped, or whose disk is slow.
 fn should_renew_lease(voter: &Voter, metrics: &Metrics) -> bool {
-    metrics.state == ServerState::Leader && voter.has_majority(&metrics.membership_config, |_| true)
+    metrics.state == ServerState::Leader
+        && !voter.is_yielding()
+        && voter.has_majority(&metrics.membership_config, |_| true)
 }
 
 fn should_stand(voter: &Voter, metrics: &Metrics, quiet_ns: u64) -> bool {

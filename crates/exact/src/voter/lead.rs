@@ -213,6 +213,12 @@ struct Draft<'d> {
 }
 
 impl Draft<'_> {
+    /// Whether only a step of the clocks explains the date of `row`. Its age is then unknown, so it
+    /// counts as new.
+    fn is_from_future(&self, row: &TableRow) -> bool {
+        row.unix_ns > self.unix_ns.saturating_add(2 * CLOCK_SPREAD_NS_MAX)
+    }
+
     /// The bytes that are left until `percent` of the bound is in use.
     fn room_below(&self, percent: u64) -> u64 {
         self.bytes_max
@@ -251,6 +257,9 @@ impl ExactTable for Draft<'_> {
             return Some((&row.usage, 0));
         }
         let stored = self.table.find(hash)?;
+        if self.is_from_future(&stored.row) {
+            return Some((&stored.row.usage, 0));
+        }
         let (usage, age_ns) =
             (&stored.row.usage, self.unix_ns.wrapping_sub(stored.row.unix_ns).cast_signed());
         let has_margin = match usage.is_window() {
@@ -262,9 +271,10 @@ impl ExactTable for Draft<'_> {
         Some((usage, age_ns.saturating_sub_unsigned(margin_ns)))
     }
 
-    fn expires_before(&self, hash: u64, life_ns: u64) -> bool {
+    fn is_misdated(&self, hash: u64, life_ns: u64) -> bool {
         let row = self.rows.get(&hash).or_else(|| self.table.find(hash).map(|it| &it.row));
-        life_ns > 0 && row.is_some_and(|row| end_ns(row) < self.unix_ns.saturating_add(life_ns))
+        let ends_early = |row| life_ns > 0 && end_ns(row) < self.unix_ns.saturating_add(life_ns);
+        row.is_some_and(|row| ends_early(row) || self.is_from_future(row))
     }
 
     fn has_room(&mut self, hash: u64, owner: BucketOwner) -> bool {

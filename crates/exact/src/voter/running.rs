@@ -15,6 +15,9 @@ use crate::rules::{CLOCK_SPREAD_NS_MAX, Rules};
 
 /// A leader that no majority has confirmed for this many ticks takes no more checks.
 const CONFIRMED_TICKS: u32 = 10;
+/// If it was waiting for its disk then, it stays quiet for this many, which suffice for an election.
+/// A disk that is only slow would otherwise let it lead again just before that.
+const YIELD_TICKS: u32 = 30;
 
 pub(super) type Metrics = RaftMetrics<u64, BasicNode>;
 
@@ -37,6 +40,8 @@ struct Confirmation {
     metrics: watch::Receiver<Metrics>,
     term: Option<u64>,
     at_ns: u64,
+    /// See [`YIELD_TICKS`].
+    yields_until_ns: u64,
 }
 
 impl Voter {
@@ -65,6 +70,7 @@ impl Voter {
                 metrics: raft.metrics(),
                 term: None,
                 at_ns: 0,
+                yields_until_ns: 0,
             }),
             raft,
             log: view,
@@ -79,17 +85,26 @@ impl Voter {
 
     /// The term in which this voter leads right now.
     pub(super) fn leadership(&self) -> Option<u64> {
-        let (Confirmation { metrics, term, at_ns }, now_ns) =
+        let (Confirmation { metrics, term, at_ns, yields_until_ns }, now_ns) =
             (&mut *self.confirmation.lock(), self.context.host.now_ns());
         let metrics = metrics.borrow_and_update();
         let now_term = (metrics.state == ServerState::Leader).then_some(metrics.current_term);
         if std::mem::replace(term, now_term) != now_term {
-            *at_ns = now_ns;
+            (*at_ns, *yields_until_ns) = (now_ns, 0);
         } else if let Some(ms) = metrics.millis_since_quorum_ack.filter(|_| metrics.has_changed()) {
             *at_ns = now_ns.saturating_sub(ms.saturating_mul(1_000_000)).max(*at_ns);
         }
         let is_confirmed = now_ns.saturating_sub(*at_ns) < self.context.ticks_ns(CONFIRMED_TICKS);
-        now_term.filter(|_| is_confirmed && self.has_majority(&metrics.membership_config, |_| true))
+        if !is_confirmed && self.log.is_syncing() {
+            *yields_until_ns = now_ns + self.context.ticks_ns(YIELD_TICKS);
+        }
+        let is_fit = is_confirmed && now_ns >= *yields_until_ns;
+        now_term.filter(|_| is_fit && self.has_majority(&metrics.membership_config, |_| true))
+    }
+
+    /// Whether it waits for another voter to take over.
+    pub(super) fn is_yielding(&self) -> bool {
+        self.context.host.now_ns() < self.confirmation.lock().yields_until_ns
     }
 
     /// Whether this voter makes a majority with those that it hears, whose wall clock agrees with

@@ -129,7 +129,7 @@ impl<'p> LoadedBucket<'p> {
         let (reading, usage) =
             (self.local().read(), self.spent.to_exact(&self.parameters, self.now));
         let life_ns = reading.reset_after.to_ns();
-        if changed > 0 || self.is_outdated || table.expires_before(hash, life_ns) {
+        if changed > 0 || self.is_outdated || table.is_misdated(hash, life_ns) {
             table.write(hash, usage.clone(), life_ns);
         }
         let when = match self.parameters.level() {

@@ -117,8 +117,9 @@ pub trait ExactTable {
     /// with a faster clock wrote it.
     fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)>;
 
-    /// Whether the table may drop the row of `hash` within `life_ns`, as after a change to a slower limit.
-    fn expires_before(&self, hash: u64, life_ns: u64) -> bool;
+    /// Whether the row of `hash` must be written again to last for `life_ns` from now, as after a
+    /// change to a slower limit, or after the clocks have gone back.
+    fn is_misdated(&self, hash: u64, life_ns: u64) -> bool;
 
     /// Returns whether the bucket `hash` of `owner` may get more usage.
     fn has_room(&mut self, hash: u64, owner: BucketOwner) -> bool;

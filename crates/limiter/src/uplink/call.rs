@@ -72,6 +72,11 @@ impl PendingReply {
         Poll::Pending
     }
 
+    /// A second end of the same call, which also keeps it wanted.
+    pub(super) fn share(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         self.0.lock().has_ended
     }

@@ -38,6 +38,8 @@ struct MirroredBucket {
     is_of_leader: bool,
     /// The peek whose answer will replace this copy.
     refresh: Option<PendingReply>,
+    /// This node's last call that returns units. Until it has ended, the copy may show too many.
+    last_return: Option<PendingReply>,
 }
 
 impl Mirror {
@@ -52,7 +54,8 @@ impl Mirror {
         let mut shard = self.shard(hash).lock();
         let Some(known) = shard.find(hash) else { return Spent::Nothing };
         let age_ns = now.ns.saturating_sub(known.at_ns);
-        if is_any_age || (known.is_of_leader && age_ns < FRESH_NS) {
+        known.last_return.take_if(|it| it.has_ended());
+        if is_any_age || (known.is_of_leader && age_ns < FRESH_NS && known.last_return.is_none()) {
             Spent::from_exact((&known.usage, saturated(age_ns.into())), parameters, now)
         } else {
             Spent::Nothing
@@ -61,13 +64,14 @@ impl Mirror {
 
     pub(crate) fn write(&self, hash: u64, usage: ExactUsage, at_ns: u64, is_of_leader: bool) {
         let shard = &mut *self.shard(hash).lock();
+        let last_return = shard.find(hash).and_then(|it| it.last_return.take());
         if shard.young_bytes >= GENERATION_BYTES_MAX {
             std::mem::swap(&mut shard.young, &mut shard.old);
             shard.young.clear();
             shard.young_bytes = 0;
         }
         shard.young_bytes += usage.table_bytes();
-        let known = MirroredBucket { usage, at_ns, is_of_leader, refresh: None };
+        let known = MirroredBucket { usage, at_ns, is_of_leader, refresh: None, last_return };
         let replaced = shard.young.insert(hash, known);
         shard.young_bytes -= replaced.map_or(0, |it| it.usage.table_bytes());
     }
@@ -84,6 +88,13 @@ impl Mirror {
     pub(super) fn await_refresh(&self, hash: u64, refresh: PendingReply) {
         if let Some(known) = self.shard(hash).lock().find(hash) {
             known.refresh = Some(refresh);
+        }
+    }
+
+    /// Keeps the copy of `hash` from denying until the call of `reply` has returned its units.
+    pub(super) fn await_return(&self, hash: u64, reply: &PendingReply) {
+        if let Some(known) = self.shard(hash).lock().find(hash) {
+            known.last_return = Some(reply.share());
         }
     }
 

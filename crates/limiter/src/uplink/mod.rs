@@ -135,6 +135,9 @@ impl Uplink {
     /// Queues `take`. Unless it `is_owed`, it is not sent once the result is dropped.
     pub(crate) fn send(&self, take: Take, is_owed: bool) -> PendingReply {
         let (call, reply) = Call::new(take, is_owed);
+        if is_owed && matches!(call.take().op, TakeOp::Refund | TakeOp::Return { .. }) {
+            call.take().buckets.iter().for_each(|it| self.mirror.await_return(it.hash, &reply));
+        }
         let mut outbox = self.outbox.lock();
         if outbox.calls.len() >= CALLS_MAX {
             drop(outbox);

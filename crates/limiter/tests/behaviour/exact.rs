@@ -27,7 +27,7 @@ impl ExactTable for Leader {
         self.rows.get(&hash).map(|(usage, at_ns)| (usage, (self.now_ns - at_ns).cast_signed()))
     }
 
-    fn expires_before(&self, _: u64, _: u64) -> bool {
+    fn is_misdated(&self, _: u64, _: u64) -> bool {
         false
     }
 

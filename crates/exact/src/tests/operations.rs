@@ -1,0 +1,126 @@
+//! Ordinary mishaps that kill no process: slow disks, bad bits, clocks that are set, former voters.
+
+use limiter::{Quota, Rate, Window};
+
+use super::fleet::{Fleet, simulate, sleep_ms};
+use super::group::{ASKER, LOGINS, assert_usage_is_kept, used_fleet};
+use super::host::{SECOND, name_of};
+
+/// Between 600 and 780 ms, the leader committed nothing, but was never quiet for long enough.
+#[test]
+fn checks_pass_however_slow_the_disk_of_the_leader_is() {
+    for delay_ms in (200..=1_000).step_by(50) {
+        simulate(async {
+            let fleet = Fleet::started(LOGINS, None).await;
+            let leader = fleet.whole().await;
+            fleet.world().machines[leader].disk_delay_ms = delay_ms;
+            let mut passed = 0;
+            for key in 0..20 {
+                passed += fleet.passes(ASKER, key, 1).await;
+            }
+            assert!(passed >= 18, "{passed} at {delay_ms} ms");
+        });
+    }
+}
+
+/// The members followed the highest term of any group.
+#[test]
+fn replaced_voters_that_return_have_no_say() {
+    simulate(async {
+        let mut fleet = Fleet::new(1, 5, &[LOGINS], None);
+        fleet.settings.voters.truncate(3);
+        fleet.heal();
+        for _ in 0..3 {
+            let leader = fleet.whole().await;
+            fleet.kill(leader);
+            fleet.leader_after(leader).await;
+            fleet.heal();
+        }
+        (0..3).for_each(|voter| fleet.cut_off(voter));
+        sleep_ms(1_000).await;
+        fleet.settings.voters = (3..6).map(name_of).collect();
+        (3..7).for_each(|machine| fleet.service(machine).configure(fleet.settings.clone()));
+        fleet.whole().await;
+        assert_eq!(fleet.passes(6, 0, 9).await, 5);
+        fleet.heal();
+        sleep_ms(5_000).await;
+        assert_eq!(fleet.passes(6, 0, 9).await, 0);
+
+        // Their leader must not hold up an election either.
+        let leader = fleet.whole().await;
+        fleet.kill(leader);
+        assert!(fleet.leader_after(leader).await >= 3);
+    });
+}
+
+/// A row from the future never aged.
+#[test]
+fn a_spent_key_refills_after_all_clocks_have_gone_back() {
+    let quotas = [
+        Rate::per_second(5).with_burst(5),
+        Quota::SlidingLog { limit: 5, period_ns: SECOND },
+        Quota::FixedWindow { limit: 5, window: Window::Period(SECOND) },
+        Quota::SlidingWindow { limit: 5, period_ns: SECOND },
+    ];
+    for (quota, refilled) in quotas.into_iter().map(|it| (it, 5)).chain([(LOGINS, 0)]) {
+        simulate(async {
+            let fleet = Fleet::started(quota.clone(), None).await;
+            assert_eq!(fleet.passes(ASKER, 0, 5).await, 5);
+            for machine in &mut fleet.world().machines {
+                machine.clock_offset_ns = -3_600 * SECOND.cast_signed();
+            }
+            fleet.whole().await;
+            fleet.passes(ASKER, 0, 1).await;
+            sleep_ms(5_000).await;
+            assert_eq!(fleet.passes(ASKER, 0, 5).await, refilled, "{quota:?}");
+        });
+    }
+}
+
+/// The leader sent its damaged file for good.
+#[test]
+fn a_voter_joins_although_the_snapshot_of_the_leader_has_gone_bad() {
+    for at in [20, 2_000] {
+        simulate(async {
+            let mut fleet = used_fleet().await;
+            let leader = fleet.whole().await;
+            fleet.world().machines[leader].files.get_mut("snapshot").unwrap()[at] ^= 1;
+            fleet.lose_disk((leader + 1) % 3).await;
+            fleet.heal();
+            assert_eq!(fleet.whole().await, leader);
+            assert_usage_is_kept(&fleet).await;
+        });
+    }
+}
+
+/// It read the file at every tick.
+#[test]
+fn the_leader_leaves_its_snapshot_alone_until_the_voter_that_needs_it_is_back() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
+        fleet.kill((leader + 1) % 3);
+        for key in 0..600 {
+            fleet.passes(ASKER, key, 1).await;
+        }
+        sleep_ms(1_000).await;
+        let reads = fleet.world().machines[leader].reads;
+        sleep_ms(5_000).await;
+        assert_eq!(fleet.world().machines[leader].reads, reads);
+        fleet.heal();
+        fleet.whole().await;
+        fleet.kill((leader + 2) % 3);
+        assert_eq!(fleet.passes(ASKER, 0, 9).await, 4);
+    });
+}
+
+/// The node denied from its copy of the bucket, while its own return was in flight.
+#[test]
+fn a_caller_can_spend_at_once_what_it_has_returned() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 5);
+        fleet.refund(ASKER, 0);
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 1);
+    });
+}
