@@ -164,9 +164,15 @@ fn keys_sent_past(paused: &[&str], burst: u64) -> u64 {
         net.run(205 * MS);
     }
     let sent = net.counts("a").deltas_sent;
+    let is_skipping = paused.len() == 1;
+    assert!(!is_skipping || (0..5).all(|_| passes(&mut net, "a", "login", "ann")), "burst {burst}");
     paused.iter().for_each(|name| net.node(name).paused = false);
     net.run(SECOND);
-    assert_eq!(net.nodes["c"].limiter.usage().entries, 10_000, "burst {burst}");
+    assert_eq!(
+        net.nodes["c"].limiter.usage().entries,
+        10_000 + u64::from(is_skipping),
+        "burst {burst}"
+    );
     assert_eq!(net.counts("a").splits, 0);
     sent
 }
