@@ -20,8 +20,11 @@ use crate::procfs::{Machine, rss_bytes};
 use crate::report::{Page, Report, Table};
 use crate::traffic::codec::ENDPOINT;
 
-/// Enough table memory for the most keys that the command line accepts.
-const MEMORY_BYTES: u64 = 64 << 30;
+/// The default cap of a node. A cap far above the need would leave a few keys in each shard, and
+/// measure the shards instead of the keys.
+const MEMORY_BYTES_MIN: u64 = 1 << 30;
+/// What a key may take of the cap besides twice its bare state.
+const SPARE_BYTES: u64 = 256;
 /// Units per key and hour. Under a sliding log, each key uses them all.
 const LIMIT: u64 = 100;
 const NS_PER_HOUR: u64 = 3600 * NS_PER_S;
@@ -152,7 +155,7 @@ pub(crate) fn run_child(options: &MemoryOfOptions) -> Result<String, BenchError>
 }
 
 fn measure(algorithm: SimAlgorithm, keys: u64) -> Result<MemoryFootprint, BenchError> {
-    let limiter = limiter(algorithm)?;
+    let limiter = limiter(algorithm, keys)?;
     let before = rss_bytes(getpid())?;
     let mut now_ns = NS_PER_HOUR;
     for _ in 0..units(algorithm) {
@@ -169,9 +172,9 @@ fn measure(algorithm: SimAlgorithm, keys: u64) -> Result<MemoryFootprint, BenchE
     Ok(MemoryFootprint { entries: usage.entries, table_bytes: usage.table_bytes, resident_bytes })
 }
 
-fn limiter(algorithm: SimAlgorithm) -> Result<Limiter, BenchError> {
+fn limiter(algorithm: SimAlgorithm, keys: u64) -> Result<Limiter, BenchError> {
     let quota = LimitSpec::balanced(LIMIT, LIMIT, NS_PER_HOUR).by(algorithm).quota();
-    limiter_of(quota, MEMORY_BYTES)
+    limiter_of(quota, MEMORY_BYTES_MIN.max(keys * (2 * plain_bytes(algorithm) + SPARE_BYTES)))
 }
 
 /// Units to use per key. One is enough to create an entry, but a log grows with every unit.
