@@ -372,6 +372,13 @@ impl HotState {
         self.rare.get_or_insert_default().earmarks.get_or_insert_default()
     }
 
+    /// Frees earmarks that have ended. One deferred check would otherwise keep all buckets of a busy
+    /// key from becoming tallies again.
+    #[inline]
+    pub(super) fn drop_blank_earmarks(&mut self) {
+        self.rare.take_if(|it| it.earmarks.take_if(|it| it.is_blank()).is_some() && it.is_empty());
+    }
+
     /// The units that this node has earmarked.
     pub(crate) fn earmarked(&self) -> u64 {
         self.earmarks().map_or(0, Earmarks::own_units)

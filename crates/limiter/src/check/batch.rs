@@ -31,19 +31,18 @@ pub(crate) fn check<'l>(
         let stages = Stages { state, plan: &plan, now_ns };
         let mut matches = SmallVec::<[RuleMatch<'_>; BATCH_MAX + 16]>::new();
         let mut prepared = ArrayVec::<_, BATCH_MAX>::new();
+        let mut hot = ArrayVec::<_, BATCH_MAX>::new();
         for request in requests[index..].iter().take(BATCH_MAX) {
             let start = matches.len();
             let faults = stages.match_rules(request, |matched| matches.push(matched));
-            stages.prefetch(&matches[start..]);
+            stages.prefetch_and(&matches[start..], |hash| _ = hot.try_push(hash));
             prepared.push((start..matches.len(), faults));
             // More prefetched buckets would push each other out of the first-level cache.
             if matches.len() >= BATCH_MAX {
                 break;
             }
         }
-        if state.sync.is_some() {
-            state.store.prefetch_records(matches.iter().filter_map(|it| it.hash));
-        }
+        hot.iter().for_each(|hash| state.store.prefetch_record(*hash));
         for (range, faults) in &prepared {
             let (request, matches) = (&requests[index], &matches[range.clone()]);
             let is_single = matches.len() == 1 && !request.details;

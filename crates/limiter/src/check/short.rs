@@ -197,6 +197,7 @@ impl<'p> BucketCheck<'p> {
         if !shard.replicates() || !shard.peers().has_whole_limit(now_ns) {
             return None;
         }
+        shard.note_hot(self.id.hash);
         let mut decide =
             |bucket: &mut ReplicatedBucket<'_>| self.decide_by_share(bucket, &mut others);
         match shard.with_replicated_level(self.id, self.parameters, &mut decide) {

@@ -128,9 +128,17 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     /// Those overlap only if no hashing lies between them.
     #[inline(always)]
     pub(super) fn prefetch(&self, matches: &[RuleMatch<'p>]) {
+        self.prefetch_and(matches, |_| {});
+    }
+
+    /// Like [`Self::prefetch`], and calls `found_hot` with each bucket that may be hot.
+    #[inline(always)]
+    pub(super) fn prefetch_and(&self, matches: &[RuleMatch<'p>], mut found_hot: impl FnMut(u64)) {
         for matched in matches {
-            if let Some(hash) = matched.hash {
-                self.state.store.prefetch_in(matched.rule, hash);
+            if let Some(hash) = matched.hash
+                && self.state.store.prefetch_in(matched.rule, hash)
+            {
+                found_hot(hash);
             }
         }
     }

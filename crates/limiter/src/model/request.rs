@@ -169,22 +169,27 @@ impl<'a> Request<'a> {
         if self.endpoint.len() > ENDPOINT_BYTES_MAX {
             return Err(RequestError::EndpointTooLong);
         }
-        if self.attributes.is_empty() && self.costs.is_empty() {
-            return Ok(());
+        match (&*self.attributes, &*self.costs) {
+            ([], []) => Ok(()),
+            ([(name, value)], []) if is_valid_attribute(name, value) => Ok(()),
+            _ => self.validate_lists(),
         }
-        self.validate_lists()
     }
 
     fn validate_lists(&self) -> Result<(), RequestError> {
         for (i, (name, value)) in self.attributes.iter().enumerate() {
-            let named_well = (1..=ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len());
             let named_before = self.attributes[..i].iter().any(|(n, _)| n == name);
-            if !named_well || value.len() > ATTRIBUTE_VALUE_BYTES_MAX || named_before {
+            if !is_valid_attribute(name, value) || named_before {
                 return Err(RequestError::Attribute);
             }
         }
         validate_costs(&self.costs)
     }
+}
+
+#[inline(always)]
+fn is_valid_attribute(name: &[u8], value: &[u8]) -> bool {
+    (1..=ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len()) && value.len() <= ATTRIBUTE_VALUE_BYTES_MAX
 }
 
 /// Checks that no unit is too long or named twice.

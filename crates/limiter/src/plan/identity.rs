@@ -100,8 +100,13 @@ impl BucketHasher {
         template: &KeyTemplate,
         request: &Request<'_>,
     ) -> Result<(u64, HasOpaqueAddress), MissingAttribute> {
-        if let Some(address) = template.whole_address(request) {
-            return Ok((self.hash_key(id, &address), HasOpaqueAddress(false)));
+        if let Some(address @ [tag, octets @ ..]) = template.whole_address(request) {
+            // These are the bytes that `hash_key` would write, but integers need no loop.
+            let mut hasher = self.start(id);
+            hasher.write_u64((address.len() as u64).to_le());
+            hasher.write_u8(tag);
+            hasher.write_u32(u32::from_ne_bytes(octets));
+            return Ok((hasher.finish(), HasOpaqueAddress(false)));
         }
         let mut hasher = self.start(id);
         let has_opaque_address = template.write(request, &self.digester, &mut hasher)?;
@@ -156,6 +161,17 @@ mod tests {
         assert_eq!(hash("{ip}:{key}", &[b'k'; 1_024]), Ok(0x2e56_9e71_aa51_1543));
         // This key is long enough to be replaced by its digest.
         assert_eq!(hash("{key}", &[b'k'; 1_025]), Ok(0x2dbc_542c_1647_663d));
+    }
+
+    #[test]
+    fn an_address_has_one_bucket_in_both_notations() {
+        let (hasher, template) =
+            (BucketHasher::new(&[7; 16]), KeyTemplate::parse("{ip}", 64).unwrap());
+        let [dotted, mapped] = ["192.0.2.7", "::ffff:192.0.2.7"].map(|ip| {
+            let request = Request::check(b"GET /", b"k").with_attribute(b"ip", ip.as_bytes());
+            hasher.hash(PER_KEY.id(), &template, &request).unwrap()
+        });
+        assert_eq!(dotted, mapped);
     }
 
     #[test]

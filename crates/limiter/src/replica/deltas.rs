@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Delta, Sender, StorePart};
-use crate::store::{LockedShard, Store};
+use crate::store::{LockedShard, Visit};
 
 /// A sync round starts loading the shard that comes this much later.
 const SHARDS_AHEAD: usize = 3;
@@ -85,8 +85,8 @@ impl Replica<'_> {
     /// Records that every awaited peer has acknowledged the local batch with `deltas`. Call this
     /// once per batch, in order. Then retry the deferred checks of those buckets.
     pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta]) {
-        self.visit_after(
-            Store::prefetch_tally,
+        self.visit_for(
+            Visit::Tallies,
             now_ns,
             deltas,
             |delta| delta.bucket,

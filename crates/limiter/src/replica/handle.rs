@@ -1,5 +1,6 @@
 //! The handle for replication, and its way to visit many buckets.
 
+use arrayvec::ArrayVec;
 use parking_lot::Mutex;
 
 use super::regroup::Regrouping;
@@ -7,7 +8,7 @@ use crate::bucket::SyncState;
 use crate::history::SharedHistory;
 use crate::model::BucketId;
 use crate::state::{LimiterState, PinnedPlan};
-use crate::store::{Filling, LockedShard, Store};
+use crate::store::{Filling, LockedShard, Visit};
 
 /// The buckets that replication prefetches together, and visits under one lock at most.
 const VISIT_MAX: usize = 32;
@@ -53,14 +54,14 @@ impl<'l> Replica<'l> {
         id: impl Fn(&T) -> BucketId,
         act: impl FnMut(&mut LockedShard<'_>, &T),
     ) {
-        self.visit_after(Store::prefetch, now_ns, items, id, act);
+        self.visit_for(Visit::Buckets, now_ns, items, id, act);
     }
 
-    /// Like [`Self::visit`], with another way to `prefetch` a bucket.
+    /// Like [`Self::visit`], and prefetches only what this kind of `visit` needs.
     #[inline]
-    pub(super) fn visit_after<T>(
+    pub(super) fn visit_for<T>(
         &self,
-        prefetch: impl Fn(&Store, u64),
+        visit: Visit,
         now_ns: u64,
         items: &[T],
         id: impl Fn(&T) -> BucketId,
@@ -68,11 +69,17 @@ impl<'l> Replica<'l> {
     ) {
         let store = self.plan.store;
         for chunk in items.chunks(VISIT_MAX) {
-            chunk.iter().for_each(|item| prefetch(store, id(item).hash));
-            for run in
-                chunk.chunk_by(|a, b| store.shard_of(id(a).hash) == store.shard_of(id(b).hash))
-            {
-                let mut shard = self.plan.lock(now_ns, id(&run[0]).hash);
+            let (mut runs, mut rest) = (ArrayVec::<_, VISIT_MAX>::new(), chunk);
+            while let Some((first, others)) = rest.split_first() {
+                let index = store.shard_of(id(first).hash);
+                let same = others.iter().take_while(|it| store.shard_of(id(it).hash) == index);
+                let (run, after) = rest.split_at(1 + same.count());
+                store.prefetch(index, run.iter().map(|it| id(it).hash), visit);
+                runs.push((index, run));
+                rest = after;
+            }
+            for &(index, run) in &runs {
+                let mut shard = self.plan.lock_at(now_ns, index);
                 shard.filling = self.filling;
                 if shard.has_mostly_hot_rows() {
                     run.iter().for_each(|item| shard.prefetch_record(id(item).hash));

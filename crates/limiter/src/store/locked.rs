@@ -420,6 +420,12 @@ impl<'s> LockedShard<'s> {
         2 * usize::from(self.shard.used.hot) > self.shard.hot_rows()
     }
 
+    /// Makes the next checks of `hash` prefetch its hot state.
+    #[inline(always)]
+    pub(crate) fn note_hot(&self, hash: u64) {
+        self.store.addresses.note_hot(self.index, hash);
+    }
+
     /// Starts loading a record that lies outside its entry.
     #[inline]
     pub(crate) fn prefetch_record(&self, hash: u64) {

@@ -63,6 +63,14 @@ type ShardGuards<'s> = SmallVec<[(usize, MutexGuard<'s, Shard>); 16]>;
 /// Shards that are locked together.
 pub(crate) type LockedShards<'s> = SmallVec<[LockedShard<'s>; 16]>;
 
+/// What replication is about to touch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Visit {
+    Buckets,
+    /// Only the tallies, of those buckets that have one.
+    Tallies,
+}
+
 /// A reload has overtaken the caller, who must match the request again. Nothing has changed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StalePlan;
@@ -116,42 +124,37 @@ impl Store {
         ((u128::from(hash.rotate_left(32)) * self.shards.len() as u128) >> 64) as usize
     }
 
-    /// Starts loading the entry of `hash` on a member, and its tally. This takes no lock.
+    /// Starts loading the entries and tallies of `hashes`, which are all in a member's shard at
+    /// `index`. This takes no lock.
     #[inline(always)]
-    pub(crate) fn prefetch(&self, hash: u64) {
-        let index = self.shard_of(hash);
+    pub(crate) fn prefetch(&self, index: usize, hashes: impl Iterator<Item = u64>, visit: Visit) {
         prefetch::prefetch_value(&self.shards[index]);
-        self.addresses.prefetch_entry(index, hash);
-        self.addresses.prefetch_tally(index, hash);
+        let wants_entries = visit == Visit::Buckets || !self.addresses.has_tallies(index);
+        self.addresses.prefetch_all(index, hashes, wants_entries);
     }
 
-    /// Like [`Self::prefetch`], without the entry if the bucket probably has a tally.
+    /// Starts loading what a check of the bucket `hash` in `rule` reads first. Returns whether it
+    /// may be hot, so that [`Self::prefetch_record`] is worthwhile.
     #[inline(always)]
-    pub(crate) fn prefetch_tally(&self, hash: u64) {
-        let index = self.shard_of(hash);
-        prefetch::prefetch_value(&self.shards[index]);
-        if self.addresses.has_tallies(index) {
-            self.addresses.prefetch_tally(index, hash);
-        } else {
-            self.addresses.prefetch_entry(index, hash);
-        }
-    }
-
-    /// Starts loading what a check of the bucket `hash` in `rule` reads first.
-    #[inline(always)]
-    pub(crate) fn prefetch_in(&self, rule: &Rule, hash: u64) {
+    pub(crate) fn prefetch_in(&self, rule: &Rule, hash: u64) -> bool {
         if let Some(customers) = &rule.customers {
             prefetch::prefetch(customers.address(hash));
         }
         let index = self.shard_of(hash);
         prefetch::prefetch_value(&self.shards[index]);
         self.addresses.prefetch_entry(index, hash);
-        if self.bounds.is_member {
-            self.addresses.prefetch_tally(index, hash);
-        }
         if rule.parameters().is_some_and(|it| it.counter().is_some()) {
             self.addresses.prefetch_bounds(index);
         }
+        if !self.bounds.is_member {
+            return false;
+        }
+        self.addresses.prefetch_tally(index, hash);
+        let may_be_hot = self.addresses.may_be_hot(index, hash);
+        if may_be_hot {
+            self.addresses.prefetch_hot(index);
+        }
+        may_be_hot
     }
 
     /// Starts loading what a sync round reads in the shard at `index`, if there is one.
@@ -163,22 +166,11 @@ impl Store {
         }
     }
 
-    /// Starts loading what checks of `hashes` touch in hot buckets beyond their entries. It skips
-    /// busy shards. Each pass follows one level of pointers, so that the misses of all checks overlap.
+    /// Starts loading what a check of a hot bucket touches beyond its entry, unless the shard is
+    /// busy. It follows pointers that [`Self::prefetch_in`] should have loaded by now.
     #[inline]
-    pub(crate) fn prefetch_records(&self, hashes: impl Iterator<Item = u64> + Clone) {
-        // All shards get the same mix of buckets, so one stands for the others.
-        if hashes.clone().next().is_some_and(|it| self.addresses.has_tallies(self.shard_of(it))) {
-            return;
-        }
-        let shards = || {
-            hashes.clone().filter_map(|it| Some((it, self.shards[self.shard_of(it)].try_lock()?)))
-        };
-        for (_, shard) in shards() {
-            shard.peers.iter().for_each(|peers| prefetch::prefetch_value(&**peers));
-            shard.table.prefetch_pools();
-        }
-        for (hash, shard) in shards() {
+    pub(crate) fn prefetch_record(&self, hash: u64) {
+        if let Some(shard) = self.shards[self.shard_of(hash)].try_lock() {
             shard.peers.iter().for_each(|peers| prefetch::prefetch(peers.dirty_end()));
             shard.table.prefetch_record(hash);
             shard.table.prefetch_free_row();
@@ -249,6 +241,7 @@ impl Store {
             left -= visit;
             if let Some(size) = step.finished {
                 shard.review_accounts();
+                self.addresses.forget_hot(index);
                 // A small table counts like the largest, so a round takes equally long at any load.
                 left = left
                     .saturating_sub(positions_of(plan.space.cells as usize).saturating_sub(size));

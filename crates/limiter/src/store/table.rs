@@ -9,7 +9,7 @@ use hashbrown::HashTable;
 
 use super::entry::{NO_LEVEL, RecordPlace, TableEntry};
 use super::pools::{HotLevel, RecordPeek, RecordPools, RecordShape};
-use super::prefetch::{TableAddress, prefetch_value};
+use super::prefetch::TableAddress;
 use crate::algorithm::{Count, WindowCount};
 use crate::bucket::{BareUsage, BucketRecord, BucketUsage, HotState, Spent};
 use crate::model::{BucketId, RuleNumber};
@@ -347,12 +347,6 @@ impl BucketTable {
         }
     }
 
-    /// Starts loading the head of the pool of hot levels.
-    #[inline]
-    pub(super) fn prefetch_pools(&self) {
-        self.pools.iter().for_each(|pools| prefetch_value(&pools.hot_levels));
-    }
-
     /// Starts loading the row that the next level takes when it becomes hot.
     #[inline]
     pub(super) fn prefetch_free_row(&self) {
@@ -363,9 +357,9 @@ impl BucketTable {
         TableAddress::of(&self.entries)
     }
 
-    /// The address of the bounds that windows share, or 0.
-    pub(super) fn bounds_address(&self) -> usize {
-        self.pools.as_ref().map_or(0, |pools| std::ptr::from_ref(&pools.bounds).addr())
+    /// The address of the pools, or 0.
+    pub(super) fn pools_address(&self) -> usize {
+        self.pools.as_deref().map_or(0, |pools| std::ptr::from_ref(pools).addr())
     }
 }
 

@@ -155,6 +155,11 @@ impl Earmarks {
             && self.of_peers.is_empty()
     }
 
+    /// Whether a new value would serve as well, because this one remembers nothing either.
+    pub(super) fn is_blank(&self) -> bool {
+        self.is_empty() && !self.has_seen_unspent && !self.is_overbooked()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.queue.heap_bytes()

@@ -38,6 +38,7 @@ impl ReplicatedBucket<'_> {
         let now_ns = self.now.ns;
         if let (Flush::Round { .. }, Some(earmarks)) = (flush, self.earmarks()) {
             earmarks.yield_kept(now_ns);
+            self.usage.hot.iter_mut().for_each(HotState::drop_blank_earmarks);
         }
         if !self.dequeue(flush) {
             return;

@@ -73,10 +73,13 @@ impl Share {
         }
         let refill = parameters
             .flow(LOW_INTERVALS * (self.sync_interval_ns + u64::from(self.round_trip_ns)));
+        if self.is_whole() {
+            return refill.min(self.capacity / 2);
+        }
         let mark = divide(refill * self.reach as i128, self.size as u64).min(self.capacity / 2);
         // A partition quota grows by whole units, so a fraction would count as one more.
         let unit = parameters.ticks(1);
-        if self.is_whole() || mark < unit { mark } else { mark - mark % unit }
+        if mark < unit { mark } else { mark - mark % unit }
     }
 
     /// Whether a message is justified. It is not if denials show that the last units find takers
