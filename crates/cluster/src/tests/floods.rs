@@ -185,3 +185,49 @@ fn new_keys_wait_while_most_peers_are_behind_but_not_for_one_that_is_paused() {
         assert_eq!(keys_sent_past(&["c"], burst), 10_000, "burst {burst}");
     }
 }
+
+/// Three members, of which `b` and `c` need these nanoseconds for each byte that they receive.
+fn with_peers_at(ns_per_byte: [u64; 2]) -> Network {
+    let (evicts, is_at_all, has_dead_member) = (false, false, false);
+    let quota = quotas(100)[0].clone();
+    let flood = Flood { members: 3, quota, burst: 100, evicts, is_at_all, has_dead_member };
+    let mut net = Network::new();
+    for name in &NAMES[..3] {
+        net.start_within(name, config(name, 3), (flood.plan(), 256 << 20));
+    }
+    net.run(1_500 * MS);
+    [net.node("b").ns_per_byte, net.node("c").ns_per_byte] = ns_per_byte;
+    net
+}
+
+fn send_new_keys(net: &mut Network, count: usize) {
+    for n in 0..count {
+        let key = format!("{}-{n}", net.now_ns);
+        let check = Request::check(b"flooded", key.as_bytes());
+        assert!(net.nodes["a"].limiter.decide(net.now_ns, &check).unwrap().verdict.allowed);
+    }
+}
+
+/// Only the faster peer set the pace, so the queue of the other grew until it was lost.
+#[test]
+fn a_flood_does_not_lose_the_slowest_member() {
+    let mut net = with_peers_at([50, 600]);
+    for _ in 0..200 {
+        send_new_keys(&mut net, 1_200);
+        net.run(10 * MS);
+    }
+    net.run(4 * SECOND);
+    assert_eq!((net.counts("a").splits, net.nodes["c"].limiter.usage().entries), (0, 240_000));
+}
+
+/// A deferred check waited behind the whole sync round.
+#[test]
+fn deferred_checks_pass_between_the_steps_of_a_large_round() {
+    let mut net = with_peers_at([100, 100]);
+    for user in 0..100 {
+        send_new_keys(&mut net, 600);
+        let key = user.to_string();
+        assert!((0..2).all(|_| passes(&mut net, "b", "login", &key)), "user {user}");
+        net.run(MS);
+    }
+}

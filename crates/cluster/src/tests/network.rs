@@ -98,6 +98,9 @@ pub(super) struct TestNode {
     poll_ns: u64,
     /// The number of polls so far.
     pub(super) polls: usize,
+    /// The time that the process takes for each byte of a frame.
+    pub(super) ns_per_byte: u64,
+    busy_until_ns: u64,
     /// Whether the process is suspended.
     pub(super) paused: bool,
     ping_ns: u64,
@@ -147,6 +150,8 @@ impl TestNode {
             left: 0,
             poll_ns: now_ns,
             polls: 0,
+            ns_per_byte: 0,
+            busy_until_ns: 0,
             paused: false,
             ping_ns: now_ns,
             wall_ns: now_ns,
@@ -509,7 +514,10 @@ impl Network {
     /// Returns the time of the next timer or arrival. An overdue one is blocked by a fault, which
     /// only the test can end.
     fn next_due_ns(&self) -> u64 {
-        let timers = self.nodes.values().flat_map(|it| [it.poll_ns, it.ping_ns, it.wall_ns]);
+        let timers = self
+            .nodes
+            .values()
+            .flat_map(|it| [it.poll_ns, it.ping_ns, it.wall_ns, it.busy_until_ns]);
         let queues = self.connections.values().flat_map(|it| it.queues.as_flattened());
         let arrivals = queues.filter_map(|queue| queue.front().map(|(at_ns, _)| *at_ns));
         let times = timers.chain(arrivals).chain([self.dial_ns]);
@@ -611,7 +619,8 @@ impl Network {
             let now_ns = self.now_ns;
             let Some(connection) = self.connections.get_mut(&id) else { return };
             let (to, from) = (connection.ends[end], connection.ends[1 - end]);
-            let is_asleep = self.nodes.get(to).is_some_and(|node| node.paused);
+            let is_asleep =
+                self.nodes.get(to).is_some_and(|node| node.paused || now_ns < node.busy_until_ns);
             if is_asleep
                 || self.stalled == Some(LinkId(id))
                 || self.partitions.contains(&(from, to))
@@ -633,6 +642,7 @@ impl Network {
                     if self.without_receipts.is_some_and(|it| it == from || it == to) {
                         bytes = hide_receipts(bytes);
                     }
+                    node.busy_until_ns = now_ns + node.ns_per_byte * bytes.len() as u64;
                     self.arrived.push((to, bytes[0]));
                     node.cluster.received(now_ns, LinkId(id), &bytes);
                 }

@@ -3,13 +3,13 @@
 //! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
 //! two milliseconds. Any other waits for the budget.
 //!
-//! A sync round pauses while the peers are behind. Admitting a new key costs one node less than
-//! applying it costs all others, so a flood would otherwise queue batches until they are lost.
+//! A sync round goes in steps, whose times [`flow`](super::flow) decides.
 
 use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
+use super::flow::{FlowControl, STEP_DELTAS};
 use super::replication::Replication;
 use crate::config::MS;
 use crate::context::NodeContext;
@@ -26,10 +26,6 @@ const BURST: u64 = 4;
 /// The gap of awaited flushes. A deferred check may meet it here and at a peer, and must still fit
 /// into the 8 ms that every caller waits.
 const AWAITED_GAP_NS: u64 = 2 * MS;
-/// A step of a sync round ends after this many deltas, which take about 25 kB.
-const STEP_DELTAS: usize = 1_024;
-/// Any large round makes a brief queue. Only one that lasts this long holds back early flushes too.
-const LASTING_NS: u64 = 50 * MS;
 
 #[derive(Debug)]
 pub(crate) struct FlushSchedule {
@@ -38,15 +34,14 @@ pub(crate) struct FlushSchedule {
     round_from: Option<StorePart>,
     /// The number of deltas in the last step, which predicts that of the next.
     last_step_len: usize,
-    /// The peers are behind.
-    is_congested: bool,
+    flow: FlowControl,
 }
 
 impl FlushSchedule {
     pub(crate) fn new(cx: &NodeContext) -> Self {
         let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
         cx.limiter.sync_state().set_exchange(pace.next_round_ns);
-        Self { pace, round_from: None, last_step_len: 0, is_congested: false }
+        Self { pace, round_from: None, last_step_len: 0, flow: FlowControl::default() }
     }
 
     /// Returns whether a sync interval has ended. If so, a round begins.
@@ -55,7 +50,10 @@ impl FlushSchedule {
         if is_due {
             cx.limiter.sync_state().set_exchange(self.pace.next_round_ns);
             // An unfinished round continues as the new one.
-            self.round_from.get_or_insert(StorePart::START);
+            if self.round_from.is_none() {
+                self.round_from = Some(StorePart::START);
+                self.flow.begin_round(cx.now_ns);
+            }
         }
         is_due
     }
@@ -70,14 +68,15 @@ impl FlushSchedule {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
-        let is_congested = |for_ns| replication.sender().is_congested(now_ns, members, for_ns);
-        self.is_congested = is_congested(0);
-        cx.limiter.sync_state().set_congested(self.is_congested && is_congested(LASTING_NS));
-        // A round goes in steps, so that other work does not wait for all of it.
-        if let Some(from) = self.next_step() {
+        self.flow.observe(cx, members, replication);
+        if let Some(from) = self.round_from.filter(|_| self.flow.step_ns() <= now_ns) {
+            self.flow.note_step(now_ns);
             self.step_round(cx, members, replication, (from, STEP_DELTAS));
         }
         let is_awaited = self.plan_early(cx, replication);
+        if is_awaited {
+            replication.awaited_ns = Some(now_ns);
+        }
         if self.pace.take_early(now_ns, is_awaited) {
             if flush_early(cx, members, replication) {
                 self.pace.spend_early(now_ns);
@@ -99,15 +98,8 @@ impl FlushSchedule {
     }
 
     pub(crate) fn due_ns(&self) -> u64 {
-        match (self.next_step(), self.pace.early_ns) {
-            (Some(_), _) => 0,
-            (None, Some(early_ns)) => early_ns.min(self.pace.next_round_ns),
-            (None, None) => self.pace.next_round_ns,
-        }
-    }
-
-    fn next_step(&self) -> Option<StorePart> {
-        self.round_from.filter(|_| !self.is_congested)
+        let step_ns = self.round_from.map(|_| self.flow.step_ns());
+        step_ns.into_iter().chain(self.pace.early_ns).fold(self.pace.next_round_ns, u64::min)
     }
 
     /// Plans the early flush, if one is needed. Returns whether it is awaited.

@@ -9,5 +9,6 @@
 //! | [`deferred`] | the checks that wait for an acknowledgement |
 
 pub(crate) mod deferred;
+mod flow;
 pub(crate) mod flush;
 pub(crate) mod replication;

@@ -31,7 +31,7 @@ const FILES_AT_START_MAX: usize = 8;
 /// An idle journal notes the clocks this often. After a reboot, only a step of the wall clock
 /// within that time can distort how long the node was down.
 const IDLE_NS_MAX: u64 = 60_000_000_000;
-/// A member copies its changes at most this often before it stops replication for the rest.
+/// A member copies its changes at most this often before it starts to slow replication down.
 const FREE_PASSES_MAX: usize = 3;
 /// Replication waits for about this many changes at a time, so that no peer takes it for a stall.
 const PAUSE_CHANGES: usize = 16_384;

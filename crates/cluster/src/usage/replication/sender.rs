@@ -53,6 +53,8 @@ impl Default for BatchSender {
 struct PeerAcks {
     /// The peer has acknowledged every batch below this number.
     acked: u64,
+    /// When that number last grew, or 0.
+    acked_ns: u64,
     /// The smoothed time from a batch to its acknowledgement, once measured.
     rtt_ns: Option<u64>,
     /// The shortest such time, or that of the handshake.
@@ -126,18 +128,36 @@ impl BatchSender {
         self.log.freed_end() < self.batches_end
     }
 
-    /// Returns whether most peers have had a queue of this node's deltas for `for_ns`. A single one
-    /// never counts, because a sick host must not set the pace of the others.
+    /// Returns whether most peers, and at least two, have had a queue for `for_ns`.
     pub(crate) fn is_congested(&self, now_ns: u64, members: &Membership, for_ns: u64) -> bool {
+        self.queueing(now_ns, members, for_ns).len() > (members.reachable().len() / 2).max(1)
+    }
+
+    /// Returns whether some peer works on a queue that it has had for `for_ns`. One that has
+    /// stalled would gain nothing from a slower pace.
+    pub(crate) fn has_slow_peer(
+        &self,
+        cx: &NodeContext,
+        members: &Membership,
+        for_ns: u64,
+    ) -> bool {
+        let works = |peer| cx.elapsed_ns(self.peers[peer].acked_ns) < cx.timeouts.suspect_ns();
+        self.queueing(cx.now_ns, members, for_ns).iter().any(works)
+    }
+
+    /// Returns the peers at which too many of this node's deltas have waited for `for_ns`.
+    fn queueing(&self, now_ns: u64, members: &Membership, for_ns: u64) -> Members {
         let peers = members.reachable();
         let deltas_max = QUEUED_DELTAS_MAX / peers.len().max(1) as u64;
+        if self.log.deltas_between(0, now_ns) <= deltas_max {
+            return Members::EMPTY;
+        }
         let has_queue = |peer: &u8| {
             let PeerAcks { acked, least_rtt_ns, .. } = self.peers[*peer];
             let sent_ns = now_ns.saturating_sub(least_rtt_ns + for_ns);
             self.log.deltas_between(acked, sent_ns) > deltas_max
         };
-        self.log.deltas_between(0, now_ns) > deltas_max
-            && peers.iter().filter(has_queue).count() > (peers.len() / 2).max(1)
+        peers.iter().filter(has_queue).collect()
     }
 
     /// Returns how much longer than their distance the faster half of the peers take to acknowledge.
@@ -165,7 +185,10 @@ impl BatchSender {
         let prepaid = (!members.link(peer).greeting.reads_earmarks).then(Prepaid::default);
         let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
         let tally = LateTally::new(members.link(peer).since_ns);
-        self.peers.insert(peer, PeerAcks { acked, rtt_ns: None, least_rtt_ns, tally, prepaid });
+        self.peers.insert(
+            peer,
+            PeerAcks { acked, acked_ns: 0, rtt_ns: None, least_rtt_ns, tally, prepaid },
+        );
         self.receipts.add_link(members, peer);
     }
 
@@ -261,7 +284,7 @@ impl BatchSender {
                 acks.tally.add(cx.now_ns, cx.now_ns >= due_ns + patience_ns(acks.least_rtt_ns));
             }
         }
-        acks.acked = next;
+        (acks.acked, acks.acked_ns) = (next, cx.now_ns);
         let linked_ns = members.link(peer).since_ns;
         if let Some(sent_ns) = self.log.sent_ns(next).filter(|sent_ns| *sent_ns >= linked_ns) {
             let sample_ns = cx.elapsed_ns(sent_ns);

@@ -1,0 +1,73 @@
+//! Flow control: when a sync round may take its next step.
+//!
+//! Admitting a new key costs one node less than applying it costs all others. Without flow control,
+//! a flood queues batches until deferred checks time out behind them, and then until peers are lost.
+//!
+//! | while | the next step |
+//! |---|---|
+//! | most peers have a queue | waits for them |
+//! | one peer is slow | follows after a fixed gap, so a sick host cannot stop the others |
+//! | checks have lately waited for peers | leaves them a short gap |
+//! | otherwise | follows at once, so that the steps share their wake-ups |
+
+use super::replication::Replication;
+use crate::config::{MS, SECOND};
+use crate::context::NodeContext;
+use crate::link::membership::Membership;
+
+/// A step ends after this many deltas, which take about 25 kB, and a peer about a millisecond.
+pub(super) const STEP_DELTAS: usize = 1_024;
+/// Any large round makes a brief queue. Only one that lasts this long shows that a peer is slow.
+const LASTING_NS: u64 = 50 * MS;
+/// A slow peer gets one step in this time from all members together: 100,000 deltas a second.
+const SLOW_GAP_NS: u64 = 10 * MS;
+/// With this gap, a deferred check finds at most one step ahead of it.
+const SHORT_GAP_NS: u64 = 5 * MS;
+/// For this long after a deferred check, further ones are likely.
+const LATELY_NS: u64 = 10 * SECOND;
+
+#[derive(Debug, Default)]
+pub(super) struct FlowControl {
+    round_ns: u64,
+    last_step_ns: u64,
+    gap_ns: u64,
+}
+
+impl FlowControl {
+    pub(super) fn begin_round(&mut self, now_ns: u64) {
+        self.round_ns = now_ns;
+    }
+
+    pub(super) fn note_step(&mut self, now_ns: u64) {
+        self.last_step_ns = now_ns;
+    }
+
+    /// Returns the time of the next step, or `u64::MAX` if that waits for acknowledgements.
+    pub(super) fn step_ns(&self) -> u64 {
+        if self.gap_ns == 0 { 0 } else { self.last_step_ns.saturating_add(self.gap_ns) }
+    }
+
+    /// Chooses the gap. A lasting queue also holds back the early flushes of new keys.
+    pub(super) fn observe(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        replication: &Replication,
+    ) {
+        let is_congested = |for_ns| replication.sender().is_congested(cx.now_ns, members, for_ns);
+        let has_slow_peer = replication.sender().has_slow_peer(cx, members, LASTING_NS);
+        cx.limiter.sync_state().set_congested(has_slow_peer || is_congested(LASTING_NS));
+        let is_awaited = replication.awaited_ns.is_some_and(|ns| cx.elapsed_ns(ns) < LATELY_NS);
+        // The second half of the interval lets a large round end in time.
+        let has_time = cx.elapsed_ns(self.round_ns) < cx.config.sync_interval_ns / 2;
+        self.gap_ns = if is_congested(0) {
+            u64::MAX
+        } else if has_slow_peer {
+            SLOW_GAP_NS * members.reachable().len() as u64
+        } else if is_awaited && has_time {
+            SHORT_GAP_NS
+        } else {
+            0
+        };
+    }
+}
