@@ -9,6 +9,8 @@ use crate::model::BucketOwner;
 
 /// Listed keys get at most this many quarters of a shard set aside, so that other keys have some.
 const LISTED_QUARTERS_MAX: u32 = 3;
+/// With a table, this fraction of a shard awaits the customers that are added during a flood.
+const NEW_ROWS_PART: u32 = 64;
 
 /// The owners that compete for the shards, and the load below which none can be short.
 #[derive(Debug, Default)]
@@ -33,6 +35,10 @@ impl MemoryBudget {
         shard_of: impl Fn(u64) -> usize,
     ) -> Self {
         let (most, mut listed) = (Self::listed_max(space), Vec::<Space>::new());
+        if plan.stored_rules().any(|rule| rule.customers.is_some() && !rule.shadow) {
+            let [entries, cells] = [space.entries, space.cells].map(|it| it / NEW_ROWS_PART);
+            listed.resize(shards, Space { entries, cells });
+        }
         plan.visit_listed(hasher, |hash, footprint| {
             listed.resize(shards, Space::default());
             let Space { entries, cells } = &mut listed[shard_of(hash)];

@@ -10,12 +10,16 @@
 //! The accounts count what a limit has added since the shard reached the margin, and not its size.
 //! A large limit thus keeps its part beside a smaller one that is flooded, and a shard with room
 //! needs no accounts. They do not survive a restart: a load charges the limits by their sizes.
+//! So that repeated restarts cannot hand a flood the whole margin, a limit that holds its part must
+//! also leave each smaller one room for its own.
 //!
 //! Rows for replication change hands within moments, so they follow a *dynamic threshold*, as the
 //! buffers of a switch do: an owner may hold a multiple of what is free.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use rng::Rng;
 
 use crate::bucket::{Footprint, Rationing, RowKind, Space};
 use crate::model::{BucketId, BucketOwner};
@@ -49,6 +53,9 @@ pub(super) struct ShardAccounts {
     pub(super) last_count: Option<(u64, usize)>,
     /// For an owner that had little to evict: the requests to refuse before it searches again.
     pub(super) backoff: BTreeMap<BucketOwner, usize>,
+    /// Picks the positions that eviction probes. All keys of a batch have the same time, so a
+    /// generator seeded with that would probe the positions that it has just emptied.
+    pub(super) lots: Rng,
     /// A load has not fitted. Its rest must leave the other limits their parts.
     pub(super) has_overflowed: bool,
     /// The number of the current period of [`PEAK_NS`].
@@ -141,6 +148,7 @@ impl ShardAccounts {
             hot_rows: BTreeMap::new(),
             last_count: None,
             backoff: BTreeMap::new(),
+            lots: Rng::new(now_ns),
             has_overflowed: false,
             period: previous.map_or(now_ns / PEAK_NS, |it| it.period),
         }
@@ -268,6 +276,12 @@ impl Resource {
         (self.common(used) - self.start).max(0)
     }
 
+    /// A reload that sets more aside can leave a limit above its part. That excess must not shrink
+    /// the other parts.
+    fn overdraft(&self) -> i64 {
+        self.added.values().map(|it| (it - self.part).max(0)).sum()
+    }
+
     fn step(&self) -> i64 {
         (self.part / 2).min(self.capacity / 32)
     }
@@ -275,17 +289,17 @@ impl Resource {
     fn admits(&self, owner: BucketOwner, before: i64, after: i64) -> bool {
         let is_within_part = || {
             let added = self.added.get(&owner).copied().unwrap_or(0);
-            // A reload can leave a limit above its part. That excess must not shrink the other parts.
-            let overdrawn: i64 = self.added.values().map(|it| (it - self.part).max(0)).sum();
             added + self.depth(after) - self.depth(before) <= self.part
-                && self.common(after) - overdrawn <= self.capacity - self.set_aside
+                && self.common(after) - self.overdraft() <= self.capacity - self.set_aside
         };
         after <= before
             || (after <= self.capacity
                 && match owner {
                     BucketOwner::Listed => true,
                     BucketOwner::Limit(_) => {
-                        is_within_part() && self.leaves_reclaimable(owner, after)
+                        is_within_part()
+                            && self.leaves_reclaimable(owner, after)
+                            && self.leaves_small_limits(owner, after)
                     }
                     // They would otherwise take back at once what they have just given up.
                     BucketOwner::Shadow => self.common(after) + self.step() <= self.start,
@@ -297,6 +311,13 @@ impl Resource {
         let withheld = self.sizes.get(&owner).map_or(0, |size| self.withheld_from(size));
         let added = self.added.iter().filter(|it| *it.0 != owner).map(|it| *it.1.max(&0));
         self.common(used) + withheld - added.sum::<i64>() <= self.start + self.part
+    }
+
+    /// Whether `owner` is small itself, or every other limit could still grow to a part at `used`.
+    fn leaves_small_limits(&self, owner: BucketOwner, used: i64) -> bool {
+        let held: i64 = self.sizes.values().map(|it| it.held.min(self.part)).sum();
+        self.sizes.get(&owner).is_none_or(|it| it.held < self.part)
+            || self.depth(used) - self.overdraft().min(self.set_aside) <= held
     }
 
     fn withheld_from(&self, limit: &LimitSize) -> i64 {

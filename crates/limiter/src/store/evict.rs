@@ -3,8 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use rng::Rng;
-
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
 use crate::algorithm::{Algorithm, TokenBucket};
@@ -75,10 +73,11 @@ impl LockedShard<'_> {
 
     /// The keys of most floods are used once, and lie all over the table. They need no ranking.
     fn evict_lightest(&mut self, owner: BucketOwner, is_enough: impl Fn(&Self) -> bool) -> usize {
-        let (mut lots, mut evicted, mut misses) = (Rng::new(self.now.ns), 0, 0);
+        let (mut evicted, mut misses) = (0, 0);
         while misses < MISSES_MAX && (misses > 0 || !is_enough(self)) {
-            let table = &self.shard.table;
-            let found = table.peek(lots.index(table.positions().max(1)));
+            let positions = self.shard.table.positions().max(1);
+            let position = self.accounts().lots.index(positions);
+            let found = self.shard.table.peek(position);
             let victim =
                 found.and_then(|(id, it)| self.candidate(id, &it, (owner, Victims::Lightest)));
             match victim.is_some_and(|(_, id)| self.drop_unreserved(owner, id)) {

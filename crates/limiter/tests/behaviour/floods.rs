@@ -150,6 +150,33 @@ fn customers_that_are_added_after_a_flood_leave_the_other_limits_their_parts() {
 }
 
 #[test]
+fn customers_that_are_added_during_a_flood_have_room() {
+    let plan = |rows| with_customers(plan_of(vec![limit("flooded", &bucket(10, 10, DAY))]), rows);
+    let limiter = start(plan(10));
+    for rows in [100, 200] {
+        flood(&limiter, 1);
+        limiter.replace(START, plan(rows)).unwrap();
+        assert_eq!(spend(&limiter, "flooded", ("customer", rows), 1), rows);
+    }
+}
+
+/// Each load charged most of the flood's part to the largest limit, so the flood got another one.
+#[test]
+fn restarts_during_a_flood_leave_a_small_limit_its_part() {
+    let quota = bucket(10, 10, DAY);
+    let plan = || plan_of(["flooded", "large", "other"].map(|it| limit(it, &quota)).into());
+    let (mut limiter, all) = (start(plan()), capacity(&quota));
+    spend(&limiter, "large", ("old", all * 2 / 3), 1);
+    for _ in 0..8 {
+        let saved = save(&limiter);
+        limiter = start(plan());
+        assert_eq!(load(&limiter, &saved), 0);
+        spend(&limiter, "flooded", (&format!("{}-", saved.len()), all / 2), 1);
+    }
+    assert_eq!(spend(&limiter, "other", ("user", all / 30), 1), all / 30);
+}
+
+#[test]
 fn a_cost_that_can_never_pass_evicts_nothing() {
     let limiter = start(evicting(&Quota::SlidingLog { limit: 10_000, period_ns: DAY }));
     spend(&limiter, "flooded", ("user", 4_000), 1);
