@@ -7,22 +7,23 @@
 //! |---|---|
 //! | most peers have a queue | waits for them |
 //! | one peer is slow | follows after a fixed gap, so a sick host cannot stop the others |
-//! | checks have lately waited for peers | leaves them a short gap |
+//! | checks have lately waited for peers | is small, and leaves them a short gap |
 //! | otherwise | follows at once, so that the steps share their wake-ups |
 
 use super::replication::Replication;
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::link::membership::Membership;
+use crate::timeouts::budget_gap_ns;
 
 /// A step ends after this many deltas, which take about 25 kB, and a peer about a millisecond.
-pub(super) const STEP_DELTAS: usize = 1_024;
+const STEP_DELTAS: usize = 1_024;
+/// A deferred check hardly notices a step of this size ahead of it.
+const SMALL_STEP_DELTAS: usize = 256;
 /// Any large round makes a brief queue. Only one that lasts this long shows that a peer is slow.
 const LASTING_NS: u64 = 50 * MS;
 /// A slow peer gets one step in this time from all members together: 100,000 deltas a second.
 const SLOW_GAP_NS: u64 = 10 * MS;
-/// With this gap, a deferred check finds at most one step ahead of it.
-const SHORT_GAP_NS: u64 = 5 * MS;
 /// For this long after a deferred check, further ones are likely.
 const LATELY_NS: u64 = 10 * SECOND;
 
@@ -31,6 +32,7 @@ pub(super) struct FlowControl {
     round_ns: u64,
     last_step_ns: u64,
     gap_ns: u64,
+    pub(super) step_deltas: usize,
 }
 
 impl FlowControl {
@@ -47,7 +49,7 @@ impl FlowControl {
         if self.gap_ns == 0 { 0 } else { self.last_step_ns.saturating_add(self.gap_ns) }
     }
 
-    /// Chooses the gap. A lasting queue also holds back the early flushes of new keys.
+    /// Chooses the gap and the size of the next step. A lasting queue also holds back the early flushes of new keys.
     pub(super) fn observe(
         &mut self,
         cx: &NodeContext,
@@ -58,16 +60,16 @@ impl FlowControl {
         let has_slow_peer = replication.sender().has_slow_peer(cx, members, LASTING_NS);
         cx.limiter.sync_state().set_congested(has_slow_peer || is_congested(LASTING_NS));
         let is_awaited = replication.awaited_ns.is_some_and(|ns| cx.elapsed_ns(ns) < LATELY_NS);
-        // The second half of the interval lets a large round end in time.
-        let has_time = cx.elapsed_ns(self.round_ns) < cx.config.sync_interval_ns / 2;
-        self.gap_ns = if is_congested(0) {
-            u64::MAX
+        // The last quarter of the interval lets a large round end in time.
+        let has_time = cx.elapsed_ns(self.round_ns) < cx.config.sync_interval_ns / 4 * 3;
+        (self.gap_ns, self.step_deltas) = if is_congested(0) {
+            (u64::MAX, 0)
         } else if has_slow_peer {
-            SLOW_GAP_NS * members.reachable().len() as u64
+            (SLOW_GAP_NS * members.reachable().len() as u64, STEP_DELTAS)
         } else if is_awaited && has_time {
-            SHORT_GAP_NS
+            (budget_gap_ns(members.size()) / 4, SMALL_STEP_DELTAS)
         } else {
-            0
+            (0, STEP_DELTAS)
         };
     }
 }

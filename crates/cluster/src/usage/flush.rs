@@ -9,7 +9,7 @@ use limiter::BucketId;
 use limiter::replication::{Delta, LedgerReader, StorePart};
 use wire::peer::LedgerStep;
 
-use super::flow::{FlowControl, STEP_DELTAS};
+use super::flow::FlowControl;
 use super::replication::Replication;
 use crate::config::MS;
 use crate::context::NodeContext;
@@ -71,7 +71,7 @@ impl FlushSchedule {
         self.flow.observe(cx, members, replication);
         if let Some(from) = self.round_from.filter(|_| self.flow.step_ns() <= now_ns) {
             self.flow.note_step(now_ns);
-            self.step_round(cx, members, replication, (from, STEP_DELTAS));
+            self.step_round(cx, members, replication, (from, self.flow.step_deltas));
         }
         let is_awaited = self.plan_early(cx, replication);
         if is_awaited {
