@@ -128,19 +128,12 @@ pub(crate) fn run(options: &ExactOptions) -> Result<ExactReport, BenchError> {
     if find_leader(&cluster)? != leader {
         return Err(BenchError::new("the run does not count: the leader has changed"));
     }
-    let (alone, crowded) = (&cases[..SIDES.len()], &cases[cases.len() - SIDES.len()..]);
-    let goals = vec![
-        GoalResult::at_most(
-            "one caller: p50 at the leader / the store's",
-            alone[1].p50_us / alone[0].p50_us,
-            1.5,
-        ),
-        GoalResult::at_most(
-            "1,000 callers: the store's checks/s / those at the leader",
-            crowded[0].checks_per_s / crowded[1].checks_per_s,
-            1.0,
-        ),
-    ];
+    let crowded = &cases[cases.len() - SIDES.len()..];
+    let goals = vec![GoalResult::at_most(
+        "1,000 callers: the store's checks/s / those at the leader",
+        crowded[0].checks_per_s / crowded[1].checks_per_s,
+        1.0,
+    )];
     Ok(ExactReport {
         machine: Machine::this(),
         keys: options.keys,

@@ -9,11 +9,8 @@ pub const CLOCK_SPREAD_NS_MAX: u64 = 2_000_000_000;
 pub(crate) enum Rule {
     /// The leader answers only after the commit.
     CommitFirst,
-    /// A follower's reply counts only once the leader has synced those entries too. Each commit needs
-    /// such a reply.
-    SyncFirst,
-    /// A leader that restarts needs a new term. It may have lost entries that others have, and must
-    /// not give their positions to new ones.
+    /// A leader that restarts needs a new term. Its log may lack entries that others have, if the end
+    /// is damaged or release 0.3.0 wrote it, and it must not give their positions to new ones.
     NewTerm,
     /// Rows count only in the epoch in which they were decided.
     Fence,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::HashTable;
 use wire::exact::TableRow;
 
 use crate::rules::CLOCK_SPREAD_NS_MAX;
@@ -20,7 +20,7 @@ const SWEEP_SHARDS_MAX: u64 = 8;
 /// A clone shares each shard until one side changes it, so a snapshot delays no decision.
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
-    shards: Vec<Arc<HashMap<u64, StoredRow>>>,
+    shards: Vec<Arc<HashTable<StoredRow>>>,
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
     swept_ns: u64,
@@ -42,17 +42,17 @@ impl Default for Table {
 
 impl Table {
     pub(crate) fn find(&self, hash: u64) -> Option<&StoredRow> {
-        self.shards[shard_of(hash)].get(&hash)
+        self.shards[shard_of(hash)].find(hash, |it| it.row.hash == hash)
     }
 
     pub(crate) fn write(&mut self, row: TableRow, epoch: u64) {
         let shard = Arc::make_mut(&mut self.shards[shard_of(row.hash)]);
-        let former = if row.life_ns == 0 {
-            shard.remove(&row.hash)
-        } else {
+        let former =
+            shard.find_entry(row.hash, |it| it.row.hash == row.hash).ok().map(|it| it.remove().0);
+        if row.life_ns > 0 {
             (self.rows, self.bytes) = (self.rows + 1, self.bytes + bytes_of(&row));
-            shard.insert(row.hash, StoredRow { row, epoch })
-        };
+            shard.insert_unique(row.hash, StoredRow { row, epoch }, |it| it.row.hash);
+        }
         if let Some(former) = former {
             (self.rows, self.bytes) = (self.rows - 1, self.bytes - bytes_of(&former.row));
         }
@@ -65,21 +65,21 @@ impl Table {
         for _ in 0..steps {
             (self.swept_ns, self.next_shard) = (unix_ns, (self.next_shard + 1) % SHARDS);
             let shard = &mut self.shards[self.next_shard];
-            if !shard.values().any(is_over) {
+            if !shard.iter().any(is_over) {
                 continue;
             }
             let shard = Arc::make_mut(shard);
-            for (_, gone) in shard.extract_if(|_, it| is_over(it)) {
+            for gone in shard.extract_if(|it| is_over(it)) {
                 (self.rows, self.bytes) = (self.rows - 1, self.bytes - bytes_of(&gone.row));
             }
-            shard.shrink_to(2 * shard.len());
+            shard.shrink_to(2 * shard.len(), |it| it.row.hash);
         }
     }
 
     /// Yields the rows of each shard that has any.
     pub(crate) fn into_parts(self) -> impl Iterator<Item = Vec<TableRow>> {
         let shards = self.shards.into_iter().filter(|shard| !shard.is_empty());
-        shards.map(|shard| shard.values().map(|it| it.row.clone()).collect())
+        shards.map(|shard| shard.iter().map(|it| it.row.clone()).collect())
     }
 }
 
@@ -92,6 +92,7 @@ pub(crate) fn bytes_of(row: &TableRow) -> u64 {
     row.usage.table_bytes() as u64
 }
 
+/// A shard uses the lowest and the highest bits, so this uses the middle ones.
 fn shard_of(hash: u64) -> usize {
-    usize::from(hash.to_le_bytes()[0])
+    usize::from(hash.to_le_bytes()[4])
 }

@@ -1,8 +1,4 @@
 //! The file `log`: a voter's identity, its vote and its entries.
-//!
-//! A leader writes its entries while it replicates them (Ongaro, "Consensus: Bridging Theory and
-//! Practice", 10.2.1). The engine replicates only what the log has confirmed, so the log confirms a
-//! leader's entries early. Two rules make up for that: `SyncFirst` and `NewTerm` in [`crate::rules`].
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -10,7 +6,6 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
 use parking_lot::Mutex;
@@ -24,7 +19,7 @@ use super::convert::{
 use crate::file::{FileFault, append_frame, frames};
 use crate::host::Folder;
 
-/// The writer of the log. What it has in memory has reached the disk, except for an [`EarlyWrite`].
+/// The writer of the log. What it has in memory has reached the disk.
 #[derive(Debug)]
 pub(crate) struct Log {
     folder: Arc<dyn Folder>,
@@ -39,17 +34,6 @@ pub(crate) struct Log {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogView {
     contents: Arc<Mutex<LogContents>>,
-    early_write: watch::Sender<EarlyWrite>,
-}
-
-/// The last write that was confirmed before its sync. Any other write waits for it.
-#[derive(Debug, Default)]
-enum EarlyWrite {
-    #[default]
-    Synced,
-    /// It has the entries from this index on.
-    Running(u64),
-    Failed(String),
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +46,7 @@ struct LogContents {
     entries: VecDeque<LogEntry>,
     /// The memory of the entries that have come since [`LogView::take_growth`].
     growth_bytes: u64,
+    is_syncing: bool,
 }
 
 impl Log {
@@ -79,37 +64,16 @@ impl Log {
 
     /// Appends `records`, all or none.
     pub(crate) async fn write(&mut self, records: Vec<VoterRecord>) -> io::Result<()> {
-        self.next_frame(&records).await?.await?;
-        self.view.apply(records)
-    }
-
-    /// Appends the entries from `first` on, and does not wait for the disk.
-    async fn write_early(&mut self, first: u64, entries: Vec<VoterRecord>) -> io::Result<()> {
-        let (write, state) = (self.next_frame(&entries).await?, self.view.early_write.clone());
-        state.send_replace(EarlyWrite::Running(first));
-        tokio::spawn(async move {
-            state.send_replace(match write.await {
-                Ok(()) => EarlyWrite::Synced,
-                Err(error) => EarlyWrite::Failed(error.to_string()),
-            });
-        });
-        self.view.apply(entries)
-    }
-
-    /// Waits for the previous write, and returns that of `records`.
-    async fn next_frame(
-        &mut self,
-        records: &[VoterRecord],
-    ) -> io::Result<BoxFuture<'static, io::Result<()>>> {
-        self.view.synced(u64::MAX).await?;
         let (mut frame, offset) = (Vec::new(), self.end);
-        append_frame(&mut frame, records);
+        append_frame(&mut frame, &records);
         self.end += frame.len() as u64;
-        Ok(self.folder.write(Self::FILE, offset, frame.into()))
+        self.view.contents.lock().is_syncing = true;
+        let written = self.folder.write(Self::FILE, offset, frame.into()).await;
+        self.view.contents.lock().is_syncing = false;
+        written.and_then(|()| self.view.apply(records))
     }
 
     async fn rewrite(&mut self) -> io::Result<()> {
-        self.view.synced(u64::MAX).await?;
         let mut file = Vec::new();
         append_frame(&mut file, &self.view.contents.lock().to_records());
         // The empty frame makes damage to the first one differ from a torn write.
@@ -126,7 +90,7 @@ impl LogView {
     }
 
     fn of(contents: LogContents) -> Self {
-        Self { contents: Arc::new(Mutex::new(contents)), early_write: watch::Sender::default() }
+        Self { contents: Arc::new(Mutex::new(contents)) }
     }
 
     /// Reads a file that is not empty.
@@ -152,28 +116,9 @@ impl LogView {
         self.contents.lock().last()
     }
 
-    /// Waits until the entries up to `index` are on the disk.
-    pub(super) async fn synced(&self, index: u64) -> io::Result<()> {
-        let mut state = self.early_write.subscribe();
-        let is_over =
-            |it: &EarlyWrite| !matches!(it, EarlyWrite::Running(first) if *first <= index);
-        match &*state.wait_for(is_over).await.expect("the view owns a sender") {
-            EarlyWrite::Failed(fault) => Err(io::Error::other(fault.clone())),
-            EarlyWrite::Synced | EarlyWrite::Running(_) => Ok(()),
-        }
-    }
-
-    /// Whether the disk has yet to sync entries that this voter has proposed.
+    /// Whether a write waits for the disk.
     pub(crate) fn is_syncing(&self) -> bool {
-        matches!(*self.early_write.borrow(), EarlyWrite::Running(_))
-    }
-
-    /// Why an early write has failed. The engine learns of that only at its next write.
-    pub(crate) fn fault(&self) -> Option<String> {
-        match &*self.early_write.borrow() {
-            EarlyWrite::Failed(fault) => Some(fault.clone()),
-            EarlyWrite::Synced | EarlyWrite::Running(_) => None,
-        }
+        self.contents.lock().is_syncing
     }
 
     /// Makes a former leader stand again. The engine would let it go on in its term.
@@ -182,11 +127,6 @@ impl LogView {
         if let Some(vote) = vote.as_mut().filter(|it| it.candidate == *id) {
             vote.is_won = false;
         }
-    }
-
-    fn is_leader(&self) -> bool {
-        let contents = self.contents.lock();
-        contents.vote.is_some_and(|it| it.is_won && it.candidate == contents.id)
     }
 
     fn apply(&self, records: impl IntoIterator<Item = VoterRecord>) -> io::Result<()> {
@@ -305,11 +245,7 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: Send,
     {
         let records = entries.into_iter().map(from_entry).map(VoterRecord::Entry).collect();
-        let written = match self.view.is_leader() {
-            true => self.write_early(self.view.last().map_or(0, |it| it.index + 1), records).await,
-            false => self.write(records).await,
-        };
-        written.map_err(disk_error)?;
+        self.write(records).await.map_err(disk_error)?;
         flushed.log_io_completed(Ok(()));
         Ok(())
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
@@ -19,10 +21,8 @@ use super::convert::{
     LogId, Raft, Types, Vote, entry_bytes, from_entry, to_ballot, to_entry, to_log_id, to_position,
     to_vote,
 };
-use super::log::LogView;
 use super::machine::to_snapshot;
 use crate::context::Context;
-use crate::rules::{Rule, Rules};
 
 /// One call has no more entries than take this much memory, or else one. It thus delays the mesh's
 /// frames on the same link no longer than a batch does.
@@ -64,8 +64,6 @@ impl OpenCalls {
 pub(crate) struct Network {
     pub(crate) context: Arc<Context>,
     pub(crate) calls: Arc<OpenCalls>,
-    pub(crate) log: LogView,
-    pub(crate) rules: Rules,
     pub(crate) group: u64,
 }
 
@@ -74,10 +72,8 @@ pub(crate) struct Connection {
     network: Network,
     id: u64,
     name: String,
-    /// The last entry of the previous call.
-    offered: Option<LogId>,
-    /// The last entry that the peer has confirmed to this vote, and when.
-    confirmed: Option<(Vote, Option<LogId>, u64)>,
+    /// The last entry that the peer has confirmed, and when.
+    confirmed: Option<(Option<LogId>, u64)>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -85,26 +81,19 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, id: u64, node: &BasicNode) -> Connection {
         let (network, name) = (self.clone(), node.addr.clone());
-        Connection { network, id, name, offered: None, confirmed: None }
+        Connection { network, id, name, confirmed: None }
     }
 }
 
 impl Connection {
     async fn call(&self, vote: Vote, request: RaftRequest) -> RaftReply {
-        let (Network { context, calls, group, .. }, to) = (&self.network, self.id);
+        let (Network { context, calls, group }, to) = (&self.network, self.id);
         let (id, reply) = calls.open();
         let call = RaftCall { id, group: *group, to, vote: to_ballot(vote), request };
         if !context.send(&self.name, ExactMessage::Call(call)) {
             return RaftReply::Failed;
         }
         reply.await.unwrap_or(RaftReply::Failed)
-    }
-
-    /// Waits until this voter has synced the entries up to `last`.
-    async fn synced(&self, last: Option<LogId>) -> Replied<()> {
-        let Network { log, rules, .. } = &self.network;
-        let Some(last) = last.filter(|_| rules.has(Rule::SyncFirst)) else { return Ok(()) };
-        log.synced(last.index).await.map_err(|_| unreachable_voter())
     }
 
     /// Waits for as long as the peer is `heard`, or as long as it is not.
@@ -131,19 +120,14 @@ impl RaftNetwork<Types> for Connection {
         _: RPCOption,
     ) -> Replied<AppendEntriesResponse<u64>> {
         let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = request;
-        let last = entries.last().map(|it| it.log_id).or(prev_log_id);
-        // A leader whose disk hangs must fall silent, because each call renews its lease.
-        self.synced(self.offered).await?;
-        self.offered = last;
-        let context = &self.network.context;
-        let now_ns = context.host.now_ns();
-        // The engine announces each commit at once, which doubles the messages. No follower needs to
-        // know before the next entry or heartbeat, so repeat its last reply.
-        let is_known = |(to, entry, at_ns)| {
-            (to, entry) == (vote, last) && now_ns - at_ns < context.ticks_ns(1)
-        };
+        let (last, context) =
+            (entries.last().map(|it| it.log_id).or(prev_log_id), &self.network.context);
+        // The engine announces each commit at once, and the next entry would wait for that round
+        // trip. No follower needs to know so soon, so this call fails as if the link had lost it.
+        let is_known =
+            |(entry, at_ns)| entry == last && context.host.now_ns() - at_ns < context.ticks_ns(1);
         if entries.is_empty() && self.confirmed.is_some_and(is_known) {
-            return Ok(AppendEntriesResponse::Success);
+            return Err(NetworkError::new(&io::Error::from(io::ErrorKind::WouldBlock)).into());
         }
         let (count, mut bytes) = (entries.len(), 0);
         let fits = |entry: &LogEntry| {
@@ -159,14 +143,12 @@ impl RaftNetwork<Types> for Connection {
             entries,
             leader_commit.map(to_position),
         );
-        let reply = self.call(vote, request).await;
-        self.synced(last).await?;
-        match reply {
+        match self.call(vote, request).await {
             RaftReply::Done if cut_at.is_some() => {
                 Ok(AppendEntriesResponse::PartialSuccess(cut_at))
             }
             RaftReply::Done => {
-                self.confirmed = Some((vote, last, context.host.now_ns()));
+                self.confirmed = Some((last, context.host.now_ns()));
                 Ok(AppendEntriesResponse::Success)
             }
             RaftReply::Conflict => Ok(AppendEntriesResponse::Conflict),

@@ -265,13 +265,13 @@ fn checks_in_flight_end_soon_after_a_quick_restart_of_the_leader() {
 }
 
 #[test]
-fn a_check_waits_for_the_disks_of_the_leader_and_its_followers_at_once() {
+fn a_check_waits_for_the_disk_of_the_leader_and_then_for_that_of_a_follower() {
     simulate(async {
         let fleet = Fleet::started(LOGINS, None).await;
         fleet.world().disk_ms = (40, 40);
         let (leader, asked_ns) = (fleet.whole().await, fleet.world().now_ns());
         assert_eq!(fleet.passes(leader, 0, 1).await, 1);
-        assert!((40..50).contains(&((fleet.world().now_ns() - asked_ns) / MS)));
+        assert!((80..90).contains(&((fleet.world().now_ns() - asked_ns) / MS)));
     });
 }
 

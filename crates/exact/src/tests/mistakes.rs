@@ -43,8 +43,10 @@ fn an_answer_before_the_commit_is_lost_with_its_leader() {
 }
 
 #[test]
-fn an_entry_that_only_one_follower_has_synced_is_lost_with_it() {
-    assert_needed(Rule::SyncFirst, &LOGINS, async |fleet, leader| {
+fn no_entry_counts_before_the_leader_has_synced_it() {
+    simulate(async {
+        let fleet = &mut Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
         let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
         fleet.cut_off(far);
         fleet.world().machines[leader].is_disk_hung = true;
@@ -55,17 +57,19 @@ fn an_entry_that_only_one_follower_has_synced_is_lost_with_it() {
         fleet.heal();
         fleet.kill(near);
         flood(fleet, 30).await;
+        assert_eq!(fleet.admitted(), 5);
     });
 }
 
 #[test]
-fn a_leader_that_goes_on_after_a_crash_gives_one_position_to_two_entries() {
+fn a_leader_that_goes_on_without_its_last_entry_gives_one_position_to_two_entries() {
     assert_needed(Rule::NewTerm, &LOGINS, async |fleet, leader| {
-        fleet.world().machines[leader].is_disk_hung = true;
-        tokio::spawn(fleet.check(leader, (0, KEY + 1), 1));
+        let files = fleet.world().machines[leader].files.clone();
+        fleet.check(leader, (0, KEY + 1), 1).await;
         sleep_ms(20).await;
         fleet.kill(leader);
         sleep_ms(1).await;
+        fleet.world().machines[leader].files = files;
         fleet.heal();
         // The followers take the lost entry for the leader's barrier, and ignore the rows behind it.
         flood(fleet, 10).await;

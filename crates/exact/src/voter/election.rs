@@ -19,7 +19,9 @@ const RANK_TICKS: u32 = 10;
 /// The engine reports at least every nine ticks, unless it waits for the disk. After this many, the
 /// beacon says so.
 const STALL_TICKS: u32 = 40;
-/// A snapshot is due once the log has grown by the size of the table, and by this much at least.
+/// A snapshot is due once the log has grown by this fraction of the table. Both are in memory.
+const GROWTH_PART: u64 = 4;
+/// It must also have grown by this much.
 const GROWTH_BYTES_MIN: u64 = if cfg!(test) { 32 << 10 } else { 16 << 20 };
 
 /// Runs until the engine or the disk fails, and returns why. A trigger fails only if the engine has
@@ -38,9 +40,6 @@ pub(super) async fn run(voter: &Voter) -> String {
         let (metrics, now_ns) = (voter.metrics(), context.host.now_ns());
         if let Err(fault) = &metrics.running_state {
             return fault.to_string();
-        }
-        if let Some(fault) = voter.log.fault() {
-            return fault;
         }
         let leads = voter.leadership();
         voter.leads.send_if_modified(|it| std::mem::replace(it, leads) != leads);
@@ -65,7 +64,7 @@ pub(super) async fn run(voter: &Voter) -> String {
             let _ = voter.raft.trigger().elect().await;
         }
         let table_bytes = voter.state.lock().table.bytes;
-        if voter.log.take_growth(table_bytes.max(GROWTH_BYTES_MIN)) {
+        if voter.log.take_growth((table_bytes / GROWTH_PART).max(GROWTH_BYTES_MIN)) {
             let _ = voter.raft.trigger().snapshot().await;
         }
         if let Ok(Err(_)) = timeout(context.ticks(1), changes.changed()).await {

@@ -52,13 +52,7 @@ impl Voter {
         rules: &Rules,
     ) -> Result<Self, String> {
         let ((_, id, group), state) = (view.identity(), Arc::clone(&machine.state));
-        let network = Network {
-            context: Arc::clone(context),
-            calls: Arc::clone(calls),
-            log: view.clone(),
-            rules: rules.clone(),
-            group,
-        };
+        let network = Network { context: Arc::clone(context), calls: Arc::clone(calls), group };
         let raft = Raft::new(id, engine::config(context), network, log, machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
         Ok(Self {
