@@ -9,7 +9,9 @@ use wire::history::read_history;
 use wire::saved::read_saved;
 
 use super::folder::{JournalFolder, KEPT_SUFFIX};
-use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, times_of};
+use super::frame::{
+    FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, is_cut_short, times_of,
+};
 use super::writer::{JournalWriter, track};
 use crate::clocks::HostClocks;
 use crate::lists::{read_commands, read_reservations};
@@ -74,6 +76,9 @@ impl JournalIndex {
                 has_hole = true;
                 faults.insert(file, format!("cannot be read: {error}"));
             } else if whole < listed.bytes {
+                // A commit in another file may rest on the end of this one.
+                let end = usize::try_from(whole).expect("the file is in memory");
+                has_hole |= folder.files.len() > 1 && !is_cut_short(&bytes[end..]);
                 let rest = listed.bytes - whole;
                 faults.insert(
                     file,
