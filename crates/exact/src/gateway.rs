@@ -1,6 +1,6 @@
 //! Carries the limiter's calls to the leader, and brings the answers back.
 //!
-//! It never sends a take twice, unless the receiver has declined it. A take without an answer may
+//! It never sends a take twice, unless the receiver has decided nothing of it. A take without an answer may
 //! thus be charged, but only once.
 
 use std::collections::VecDeque;
@@ -116,9 +116,28 @@ impl<'c> Gateway<'c> {
                 answers.into_iter()
             }
         };
-        sent.calls
-            .into_iter()
-            .for_each(|call| limiter.finish_call(now_ns, call, answers.next().flatten()));
+        // While the files differ, the leader may lack a limit. It then needs this node's quotas.
+        let mut again = Vec::new();
+        for mut call in sent.calls {
+            let answer = answers.next();
+            if answer == Some(None) && limiter.add_quotas(now_ns, &mut call) {
+                again.push(call);
+            } else {
+                limiter.finish_call(now_ns, call, answer.flatten());
+            }
+        }
+        if self.leader.is_some() && !again.is_empty() {
+            self.send(again);
+        } else {
+            limiter.uplink().put_back(again);
+        }
+    }
+
+    /// Ends the calls that await their answer, when the node stops.
+    pub(crate) fn give_up(self) {
+        let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
+        let calls = self.in_flight.into_iter().flat_map(|it| it.calls);
+        calls.for_each(|call| limiter.finish_call(now_ns, call, None));
     }
 
     fn put_back(&mut self, sent: SentTakes) {

@@ -128,6 +128,7 @@ impl Exact {
                 },
             }
         }
+        gateway.give_up();
     }
 
     fn handle(&self, gateway: &mut Gateway<'_>, from: Arc<str>, message: ExactMessage) {

@@ -2,7 +2,7 @@
 //!
 //! A program that decides requests needs none of it, and it may change in any release.
 
-pub use crate::bucket::SyncState;
+pub use crate::bucket::{QuotaChanges, RequotedBuckets, SyncState};
 pub use crate::check::leader::TakeClock;
 pub use crate::history::HistoryGuard;
 pub use crate::keeper::{LedgerHandle, SlotRestoration};
@@ -13,8 +13,8 @@ pub use crate::model::{
     Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, PARTS, PartSet, ReservationExpiry,
     ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
     Sender, ShareCounts, SnapshotEntry, StorePart, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket,
-    TakeOp, TakenBucket, TickParameters, VersionVector, View, ViewMember, When, member_id, part_of,
-    rendezvous, segment_end, segment_start,
+    TakeNote, TakeOp, TakenBucket, TickParameters, VersionVector, View, ViewMember, When,
+    member_id, part_of, rendezvous, segment_end, segment_start,
 };
 pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
 pub use crate::replica::Replica;

@@ -1,6 +1,6 @@
 //! Saves the usage of the buckets, and loads it in a later process or on another node.
 
-use crate::bucket::{Parameters, PublishedUsage, Spent};
+use crate::bucket::{Parameters, PublishedUsage, REMEMBERED, Spent};
 use crate::history::{History, SharedHistory};
 use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
@@ -97,7 +97,12 @@ impl<'l> Saver<'l> {
             let age_ns = age_ns.saturating_add(shard.now.ns - now_ns);
             for saved in run {
                 let Some(rule) = plan.rule_by_id(saved.rule) else {
-                    counts.unknown += u64::from(saved.usage != SavedUsage::Nothing);
+                    if let Some(rule) = plan.rule_by_id(saved.rule ^ REMEMBERED) {
+                        let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
+                        shard.load_remembered(id, (&saved.usage, age_ns));
+                    } else {
+                        counts.unknown += u64::from(saved.usage != SavedUsage::Nothing);
+                    }
                     continue;
                 };
                 let id = BucketId { rule_number: rule.rule_number, hash: saved.hash };
@@ -215,7 +220,9 @@ fn load(
         return shard.replicated(bucket).write_published(usage);
     }
     if has_room {
-        bucket.record.usage.spent = spent;
+        let (id, (parameters, usage)) = (bucket.id, bucket.split().expect("it has parameters"));
+        usage.spent = spent;
+        shard.remember_rest((id, parameters, usage), saved, mode == LoadMode::Replace);
     } else {
         shard.note_gap(bucket);
     }

@@ -181,11 +181,13 @@ impl LimiterState {
 
     fn activate(&self, now_ns: u64, new: ActivePlan) {
         let new = self.store.with_budget(new, &self.hasher);
+        let lengthened = self.sync.as_ref().map(|_| new.lengthened());
         let (new, _exclusive) = (Arc::new(new), self.pin.write());
         self.plan.store(Arc::clone(&new));
         self.generation.store(new.generation, Ordering::Relaxed);
         self.store.adopt(now_ns, &new);
         if let Some(sync) = &self.sync {
+            sync.quota_log.extend(&lengthened.unwrap_or_default());
             sync.forget_debts(new.removed());
             sync.larger.forget(new.removed());
         }

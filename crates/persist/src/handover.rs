@@ -9,6 +9,7 @@ use limiter::Limiter;
 use limiter::replication::{
     CommandTarget, LedgerReader, LoadMode, ReservationRecord, SaveScope, SavedHistory, StorePart,
 };
+use wire::exact::{ExactMessage, Takes, read_message, write_message};
 use wire::history::{read_history, write_history};
 use wire::peer::{write_commands, write_reservations};
 use wire::saved::{read_saved, write_saved};
@@ -24,6 +25,9 @@ const BUCKETS: u8 = 1;
 const COMMANDS: u8 = 2;
 const RESERVATIONS: u8 = 3;
 const HISTORY: u8 = 4;
+const TAKES: u8 = 5;
+/// This many takes fit into a message, even if each has the most buckets.
+const LIST_TAKES: usize = 256;
 
 /// One message with usage.
 #[derive(Clone, Debug)]
@@ -116,6 +120,21 @@ impl UsageSender {
         next
     }
 
+    /// Removes what a member has yet to tell the leader of the exact limits.
+    pub fn take_owed(limiter: &Limiter, boot_ns: u64) -> Vec<UsageList> {
+        let mut lists = Vec::new();
+        add_lists(&mut lists, (TAKES, boot_ns), &limiter.uplink().take_owed(), |out, takes| {
+            let count = takes.len().min(LIST_TAKES);
+            let takes =
+                Takes { id: 0, sender_ns: node_ns(boot_ns), takes: takes[..count].to_vec() };
+            write_message(out, &ExactMessage::Takes(takes));
+            count
+        });
+        // The new process puts each list before those that it has.
+        lists.reverse();
+        lists
+    }
+
     /// Lets the old process continue after a failed restart.
     pub fn cancel(limiter: &Limiter, boot_ns: u64) {
         limiter.saver().untrack(node_ns(boot_ns), SaveScope::All);
@@ -203,7 +222,7 @@ impl UsageReceiver {
                 commands.retain(|it| has_same_secret || matches!(it.target, CommandTarget::Ban(_)));
                 limiter.merge_commands(now_ns, commands);
             }
-            BUCKETS | RESERVATIONS | HISTORY if !has_same_secret => {}
+            BUCKETS | RESERVATIONS | HISTORY | TAKES if !has_same_secret => {}
             BUCKETS => {
                 let buckets = read_saved(bytes).ok_or(MalformedList)?;
                 self.dropped += limiter.saver().load(now_ns, age_ns, &buckets, self.mode).dropped;
@@ -213,6 +232,10 @@ impl UsageReceiver {
                 limiter.ledger().load(now_ns, records, SaveScope::All);
             }
             HISTORY => self.history.push(read_history(bytes, saved_ns).ok_or(MalformedList)?),
+            TAKES => match read_message(bytes) {
+                Some(ExactMessage::Takes(it)) => limiter.uplink().inherit(it.takes),
+                _ => return Err(MalformedList),
+            },
             _ => return Err(MalformedList),
         }
         Ok(())

@@ -21,6 +21,7 @@ impl ClusterNode {
         {
             let is_stable = replication.is_stable(cx, members);
             merges.review(cx, members, &mut replication.vectors, is_stable);
+            self.requoted.step(cx, members, &self.limits, &replication.vectors);
         }
         if is_synced {
             // A starting peer first merges this node's usage, and then has the sum to offer.

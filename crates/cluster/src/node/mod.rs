@@ -32,6 +32,7 @@ use crate::repair::join::Joining;
 use crate::repair::legacy::{OldPeers, Restored, SnapshotServer, StoredUsage};
 use crate::repair::merge::{MergeUploads, Merges};
 use crate::repair::preamble::Preambles;
+use crate::repair::requoted::QuotaRepair;
 use crate::repair::retention::TailRetention;
 use crate::status::{Counts, PeerState, PeerStatus, Readiness, Status};
 use crate::timeouts::PeerTimeouts;
@@ -54,6 +55,7 @@ pub(crate) struct ClusterNode {
     preambles: Preambles,
     replication: Replication,
     flushes: FlushSchedule,
+    requoted: QuotaRepair,
     retention: TailRetention,
     merges: Merges,
     uploads: MergeUploads,
@@ -86,6 +88,7 @@ impl ClusterNode {
             preambles: Preambles::default(),
             replication: Replication::new(timeouts),
             flushes: FlushSchedule::new(&cx),
+            requoted: QuotaRepair::default(),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
             uploads: MergeUploads::default(),

@@ -55,6 +55,7 @@ impl ClusterNode {
         if members.link(peer).greeting.merges {
             replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
             self.merges.add_link(peer);
+            self.requoted.add_link(&self.limits, peer);
         } else {
             self.stored.add_link(cx, members, peer);
             self.old_peers.add_link(cx, members, replication, (peer, received), is_synced);
@@ -179,6 +180,7 @@ impl ClusterNode {
 
     fn drop_link_state(&mut self, peers: Members) {
         self.limits.remove_links(peers);
+        self.requoted.remove_links(peers);
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);
         self.ledgers.remove_links(peers);

@@ -4,6 +4,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`retention`] | how long the tail keeps the batches that a merge may need |
+//! | [`requoted`] | usage that a peer has forgotten under another quota |
 //! | [`join`] | the first merge, by which a node gets the usage of its cluster |
 //! | [`formation`] | a start that finds no cluster to join |
 //! | [`legacy`] | peers and stored usage of the releases before 0.3.0 |
@@ -15,4 +16,5 @@ pub(crate) mod join;
 pub(crate) mod legacy;
 pub(crate) mod merge;
 pub(crate) mod preamble;
+pub(crate) mod requoted;
 pub(crate) mod retention;

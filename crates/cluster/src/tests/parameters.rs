@@ -269,3 +269,21 @@ fn an_overridden_key_keeps_its_parameters_while_the_limit_changes() {
         }
     }
 }
+
+/// The wait was that for the whole debt, although most of it ends with the larger parameters.
+#[test]
+fn after_a_move_to_a_small_quota_the_stated_wait_is_the_real_one() {
+    let mut rollout = Rollout::of(3, |units| Rate::per_second(units).with_burst(units), 100_000);
+    let debit = Request::check(b"", b"alice").with_op(limiter::Op::Debit).with_cost(100_000);
+    rollout.net.nodes["a"].limiter.decide(rollout.net.now_ns, &debit).unwrap();
+    (0..3).for_each(|at| rollout.set(at, 100));
+    let net = &mut rollout.net;
+    net.run(300 * MS);
+    let denied = net.nodes["a"].limiter.decide(net.now_ns, &Request::check(b"", b"alice")).unwrap();
+    let wait_ns = denied.verdict.retry_after.to_ns();
+    assert!(wait_ns < 20 * SECOND, "{wait_ns}");
+    net.run(wait_ns - SECOND);
+    assert_eq!(net.spend("a", 1), 0);
+    net.run(SECOND + 300 * MS);
+    assert_eq!(net.spend("a", 1), 1);
+}

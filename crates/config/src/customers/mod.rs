@@ -165,7 +165,13 @@ impl TableReader<'_> {
             name => self.named_plan(name)?,
         };
         if !quota.is_empty() {
-            let whole = parse_quota(&self.source.base, quota, burst)?;
+            // The plan's kind of window and its time zone come before those of the limit.
+            let whole = match (&plan.quota, parse_quota(&self.source.base, quota, burst)) {
+                (window @ Quota::FixedWindow { .. }, of_limit) => {
+                    parse_quota(window, quota, burst).or(of_limit)?
+                }
+                (_, of_limit) => of_limit?,
+            };
             plan.quota = divide(&whole, self.source.share).map_err(|why| Fault::at(QUOTA, why))?;
             if self.source.is_exact {
                 plan.quota.check_exact().map_err(|why| Fault::at(QUOTA, why))?;

@@ -73,7 +73,7 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
     let (status, machines) = (fleet.status(), fleet.machines());
     let any = rng.index(machines - 1);
     let victim = status.leader.as_deref().filter(|_| rng.chance(500_000)).map_or(any, machine_of);
-    match rng.below(22) {
+    match rng.below(25) {
         0 | 1 => fleet.kill(victim),
         2 => (0..status.voters.len()).for_each(|voter| fleet.kill(voter)),
         3 | 4 => fleet.pause(victim),
@@ -96,6 +96,8 @@ async fn strike(fleet: &mut Fleet, rng: &mut Rng, offset_ms_max: u64) {
             fleet.start(victim);
         }
         13 => fleet.world().machines[victim].disk_delay_ms = rng.between(100, 1_000),
+        // Its file lacks some limits, or has them again. The others must stay exact.
+        14 | 15 => fleet.replace_limits(victim, &quotas()[..rng.one_of(&[1, 3, 6])]),
         _ => fleet.heal(),
     }
 }

@@ -80,20 +80,29 @@ impl Fleet {
         &self.nodes[machine].as_ref().expect("the machine runs").service
     }
 
-    fn limiter(&self) -> Limiter {
+    fn plan(quotas: &[Quota]) -> Plan {
         let limit = |(index, quota): (usize, &Quota)| Limit {
             selector: Selector { endpoint: Some(index.to_string()), ..Selector::default() },
             when_isolated: WhenIsolated::Deny,
             ..Limit::new(format!("l{index}"), quota.clone())
         };
-        let plan =
-            Plan::compile(self.quotas.iter().enumerate().map(limit).collect(), Unmatched::Deny);
+        let plan = Plan::compile(quotas.iter().enumerate().map(limit).collect(), Unmatched::Deny);
         let exact = |plan: Plan, index| plan.with_exact(&format!("l{index}"));
-        let plan = (0..self.quotas.len()).try_fold(plan.expect("a valid plan"), exact);
+        (0..quotas.len()).try_fold(plan.expect("a valid plan"), exact).expect("exact quotas")
+    }
+
+    /// Gives the process on `machine` a file in which the limits have `quotas`.
+    pub(super) fn replace_limits(&self, machine: usize, quotas: &[Quota]) {
+        if let Some(Node { process, .. }) = &self.nodes[machine] {
+            process.limiter.replace(process.now_ns(), Self::plan(quotas)).expect("few rules");
+        }
+    }
+
+    fn limiter(&self) -> Limiter {
         let members = vec![ViewMember { index: 0, id: None }];
         let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
         let share = ShareConfig { sync_interval_ns: 200 * MS, view };
-        Limiter::new_member(plan.expect("exact quotas"), StoreConfig::new(16 << 20, [7; 16]), share)
+        Limiter::new_member(Self::plan(&self.quotas), StoreConfig::new(16 << 20, [7; 16]), share)
     }
 
     /// Starts a process on `machine`, or ends its pause.

@@ -124,3 +124,22 @@ fn a_caller_can_spend_at_once_what_it_has_returned() {
         assert_eq!(fleet.passes(ASKER, 0, 5).await, 1);
     });
 }
+
+/// The leader decided nothing for a limit that its own file lacked.
+#[test]
+fn a_new_algorithm_goes_from_host_to_host_in_any_order_and_admits_both_quotas_at_most() {
+    let bucket = [Rate { count: 3, period_ns: 900 * SECOND }.with_burst(3)];
+    for order in [[0, 1, 2, 3, 4], [4, 3, 2, 1, 0]] {
+        simulate(async {
+            let (fleet, mut passed) = (Fleet::started(LOGINS, None).await, 0);
+            for (step, changed) in (1..).zip(order) {
+                fleet.replace_limits(changed, &bucket);
+                for machine in 0..5 {
+                    assert_eq!(fleet.passes(machine, 10 * step + machine as u64, 1).await, 1);
+                    passed += fleet.passes(machine, 0, 9).await;
+                }
+            }
+            assert_eq!(passed, 5 + 3);
+        });
+    }
+}

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
 
+use super::brief_marks::BriefMarks;
 use super::margin::TableMargin;
 use super::running::Voter;
 use crate::context::{Context, LOG_TARGET};
@@ -76,6 +77,7 @@ struct Epoch<'v> {
     has_warned: AtomicBool,
     /// Present while the table is nearly full.
     margin: Mutex<Option<TableMargin>>,
+    marks: Mutex<BriefMarks>,
 }
 
 impl<'v> Epoch<'v> {
@@ -90,6 +92,7 @@ impl<'v> Epoch<'v> {
             clock_offset_ns: unix_ns.wrapping_sub(now_ns),
             has_warned: AtomicBool::new(false),
             margin: Mutex::default(),
+            marks: Mutex::default(),
         };
         if voter.rules.has(Rule::Barrier) {
             epoch.number = epoch.commit(Proposal::Barrier(unix_ns)).await?;
@@ -138,6 +141,8 @@ impl<'v> Epoch<'v> {
             table: &state.table,
             plan: &context.host.limiter().plan(),
             margin: &self.margin,
+            marks: &mut self.marks.lock(),
+            sender: Arc::clone(&first.0),
             rules,
             epoch: self.number,
             unix_ns,
@@ -149,6 +154,7 @@ impl<'v> Epoch<'v> {
         };
         let (mut answers, mut next) = (Vec::new(), Some(first));
         while let Some((from, Takes { id, sender_ns, takes })) = next {
+            draft.sender = Arc::clone(&from);
             let clock = TakeClock { own_ns, sender_ns, unix_ns };
             let taken = takes
                 .iter()
@@ -200,6 +206,9 @@ struct Draft<'d> {
     table: &'d Table,
     plan: &'d Plan,
     margin: &'d Mutex<Option<TableMargin>>,
+    marks: &'d mut BriefMarks,
+    /// The member whose takes are being decided.
+    sender: Arc<str>,
     rules: &'d Rules,
     epoch: u64,
     unix_ns: u64,
@@ -254,7 +263,7 @@ impl Draft<'_> {
 impl ExactTable for Draft<'_> {
     fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)> {
         if let Some(row) = self.rows.get(&hash) {
-            return Some((&row.usage, 0));
+            return (row.life_ns > 0).then_some((&row.usage, 0));
         }
         let stored = self.table.find(hash)?;
         if self.is_from_future(&stored.row) {
@@ -291,8 +300,19 @@ impl ExactTable for Draft<'_> {
     }
 
     /// Marks must not crowd out keys.
-    fn has_room_for_mark(&mut self) -> bool {
-        self.is_below(MARKS_PERCENT_MAX)
+    fn has_room_for_mark(&mut self, mark: u64, is_brief: bool) -> bool {
+        let ended = self.marks.take_ended(&self.sender, self.unix_ns, self.bytes_max);
+        let has_room = !ended.is_empty() || self.is_below(MARKS_PERCENT_MAX);
+        ended.into_iter().for_each(|mark| self.write(mark, ExactUsage::NOTHING, 0));
+        if has_room && is_brief {
+            self.marks.add(&self.sender, self.unix_ns, mark);
+        }
+        has_room
+    }
+
+    fn life_ns(&self, hash: u64) -> u64 {
+        let row = self.rows.get(&hash).or_else(|| self.table.find(hash).map(|it| &it.row));
+        row.map_or(0, |it| it.life_ns.saturating_sub(self.unix_ns.saturating_sub(it.unix_ns)))
     }
 
     fn write(&mut self, hash: u64, usage: ExactUsage, life_ns: u64) {

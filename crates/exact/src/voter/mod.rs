@@ -7,6 +7,7 @@
 //! | as the leader, replace voters | `membership` |
 //! | answer the other voters | this one |
 
+mod brief_marks;
 mod election;
 mod founding;
 mod lead;

@@ -58,6 +58,21 @@ impl Algorithm {
         }))
     }
 
+    /// A quota that counts like this algorithm, unless that has slots. A level may have a `queue`.
+    pub(crate) fn to_quota(&self, queue: bool) -> Quota {
+        let (rate @ Rate { period_ns, .. }, limit) = (self.rate(), self.capacity());
+        match self {
+            Self::Level(_) => Quota::LeakyBucket { rate, burst: limit, queue },
+            Self::Count(Counter::Log(_)) => Quota::SlidingLog { limit, period_ns },
+            Self::Count(Counter::Window(it)) if it.is_sliding() => {
+                Quota::SlidingWindow { limit, period_ns }
+            }
+            Self::Count(Counter::Window(it)) => {
+                Quota::FixedWindow { limit, window: it.to_window() }
+            }
+        }
+    }
+
     /// Capacity, in units.
     pub(crate) fn capacity(&self) -> u64 {
         match self {

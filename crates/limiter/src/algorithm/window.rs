@@ -118,6 +118,13 @@ impl WindowCounter {
         Ok(Self { limit, grid, sliding, per_unit })
     }
 
+    pub(super) fn to_window(&self) -> Window {
+        match &self.grid {
+            WindowGrid::Period(period_ms) => Window::Period(period_ms * MS),
+            WindowGrid::Calendar(calendar, _) => Window::Calendar(calendar.clone()),
+        }
+    }
+
     pub(crate) fn is_sliding(&self) -> bool {
         self.sliding
     }

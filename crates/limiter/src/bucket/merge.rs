@@ -100,7 +100,7 @@ impl UsageMath<'_> {
         let usage = entries
             .iter()
             .map(|it| (it.when, i128::from(it.missing) + i128::from(it.unreplicated)));
-        let total = self.plus(Spent::Nothing, &usage.collect::<Vec<_>>());
+        let total = self.plus(Spent::Nothing, &self.without_repeats(usage.collect()));
         let refilled = self.refilled_returns(late);
         let mut late: TimedTicks =
             late.iter().map(|row| (row.when, self.parameters.signed_ticks(row.units))).collect();
@@ -117,6 +117,17 @@ impl UsageMath<'_> {
         late.retain(|(_, ticks)| *ticks != 0);
         late.iter_mut().for_each(|(_, ticks)| *ticks = saturated(*ticks).into());
         SummedSide { entries, total, late }
+    }
+
+    /// A peer with much shorter windows may have this node's whole usage in each of them, from
+    /// earlier merges. Only its fullest one counts then.
+    fn without_repeats(self, mut usage: TimedTicks) -> TimedTicks {
+        let period_ms = self.parameters.counter().map_or(0, |it| it.period().to_ns() / 1_000_000);
+        let is_short =
+            |when| matches!(when, When::Window { length_ms, .. } if length_ms <= period_ms / 2);
+        let fullest = usage.iter().filter(|it| is_short(it.0)).max_by_key(|it| it.1).map(|it| it.0);
+        usage.retain(|it| !is_short(it.0) || Some(it.0) == fullest);
+        usage
     }
 
     /// The whole units, in ticks, that `late` rows have returned to a level, and that the other

@@ -188,6 +188,11 @@ impl Parameters {
         self.refill_ns(self.capacity).saturating_mul(2)
     }
 
+    /// Whether usage lasts long under these parameters, and longer than under `other`.
+    pub(crate) fn outlasts(&self, other: &Self) -> bool {
+        self.would_last(self.full()) && self.lifetime_ns() > other.lifetime_ns()
+    }
+
     /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`
     /// is the time at which it has refilled them all.
     pub(super) fn unrefilled(&self, units: u64, when: When, now_ns: u64) -> u64 {
@@ -246,10 +251,15 @@ impl Parameters {
     /// This is twice the usage that all can have in flight, plus the refill between sync rounds. It
     /// uses the largest parameters of any member, so it never clamps legitimate usage.
     pub(crate) fn missing_max(&self, size: usize) -> u64 {
+        self.missing_max_beside(size, self.larger.get())
+    }
+
+    /// The same, if the larger parameters allow `larger` units, or 0 without any.
+    pub(super) fn missing_max_beside(&self, size: usize, larger: u64) -> u64 {
         let each = self.capacity.max(extra_units(self.accuracy, self.capacity));
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
         let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
-        let ticks = match self.larger.get() {
+        let ticks = match larger {
             0 => ticks,
             larger => ticks.max(ticks_of(larger)),
         };

@@ -92,7 +92,10 @@ impl LargerParameters {
         rule_number: RuleNumber,
         [rule, old, new]: [&Parameters; 3],
     ) {
-        if old.bound() != new.bound() {
+        if old.bound() == new.bound() {
+            // A reload compiles each override again.
+            new.larger.set(old.larger.get().max(new.larger.get()));
+        } else {
             let bound = old.bound().max(new.bound()).max(rule.bound());
             let units = self.change(|rows| raise(rows, now_ns, rule_number, bound));
             rule.larger.set(units);
@@ -132,6 +135,12 @@ impl LargerParameters {
     ) {
         let bound = UsageBound { units, ..parameters.bound() };
         parameters.larger.set(self.change(|rows| raise(rows, now_ns, rule_number, bound)));
+    }
+
+    /// The time until the larger parameters of `rule_number` expire, if all peers give them up now.
+    pub(super) fn left_ns(&self, now_ns: u64, rule_number: RuleNumber) -> Option<u64> {
+        let LargerEntry { bound, ends_ns } = *self.rows.lock().get(&rule_number)?;
+        Some(ends_ns.map_or(bound.lasts_ns, |ends_ns| ends_ns.saturating_sub(now_ns)))
     }
 
     pub(crate) fn is_due(&self, now_ns: u64) -> bool {

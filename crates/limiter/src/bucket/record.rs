@@ -5,10 +5,12 @@ use std::sync::Arc;
 use super::footprint::Footprint;
 use super::group::GroupView;
 use super::hot::HotState;
+use super::merge::UsageMath;
 use super::parameters::{Allowance, Parameters};
 use super::spent::Spent;
 use super::unreplicated::Unreplicated;
 use crate::algorithm::{Algorithm, Now};
+use crate::model::When;
 
 /// The state of one bucket. The default is an idle bucket, which needs no memory.
 #[derive(Clone, Debug, Default)]
@@ -112,6 +114,13 @@ impl BucketUsage {
         if let Some(unreplicated) = &mut self.unreplicated {
             unreplicated.convert(from, to, now);
         }
+    }
+
+    /// Raises the usage to `total`, which counts the unreplicated usage too.
+    pub(crate) fn include(&mut self, total: Spent, parameters: &Parameters, now: Now) {
+        let apart = self.unreplicated.as_ref().map(|it| (When::Untimed, -i128::from(it.ticks)));
+        let common = UsageMath { parameters, now, own: &self.spent }.plus(total, apart.as_slice());
+        self.spent = self.spent.larger(common, parameters, now);
     }
 
     #[inline]

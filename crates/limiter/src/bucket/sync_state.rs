@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::parameters::Parameters;
 use super::peer_parameters::LargerParameters;
+use super::quota_changes::{QuotaChanges, QuotaLog};
 use crate::algorithm::Now;
 use crate::model::{BucketId, Freshness, RoundTrip, RuleNumber, ShareCounts, Wait, part_of};
 
@@ -57,6 +58,7 @@ pub struct SyncState {
     debts: Mutex<HashMap<RuleNumber, u64>>,
     /// See [`Self::take_cut_parts`].
     cut_parts: Mutex<BTreeSet<u16>>,
+    pub(crate) quota_log: QuotaLog,
     pub(crate) larger: LargerParameters,
 }
 
@@ -104,6 +106,7 @@ impl SyncState {
             debt_permille: AtomicU64::new(0),
             debts: Mutex::default(),
             cut_parts: Mutex::default(),
+            quota_log: QuotaLog::default(),
             larger: LargerParameters::default(),
         }
     }
@@ -329,6 +332,11 @@ impl SyncState {
     /// such a bucket depends on the order of the batches, so another node may count less.
     pub fn take_cut_parts(&self) -> BTreeSet<u16> {
         std::mem::take(&mut *self.cut_parts.lock())
+    }
+
+    /// Takes the buckets that are due for a comparison, because their quota has changed.
+    pub fn take_quota_changes(&self, now_ns: u64) -> QuotaChanges {
+        self.quota_log.take(now_ns)
     }
 
     /// Updates the deepest debts with a bucket's `level`, in ticks.

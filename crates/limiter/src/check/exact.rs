@@ -8,10 +8,11 @@
 use super::callers::Callers;
 use super::context::Stages;
 use super::holds::{self, hold_of};
-use super::intent::RuleMatch;
+use super::intent::{Intent, RuleMatch};
 use super::outcome::Ending;
 use super::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
 use super::ticket::{AskedRule, LeaderQuestion, Ticket, TicketMatch, TicketState, rematch};
+use super::verdicts::verdict;
 use crate::bucket::{BucketDenial, BucketReading};
 use crate::counters::RuleEvent;
 use crate::model::{
@@ -44,6 +45,7 @@ pub(super) fn decide_without_wait(
     let (intent, uplink) = (request.intent, &request.state.uplink);
     let buckets = rule_checks.iter().filter(|it| it.needs_leader(intent)).count();
     if !intent.can_be_denied()
+        || is_trial(intent, rule_checks)
         || (intent.may_defer && buckets <= TAKE_BUCKETS_MAX && uplink.has_room())
     {
         return false;
@@ -61,6 +63,12 @@ pub(super) fn decide_without_wait(
         }
     }
     rule_checks.iter().any(RuleCheck::refuses)
+}
+
+/// Whether the request is a check for which only shadow limits need the leader. It does not wait.
+fn is_trial(intent: &Intent, rule_checks: &[RuleCheck<'_>]) -> bool {
+    intent.op == Op::Check
+        && rule_checks.iter().all(|it| it.matched.rule.shadow || !it.needs_leader(intent))
 }
 
 /// How `rule` denies a check for which it has no answer of the leader.
@@ -91,17 +99,23 @@ pub(super) fn ask<'p>(
         Op::Debit => TakeOp::Debit,
         Op::Refund | Op::Reset => TakeOp::Refund,
     };
-    if is_owed && (!intent.may_defer || uplink.is_isolated() || buckets.len() > TAKE_BUCKETS_MAX) {
-        for buckets in buckets.chunks(TAKE_BUCKETS_MAX) {
-            uplink.send(Take { op, buckets: buckets.to_vec() }, is_owed);
-        }
+    let takes = || buckets.chunks(TAKE_BUCKETS_MAX).map(|it| Take::new(op, it.to_vec()));
+    let may_wait =
+        intent.may_defer && !uplink.is_isolated() && buckets.iter().any(|it| !it.is_shadow);
+    if is_trial(&intent, rule_checks) {
+        takes().for_each(|take| uplink.send_trial(take));
+        return None;
+    } else if is_owed && (!may_wait || buckets.len() > TAKE_BUCKETS_MAX) {
+        takes().for_each(|take| drop(uplink.send(take, is_owed)));
         return None;
     }
-    let reply = uplink.send(Take { op, buckets }, is_owed);
+    let reply = uplink.send(Take::new(op, buckets), is_owed);
     let rules = rule_checks.iter_mut().map(|it| AskedRule {
         is_asked: it.needs_leader(&intent),
         outcome: it.apply(request, false),
         hold: None,
+        name_at: it.matched.rule.name_at,
+        is_shadow: it.matched.rule.shadow,
     });
     let mut rules: Vec<_> = rules.collect();
     // A hold may need the lock of the overflow buckets.
@@ -127,13 +141,14 @@ pub(super) fn ask<'p>(
 
 /// The result of one rule in a request that has asked the leader.
 pub(super) struct ConcludedRule<'l, 'p> {
-    pub(super) matched: RuleMatch<'p>,
+    /// `None` if a reload has removed the rule meanwhile.
+    pub(super) matched: Option<RuleMatch<'p>>,
     pub(super) verdict: Verdict<'l>,
     pub(super) hold: Option<BucketHold>,
 }
 
-/// Decides a request that has asked the leader, whether the answer has come or not. The result
-/// leaves out the rules that a reload has removed.
+/// Decides a request that has asked the leader, whether the answer has come or not. A rule that
+/// a reload has removed still has its say, because its successor has not counted the request.
 pub(super) fn conclude<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     plan: &'p PinnedPlan<'_>,
@@ -145,30 +160,36 @@ pub(super) fn conclude<'l: 'p, 'p>(
         state.uplink.count_unanswered();
     }
     let (mut taken, mut cuts) = (taken.into_iter().flatten(), Vec::new());
-    let rules = ticket.0.matches.iter().zip(rules).filter_map(|(matched, mut asked)| {
+    let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
         let taken = asked.is_asked.then(|| taken.next()).flatten();
-        let matched = rematch(plan, matched)?;
+        let matched = rematch(plan, matched);
         match taken {
             Some(taken) => {
-                let is_cut = intent.op == Op::Check && taken.units < matched.cost;
-                cuts.extend(is_cut.then_some((matched.rule.unit_id, taken.units)));
+                let cut = matched.filter(|it| intent.op == Op::Check && taken.units < it.cost);
+                cuts.extend(cut.map(|it| (it.rule.unit_id, taken.units)));
                 asked.adopt(&taken, intent.can_be_denied());
             }
             None if asked.is_asked && intent.can_be_denied() => {
-                asked.outcome.denial = unanswered(state, matched.rule);
+                asked.outcome.denial = matched
+                    .map_or(Some((Reason::Share, UNANSWERED_WAIT)), |it| {
+                        unanswered(state, it.rule)
+                    });
             }
             None => {}
         }
-        Some((matched, asked))
+        (matched, asked)
     });
     let rules: Vec<_> = rules.collect();
-    let refuses = |(matched, asked): &(RuleMatch<'_>, AskedRule)| {
-        asked.outcome.denial.is_some() && !matched.rule.shadow
-    };
+    let refuses = |(_, asked): &(_, AskedRule)| asked.outcome.denial.is_some() && !asked.is_shadow;
     let is_refused = intent.op == Op::Check && rules.iter().any(refuses);
     let ending = Ending { intent, callers: Callers::Deferred(ticket), is_refused };
 
-    let conclude = |(mut matched, mut asked): (RuleMatch<'p>, AskedRule)| {
+    let conclude = |(matched, mut asked): (Option<RuleMatch<'p>>, AskedRule)| {
+        let Some(mut matched) = matched else {
+            let (name, outcome) = (state.names.get(asked.name_at), asked.outcome);
+            let verdict = verdict(name, asked.is_shadow, outcome.denial, outcome.reading);
+            return ConcludedRule { matched: None, verdict, hold: None };
+        };
         let rule = matched.rule;
         let cut = cuts.iter().find(|(unit, _)| *unit == rule.unit_id && !rule.has_slots());
         matched.cost = cut.map_or(matched.cost, |(_, units)| matched.cost.min(*units));
@@ -180,7 +201,7 @@ pub(super) fn conclude<'l: 'p, 'p>(
             rule.counters().add(RuleEvent::ShareDenied, is_short.into());
         }
         let verdict = ending.record(stages, matched, &outcome);
-        ConcludedRule { matched, verdict, hold: asked.hold }
+        ConcludedRule { matched: Some(matched), verdict, hold: asked.hold }
     };
     rules.into_iter().map(conclude).collect()
 }
@@ -224,35 +245,6 @@ impl AskedRule {
     }
 }
 
-/// Tells the leader that a reservation returns `units` of `hold`. `mark` and `mark_ns` are as in
-/// [`TakeOp::Return`].
-pub(crate) fn give_back(
-    state: &LimiterState,
-    (rule, hold): (&Rule, &BucketHold),
-    units: u64,
-    (mark, mark_ns): (u64, u64),
-) {
-    if units > 0 && hold.when != When::Untimed {
-        rule.counters().add(RuleEvent::Refund, 1);
-        owe(state, TakeOp::Return { when: hold.when, mark, mark_ns }, hold, units);
-    }
-}
-
-/// Tells the leader that a reservation has cost `units` more than `hold`.
-pub(crate) fn debit(state: &LimiterState, (rule, hold): (&Rule, &BucketHold), units: u64) {
-    if units > 0 {
-        rule.counters().add(RuleEvent::Debit, 1);
-        rule.counters().add(RuleEvent::Units, units);
-        owe(state, TakeOp::Debit, hold, units);
-    }
-}
-
-fn owe(state: &LimiterState, op: TakeOp, hold: &BucketHold, cost: u64) {
-    let bucket =
-        TakeBucket { rule: hold.rule, hash: hold.hash, cost, least: cost, is_shadow: false };
-    state.uplink.send(Take { op, buckets: vec![bucket] }, true);
-}
-
 /// See [`crate::Limiter::finish_call`].
 pub(crate) fn finish(
     state: &LimiterState,
@@ -261,7 +253,7 @@ pub(crate) fn finish(
     taken: Option<Vec<TakenBucket>>,
 ) {
     let taken = taken.filter(|taken| taken.len() == call.take().buckets.len());
-    // A full table drops a debit.
+    // A full table drops a debit or a return.
     let is_dropped = |taken: &Vec<TakenBucket>| taken.iter().any(|it| it.reason == Reason::Full);
     state
         .uplink

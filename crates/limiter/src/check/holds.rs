@@ -2,7 +2,7 @@
 
 use super::context::Stages;
 use super::rule_check::{Counting, RuleCheck};
-use crate::bucket::LocalBucket;
+use crate::bucket::{LocalBucket, RememberedUsage, saturated};
 use crate::model::{BucketHold, BucketId, Spend, SpendKind, Terms, Wait, When};
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -19,6 +19,9 @@ pub(super) fn hold_of(
     let refilled = When::At { ns: shard.now.ns.saturating_add(reset_after.to_ns()) };
     let is_level = rule.parameters().is_none_or(|it| it.level().is_some());
     let when = match rule_check.counting {
+        Counting::Mirrored { is_part: false, .. } if rule.shadow && rule_check.denial.is_none() => {
+            presumed_when(shard, rule_check.bucket.id, rule_check.matched.cost)
+        }
         _ if rule_check.committed == 0 || rule.is_remote => When::Untimed,
         _ if is_level => refilled,
         Counting::Overflow { .. } => {
@@ -37,6 +40,14 @@ pub(super) fn hold_of(
         overflow_weight: u8::try_from(weight).expect("there are at most 64 members"),
         terms: rule_check.terms.map(Box::new),
     }
+}
+
+/// Where the leader will count `units` of an exact bucket, for a caller that does not wait to learn it.
+pub(crate) fn presumed_when(shard: &LockedShard<'_>, id: BucketId, units: u64) -> When {
+    shard.parameters_of(id).map_or(When::Untimed, |parameters| match parameters.counter() {
+        Some(counter) => counter.when(None, shard.now),
+        None => When::At { ns: shard.now.ns.saturating_add(parameters.refill_ns(units)) },
+    })
 }
 
 /// Returns up to `units` that a check has spent before the leader denied it, and says how many.
@@ -74,6 +85,11 @@ pub(super) fn give_back(
 ) -> u64 {
     let (id, weight) =
         (BucketId { rule_number: rule.rule_number, hash: hold.hash }, hold.overflow_weight.into());
+    let parameters = shard.remembers(id).then(|| shard.parameters_of(id)).flatten();
+    let remembered =
+        parameters.and_then(|it| RememberedUsage::return_time(hold.when, it, shard.now));
+    let fallen = remembered.map_or(0, |_| shard.add_remembered(id, -saturated(units.into())));
+    let when = remembered.unwrap_or(hold.when);
     let returned = if units == 0 {
         None
     } else if weight > 0 {
@@ -81,11 +97,14 @@ pub(super) fn give_back(
             bucket.give_back(units.saturating_mul(weight), hold.when) / weight
         })
     } else if shard.replicates() {
-        shard.with_room(id, 0, |bucket| bucket.give_back(units, hold.when))
+        shard.with_room(id, 0, |bucket| {
+            let returned = bucket.give_back(units, when);
+            bucket.return_remembered(returned, fallen)
+        })
     } else {
         shard.with(id, |shard, open| {
             open.parameters()?;
-            Some(shard.local(open).give_back(units, hold.when))
+            Some(shard.local(open).give_back(units, when))
         })
     };
     // A bucket without parameters counts nothing.

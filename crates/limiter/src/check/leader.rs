@@ -5,12 +5,15 @@
 
 use smallvec::SmallVec;
 
+use super::marks;
 use super::rule_check::UNKNOWN_WAIT;
 use crate::algorithm::Now;
-use crate::bucket::{BucketDenial, LocalBucket, Parameters, Spent};
+use crate::bucket::{
+    Allowance, BucketDenial, LocalBucket, Parameters, REMEMBERED, RememberedUsage, Spent,
+};
 use crate::model::{
-    BucketId, ExactTable, ExactUsage, Op, Reason, SavedUsage, Take, TakeBucket, TakeOp,
-    TakenBucket, Wait, When,
+    Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, Op, Quota, Reason, RuleNumber,
+    SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -27,13 +30,15 @@ pub struct TakeClock {
 }
 
 /// One bucket of a take.
-struct LoadedBucket<'p> {
+struct LoadedBucket {
     asked: TakeBucket,
-    rule: &'p Rule,
+    unit_id: u64,
+    is_queue: bool,
+    owner: BucketOwner,
     parameters: Parameters,
     spent: Spent,
     now: Now,
-    /// The stored level refills at another rate than the bucket has now.
+    /// The stored usage belongs to another quota than the bucket has now.
     is_outdated: bool,
     denial: Option<BucketDenial>,
 }
@@ -46,8 +51,15 @@ pub(crate) fn decide(
     table: &mut dyn ExactTable,
 ) -> Option<Vec<TakenBucket>> {
     let plan = state.pin();
-    let buckets = take.buckets.iter().map(|asked| LoadedBucket::new(&plan, clock, *asked, table));
+    let quotas = take
+        .notes
+        .iter()
+        .filter_map(|it| if let TakeNote::Quotas(all) = it { Some(all) } else { None });
+    let mut quotas = quotas.flatten();
+    let buckets =
+        take.buckets.iter().map(|it| LoadedBucket::new(&plan, clock, (*it, quotas.next()), table));
     let mut buckets = buckets.collect::<Option<SmallVec<[_; 1]>>>()?;
+    buckets.iter_mut().for_each(|bucket| bucket.follow_quota(table));
     if take.op == TakeOp::Check {
         cut_to_fit(&mut buckets);
     }
@@ -55,35 +67,55 @@ pub(crate) fn decide(
         buckets.iter_mut().for_each(|bucket| bucket.test(table));
     }
     let is_refused = buckets.iter().any(|it| it.denial.is_some() && !it.asked.is_shadow);
-    Some(buckets.iter_mut().map(|bucket| bucket.finish(take.op, is_refused, table)).collect())
+    Some(buckets.iter_mut().map(|bucket| bucket.finish(take, is_refused, table)).collect())
 }
 
 /// Lowers the costs that have a range to what all enforced buckets of their unit have left.
-fn cut_to_fit(buckets: &mut [LoadedBucket<'_>]) {
+fn cut_to_fit(buckets: &mut [LoadedBucket]) {
     for at in 0..buckets.len() {
-        let (TakeBucket { cost, least, .. }, unit) = (buckets[at].asked, buckets[at].rule.unit_id);
+        let (TakeBucket { cost, least, .. }, unit) = (buckets[at].asked, buckets[at].unit_id);
         if least < cost {
-            let rivals =
-                buckets.iter_mut().filter(|it| it.rule.unit_id == unit && !it.asked.is_shadow);
+            let rivals = buckets.iter_mut().filter(|it| it.unit_id == unit && !it.asked.is_shadow);
             let left = rivals.map(|it| it.local().read().remaining).min();
             buckets[at].asked.cost = left.unwrap_or(cost).clamp(least, cost);
         }
     }
 }
 
-impl<'p> LoadedBucket<'p> {
-    /// `None` means that this node has no such limit.
+/// This node's rule and parameters for a bucket of a take, if it has that limit.
+pub(crate) fn rule_of<'p>(
+    plan: &'p PinnedPlan<'_>,
+    now_ns: u64,
+    asked: &TakeBucket,
+) -> Option<(&'p Rule, Parameters)> {
+    let rule = plan.rule_by_id(asked.rule).filter(|rule| rule.is_exact)?;
+    let id = BucketId { rule_number: rule.rule_number, hash: asked.hash };
+    Some((rule, plan.lock(now_ns, id.hash).parameters_of(id)?.clone()))
+}
+
+impl LoadedBucket {
+    /// `None` means that this node has no such limit, and that no valid quota was `sent`.
     fn new(
-        plan: &'p PinnedPlan<'_>,
+        plan: &PinnedPlan<'_>,
         clock: TakeClock,
-        asked: TakeBucket,
+        (asked, sent): (TakeBucket, Option<&(Quota, u64)>),
         table: &dyn ExactTable,
     ) -> Option<Self> {
-        let rule = plan.rule_by_id(asked.rule).filter(|rule| rule.is_exact)?;
-        let id = BucketId { rule_number: rule.rule_number, hash: asked.hash };
-        let parameters = plan.lock(clock.own_ns, id.hash).parameters_of(id)?.clone();
+        let (parameters, unit_id, is_queue, owner) =
+            if let Some((rule, own)) = rule_of(plan, clock.own_ns, &asked) {
+                (own, rule.unit_id, rule.is_queue(), rule.owner_of(asked.hash))
+            } else {
+                let (quota, unit_id) = sent.filter(|(quota, _)| quota.check_exact().is_ok())?;
+                let theirs = Allowance::new(quota, Accuracy::Balanced).ok()?.parameters()?.clone();
+                let owner = if asked.is_shadow {
+                    BucketOwner::Shadow
+                } else {
+                    BucketOwner::Limit(RuleNumber::MAX)
+                };
+                (theirs, *unit_id, matches!(quota, Quota::LeakyBucket { queue: true, .. }), owner)
+            };
         let (now, stored) =
-            (Now { ns: clock.sender_ns, unix_ns: clock.unix_ns }, table.read(id.hash));
+            (Now { ns: clock.sender_ns, unix_ns: clock.unix_ns }, table.read(asked.hash));
         let spent = stored.map_or(Spent::Nothing, |it| Spent::from_exact(it, &parameters, now));
         let is_outdated = match stored.zip(parameters.level()) {
             Some(((&ExactUsage(SavedUsage::Level { per_ns, per_unit, .. }), _), level)) => {
@@ -91,35 +123,105 @@ impl<'p> LoadedBucket<'p> {
             }
             _ => false,
         };
-        Some(Self { asked, rule, parameters, spent, now, is_outdated, denial: None })
+        Some(Self {
+            asked,
+            unit_id,
+            is_queue,
+            owner,
+            parameters,
+            spent,
+            now,
+            is_outdated,
+            denial: None,
+        })
     }
 
     fn local(&mut self) -> LocalBucket<'_> {
         LocalBucket { parameters: &self.parameters, spent: &mut self.spent, now: self.now }
     }
 
+    fn remembered(&self, table: &dyn ExactTable) -> Option<RememberedUsage> {
+        let (usage, age_ns) = table.read(self.asked.hash ^ REMEMBERED)?;
+        RememberedUsage::load((&usage.0, age_ns.max(0).unsigned_abs()), self.now.ns)
+    }
+
+    fn remember(&self, usage: RememberedUsage, table: &mut dyn ExactTable) {
+        let (saved, life_ns) = (ExactUsage(usage.save(self.now.ns)), usage.life_ns(self.now.ns));
+        table.write(self.asked.hash ^ REMEMBERED, saved, life_ns);
+    }
+
+    /// Recalls the remembered usage if the quota can hold it, and remembers what it cannot hold of
+    /// the stored row.
+    fn follow_quota(&mut self, table: &mut dyn ExactTable) {
+        let (hash, now) = (self.asked.hash, self.now);
+        if let Some(usage) = self.remembered(table)
+            && let Some(recalled) = usage.recall(&self.parameters, None, now)
+        {
+            self.spent = self.spent.larger(recalled, &self.parameters, now);
+            match usage.after_recall(&self.parameters, now.ns) {
+                // A denial must not need an entry in the log.
+                Some(rest) if rest == usage => return,
+                Some(rest) => self.remember(rest, table),
+                None => table.write(hash ^ REMEMBERED, ExactUsage::NOTHING, 0),
+            }
+            self.is_outdated = true;
+        }
+        let stored = table.read(hash).and_then(|(usage, age_ns)| {
+            let saved = (&usage.0, age_ns.max(0).unsigned_abs());
+            RememberedUsage::of(saved, table.life_ns(hash), &self.parameters, now.ns)
+        });
+        if let Some(stored) = stored.filter(|it| !it.is_held_by(&self.local())) {
+            self.is_outdated = true;
+            if self.remembered(table).is_none_or(|it| stored.supersedes(&it, now.ns))
+                && table.has_room(hash ^ REMEMBERED, self.owner)
+            {
+                self.remember(stored, table);
+            }
+        }
+    }
+
+    fn commit(&mut self, op: Op, cost: u64, table: &mut dyn ExactTable) -> u64 {
+        self.add_remembered(RememberedUsage::change_of(op, cost), table);
+        self.local().commit(op, cost).units
+    }
+
+    fn add_remembered(&self, units: i64, table: &mut dyn ExactTable) {
+        if let Some(mut usage) = self.remembered(table) {
+            usage.add(units, self.now.ns);
+            self.remember(usage, table);
+        }
+    }
+
     fn test(&mut self, table: &mut dyn ExactTable) {
         let TakeBucket { hash, cost, .. } = self.asked;
-        let owner = self.rule.owner_of(hash);
+        let owner = self.owner;
         let is_full = || (!table.has_room(hash, owner)).then_some((Reason::Full, UNKNOWN_WAIT));
         self.denial = self.local().test(cost).or_else(is_full);
     }
 
-    /// Applies `op`, unless the take `is_refused`, and stores the bucket if it has changed.
-    fn finish(&mut self, op: TakeOp, is_refused: bool, table: &mut dyn ExactTable) -> TakenBucket {
+    /// Applies `take`, unless it `is_refused`, and stores the bucket if it has changed.
+    fn finish(&mut self, take: &Take, is_refused: bool, table: &mut dyn ExactTable) -> TakenBucket {
+        let op = take.op;
         let (TakeBucket { hash, cost, .. }, is_test) =
             (self.asked, matches!(op, TakeOp::Check | TakeOp::Peek));
-        let queues = is_test && self.denial.is_none() && self.rule.is_queue();
+        let queues = is_test && self.denial.is_none() && self.is_queue;
         let delay = if queues { self.local().read().reset_after } else { Wait::ZERO };
         let changed = match op {
             TakeOp::Check if !is_refused && self.denial.is_none() => {
-                self.local().commit(Op::Check, cost).units
+                self.commit(Op::Check, cost, table)
             }
-            TakeOp::Debit if table.has_room(hash, self.rule.owner_of(hash)) => {
-                self.local().commit(Op::Debit, cost).units
+            TakeOp::Debit if table.has_room(hash, self.owner) => {
+                let undone = take.notes.iter().find_map(|it| {
+                    if let TakeNote::Undoes(mark) = it { Some(*mark) } else { None }
+                });
+                let cost = undone.map_or(cost, |mark| marks::undo(table, mark, cost));
+                self.commit(Op::Debit, cost, table)
             }
-            TakeOp::Refund => self.local().commit(Op::Refund, cost).units,
-            TakeOp::Return { when, mark, mark_ns } => self.give_back(when, (mark, mark_ns), table),
+            TakeOp::Refund => self.commit(Op::Refund, cost, table),
+            TakeOp::Return { when, mark, mark_ns } => {
+                let is_brief = take.notes.contains(&TakeNote::FirstKeeper);
+                self.give_back(when, (mark, mark_ns, is_brief), table)
+            }
             TakeOp::Debit => {
                 self.denial = Some((Reason::Full, UNKNOWN_WAIT));
                 0
@@ -152,22 +254,26 @@ impl<'p> LoadedBucket<'p> {
         }
     }
 
-    /// A keeper may die before its peers learn that it has settled. Its successor then settles
-    /// again, and the mark keeps that from freeing the units of other calls.
     fn give_back(
         &mut self,
         when: When,
-        (mark, mark_ns): (u64, u64),
+        (mark, mark_ns, is_brief): (u64, u64, bool),
         table: &mut dyn ExactTable,
     ) -> u64 {
-        if table.read(mark).is_some() || !table.has_room_for_mark() {
+        let remembered_ns = self.remembered(table).map_or(0, |it| it.life_ns(self.now.ns));
+        let counts_ns = self.local().read().reset_after.to_ns().max(remembered_ns);
+        if counts_ns == 0 {
+            return 0;
+        } else if table.read(mark).is_none() && !table.has_room_for_mark(mark, is_brief) {
+            self.denial = Some((Reason::Full, UNKNOWN_WAIT));
             return 0;
         }
-        let (cost, counts_ns) = (self.asked.cost, self.local().read().reset_after.to_ns());
-        let returned = self.local().give_back(cost, when);
-        if returned > 0 {
-            table.write(mark, ExactUsage::NOTHING, mark_ns.min(counts_ns));
+        let units = marks::give_back(table, (mark, mark_ns.min(counts_ns)), self.asked.cost);
+        let remembered = RememberedUsage::return_time(when, &self.parameters, self.now)
+            .filter(|_| remembered_ns > 0);
+        if remembered.is_some() {
+            self.add_remembered(RememberedUsage::change_of(Op::Refund, units), table);
         }
-        returned
+        self.local().give_back(units, remembered.unwrap_or(when))
     }
 }

@@ -31,7 +31,10 @@ impl Ending<'_, '_> {
             // A copy made here keeps `matched` in registers on the way of all other checks.
             self.callers.record(state, plan, &RuleMatch { place: None, ..matched }, reason, sample);
         }
-        Verdict { delay, ..verdict(&state.names, matched.rule, denial, reading) }
+        Verdict {
+            delay,
+            ..verdict(state.names.get(matched.rule.name_at), matched.rule.shadow, denial, reading)
+        }
     }
 
     /// Counts the outcome, and may pick a check as a sample.

@@ -179,6 +179,7 @@ fn conclude<'l: 'p, 'p>(
     let (mut verdicts, mut new) = (Verdicts::new(intent.details), NewReservation::default());
     for ConcludedRule { matched, verdict, hold } in rules {
         verdicts.add(verdict);
+        let Some(matched) = matched else { continue };
         let unit = matched.rule.unit_id;
         if matched.rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == unit) {
             wanted.cut(unit, matched.cost);

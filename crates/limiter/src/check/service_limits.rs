@@ -114,8 +114,8 @@ fn read_all<'l: 'p, 'p>(
             rule_check.test(locked);
         }
         let current = verdict(
-            &state.names,
-            rule_check.matched.rule,
+            state.names.get(rule_check.matched.rule.name_at),
+            rule_check.matched.rule.shadow,
             rule_check.denial,
             rule_check.read(locked),
         );

@@ -155,6 +155,9 @@ impl<'p> BucketCheck<'p> {
     ) -> Option<BucketResult> {
         let Self { id, parameters, cost, .. } = self;
         let mut shard = state.store.lock(index, now_ns, plan).ok().or_else(cold_none)?;
+        if shard.remembers(id) {
+            return cold_none();
+        }
         match &parameters.algorithm {
             Algorithm::Level(level) => {
                 if let Some(found) = shard.bare_for_check(id, (parameters, level), cost) {

@@ -65,6 +65,9 @@ pub(super) struct AskedRule {
     pub(super) outcome: RuleOutcome,
     /// What a check has in the rule's bucket.
     pub(super) hold: Option<BucketHold>,
+    /// These two outlast a reload that removes the rule.
+    pub(super) name_at: usize,
+    pub(super) is_shadow: bool,
 }
 
 /// A [`RuleMatch`] that can outlive its plan.

@@ -81,15 +81,6 @@ pub(crate) fn retry(
     may_defer: bool,
 ) -> TogetherAnswer<'_> {
     let plan = state.pin();
-    // A reload may have removed some rules, which moves the others.
-    let mut next = 0..;
-    let places = ticket.0.matches.iter().map(|it| rematch(&plan, it).and_then(|_| next.next()));
-    let places: Vec<_> = places.collect();
-    for check in &mut checks {
-        if let DecidedBy::Rules(own) = check {
-            *own = own.iter().filter_map(|at| places[*at]).collect();
-        }
-    }
     let stages = Stages { state, plan: &plan, now_ns };
     match deferred::resume(stages, &plan, &mut ticket, may_defer) {
         Resumed::Concluded(rules) => {
@@ -97,6 +88,16 @@ pub(crate) fn retry(
             answer(stages, &ticket.0.intent, &checks, &all)
         }
         Resumed::Again(intent, rules) => {
+            // A reload may have removed some rules, which moves the others.
+            let mut next = 0..;
+            let places =
+                ticket.0.matches.iter().map(|it| rematch(&plan, it).and_then(|_| next.next()));
+            let places: Vec<_> = places.collect();
+            for check in &mut checks {
+                if let DecidedBy::Rules(own) = check {
+                    *own = own.iter().filter_map(|at| places[*at]).collect();
+                }
+            }
             attempt(stages, intent, Callers::Deferred(&ticket), &rules, checks)
                 .expect("the plan is pinned")
         }

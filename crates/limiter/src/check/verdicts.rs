@@ -2,21 +2,20 @@
 
 use crate::bucket::{BucketDenial, BucketReading};
 use crate::model::{Reason, Verdict, Wait};
-use crate::plan::{Names, Rule};
 
 #[inline(always)]
-pub(super) fn verdict<'l>(
-    names: &'l Names,
-    rule: &Rule,
+pub(super) fn verdict(
+    limit_name: &str,
+    shadow: bool,
     denial: Option<BucketDenial>,
     reading: Option<BucketReading>,
-) -> Verdict<'l> {
+) -> Verdict<'_> {
     let (reason, retry_after) = denial.unwrap_or((Reason::Ok, Wait::ZERO));
     Verdict {
-        limit_name: names.get(rule.name_at),
+        limit_name,
         allowed: denial.is_none(),
         reason,
-        shadow: rule.shadow,
+        shadow,
         limit: reading.map(|it| it.limit),
         remaining: reading.map(|it| it.remaining),
         reset_after: reading.map_or(Wait::ZERO, |it| it.reset_after),

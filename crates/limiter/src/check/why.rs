@@ -120,7 +120,12 @@ pub(crate) fn explain<'l>(
         let delay = rule_check.queue_delay(&mut locked);
         let verdict = Verdict {
             delay,
-            ..verdict(&state.names, rule, rule_check.denial, rule_check.read(&mut locked))
+            ..verdict(
+                state.names.get(rule.name_at),
+                rule.shadow,
+                rule_check.denial,
+                rule_check.read(&mut locked),
+            )
         };
         verdicts.add(verdict);
         results.push((rule.rule_number, counted, verdict));

@@ -1,13 +1,14 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
-use crate::check::exact;
+use super::exact::{self, Returner};
+use crate::check::holds::presumed_when;
 use crate::check::settle::{self, ChangedHold, HoldChange};
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
     Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
-    ReservationRecord, When,
+    ReservationRecord,
 };
-use crate::plan::{Rule, unkeyed_hash};
+use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
 
 /// Changes the buckets at one moment. The caller holds the ledger's lock meanwhile, so a reader
@@ -17,19 +18,6 @@ pub(super) struct Bookkeeper<'a> {
     pub(super) state: &'a LimiterState,
     pub(super) plan: &'a PinnedPlan<'a>,
     pub(super) now_ns: u64,
-}
-
-/// What the leader of an exact limit needs to know of the reservation that returns units.
-#[derive(Clone, Copy)]
-struct Returner {
-    tag: u64,
-    forgotten_ns: u64,
-}
-
-impl Returner {
-    fn of(record: &ReservationRecord) -> Self {
-        Self { tag: unkeyed_hash(&record.id.to_bytes()), forgotten_ns: record.forgotten_ns() }
-    }
 }
 
 impl<'a> Bookkeeper<'a> {
@@ -68,9 +56,14 @@ impl<'a> Bookkeeper<'a> {
     /// correction, because they follow the records.
     pub(super) fn correct(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
         while let Some((mut correction, author)) = record.due_correction().zip(ledger.member) {
+            let change = record.amendments.iter().find(|it| it.change() == correction.change());
+            let returner = match change.filter(|it| it.hold.is_charged) {
+                Some(debit) => Returner::of_debit(record, debit.keeper),
+                None => Returner::of(record),
+            };
             for (rule, hold) in self.with_rules(std::slice::from_mut(&mut correction.hold)) {
                 if hold.is_charged && rule.is_remote {
-                    exact::debit(self.state, (rule, hold), hold.granted);
+                    returner.charge_again(&self.state.uplink, hold);
                 } else if hold.is_charged {
                     let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
                     let units = i64::try_from(hold.granted).unwrap_or(i64::MAX);
@@ -80,7 +73,7 @@ impl<'a> Bookkeeper<'a> {
                     });
                 } else {
                     let change = HoldChange { returned: hold.granted, debited: 0 };
-                    self.change(ledger, Returner::of(record), (rule, hold), change);
+                    self.change(ledger, returner, (rule, hold), change);
                 }
             }
             let known = record.amendments.len();
@@ -193,18 +186,14 @@ impl<'a> Bookkeeper<'a> {
         hold: (&Rule, &BucketHold),
         change: HoldChange,
     ) -> ChangedHold {
+        let id = BucketId { rule_number: hold.0.rule_number(), hash: hold.1.hash };
         if hold.0.is_remote {
-            let mark =
-                (returner.tag ^ hold.1.hash, returner.forgotten_ns.saturating_sub(self.now_ns));
-            exact::give_back(self.state, hold, change.returned, mark);
-            exact::debit(self.state, hold, change.debited);
-            return ChangedHold {
-                returned: change.returned,
-                when: When::Untimed,
-                overflow_weight: 0,
-            };
+            returner.give_back(&self.state.uplink, self.now_ns, hold, change.returned);
+            exact::debit(&self.state.uplink, hold, change.debited);
+            let when = presumed_when(&self.plan.lock(self.now_ns, id.hash), id, change.debited);
+            return ChangedHold { returned: change.returned, when, overflow_weight: 0 };
         }
-        ledger.feeds.add_bucket(BucketId { rule_number: hold.0.rule_number(), hash: hold.1.hash });
+        ledger.feeds.add_bucket(id);
         settle::change(self.state, self.plan, self.now_ns, hold, change)
     }
 

@@ -8,6 +8,7 @@ use crate::model::{
     BookingStage, BucketId, LedgerPart, LedgerReader, ReservationId, ReservationRecord, SaveScope,
     When, rendezvous,
 };
+use crate::plan::Rule;
 use crate::state::LimiterState;
 
 /// A scan reads this many records under the lock, so requests wait well below a millisecond.
@@ -123,11 +124,16 @@ impl LedgerHandle<'_> {
     /// Merges records of an earlier process that saved the buckets of `scope`. Units in other
     /// buckets are gone, and cannot be returned.
     pub fn load(self, now_ns: u64, mut records: Vec<ReservationRecord>, scope: SaveScope) {
-        let plan = self.0.plan();
+        let plan = self.0.pin();
         for hold in records.iter_mut().flat_map(ReservationRecord::holds_mut) {
-            let parameters =
-                plan.rule_by_id(hold.rule).and_then(|rule| rule.parameters_of(hold.hash));
-            if scope != SaveScope::All && !parameters.is_some_and(|it| it.is_in(scope)) {
+            let is_saved = |rule: &Rule| {
+                let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
+                // The voters have the buckets of exact limits.
+                rule.is_remote
+                    || rule.parameters_of(id.hash).is_some_and(|it| it.is_in(scope))
+                    || plan.lock(now_ns, id.hash).remembers(id)
+            };
+            if scope != SaveScope::All && !plan.rule_by_id(hold.rule).is_some_and(is_saved) {
                 hold.when = When::Untimed;
             }
         }

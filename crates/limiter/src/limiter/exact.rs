@@ -34,8 +34,19 @@ impl Limiter {
         exact::finish(&self.state, now_ns, call, taken);
     }
 
+    /// Adds this node's quotas to a `call` that the leader could not decide. Returns whether it is
+    /// worth sending again.
+    pub fn add_quotas(&self, now_ns: u64, call: &mut Call) -> bool {
+        let plan = self.state.pin();
+        let quotas = call.take().buckets.iter().map(|asked| {
+            let (rule, parameters) = leader::rule_of(&plan, now_ns, asked)?;
+            Some((parameters.algorithm.to_quota(rule.is_queue()), rule.unit_id))
+        });
+        quotas.collect::<Option<_>>().is_some_and(|quotas| call.add_quotas(quotas))
+    }
+
     /// Decides `take` as the leader, on the usage in `table`. `None` means that this node lacks one
-    /// of its limits, and nothing has changed.
+    /// of its limits and the take has no quotas. Then nothing has changed.
     pub fn decide_take(
         &self,
         clock: TakeClock,
@@ -66,8 +77,7 @@ impl Limiter {
                 plan.rule(rule_number).filter(|it| it.is_remote && it.parameters().is_some())?;
             Some(TakeBucket { rule: rule.id, hash, cost, least: cost, is_shadow: false })
         });
-        let send =
-            |buckets: &[_]| self.uplink().send(Take { op, buckets: buckets.to_vec() }, false);
+        let send = |buckets: &[_]| self.uplink().send(Take::new(op, buckets.to_vec()), false);
         buckets.collect::<Vec<_>>().chunks(TAKE_BUCKETS_MAX).map(send).collect()
     }
 }

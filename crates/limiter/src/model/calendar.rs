@@ -27,6 +27,30 @@ pub enum CalendarSpan {
     Year,
 }
 
+#[doc(hidden)]
+impl CalendarSpan {
+    /// The number between nodes: 0 for a day, 1 to 7 for a week from Monday to Sunday on, 8 for a
+    /// month and 9 for a year.
+    pub fn to_number(self) -> u8 {
+        match self {
+            Self::Day => 0,
+            Self::Week(first) => first.to_monday_one_offset().cast_unsigned(),
+            Self::Month => 8,
+            Self::Year => 9,
+        }
+    }
+
+    /// The inverse of [`Self::to_number`].
+    pub fn from_number(number: u8) -> Option<Self> {
+        match number {
+            0 => Some(Self::Day),
+            8 => Some(Self::Month),
+            9 => Some(Self::Year),
+            day => Weekday::from_monday_one_offset(day.cast_signed()).ok().map(Self::Week),
+        }
+    }
+}
+
 impl Calendar {
     /// Creates windows of `span` in the IANA time zone `zone`, such as `Europe/Berlin`.
     ///

@@ -2,6 +2,7 @@
 
 use super::decision::{Reason, Wait};
 use super::delta::When;
+use super::limit::Quota;
 use super::owner::BucketOwner;
 use super::saved::SavedUsage;
 
@@ -17,6 +18,28 @@ pub struct Take {
     pub op: TakeOp,
     /// The buckets, each of them once.
     pub buckets: Vec<TakeBucket>,
+    /// What a leader of release 0.3.0 ignores.
+    pub notes: Vec<TakeNote>,
+}
+
+impl Take {
+    /// A take without notes.
+    pub fn new(op: TakeOp, buckets: Vec<TakeBucket>) -> Self {
+        Self { op, buckets, notes: Vec::new() }
+    }
+}
+
+/// An addition to a [`Take`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TakeNote {
+    /// The sender's quota of each bucket, with the hash of its unit. A leader that lacks a limit
+    /// decides by these.
+    Quotas(Vec<(Quota, u64)>),
+    /// The return comes from the node that made the reservation. No other keeper can repeat it once
+    /// that node has told its peers.
+    FirstKeeper,
+    /// The debit takes back a return with this mark.
+    Undoes(u64),
 }
 
 /// What a [`Take`] does with its buckets.
@@ -124,8 +147,11 @@ pub trait ExactTable {
     /// Returns whether the bucket `hash` of `owner` may get more usage.
     fn has_room(&mut self, hash: u64, owner: BucketOwner) -> bool;
 
-    /// Returns whether the mark of a reservation fits.
-    fn has_room_for_mark(&mut self) -> bool;
+    /// Returns whether a new `mark` fits. That of a [`TakeNote::FirstKeeper`] `is_brief`.
+    fn has_room_for_mark(&mut self, mark: u64, is_brief: bool) -> bool;
+
+    /// Returns for how much longer the row of `hash` was meant to count.
+    fn life_ns(&self, hash: u64) -> u64;
 
     /// Stores `usage` under `hash` for `life_ns`.
     fn write(&mut self, hash: u64, usage: ExactUsage, life_ns: u64);

@@ -1,6 +1,7 @@
 //! Bans and key overrides, as nodes replicate and list them.
 
-use crate::model::{Quota, Rate, Subject, Window};
+use crate::model::{Calendar, CalendarSpan, Quota, Rate, Subject, Window};
+use crate::plan::Rule;
 
 /// The target of a replicated operator command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +40,13 @@ pub enum KeyParameters {
         /// The window length, in nanoseconds. `None` keeps the limit's own.
         period_ns: Option<u64>,
     },
+    /// The parameters of a calendar window, in the time zone that the key has otherwise.
+    Calendar {
+        /// Units per window.
+        limit: u64,
+        /// See [`CalendarSpan::to_number`].
+        span: u8,
+    },
 }
 
 impl KeyParameters {
@@ -56,7 +64,9 @@ impl KeyParameters {
             }
             Quota::FixedWindow { limit, window } => match window {
                 Window::Period(period_ns) => count(*limit, Some(*period_ns)),
-                Window::Calendar(_) => count(*limit, None),
+                Window::Calendar(it) => {
+                    Self::Calendar { limit: *limit, span: it.span().to_number() }
+                }
             },
             Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
                 count(*limit, Some(*period_ns))
@@ -66,9 +76,10 @@ impl KeyParameters {
         })
     }
 
-    /// Combines these parameters with the algorithm of `of`. Returns `None` if they do not suit it.
-    pub(super) fn quota(self, of: &Quota) -> Option<Quota> {
-        Some(match (self, of) {
+    /// Combines these parameters with the algorithm of `rule`, for its bucket `hash`. Returns `None`
+    /// if they do not suit it.
+    pub(super) fn quota(self, rule: &Rule, hash: u64) -> Option<Quota> {
+        Some(match (self, rule.quota()) {
             (Self::Deny, _) => Quota::Deny,
             (Self::Unlimited, _) => Quota::Unlimited,
             (Self::Level { count, period_ns, burst }, Quota::TokenBucket { .. }) => {
@@ -76,6 +87,16 @@ impl KeyParameters {
             }
             (Self::Level { count, period_ns, burst }, Quota::LeakyBucket { queue, .. }) => {
                 Quota::LeakyBucket { rate: Rate { count, period_ns }, burst, queue: *queue }
+            }
+            (Self::Calendar { limit, span }, Quota::FixedWindow { .. }) => {
+                let quotas = rule.customer_plan(hash).map(|it| &it.quota).into_iter();
+                let zone = quotas.chain([rule.quota()]).find_map(|it| match it {
+                    Quota::FixedWindow { window: Window::Calendar(it), .. } => Some(it.zone()),
+                    _ => None,
+                });
+                let calendar =
+                    Calendar::new(CalendarSpan::from_number(span)?, zone.unwrap_or("UTC"));
+                Quota::FixedWindow { limit, window: Window::Calendar(calendar.ok()?) }
             }
             (Self::Count { limit, period_ns }, Quota::FixedWindow { window, .. }) => {
                 let window = period_ns.map_or_else(|| window.clone(), Window::Period);

@@ -255,12 +255,13 @@ impl ActiveCommands {
     pub(crate) fn overridden(&self, plan: &Plan, now_ns: u64) -> Vec<Overridden> {
         let registers = self.registers.lock();
         let overridden = |(target, row): (&CommandTarget, &Register)| {
-            let (CommandTarget::Override { rule, .. }, Some(active)) = (target, &row.effect) else {
+            let (CommandTarget::Override { rule, hash }, Some(active)) = (target, &row.effect)
+            else {
                 return None;
             };
             let rule = plan.rules().iter().find(|it| it.id() == *rule)?;
             let (key, parameters) = active.parameters.clone()?;
-            let quota = parameters.quota(rule.quota())?;
+            let quota = parameters.quota(rule, *hash)?;
             let limit = rule.name().to_owned();
             Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns)? })
         };
@@ -279,7 +280,7 @@ fn apply_override(
     let plan = state.plan();
     let Some(rule) = plan.rules().iter().find(|it| it.id() == *rule) else { return };
     let parameters = active.and_then(|active| active.parameters.as_ref());
-    let quota = parameters.and_then(|(_, parameters)| parameters.quota(rule.quota()));
+    let quota = parameters.and_then(|(_, parameters)| parameters.quota(rule, *hash));
     let bucket = BucketId { rule_number: rule.rule_number(), hash: *hash };
     // A peer with another configuration may send a quota that is invalid here. The bucket then
     // keeps its parameters.

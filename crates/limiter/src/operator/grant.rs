@@ -1,6 +1,6 @@
 //! Returns units to the buckets of a key.
 
-use crate::bucket::Spent;
+use crate::bucket::{Spent, saturated};
 use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind};
 use crate::plan::Matched;
 use crate::state::LimiterState;
@@ -65,8 +65,11 @@ pub(super) fn grant(
 
 /// Returns the granted units, or `NoLimit` if the bucket counts nothing.
 fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64, OperationError> {
+    let fallen = shard.add_remembered(id, -saturated(units.into()));
     if shard.replicates() {
-        let granted = shard.with_room(id, 0, |bucket| bucket.grant(units));
+        let granted = shard.with_room(id, 0, |bucket| {
+            bucket.grant(units).map(|it| bucket.return_remembered(it, fallen))
+        });
         return granted.ok_or(OperationError::NoLimit)?.ok_or(OperationError::NoRoom);
     }
     shard.with(id, |shard, open| {
@@ -80,6 +83,6 @@ fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64
         {
             *bucket.spent = Spent::Nothing;
         }
-        Ok(granted)
+        Ok(granted.max(fallen))
     })
 }

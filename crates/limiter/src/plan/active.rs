@@ -11,7 +11,7 @@ use super::customers::CustomerMoves;
 use super::identity::BucketHasher;
 use super::names::Names;
 use super::rule::Rule;
-use crate::bucket::{Parameters, Space};
+use crate::bucket::{Parameters, QuotaChanges, RequotedBuckets, Space};
 use crate::model::{BucketId, RULES_MAX, RuleNumber};
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
@@ -150,6 +150,26 @@ impl ActivePlan {
             Some(RuleChange::Removed) => None,
             Some(RuleChange::From(parameters)) => Some(parameters),
         })
+    }
+
+    /// The buckets whose usage lasts longer than under the previous plan.
+    pub(crate) fn lengthened(&self) -> QuotaChanges {
+        let mut changes = QuotaChanges::default();
+        let replicated = |number| self.rule(number).filter(|it| !it.is_remote);
+        for (id, from) in self.moves.in_shard(0, |_| 0) {
+            let to = replicated(id.rule_number).and_then(|it| it.parameters_of(id.hash));
+            if to.is_some_and(|to| to.outlasts(from)) {
+                changes.entry(id.rule_number).or_default().add(id.hash);
+            }
+        }
+        for (number, change) in &self.changes {
+            if let (RuleChange::From(from), Some(rule)) = (change, replicated(*number))
+                && rule.all_parameters().any(|to| to.outlasts(from))
+            {
+                changes.insert(*number, RequotedBuckets::ALL);
+            }
+        }
+        changes
     }
 
     pub(crate) fn is_removed(&self, rule_number: RuleNumber) -> bool {

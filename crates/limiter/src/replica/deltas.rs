@@ -117,6 +117,9 @@ impl Replica<'_> {
             deltas,
             |delta| delta.bucket,
             |shard, delta| {
+                if sender.adds_usage {
+                    shard.add_remembered(delta.bucket, delta.spent);
+                }
                 if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
                     return;
                 }

@@ -25,9 +25,20 @@ impl Replica<'_> {
     pub fn read_chunk(
         &self,
         now_ns: u64,
-        (parts, max): (Range<u16>, usize),
+        step: (Range<u16>, usize),
         theirs: &VersionVector,
         scope: ChunkScope,
+    ) -> MergeChunk {
+        self.read_selected(now_ns, step, theirs, (scope, &|_| true))
+    }
+
+    /// Like [`Self::read_chunk`]. [`ChunkScope::Lasting`] adds only the buckets that are `wanted`.
+    pub fn read_selected(
+        &self,
+        now_ns: u64,
+        (parts, max): (Range<u16>, usize),
+        theirs: &VersionVector,
+        (scope, wanted): (ChunkScope, &dyn Fn(BucketId) -> bool),
     ) -> MergeChunk {
         self.extend_gap(now_ns, 0);
         let (vector, end) = self.history.with(|history| history.origins.run(&parts));
@@ -43,7 +54,7 @@ impl Replica<'_> {
             let room = max - chunk.states.len() - chunk.rows.len();
             let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end, room).min(end);
             chunk.parts.end = step.end;
-            searched += self.read_parts(now_ns, &step, theirs, &mut chunk);
+            searched += self.read_parts(now_ns, (&step, wanted), theirs, &mut chunk);
         }
         for entry in &mut chunk.states {
             entry.missing = self.to_rule_ticks(now_ns, entry.bucket, entry.missing);
@@ -56,7 +67,7 @@ impl Replica<'_> {
     fn read_parts(
         &self,
         now_ns: u64,
-        parts: &Range<u16>,
+        (parts, wanted): (&Range<u16>, &dyn Fn(BucketId) -> bool),
         theirs: &VersionVector,
         chunk: &mut MergeChunk,
     ) -> usize {
@@ -65,7 +76,9 @@ impl Replica<'_> {
         let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
         let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
         if chunk.scope != ChunkScope::Lacking {
-            ids.extend(self.plan.buckets_in(now_ns, parts));
+            let all = self.plan.buckets_in(now_ns, parts).into_iter();
+            let is_compared = |id| wanted(id) && !self.sync.quota_log.has_new_ticks(now_ns, id);
+            ids.extend(all.filter(|id| chunk.scope == ChunkScope::All || is_compared(*id)));
         }
         sort_buckets(&mut ids);
         self.visit(
@@ -209,7 +222,11 @@ impl Replica<'_> {
                     // names.
                     let may_lack =
                         !bucket.parameters.is_in(SaveScope::Lasting) && !own_entries.is_empty();
-                    let base = if may_lack && *base == MergeBase::Theirs {
+                    let is_doubtful = chunk.scope == ChunkScope::Lasting
+                        && self.sync.quota_log.has_new_ticks(now_ns, *id);
+                    let base = if is_doubtful {
+                        MergeBase::Own
+                    } else if may_lack && *base == MergeBase::Theirs {
                         MergeBase::Fork
                     } else {
                         *base
@@ -226,6 +243,7 @@ impl Replica<'_> {
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
                 }
+                new_rows[first..].iter().for_each(|row| _ = shard.add_remembered(*id, row.units));
                 let demand =
                     entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
                 if merged.is_some() || demand.is_some() {

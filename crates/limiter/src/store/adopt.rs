@@ -48,33 +48,40 @@ fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &
     if let Some(peers) = &mut shard.peers {
         peers.retain(|id| !plan.is_removed(id.rule_number));
     }
-    for position in 0..shard.table.positions() {
-        let Some((id, record)) = shard.table.peek(position) else { continue };
-        let follows_rule = record.own.and_then(Allowance::parameters).is_none();
+    shard.forget_ended(now.ns, plan);
+    let mut only_remembered = shard.remembered_ids();
+    only_remembered.retain(|id| shard.table.position(id.hash).is_none());
+    for id in shard.table.ids().into_iter().chain(only_remembered) {
         match plan.changes.get(&id.rule_number) {
             Some(RuleChange::Removed) => shard.update(id, |shard, record| {
                 record.usage = BucketUsage::default();
                 shard.replace_own(id, record, None);
             }),
-            Some(RuleChange::From(_)) if follows_rule => shard.update(id, |shard, record| {
-                let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
-                let (from, to) = both.expect("a changed rule still counts");
-                record.usage.convert(from, to, shard.group(), now);
-            }),
+            Some(RuleChange::From(_)) if follows_rule(shard, id) => {
+                shard.update(id, |shard, record| {
+                    let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
+                    let (from, to) = both.expect("a changed rule still counts");
+                    shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
+                });
+            }
             Some(RuleChange::From(_)) | None => {}
         }
     }
 }
 
-/// Converts the bucket of a customer whose plan has changed, if it has a record.
+fn follows_rule(shard: &Shard, id: BucketId) -> bool {
+    shard.table.find(id.hash).is_none_or(|(_, it)| it.own.and_then(Allowance::parameters).is_none())
+}
+
+/// Converts the bucket of a customer whose plan has changed, if it has usage.
 fn move_customer(
     shard: &mut Shard,
     now: Now,
     (id, from): (BucketId, &Parameters),
     plan: &ActivePlan,
 ) {
-    let Some((_, record)) = shard.table.find(id.hash) else { return };
-    if record.own.and_then(Allowance::parameters).is_some() {
+    let has_usage = shard.table.position(id.hash).is_some() || shard.remembered(id).is_some();
+    if !has_usage || !follows_rule(shard, id) {
         return;
     }
     let to = plan.parameters_of(id).expect("a rule with moves still counts");
@@ -82,7 +89,7 @@ fn move_customer(
         if let Some(group) = shard.group() {
             record.usage.drain(from, group, now);
         }
-        record.usage.convert(from, to, shard.group(), now);
+        shard.change_quota((id, &mut record.usage), [from, to], (plan, now));
     });
     if let Some(changes) = &mut shard.changes {
         changes.mark_whole();

@@ -333,9 +333,9 @@ impl<'s> LockedShard<'s> {
 
     fn convert(&mut self, bucket: &mut OpenBucket<'_>, own: Option<&Allowance>) {
         self.advance(bucket);
-        let to = own.and_then(Allowance::parameters).or(bucket.of_rule);
+        let (id, to) = (bucket.id, own.and_then(Allowance::parameters).or(bucket.of_rule));
         if let Some(((from, usage), to)) = bucket.record.split(bucket.of_rule).zip(to) {
-            usage.convert(from, to, self.group(), self.now);
+            self.shard.change_quota((id, usage), [from, to], (self.plan, self.now));
         }
     }
 

@@ -22,6 +22,7 @@ mod own;
 mod pool;
 mod pools;
 mod prefetch;
+mod remembering;
 mod room;
 mod saving;
 mod shard;
@@ -240,6 +241,7 @@ impl Store {
             dropped += step.dropped;
             left -= visit;
             if let Some(size) = step.finished {
+                shard.shard.forget_ended(now_ns, plan);
                 shard.review_accounts();
                 self.addresses.forget_hot(index);
                 // A small table counts like the largest, so a round takes equally long at any load.

@@ -1,16 +1,19 @@
-//! Keeps track of the buckets of one shard that have their own quota.
+//! Keeps track of the buckets of one shard that have their own quota, or remembered usage.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::bucket::{Allowance, Parameters};
-use crate::model::Terms;
+use crate::bucket::{Allowance, Footprint, Parameters, RememberedUsage};
+use crate::model::{BucketId, Terms};
 
 /// The cells that a bucket pays for its own quota.
 pub(super) const OWN_CELLS: u32 = 4;
 /// The cells of one distinct set of per-request parameters.
 pub(super) const TERMS_CELLS: u32 = 9;
+/// What remembered usage takes.
+pub(super) const REMEMBERED_ROW: Footprint = Footprint { cells: 4, ..Footprint::NONE };
 
 #[derive(Debug)]
 pub(super) struct OwnQuotas {
@@ -19,11 +22,17 @@ pub(super) struct OwnQuotas {
     by_terms: HashMap<Terms, (Arc<Allowance>, u32)>,
     /// At most the horizon of any level with its own quota.
     pub(super) horizon_ns: u64,
+    pub(super) remembered: BTreeMap<BucketId, RememberedUsage>,
 }
 
 impl Default for OwnQuotas {
     fn default() -> Self {
-        Self { buckets: 0, by_terms: HashMap::new(), horizon_ns: u64::MAX }
+        Self {
+            buckets: 0,
+            by_terms: HashMap::new(),
+            horizon_ns: u64::MAX,
+            remembered: BTreeMap::new(),
+        }
     }
 }
 
@@ -53,7 +62,7 @@ impl OwnQuotas {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.buckets == 0
+        self.buckets == 0 && self.remembered.is_empty()
     }
 
     pub(super) fn cells(&self) -> u32 {
@@ -62,7 +71,9 @@ impl OwnQuotas {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.by_terms.allocation_size() + self.by_terms.len() * size_of::<Allowance>()
+        self.by_terms.allocation_size()
+            + self.by_terms.len() * size_of::<Allowance>()
+            + self.remembered.len() * REMEMBERED_ROW.bytes()
     }
 }
 

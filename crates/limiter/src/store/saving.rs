@@ -3,7 +3,7 @@
 use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
-use crate::bucket::{Allowance, HotState, UsageParts};
+use crate::bucket::{Allowance, HotState, REMEMBERED, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
@@ -41,11 +41,23 @@ impl LockedShard<'_> {
         } else if !listed.is_empty() {
             self.drain();
         }
-        for id in listed {
-            let (id, record) =
-                self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
-            out.extend(self.save(id, record, part));
-        }
+        listed.into_iter().for_each(|id| self.save_with_remembered(id, part, out));
+    }
+
+    /// A bucket that is loaded drops its remembered usage, so that must follow it.
+    fn save_with_remembered(&self, id: BucketId, part: SavedPart, out: &mut Vec<SavedBucket>) {
+        let (id, record) = self.shard.table.find(id.hash).unwrap_or((id, RecordPeek::default()));
+        let Some(saved @ SavedBucket { rule, hash, .. }) = self.save(id, record, part) else {
+            return;
+        };
+        out.push(saved);
+        let usage = self.shard.remembered(id).map(|it| it.save(self.now.ns));
+        out.extend(usage.map(|usage| SavedBucket {
+            rule: rule ^ REMEMBERED,
+            hash,
+            terms: None,
+            usage,
+        }));
     }
 
     /// Appends every bucket of `scope` that is not full.
@@ -64,6 +76,13 @@ impl LockedShard<'_> {
                     self.save(id, record, part).filter(|it| it.usage != SavedUsage::Nothing),
                 );
             }
+        }
+        // Only peers of releases before 0.3.0 get the common part.
+        if part != SavedPart::Common {
+            self.shard
+                .remembered_ids()
+                .into_iter()
+                .for_each(|id| self.save_with_remembered(id, part, out));
         }
     }
 

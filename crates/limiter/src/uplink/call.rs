@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::model::{Take, TakenBucket};
+use crate::model::{Quota, Take, TakeNote, TakeOp, TakenBucket};
 
 /// A take that awaits its answer. Dropping it tells its request that none will come.
 #[derive(Debug)]
@@ -43,7 +43,19 @@ impl Call {
     }
 
     pub(super) fn is_wanted(&self) -> bool {
-        self.is_owed || Arc::strong_count(&self.slot) > 1
+        self.is_owed || self.is_trial() || Arc::strong_count(&self.slot) > 1
+    }
+
+    /// Whether it is a check of nothing but shadow limits, for which no request waits.
+    fn is_trial(&self) -> bool {
+        self.take.op == TakeOp::Check && self.take.buckets.iter().all(|it| it.is_shadow)
+    }
+
+    /// Returns `false` if the call has had quotas before, or is no longer wanted.
+    pub(crate) fn add_quotas(&mut self, quotas: Vec<(Quota, u64)>) -> bool {
+        let is_first = !self.take.notes.iter().any(|it| matches!(it, TakeNote::Quotas(_)));
+        self.take.notes.push(TakeNote::Quotas(quotas));
+        is_first && self.is_wanted()
     }
 
     pub(crate) fn answer(self, taken: Vec<TakenBucket>) {

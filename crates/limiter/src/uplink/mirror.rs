@@ -79,7 +79,7 @@ impl Mirror {
     /// Returns whether the copy of `hash` expires soon, and no refresh is under way.
     pub(super) fn needs_refresh(&self, hash: u64, now_ns: u64) -> bool {
         self.shard(hash).lock().find(hash).is_some_and(|known| {
-            (REFRESH_NS..FRESH_NS).contains(&now_ns.saturating_sub(known.at_ns))
+            now_ns.saturating_sub(known.at_ns) >= REFRESH_NS
                 && known.refresh.as_ref().is_none_or(PendingReply::has_ended)
         })
     }

@@ -18,6 +18,8 @@ use crate::model::{RoundTrip, Take, TakeBucket, TakeOp};
 
 /// The most calls that wait for a leader. Further checks are denied, and further debits are lost.
 pub const CALLS_MAX: usize = 65_536;
+/// With this many waiting, the checks of shadow limits are not sent, so that they delay no other.
+const CALLS_BEFORE_TRIAL_MAX: usize = 256;
 
 /// The calls that wait to be sent, and what is known about the leader.
 #[derive(Debug)]
@@ -121,6 +123,24 @@ impl Uplink {
         outbox.calls.len()
     }
 
+    /// Removes the debits, refunds and settlements that were never sent, and ends all other calls.
+    pub fn take_owed(&self) -> Vec<Take> {
+        let calls = std::mem::take(&mut self.outbox.lock().calls);
+        calls.iter().filter(|it| it.is_owed()).map(|it| it.take().clone()).collect()
+    }
+
+    /// Queues what an earlier process on this host has got from [`Self::take_owed`], before all else.
+    pub fn inherit(&self, takes: Vec<Take>) {
+        let own = std::mem::take(&mut self.outbox.lock().calls);
+        takes.into_iter().for_each(|take| drop(self.send(take, true)));
+        self.outbox.lock().calls.extend(own);
+    }
+
+    /// Counts `calls` of an earlier process that may not have reached the leader.
+    pub fn count_lost(&self, calls: u64) {
+        self.lost.fetch_add(calls, Ordering::Relaxed);
+    }
+
     /// Returns the counters.
     pub fn counts(&self) -> UplinkCounts {
         let [answered, unanswered, lost] =
@@ -151,13 +171,22 @@ impl Uplink {
         reply
     }
 
+    /// Queues a check of shadow limits, unless the leader is behind.
+    pub(crate) fn send_trial(&self, take: Take) {
+        if self.outbox.lock().calls.len() < CALLS_BEFORE_TRIAL_MAX {
+            self.send(take, false);
+        } else {
+            self.count_unanswered();
+        }
+    }
+
     /// Renews the mirror's copy of a bucket that denies, before it expires. Otherwise a flood would
     /// wait for the leader once a second, and hold units of its other limits meanwhile.
     #[cold]
     pub(crate) fn refresh(&self, now_ns: u64, rule: u64, hash: u64) {
         if self.mirror.needs_refresh(hash, now_ns) {
             let buckets = vec![TakeBucket { rule, hash, cost: 0, least: 0, is_shadow: false }];
-            self.mirror.await_refresh(hash, self.send(Take { op: TakeOp::Peek, buckets }, false));
+            self.mirror.await_refresh(hash, self.send(Take::new(TakeOp::Peek, buckets), false));
         }
     }
 

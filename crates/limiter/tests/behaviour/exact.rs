@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
 
-use limiter::replication::{BucketOwner, ExactTable, ExactUsage, Take, TakeClock, TakeOp};
+use limiter::replication::{
+    BucketOwner, ExactTable, ExactUsage, Take, TakeClock, TakeNote, TakeOp,
+};
 use limiter::{
     Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, ShareConfig, StoreConfig,
     Ticket, Unmatched, Verdict, View, ViewMember, WhenFull, WhenIsolated, Window,
@@ -18,6 +20,7 @@ const UNIX_NS: u64 = 20_000 * DAY;
 struct Leader {
     now_ns: u64,
     rows: BTreeMap<u64, (ExactUsage, u64)>,
+    ends_ns: BTreeMap<u64, u64>,
     takes: Vec<Take>,
     is_full: bool,
 }
@@ -35,11 +38,16 @@ impl ExactTable for Leader {
         !self.is_full
     }
 
-    fn has_room_for_mark(&mut self) -> bool {
+    fn has_room_for_mark(&mut self, _: u64, _: bool) -> bool {
         true
     }
 
-    fn write(&mut self, hash: u64, usage: ExactUsage, _: u64) {
+    fn life_ns(&self, hash: u64) -> u64 {
+        self.ends_ns[&hash].saturating_sub(self.now_ns)
+    }
+
+    fn write(&mut self, hash: u64, usage: ExactUsage, life_ns: u64) {
+        self.ends_ns.insert(hash, self.now_ns + life_ns);
         self.rows.insert(hash, (usage, self.now_ns));
     }
 }
@@ -215,6 +223,44 @@ fn a_return_that_arrives_twice_counts_once() {
     let left = [(); 2]
         .map(|()| member.decide_take(leader.clock(), &back, &mut leader).unwrap()[0].remaining);
     assert_eq!(left, [3, 3]);
+}
+
+/// Taking back a return that the mark had dropped charged its units twice.
+#[test]
+fn the_returns_of_two_keepers_and_their_correction_count_once_in_any_order() {
+    for steps in [[-20, -15, 20], [-15, -20, 20], [-20, 20, -15_i64]] {
+        let (member, mut leader) = (member(&[exact(bucket(100, 1, DAY))]), Leader::default());
+        leader.decide(&member, START, &Request::check(b"/", b"alice").with_cost(20));
+        let mut take = leader.takes[0].clone();
+        let when = member.decide_take(leader.clock(), &take, &mut leader).unwrap()[0].when;
+        let left = steps.map(|units| {
+            take.buckets[0].cost = units.unsigned_abs();
+            (take.op, take.notes) = match units {
+                ..0 => (TakeOp::Return { when, mark: 1, mark_ns: DAY }, Vec::new()),
+                _ => (TakeOp::Debit, vec![TakeNote::Undoes(1)]),
+            };
+            member.decide_take(leader.clock(), &take, &mut leader).unwrap()[0].remaining
+        });
+        assert!(left[2] == 75 && left.iter().all(|it| *it <= 80), "{steps:?}: {left:?}");
+    }
+}
+
+#[test]
+fn a_shadow_limit_does_not_wait_for_the_leader() {
+    let member = member(&[Limit { shadow: true, ..exact(bucket(2, 1, DAY)) }]);
+    let is_decided = |_| matches!(member.check(START, &upload(1), true), Ok(Answer::Decided(_)));
+    assert!((0..1_000).all(is_decided));
+    assert_eq!((member.uplink().prune(), member.uplink().counts().unanswered), (256, 744));
+}
+
+/// The denial went with its rule, so the check passed uncounted.
+#[test]
+fn a_denial_stands_if_a_reload_replaces_its_limit_meanwhile() {
+    let (member, mut leader) = (member(&[exact(bucket(1, 1, DAY))]), Leader::default());
+    let tickets = [(); 2].map(|()| held(&member, &upload(1)));
+    leader.serve(&member);
+    member.replace(START, plan(&[exact(Quota::SlidingLog { limit: 1, period_ns: DAY })])).unwrap();
+    assert_eq!(tickets.map(|it| member.give_up(START, it).verdict.allowed), [true, false]);
 }
 
 #[test]

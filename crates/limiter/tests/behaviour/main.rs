@@ -20,6 +20,7 @@ mod model;
 mod per_request;
 mod plan;
 mod properties;
+mod remembered;
 mod replace;
 mod reservations;
 mod saving;

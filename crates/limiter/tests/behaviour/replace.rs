@@ -318,9 +318,18 @@ fn a_member_keeps_excess_usage_until_it_would_have_refilled() {
         let peek = Request::check(b"", b"k").with_op(Op::Peek);
         limiter.decide(now_ns, &peek).unwrap().verdict.retry_after.to_secs()
     };
-    assert_eq!(retry(START), Some(891 * 6));
+    let level = |now_ns| match limiter.why(now_ns, &debit).unwrap().limits[0]
+        .applied
+        .as_ref()
+        .unwrap()
+        .counted
+    {
+        limiter::Counted::Bucket(_, it) => it.level / i128::from(it.per_unit),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!((level(START), retry(START)), (-890, Some(60 + (4 * 10 - 9) * 6 + 10)));
     limiter.replica().expire_larger_parameters(START + minute - 1);
-    assert_eq!(retry(START + minute), Some(891 * 6 - 60));
+    assert_eq!(level(START + minute), -880);
     limiter.replica().expire_larger_parameters(START + minute);
     // The bound is twice the usage that two nodes can have in flight, plus ten seconds of refill.
     assert_eq!(retry(START + minute), Some((4 * 10 - 9) * 6 + 10));

@@ -239,6 +239,9 @@ impl RunningServer {
         self.listeners.stop.advance(ShutdownPhase::Closing);
         tokio::join!(self.listeners.join(), upkeep.join());
         release(&self.node).await;
+        if let lost @ 1.. = self.node.limiter().uplink().take_owed().len() {
+            tracing::warn!(target: LOG_TARGET, lost, "debits, refunds or settlements of exact limits have not reached a leader; `rlnode restart` would keep them");
+        }
     }
 }
 

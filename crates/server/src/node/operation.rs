@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
 use limiter::replication::TakeOp;
-use limiter::{Operated, Operation, OperationError, Quota, Subject};
+use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Rule, Subject};
 
 use super::Node;
 use super::exact::NoLeader;
@@ -145,6 +145,12 @@ impl Node {
         let plan = self.limiter().plan();
         let limit = plan.limits().iter().find(|limit| limit.name == name);
         let limit = limit.ok_or(OperationError::NoLimit)?;
-        exception.quota(&limit.quota).map_err(OperationError::Quota)
+        // A plan may have calendar windows although its limit has none, or the reverse.
+        let tables = plan.rules().iter().filter(|it| it.name() == name).filter_map(Rule::customers);
+        let plans = tables.flat_map(CustomerTable::plans).map(|it| &it.quota);
+        let mut windows = plans.filter(|it| matches!(it, Quota::FixedWindow { .. }));
+        exception.quota(&limit.quota).or_else(|error| {
+            windows.find_map(|it| exception.quota(it).ok()).ok_or(OperationError::Quota(error))
+        })
     }
 }

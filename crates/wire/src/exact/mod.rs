@@ -110,7 +110,6 @@ pub struct Takes {
     /// In the order in which the leader decides them.
     pub takes: Vec<Take>,
 }
-codec_struct!(Takes { id, sender_ns, takes });
 
 /// What became of [`Takes`].
 #[derive(Clone, Debug, PartialEq, Eq)]

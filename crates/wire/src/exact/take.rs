@@ -1,12 +1,28 @@
 //! The encoding of the limiter's takes, answers and usage.
 
-use limiter::replication::{ExactUsage, SavedUsage, Take, TakeBucket, TakeOp, TakenBucket, When};
-use limiter::{Reason, Wait};
+use limiter::replication::{
+    ExactUsage, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, When,
+};
+use limiter::{Calendar, CalendarSpan, Quota, Rate, Reason, Wait, Window};
 
+use super::Takes;
 use super::codec::{Codec, codec_enum, codec_struct};
 use crate::cursor::ByteReader;
 
-codec_struct!(Take { op, buckets });
+codec_enum!(TakeNote { 0 Quotas(a), 1 FirstKeeper, 2 Undoes(a) });
+codec_struct!(Rate { count, period_ns });
+codec_enum!(Window { 0 Period(a), 1 Calendar(a) });
+codec_enum!(Quota {
+    0 LeakyBucket { rate, burst, queue },
+    1 FixedWindow { limit, window },
+    2 SlidingWindow { limit, period_ns },
+    3 SlidingLog { limit, period_ns },
+    4 TokenBucket { rate, burst },
+    5 Concurrency { limit, lease_ns },
+    6 Deny,
+    7 Unlimited,
+    8 Carried
+});
 codec_enum!(TakeOp { 0 Check, 1 Peek, 2 Debit, 3 Refund, 4 Return { when, mark, mark_ns } });
 codec_struct!(TakeBucket { rule, hash, cost, least, is_shadow });
 codec_struct!(TakenBucket {
@@ -28,6 +44,44 @@ codec_enum!(SavedUsage {
     2 Window { start_ms, length_ms, left_ns, units },
     3 Log(ages)
 });
+
+/// The notes follow all takes, where release 0.3.0 has stopped reading.
+impl Codec for Takes {
+    fn write(&self, out: &mut Vec<u8>) {
+        [self.id, self.sender_ns, self.takes.len() as u64].write(out);
+        for take in &self.takes {
+            take.op.write(out);
+            take.buckets.write(out);
+        }
+        if self.takes.iter().any(|take| !take.notes.is_empty()) {
+            true.write(out);
+            self.takes.iter().for_each(|take| take.notes.write(out));
+        }
+    }
+
+    fn read(cursor: &mut ByteReader<'_>) -> Option<Self> {
+        let (id, sender_ns) = Codec::read(cursor)?;
+        let takes = Vec::read(cursor)?.into_iter().map(|(op, buckets)| Take::new(op, buckets));
+        let mut takes: Vec<_> = takes.collect();
+        if bool::read(cursor) == Some(true) {
+            for take in &mut takes {
+                take.notes = Codec::read(cursor)?;
+            }
+        }
+        Some(Self { id, sender_ns, takes })
+    }
+}
+
+impl Codec for Calendar {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.span().to_number());
+        self.zone().to_owned().write(out);
+    }
+
+    fn read(cursor: &mut ByteReader<'_>) -> Option<Self> {
+        Self::new(CalendarSpan::from_number(cursor.u8()?)?, &String::read(cursor)?).ok()
+    }
+}
 
 impl Codec for ExactUsage {
     fn write(&self, out: &mut Vec<u8>) {

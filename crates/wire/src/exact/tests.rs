@@ -60,7 +60,7 @@ fn every_message_keeps_its_bytes_and_may_grow() {
         Beacon { id: 1, group: 2, term: 3, is_leading: true, voters: vec![1], ..Beacon::default() };
     let bucket = TakeBucket { rule: 1, hash: 2, cost: 3, least: 4, is_shadow: false };
     let op = TakeOp::Return { when: When::At { ns: 5 }, mark: 6, mark_ns: 7 };
-    let takes = Takes { id: 8, sender_ns: 9, takes: vec![Take { op, buckets: vec![bucket] }] };
+    let takes = Takes { id: 8, sender_ns: 9, takes: vec![Take::new(op, vec![bucket])] };
     let taken = TakenBucket {
         reason: Reason::Ok,
         units: 1,
@@ -100,4 +100,26 @@ fn every_message_keeps_its_bytes_and_may_grow() {
         assert_eq!(read_message(&[&[2], &bytes[1..]].concat()), None);
         assert!((0..bytes.len()).all(|cut| read_message(&bytes[..cut]).is_none()), "{bytes:?}");
     }
+}
+
+#[test]
+fn notes_follow_the_bytes_that_release_0_3_reads() {
+    use limiter::replication::TakeNote;
+    use limiter::{Calendar, CalendarSpan, Quota, Weekday, Window};
+
+    let message = |notes| {
+        let plain = Take::new(TakeOp::Debit, Vec::new());
+        let takes = vec![plain.clone(), Take { notes, ..plain }];
+        let (message, mut bytes) =
+            (ExactMessage::Takes(Takes { id: 8, sender_ns: 9, takes }), Vec::new());
+        write_message(&mut bytes, &message);
+        assert_eq!(read_message(&bytes), Some(message));
+        bytes
+    };
+    let week = Calendar::new(CalendarSpan::Week(Weekday::Sunday), "UTC").unwrap();
+    let quota = Quota::FixedWindow { limit: 5, window: Window::Calendar(week) };
+    let notes =
+        vec![TakeNote::Quotas(vec![(quota, 6)]), TakeNote::FirstKeeper, TakeNote::Undoes(4)];
+    let added = vec![1, 0, 3, 0, 1, 1, 5, 1, 7, 3, b'U', b'T', b'C', 6, 1, 2, 4];
+    assert_eq!(message(notes), [message(Vec::new()), added].concat());
 }

@@ -89,6 +89,12 @@ fn append(out: &mut Vec<u8>, command: &OperatorCommand) {
             varint::append(out, *limit);
             varint::append(out, period_ns.unwrap_or(0));
         }
+        // Release 0.3.0 skips the span, and keeps the limit's own window.
+        KeyParameters::Calendar { limit, span } => {
+            out.push(COUNT);
+            varint::append(out, *limit);
+            out.extend([0, *span]);
+        }
     }
 }
 
@@ -181,7 +187,12 @@ fn read_parameters(entry: &mut ByteReader<'_>) -> Result<KeyParameters, PayloadE
         }
         COUNT => {
             let (limit, period_ns) = (number(entry)?, number(entry)?);
-            KeyParameters::Count { limit, period_ns: (period_ns > 0).then_some(period_ns) }
+            match entry.u8() {
+                Some(span) if period_ns == 0 => KeyParameters::Calendar { limit, span },
+                _ => {
+                    KeyParameters::Count { limit, period_ns: (period_ns > 0).then_some(period_ns) }
+                }
+            }
         }
         _ => return Err(PayloadError::Malformed),
     })

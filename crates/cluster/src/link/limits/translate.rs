@@ -127,6 +127,11 @@ impl RuleMap {
         self.rule_numbers.iter().flatten().map(|local| local.rule_number).collect()
     }
 
+    /// Returns the local rules for which the peer has other parameters or customers.
+    pub(crate) fn differing_rules(&self) -> BTreeSet<u16> {
+        self.differing.iter().map(|(rule_number, _)| *rule_number).collect()
+    }
+
     pub(crate) fn bucket(&self, bucket: BucketId) -> Option<BucketId> {
         self.lookup(bucket).map(|(bucket, _)| bucket)
     }

@@ -25,7 +25,7 @@ impl ReplicatedBucket<'_> {
             // This denial may overload the bucket. The first unit can then go to another node.
             let may_overload = cost == 1 && share.can_overload(parameters);
             let own_unit = if may_overload { self.until_own_unit(share) } else { Wait::ZERO };
-            let wait = self.until_covered(share, cost, 0).max(own_unit);
+            let wait = self.or_after_cut(self.until_covered(share, cost, 0).max(own_unit));
             return Some((Reason::Limit, self.or_after_partition(share, cost, wait)));
         }
         if share.node_may_spend(ticks)
@@ -112,7 +112,9 @@ impl ReplicatedBucket<'_> {
     fn read(&self, share: &Share) -> BucketReading {
         let (parameters, now) = (self.parameters, self.now);
         let (reset_after, window) = match &parameters.algorithm {
-            Algorithm::Level(level) => (share.until_idle(parameters), level.window()),
+            Algorithm::Level(level) => {
+                (self.or_after_cut(share.until_idle(parameters)), level.window())
+            }
             Algorithm::Count(counter) => {
                 (self.until_empty(counter), counter.period_at(self.usage.spent.count(), now))
             }
@@ -180,6 +182,17 @@ impl ReplicatedBucket<'_> {
         };
         self.mark_dirty();
         returned.unsigned_abs()
+    }
+
+    /// Raises what an operation has `returned` to the `remembered` units that it has taken off. The
+    /// peers remember those too.
+    #[inline]
+    pub(crate) fn return_remembered(&mut self, returned: u64, remembered: u64) -> u64 {
+        if remembered > returned && self.heat().is_some() {
+            self.spend(-saturated((remembered - returned).into()));
+            self.mark_dirty();
+        }
+        returned.max(remembered)
     }
 
     /// Reverses [`Self::give_back`], as far as the `units` would still count.
@@ -276,6 +289,22 @@ impl ReplicatedBucket<'_> {
     fn until_empty(&self, counter: &Counter) -> Wait {
         let until = |count| counter.until(count, self.now, 0);
         until(self.usage.spent.count()).max(until(self.unreplicated_count()))
+    }
+
+    /// Shortens a `wait` for the refill, if the level's debt will be cut before that. It is cut when
+    /// the [larger parameters](crate::bucket::peer_parameters) expire that have allowed it.
+    #[inline(always)]
+    fn or_after_cut(&self, wait: Wait) -> Wait {
+        if self.parameters.larger.get() == 0 { wait } else { self.after_cut(wait).unwrap_or(wait) }
+    }
+
+    #[cold]
+    fn after_cut(&self, wait: Wait) -> Option<Wait> {
+        let level = self.parameters.level().filter(|_| wait != Wait::NEVER)?;
+        let most = self.parameters.missing_max_beside(self.peers.group.size, 0);
+        let excess_ns = level.wait(self.missing().checked_sub(most)?).to_ns();
+        let left_ns = self.peers.sync.larger.left_ns(self.now.ns, self.id.rule_number)?;
+        Some(Wait::from_ns(wait.to_ns().checked_sub(excess_ns.saturating_sub(left_ns))?))
     }
 
     /// Shortens the `wait` for `cost` units, if the whole limit will have them sooner once the

@@ -15,7 +15,9 @@ impl<'p> RuleCheck<'p> {
         }
         let parameters = self.bucket.parameters().expect("a rule with buckets counts");
         let (limit, is_isolated) = (parameters.capacity(), uplink.is_isolated());
-        let spent = uplink.mirror.read(self.bucket.id.hash, parameters, shard.now, is_isolated);
+        // A shadow limit does not wait for the leader, so the mirror is all that it knows.
+        let is_any_age = is_isolated || self.matched.rule.shadow;
+        let spent = uplink.mirror.read(self.bucket.id.hash, parameters, shard.now, is_any_age);
         self.bucket.record.usage.spent = spent;
         let is_tested = request.intent.can_be_denied();
         self.counting = match self.matched.rule.when_isolated {

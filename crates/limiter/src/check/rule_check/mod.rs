@@ -8,7 +8,8 @@ use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, Share,
+    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, RememberedUsage,
+    Share,
 };
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
@@ -252,6 +253,11 @@ impl<'p> RuleCheck<'p> {
             Counting::Uncounted { .. } | Counting::Unlimited | Counting::Blocked { .. } => return,
         };
         self.committed = units;
+        let shard = &mut request.shards[self.shard];
+        let fallen = shard.add_remembered(self.bucket.id, RememberedUsage::change_of(op, cost));
+        if let (1.., Counting::Replicated(_)) = (fallen, &self.counting) {
+            shard.replicated(&mut self.bucket).return_remembered(units, fallen);
+        }
         request.state.counters.add(LimiterEvent::DebitClipped, is_clipped.into());
     }
 

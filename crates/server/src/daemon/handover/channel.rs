@@ -57,6 +57,12 @@ pub(super) enum HandoverStep {
         /// Whether a member's history follows. Release 0.2.0 stops reading here.
         #[serde(default)]
         has_history: bool,
+        /// The lists with takes for the leader, which follow last. Release 0.3.0 does not read them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        owed_lists: Option<usize>,
+        /// The debits, refunds and settlements that the old process has given up while it stopped.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lost_takes: Option<u64>,
     },
     /// Follows the last piece of the history.
     HistoryEnd,

@@ -135,7 +135,8 @@ impl Predecessor {
 
     /// Loads the last usage and the history. Returns whether the cluster may lack some of it.
     async fn receive_rest(&mut self, node: &Node, transfers: &Transfers) -> io::Result<bool> {
-        let HandoverStep::End { is_unshared, has_history } = self.receive(node, transfers).await?
+        let HandoverStep::End { is_unshared, has_history, owed_lists, lost_takes } =
+            self.receive(node, transfers).await?
         else {
             return Err(unexpected());
         };
@@ -144,6 +145,15 @@ impl Predecessor {
                 return Err(unexpected());
             };
             self.usage.end_history(node.limiter(), clock::boot_ns());
+        }
+        node.limiter().uplink().count_lost(lost_takes.unwrap_or(0));
+        for _ in 0..owed_lists.filter(|_| self.has_same_secret(node)).unwrap_or(0) {
+            let HandoverMessage::Usage(list) = self.channel.receive().await? else {
+                return Err(unexpected());
+            };
+            self.usage
+                .receive(node.limiter(), clock::boot_ns(), &list)
+                .map_err(io::Error::other)?;
         }
         Ok(is_unshared)
     }

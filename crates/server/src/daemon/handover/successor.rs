@@ -36,6 +36,8 @@ pub(crate) struct Successor<'n> {
     channel: HandoverChannel,
     limiter: &'n Limiter,
     usage: UsageSender,
+    /// The takes that were counted as lost when the restart began.
+    lost_before: u64,
 }
 
 impl<'n> Successor<'n> {
@@ -50,7 +52,14 @@ impl<'n> Successor<'n> {
         let (process, channel) =
             timeout(START_TIMEOUT, launcher.launch()).await.map_err(|_| too_slow())??;
         let (limiter, usage) = (node.limiter(), UsageSender::default());
-        let mut successor = Self { process, is_serving: false, channel, limiter, usage };
+        let mut successor = Self {
+            process,
+            is_serving: false,
+            channel,
+            limiter,
+            usage,
+            lost_before: limiter.uplink().counts().lost,
+        };
         let is_ready = node.member().is_none_or(member::Member::has_started);
         // The cached status may lack a peer that has just restarted. A successor that expects no
         // peer would form a second cluster.
@@ -132,12 +141,18 @@ impl<'n> Successor<'n> {
     /// Tells the new process that the peer socket and the storage folder are free. With
     /// `has_history`, it then sends the history of a member that has stopped replicating.
     pub(crate) async fn end(&mut self, is_unshared: bool, has_history: bool) -> io::Result<()> {
-        self.channel.send(&HandoverStep::End { is_unshared, has_history }, None).await?;
+        let mut owed = UsageSender::take_owed(self.limiter, clock::boot_ns());
+        let owed_lists = Some(owed.len()).filter(|it| *it > 0);
+        let lost_takes =
+            Some(self.limiter.uplink().counts().lost - self.lost_before).filter(|it| *it > 0);
+        self.channel
+            .send(&HandoverStep::End { is_unshared, has_history, owed_lists, lost_takes }, None)
+            .await?;
         if has_history {
             // An older release has closed the channel, and a newer one logs what it lacks.
             let _ = self.send_history().await;
         }
-        Ok(())
+        self.channel.send_usage(&mut owed).await
     }
 
     async fn send_history(&mut self) -> io::Result<()> {

@@ -1,0 +1,216 @@
+//! Usage that a bucket's present quota cannot hold.
+//!
+//! A smaller quota cuts a level to its maximum debt, and a shorter one forgets usage early. The usage
+//! is then remembered for as long as the former quota would have counted it, and further usage adds
+//! to it. It decides nothing until the bucket has a quota that can hold it again.
+
+use super::local::LocalBucket;
+use super::parameters::Parameters;
+use super::spent::Spent;
+use super::ticks::saturated;
+use crate::algorithm::{Algorithm, Count, Counter, Now};
+use crate::model::{Op, SavedUsage, When};
+
+const MS: u64 = 1_000_000;
+/// Usage that ends less than this much earlier is not worth remembering. Clocks differ as much.
+const TOLERANCE_NS: u64 = 2_000 * MS;
+/// Turns the identity of a limit, or the hash of an exact bucket, into that of its remembered usage.
+pub(crate) const REMEMBERED: u64 = u64::from_le_bytes(*b"remember");
+
+/// It has the shape of a sliding window, whatever the algorithm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RememberedUsage {
+    /// The units of a level, which refill evenly until the end.
+    refilling: u64,
+    /// The units that count until the end.
+    fixed: u64,
+    /// The time from its beginning to its end.
+    span_ms: u64,
+    ends_ns: u64,
+}
+
+impl RememberedUsage {
+    /// Describes usage that was `saved` some `age_ns` ago, under any quota with the algorithm of
+    /// `parameters`. A log does not know its end, and lasts for `life_ns_max`. So does a level whose
+    /// debt is so deep that it would take longer.
+    pub(crate) fn of(
+        (saved, age_ns): (&SavedUsage, u64),
+        life_ns_max: u64,
+        parameters: &Parameters,
+        now_ns: u64,
+    ) -> Option<Self> {
+        let (refilling, fixed, life_ns) = match *saved {
+            SavedUsage::Nothing => return None,
+            SavedUsage::Level { missing, per_ns, per_unit } => {
+                let missing = missing.checked_sub(age_ns.checked_mul(per_ns)?)?;
+                (
+                    missing.div_ceil(per_unit.max(1)),
+                    0,
+                    missing.checked_div(per_ns)?.min(life_ns_max),
+                )
+            }
+            SavedUsage::Window { left_ns, units: [_, current, _], .. } if parameters.is_fixed() => {
+                (0, current, left_ns.checked_sub(age_ns)?)
+            }
+            SavedUsage::Window { length_ms, left_ns, units: [previous, current, _], .. } => {
+                let weighted = part(previous, left_ns.saturating_sub(age_ns) / MS, length_ms);
+                let next_ns = if current > 0 { length_ms.saturating_mul(MS) } else { 0 };
+                let life_ns = left_ns.saturating_add(next_ns).checked_sub(age_ns)?;
+                (0, current.saturating_add(weighted), life_ns)
+            }
+            SavedUsage::Log(ref ages) => {
+                (0, ages.iter().map(|it| it.1).fold(0, u64::saturating_add), life_ns_max)
+            }
+        };
+        let usage = Self {
+            refilling,
+            fixed,
+            span_ms: life_ns / MS,
+            ends_ns: now_ns.saturating_add(life_ns),
+        };
+        (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
+    }
+
+    /// The time until it is forgotten.
+    pub(crate) fn life_ns(&self, now_ns: u64) -> u64 {
+        self.ends_ns.saturating_sub(now_ns)
+    }
+
+    fn unrefilled(&self, now_ns: u64) -> u64 {
+        part(self.refilling, self.life_ns(now_ns) / MS, self.span_ms)
+    }
+
+    pub(crate) fn units(&self, now_ns: u64) -> u64 {
+        if now_ns < self.ends_ns { self.unrefilled(now_ns).saturating_add(self.fixed) } else { 0 }
+    }
+
+    /// Whether this is worth more than `other`, which contains all recent usage too.
+    pub(crate) fn supersedes(&self, other: &Self, now_ns: u64) -> bool {
+        self.units(now_ns) > other.units(now_ns) && self.ends_ns > other.ends_ns
+    }
+
+    /// Counts `units` more, or takes them off if they are negative.
+    pub(crate) fn add(&mut self, units: i64, now_ns: u64) {
+        let rest = units.min(0).unsigned_abs().saturating_sub(self.fixed);
+        self.fixed = self.fixed.saturating_add_signed(units);
+        if rest > 0 {
+            let unrefilled = self.unrefilled(now_ns);
+            self.refilling = part(self.refilling, unrefilled.saturating_sub(rest), unrefilled);
+        }
+    }
+
+    /// The argument of [`Self::add`] for `op` with `cost`. The present quota cuts neither.
+    pub(crate) fn change_of(op: Op, cost: u64) -> i64 {
+        match op {
+            Op::Peek => 0,
+            Op::Check | Op::Debit => saturated(cost.into()),
+            Op::Refund => -saturated(cost.into()),
+            Op::Reset => i64::MIN,
+        }
+    }
+
+    /// The time to use for the return of a reservation from `when`, in a bucket with remembered
+    /// usage. `None` means that its units no longer count. A level must not judge that by its
+    /// present pace.
+    pub(crate) fn return_time(when: When, parameters: &Parameters, now: Now) -> Option<When> {
+        match when {
+            When::Untimed => None,
+            When::At { ns } if parameters.level().is_some() => {
+                (now.ns < ns).then_some(When::At { ns: u64::MAX })
+            }
+            When::Window { start_ms, length_ms } if parameters.is_fixed() => {
+                (now.unix_ns / MS < start_ms.saturating_add(length_ms)).then_some(when)
+            }
+            When::At { .. } | When::Window { .. } => Some(when),
+        }
+    }
+
+    /// Whether `bucket`, which has got this usage, neither forgets it early nor cuts it or its debits.
+    pub(crate) fn is_held_by(&self, bucket: &LocalBucket<'_>) -> bool {
+        self.suits(bucket) && self.after_recall(bucket.parameters, bucket.now.ns).is_none()
+    }
+
+    /// The test is for all that it was at first, so that its last days do not return to a small quota.
+    fn suits(&self, bucket: &LocalBucket<'_>) -> bool {
+        let (parameters, reading) = (bucket.parameters, bucket.read());
+        let is_within = |ns: u64, most_ns: u64| ns <= most_ns.saturating_add(TOLERANCE_NS);
+        // A level that refills faster only because it is larger forgets nothing.
+        let lasts = parameters.level().is_some()
+            || is_within(self.life_ns(bucket.now.ns), reading.reset_after.to_ns());
+        lasts
+            && is_within(self.span_ms.saturating_mul(MS), parameters.lifetime_ns())
+            && self.refilling <= parameters.debit_max()
+    }
+
+    /// What stays remembered after [`Self::recall`]: all, if it exceeds the maximum debt. A sliding
+    /// window or log keeps such a debt itself, and knows its times better.
+    pub(crate) fn after_recall(&self, parameters: &Parameters, now_ns: u64) -> Option<Self> {
+        let (refilling, span_ms) = (self.units(now_ns), self.life_ns(now_ns) / MS);
+        match parameters.level() {
+            _ if refilling <= parameters.debit_max() => None,
+            Some(_) => Some(Self { refilling, fixed: 0, span_ms, ..*self }),
+            None => parameters.is_fixed().then_some(*self),
+        }
+    }
+
+    /// Returns the usage under `parameters`, if those can hold it. `members` is as in [`Spent::load`].
+    pub(crate) fn recall(
+        &self,
+        parameters: &Parameters,
+        members: Option<usize>,
+        now: Now,
+    ) -> Option<Spent> {
+        let units = self.units(now.ns);
+        let mut spent = match &parameters.algorithm {
+            _ if units == 0 => return Some(Spent::Nothing),
+            Algorithm::Level(_) => {
+                let saved = SavedUsage::Level { missing: units, per_ns: 0, per_unit: 1 };
+                Spent::load((&saved, 0), parameters, members, now)
+            }
+            Algorithm::Count(counter) => Spent::Count(self.to_count(counter, units, now)),
+        };
+        self.suits(&LocalBucket { parameters, spent: &mut spent, now }).then_some(spent)
+    }
+
+    /// Dates all `units` so that they end about when this usage does.
+    fn to_count(self, counter: &Counter, units: u64, now: Now) -> Count {
+        let (mut count, period_ns) = (counter.fresh(now), counter.period().to_ns());
+        match (counter, &mut count) {
+            (Counter::Window(window), Count::Window(count)) => {
+                let ends_sooner = self.ends_ns <= count.ends_ns.saturating_add(TOLERANCE_NS);
+                *(if window.is_sliding() && ends_sooner {
+                    &mut count.previous
+                } else {
+                    &mut count.current
+                }) = units;
+            }
+            (_, count) => {
+                let when = When::At { ns: self.ends_ns.saturating_sub(period_ns) };
+                counter.add(count, when, saturated(units.min(2 * counter.limit()).into()), now);
+            }
+        }
+        count
+    }
+
+    /// Describes it for a journal or the voters' table.
+    pub(crate) fn save(&self, now_ns: u64) -> SavedUsage {
+        let (left_ns, units) = (self.life_ns(now_ns), [self.refilling, self.fixed, 0]);
+        SavedUsage::Window { start_ms: 0, length_ms: self.span_ms, left_ns, units }
+    }
+
+    /// The inverse of [`Self::save`], unless the usage has ended.
+    pub(crate) fn load((saved, age_ns): (&SavedUsage, u64), now_ns: u64) -> Option<Self> {
+        let SavedUsage::Window { length_ms, left_ns, units: [refilling, fixed, _], .. } = *saved
+        else {
+            return None;
+        };
+        let ends_ns = now_ns.saturating_add(left_ns.checked_sub(age_ns)?);
+        Some(Self { refilling, fixed, span_ms: length_ms, ends_ns })
+    }
+}
+
+/// `units` times `left` of `all`, rounded up, and at most `units`.
+fn part(units: u64, left: u64, all: u64) -> u64 {
+    let part = (u128::from(units) * u128::from(left.min(all))).div_ceil(all.max(1).into());
+    u64::try_from(part).expect("it is at most the units")
+}

@@ -1,0 +1,67 @@
+//! Tells the leader what a keeper changes in the bucket of an exact limit.
+
+use crate::counters::RuleEvent;
+use crate::model::{BucketHold, ReservationRecord, Take, TakeBucket, TakeNote, TakeOp, When};
+use crate::plan::{Rule, unkeyed_hash};
+use crate::uplink::Uplink;
+
+/// What the leader needs to know of the reservation that returns units.
+#[derive(Clone, Copy)]
+pub(super) struct Returner {
+    tag: u64,
+    forgotten_ns: u64,
+    is_first_keeper: bool,
+}
+
+impl Returner {
+    /// Returns units of the estimate of `record`.
+    pub(super) fn of(record: &ReservationRecord) -> Self {
+        Self {
+            tag: unkeyed_hash(&record.id.to_bytes()),
+            forgotten_ns: record.forgotten_ns(),
+            is_first_keeper: record.booking.takeovers() == 0,
+        }
+    }
+
+    /// Returns what `keeper` has debited on top of the estimate. Those units have a mark of their own.
+    pub(super) fn of_debit(record: &ReservationRecord, keeper: u64) -> Self {
+        let returner = Self::of(record);
+        Self { tag: returner.tag ^ keeper, is_first_keeper: false, ..returner }
+    }
+
+    pub(super) fn give_back(
+        self,
+        uplink: &Uplink,
+        now_ns: u64,
+        (rule, hold): (&Rule, &BucketHold),
+        units: u64,
+    ) {
+        if units > 0 && hold.when != When::Untimed {
+            rule.counters().add(RuleEvent::Refund, 1);
+            let mark_ns = self.forgotten_ns.saturating_sub(now_ns);
+            let op = TakeOp::Return { when: hold.when, mark: self.tag ^ hold.hash, mark_ns };
+            owe(uplink, (op, self.is_first_keeper.then_some(TakeNote::FirstKeeper)), hold, units);
+        }
+    }
+
+    /// Takes back the return of `hold`, as far as the leader has applied it.
+    pub(super) fn charge_again(self, uplink: &Uplink, hold: &BucketHold) {
+        let note = TakeNote::Undoes(self.tag ^ hold.hash);
+        owe(uplink, (TakeOp::Debit, Some(note)), hold, hold.granted);
+    }
+}
+
+/// Charges `units` on top of `hold`.
+pub(super) fn debit(uplink: &Uplink, (rule, hold): (&Rule, &BucketHold), units: u64) {
+    if units > 0 {
+        rule.counters().add(RuleEvent::Debit, 1);
+        rule.counters().add(RuleEvent::Units, units);
+        owe(uplink, (TakeOp::Debit, None), hold, units);
+    }
+}
+
+fn owe(uplink: &Uplink, (op, note): (TakeOp, Option<TakeNote>), hold: &BucketHold, cost: u64) {
+    let bucket =
+        TakeBucket { rule: hold.rule, hash: hold.hash, cost, least: cost, is_shadow: false };
+    uplink.send(Take { op, buckets: vec![bucket], notes: Vec::from_iter(note) }, true);
+}

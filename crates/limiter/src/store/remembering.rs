@@ -1,0 +1,172 @@
+//! Moves a bucket from one quota to another, and keeps its [`RememberedUsage`].
+
+use super::locked::LockedShard;
+use super::own::REMEMBERED_ROW;
+use super::shard::Shard;
+use crate::algorithm::{Counter, Now};
+use crate::bucket::{BucketUsage, Footprint, LocalBucket, Parameters, RememberedUsage, UsageParts};
+use crate::counters::RuleEvent;
+use crate::model::{BucketId, SavedUsage};
+use crate::plan::ActivePlan;
+
+/// Remembered usage takes at most this fraction of a shard.
+const REMEMBERED_PART: usize = 4;
+/// A saved level does not name its quota. This is the longest debt under a yearly one.
+const LOADED_LIFE_NS_MAX: u64 = 2 * 365 * 86_400_000_000_000;
+
+impl Shard {
+    /// Converts the `usage` of the open bucket `id` from one quota to another.
+    pub(super) fn change_quota(
+        &mut self,
+        (id, usage): (BucketId, &mut BucketUsage),
+        [from, to]: [&Parameters; 2],
+        (plan, now): (&ActivePlan, Now),
+    ) {
+        let (full_at, count) = (usage.spent.full_at(), usage.spent.count());
+        let unreplicated = usage.unreplicated.as_deref();
+        let saved = UsageParts { full_at, count, unreplicated, unpublished: None }.save(from, now);
+        let life_ns_max = match &saved {
+            SavedUsage::Log(ages) => {
+                let newest_ns = ages.first().map_or(0, |(age_ms, _)| age_ms * 1_000_000);
+                from.refill_ns(from.capacity()).saturating_sub(newest_ns)
+            }
+            _ => from.lifetime_ns(),
+        };
+        usage.convert(from, to, self.group(), now);
+        let before = RememberedUsage::of((&saved, 0), life_ns_max, from, now.ns);
+        self.reconcile((id, usage), (before, to), (plan, now));
+    }
+
+    /// Gives the bucket its remembered usage if `parameters` can hold that. Then it remembers
+    /// `offered` if they cannot, unless it has remembered more before.
+    fn reconcile(
+        &mut self,
+        (id, usage): (BucketId, &mut BucketUsage),
+        (offered, parameters): (Option<RememberedUsage>, &Parameters),
+        (plan, now): (&ActivePlan, Now),
+    ) {
+        if parameters.terms.is_some() || parameters.counter().is_some_and(Counter::has_slots) {
+            return;
+        }
+        let members = self.group().map(|it| it.size);
+        if let Some(recalled) =
+            self.remembered(id).and_then(|it| it.recall(parameters, members, now))
+        {
+            let rest = self.remembered(id).and_then(|it| it.after_recall(parameters, now.ns));
+            self.set_remembered(id, rest);
+            usage.include(recalled, parameters, now);
+            self.peers.iter().for_each(|it| it.sync.quota_log.add(id));
+        }
+        let Some(offered) = offered else { return };
+        let bucket = LocalBucket { parameters, spent: &mut usage.spent, now };
+        // The common level alone does not show that unreplicated usage is held too.
+        let is_held = offered.is_held_by(&bucket)
+            || (usage.unreplicated.is_some() && offered.recall(parameters, members, now).is_some());
+        if !is_held && self.remembered(id).is_none_or(|it| offered.supersedes(it, now.ns)) {
+            self.remember(id, offered, plan);
+        }
+    }
+
+    /// Without room, the usage counts as evicted.
+    fn remember(&mut self, id: BucketId, usage: RememberedUsage, plan: &ActivePlan) {
+        let rows = self.own.as_ref().map_or(0, |it| it.remembered.len());
+        let rows_max = (plan.space.cells / REMEMBERED_ROW.cells) as usize / REMEMBERED_PART;
+        let after = self.used + REMEMBERED_ROW;
+        let is_granted =
+            self.accounts.as_ref().is_none_or(|it| it.admits(plan.owner_of(id), self.used, after));
+        if self.remembered(id).is_some()
+            || (rows < rows_max && after.fits(plan.space) && is_granted)
+        {
+            self.set_remembered(id, Some(usage));
+        } else if let Some(rule) = plan.rule(id.rule_number) {
+            rule.counters().add(RuleEvent::Evicted, 1);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn remembered(&self, id: BucketId) -> Option<&RememberedUsage> {
+        self.own.as_ref()?.remembered.get(&id)
+    }
+
+    pub(super) fn remembered_ids(&self) -> Vec<BucketId> {
+        self.own.iter().flat_map(|it| it.remembered.keys().copied()).collect()
+    }
+
+    fn set_remembered(&mut self, id: BucketId, new: Option<RememberedUsage>) {
+        let rows = &mut self.own.get_or_insert_default().remembered;
+        let old = match new {
+            Some(new) => rows.insert(id, new),
+            None => rows.remove(&id),
+        };
+        let [before, after] = [old, new].map(|it| it.map_or(Footprint::NONE, |_| REMEMBERED_ROW));
+        self.account(id, before, after);
+        self.own.take_if(|it| it.is_empty());
+        self.changes.iter_mut().for_each(|it| it.mark(id, |_| true, || new.is_none()));
+    }
+
+    /// Drops the remembered usage that has ended, or whose rule has.
+    pub(super) fn forget_ended(&mut self, now_ns: u64, plan: &ActivePlan) {
+        for id in self.remembered_ids() {
+            let has_ended = self.remembered(id).is_some_and(|it| it.life_ns(now_ns) == 0);
+            if has_ended || plan.is_removed(id.rule_number) {
+                self.set_remembered(id, None);
+            }
+        }
+    }
+}
+
+impl LockedShard<'_> {
+    /// Whether the bucket `id` has remembered usage.
+    #[inline(always)]
+    pub(crate) fn remembers(&self, id: BucketId) -> bool {
+        self.shard.own.is_some() && self.has_remembered_row(id)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn has_remembered_row(&self, id: BucketId) -> bool {
+        self.shard.remembered(id).is_some()
+    }
+
+    /// Adds `units` to the remembered usage of `id`, if it has any. Returns by how many it has fallen.
+    #[inline(always)]
+    pub(crate) fn add_remembered(&mut self, id: BucketId, units: i64) -> u64 {
+        if self.remembers(id) && units != 0 { self.change_remembered(id, units) } else { 0 }
+    }
+
+    #[cold]
+    fn change_remembered(&mut self, id: BucketId, units: i64) -> u64 {
+        let (mut usage, now_ns) = (*self.shard.remembered(id).expect("it has a row"), self.now.ns);
+        let before = usage.units(now_ns);
+        usage.add(units, now_ns);
+        self.shard.set_remembered(id, Some(usage));
+        before.saturating_sub(usage.units(now_ns))
+    }
+
+    /// Remembers what the bucket `id` could not hold of the `saved` usage that it has just loaded.
+    /// With `replaces`, that is newer than anything that it has remembered.
+    pub(crate) fn remember_rest(
+        &mut self,
+        (id, parameters, usage): (BucketId, &Parameters, &mut BucketUsage),
+        saved: (&SavedUsage, u64),
+        replaces: bool,
+    ) {
+        if replaces && self.remembers(id) {
+            self.shard.set_remembered(id, None);
+        }
+        let life_ns_max = parameters.level().map_or(0, |_| LOADED_LIFE_NS_MAX);
+        let offered = RememberedUsage::of(saved, life_ns_max, parameters, self.now.ns);
+        self.shard.reconcile((id, usage), (offered, parameters), (self.plan, self.now));
+    }
+
+    /// Loads the result of [`RememberedUsage::save`].
+    pub(crate) fn load_remembered(&mut self, id: BucketId, saved: (&SavedUsage, u64)) {
+        let Some(loaded) = RememberedUsage::load(saved, self.now.ns) else { return };
+        self.with(id, |it, bucket| {
+            if let Some((parameters, usage)) = bucket.split() {
+                it.shard.remember(id, loaded, it.plan);
+                it.shard.reconcile((id, usage), (None, parameters), (it.plan, it.now));
+            }
+        });
+    }
+}

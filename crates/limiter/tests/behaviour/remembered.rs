@@ -1,0 +1,86 @@
+//! Usage that a smaller or shorter quota cannot hold, and that counts again later.
+
+use limiter::replication::{LoadMode, StorePart};
+use limiter::{Limit, Limiter, Op, Plan, Quota, Request, StoreConfig, Unmatched};
+
+use crate::algorithms::each;
+use crate::support::{DAY, HOUR, SECOND, START, bucket, submit};
+
+fn plan(quota: &Quota) -> Plan {
+    Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap()
+}
+
+fn start(quota: &Quota) -> Limiter {
+    Limiter::new(plan(quota), StoreConfig::new(1 << 20, [5; 16]))
+}
+
+fn request(op: Op, cost: u64) -> Request<'static> {
+    Request::check(b"/", b"ann").with_op(op).with_cost(cost)
+}
+
+/// A key that has spent 900 under `large`, and now has `small`.
+fn lowered(large: &Quota, small: &Quota) -> Limiter {
+    let limiter = start(large);
+    assert!(submit(&limiter, START, &request(Op::Check, 900)).allowed);
+    limiter.replace(START, plan(small)).unwrap();
+    limiter
+}
+
+fn left_under(limiter: &Limiter, quota: &Quota, now_ns: u64) -> u64 {
+    limiter.sweep(now_ns, limiter.sweep_round());
+    limiter.replace(now_ns, plan(quota)).unwrap();
+    submit(limiter, now_ns, &request(Op::Peek, 0)).remaining.unwrap()
+}
+
+#[test]
+fn usage_outlasts_a_short_quota_and_a_restart_under_it() {
+    for ((name, large), (_, small)) in each(1_000, 30 * DAY).into_iter().zip(each(10, SECOND)) {
+        let (limiter, now_ns, mut saved) =
+            (lowered(&large, &small), START + 5 * SECOND, Vec::new());
+        assert!(submit(&limiter, now_ns, &request(Op::Check, 7)).allowed, "{name}");
+        limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+        let restarted = [&small, &large].map(start);
+        for it in &restarted {
+            assert_eq!(it.saver().load(now_ns, 0, &saved, LoadMode::Replace).unknown, 0);
+        }
+        for it in restarted.iter().chain([&limiter]) {
+            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), 93, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_level_that_was_cut_goes_on_refilling_at_its_former_pace() {
+    let (large, small) = (bucket(1_000, 100, HOUR), bucket(10, 1, HOUR));
+    for (hours, left) in [(0, 100), (4, 500), (20, 1_000)] {
+        let limiter = lowered(&large, &small);
+        assert_eq!(submit(&limiter, START, &request(Op::Check, 1)).retry_after.to_ns(), 11 * HOUR);
+        assert_eq!(left_under(&limiter, &large, START + hours * HOUR), left);
+    }
+}
+
+#[test]
+fn refunds_and_resets_reach_remembered_usage() {
+    let large = bucket(1_000, 100, HOUR);
+    for (op, left) in [(Op::Refund, 400), (Op::Reset, 1_000)] {
+        let limiter = lowered(&large, &bucket(10, 1, HOUR));
+        submit(&limiter, START, &request(op, 300));
+        assert_eq!(left_under(&limiter, &large, START), left);
+    }
+}
+
+#[test]
+fn remembered_usage_takes_a_quarter_of_the_memory_at_most_and_gives_it_back() {
+    let limiter = start(&bucket(10, 10, DAY));
+    let all = limiter.usage().entries_max;
+    for key in (0..all / 4).map(|it| it.to_string()) {
+        submit(&limiter, START, &Request::check(b"/", key.as_bytes()));
+    }
+    limiter.replace(START, plan(&bucket(10, 10, SECOND))).unwrap();
+    assert_eq!(limiter.plan().rules()[0].evicted_count(), all / 4 - all / 16);
+    let used = [HOUR, DAY].map(|after_ns| {
+        limiter.sweep(START + after_ns, limiter.sweep_round());
+        limiter.occupancy().used_permille
+    });
+    assert_eq!(used, [250, 0]);
+}
