@@ -28,7 +28,7 @@ fn start(limits: &str) -> (Fleet, Vec<Node>) {
 
 /// Runs `rlnode WORDS` against `node`, and returns its output.
 #[track_caller]
-fn command(node: &Node, words: &str) -> String {
+pub(super) fn command(node: &Node, words: &str) -> String {
     let address = node.http_path().to_string_lossy().into_owned();
     let ended = run(&words.split(' ').chain(["--addr", &address]).collect::<Vec<_>>());
     assert_eq!(ended.code, Some(0), "{words}: {ended:?}");
@@ -251,4 +251,35 @@ fn a_standalone_node_accepts_the_setting_and_validate_warns() {
     assert!(format!("{ended:?}").contains("a crash loses usage"), "{ended:?}");
     let node = Node::start(&testkit::Config::new(LOGINS));
     assert_eq!(logins(&node.stream_path(), "alice", 40), 5);
+}
+
+/// What waited for a leader ended with the old process.
+#[test]
+fn a_restart_keeps_the_debits_that_wait_for_a_leader() {
+    let (_fleet, mut nodes) = start(&exact("quota", "rate = \"1000/365d\""));
+    nodes[..2].iter().for_each(Node::suspend);
+    wait_until("no leader", PATIENCE, || nodes[ASKER].status()["exact"]["leader"].is_null());
+    assert!(
+        decide(&nodes[ASKER], check("/quota", "ann").with_op(Op::Debit).with_cost(300)).allowed
+    );
+    nodes[ASKER].restart();
+    nodes[..2].iter().for_each(|it| it.signal(rustix::process::Signal::CONT));
+    await_voters(&nodes);
+    await_left(&nodes[0], "/quota", "ann", 700);
+}
+
+/// Each commit left a mark for an hour, and a table that was half full returned no units.
+#[test]
+fn steady_commits_do_not_fill_the_table() {
+    let limit =
+        exact("quota", "algorithm = \"fixed-window\"\nlimit = \"100000 per calendar-year\"");
+    let (_fleet, nodes) = start(&format!("{limit}[memory]\nmax = \"1MiB\"\n"));
+    let call = json!({"key": "ann", "endpoint": "/quota", "cost": 9, "max_wait_ms": 1_000});
+    for _ in 0..600 {
+        let id = post(&nodes[ASKER], "/v1/reserve", &call)["reservation"]["id"].take();
+        post(&nodes[ASKER], "/v1/commit", &json!({"id": id, "cost": 1}));
+    }
+    await_left(&nodes[ASKER], "/quota", "ann", 100_000 - 600);
+    // A sixteenth of the table has 409 rows.
+    assert!(nodes[ASKER].status()["exact"]["rows"].as_u64().is_some_and(|it| it <= 410));
 }

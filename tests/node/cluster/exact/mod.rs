@@ -1,7 +1,10 @@
 //! Exact limits on real processes and real disks.
 
 mod features;
+mod hosts;
 mod logins;
+mod model;
+mod sequences;
 mod soak;
 
 use std::io::{self, Write};

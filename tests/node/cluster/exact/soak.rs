@@ -14,7 +14,8 @@ use rng::Rng;
 use rustix::process::Signal;
 use testkit::{Fleet, Node, Stopwatch, check, pause, process};
 
-use super::{CLUSTER, LOGIN, LOGINS, VOTERS, ask, await_voters};
+use super::features::command;
+use super::{CLUSTER, LOGIN, LOGINS, VOTERS, ask, await_voters, hosts};
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const BURST: u64 = 20;
@@ -34,6 +35,8 @@ enum Fault {
     RestartLeader,
     KillFollower,
     KillAllVoters,
+    SlowLeadersDisk,
+    RollingReload,
 }
 
 /// One frame, with the times of its sending and its answer.
@@ -87,19 +90,22 @@ fn strike(
         Fault::KillLeader | Fault::LoseLeadersDisk => vec![leader],
         Fault::KillFollower => vec![(leader + 1) % 3],
         Fault::KillAllVoters => vec![0, 1, 2],
-        Fault::PauseLeader | Fault::CutLeader | Fault::RestartLeader => Vec::new(),
+        _ => Vec::new(),
     };
     killed.iter().for_each(|voter| nodes[*voter].signal(Signal::KILL));
     match fault {
         Fault::PauseLeader => nodes[leader].suspend(),
         Fault::CutLeader => relay.isolate(leader),
         Fault::RestartLeader => nodes[leader].restart(),
+        Fault::SlowLeadersDisk => hosts::set_slow(fleet, NAMES[leader], true),
+        Fault::RollingReload => return roll(fleet, nodes, lasts),
         _ => {}
     }
     pause(lasts);
     match fault {
         Fault::PauseLeader => nodes[leader].signal(Signal::CONT),
         Fault::CutLeader => relay.rejoin(leader),
+        Fault::SlowLeadersDisk => hosts::set_slow(fleet, NAMES[leader], false),
         Fault::LoseLeadersDisk => {
             fs::remove_dir_all(fleet.folder().join(format!("{}.exact", NAMES[leader])))
                 .expect("the folder exists");
@@ -107,8 +113,21 @@ fn strike(
         _ => {}
     }
     let starting: Vec<_> =
-        killed.into_iter().map(|voter| (voter, fleet.spawn(NAMES[voter]))).collect();
+        killed.into_iter().map(|voter| (voter, hosts::spawn(fleet, NAMES[voter]))).collect();
     starting.into_iter().for_each(|(voter, node)| nodes[voter] = node.await_ready());
+}
+
+/// Replaces a further limit on all requests, host by host within `lasts`. It denies nobody.
+fn roll(fleet: &Fleet, nodes: &[Node], lasts: Duration) {
+    let mut rng = Rng::new(lasts.subsec_millis().into());
+    let quota =
+        rng.one_of(&["rate = '9000/s'", "algorithm = 'sliding-window'\nlimit = '9000 per 1s'"]);
+    let limit = format!("[[limit]]\nname = 'all'\n{quota}\nexact = {}\n", rng.chance(700_000));
+    for node in nodes.iter().cycle().skip(rng.index(nodes.len())).take(nodes.len()) {
+        hosts::configure(fleet, node.fixture().node(), &limit);
+        command(node, "reload");
+        pause(lasts / 5);
+    }
 }
 
 /// Any span must be able to pay for the calls that lie wholly within it.
@@ -132,7 +151,9 @@ fn assert_no_overshoot(rounds: &[Round]) -> (usize, usize) {
 fn soak(time: Duration) {
     let (fleet, relay) =
         Fleet::behind_relay(&NAMES, CLUSTER, &format!("{VOTERS}{LOGINS}{BUCKET}"), 1);
-    let (mut nodes, mut rng) = (fleet.start(), Rng::new(testkit::time::unix_ms()));
+    hosts::prepare_slow_disks(&fleet);
+    NAMES.iter().for_each(|name| hosts::configure(&fleet, name, ""));
+    let (mut nodes, mut rng) = (hosts::start(&fleet, &NAMES), Rng::new(testkit::time::unix_ms()));
     await_voters(&nodes);
     let sockets: Vec<_> = nodes.iter().map(Node::stream_path).collect();
     let (clock, has_ended, mut faults) = (Stopwatch::start(), AtomicBool::new(false), Vec::new());
@@ -152,6 +173,8 @@ fn soak(time: Duration) {
                 Fault::RestartLeader,
                 Fault::KillFollower,
                 Fault::KillAllVoters,
+                Fault::SlowLeadersDisk,
+                Fault::RollingReload,
             ]);
             let leader = await_voters(&nodes);
             faults.push((fault, clock.elapsed_ms()));

@@ -1,0 +1,300 @@
+//! Seeded sequences of ordinary operations, against a cluster and against a standalone node.
+//!
+//! Each seed is a customer, who checks, refunds, reserves, changes plan and gets overrides in four
+//! limits. Several customers share a run, whose first seed decides the reloads and restarts.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rng::Rng;
+use serde_json::{Value, json};
+use testkit::fleet::await_connected;
+use testkit::http::HttpConnection;
+use testkit::time::PATIENCE;
+use testkit::{Fleet, Node, Stopwatch, pause, process};
+
+use super::features::command;
+use super::model::{PAID, UsageModel};
+use super::{CLUSTER, VOTERS, await_voters, hosts};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+const LIMITS: [&str; 4] = ["bucket", "window", "exact-bucket", "exact-window"];
+const STORAGE: &str = "[storage]\ndir = \"{node}.data\"\n";
+const STANDALONE: &str =
+    "[listen]\nudp = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nunix = \"a.sock\"\n";
+/// The units of the small plan, and of an override.
+const SMALL: u64 = 10;
+const ESTIMATE: u64 = 40;
+/// Each export of the table reaches one host per round. In one more round, all hosts agree.
+const EXPORTS: usize = 4;
+/// All nodes hear of a round within this time, and the limit's own quota forgets it.
+const ROUND_GAP: Duration = Duration::from_millis(1_100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Row {
+    Paid,
+    Small,
+    Missing,
+}
+
+/// One seed in one limit.
+#[derive(Debug)]
+struct Customer {
+    seed: u64,
+    limit: &'static str,
+    rng: Rng,
+    /// What each host's table says, and the latest export.
+    rows: Vec<Row>,
+    exported: Row,
+    has_override: bool,
+    reservation: Option<Value>,
+    usage: UsageModel,
+    story: Vec<String>,
+}
+
+impl Customer {
+    fn new(seed: u64, limit: &'static str, hosts: usize) -> Self {
+        let mut rng = Rng::new(seed);
+        let exported = rng.one_of(&[Row::Paid, Row::Paid, Row::Missing]);
+        let (rows, usage, story) = (vec![exported; hosts], UsageModel::default(), Vec::new());
+        Self {
+            seed,
+            limit,
+            rng,
+            rows,
+            exported,
+            has_override: false,
+            reservation: None,
+            usage,
+            story,
+        }
+    }
+
+    fn has_everywhere(&self, row: Row) -> bool {
+        !self.has_override && self.rows.iter().all(|it| *it == row)
+    }
+
+    fn ask(&self, node: &Node, route: &str, mut body: Value) -> Value {
+        (body["key"], body["endpoint"]) = (self.seed.to_string().into(), self.limit.into());
+        if !route.contains("override") {
+            body["max_wait_ms"] = 1_000.into();
+        }
+        post(node, route, &body)
+    }
+
+    fn act(&mut self, nodes: &[Node]) {
+        let (host, cost) =
+            (self.rng.index(NAMES.len()) % nodes.len(), self.rng.one_of(&[1, 5, 60, 300]));
+        let (node, is_paid, choice) =
+            (&nodes[host], self.has_everywhere(Row::Paid), self.rng.below(8));
+        let step = match (choice, self.reservation.take_if(|_| choice < 4)) {
+            (_, Some(id)) => {
+                let cost = cost.min(2 * ESTIMATE);
+                assert_eq!(
+                    post(node, "commit", &json!({"id": id, "cost": cost}))["accepted"],
+                    true,
+                    "{self:#?}"
+                );
+                self.usage.add(cost.cast_signed() - ESTIMATE.cast_signed(), is_paid);
+                format!("commit {cost}")
+            }
+            (0 | 1, _) if is_paid => self.spend((nodes, host), "reserve", ESTIMATE),
+            (2, _) if self.usage.least > cost + ESTIMATE => {
+                self.ask(node, "check", json!({"op": "refund", "cost": cost}));
+                self.usage.add(-cost.cast_signed(), is_paid);
+                format!("refund {cost}")
+            }
+            (3, _) => self.switch_override(node),
+            _ => self.spend((nodes, host), "check", cost),
+        };
+        self.story.push(format!("{step} at {host} under {:?}", self.rows));
+    }
+
+    fn spend(&mut self, (nodes, host): (&[Node], usize), route: &str, cost: u64) -> String {
+        let mut answer = self.ask(&nodes[host], route, json!({"cost": cost}));
+        let (has_passed, is_paid) = (answer["allowed"] == true, self.has_everywhere(Row::Paid));
+        let is_right = match (has_passed, is_paid) {
+            (true, true) => self.usage.may_pass(cost),
+            (true, false) => !self.has_override || cost <= SMALL,
+            (false, _) => answer["reason"] != "limit" || !is_paid || self.usage.may_deny(cost),
+        };
+        assert!(is_right, "{route} of {cost}: {answer} for {self:#?}");
+        if has_passed {
+            self.usage.add(cost.cast_signed(), answer["limit"] == PAID);
+        } else if answer["reason"] != "limit" {
+            // A check that has timed out may have reached the leader.
+            self.usage.add(cost.cast_signed(), false);
+        }
+        if has_passed && route == "reserve" {
+            self.reservation = Some(answer["reservation"]["id"].take());
+        }
+        format!("{route} {cost}: {} of {}", answer["reason"], answer["limit"])
+    }
+
+    fn switch_override(&mut self, node: &Node) -> String {
+        let mut body = json!({"limit_name": self.limit});
+        self.has_override ^= true;
+        if self.has_override {
+            let (setting, quota) = lasting(self.limit, SMALL);
+            body[setting] = quota.into();
+        }
+        let route = if self.has_override { "keys/override" } else { "keys/end-override" };
+        self.ask(node, route, body);
+        route.into()
+    }
+
+    fn await_usage(&self, nodes: &[Node]) {
+        let (clock, peek) =
+            (Stopwatch::start(), |it| self.ask(it, "check", json!({"op": "peek", "cost": 0})));
+        loop {
+            let left: Vec<_> =
+                nodes.iter().map(|it| peek(it)["remaining"].as_u64().expect("a number")).collect();
+            if self.usage.explains(&left) {
+                return;
+            }
+            assert!(clock.elapsed() < 3 * PATIENCE, "{left:?} are left for {self:#?}");
+            pause(Duration::from_millis(100));
+        }
+    }
+}
+
+fn post(node: &Node, route: &str, body: &Value) -> Value {
+    let mut connection = HttpConnection::unix(&node.http_path()).expect("the node listens");
+    let answer = connection
+        .request("POST", &format!("/v1/{route}"), &[], body.to_string().as_bytes())
+        .json();
+    assert!(answer["error"].is_null(), "{route} {body}: {answer}");
+    answer
+}
+
+/// The setting and the value of a quota that does not refill during the test.
+fn lasting(limit: &str, units: u64) -> (&'static str, String) {
+    match limit.ends_with("bucket") {
+        true => ("rate", format!("{units}/365d")),
+        false => ("limit", format!("{units} per 365d")),
+    }
+}
+
+fn limits_of(host: &str) -> String {
+    let texts = LIMITS.map(|name| {
+        let own = if name.ends_with("bucket") { "rate = '10/s'" } else { "algorithm = 'fixed-window'\nlimit = '10 per 1s'" };
+        let plans = [("Paid", PAID), ("Small", SMALL)].map(|(plan, units)| {
+            let (setting, quota) = lasting(name, units);
+            format!("[[limit.plan]]\nname = '{plan}'\n{setting} = '{quota}'\n")
+        });
+        let (is_exact, plans) = (name.starts_with("exact"), plans.concat());
+        format!("[[limit]]\nname = '{name}'\nendpoint = '{name}'\n{own}\nexact = {is_exact}\ncustomers = '{host}.csv'\n{plans}")
+    });
+    texts.concat()
+}
+
+/// Gives `host` the latest export. A seed has the same row in all limits.
+fn export(fleet: &Fleet, host: usize, customers: &mut [Customer]) {
+    customers.iter_mut().for_each(|it| it.rows[host] = it.exported);
+    let listed = customers.iter().filter(|it| it.limit == LIMITS[0] && it.exported != Row::Missing);
+    let rows: Vec<_> = listed.map(|it| format!("{},{:?}\n", it.seed, it.exported)).collect();
+    hosts::put(
+        &fleet.folder().join(format!("{}.csv", NAMES[host])),
+        &format!("key,plan\nidle,Paid\n{}", rows.concat()),
+    );
+}
+
+fn await_whole(nodes: &[Node]) {
+    if nodes.len() > 1 {
+        await_connected(nodes);
+        await_voters(nodes);
+    }
+}
+
+/// Restarts a node in some rounds: in place, or from its storage.
+fn disturb(fleet: &Fleet, nodes: &mut Vec<Node>, rng: &mut Rng) -> String {
+    let (host, choice) = (rng.index(NAMES.len()) % nodes.len(), rng.below(6));
+    match choice {
+        0 => nodes[host].restart(),
+        1 => {
+            nodes.remove(host).end(rustix::process::Signal::TERM);
+            nodes.insert(host, hosts::spawn(fleet, NAMES[host]).await_ready());
+        }
+        _ => return String::new(),
+    }
+    await_whole(nodes);
+    format!("{} of {host}", if choice == 0 { "restart" } else { "stop and start" })
+}
+
+fn play(seeds: Range<u64>, size: usize) {
+    let (fleet, mut rng) = (
+        Fleet::with(&NAMES, CLUSTER, &format!("{VOTERS}{STORAGE}")),
+        Rng::new(seeds.start).fork(1),
+    );
+    if size == 1 {
+        hosts::put(&fleet.folder().join("cluster.toml"), &format!("{STANDALONE}{STORAGE}"));
+    }
+    let mut customers: Vec<_> =
+        seeds.flat_map(|seed| LIMITS.map(|it| Customer::new(seed, it, size))).collect();
+    for (host, name) in NAMES[..size].iter().enumerate() {
+        hosts::configure(&fleet, name, &limits_of(name));
+        export(&fleet, host, &mut customers);
+    }
+    let mut nodes = hosts::start(&fleet, &NAMES[..size]);
+    await_whole(&nodes);
+    for left in (0..EXPORTS).rev() {
+        let rows = &[Row::Paid, Row::Small, Row::Missing][..if left == 0 { 1 } else { 3 }];
+        let first = rng.index(NAMES.len());
+        for round in 0..=NAMES.len() {
+            customers.iter_mut().for_each(|it| it.act(&nodes));
+            pause(ROUND_GAP);
+            let mishap = disturb(&fleet, &mut nodes, &mut rng);
+            customers
+                .iter_mut()
+                .filter(|_| !mishap.is_empty())
+                .for_each(|it| it.story.push(mishap.clone()));
+            if round == 0 {
+                customers.iter_mut().for_each(|it| it.exported = it.rng.one_of(rows));
+            } else if round <= size {
+                let host = (first + round) % size;
+                export(&fleet, host, &mut customers);
+                command(&nodes[host], "reload");
+            }
+            // Two hosts compare their usage once they have the same table.
+            if round == 0 || round >= size {
+                customers
+                    .iter()
+                    .filter(|it| it.has_everywhere(Row::Paid))
+                    .for_each(|it| it.await_usage(&nodes));
+            }
+        }
+    }
+    customers
+        .iter_mut()
+        .filter(|it| it.has_override)
+        .for_each(|it| drop(it.switch_override(&nodes[0])));
+    customers.iter().for_each(|it| it.await_usage(&nodes));
+    let certain: u64 = customers.iter().map(|it| it.usage.least).sum();
+    assert!(certain > 100 * customers.len() as u64, "the seeds test too little");
+}
+
+#[test]
+fn usage_in_a_cluster_follows_the_model() {
+    play(0..10, NAMES.len());
+}
+
+#[test]
+fn usage_on_a_standalone_node_follows_the_model() {
+    play(0..10, 1);
+}
+
+#[test]
+#[ignore = "takes three minutes: scripts/long sequences"]
+fn five_hundred_new_seeds_follow_the_model() {
+    let first = testkit::time::unix_ms();
+    process::report(&format!("seeds from {first}, 25 in each run"));
+    std::thread::scope(|scope| {
+        for (lane, size) in
+            (first..first + 500).step_by(125).flat_map(|it| [(it, 1), (it, NAMES.len())])
+        {
+            scope.spawn(move || {
+                (lane..lane + 125).step_by(25).for_each(|it| play(it..it + 25, size));
+            });
+        }
+    });
+}
