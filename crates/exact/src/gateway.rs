@@ -33,6 +33,9 @@ pub(crate) struct Gateway<'c> {
     leader: Option<Leader>,
     group: Option<u64>,
     in_flight: VecDeque<SentTakes>,
+    /// No request waits for these any more. But a deposed leader may still decline them, and their
+    /// debits and settlements then go to the next one.
+    at_former: VecDeque<SentTakes>,
     next_id: u64,
     /// The start of the process, or the end of its last pause.
     listening_ns: u64,
@@ -66,6 +69,7 @@ impl<'c> Gateway<'c> {
             leader: None,
             group: None,
             in_flight,
+            at_former: VecDeque::new(),
             next_id,
             listening_ns: now_ns,
             looked_ns: now_ns,
@@ -105,14 +109,20 @@ impl<'c> Gateway<'c> {
     }
 
     pub(crate) fn handle_taken(&mut self, from: &str, id: u64, outcome: TakesOutcome) {
-        let at = self.in_flight.iter().position(|it| it.id == id && *it.to.name == *from);
-        let Some(sent) = at.and_then(|at| self.in_flight.remove(at)) else { return };
+        let remove = |list: &mut VecDeque<SentTakes>| {
+            list.remove(list.iter().position(|it| it.id == id && *it.to.name == *from)?)
+        };
+        let Some(sent) = remove(&mut self.in_flight).or_else(|| remove(&mut self.at_former)) else {
+            return;
+        };
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
         let mut answers = match outcome {
             TakesOutcome::Declined => return self.put_back(sent),
             TakesOutcome::Uncertain => Vec::new().into_iter(),
             TakesOutcome::Committed(answers) => {
-                self.measure(now_ns - sent.at_ns);
+                if self.leader.as_ref() == Some(&sent.to) {
+                    self.measure(now_ns - sent.at_ns);
+                }
                 answers.into_iter()
             }
         };
@@ -136,7 +146,7 @@ impl<'c> Gateway<'c> {
     /// Ends the calls that await their answer, when the node stops.
     pub(crate) fn give_up(self) {
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
-        let calls = self.in_flight.into_iter().flat_map(|it| it.calls);
+        let calls = self.in_flight.into_iter().chain(self.at_former).flat_map(|it| it.calls);
         calls.for_each(|call| limiter.finish_call(now_ns, call, None));
     }
 
@@ -162,7 +172,10 @@ impl<'c> Gateway<'c> {
         self.follow_roster();
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
         let patience_ns = self.context.ticks_ns(PATIENCE_TICKS);
-        while let Some(sent) = self.in_flight.pop_front_if(|it| now_ns - it.at_ns > patience_ns) {
+        let pop = |list: &mut VecDeque<SentTakes>| {
+            list.pop_front_if(|it| now_ns - it.at_ns > patience_ns)
+        };
+        while let Some(sent) = pop(&mut self.in_flight).or_else(|| pop(&mut self.at_former)) {
             sent.calls.into_iter().for_each(|call| limiter.finish_call(now_ns, call, None));
         }
         if !self.may_send() {
@@ -202,21 +215,21 @@ impl<'c> Gateway<'c> {
             self.note_group(group);
         }
         if leader != self.leader {
-            self.change_leader(now_ns, leader);
+            self.change_leader(leader);
         }
     }
 
-    fn change_leader(&mut self, now_ns: u64, leader: Option<Leader>) {
+    fn change_leader(&mut self, leader: Option<Leader>) {
         let limiter = self.context.host.limiter();
         if let Some(leader) = &leader {
             tracing::info!(target: LOG_TARGET, leader = &*leader.name, "exact limits have a leader");
             for sent in std::mem::take(&mut self.in_flight) {
                 match sent.to == *leader {
                     true => self.in_flight.push_back(sent),
-                    false => sent
-                        .calls
-                        .into_iter()
-                        .for_each(|call| limiter.finish_call(now_ns, call, None)),
+                    false => {
+                        sent.calls.iter().for_each(Call::end_wait);
+                        self.at_former.push_back(sent);
+                    }
                 }
             }
             limiter

@@ -46,7 +46,7 @@ struct LogContents {
     entries: VecDeque<LogEntry>,
     /// The memory of the entries that have come since [`LogView::take_growth`].
     growth_bytes: u64,
-    is_syncing: bool,
+    open_write: Option<u64>,
 }
 
 impl Log {
@@ -67,9 +67,9 @@ impl Log {
         let (mut frame, offset) = (Vec::new(), self.end);
         append_frame(&mut frame, &records);
         self.end += frame.len() as u64;
-        self.view.contents.lock().is_syncing = true;
+        self.view.contents.lock().open_write = Some(offset);
         let written = self.folder.write(Self::FILE, offset, frame.into()).await;
-        self.view.contents.lock().is_syncing = false;
+        self.view.contents.lock().open_write = None;
         written.and_then(|()| self.view.apply(records))
     }
 
@@ -116,9 +116,9 @@ impl LogView {
         self.contents.lock().last()
     }
 
-    /// Whether a write waits for the disk.
-    pub(crate) fn is_syncing(&self) -> bool {
-        self.contents.lock().is_syncing
+    /// The offset of the write that waits for the disk, if any.
+    pub(crate) fn open_write(&self) -> Option<u64> {
+        self.contents.lock().open_write
     }
 
     /// Makes a former leader stand again. The engine would let it go on in its term.

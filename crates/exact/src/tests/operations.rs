@@ -143,3 +143,25 @@ fn a_new_algorithm_goes_from_host_to_host_in_any_order_and_admits_both_quotas_at
         });
     }
 }
+
+/// The node gave up its calls as soon as it heard of the next leader.
+#[test]
+fn a_refund_that_a_deposed_leader_declines_goes_to_the_next() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 5);
+        // The refund waits behind a check whose commit never ends.
+        fleet.world().machines[leader].is_disk_hung = true;
+        tokio::spawn(fleet.check(leader, (0, 1), 1));
+        sleep_ms(10).await;
+        fleet.refund(ASKER, 0);
+        sleep_ms(10).await;
+        fleet.pause(leader);
+        fleet.leader_after(leader).await;
+        sleep_ms(300).await;
+        fleet.start(leader);
+        sleep_ms(3_000).await;
+        assert_eq!(fleet.passes(ASKER, 0, 5).await, 1);
+    });
+}

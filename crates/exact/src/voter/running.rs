@@ -13,10 +13,13 @@ use crate::context::{Context, encode};
 use crate::engine::{self, Log, LogView, Machine, MachineState, Network, OpenCalls, Raft};
 use crate::rules::{CLOCK_SPREAD_NS_MAX, Rules};
 
-/// A leader that no majority has confirmed for this many ticks takes no more checks.
-const CONFIRMED_TICKS: u32 = 10;
-/// If it was waiting for its disk then, it stays quiet for this many, which suffice for an election.
-/// A disk that is only slow would otherwise let it lead again just before that.
+/// A leader that no majority has confirmed for this many ticks takes no more checks. The engine
+/// reports nothing during a sync, so this allows for two commits of two syncs each.
+const CONFIRMED_TICKS: u32 = 18;
+/// A leader gives way once a write takes this many ticks, which is twice what the manual allows.
+const WRITE_TICKS: u32 = 8;
+/// It then stays quiet for this many, which suffice for an election. A disk that is only slow would
+/// otherwise let it lead again just before that.
 const YIELD_TICKS: u32 = 30;
 
 pub(super) type Metrics = RaftMetrics<u64, BasicNode>;
@@ -42,6 +45,8 @@ struct Confirmation {
     at_ns: u64,
     /// See [`YIELD_TICKS`].
     yields_until_ns: u64,
+    /// The last result of [`LogView::open_write`], and since when it has been the same.
+    write: (Option<u64>, u64),
 }
 
 impl Voter {
@@ -65,6 +70,7 @@ impl Voter {
                 term: None,
                 at_ns: 0,
                 yields_until_ns: 0,
+                write: (None, 0),
             }),
             raft,
             log: view,
@@ -79,7 +85,7 @@ impl Voter {
 
     /// The term in which this voter leads right now.
     pub(super) fn leadership(&self) -> Option<u64> {
-        let (Confirmation { metrics, term, at_ns, yields_until_ns }, now_ns) =
+        let (Confirmation { metrics, term, at_ns, yields_until_ns, write }, now_ns) =
             (&mut *self.confirmation.lock(), self.context.host.now_ns());
         let metrics = metrics.borrow_and_update();
         let now_term = (metrics.state == ServerState::Leader).then_some(metrics.current_term);
@@ -89,7 +95,9 @@ impl Voter {
             *at_ns = now_ns.saturating_sub(ms.saturating_mul(1_000_000)).max(*at_ns);
         }
         let is_confirmed = now_ns.saturating_sub(*at_ns) < self.context.ticks_ns(CONFIRMED_TICKS);
-        if !is_confirmed && self.log.is_syncing() {
+        if write.0 != self.log.open_write() {
+            *write = (self.log.open_write(), now_ns);
+        } else if write.0.is_some() && now_ns - write.1 >= self.context.ticks_ns(WRITE_TICKS) {
             *yields_until_ns = now_ns + self.context.ticks_ns(YIELD_TICKS);
         }
         let is_fit = is_confirmed && now_ns >= *yields_until_ns;

@@ -61,15 +61,20 @@ impl Call {
     pub(crate) fn answer(self, taken: Vec<TakenBucket>) {
         self.slot.lock().taken = Some(taken);
     }
-}
 
-impl Drop for Call {
-    fn drop(&mut self) {
+    /// Lets its request go on, with or without an answer.
+    pub fn end_wait(&self) {
         let mut slot = self.slot.lock();
         slot.has_ended = true;
         let waiter = slot.waiter.take();
         drop(slot);
         waiter.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        self.end_wait();
     }
 }
 

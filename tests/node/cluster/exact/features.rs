@@ -256,16 +256,15 @@ fn a_standalone_node_accepts_the_setting_and_validate_warns() {
 /// What waited for a leader ended with the old process.
 #[test]
 fn a_restart_keeps_the_debits_that_wait_for_a_leader() {
-    let (_fleet, mut nodes) = start(&exact("quota", "rate = \"1000/365d\""));
-    nodes[..2].iter().for_each(Node::suspend);
-    wait_until("no leader", PATIENCE, || nodes[ASKER].status()["exact"]["leader"].is_null());
+    let (fleet, mut nodes) = start(&exact("quota", "rate = \"1000/365d\""));
+    nodes[..2].iter().for_each(|it| it.signal(rustix::process::Signal::KILL));
+    wait_until("no leader", PATIENCE, || nodes[ASKER].status()["exact"]["isolated"] == true);
     assert!(
         decide(&nodes[ASKER], check("/quota", "ann").with_op(Op::Debit).with_cost(300)).allowed
     );
     nodes[ASKER].restart();
-    nodes[..2].iter().for_each(|it| it.signal(rustix::process::Signal::CONT));
-    await_voters(&nodes);
-    await_left(&nodes[0], "/quota", "ann", 700);
+    nodes[0] = fleet.spawn(NAMES[0]).await_ready();
+    await_left(&nodes[2], "/quota", "ann", 700);
 }
 
 /// Each commit left a mark for an hour, and a table that was half full returned no units.
