@@ -7,7 +7,7 @@
 //! |---|---|
 //! | most peers have a queue | waits for them |
 //! | one peer is slow | follows after a fixed gap, so a sick host cannot stop the others |
-//! | checks have lately waited for peers | is small, and leaves them a short gap |
+//! | checks have lately waited for peers, or the tables overflow | is small, and leaves them a short gap |
 //! | otherwise | follows at once, so that the steps share their wake-ups |
 
 use super::replication::Replication;
@@ -24,20 +24,26 @@ const SMALL_STEP_DELTAS: usize = 256;
 const LASTING_NS: u64 = 50 * MS;
 /// A slow peer gets one step in this time from all members together: 100,000 deltas a second.
 const SLOW_GAP_NS: u64 = 10 * MS;
-/// For this long after a deferred check, further ones are likely.
-const LATELY_NS: u64 = 10 * SECOND;
+/// For this long after a deferred check, further ones are likely. Small steps cost a busy member
+/// about a tenth more CPU time, so they end soon.
+const LATELY_NS: u64 = 2 * SECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct FlowControl {
     round_ns: u64,
+    /// Whether the node has dropped usage since the round before, and the counter that shows it. New
+    /// keys then take the peers longest.
+    overflows: bool,
+    gaps: u64,
     last_step_ns: u64,
     gap_ns: u64,
     pub(super) step_deltas: usize,
 }
 
 impl FlowControl {
-    pub(super) fn begin_round(&mut self, now_ns: u64) {
-        self.round_ns = now_ns;
+    pub(super) fn begin_round(&mut self, cx: &NodeContext) {
+        let gaps = cx.limiter.replica().gap_changes(cx.now_ns);
+        (self.round_ns, self.overflows, self.gaps) = (cx.now_ns, gaps != self.gaps, gaps);
     }
 
     pub(super) fn note_step(&mut self, now_ns: u64) {
@@ -66,7 +72,7 @@ impl FlowControl {
             (u64::MAX, 0)
         } else if has_slow_peer {
             (SLOW_GAP_NS * members.reachable().len() as u64, STEP_DELTAS)
-        } else if is_awaited && has_time {
+        } else if (is_awaited || self.overflows) && has_time {
             (budget_gap_ns(members.size()) / 4, SMALL_STEP_DELTAS)
         } else {
             (0, STEP_DELTAS)

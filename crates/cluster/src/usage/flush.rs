@@ -52,7 +52,7 @@ impl FlushSchedule {
             // An unfinished round continues as the new one.
             if self.round_from.is_none() {
                 self.round_from = Some(StorePart::START);
-                self.flow.begin_round(cx.now_ns);
+                self.flow.begin_round(cx);
             }
         }
         is_due
