@@ -170,6 +170,14 @@ impl Saver<'_> {
         self.history.with(History::mark_unsaved);
     }
 
+    /// Gives a member a gap, because its loaded history may claim usage that its buckets lack.
+    pub fn note_loss(&self, now_ns: u64, unix_ns: u64) {
+        if self.plan.lock_at(now_ns, 0).group().is_some() {
+            let end_ns = unix_ns.saturating_add(self.plan.lifetime_ns);
+            self.history.with(|history| history.extend_gap(now_ns, end_ns));
+        }
+    }
+
     /// Loads `pieces`. The buckets must be loaded first. Loading all origins before any row saves
     /// the memory of the rows that were dropped since.
     pub fn load_history(&self, now_ns: u64, pieces: &[SavedHistory]) {

@@ -15,7 +15,8 @@ use self::origins::OriginTable;
 pub(crate) use self::tail::sum_rows;
 use self::tail::{PackedRow, TailPart};
 use crate::model::{
-    BucketId, OriginVersion, PARTS, SavedHistory, TailRow, VersionVector, part_of, segment_end,
+    BucketId, GAP_ORIGIN, OriginVersion, PARTS, SavedHistory, TailRow, VersionVector, part_of,
+    segment_end,
 };
 
 /// The tail may take this fraction of the memory of the tables, on top of them.
@@ -144,6 +145,16 @@ impl History {
         for (origin, version) in theirs.0.iter().filter(|(_, it)| it.active_ns >= since_ns) {
             self.origins.join(parts, *origin, *version);
         }
+    }
+
+    /// Makes the gap last until the Unix time `end_ns` at least, and returns its end.
+    pub(crate) fn extend_gap(&mut self, now_ns: u64, end_ns: u64) -> u64 {
+        if end_ns > self.origins.version(GAP_ORIGIN).gap_end_ns() {
+            // This marks the origin for the journal.
+            self.origins.clear(GAP_ORIGIN);
+            self.origins.load(GAP_ORIGIN, &[(0, OriginVersion::from_gap(now_ns, end_ns))]);
+        }
+        self.origins.version(GAP_ORIGIN).gap_end_ns()
     }
 
     fn purge(&mut self) {

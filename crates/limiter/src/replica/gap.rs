@@ -1,7 +1,7 @@
 //! Keeps a node that has dropped usage from claiming to be complete. See [`GAP_ORIGIN`].
 
 use super::handle::Replica;
-use crate::model::{Freshness, GAP_ORIGIN, OriginVersion, VersionVector};
+use crate::model::{Freshness, GAP_ORIGIN, VersionVector};
 use crate::store::Filling;
 
 impl Replica<'_> {
@@ -54,12 +54,7 @@ impl Replica<'_> {
             let is_enforced =
                 |rule_number| self.plan.rule(rule_number).is_some_and(|it| !it.shadow);
             let end_ns = self.sync.take_gap_end_ns(is_enforced).map_or(end_ns, |it| it.max(end_ns));
-            if end_ns > history.origins.version(GAP_ORIGIN).gap_end_ns() {
-                // This marks the origin for the journal.
-                history.origins.clear(GAP_ORIGIN);
-                history.origins.load(GAP_ORIGIN, &[(0, OriginVersion::from_gap(now_ns, end_ns))]);
-            }
-            history.origins.version(GAP_ORIGIN).gap_end_ns()
+            history.extend_gap(now_ns, end_ns)
         })
     }
 }

@@ -142,14 +142,6 @@ pub fn frames(file: &[u8]) -> impl Iterator<Item = (usize, usize, FrameHead)> {
     })
 }
 
-/// Whether `rest` can be the beginning of a frame whose write a crash has interrupted.
-pub(super) fn is_cut_short(rest: &[u8]) -> bool {
-    rest.first_chunk::<HEAD_BYTES>().is_none_or(|head| {
-        let length = u32::from_le_bytes(field(head, 12)) as usize;
-        length <= PAYLOAD_BYTES_MAX && rest.len() < HEAD_BYTES + length
-    })
-}
-
 fn field<const N: usize>(head: &[u8; HEAD_BYTES], at: usize) -> [u8; N] {
     *head[at..].first_chunk().expect("the field lies in the head")
 }

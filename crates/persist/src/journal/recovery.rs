@@ -9,9 +9,7 @@ use wire::history::read_history;
 use wire::saved::read_saved;
 
 use super::folder::{JournalFolder, KEPT_SUFFIX};
-use super::frame::{
-    FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, is_cut_short, times_of,
-};
+use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, times_of};
 use super::writer::{JournalWriter, track};
 use crate::clocks::HostClocks;
 use crate::lists::{read_commands, read_reservations};
@@ -26,7 +24,7 @@ pub struct JournalIndex {
     frames: Vec<FramePlace>,
     /// The files with content that cannot be loaded, by index, each with the cause.
     faults: BTreeMap<usize, String>,
-    /// Frames are lost that no crash can have torn, so a commit may vouch for usage that is gone.
+    /// Frames are lost before others that are whole, so a commit may vouch for usage that is gone.
     has_hole: bool,
 }
 
@@ -37,6 +35,8 @@ struct FramePlace {
     file: usize,
     offset: u64,
     length: usize,
+    /// Damaged bytes directly precede it.
+    follows_hole: bool,
 }
 
 /// The outcome of a load.
@@ -63,10 +63,11 @@ impl JournalIndex {
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
         let mut has_hole = false;
         for (file, listed) in folder.files.iter().enumerate() {
-            let (read, mut whole) = (folder.read(listed.number, &mut bytes), 0);
+            let (read, mut whole, mut end) = (folder.read(listed.number, &mut bytes), 0, 0);
             for (offset, length, head) in frames(&bytes) {
-                places.push(FramePlace { head, file, offset: offset as u64, length });
-                has_hole |= offset as u64 > whole;
+                let follows_hole = offset > std::mem::replace(&mut end, offset + length);
+                places.push(FramePlace { head, file, offset: offset as u64, length, follows_hole });
+                has_hole |= follows_hole;
                 whole += length as u64;
             }
             if let Err(error) = read {
@@ -76,9 +77,8 @@ impl JournalIndex {
                 has_hole = true;
                 faults.insert(file, format!("cannot be read: {error}"));
             } else if whole < listed.bytes {
-                // A commit in another file may rest on the end of this one.
-                let end = usize::try_from(whole).expect("the file is in memory");
-                has_hole |= folder.files.len() > 1 && !is_cut_short(&bytes[end..]);
+                // The commits in later files may rest on the end of this one.
+                has_hole |= file + 1 < folder.files.len();
                 let rest = listed.bytes - whole;
                 faults.insert(
                     file,
@@ -149,13 +149,12 @@ impl JournalIndex {
                 self.faults.entry(place.file).or_insert_with(|| fault.to_owned());
             }
         }
-        // No history describes buckets that were saved without one, or of which some are lost. They
-        // then fork with those of the peers, and the larger usage stays.
-        let is_whole = !self.has_hole;
+        // No history describes buckets that were saved without one. They then fork with those of the
+        // peers, and the larger usage stays.
         let is_bare = |it: &&FramePlace| !it.head.needs_commit && it.length > HEAD_BYTES;
         let bare_ns = with(FrameContent::Buckets).rfind(is_bare).map(|it| it.head.journal_ns);
         let history = with(FrameContent::Origins).chain(with(FrameContent::Rows));
-        for place in history.filter(|it| is_whole && Some(it.head.journal_ns) > bare_ns) {
+        for place in history.filter(|it| Some(it.head.journal_ns) > bare_ns) {
             let written_ns = now_ns.saturating_sub(age_ns(place));
             if let Some(pieces) = self.decode(place, |bytes| read_history(bytes, written_ns)) {
                 limiter.saver().load_history(now_ns, &pieces);
@@ -167,6 +166,9 @@ impl JournalIndex {
             {
                 limiter.ledger().load(now_ns, records, SaveScope::Lasting);
             }
+        }
+        if self.has_hole {
+            limiter.saver().note_loss(now_ns, clocks.unix_ns);
         }
         let is_unshared = own.last().is_some_and(|place| place.head.is_unshared);
         self.finish(Recovered {
@@ -182,7 +184,8 @@ impl JournalIndex {
         let mut from_ns = u64::MAX;
         places.reverse();
         places.retain(|place| {
-            if place.head.content == FrameContent::Commit {
+            // A step's origins directly precede its commit, and its buckets must not be ahead of them.
+            if place.head.content == FrameContent::Commit && !place.follows_hole {
                 let first_ns =
                     self.decode(place, |bytes| bytes.try_into().ok().map(u64::from_le_bytes));
                 from_ns = from_ns.min(first_ns.unwrap_or(u64::MAX));

@@ -217,8 +217,9 @@ fn buckets_that_an_older_release_has_added_end_the_history() {
 }
 
 /// The vector still claimed the lost usage, so the peers took these buckets in place of their own.
+/// Without any vector, they would add their tails to them a second time.
 #[test]
-fn a_damaged_frame_leaves_no_history_that_claims_more_than_the_buckets_have() {
+fn a_damaged_frame_leaves_a_gap_and_keeps_the_history() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = MemberProcess::start(dir.path(), None);
     for _ in 0..3 {
@@ -231,7 +232,10 @@ fn a_damaged_frame_leaves_no_history_that_claims_more_than_the_buckets_have() {
         let (copy, mut damaged) = (tempfile::tempdir().unwrap(), bytes.clone());
         damaged[at + length - 1] ^= 1;
         fs::write(copy.path().join(file.file_name()), damaged).unwrap();
-        let [used, rows, batches] = MemberProcess::start(copy.path(), None).counts();
-        assert!(used >= 2 && rows == batches && [0, used].contains(&batches), "frame at {at}");
+        let process = MemberProcess::start(copy.path(), None);
+        let [used, _, batches] = process.counts();
+        let has_gap = process.limiter.replica().has_gap(CLOCKS.node_ns());
+        assert!(used >= 2 && batches >= used, "frame at {at}: {used} of {batches}");
+        assert!(has_gap || (batches == used && at + length == bytes.len()), "frame at {at}");
     }
 }
