@@ -1,8 +1,8 @@
 //! Usage that a bucket's present quota cannot hold.
 //!
 //! A smaller quota cuts a level to its maximum debt, and a shorter one forgets usage early. The usage
-//! is then remembered for as long as the former quota would have counted it, and further usage adds
-//! to it. It decides nothing until the bucket has a quota that can hold it again.
+//! is then remembered for as long as the former quota would have counted it. It
+//! decides nothing until the bucket has a quota that can hold it again.
 
 use super::local::LocalBucket;
 use super::parameters::Parameters;
@@ -14,6 +14,8 @@ use crate::model::{Op, SavedUsage, When};
 const MS: u64 = 1_000_000;
 /// Usage that ends less than this much earlier is not worth remembering. Clocks differ as much.
 const TOLERANCE_NS: u64 = 2_000 * MS;
+/// Usage that ends sooner than this never takes the place of usage that lasts longer.
+const BRIEF_NS: u64 = 3_600_000 * MS;
 /// Turns the identity of a limit, or the hash of an exact bucket, into that of its remembered usage.
 pub(crate) const REMEMBERED: u64 = u64::from_le_bytes(*b"remember");
 
@@ -24,6 +26,9 @@ pub(crate) struct RememberedUsage {
     refilling: u64,
     /// The units that count until the end.
     fixed: u64,
+    /// What a shorter quota has admitted since. It is never recalled, or a temporary raise would end
+    /// in debt. Returns take it first, so that they do not free older usage.
+    interim: u64,
     /// The time from its beginning to its end.
     span_ms: u64,
     ends_ns: u64,
@@ -65,6 +70,7 @@ impl RememberedUsage {
         let usage = Self {
             refilling,
             fixed,
+            interim: 0,
             span_ms: life_ns / MS,
             ends_ns: now_ns.saturating_add(life_ns),
         };
@@ -80,23 +86,39 @@ impl RememberedUsage {
         part(self.refilling, self.life_ns(now_ns) / MS, self.span_ms)
     }
 
-    pub(crate) fn units(&self, now_ns: u64) -> u64 {
+    fn units(&self, now_ns: u64) -> u64 {
         if now_ns < self.ends_ns { self.unrefilled(now_ns).saturating_add(self.fixed) } else { 0 }
     }
 
-    /// Whether this is worth more than `other`, which contains all recent usage too.
+    /// Whether this is worth more than `other`. A bucket remembers only one.
     pub(crate) fn supersedes(&self, other: &Self, now_ns: u64) -> bool {
-        self.units(now_ns) > other.units(now_ns) && self.ends_ns > other.ends_ns
+        self.units(now_ns) > other.units(now_ns)
+            && self.life_ns(now_ns) >= other.life_ns(now_ns).min(BRIEF_NS)
     }
 
-    /// Counts `units` more, or takes them off if they are negative.
-    pub(crate) fn add(&mut self, units: i64, now_ns: u64) {
-        let rest = units.min(0).unsigned_abs().saturating_sub(self.fixed);
-        self.fixed = self.fixed.saturating_add_signed(units);
-        if rest > 0 {
-            let unrefilled = self.unrefilled(now_ns);
-            self.refilling = part(self.refilling, unrefilled.saturating_sub(rest), unrefilled);
+    fn outlasts(&self, parameters: &Parameters) -> bool {
+        self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > parameters.lifetime_ns()
+    }
+
+    /// Counts `units` more, which were spent `under` these parameters, or else under the former quota.
+    /// Negative units come off, and the result says how many there were to take.
+    pub(crate) fn add(&mut self, units: i64, under: Option<&Parameters>, now_ns: u64) -> u64 {
+        if units >= 0 {
+            let sum = if under.is_some_and(|it| self.outlasts(it)) {
+                &mut self.interim
+            } else {
+                &mut self.fixed
+            };
+            *sum = sum.saturating_add_signed(units);
+            return 0;
         }
+        let (before, mut rest) = (self.unrefilled(now_ns), units.unsigned_abs());
+        let mut after = before;
+        for sum in [&mut self.interim, &mut self.fixed, &mut after] {
+            (*sum, rest) = (sum.saturating_sub(rest), rest.saturating_sub(*sum));
+        }
+        self.refilling = part(self.refilling, after, before);
+        units.unsigned_abs() - rest
     }
 
     /// The argument of [`Self::add`] for `op` with `cost`. The present quota cuts neither.
@@ -133,13 +155,11 @@ impl RememberedUsage {
     /// The test is for all that it was at first, so that its last days do not return to a small quota.
     fn suits(&self, bucket: &LocalBucket<'_>) -> bool {
         let (parameters, reading) = (bucket.parameters, bucket.read());
-        let is_within = |ns: u64, most_ns: u64| ns <= most_ns.saturating_add(TOLERANCE_NS);
         // A level that refills faster only because it is larger forgets nothing.
         let lasts = parameters.level().is_some()
-            || is_within(self.life_ns(bucket.now.ns), reading.reset_after.to_ns());
-        lasts
-            && is_within(self.span_ms.saturating_mul(MS), parameters.lifetime_ns())
-            && self.refilling <= parameters.debit_max()
+            || self.life_ns(bucket.now.ns).saturating_sub(TOLERANCE_NS)
+                <= reading.reset_after.to_ns();
+        lasts && !self.outlasts(parameters) && self.refilling <= parameters.debit_max()
     }
 
     /// What stays remembered after [`Self::recall`]: all, if it exceeds the maximum debt. A sliding
@@ -194,18 +214,19 @@ impl RememberedUsage {
 
     /// Describes it for a journal or the voters' table.
     pub(crate) fn save(&self, now_ns: u64) -> SavedUsage {
-        let (left_ns, units) = (self.life_ns(now_ns), [self.refilling, self.fixed, 0]);
+        let (left_ns, units) = (self.life_ns(now_ns), [self.refilling, self.fixed, self.interim]);
         SavedUsage::Window { start_ms: 0, length_ms: self.span_ms, left_ns, units }
     }
 
     /// The inverse of [`Self::save`], unless the usage has ended.
     pub(crate) fn load((saved, age_ns): (&SavedUsage, u64), now_ns: u64) -> Option<Self> {
-        let SavedUsage::Window { length_ms, left_ns, units: [refilling, fixed, _], .. } = *saved
+        let SavedUsage::Window { length_ms, left_ns, units: [refilling, fixed, interim], .. } =
+            *saved
         else {
             return None;
         };
         let ends_ns = now_ns.saturating_add(left_ns.checked_sub(age_ns)?);
-        Some(Self { refilling, fixed, span_ms: length_ms, ends_ns })
+        Some(Self { refilling, fixed, interim, span_ms: length_ms, ends_ns })
     }
 }
 

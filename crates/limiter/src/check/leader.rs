@@ -187,7 +187,7 @@ impl LoadedBucket {
 
     fn add_remembered(&self, units: i64, table: &mut dyn ExactTable) {
         if let Some(mut usage) = self.remembered(table) {
-            usage.add(units, self.now.ns);
+            usage.add(units, Some(&self.parameters), self.now.ns);
             self.remember(usage, table);
         }
     }

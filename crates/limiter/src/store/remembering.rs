@@ -2,7 +2,7 @@
 
 use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
-use super::shard::Shard;
+use super::shard::{OpenBucket, Shard};
 use crate::algorithm::{Counter, Now};
 use crate::bucket::{BucketUsage, Footprint, LocalBucket, Parameters, RememberedUsage, UsageParts};
 use crate::counters::RuleEvent;
@@ -129,18 +129,45 @@ impl LockedShard<'_> {
     }
 
     /// Adds `units` to the remembered usage of `id`, if it has any. Returns by how many it has fallen.
-    #[inline(always)]
     pub(crate) fn add_remembered(&mut self, id: BucketId, units: i64) -> u64 {
-        if self.remembers(id) && units != 0 { self.change_remembered(id, units) } else { 0 }
+        if self.remembers(id) {
+            self.change_remembered(id, units, self.parameters_of(id).cloned().as_ref())
+        } else {
+            0
+        }
+    }
+
+    /// The same for a bucket that is open.
+    #[inline(always)]
+    pub(crate) fn add_remembered_in(&mut self, bucket: &OpenBucket<'_>, units: i64) -> u64 {
+        if self.remembers(bucket.id) {
+            self.change_remembered(bucket.id, units, bucket.parameters())
+        } else {
+            0
+        }
+    }
+
+    /// The same for the usage of a peer. While their files differ, that may still have the former quota.
+    #[inline(always)]
+    pub(crate) fn receive_remembered(&mut self, id: BucketId, units: i64) {
+        if !self.remembers(id) {
+            return;
+        }
+        if self.peers().sync.quota_log.differs(id.rule_number) && !self.has_own_parameters(id) {
+            self.change_remembered(id, units, None);
+        } else {
+            self.add_remembered(id, units);
+        }
     }
 
     #[cold]
-    fn change_remembered(&mut self, id: BucketId, units: i64) -> u64 {
-        let (mut usage, now_ns) = (*self.shard.remembered(id).expect("it has a row"), self.now.ns);
-        let before = usage.units(now_ns);
-        usage.add(units, now_ns);
-        self.shard.set_remembered(id, Some(usage));
-        before.saturating_sub(usage.units(now_ns))
+    fn change_remembered(&mut self, id: BucketId, units: i64, under: Option<&Parameters>) -> u64 {
+        let mut usage = *self.shard.remembered(id).expect("it has a row");
+        let fallen = usage.add(units, under, self.now.ns);
+        if units != 0 {
+            self.shard.set_remembered(id, Some(usage));
+        }
+        fallen
     }
 
     /// Remembers what the bucket `id` could not hold of the `saved` usage that it has just loaded.

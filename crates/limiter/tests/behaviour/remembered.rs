@@ -44,7 +44,7 @@ fn usage_outlasts_a_short_quota_and_a_restart_under_it() {
             assert_eq!(it.saver().load(now_ns, 0, &saved, LoadMode::Replace).unknown, 0);
         }
         for it in restarted.iter().chain([&limiter]) {
-            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), 93, "{name}");
+            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), 100, "{name}");
         }
     }
 }
@@ -56,6 +56,28 @@ fn a_level_that_was_cut_goes_on_refilling_at_its_former_pace() {
         let limiter = lowered(&large, &small);
         assert_eq!(submit(&limiter, START, &request(Op::Check, 1)).retry_after.to_ns(), 11 * HOUR);
         assert_eq!(left_under(&limiter, &large, START + hours * HOUR), left);
+    }
+}
+
+#[test]
+fn a_temporary_raise_leaves_no_debt_and_its_refunds_free_no_older_usage() {
+    let (daily, now_ns) = (bucket(1_000, 1_000, DAY), START + SECOND);
+    let limiter = lowered(&daily, &bucket(10_000, 10_000, SECOND));
+    assert!(submit(&limiter, now_ns, &request(Op::Check, 3_000)).allowed);
+    submit(&limiter, now_ns, &request(Op::Refund, 500));
+    assert_eq!(left_under(&limiter, &daily, now_ns + SECOND), 100);
+}
+
+/// The debt of the first throttle lasted longer, and took the place of the usage.
+#[test]
+fn a_second_throttle_is_remembered_like_the_first() {
+    let (daily, slow) = (bucket(1_000, 1_000, DAY), bucket(10, 10, 30 * DAY));
+    for second in [slow.clone(), bucket(10, 10, SECOND)] {
+        let limiter = lowered(&daily, &slow);
+        assert_eq!(left_under(&limiter, &daily, START), 100);
+        submit(&limiter, START, &request(Op::Check, 5));
+        limiter.replace(START, plan(&second)).unwrap();
+        assert_eq!(left_under(&limiter, &daily, START + 5 * SECOND), 95);
     }
 }
 

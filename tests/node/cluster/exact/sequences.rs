@@ -95,7 +95,9 @@ impl Customer {
                     true,
                     "{self:#?}"
                 );
-                self.usage.add(cost.cast_signed() - ESTIMATE.cast_signed(), is_paid);
+                // A keeper that has just restarted may settle only after the next reload.
+                let is_prompt = !self.story.last().is_some_and(|it| it.contains("start of"));
+                self.usage.add(cost.cast_signed() - ESTIMATE.cast_signed(), is_paid && is_prompt);
                 format!("commit {cost}")
             }
             (0 | 1, _) if is_paid => self.spend((nodes, host), "reserve", ESTIMATE),

@@ -254,7 +254,7 @@ impl<'p> RuleCheck<'p> {
         };
         self.committed = units;
         let shard = &mut request.shards[self.shard];
-        let fallen = shard.add_remembered(self.bucket.id, RememberedUsage::change_of(op, cost));
+        let fallen = shard.add_remembered_in(&self.bucket, RememberedUsage::change_of(op, cost));
         if let (1.., Counting::Replicated(_)) = (fallen, &self.counting) {
             shard.replicated(&mut self.bucket).return_remembered(units, fallen);
         }
