@@ -7,7 +7,8 @@
 //! |---|---|
 //! | most peers have a queue | waits for them |
 //! | one peer is slow | follows after a fixed gap, so a sick host cannot stop the others |
-//! | checks have lately waited for peers, or the tables overflow | is small, and leaves them a short gap |
+//! | the tables overflow | is small, and spreads the round evenly over the interval |
+//! | checks have lately waited for peers | is small, and leaves them a short gap |
 //! | otherwise | follows at once, so that the steps share their wake-ups |
 
 use super::replication::Replication;
@@ -36,6 +37,10 @@ pub(super) struct FlowControl {
     overflows: bool,
     gaps: u64,
     last_step_ns: u64,
+    /// The deltas of the last step, of this round so far, and of the round before.
+    last_step_len: usize,
+    round_len: usize,
+    last_round_len: usize,
     gap_ns: u64,
     pub(super) step_deltas: usize,
 }
@@ -44,10 +49,12 @@ impl FlowControl {
     pub(super) fn begin_round(&mut self, cx: &NodeContext) {
         let gaps = cx.limiter.replica().gap_changes(cx.now_ns);
         (self.round_ns, self.overflows, self.gaps) = (cx.now_ns, gaps != self.gaps, gaps);
+        self.last_round_len = std::mem::take(&mut self.round_len);
     }
 
-    pub(super) fn note_step(&mut self, now_ns: u64) {
-        self.last_step_ns = now_ns;
+    pub(super) fn note_step(&mut self, now_ns: u64, deltas: usize) {
+        (self.last_step_ns, self.last_step_len) = (now_ns, deltas);
+        self.round_len += deltas;
     }
 
     /// Returns the time of the next step, or `u64::MAX` if that waits for acknowledgements.
@@ -67,12 +74,18 @@ impl FlowControl {
         cx.limiter.sync_state().set_congested(has_slow_peer || is_congested(LASTING_NS));
         let is_awaited = replication.awaited_ns.is_some_and(|ns| cx.elapsed_ns(ns) < LATELY_NS);
         // The last quarter of the interval lets a large round end in time.
-        let has_time = cx.elapsed_ns(self.round_ns) < cx.config.sync_interval_ns / 4 * 3;
+        let span_ns = cx.config.sync_interval_ns / 4 * 3;
+        let has_time = cx.elapsed_ns(self.round_ns) < span_ns;
         (self.gap_ns, self.step_deltas) = if is_congested(0) {
             (u64::MAX, 0)
         } else if has_slow_peer {
             (SLOW_GAP_NS * members.reachable().len() as u64, STEP_DELTAS)
-        } else if (is_awaited || self.overflows) && has_time {
+        } else if self.overflows && has_time {
+            let round_len = self.last_round_len.max(self.round_len).max(1);
+            let even_ns = span_ns * self.last_step_len as u64 / round_len as u64;
+            let left_ns = (self.round_ns + span_ns).saturating_sub(self.last_step_ns);
+            (even_ns.min(left_ns), SMALL_STEP_DELTAS)
+        } else if is_awaited && has_time {
             (budget_gap_ns(members.size()) / 4, SMALL_STEP_DELTAS)
         } else {
             (0, STEP_DELTAS)

@@ -70,8 +70,8 @@ impl FlushSchedule {
         cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
         self.flow.observe(cx, members, replication);
         if let Some(from) = self.round_from.filter(|_| self.flow.step_ns() <= now_ns) {
-            self.flow.note_step(now_ns);
             self.step_round(cx, members, replication, (from, self.flow.step_deltas));
+            self.flow.note_step(now_ns, self.last_step_len);
         }
         let is_awaited = self.plan_early(cx, replication);
         if is_awaited {
