@@ -253,7 +253,7 @@ impl WindowCounter {
 
     /// The shortest wait until at most `most` ticks are missing, without further usage. `count`
     /// must be advanced to `now_ns`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn until(&self, count: &WindowCount, now_ns: u64, most: u64) -> Wait {
         if self.missing(count, now_ns) <= most {
             return Wait::ZERO;

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use rng::Rng;
 
+use super::by_owner::ByOwner;
 use crate::bucket::{Footprint, Rationing, RowKind, Space};
 use crate::model::{BucketId, BucketOwner};
 use crate::plan::{ActivePlan, Plan};
@@ -74,8 +75,8 @@ struct Resource {
     listed: i64,
     shadow: i64,
     /// What each owner has added in the margin, less what it has freed there.
-    added: BTreeMap<BucketOwner, i64>,
-    sizes: BTreeMap<BucketOwner, LimitSize>,
+    added: ByOwner<i64>,
+    sizes: ByOwner<LimitSize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -115,10 +116,10 @@ impl ShardAccounts {
             let [capacity, set_aside] =
                 [plan.space, plan.budget.listed(index)].map(|it| capacities(it)[at]);
             let part = (capacity - set_aside) / MARGIN_PART / parts;
-            let added = previous.iter().flat_map(|it| it.resources[at].added.clone());
+            let added = previous.iter().flat_map(|it| it.resources[at].added.0.clone());
             let mut sizes = previous.map(|it| it.resources[at].sizes.clone()).unwrap_or_default();
-            holdings.keys().for_each(|owner| _ = sizes.entry(*owner).or_default());
-            sizes.retain(|owner, size| {
+            holdings.keys().for_each(|owner| _ = sizes.or_default(*owner));
+            sizes.0.retain_mut(|(owner, size)| {
                 size.set(held(*owner)[at]);
                 let BucketOwner::Limit(rule_number) = *owner else { return false };
                 plan.rule(rule_number).is_some_and(|rule| rule.owner == *owner)
@@ -131,7 +132,7 @@ impl ShardAccounts {
                 part,
                 listed: held(BucketOwner::Listed)[at],
                 shadow: held(BucketOwner::Shadow)[at],
-                added: added.filter(|(owner, _)| holdings.contains_key(owner)).collect(),
+                added: ByOwner(added.filter(|(owner, _)| holdings.contains_key(owner)).collect()),
             };
             if let Some(owner) = largest_limit(holdings) {
                 resource.settle(owner, amounts(used)[at]);
@@ -167,7 +168,7 @@ impl ShardAccounts {
     }
 
     pub(super) fn note_full(&mut self, owner: BucketOwner) {
-        let sizes = self.resources.iter_mut().filter_map(|it| it.sizes.get_mut(&owner));
+        let sizes = self.resources.iter_mut().filter_map(|it| it.sizes.get_mut(owner));
         sizes.for_each(|size| size.was_full[0] = true);
     }
 
@@ -224,7 +225,7 @@ impl ShardAccounts {
     /// Charges all that `used` takes of the margin to `owner`.
     pub(super) fn charge_all(&mut self, owner: BucketOwner, used: Footprint) {
         for (resource, used) in self.resources.iter_mut().zip(amounts(used)) {
-            resource.added.clear();
+            resource.added.0.clear();
             resource.sizes.values_mut().for_each(|size| size.peaks = [size.held; 2]);
             resource.settle(owner, used);
         }
@@ -233,7 +234,7 @@ impl ShardAccounts {
     /// The owners that a load or reload has left with more than their part.
     pub(super) fn overdrawn(&self) -> Vec<BucketOwner> {
         let of = |it: &Resource| {
-            Vec::from_iter(it.added.iter().filter(|(_, added)| **added > it.part).map(|it| *it.0))
+            Vec::from_iter(it.added.0.iter().filter(|(_, added)| *added > it.part).map(|it| it.0))
         };
         self.resources.iter().flat_map(of).collect()
     }
@@ -288,7 +289,7 @@ impl Resource {
 
     fn admits(&self, owner: BucketOwner, before: i64, after: i64) -> bool {
         let is_within_part = || {
-            let added = self.added.get(&owner).copied().unwrap_or(0);
+            let added = self.added.get(owner).copied().unwrap_or(0);
             added + self.depth(after) - self.depth(before) <= self.part
                 && self.common(after) - self.overdraft() <= self.capacity - self.set_aside
         };
@@ -308,15 +309,15 @@ impl Resource {
 
     /// Whether `owner` would be within its part at `used`, if the others took back what they may.
     fn leaves_reclaimable(&self, owner: BucketOwner, used: i64) -> bool {
-        let withheld = self.sizes.get(&owner).map_or(0, |size| self.withheld_from(size));
-        let added = self.added.iter().filter(|it| *it.0 != owner).map(|it| *it.1.max(&0));
+        let withheld = self.sizes.get(owner).map_or(0, |size| self.withheld_from(size));
+        let added = self.added.0.iter().filter(|it| it.0 != owner).map(|it| it.1.max(0));
         self.common(used) + withheld - added.sum::<i64>() <= self.start + self.part
     }
 
     /// Whether `owner` is small itself, or every other limit could still grow to a part at `used`.
     fn leaves_small_limits(&self, owner: BucketOwner, used: i64) -> bool {
         let held: i64 = self.sizes.values().map(|it| it.held.min(self.part)).sum();
-        self.sizes.get(&owner).is_none_or(|it| it.held < self.part)
+        self.sizes.get(owner).is_none_or(|it| it.held < self.part)
             || self.depth(used) - self.overdraft().min(self.set_aside) <= held
     }
 
@@ -331,7 +332,7 @@ impl Resource {
             BucketOwner::Listed => self.listed += after - before,
             BucketOwner::Shadow => self.shadow += after - before,
             BucketOwner::Limit(_) => {
-                let size = self.sizes.entry(owner).or_default();
+                let size = self.sizes.or_default(owner);
                 size.set(size.held + after - before);
             }
         }
@@ -345,9 +346,9 @@ impl Resource {
 
     fn add(&mut self, owner: BucketOwner, amount: i64, used: i64) {
         if self.depth(used) == 0 {
-            self.added.clear();
+            self.added.0.clear();
         } else {
-            *self.added.entry(owner).or_default() += amount;
+            *self.added.or_default(owner) += amount;
         }
     }
 }

@@ -166,7 +166,10 @@ impl BucketTable {
     pub(super) fn insert_bare(&mut self, id: BucketId, usage: BareUsage) -> bool {
         let spent = match usage {
             BareUsage::Level(full_at) if id.rule_number != NO_LEVEL => {
-                return self.insert(TableEntry::new(id, RecordPlace::Level(full_at)));
+                let (new, has_moved) =
+                    (TableEntry::new(id, RecordPlace::Level(full_at)), self.reserve());
+                self.entries.insert_unique(id.hash, new, |entry| entry.hash);
+                return has_moved;
             }
             BareUsage::Level(full_at) => Spent::Level(full_at),
             BareUsage::Window(count) => Spent::Count(Count::Window(count)),
@@ -220,11 +223,18 @@ impl BucketTable {
     }
 
     fn insert(&mut self, new: TableEntry) -> bool {
-        let (hash, is_full) = (new.hash, self.entries.len() == self.entries.capacity());
+        let (hash, has_moved) = (new.hash, self.reserve());
+        self.entries.entry(hash, |entry| entry.hash == hash, |entry| entry.hash).insert(new);
+        has_moved
+    }
+
+    /// Makes room for one more entry. Returns whether the entries have moved.
+    #[inline(always)]
+    fn reserve(&mut self) -> bool {
+        let is_full = self.entries.len() == self.entries.capacity();
         if is_full {
             self.grow();
         }
-        self.entries.entry(hash, |entry| entry.hash == hash, |entry| entry.hash).insert(new);
         is_full
     }
 
