@@ -19,25 +19,35 @@ _HOST_AND_PORT = re.compile(r"(?:\[(?P<ipv6>.+)\]|(?P<host>[\w.-]+)):(?P<port>\d
 class Address:
     """Where a node listens."""
 
-    transport: Literal["udp", "unix", "seqpacket"]
+    transport: Literal["udp", "tcp", "tls", "unix", "seqpacket"]
     location: str
-    """A host for UDP, and a path otherwise."""
+    """A host for UDP and TCP, and a path otherwise."""
     port: int = 0
 
     def __str__(self) -> str:
-        if self.transport != "udp":
+        if not self.has_host:
             return f"{self.transport}://{self.location}"
         host = f"[{self.location}]" if ":" in self.location else self.location
-        return f"udp://{host}:{self.port}"
+        return f"{self.transport}://{host}:{self.port}"
+
+    @property
+    def is_tcp(self) -> bool:
+        """Whether the transport is TCP, with or without TLS."""
+        return self.transport in ("tcp", "tls")
+
+    @property
+    def has_host(self) -> bool:
+        """Whether the location is a host, and not a path."""
+        return self.transport == "udp" or self.is_tcp
 
     @property
     def is_name(self) -> bool:
         """Whether the host needs the system's resolver."""
-        return self.transport == "udp" and parse_ip(self.location) is None
+        return self.has_host and parse_ip(self.location) is None
 
     @property
     def is_remote(self) -> bool:
-        """Whether the node is beyond loopback, where it requires padding."""
+        """Whether this is UDP beyond loopback, where a node requires padding."""
         if self.transport != "udp":
             return False
         ip = parse_ip(self.location)
@@ -58,21 +68,27 @@ def _parse(text: str) -> Address:
     try:
         match text.split("://", 1):
             case ["udp", rest]:
-                return _parse_udp(rest)
+                return Address("udp", *_parse_host(rest))
+            case ["tcp", rest]:
+                return Address("tcp", *_parse_host(rest))
+            case ["tls", rest]:
+                return Address("tls", *_parse_host(rest))
             case ["unix", path]:
                 return Address("unix", _parse_path(path))
             case ["seqpacket", path]:
                 return Address("seqpacket", _parse_path(path))
             case [_, _]:
-                raise ValueError("the scheme is one of udp://, unix://, seqpacket://")
+                raise ValueError(
+                    "the scheme is one of udp://, tcp://, tls://, unix://, seqpacket://"
+                )
         if text.startswith(("/", "./", "../")):
             return Address("seqpacket" if text.endswith(".seq") else "unix", _parse_path(text))
-        return _parse_udp(text)
+        return Address("udp", *_parse_host(text))
     except ValueError as error:
         raise ValueError(f"`{text}` is not a valid node address: {error}") from None
 
 
-def _parse_udp(text: str) -> Address:
+def _parse_host(text: str) -> tuple[str, int]:
     match = _HOST_AND_PORT.fullmatch(text)
     if not match or not 1 <= int(match["port"]) <= 65_535:
         raise ValueError(
@@ -82,7 +98,7 @@ def _parse_udp(text: str) -> Address:
     host = match["host"] or str(ipaddress.IPv6Address(match["ipv6"]))
     # The resolver would raise this error at every call, for example for `a..b`.
     host.encode("idna")
-    return Address("udp", host, int(match["port"]))
+    return host, int(match["port"])
 
 
 def _parse_path(path: str) -> str:

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 from ._address import parse_addresses
 from ._asyncio import AsyncioDriver
-from ._codec import encode_check, encode_settlement
+from ._codec import encode_settlement
 from ._core import Core
+from ._credentials import Credentials, File
 from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
+from ._session import Dialer
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -38,8 +40,25 @@ class AsyncClient:
         *,
         timeout_s: float | None = None,
         on_silence: OnSilence = "allow",
+        token: str | None = None,
+        token_file: File | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
+        server_name: str | None = None,
     ) -> None:
-        self._core = Core(parse_addresses(addresses), timeout_s, on_silence)
+        parsed = parse_addresses(addresses)
+        credentials = Credentials(
+            parsed,
+            token=token,
+            token_file=token_file,
+            ca_file=ca_file,
+            cert_file=cert_file,
+            key_file=key_file,
+            server_name=server_name,
+        )
+        self._core = Core(parsed, timeout_s, on_silence)
+        self._dialers = {it: Dialer(it.address, credentials) for it in self._core.routes}
         self._drivers: dict[asyncio.AbstractEventLoop, AsyncioDriver] = {}
         self._trio: TrioDriver | None = None
 
@@ -100,11 +119,17 @@ class AsyncClient:
         """Keeps a reservation open for `ttl_s` from now, or else for its last time to live."""
         return await self._settle(encode_settlement("renew", reservation_id, ttl_s=ttl_s))
 
-    def fall_back(self, check: Check) -> Answer:
-        """Answers by the policy with the cause `overloaded`, for use after a `BusyError`."""
-        # An invalid check is an error under every policy.
-        encode_check(check)
-        return self._core.fall_back(check, "overloaded")
+    def fall_back(self, check: Check, error: Error | None = None) -> Answer:
+        """Answers by the policy, for use after a `BusyError` or a `CredentialError`.
+
+        The cause is `unreachable` if `error` is the latter, and otherwise `overloaded`.
+        """
+        return self._core.fall_back_after(check, error)
+
+    @property
+    def credential_fallbacks(self) -> int:
+        """How many checks the middleware or `fall_back` has decided after a `CredentialError`."""
+        return self._core.credential_fallbacks
 
     async def aclose(self) -> None:
         """Waits for this loop's settlements, and closes each connection once its calls end.
@@ -127,11 +152,11 @@ class AsyncClient:
         if (loop := _running_loop()) is None:
             from ._trio import TrioDriver
 
-            self._trio = self._trio or TrioDriver(self._core)
+            self._trio = self._trio or TrioDriver(self._core, self._dialers)
             return self._trio
         if (driver := self._drivers.get(loop)) is None:
             self._close_stale_drivers()
-            driver = self._drivers[loop] = AsyncioDriver(self._core, loop)
+            driver = self._drivers[loop] = AsyncioDriver(self._core, self._dialers, loop)
         return driver
 
     def _close_stale_drivers(self) -> None:

@@ -10,10 +10,12 @@ from typing import TYPE_CHECKING
 from ._address import parse_addresses
 from ._codec import encode_settlement
 from ._core import Core
+from ._credentials import Credentials, File
 from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
 from ._reservation import Reservation
+from ._session import Dialer
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -23,7 +25,11 @@ class Client:
     """Sends checks and blocks until the answer or the time-out.
 
     Threads may share a client, and it may be created before a fork. It connects at its first call.
-    Only the lookup of a host name can outlast the time-out.
+    Only the lookup of a UDP host and the wait for a TCP connection, up to a second, can outlast
+    the time-out.
+
+    The arguments from `token` on matter only for `tcp://` and `tls://` addresses. Each defaults to
+    a variable, such as `RLNODE_TOKEN_FILE`. A new connection reads the files again.
 
     Args:
         addresses: One address, or up to 16 in order of preference. The default is `RLNODE_ADDR`,
@@ -31,9 +37,15 @@ class Client:
         timeout_s: The wait for each frame: above 0 and at most 60 seconds. The default is 20 ms,
             which a node extends while it waits for its peers. A given time-out is fixed.
         on_silence: The answer if no node gives one: "allow", "deny" or a `LocalLimit`.
+        token: The caller's token.
+        token_file: A file whose first non-empty line is the token.
+        ca_file: The authorities of the node's certificate, as PEM. The default is the system's.
+        cert_file: The caller's certificate and its chain, as PEM.
+        key_file: The unencrypted key of that certificate, as PEM.
+        server_name: The name that the node's certificate must have, instead of the host.
 
     Raises:
-        ValueError: An argument is invalid.
+        ValueError: An argument is invalid, or a file is unusable.
     """
 
     def __init__(
@@ -42,16 +54,33 @@ class Client:
         *,
         timeout_s: float | None = None,
         on_silence: OnSilence = "allow",
+        token: str | None = None,
+        token_file: File | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
+        server_name: str | None = None,
     ) -> None:
-        self._new_core = partial(Core, parse_addresses(addresses), timeout_s, on_silence)
-        self._pool = Pool(self._new_core())
+        parsed = parse_addresses(addresses)
+        self._credentials = Credentials(
+            parsed,
+            token=token,
+            token_file=token_file,
+            ca_file=ca_file,
+            cert_file=cert_file,
+            key_file=key_file,
+            server_name=server_name,
+        )
+        self._new_core = partial(Core, parsed, timeout_s, on_silence)
+        self._pool = self._new_pool()
 
     def check(
         self, key: str | bytes, endpoint: str | bytes = "", **options: Unpack[CheckOptions]
     ) -> Answer:
         """Spends the cost if every limit admits it. The arguments are those of `Check`.
 
-        Like `peek`, `debit` and `refund`, it raises `InvalidCheckError` or `RejectedError`.
+        Like `peek`, `debit` and `refund`, it raises `InvalidCheckError`, `RejectedError` or
+        `CredentialError`.
         """
         return self.send(Check(key, endpoint, **options))
 
@@ -107,7 +136,7 @@ class Client:
         """Charges the real cost and frees the slots. An omitted unit costs what was granted.
 
         Like `release` and `renew`, it makes up to three attempts while no node answers, and raises
-        `InvalidCheckError` or `RejectedError`.
+        the errors of `check`.
         """
         return self._settle(encode_settlement("commit", reservation_id, cost))
 
@@ -118,6 +147,15 @@ class Client:
     def renew(self, reservation_id: str, ttl_s: float | None = None) -> Settled:
         """Keeps a reservation open for `ttl_s` from now, or else for its last time to live."""
         return self._settle(encode_settlement("renew", reservation_id, ttl_s=ttl_s))
+
+    def fall_back(self, check: Check, error: Error) -> Answer:
+        """Answers by the policy, with the cause `unreachable` after a `CredentialError`."""
+        return self._own_pool().core.fall_back_after(check, error)
+
+    @property
+    def credential_fallbacks(self) -> int:
+        """How many checks the middleware or `fall_back` has decided after a `CredentialError`."""
+        return self._own_pool().core.credential_fallbacks
 
     def close(self) -> None:
         """Closes the idle connections. A later call connects again."""
@@ -132,11 +170,15 @@ class Client:
     def _settle(self, record: bytes) -> Settled:
         return self._own_pool().settle(record)
 
+    def _new_pool(self) -> Pool:
+        core = self._new_core()
+        return Pool(core, {it: Dialer(it.address, self._credentials) for it in core.routes})
+
     def _own_pool(self) -> Pool:
         # A forked child must not read its parent's replies or wait for a lock of its threads.
         # `os.register_at_fork` would miss servers that fork in C.
         inherited = self._pool
         if inherited.pid != os.getpid():
-            self._pool = Pool(self._new_core())
+            self._pool = self._new_pool()
             inherited.close()
         return self._pool

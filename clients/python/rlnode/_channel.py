@@ -9,26 +9,35 @@ from ._codec import FRAME_BYTES_MAX, split_stream
 class Channel:
     """A connection to a node."""
 
-    def __init__(self, address: Address, ip: str | None = None) -> None:
-        """Connects without waiting, or raises `OSError`. A host name needs its resolved `ip`."""
+    def __init__(self, address: Address, ip: str | None = None, wait_s: float = 0) -> None:
+        """Connects, or raises `OSError`. A host name needs its resolved `ip`.
+
+        Only TCP has a handshake, and needs `wait_s`. The other transports succeed or fail at once.
+        """
         target: str | tuple[str, int]
-        if address.transport == "udp":
+        if address.has_host:
             host = ip or address.location
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            kind, target = socket.SOCK_DGRAM, (host, address.port)
+            kind = socket.SOCK_STREAM if address.is_tcp else socket.SOCK_DGRAM
+            target = host, address.port
         else:
             kind = socket.SOCK_STREAM if address.transport == "unix" else socket.SOCK_SEQPACKET
             family, target = socket.AF_UNIX, address.location
+        # Whether it takes no more frames. Replies may still arrive.
+        self.is_leaving = False
         self._transport = address.transport
         self._partial = b""
         self.socket = socket.socket(family, kind)
         try:
-            self.socket.setblocking(False)
-            # Neither UDP nor a unix socket has a handshake, so this succeeds or fails at once.
+            self.socket.settimeout(wait_s)
             self.socket.connect(target)
         except OSError:
             self.socket.close()
             raise
+
+    def seal(self, frame: bytes) -> bytes:
+        """Returns the bytes to send. Unless they are `frame` itself, they must be sent next."""
+        return frame
 
     def receive(self) -> list[bytes]:
         """Reads once, and returns the frames that are complete.
@@ -44,15 +53,6 @@ class Channel:
         frames, self._partial = split_stream(self._partial + data)
         return frames
 
-
-def resolve(address: Address, turn: int) -> str | None:
-    """Looks up a host name, and returns `None` if that fails. It may block for seconds.
-
-    Each `turn` selects the name's next IP address. IPv4 comes first, like a node's default.
-    """
-    try:
-        found = socket.getaddrinfo(address.location, address.port, type=socket.SOCK_DGRAM)
-    except OSError:
-        return None
-    ips = sorted({(family, str(target[0])) for family, _, _, _, target in found})
-    return ips[turn % len(ips)][1]
+    def leave(self) -> None:
+        """Notes that the connection must take no more frames."""
+        self.is_leaving = True

@@ -39,13 +39,15 @@ GRANT_BYTES_MAX = 53
 TRAILER = struct.Struct("<4sI")
 """What follows the records of a frame that asks for the wait that the cluster needs."""
 NOTICE_BYTES = 24
+TOKEN_BYTES_MAX = 256
 
 ERROR_TOO_SHORT = 6
 ERROR_OVERLOADED = 7
 STATUS_STARTING = 8
 
 _MAGIC, _VERSION = b"RL", 1
-_REQUEST, _REPLY, _ERROR, _NOTICE = 1, 2, 3, 4
+_REQUEST, _REPLY, _ERROR, _NOTICE, _HELLO, _WELCOME, _GOAWAY = 1, 2, 3, 4, 5, 6, 7
+_HELLO_ID = 1
 _NO_BOUND = 0xFFFF_FFFF
 _NOTICE_US_MAX = 1_000_000
 _RESERVE = 5
@@ -239,6 +241,11 @@ def encode_request(
     return HEADER.pack(_MAGIC, _VERSION, _REQUEST, size, frame_id, 0, len(records)) + body
 
 
+def encode_hello(token: bytes) -> bytes:
+    """Returns the first frame of a TCP connection."""
+    return HEADER.pack(_MAGIC, _VERSION, _HELLO, HEADER.size + len(token), _HELLO_ID, 0, 0) + token
+
+
 def padded_size(checks: Sequence[Check], extra_bytes: int = 0) -> int:
     """The size of a request that leaves room for its reply beyond loopback."""
     room = sum(
@@ -270,6 +277,20 @@ def split_stream(data: bytes) -> tuple[list[bytes], bytes]:
 def decode_id(frame: bytes) -> int:
     """The id in the header of `frame`, even if the rest is malformed."""
     return int.from_bytes(frame[8:16], "little")
+
+
+def decode_welcome(frame: bytes) -> int | None:
+    """Returns `None` for a welcome, and the code of an error frame. Raises `MalformedError`."""
+    if (frame[2], frame[3], decode_id(frame)) == (_VERSION, _WELCOME, _HELLO_ID):
+        return None
+    if isinstance(reply := decode_reply(frame, decode_answer), Rejection):
+        return reply.code
+    raise MalformedError
+
+
+def is_goaway(frame: bytes) -> bool:
+    """Whether a frame of a stream tells the client to send no more on that connection."""
+    return frame[3] == _GOAWAY
 
 
 def decode_notice(frame: bytes) -> float | None:

@@ -22,6 +22,7 @@ from ._model import (
     BusyError,
     Check,
     Cost,
+    CredentialError,
     Error,
     InvalidCheckError,
     RejectedError,
@@ -54,7 +55,8 @@ _STATUSES = {
     5: "the endpoint is too long",
     6: "an attribute is invalid",
     7: "a unit is invalid",
-    9: "the listener does not allow the operation; send refunds over loopback or a unix socket",
+    9: "the operation is not allowed; a refund needs a unix socket, or the right `refund`"
+    " and either TCP or loopback",
     10: "the fields of the reservation are missing or invalid",
 }
 
@@ -78,8 +80,14 @@ class Route:
         self.epoch = 0
         # It grows with each failed attempt, and selects among the IP addresses of a name.
         self.turn = 0
+        # Why the latest round of a TCP address has failed, if it has.
+        self.round_error: CredentialError | OSError | None = None
         self._failures = 0
         self._rng = rng
+
+    def handle_welcome(self) -> None:
+        """Ends the backoff of the calls that have given up on the round."""
+        self.round_error, self.retry_at_ns = None, 0
 
     def handle_answer(self) -> None:
         if self._failures:
@@ -95,7 +103,8 @@ class Route:
             self.is_up = False
             return
         if not self._failures:
-            log.warning("the node at `%s` does not answer (%s)", self.address, silence)
+            cause = str(self.round_error or silence)
+            log.warning("the node at `%s` does not answer (%s)", self.address, cause)
         self._failures += 1
         self.turn += 1
         if backs_off:
@@ -114,13 +123,16 @@ class Exchange:
     frame_id: int
     frame: bytes
     wait_s: float
-    # Only for a reserve. It turns a reply that no caller has seen into the frame that releases it.
-    undo: Callable[[bytes], bytes | None] | None = None
+    # Only for a reserve. It turns a reply that no caller has seen into the order that releases it.
+    undo: "_Undo | None" = None
+    # The client reports here how long it has waited for a round before the time-out started.
+    grace_ns: int = 0
 
 
 _T = TypeVar("_T")
 Steps = Generator[Exchange, bytes | Silence, _T]
-_Outcome = list[_T | int] | codec.Rejection | Silence
+_Undo = Callable[[Route, bytes], Exchange | None]
+_Outcome = list[_T | int] | codec.Rejection | CredentialError | Silence
 
 
 @dataclass(slots=True)
@@ -133,7 +145,7 @@ class _Frame(Generic[_T]):
     decode: codec.Decoder[_T]
     # The room that the reply needs beyond the answers to `checks`.
     extra_bytes: int = 0
-    undo: Callable[[bytes], bytes | None] | None = None
+    undo: _Undo | None = None
 
 
 class Core:
@@ -163,6 +175,7 @@ class Core:
         self._trailer = codec.encode_trailer(half_ns // 1000 if is_fixed else None)
         self._notice_bytes = 0 if is_fixed else codec.NOTICE_BYTES
         self._fallback = Fallback(on_silence)
+        self.credential_fallbacks = 0
         self._clock_ns = clock_ns
         # A random start keeps a reused UDP port from matching the replies to another client.
         self._ids = itertools.count(rng.getrandbits(63) + 1)
@@ -199,7 +212,7 @@ class Core:
         record = codec.encode_reserve(check, min_cost, ttl_s, self._max_wait_us)
         decode = partial(codec.decode_reserved, check.cost)
         frame = _Frame([check], [record], self._timeout_ns, decode, codec.GRANT_BYTES_MAX)
-        frame.undo = partial(self._release_frame, decode)
+        frame.undo = partial(self._release, decode)
         result = yield from self._route_one(frame)
         if isinstance(result, Reserved):
             return result
@@ -221,12 +234,25 @@ class Core:
         """Answers a valid check by the policy."""
         return self._fallback.answer(check, silence, self._clock_ns())
 
-    def _release_frame(self, decode: codec.Decoder[Reserved], reply: bytes) -> bytes | None:
+    def fall_back_after(self, check: Check, error: Error | None) -> Answer:
+        """Answers a check by the policy, after its call has raised `error`."""
+        # An invalid check is an error under every policy.
+        codec.encode_check(check)
+        if not isinstance(error, CredentialError):
+            return self.fall_back(check, "overloaded")
+        self.credential_fallbacks += 1
+        return self.fall_back(check, "unreachable")
+
+    def _release(
+        self, decode: codec.Decoder[Reserved], route: Route, reply: bytes
+    ) -> Exchange | None:
         match _read(reply, decode, 1):
             case [Reserved(id=str(granted))]:
                 release = codec.encode_settlement("release", granted)
-                size_min = codec.padded_size([], codec.ANSWER_BYTES_MAX)
-                return codec.encode_request(next(self._ids), [release], size_min)
+                is_tcp, frame_id = route.address.is_tcp, next(self._ids)
+                size_min = 0 if is_tcp else codec.padded_size([], codec.ANSWER_BYTES_MAX)
+                request = codec.encode_request(frame_id, [release], size_min)
+                return Exchange(route, frame_id, request, self._timeout_ns / NS_PER_S)
         return None
 
     def _pack(self, valid: Iterable[tuple[Check, bytes]]) -> Iterator[_Frame[Answer]]:
@@ -245,11 +271,11 @@ class Core:
             yield frame
 
     def _route_one(self, frame: _Frame[_T]) -> Steps[_T | Silence]:
-        """Returns the result of a frame's only record, or raises `RejectedError`."""
+        """Returns the result of a frame's only record, or raises its error."""
         outcome = yield from self._route(frame)
         if isinstance(outcome, str):
             return outcome
-        if isinstance(outcome, codec.Rejection):
+        if not isinstance(outcome, list):
             raise _frame_error(outcome)
         (result,) = outcome
         if isinstance(result, int):
@@ -268,9 +294,17 @@ class Core:
                     outcome = "unreachable" if silence in _MAY_HAVE_SPENT else silence
                     continue
             outcome = yield from self._send(route, frame)
-            if not isinstance(outcome, str) or outcome in _MAY_HAVE_SPENT or not frame.left_ns:
+            if not isinstance(outcome, str) or outcome in _MAY_HAVE_SPENT:
+                return outcome
+            if not frame.left_ns:
                 break
-        return outcome
+        return self._refusal() or outcome
+
+    def _refusal(self) -> CredentialError | None:
+        for route in self.routes:
+            if isinstance(error := route.round_error, CredentialError):
+                return CredentialError(f"cannot use the node at `{route.address}`: {error}")
+        return None
 
     def _skips(self, route: Route) -> bool:
         now_ns = self._clock_ns()
@@ -295,10 +329,11 @@ class Core:
         size_min = codec.padded_size(frame.checks, extra_bytes) if is_padded else 0
         request = codec.encode_request(frame_id, frame.records, size_min, self._trailer)
         started_ns = self._clock_ns()
-        reply = yield Exchange(route, frame_id, request, frame.left_ns / NS_PER_S, frame.undo)
+        exchange = Exchange(route, frame_id, request, frame.left_ns / NS_PER_S, frame.undo)
+        reply = yield exchange
         now_ns = self._clock_ns()
         # If this process stalls during a test, the frame still keeps its own half of the time.
-        frame.left_ns = max(frame.left_ns - (now_ns - started_ns), 0)
+        frame.left_ns = max(frame.left_ns - (now_ns - started_ns - exchange.grace_ns), 0)
 
         outcome = (
             reply if isinstance(reply, str) else _read(reply, frame.decode, len(frame.records))
@@ -319,7 +354,7 @@ class Core:
     def _results(self, checks: list[Check], outcome: _Outcome[Answer]) -> list[Answer | Error]:
         if isinstance(outcome, str):
             return [self.fall_back(check, outcome) for check in checks]
-        if isinstance(outcome, codec.Rejection):
+        if not isinstance(outcome, list):
             return [_frame_error(outcome) for _ in checks]
         return [
             result if isinstance(result, Answer) else self._undecided(check, result)
@@ -340,7 +375,9 @@ def refuse_if_busy(in_flight: int) -> None:
         )
 
 
-def _frame_error(rejection: codec.Rejection) -> RejectedError:
+def _frame_error(rejection: codec.Rejection | CredentialError) -> Error:
+    if isinstance(rejection, CredentialError):
+        return rejection
     lowest, highest = rejection.versions
     return RejectedError(
         f"the node rejected the frame with error {rejection.code};"

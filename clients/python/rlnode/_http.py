@@ -12,7 +12,7 @@ from ._address import parse_ip
 from ._codec import ATTRIBUTES_MAX
 from ._core import log
 from ._cors import CrossOriginCall, PreflightMemory
-from ._model import Answer, Check, Error, UnfitRequestError
+from ._model import Answer, Check, CredentialError, Error, UnfitRequestError
 from ._paths import routed_endpoint
 from ._responses import Headers, Refusal, refuse_answer, refuse_error
 
@@ -131,11 +131,17 @@ class Responder:
         self._clock_s = clock_s
         self._preflights = PreflightMemory()
         self._unanswered = 0
-        self._warn_at_s = clock_s()
+        self._warn_at_s = self._report_at_s = clock_s()
 
     def refuse_error(self, request: HttpRequest, error: Error) -> Refusal:
         """Returns the response to a request whose check has no answer."""
         return self._for_browser(request, refuse_error(error))
+
+    def handle_credential_error(self, error: CredentialError) -> None:
+        """Reports why the policy decides."""
+        if (now_s := self._clock_s()) >= self._report_at_s:
+            self._report_at_s = now_s + WARN_EVERY_S
+            log.error("%s; the policy for a silent node decides meanwhile", str(error))
 
     def handle_answer(self, request: HttpRequest, answer: Answer) -> Refusal | None:
         """Returns the response to send instead of running the application, if any."""

@@ -166,6 +166,10 @@ class RejectedError(Error):
     """The node rejected the check or its frame."""
 
 
+class CredentialError(Error):
+    """The node refused the client's credential, or the client does not trust the node's."""
+
+
 class BusyError(Error):
     """The caller has too many frames in flight, so the client did not send the call."""
 

@@ -1,4 +1,4 @@
-"""Runs calls on trio. Each blocks a thread, which takes one time-out at most."""
+"""Runs calls on trio. Each blocks a thread, which takes one time-out at most once connected."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,9 +6,10 @@ from typing import TypeVar
 
 import trio
 
-from ._core import Core, Steps, refuse_if_busy
+from ._core import Core, Route, Steps, refuse_if_busy
 from ._model import Settled
 from ._pool import IDLE_MAX, Pool
+from ._session import Dialer
 
 _T = TypeVar("_T")
 
@@ -16,8 +17,8 @@ _T = TypeVar("_T")
 class TrioDriver:
     """The state of a client on trio."""
 
-    def __init__(self, core: Core) -> None:
-        self._pool = Pool(core)
+    def __init__(self, core: Core, dialers: dict[Route, Dialer]) -> None:
+        self._pool = Pool(core, dialers)
         # The application's own blocking work must not delay a check.
         self._threads = trio.CapacityLimiter(IDLE_MAX)
 

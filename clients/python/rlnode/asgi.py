@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from ._async_client import AsyncClient, sleep
 from ._http import HttpRequest, Responder, choose, counted, is_counted, to_peeks
-from ._model import Answer, Attributes, BusyError, Check, Cost, Error
+from ._model import Answer, Attributes, BusyError, Check, Cost, CredentialError, Error
 from ._paths import readings, without_prefix
 from ._responses import Headers, Refusal, added_headers
 
@@ -112,6 +112,9 @@ class RateLimitMiddleware:
                     break
         except BusyError:
             return self.client.fall_back(checks[0])
+        except CredentialError as error:
+            self._responder.handle_credential_error(error)
+            return self.client.fall_back(checks[0], error)
         return answer
 
 

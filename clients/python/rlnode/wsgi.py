@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._blocking import Client
 from ._http import HttpRequest, Responder, choose, counted, is_counted, to_peeks
-from ._model import Answer, Attributes, Check, Cost, Error
+from ._model import Answer, Attributes, Check, Cost, CredentialError, Error
 from ._paths import readings
 from ._responses import Headers, Refusal, added_headers
 
@@ -93,11 +93,15 @@ class RateLimitMiddleware:
         return any(not rule.strict_slashes for rule in rules)
 
     def _ask(self, checks: list[Check]) -> Answer:
-        if len(checks) > 1:
-            checks = choose(checks, self.client.batch(to_peeks(checks)))
-        for check in checks:
-            if not (answer := self.client.send(check)):
-                break
+        try:
+            if len(checks) > 1:
+                checks = choose(checks, self.client.batch(to_peeks(checks)))
+            for check in checks:
+                if not (answer := self.client.send(check)):
+                    break
+        except CredentialError as error:
+            self._responder.handle_credential_error(error)
+            return self.client.fall_back(checks[0], error)
         return answer
 
 

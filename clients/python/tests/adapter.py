@@ -2,9 +2,9 @@
 
 Usage: adapter.py blocking|asyncio SETTINGS
 
-SETTINGS is JSON with `addresses`, `timeout_ms` and `on_silence`. Each line of the input has
-`checks`, which are one batch, or single calls at once if `concurrent` is true. Each line of the
-output has their results. A line with `reservation` instead is one reserve or settlement.
+SETTINGS is JSON with `addresses`, `timeout_ms`, `on_silence` and credentials. Each line of the
+input has `checks`, which are one batch, or single calls at once if `concurrent` is true. Each line
+of the output has their results. A line with `reservation` instead is one reserve or settlement.
 """
 
 import asyncio
@@ -15,10 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from rlnode import Answer, AsyncClient, Check, Client, Error, LocalLimit, Settled
+from rlnode import Answer, AsyncClient, Check, Client, CredentialError, Error, LocalLimit, Settled
 
 Json = dict[str, Any]
 THREADS_MAX = 64
+CREDENTIALS = ("token", "token_file", "ca_file", "cert_file", "key_file", "server_name")
 
 
 def read_checks(request: Json) -> tuple[list[Check], bool]:
@@ -52,6 +53,8 @@ def write_reservation(result: Any) -> None:
 
 
 def to_json(result: Answer | BaseException) -> Json:
+    if isinstance(result, CredentialError):
+        return {"error": "credential", "message": str(result)}
     if isinstance(result, Error):
         return {"error": str(result)}
     if isinstance(result, BaseException):
@@ -77,7 +80,10 @@ def serve_blocking(client: Client) -> None:
     with client, ThreadPoolExecutor(THREADS_MAX) as pool:
         for request in map(json.loads, sys.stdin):
             if "reservation" in request:
-                write_reservation(call_reservation(client, request["reservation"]))
+                try:
+                    write_reservation(call_reservation(client, request["reservation"]))
+                except CredentialError as error:
+                    write_results([error])
                 continue
             checks, is_concurrent = read_checks(request)
             if is_concurrent:
@@ -92,7 +98,10 @@ async def serve_asyncio(client: AsyncClient) -> None:
         # The loop keeps running between lines, as it does in a server.
         while line := await asyncio.to_thread(sys.stdin.readline):
             if "reservation" in (request := json.loads(line)):
-                write_reservation(await call_reservation(client, request["reservation"]))
+                try:
+                    write_reservation(await call_reservation(client, request["reservation"]))
+                except CredentialError as error:
+                    write_results([error])
                 continue
             checks, is_concurrent = read_checks(request)
             if is_concurrent:
@@ -107,7 +116,7 @@ def main(style: str, text: str) -> None:
     policy = settings["on_silence"]
     if isinstance(policy, dict):
         policy = LocalLimit(policy["count"], policy["period_ms"] / 1000)
-    options: Json = {"on_silence": policy}
+    options: Json = {"on_silence": policy, **{name: settings.get(name) for name in CREDENTIALS}}
     if "timeout_ms" in settings:
         options["timeout_s"] = settings["timeout_ms"] / 1000
     if style == "blocking":

@@ -5,6 +5,7 @@ A reserve gets its minimums, and every settlement succeeds.
 
 import socket
 import socketserver
+import ssl
 import struct
 import threading
 from collections import Counter
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HEADER = struct.Struct("<2sBBIQHH")
+GOAWAY = HEADER.pack(b"RL", 1, 7, 23, 0, 0, 0) + b"new"
 NEVER = 2**64 - 1
 # Tests that expect an answer wait this long, so a slow machine does not fail them.
 PATIENCE_S = 20
@@ -40,6 +42,7 @@ class Request:
     size: int
     records: list[Record]
     trailer: bytes = b""
+    connection: socket.socket | None = None
 
     @classmethod
     def parse(cls, frame: bytes) -> "Request":
@@ -55,6 +58,9 @@ class Request:
     def reply(self, *answers: bytes) -> bytes:
         body = b"".join(answers)
         return HEADER.pack(b"RL", 1, 2, HEADER.size + len(body), self.id, 0, len(answers)) + body
+
+    def welcome(self) -> bytes:
+        return HEADER.pack(b"RL", 1, 6, 23, self.id, 0, 0) + b"new"
 
     def notice(self, wait_us: int) -> bytes:
         return HEADER.pack(b"RL", 1, 4, 24, self.id, 0, 0) + struct.pack("<I", wait_us)
@@ -133,19 +139,39 @@ def echo(request: Request) -> list[bytes]:
 class FakeNode:
     """Serves one transport in threads. `respond` returns the messages that answer a request."""
 
-    def __init__(self, transport: str, folder: Path) -> None:
+    def __init__(
+        self,
+        transport: str,
+        folder: Path,
+        tls: ssl.SSLContext | None = None,
+        ip: str = "127.0.0.1",
+        port: int = 0,
+    ) -> None:
+        self.tls = tls
+        self.port = port
+        self.tokens: list[bytes] = []
+        self.greet: Callable[[Request], bytes] = Request.welcome
         self.requests: list[Request] = []
         self.respond: Callable[[Request], list[bytes]] = self.count
         self._transport = transport
         self._path = folder / ("node.seq" if transport == "seqpacket" else "node.sock")
-        self._port = 0
+        self._is_tcp = transport in ("tcp", "tls")
+        self._ip = ip
         self._usage: Counter[bytes] = Counter()
         self._connections: list[socket.socket] = []
         self.start()
 
+    def __enter__(self) -> "FakeNode":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
     @property
     def address(self) -> str:
-        return f"127.0.0.1:{self._port}" if self._transport == "udp" else str(self._path)
+        if self._is_tcp:
+            return f"{self._transport}://{self._ip}:{self.port}"
+        return f"{self._ip}:{self.port}" if self._transport == "udp" else str(self._path)
 
     @property
     def records(self) -> list[Record]:
@@ -190,10 +216,24 @@ class FakeNode:
                 node._connections.append(request)
                 return True
 
+        class Sessions(socketserver.ThreadingTCPServer):
+            allow_reuse_address = True
+            request_queue_size = 128
+
+            def get_request(self) -> tuple[socket.socket, object]:
+                stream, peer = super().get_request()
+                stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if node.tls:
+                    stream = node.tls.wrap_socket(
+                        stream, server_side=True, do_handshake_on_connect=False
+                    )
+                node._connections.append(stream)
+                return stream, peer
+
         self._server: socketserver.BaseServer
-        if self._transport == "udp":
-            self._server = Datagrams(("127.0.0.1", self._port), Handler)
-            self._port = self._server.socket.getsockname()[1]
+        if self._transport == "udp" or self._is_tcp:
+            self._server = (Sessions if self._is_tcp else Datagrams)((self._ip, self.port), Handler)
+            self.port = self._server.socket.getsockname()[1]
         else:
             self._server = Connections(str(self._path), Handler)
         self._thread = threading.Thread(target=self._server.serve_forever, args=[0.005])
@@ -209,22 +249,32 @@ class FakeNode:
     def hang_up(self) -> None:
         for connection in self._connections:
             with suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
+                # The method of a TLS socket would take the encryption from the serving thread.
+                socket.socket.shutdown(connection, socket.SHUT_RDWR)
+
+    def send_to_all(self, message: bytes) -> None:
+        for connection in self._connections:
+            connection.sendall(message)
 
     @property
     def connection_count(self) -> int:
         return len(self._connections)
 
     def _serve(self, connection: socket.socket) -> None:
+        if self._is_tcp and (hello := connection.recv(65_507)):
+            assert hello[3] == 5
+            self.tokens.append(hello[HEADER.size :])
+            connection.sendall(self.greet(Request.parse(hello)))
         pending = b""
         while data := connection.recv(65_507):
             pending += data
             while len(pending) >= max(size := int.from_bytes(pending[4:8], "little"), HEADER.size):
                 frame, pending = pending[:size], pending[size:]
-                for message in self._answer(frame):
+                for message in self._answer(frame, connection):
                     connection.sendall(message)
 
-    def _answer(self, frame: bytes) -> list[bytes]:
+    def _answer(self, frame: bytes, connection: socket.socket | None = None) -> list[bytes]:
         request = Request.parse(frame)
+        request.connection = connection
         self.requests.append(request)
         return self.respond(request)

@@ -6,13 +6,11 @@ import select
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from typing import Any
 
 import pytest
-from awaiting import Awaiting
+from awaiting import Connect
 from fake_node import PATIENCE_S, RESERVATION_ID, FakeNode, Request, echo
 
 from rlnode import Answer, AsyncClient, BusyError, Check, Client, _pool
@@ -20,25 +18,9 @@ from rlnode._address import parse_addresses
 from rlnode._channel import Channel
 from rlnode._codec import encode_check, encode_request
 
-every_transport = pytest.mark.parametrize("transport", ["udp", "unix", "seqpacket"])
-connections = pytest.mark.parametrize("transport", ["unix", "seqpacket"])
-Connect = Callable[..., Any]
-
-
-@pytest.fixture(params=["blocking", "asyncio"])
-def connect(request: pytest.FixtureRequest, node: FakeNode) -> Iterator[Connect]:
-    with ExitStack() as stack:
-
-        def connect(addresses: Any = None, timeout_s: float | None = PATIENCE_S) -> Any:
-            if request.param == "blocking":
-                return stack.enter_context(Client(addresses, timeout_s=timeout_s))
-            loop = asyncio.new_event_loop()
-            stack.callback(loop.close)
-            client = Awaiting(AsyncClient(addresses, timeout_s=timeout_s), loop)
-            stack.callback(client.aclose)
-            return client
-
-        yield connect
+every_transport = pytest.mark.parametrize("transport", ["udp", "unix", "seqpacket", "tcp", "tls"])
+streams = pytest.mark.parametrize("transport", ["unix", "tls"])
+connections = pytest.mark.parametrize("transport", ["unix", "seqpacket", "tcp", "tls"])
 
 
 @every_transport
@@ -97,11 +79,13 @@ def test_drops_replies_with_other_ids(node: FakeNode, connect: Connect) -> None:
     assert [client.check(key).limit_name for key in "abc"] == ["a", "b", "c"]
 
 
+@streams
 def test_joins_a_reply_from_single_bytes(node: FakeNode, connect: Connect) -> None:
     node.respond = lambda request: [bytes([byte]) for byte in echo(request)[0]]
     assert connect().check("a").limit_name == "a"
 
 
+@streams
 def test_recovers_from_a_garbled_stream(node: FakeNode, connect: Connect) -> None:
     client = connect()
     node.respond = lambda request: [b"HTTP/1.1 400 Bad Request\r\n\r\n"]
@@ -177,6 +161,7 @@ def test_threads_get_their_own_answers(node: FakeNode) -> None:
         assert [it.limit_name for it in pool.map(client.check, keys)] == keys
 
 
+@streams
 def test_keeps_a_bounded_number_of_connections(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -195,6 +180,7 @@ def test_keeps_a_bounded_number_of_connections(
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@streams
 def test_forked_child_opens_its_own_connection(node: FakeNode) -> None:
     with Client(timeout_s=PATIENCE_S) as client:
         client.check("a")
@@ -223,7 +209,7 @@ def test_tasks_share_a_connection_and_accept_any_order(node: FakeNode) -> None:
     assert node.connection_count <= 1
 
 
-@connections
+@pytest.mark.parametrize("transport", ["unix", "seqpacket"])
 def test_cancelled_calls_leave_a_full_socket_intact(node: FakeNode) -> None:
     may_read = threading.Event()
     node.respond = lambda request: echo(request) if may_read.wait(PATIENCE_S) else []
@@ -259,7 +245,7 @@ def test_bounds_the_frames_in_flight(node: FakeNode) -> None:
     asyncio.run(main())
 
 
-@every_transport
+@pytest.mark.parametrize("transport", ["udp", "unix", "seqpacket"])
 def test_blocked_loop_does_not_turn_replies_into_time_outs(node: FakeNode) -> None:
     replied = threading.Semaphore(0)
 
@@ -295,6 +281,7 @@ def test_stalled_thread_reads_a_reply_after_its_deadline(node: FakeNode) -> None
         assert isinstance(_pool._receive(channel, 7, deadline=0), bytes)
 
 
+@streams
 def test_one_client_serves_successive_loops(node: FakeNode) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     assert [asyncio.run(client.check("a")).remaining for _ in range(2)] == [1, 0]

@@ -74,6 +74,8 @@ class World:
         ("localhost:1", "udp://localhost:1", False),
         ("udp://edge-1:65535", "udp://edge-1:65535", True),
         ("192.0.2.1:1", "udp://192.0.2.1:1", True),
+        ("tls://edge-1:1", "tls://edge-1:1", False),
+        ("tcp://[::1]:1", "tcp://[::1]:1", False),
         ("./a.sock", "unix://./a.sock", False),
         ("/a.seq", "seqpacket:///a.seq", False),
         ("unix:///a.seq", "unix:///a.seq", False),
@@ -87,7 +89,7 @@ def test_parses_address(text: str, parsed: str, is_remote: bool) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["", "a", "a:0", "a:65536", "::1:1", "[a]:1", "a..b:1", "tcp://a:1", "/a/", "/" + "a" * 107],
+    ["", "a", "a:0", "a:65536", "::1:1", "[a]:1", "a..b:1", "ftp://a:1", "/a/", "/" + "a" * 107],
 )
 def test_refuses_address(text: str) -> None:
     with pytest.raises(ValueError, match="not a valid node address"):

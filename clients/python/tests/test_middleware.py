@@ -411,6 +411,27 @@ def test_django_example(node: FakeNode) -> None:
     ]
 
 
+@pytest.mark.parametrize("transport", ["tls"])
+@pytest.mark.parametrize(
+    ("policy", "statuses"),
+    [("allow", [200, 200]), ("deny", [503, 503]), (LocalLimit(1, 60), [200, 429])],
+)
+def test_refused_credential_is_logged_counted_and_decided_by_the_policy(
+    node: FakeNode,
+    serve: Serve,
+    policy: OnSilence,
+    statuses: list[int],
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    node.greet = lambda hello: hello.error(8)
+    call = serve(policy, prefix="/shop")
+    assert [call(Sent(target=target)).status for target in ("/", "/shop/a")] == statuses
+    assert isinstance(call, partial)
+    assert call.args[0].client.credential_fallbacks == 2
+    (report,) = (it.message for it in caplog.records if it.levelname == "ERROR")
+    assert "requires a credential" in report
+
+
 def test_readme_code_runs(node: FakeNode) -> None:
     readme = (PACKAGE / "README.md").read_text(encoding="utf-8")
     outputs = [
