@@ -20,9 +20,11 @@ const (
 	pathBytesMax = 107
 )
 
-// The transports, as package net names them.
+// The transports, as package net names them, and TLS over TCP.
 const (
 	networkUDP       = "udp"
+	networkTCP       = "tcp"
+	networkTLS       = "tls"
 	networkStream    = "unix"
 	networkSeqpacket = "unixpacket"
 )
@@ -34,12 +36,16 @@ type address struct {
 	network string
 	// target is a path, or a host and a port.
 	target string
-	// name and port are set if the host needs a lookup.
+	// name and port are set if a link needs a round: for a host name, and for any host over TCP.
 	name string
 	port uint16
-	// isRemote says that the node is beyond loopback, where it requires padding.
+	// isRemote says that the node is on UDP beyond loopback, where it requires padding.
 	isRemote bool
 }
+
+func (a address) isTCP() bool { return isTCP(a.network) }
+
+func isTCP(network string) bool { return network == networkTCP || network == networkTLS }
 
 // parseAddresses parses a list, by default that of RLNODE_ADDR.
 func parseAddresses(texts []string) ([]address, error) {
@@ -64,12 +70,14 @@ func parseAddress(text string) (address, error) {
 		switch scheme {
 		case "udp":
 			return parseUDP(rest)
+		case networkTCP, networkTLS:
+			return parseTCP(scheme, rest)
 		case "unix":
 			return parsePath(networkStream, rest)
 		case "seqpacket":
 			return parsePath(networkSeqpacket, rest)
 		}
-		return address{}, errors.New("the scheme is one of udp://, unix://, seqpacket://")
+		return address{}, errors.New("the scheme is one of udp://, tls://, tcp://, unix://, seqpacket://")
 	}
 	switch {
 	case !strings.HasPrefix(text, "/") && !strings.HasPrefix(text, "./") && !strings.HasPrefix(text, "../"):
@@ -98,6 +106,18 @@ func parseUDP(text string) (address, error) {
 		port:     uint16(port),
 		isRemote: name != "localhost",
 	}, nil
+}
+
+func parseTCP(network, text string) (address, error) {
+	a, err := parseUDP(text)
+	if err != nil {
+		return address{}, fmt.Errorf("write %s://HOST:PORT, with an IPv6 address in brackets", network)
+	}
+	if ip, err := netip.ParseAddrPort(text); err == nil {
+		a.name, a.port = ip.Addr().String(), ip.Port()
+	}
+	a.network, a.isRemote = network, false
+	return a, nil
 }
 
 func parsePath(network, path string) (address, error) {

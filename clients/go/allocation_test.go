@@ -22,6 +22,10 @@ func startThrifty(t *testing.T, network string) string {
 	replies := map[byte][]byte{1: fakenode.EncodeReply(0, answers[0]), batchSize: fakenode.EncodeReply(0, answers...)}
 	request := make([]byte, frameBytesMax)
 	reply := func() []byte {
+		if request[3] == kindHello {
+			request[3] = kindWelcome
+			return request[:headerBytes]
+		}
 		copy(replies[request[18]][8:16], request[8:16])
 		return replies[request[18]]
 	}
@@ -41,7 +45,11 @@ func startThrifty(t *testing.T, network string) string {
 		}()
 		return conn.LocalAddr().String()
 	}
-	listener, err := net.Listen(network, fakenode.SocketPath(t, network))
+	scheme, address := "", fakenode.SocketPath(t, network)
+	if network == "tcp" {
+		scheme, address = "tcp://", "127.0.0.1:0"
+	}
+	listener, err := net.Listen(network, address)
 	wantError(t, err, nil)
 	t.Cleanup(func() { listener.Close() })
 	go func() {
@@ -54,7 +62,7 @@ func startThrifty(t *testing.T, network string) string {
 			conn.Write(reply())
 		}
 	}()
-	return listener.Addr().String()
+	return scheme + listener.Addr().String()
 }
 
 func TestACheckAllocatesNothing(t *testing.T) {

@@ -18,9 +18,9 @@ type Call struct {
 // Batch makes any number of calls, in order. It packs up to 256 of them into a frame, and sends one
 // frame at a time. After a frame without an answer, the policy answers the rest.
 //
-// An invalid or rejected call gets its own Err, and does not affect the others. Batch itself
-// returns only [ErrBusy], [ErrClosed] or the error of ctx. The unfinished calls then have that
-// error too.
+// An invalid or rejected call gets its own Err, and does not affect the others. [ErrCredential] is
+// in the calls too. Batch itself returns only [ErrBusy], [ErrClosed] or the error of ctx. The
+// unfinished calls then have that error too.
 func (c *Client) Batch(ctx context.Context, calls []Call) error {
 	if err := c.beginCall(); err != nil {
 		return failCalls(calls, err)
@@ -50,7 +50,8 @@ func (c *Client) callFrame(ctx context.Context, calls []Call, silence Silence) (
 
 	var err error
 	if silence == "" && f.count > 0 {
-		if silence, err = c.deliver(ctx, f); err != nil && !errors.Is(err, ErrRejected) {
+		silence, err = c.deliver(ctx, f)
+		if err != nil && !errors.Is(err, ErrRejected) && !errors.Is(err, ErrCredential) {
 			return 0, "", err
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,13 +25,13 @@ const (
 // Options configure a [Client]. The zero value selects every default.
 type Options struct {
 	// Addresses are up to 16 nodes of one cluster, in order of preference. Examples are
-	// "127.0.0.1:7400", "udp://edge-1:7400", "/run/rlnode/rlnode.sock" and
+	// "127.0.0.1:7400", "udp://edge-1:7400", "tls://limiter:7400", "/run/rlnode/rlnode.sock" and
 	// "/run/rlnode/rlnode.seq". The default is the list in the environment variable RLNODE_ADDR,
 	// with commas between its addresses, or else "127.0.0.1:7400".
 	Addresses []string
 	// Timeout is how long a frame waits for its reply before the policy answers, up to a minute.
 	// The node may use half of it to wait for its peers. The default is 20 ms, which the node
-	// extends by the wait that it needs.
+	// extends by the wait that it needs. A call may first wait up to a second for a TCP connection.
 	//
 	// Only this time-out causes fail-over, so keep it below the deadlines of your contexts.
 	Timeout time.Duration
@@ -68,7 +68,15 @@ type Client struct {
 }
 
 // New returns a client. It connects at its first call, so the node need not be running yet.
+//
+// For tls:// and tcp:// addresses, it takes the [Credentials] from the environment.
 func New(options Options) (*Client, error) {
+	return NewWithCredentials(options, Credentials{})
+}
+
+// NewWithCredentials is like [New]. If an address is tls:// or tcp://, it reads the files of the
+// credentials, and fails if one is unusable.
+func NewWithCredentials(options Options, credentials Credentials) (*Client, error) {
 	addresses, err := parseAddresses(options.Addresses)
 	if err != nil {
 		return nil, err
@@ -98,14 +106,14 @@ func New(options Options) (*Client, error) {
 	}
 	// A random start keeps a reused UDP port from matching the replies to another client.
 	c.lastID.Store(rand.Uint64() >> 1)
+	var keys *keyring
+	if slices.ContainsFunc(addresses, address.isTCP) {
+		if keys, err = newKeyring(credentials.withEnvironment(), c.logger); err != nil {
+			return nil, err
+		}
+	}
 	for _, address := range addresses {
-		r := &route{dialer: dialer{
-			address:     address,
-			lookUp:      net.DefaultResolver.LookupNetIP,
-			onLateReply: c.releaseLateGrant,
-		}}
-		r.isPadded.Store(address.isRemote)
-		c.routes = append(c.routes, r)
+		c.routes = append(c.routes, newRoute(address, keys, c.releaseLateGrant))
 	}
 	return c, nil
 }

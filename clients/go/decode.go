@@ -2,6 +2,7 @@ package rlnode
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"math"
 	"time"
@@ -31,9 +32,8 @@ func decodeReply(records []record, frame []byte, names *nameTable) ([]record, er
 	if !isFrame(frame) {
 		return records, errMalformed
 	}
-	// An error frame has the same layout in every version.
-	if frame[3] == kindError && len(frame) >= errorBytes {
-		return records, frameError{le.Uint16(frame[20:]), frame[22], frame[23]}
+	if err := decodeRejection(frame); err != nil {
+		return records, err
 	}
 	count := int(le.Uint16(frame[18:]))
 	if !hasKind(frame, kindReply) || count == 0 || count > recordsMax {
@@ -51,6 +51,22 @@ func decodeReply(records []record, frame []byte, names *nameTable) ([]record, er
 		}
 	}
 	return records, nil
+}
+
+// decodeRejection returns a frameError for an error frame, whose layout is the same in every version.
+func decodeRejection(frame []byte) error {
+	if frame[3] == kindError && len(frame) >= errorBytes {
+		return frameError{le.Uint16(frame[20:]), frame[22], frame[23]}
+	}
+	return nil
+}
+
+// decodeWelcome takes the answer to a hello from nextFrame. Its error is errMalformed or a frameError.
+func decodeWelcome(frame []byte) error {
+	if hasKind(frame, kindWelcome) {
+		return nil
+	}
+	return cmp.Or(decodeRejection(frame), errMalformed)
 }
 
 // decodeNotice returns the time that a notice adds to the time-out of its request.

@@ -13,8 +13,6 @@ const (
 	// linksMax bounds the open links of an address. All but the newest only wait for late replies,
 	// so the dialer closes the oldest at the bound.
 	linksMax = 8
-	// lookupTimeMax ends a lookup that hangs, so that a later call can start another.
-	lookupTimeMax = 10 * time.Second
 	// receiveBufferBytes lets a UDP socket hold the replies to all calls in flight. The system
 	// may grant less.
 	receiveBufferBytes = 1 << 20
@@ -22,105 +20,84 @@ const (
 
 // A dialer owns the links to one address, and opens a new one when it needs to.
 type dialer struct {
-	address address
-	lookUp  func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	address  address
+	resolver resolver
+	keyring  *keyring
 	// onLateReply gets the replies to abandoned reserves. It must not block or keep the bytes.
 	onLateReply func(reply []byte)
+	onWelcome   func()
 
-	mu     sync.Mutex
-	links  []*link // the newest is last
-	lookup *lookup // nil unless one is running, or its result is unused
-	// turn selects among the IP addresses of a name. It grows with each link that never got a reply.
-	turn       int
+	// lifetime ends the rounds and lookups when the client closes.
+	lifetime   context.Context
+	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
+
+	// Only the running round uses these fields. lastIP is that of the newest link, and mute has
+	// those of the UDP links since the last one that got a reply.
+	lastIP netip.Addr
+	mute   []netip.Addr
+
+	mu      sync.Mutex
+	links   []*link // the newest is last
+	round   *round  // nil unless one is running
+	failure error   // that of the last round that has ended
 }
 
-// A lookup resolves a host name. It has its result once done is closed.
-type lookup struct {
-	done   chan struct{}
-	cancel context.CancelFunc
-	ips    []netip.Addr
-}
-
-// exchange sends a request once, and waits for the reply with its id. It returns only the error of ctx.
+// exchange sends a request once, and waits for the reply with its id. It returns only the error of
+// ctx. The time-out of f runs from started, and grows by any wait within the grace of a round.
 func (d *dialer) exchange(
-	ctx context.Context, f *frame, id uint64, request []byte, deadline time.Time,
+	ctx context.Context, f *frame, id uint64, request []byte, started time.Time,
 ) (Silence, error) {
 	// An open link may have broken since its last use. It then sends nothing, and a new one may.
 	for range 2 {
-		l := d.connect(ctx, deadline)
+		l, r := d.open()
+		if r != nil {
+			l = r.await(ctx, f, started)
+		}
 		if l == nil {
 			break
 		}
-		if silence, err := l.exchange(ctx, f, id, request, deadline); silence != SilenceUnreachable {
+		if silence, err := l.exchange(ctx, f, id, request, started.Add(f.left)); silence != SilenceUnreachable {
 			return silence, err
 		}
 	}
 	return SilenceUnreachable, ctx.Err()
 }
 
-// connect returns a link that takes frames, or nil.
-func (d *dialer) connect(ctx context.Context, deadline time.Time) *link {
-	l, lookup := d.open()
-	if lookup == nil {
-		return l
-	}
-	// The resolver gets half of the time. A slower lookup goes on, and serves a later call.
-	timer := time.NewTimer(time.Until(deadline) / 2)
-	defer timer.Stop()
-	select {
-	case <-lookup.done:
-		if len(lookup.ips) == 0 {
-			d.forget(lookup)
-			return nil
-		}
-		l, _ = d.open()
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return l
-}
-
-// open returns the current link or a new one. If that needs an IP address first, it returns the
-// lookup to wait for.
-func (d *dialer) open() (*link, *lookup) {
+// open returns the current link, a new one, or the round to wait for. It returns neither if the
+// node is unreachable.
+func (d *dialer) open() (*link, *round) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if n := len(d.links); n > 0 && d.links[n-1].takesFrames() {
 		return d.links[n-1], nil
 	}
-	if d.address.name == "" {
-		return d.dial(d.address.target), nil
+	if d.address.name != "" {
+		if d.round == nil {
+			d.round = d.startRound()
+		}
+		return nil, d.round
 	}
-	if d.lookup == nil {
-		d.lookup = d.startLookup()
+	conn, err := dialAtOnce(d.address.network, d.address.target)
+	if err != nil {
+		return nil, nil
 	}
-	if !d.lookup.hasFound() {
-		return nil, d.lookup
-	}
-	if n := len(d.links); n > 0 && !d.links[n-1].wasAnswered() {
-		d.turn++
-	}
-	ip := d.lookup.ips[d.turn%len(d.lookup.ips)]
-	d.lookup = nil
-	l := d.dial(netip.AddrPortFrom(ip, d.address.port).String())
-	if l == nil {
-		d.turn++
-	}
-	return l, nil
+	return d.adopt(conn), nil
 }
 
-// dial needs the lock. Neither UDP nor a unix socket has a handshake, so it never waits.
-func (d *dialer) dial(target string) *link {
-	d.links = slices.DeleteFunc(d.links, (*link).isClosed)
-	conn, err := net.Dial(d.address.network, target)
-	if err != nil {
-		return nil
-	}
+// dialAtOnce opens a UDP or unix socket. Neither has a handshake, so it never waits.
+func dialAtOnce(network, target string) (net.Conn, error) {
+	conn, err := net.Dial(network, target)
 	if udp, ok := conn.(*net.UDPConn); ok {
 		// The default buffer works too, and only drops replies sooner.
 		_ = udp.SetReadBuffer(receiveBufferBytes)
 	}
+	return conn, err
+}
+
+// adopt makes a connection the newest link. It needs the lock.
+func (d *dialer) adopt(conn net.Conn) *link {
+	d.links = slices.DeleteFunc(d.links, (*link).isClosed)
 	if len(d.links) == linksMax {
 		d.links[0].close(SilenceLost)
 		d.links = slices.Delete(d.links, 0, 1)
@@ -131,39 +108,10 @@ func (d *dialer) dial(target string) *link {
 	return l
 }
 
-func (d *dialer) startLookup() *lookup {
-	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeMax)
-	l := &lookup{done: make(chan struct{}), cancel: cancel}
-	d.spawn(func() {
-		defer close(l.done)
-		defer cancel()
-		// A failure leaves no addresses, which the caller reports as an unreachable node.
-		ips, _ := d.lookUp(ctx, "ip", d.address.name)
-		for _, ip := range ips {
-			l.ips = append(l.ips, ip.Unmap())
-		}
-		// IPv4 comes first, like a node's default.
-		slices.SortFunc(l.ips, netip.Addr.Compare)
-	})
-	return l
-}
-
-func (l *lookup) hasFound() bool {
-	select {
-	case <-l.done:
-		return len(l.ips) > 0
-	default:
-		return false
-	}
-}
-
-// forget lets the next call repeat a lookup that has failed.
-func (d *dialer) forget(failed *lookup) {
+func (d *dialer) lastFailure() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.lookup == failed {
-		d.lookup = nil
-	}
+	return d.failure
 }
 
 func (d *dialer) spawn(run func()) {
@@ -176,12 +124,10 @@ func (d *dialer) spawn(run func()) {
 
 // close ends the links and goroutines. No exchange may run or follow.
 func (d *dialer) close() {
+	d.cancel()
 	d.mu.Lock()
 	for _, l := range d.links {
 		l.close(SilenceLost)
-	}
-	if d.lookup != nil {
-		d.lookup.cancel()
 	}
 	d.mu.Unlock()
 	d.goroutines.Wait()

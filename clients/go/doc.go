@@ -1,6 +1,6 @@
 // Package rlnode is a client for rlnode, a clustered rate limiter.
 //
-// A [Client] sends checks to a node over UDP or a unix socket:
+// A [Client] sends checks to a node over UDP, a unix socket, or TCP with or without TLS:
 //
 //	answer, err := client.Check(ctx, rlnode.Request{Key: "alice", Endpoint: "GET /"})
 //

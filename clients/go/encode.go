@@ -201,6 +201,14 @@ func putHeader(frame []byte, id uint64, count int) {
 	le.PutUint16(frame[18:], uint16(count))
 }
 
+// encodeHello returns the first frame of a TCP connection. The token may be empty.
+func encodeHello(token string) []byte {
+	frame := append(make([]byte, headerBytes), token...)
+	putHeader(frame, 0, 0)
+	frame[3] = kindHello
+	return frame
+}
+
 // answerRoom is the padding that the answer to a request needs beyond loopback.
 func answerRoom(r *Request) int {
 	room := answerBytesMax

@@ -13,6 +13,9 @@ var (
 	ErrTooLarge = fmt.Errorf("%w: it exceeds a frame", ErrInvalid)
 	// ErrRejected means that the node rejected the request or its frame.
 	ErrRejected = errors.New("rlnode: the node rejected the request")
+	// ErrCredential means that no node answered, and that one refused the client's [Credentials] or
+	// showed a certificate that the client does not trust.
+	ErrCredential = errors.New("rlnode: a credential was refused")
 	// ErrBusy means that the client has 1,024 calls in flight. See [Client.Fallback].
 	ErrBusy = errors.New("rlnode: too many calls are in flight; use batches or slow down")
 	// ErrClosed means that [Client.Close] was called.
@@ -29,15 +32,23 @@ func invalid(message string) error {
 }
 
 var statusMeanings = map[byte]string{
-	1:  "the operation is not supported",
-	2:  "the check has unknown flags",
-	3:  "the key is empty",
-	4:  "the key is too long",
-	5:  "the endpoint is too long",
-	6:  "an attribute is invalid",
-	7:  "a unit is invalid",
-	9:  "the listener does not allow the operation; send refunds over loopback or a unix socket",
+	1: "the operation is not supported",
+	2: "the check has unknown flags",
+	3: "the key is empty",
+	4: "the key is too long",
+	5: "the endpoint is too long",
+	6: "an attribute is invalid",
+	7: "a unit is invalid",
+	9: "the listener does not allow the operation; send refunds over loopback or a unix socket, " +
+		"or as a caller with the right `refund`",
 	10: "the fields of the reservation are missing or invalid",
+}
+
+// refusalMeanings has the error codes with which a node refuses a hello.
+var refusalMeanings = map[uint16]string{
+	8:  "requires a credential; give a token or a client certificate",
+	9:  "does not accept the token or the certificate's name; compare them with its `[[caller]]` tables",
+	10: "does not give this caller the right `check`; add it to the caller's `rights`",
 }
 
 func statusError(status byte) error {

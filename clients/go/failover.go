@@ -2,6 +2,8 @@ package rlnode
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,11 +18,21 @@ type route struct {
 	isPadded atomic.Bool
 }
 
+func newRoute(address address, keyring *keyring, onLateReply func([]byte)) *route {
+	r := &route{dialer: dialer{address: address, keyring: keyring, onLateReply: onLateReply}}
+	d := &r.dialer
+	d.resolver = resolver{lookUp: net.DefaultResolver.LookupNetIP, spawn: d.spawn}
+	d.onWelcome = r.health.handleWelcome
+	d.lifetime, d.cancel = context.WithCancel(context.Background())
+	r.isPadded.Store(address.isRemote)
+	return r
+}
+
 // probe spends nothing, whatever the limits are.
 var probe = Request{Key: "-", Costs: []Cost{{Amount: 0}}}
 
 // deliver offers a frame to each address in turn, until a node may have spent it. Without a silence
-// and an error, the frame has its records. The error is a frameError or that of ctx.
+// and an error, the frame has its records. The error is a frameError, an ErrCredential or that of ctx.
 func (c *Client) deliver(ctx context.Context, f *frame) (Silence, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
@@ -40,8 +52,16 @@ func (c *Client) deliver(ctx context.Context, f *frame) (Silence, error) {
 			}
 		}
 		silence, err = c.send(ctx, r, f)
-		if silence == "" || silence.MayHaveSpent() || f.left == 0 {
+		if silence == "" || silence.MayHaveSpent() {
 			return silence, err
+		}
+		if f.left == 0 {
+			break
+		}
+	}
+	for _, r := range c.routes {
+		if err := r.dialer.lastFailure(); errors.Is(err, ErrCredential) {
+			return "", err
 		}
 	}
 	return silence, nil
@@ -60,6 +80,7 @@ func (c *Client) test(ctx context.Context, r *route, f *frame) (Silence, error) 
 	peek := newFrame(f.left / 2)
 	defer peek.free()
 	peek.addCheck(OpPeek, &probe, 0)
+	peek.skipsGrace = c.hasRouteUp()
 
 	// If this process stalls during the test, the frame still keeps its own half of the time.
 	f.left -= peek.left
@@ -80,7 +101,7 @@ func (c *Client) test(ctx context.Context, r *route, f *frame) (Silence, error) 
 func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) {
 	isPadded, epoch, id := r.isPadded.Load(), r.health.currentEpoch(), c.lastID.Add(1)
 	started := time.Now()
-	silence, err := r.dialer.exchange(ctx, f, id, f.seal(id, c.boundMicros, isPadded), started.Add(f.left))
+	silence, err := r.dialer.exchange(ctx, f, id, f.seal(id, c.boundMicros, isPadded), started)
 	if err != nil {
 		return "", err
 	}
@@ -90,11 +111,7 @@ func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) 
 	}
 
 	if silence != "" {
-		// The only node stays in use while it is merely slow or starting.
-		backsOff := len(c.routes) > 1 || silence == SilenceUnreachable || silence == SilenceLost
-		if r.health.handleSilence(epoch, time.Now(), backsOff) {
-			c.logger.Warn("rlnode: an address is down", "address", r.dialer.address.target, "cause", silence)
-		}
+		c.handleSilence(r, epoch, silence)
 		return silence, nil
 	}
 	if r.health.handleAnswer() {
@@ -105,4 +122,18 @@ func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) 
 		return c.send(ctx, r, f)
 	}
 	return "", err
+}
+
+func (c *Client) handleSilence(r *route, epoch uint64, silence Silence) {
+	// The only node stays in use while it is merely slow or starting. Over TCP, only a round shows
+	// that it is gone.
+	isGone := silence == SilenceUnreachable || silence == SilenceLost && !r.dialer.address.isTCP()
+	if !r.health.handleSilence(epoch, time.Now(), isGone || len(c.routes) > 1) {
+		return
+	}
+	fields := []any{"address", r.dialer.address.target, "cause", silence}
+	if err := r.dialer.lastFailure(); err != nil {
+		fields = append(fields, "error", err)
+	}
+	c.logger.Warn("rlnode: an address is down", fields...)
 }

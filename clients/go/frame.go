@@ -19,6 +19,8 @@ type frame struct {
 	costCount int
 	// left is the rest of the time-out, which all addresses share.
 	left time.Duration
+	// skipsGrace says that the frame waits for a round only within its time-out.
+	skipsGrace bool
 
 	// While the frame is pending on a link, the link's lock guards these fields. The link sets
 	// reply or silence, and then signals done.
@@ -42,7 +44,7 @@ var frames = sync.Pool{New: func() any {
 func newFrame(timeout time.Duration) *frame {
 	f := frames.Get().(*frame)
 	f.request, f.count, f.replyBytes = f.request[:headerBytes], 0, headerBytes
-	f.op, f.left = 0, timeout
+	f.op, f.left, f.skipsGrace = 0, timeout, false
 	return f
 }
 

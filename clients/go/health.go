@@ -50,6 +50,13 @@ func (h *health) setTestedUntil(end time.Time) {
 	h.testedUntil = end
 }
 
+// handleWelcome ends the backoff, because a round has succeeded after its callers gave up.
+func (h *health) handleWelcome() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.retryAt = time.Time{}
+}
+
 // handleAnswer marks the address up, and reports whether that ends an outage.
 func (h *health) handleAnswer() bool {
 	h.mu.Lock()

@@ -13,6 +13,9 @@ import (
 const (
 	// After silenceMax without a reply, a new link looks for a node whose name or socket has moved.
 	silenceMax = time.Second
+	// A TCP link is left once a frame has timed out, and its node has been silent for tcpSilenceMax.
+	// That outlasts one retransmission.
+	tcpSilenceMax = 500 * time.Millisecond
 	// abandonedMax bounds the reserves whose late grants a link recognises. At the bound it forgets
 	// the oldest, whose grant then expires by itself.
 	abandonedMax = 1024
@@ -31,6 +34,7 @@ const (
 type link struct {
 	conn        net.Conn
 	network     string
+	isTCP       bool
 	onLateReply func(reply []byte)
 	// writing is a lock that a caller can stop waiting for.
 	writing chan struct{}
@@ -43,6 +47,8 @@ type link struct {
 	answered  bool
 	// silentSince is the time of the first time-out since the last reply, or zero.
 	silentSince time.Time
+	// askedAt is when a TCP link sent its first frame since the last reply, or zero.
+	askedAt time.Time
 }
 
 type linkState uint8
@@ -58,6 +64,7 @@ func newLink(conn net.Conn, network string, onLateReply func([]byte)) *link {
 	return &link{
 		conn:        conn,
 		network:     network,
+		isTCP:       isTCP(network),
 		onLateReply: onLateReply,
 		writing:     make(chan struct{}, 1),
 		pending:     make(map[uint64]*frame),
@@ -189,6 +196,8 @@ func (l *link) receive() {
 		case err != nil:
 			l.close(SilenceLost)
 			return
+		case l.isTCP && hasKind(frame, kindGoaway):
+			l.retire()
 		case l.handleFrame(frame):
 			l.onLateReply(frame)
 		}
@@ -196,6 +205,9 @@ func (l *link) receive() {
 }
 
 func (l *link) frameReader() func() ([]byte, error) {
+	if s, ok := l.conn.(*session); ok {
+		return s.nextFrame
+	}
 	if l.network == networkStream {
 		stream := bufio.NewReaderSize(l.conn, frameBytesMax)
 		return func() ([]byte, error) { return nextFrame(stream) }

@@ -85,7 +85,9 @@ func openNamed(
 ) *Client {
 	_, port, _ := net.SplitHostPort(node.Address)
 	client := open(t, options, "edge.test:"+port)
-	client.routes[0].dialer.lookUp = func(ctx context.Context, _, _ string) ([]netip.Addr, error) { return lookUp(ctx) }
+	client.routes[0].dialer.resolver.lookUp = func(ctx context.Context, _, _ string) ([]netip.Addr, error) {
+		return lookUp(ctx)
+	}
 	return client
 }
 

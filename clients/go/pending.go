@@ -16,6 +16,9 @@ func (l *link) register(f *frame, id uint64) bool {
 	}
 	f.extension, f.silence = 0, ""
 	l.pending[id] = f
+	if l.isTCP && l.askedAt.IsZero() {
+		l.askedAt = time.Now()
+	}
 	return true
 }
 
@@ -66,7 +69,7 @@ func (l *link) handleFrame(b []byte) (isLate bool) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.answered, l.silentSince = true, time.Time{}
+	l.answered, l.silentSince, l.askedAt = true, time.Time{}, time.Time{}
 	switch f := l.pending[id]; {
 	case f != nil && isNotice:
 		f.extension = wait
@@ -86,6 +89,10 @@ func (l *link) handleFrame(b []byte) (isLate bool) {
 func (l *link) handleTimeout(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.isTCP && l.askedAt.IsZero() {
+		// Something has arrived since the frame was sent.
+		return
+	}
 	if l.silentSince.IsZero() {
 		l.silentSince = now
 	}
@@ -123,9 +130,14 @@ func (l *link) close(silence Silence) {
 	l.closeIfDrained()
 }
 
+// takesFrames also retires a TCP link whose node has frozen.
 func (l *link) takesFrames() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.isTCP && !l.silentSince.IsZero() && time.Since(l.askedAt) >= tcpSilenceMax {
+		l.state = max(l.state, linkRetired)
+		l.closeIfDrained()
+	}
 	return l.state == linkOpen
 }
 

@@ -35,7 +35,7 @@ func CountLocally(count int64, period time.Duration) Policy {
 }
 
 // Fallback answers a check by the client's [Policy] without asking a node, with the cause
-// [SilenceOverloaded]. Use it after [ErrBusy].
+// [SilenceOverloaded]. Use it after [ErrBusy] or [ErrCredential].
 func (c *Client) Fallback(request Request) (Answer, error) {
 	if _, err := validateCheck(OpCheck, &request); err != nil {
 		return Answer{}, err

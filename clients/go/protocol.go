@@ -17,6 +17,9 @@ const (
 	kindReply   = 2
 	kindError   = 3
 	kindNotice  = 4
+	kindHello   = 5
+	kindWelcome = 6
+	kindGoaway  = 7
 
 	wireCheck   = 1 // The other values of Op follow in their order.
 	wireReserve = 5
@@ -65,6 +68,7 @@ const (
 	attributesMax   = 16
 	costsMax        = 4
 	nameBytesMax    = 64
+	tokenBytesMax   = 256
 	answerBytesMax  = 193
 	grantBytesMax   = grantBytes + costsMax*amountBytes
 	headersBytesMax = 644

@@ -105,6 +105,13 @@ func (c *check) ask(ctx context.Context, client *rlnode.Client) (rlnode.Answer, 
 	return first, nil
 }
 
+// fallBack answers by the client's policy, as if the node were unreachable.
+func (c *check) fallBack(client *rlnode.Client) (rlnode.Answer, error) {
+	answer, err := client.Fallback(c.request)
+	answer.Silence = rlnode.SilenceUnreachable
+	return answer, err
+}
+
 // choose returns the first reading that meets the limits of all, so that each limit counts the
 // request once. If there is none, it returns all.
 func (c *check) choose(ctx context.Context, client *rlnode.Client) []string {

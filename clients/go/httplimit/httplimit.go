@@ -11,6 +11,7 @@ package httplimit
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -48,8 +49,8 @@ type Options struct {
 	// single address such as "X-Real-Ip".
 	ProxyHeader string
 
-	// Logger gets the warnings about a silent node, and the checks that fail. The default is
-	// [slog.Default].
+	// Logger gets the warnings about a silent node or a refused credential, and the checks that
+	// fail. The default is [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -85,6 +86,7 @@ type middleware struct {
 	options    Options
 	preflights preflightMemory
 	silences   silenceCounter
+	refusals   silenceCounter
 }
 
 func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -105,12 +107,15 @@ func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Han
 
 	// A caller that hangs up must still count, because its handler would still run.
 	answer, err := check.ask(context.WithoutCancel(r.Context()), m.client)
+	if errors.Is(err, rlnode.ErrCredential) {
+		m.reportCredential(r.Context(), err, time.Now())
+		answer, err = check.fallBack(m.client)
+	} else if answer.Silence != "" {
+		m.warn(r.Context(), answer.Silence, time.Now())
+	}
 	if err != nil {
 		m.refuseError(w, r, err)
 		return
-	}
-	if answer.Silence != "" {
-		m.warn(r.Context(), answer.Silence, time.Now())
 	}
 	if !answer.Allowed || answer.Delay == rlnode.Never {
 		m.refuse(w, r, denial(&answer))

@@ -78,6 +78,23 @@ func TestThePolicyDecidesForASilentNodeAndWarns(t *testing.T) {
 	}
 }
 
+func TestARefusedCredentialIsLoggedCountedAndLeftToThePolicy(t *testing.T) {
+	node := fakenode.TCP{Greet: func(h *fakenode.Hello) { h.Reject(8) }}.Start(t, fakenode.Allow)
+	for policy, statuses := range map[rlnode.Policy][]int{
+		rlnode.Allow():                    {200, 200},
+		rlnode.Deny():                     {503, 503},
+		rlnode.CountLocally(1, time.Hour): {200, 429},
+	} {
+		s, before := startWithNode(t, Options{}, policy, node), CredentialErrors()
+		for _, status := range statuses {
+			want(t, s.serve(request("GET", "/a%2Fb")).Code, status)
+		}
+		want(t, CredentialErrors()-before, 2)
+		want(t, strings.Count(s.log.String(), "so the policy decides"), 1)
+		want(t, strings.Contains(s.log.String(), `a client certificate" requests=1`), true)
+	}
+}
+
 func TestWarnsAtOnceAndThenEveryTenSeconds(t *testing.T) {
 	var counter silenceCounter
 	var counts []int

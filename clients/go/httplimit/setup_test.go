@@ -51,7 +51,11 @@ func start(t *testing.T, options Options, decide decider) *site {
 }
 
 func startWithPolicy(t *testing.T, options Options, policy rlnode.Policy, decide decider) *site {
-	s := &site{node: fakenode.Start(t, "unix", func(f *fakenode.Frame) { f.ReplyEach(decide) })}
+	return startWithNode(t, options, policy, fakenode.Start(t, "unix", func(f *fakenode.Frame) { f.ReplyEach(decide) }))
+}
+
+func startWithNode(t *testing.T, options Options, policy rlnode.Policy, node *fakenode.Node) *site {
+	s := &site{node: node}
 	options.Logger = slog.New(slog.NewTextHandler(&s.log, nil))
 	var err error
 	s.client, err = rlnode.New(rlnode.Options{

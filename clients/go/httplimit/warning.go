@@ -3,6 +3,7 @@ package httplimit
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rlnode"
@@ -10,6 +11,20 @@ import (
 
 // warningInterval keeps an outage visible in the log without flooding it.
 const warningInterval = 10 * time.Second
+
+var credentialErrors atomic.Uint64
+
+// CredentialErrors returns how many requests the policy has decided after an [rlnode.ErrCredential],
+// in all middleware of this process. Alert when it grows, because no node counts those requests.
+func CredentialErrors() uint64 { return credentialErrors.Load() }
+
+func (m *middleware) reportCredential(ctx context.Context, err error, now time.Time) {
+	credentialErrors.Add(1)
+	if requests := m.refusals.add(now); requests > 0 {
+		m.options.Logger.ErrorContext(ctx, "rlnode: a credential was refused, so the policy decides",
+			"error", err, "requests", requests)
+	}
+}
 
 // warn reports that the policy has decided a request.
 func (m *middleware) warn(ctx context.Context, cause rlnode.Silence, now time.Time) {

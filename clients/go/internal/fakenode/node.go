@@ -13,7 +13,7 @@ import (
 )
 
 // Networks are the transports, as package net names them.
-var Networks = []string{"udp", "unix", "unixpacket"}
+var Networks = []string{"udp", "unix", "unixpacket", "tcp"}
 
 const frameBytesMax = 65_507
 
@@ -27,6 +27,7 @@ type Node struct {
 
 	mu        sync.Mutex
 	frames    []*Frame
+	hellos    []*Hello
 	sockets   []io.Closer
 	isStopped bool
 }
@@ -34,6 +35,9 @@ type Node struct {
 // Start runs a node until the end of the test.
 func Start(t testing.TB, network string, handle func(*Frame)) *Node {
 	t.Helper()
+	if network == "tcp" {
+		return TCP{}.Start(t, handle)
+	}
 	if network == "udp" {
 		return StartAt(t, network, "127.0.0.1:0", handle)
 	}
@@ -72,16 +76,20 @@ func StartAt(t testing.TB, network, address string, handle func(*Frame)) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
+	n.accept(listener, func(conn net.Conn) { n.readConnection(conn, network == "unix") })
+	return n
+}
+
+func (n *Node) accept(listener net.Listener, read func(net.Conn)) {
 	n.serve(listener, func() {
 		for {
 			conn, err := listener.Accept()
 			if err != nil {
 				return
 			}
-			n.serve(conn, func() { n.readConnection(conn, network == "unix") })
+			n.serve(conn, func() { read(conn) })
 		}
 	})
-	return n
 }
 
 // Frames returns the frames that have arrived.

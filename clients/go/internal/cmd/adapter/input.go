@@ -13,6 +13,17 @@ type settings struct {
 	Addresses     []string `json:"addresses"`
 	TimeoutMillis int64    `json:"timeout_ms"`
 	OnSilence     policy   `json:"on_silence"`
+	credentials
+}
+
+// credentials convert to [rlnode.Credentials].
+type credentials struct {
+	Token      string `json:"token"`
+	TokenFile  string `json:"token_file"`
+	CAFile     string `json:"ca_file"`
+	CertFile   string `json:"cert_file"`
+	KeyFile    string `json:"key_file"`
+	ServerName string `json:"server_name"`
 }
 
 func (s *settings) options() rlnode.Options {

@@ -2,7 +2,7 @@
 //
 // Usage: adapter SETTINGS
 //
-// SETTINGS is JSON with addresses, timeout_ms and on_silence. Each line of the input has checks,
+// SETTINGS is JSON with addresses, timeout_ms, on_silence and any credentials. An input line has checks,
 // which are one batch, or single calls at once if concurrent is true. Each line of the output has
 // their results. A line with a reservation instead is one reserve or settlement.
 package main
@@ -34,7 +34,7 @@ func run(ctx context.Context, text string) error {
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
 		return err
 	}
-	client, err := rlnode.New(s.options())
+	client, err := rlnode.NewWithCredentials(s.options(), rlnode.Credentials(s.credentials))
 	if err != nil {
 		return err
 	}

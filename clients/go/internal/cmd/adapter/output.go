@@ -11,6 +11,9 @@ import (
 type result map[string]any
 
 func errorResult(err error) result {
+	if errors.Is(err, rlnode.ErrCredential) {
+		return result{"error": "credential", "message": err.Error()}
+	}
 	return result{"error": err.Error()}
 }
 
