@@ -2,7 +2,24 @@
 
 import { isIPv4, isIPv6 } from "node:net";
 
-export type Address = { kind: "udp"; host: string; port: number } | { kind: "unix"; path: string };
+export type Address = UdpAddress | TcpAddress | UnixAddress;
+
+export interface UdpAddress {
+  kind: "udp";
+  host: string;
+  port: number;
+}
+
+export interface TcpAddress {
+  kind: "tcp" | "tls";
+  host: string;
+  port: number;
+}
+
+export interface UnixAddress {
+  kind: "unix";
+  path: string;
+}
 
 /**
  * Parses a list, or a text in which commas separate the addresses.
@@ -42,13 +59,16 @@ function parseAddress(text: string): Address {
     }
     return { kind: "unix", path };
   }
-  const [, ipv6, name, digits] = /^(?:udp:\/\/)?(?:\[(.+)\]|([\w.-]+)):(\d+)$/.exec(text) ?? [];
+  const [, scheme, ipv6, name, digits] =
+    /^(?:(udp|tcp|tls):\/\/)?(?:\[(.+)\]|([\w.-]+)):(\d+)$/.exec(text) ?? [];
   const host = ipv6 !== undefined && isIPv6(ipv6) ? ipv6 : name;
   const port = Number(digits);
   if (host === undefined || port < 1 || port > 65_535) {
-    throw invalid("write `HOST:PORT`, `[IPV6]:PORT`, or a path that starts with `/` or `./`");
+    throw invalid(
+      "write `HOST:PORT`, `[IPV6]:PORT`, `tls://HOST:PORT`, or a path that starts with `/` or `./`",
+    );
   }
-  return { kind: "udp", host, port };
+  return { kind: scheme === "tcp" || scheme === "tls" ? scheme : "udp", host, port };
 }
 
 const ADDRESSES_MAX = 16;

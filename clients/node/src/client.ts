@@ -4,7 +4,8 @@
 import assert from "node:assert";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseAddresses } from "./address.js";
-import { Connection } from "./connection.js";
+import { Keyring } from "./credentials.js";
+import { Dialer } from "./dialer.js";
 import { Failover, type Outcome } from "./failover.js";
 import { LocalLimit } from "./local-limit.js";
 import { frameError, type ReplyRecord, STATUS_STARTING, statusError } from "./reply.js";
@@ -18,6 +19,7 @@ import {
   pack,
 } from "./request.js";
 import { Reservation } from "./reservation.js";
+import { TcpDialer } from "./tcp-dialer.js";
 import {
   type Answer,
   type Bytes,
@@ -25,13 +27,14 @@ import {
   CheckError,
   type CheckOptions,
   type Cost,
+  type Credentials,
   type ReserveOptions,
   type Settled,
   type Silence,
 } from "./types.js";
 
 /** The settings of a client. The defaults suit a node on the same host. */
-export interface ClientOptions {
+export interface ClientOptions extends Credentials {
   /**
    * The node's address, or up to 16 in order of preference. The default is `RLNODE_ADDR`, or else
    * `127.0.0.1:7400`.
@@ -42,6 +45,7 @@ export interface ClientOptions {
    * to the policy. A longer one delays callers while the node is silent.
    *
    * The default is 20, which a node extends while it waits for its peers. A given time-out is fixed.
+   * A call may first wait up to a second for a TCP connection.
    */
   timeoutMs?: number | undefined;
   /** The policy that answers when no node does. The default is `"allow"`. */
@@ -55,14 +59,14 @@ export interface ClientOptions {
  * A single call rejects only with a {@link CheckError}.
  */
 export class Client {
-  readonly #connections: Connection[];
+  readonly #dialers: (Dialer | TcpDialer)[];
   readonly #failover: Failover;
   readonly #timeoutMs: number;
   readonly #maxWaitUs: number | null;
   readonly #onSilence: "allow" | "deny" | LocalLimit;
   #framesInFlight = 0;
 
-  /** @throws {TypeError | RangeError} if an option is invalid. */
+  /** @throws {TypeError | RangeError} if an option is invalid, or a file is unusable. */
   constructor(options: ClientOptions = {}) {
     const { address, timeoutMs = 20, onSilence = "allow" } = options;
     if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX)) {
@@ -76,8 +80,14 @@ export class Client {
     const addresses = parseAddresses(address ?? defaultAddress());
     const halfUs = Math.floor(timeoutMs * 500);
     const wait = options.timeoutMs === undefined ? "announced" : halfUs;
-    this.#connections = addresses.map((address) => new Connection(address, nowMs, wait));
-    this.#failover = new Failover(this.#connections, nowMs, Math.random);
+    let keyring: Keyring | undefined;
+    this.#dialers = addresses.map((address) => {
+      if (address.kind === "udp" || address.kind === "unix")
+        return new Dialer(address, nowMs, wait);
+      keyring ??= new Keyring(options, process.env);
+      return new TcpDialer(address, keyring, nowMs, wait);
+    });
+    this.#failover = new Failover(this.#dialers, nowMs, Math.random);
     this.#timeoutMs = timeoutMs;
     this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
     this.#onSilence = onSilence;
@@ -167,7 +177,7 @@ export class Client {
 
   /** Closes the sockets. The policy answers the calls in flight, and a later call reconnects. */
   close(): void {
-    for (const connection of this.#connections) connection.close();
+    for (const dialer of this.#dialers) dialer.close();
   }
 
   /**
@@ -177,6 +187,15 @@ export class Client {
    */
   checkOrFallBack(check: Check): Promise<Answer> {
     return this.#call(check, "overloaded");
+  }
+
+  /**
+   * Answers by the policy, as if the node were unreachable. Use it after the error `credential`.
+   *
+   * @throws {CheckError} if the check is invalid.
+   */
+  fallBack(check: Check): Answer {
+    return this.#fallBack(encodeCheck(check, this.#maxWaitUs), "unreachable");
   }
 
   async #call(check: Check, whenBusy?: Silence): Promise<Answer> {

@@ -5,6 +5,8 @@ import { Client } from "./client.js";
 import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
+export { credentialErrors } from "./middleware.js";
+
 declare global {
   // eslint-disable-next-line @typescript-eslint/no-namespace -- express is extended only this way.
   namespace Express {

@@ -3,15 +3,26 @@
 
 import type { Reply } from "./reply.js";
 import { type EncodedCheck, encodeCheck } from "./request.js";
-import type { Silence } from "./types.js";
+import type { CheckError, Silence } from "./types.js";
 
 /** How a frame ended. */
 export type Outcome = Reply | Silence;
 
 /** Sends frames to one address. */
 export interface Channel {
-  /** Never rejects. Only a notice or a blocked event loop extends the time-out. */
-  send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome>;
+  /** Never rejects. Only a notice, a blocked event loop or `grace` extends the time-out. */
+  send(checks: readonly EncodedCheck[], timeoutMs: number, grace?: Grace): Promise<Outcome>;
+  /** Whether it connects in rounds. A broken link then says nothing about the next one. */
+  readonly hasRounds?: boolean;
+  /** Whether a round has succeeded after its callers gave up. That ends the backoff. */
+  readonly hasRecovered?: boolean;
+  /** Why the last round failed, if a credential was the cause. */
+  readonly refusal?: CheckError | undefined;
+}
+
+/** Lets a frame wait for a round before its time-out starts. The channel adds that wait. */
+export interface Grace {
+  waitedMs: number;
 }
 
 interface Route {
@@ -37,14 +48,15 @@ export class Failover {
   }
 
   /** Sends a frame to the first address that is up. At most one node can spend its cost. */
-  async send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome> {
-    const budget = { leftMs: timeoutMs };
+  async send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome | CheckError> {
+    const budget = { leftMs: timeoutMs, waitedMs: 0 };
     let cause: Silence = "unreachable";
     for (const route of this.#routes) {
       if (budget.leftMs <= 0) break;
+      if (!route.isUp && route.channel.hasRecovered) route.retryAtMs = -Infinity;
       if (!route.isUp && this.#nowMs() < route.retryAtMs) continue;
       if (!route.isUp && this.#routes.length > 1) {
-        if (route.testsInFlight > 0 && this.#routes.some((other) => other.isUp)) continue;
+        if (route.testsInFlight > 0 && this.#hasRouteUp()) continue;
         route.testsInFlight++;
         const tested = await this.#attempt(route, TEST, budget);
         route.testsInFlight--;
@@ -58,28 +70,38 @@ export class Failover {
       if (typeof outcome !== "string" || mayHaveSpent(outcome)) return outcome;
       cause = outcome;
     }
-    return cause;
+    return this.#routes.find(({ channel }) => channel.refusal)?.channel.refusal ?? cause;
+  }
+
+  #hasRouteUp(): boolean {
+    return this.#routes.some((route) => route.isUp);
   }
 
   async #attempt(
     route: Route,
     checks: readonly EncodedCheck[],
-    budget: { leftMs: number },
+    budget: Grace & { leftMs: number },
   ): Promise<Outcome> {
     const isTest = checks === TEST;
     const wasUp = route.isUp;
     const allottedMs = isTest ? budget.leftMs / 2 : budget.leftMs;
     const startMs = this.#nowMs();
-    const outcome = await route.channel.send(checks, allottedMs);
+    const grace = isTest && this.#hasRouteUp() ? undefined : budget;
+    budget.waitedMs = 0;
+    const outcome = await route.channel.send(checks, allottedMs, grace);
     // Any time beyond the allotted one went to a blocked event loop, which says nothing of a node.
-    budget.leftMs -= Math.min(this.#nowMs() - startMs, allottedMs);
+    budget.leftMs -= Math.min(this.#nowMs() - startMs - budget.waitedMs, allottedMs);
 
     route.isUp = typeof outcome !== "string";
     const isBroken = outcome === "lost" || outcome === "garbled";
     if (route.isUp) {
       route.failures = 0;
       route.retryAtMs = -Infinity;
-    } else if (isTest || outcome === "unreachable" || (isBroken && !wasUp)) {
+    } else if (
+      isTest ||
+      outcome === "unreachable" ||
+      (isBroken && !wasUp && !route.channel.hasRounds)
+    ) {
       this.#backOff(route);
     }
     return outcome;

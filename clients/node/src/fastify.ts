@@ -5,6 +5,8 @@ import { Client } from "./client.js";
 import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
+export { credentialErrors } from "./middleware.js";
+
 declare module "fastify" {
   interface FastifyRequest {
     /** The answer to this request's check, unless it was skipped. */

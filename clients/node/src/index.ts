@@ -10,6 +10,7 @@ export type {
   Check,
   CheckOptions,
   Cost,
+  Credentials,
   Detail,
   Freshness,
   Operation,

@@ -46,7 +46,7 @@ export interface LimitOptions<Request> {
   cost?: From<Request, CheckOptions["cost"]> | undefined;
   /** Whether the request passes without a check. */
   skip?: From<Request, boolean> | undefined;
-  /** Receives the warning that the node does not answer. The default is `console.warn`. */
+  /** Receives warnings about a silent node or a refused credential. The default is `console.warn`. */
   warn?: ((message: string) => void) | undefined;
 }
 
@@ -71,14 +71,30 @@ interface HttpRequest {
 /** The checks that have admitted each request. */
 const passed = new WeakMap<object, { client: Client; checks: Check[]; answer: Answer }[]>();
 
+let credentialErrorCount = 0;
+
+/**
+ * How many requests the policy has decided after a refused credential, in all middleware of this
+ * thread. Alert when it grows, because no node counts those requests.
+ */
+export function credentialErrors(): number {
+  return credentialErrorCount;
+}
+
+/** The requests that the policy has decided for one cause since the last warning. */
+interface Tally {
+  requests: number;
+  warnAtMs: number;
+}
+
 /** The state of one middleware. */
 export class Gate<Request extends HttpRequest> {
   readonly #client: Client;
   readonly #options: LimitOptions<Request>;
   readonly #pathIgnores: string;
   readonly #preflights = new PreflightMemory();
-  #unanswered = 0;
-  #warnAtMs = -Infinity;
+  readonly #silences: Tally = { requests: 0, warnAtMs: -Infinity };
+  readonly #refusals: Tally = { requests: 0, warnAtMs: -Infinity };
 
   /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
   constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean) {
@@ -108,12 +124,11 @@ export class Gate<Request extends HttpRequest> {
         (it) => it.client === client && isDeepStrictEqual(it.checks, checks),
       );
       if (same) return { answer: same.answer, headers: {} };
-      answer = await this.#ask(checks);
+      answer = await this.#decide(checks);
     } catch (error) {
       if (!(error instanceof UnfitRequestError)) throw error;
       return refuse(refuseUnfit(error.message));
     }
-    if (answer.silence !== null) this.#warn(answer.silence);
     if (!answer.allowed) return { answer, ...refuse(refuseAnswer(answer)) };
     passed.set(request, [...earlier, { client, checks, answer }]);
     if (answer.delayMs !== 0) await sleep(Math.min(answer.delayMs ?? Infinity, TIMER_MS_MAX));
@@ -146,6 +161,20 @@ export class Gate<Request extends HttpRequest> {
     return endpoints.map((endpoint) => ({ ...shared, endpoint }));
   }
 
+  async #decide(readings: Check[]): Promise<Answer> {
+    try {
+      const answer = await this.#ask(readings);
+      if (answer.silence)
+        this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
+      return answer;
+    } catch (error) {
+      if (!(error instanceof CheckError && error.code === "credential")) throw error;
+      credentialErrorCount++;
+      this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
+      return this.#client.fallBack(readings[0] ?? assert.fail("a path has a reading"));
+    }
+  }
+
   async #ask(readings: Check[]): Promise<Answer> {
     const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
     const checks =
@@ -159,12 +188,12 @@ export class Gate<Request extends HttpRequest> {
     return this.#client.checkOrFallBack(checks.at(-1) ?? assert.fail("a path has a reading"));
   }
 
-  #warn(cause: string): void {
-    this.#unanswered++;
-    if (performance.now() < this.#warnAtMs) return;
-    const count = `requests that the policy has decided: ${this.#unanswered}`;
-    [this.#unanswered, this.#warnAtMs] = [0, performance.now() + WARN_EVERY_MS];
-    (this.#options.warn ?? console.warn)(`rlnode: the node does not answer (${cause}); ${count}`);
+  #warn(tally: Tally, cause: string): void {
+    tally.requests++;
+    if (performance.now() < tally.warnAtMs) return;
+    const count = `requests that the policy has decided: ${tally.requests}`;
+    [tally.requests, tally.warnAtMs] = [0, performance.now() + WARN_EVERY_MS];
+    (this.#options.warn ?? console.warn)(`rlnode: ${cause}; ${count}`);
   }
 }
 

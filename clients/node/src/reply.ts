@@ -55,6 +55,22 @@ export function decodeNotice(frame: Buffer): number | null {
   return Math.min(frame.readUInt32LE(HEADER_BYTES) / 1000, NOTICE_MS_MAX);
 }
 
+/** Whether a whole frame accepts the hello. */
+export function isWelcome(frame: Buffer): boolean {
+  return frame[3] === KIND_WELCOME && frame[2] === VERSION;
+}
+
+/** Whether a whole frame asks the client to leave its connection. */
+export function isGoaway(frame: Buffer): boolean {
+  return frame[3] === KIND_GOAWAY && frame[2] === VERSION;
+}
+
+/** If `frame` refuses the credential of a hello, says what its node does. */
+export function decodeRefusal(frame: Buffer): string | undefined {
+  const reply = decodeReply(frame);
+  return reply?.kind === "error" ? REFUSALS[reply.code] : undefined;
+}
+
 /** Decodes one whole frame. Returns `null` if it is malformed. */
 export function decodeReply(frame: Buffer): Reply | null {
   if (frameLength(frame) !== frame.length) return null;
@@ -215,6 +231,8 @@ function readWaitMs(frame: Buffer, at: number): number | null {
 const KIND_REPLY = 2;
 const KIND_ERROR = 3;
 const KIND_NOTICE = 4;
+const KIND_WELCOME = 6;
+const KIND_GOAWAY = 7;
 /** No node defers a frame for longer. */
 const NOTICE_MS_MAX = 1000;
 const ERROR_VERSION = 2;
@@ -252,6 +270,11 @@ const STATUSES: Readonly<Record<number, string>> = {
   5: "the endpoint is too long",
   6: "an attribute is invalid",
   7: "a unit is repeated or too long",
-  9: "send refunds over loopback or a unix socket",
+  9: "send refunds over loopback or a unix socket, or as a caller with the right `refund`",
   10: "the fields of the reservation are missing or invalid",
+};
+const REFUSALS: Readonly<Record<number, string>> = {
+  8: "requires a credential; give a token or a client certificate",
+  9: "does not accept the token or the certificate's name; compare them with its `[[caller]]` tables",
+  10: "does not give this caller the right `check`; add it to the caller's `rights`",
 };

@@ -226,6 +226,14 @@ export function encodeFrame(
   return frame.fill(0, at);
 }
 
+/** Encodes the first frame of a TCP connection. The token may be empty. */
+export function encodeHello(token: string): Buffer {
+  const frame = Buffer.concat([encodeFrame(0n, [], false), Buffer.from(token)]);
+  frame.writeUInt8(KIND_HELLO, 3);
+  frame.writeUInt32LE(frame.length, 4);
+  return frame;
+}
+
 type UnitCost = [unit: string, amount: number];
 
 function costsOf(cost: Cost | undefined): UnitCost[] {
@@ -290,6 +298,7 @@ const HEADERS_TAIL = "H";
 const TRAILER_MAGIC = 0x5449_4157;
 const TRAILER_BYTES = 8;
 const KIND_REQUEST = 1;
+const KIND_HELLO = 5;
 const FIXED_BYTES = 14;
 const RECORD_BYTES_MAX = FRAME_BYTES_MAX - HEADER_BYTES;
 const CHECKS_MAX = 256;

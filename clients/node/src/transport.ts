@@ -1,9 +1,7 @@
-// Moves whole frames over a UDP or unix stream socket. No socket keeps the process alive.
+// Moves whole frames over a UDP socket or a stream. No socket keeps the process alive.
 
 import { createSocket, type Socket } from "node:dgram";
-import { lookup } from "node:dns";
-import { connect } from "node:net";
-import type { Address } from "./address.js";
+import { connect, isIPv6, type Socket as Stream } from "node:net";
 import { frameLength } from "./reply.js";
 import { HEADER_BYTES } from "./request.js";
 
@@ -19,27 +17,29 @@ export interface Transport {
 export interface TransportEvents {
   handleOpen(): void;
   handleFrame(frame: Buffer): void;
+  /** The node wants no further frame, but still answers those that it has. */
+  handleGoaway(): void;
   handleFailure(cause: "lost" | "garbled"): void;
 }
 
-export function openTransport(address: Address, events: TransportEvents): Transport {
-  return address.kind === "udp"
-    ? openUdp(address.host, address.port, events)
-    : openStream(address.path, events);
-}
-
-function openUdp(host: string, port: number, events: TransportEvents): Transport {
+/** `found` resolves to the IP address, if the host has one. */
+export function openUdp(
+  found: Promise<string | undefined>,
+  port: number,
+  events: TransportEvents,
+): Transport {
   let socket: Socket | undefined;
   let isClosed = false;
   const handleError = (error: Error | null) => {
     if (error && !isClosed) events.handleFailure("lost");
   };
-  // A node listens on IPv4 by default, while `localhost` often resolves to `::1` first.
-  // Node.js ignores `order` before 20.13.
-  lookup(host, { order: "ipv4first", verbatim: false }, (error, ip, family) => {
-    handleError(error);
-    if (error || isClosed) return;
-    socket = createSocket({ type: family === 6 ? "udp6" : "udp4", recvBufferSize: RECEIVE_BYTES });
+  void found.then((ip) => {
+    if (isClosed) return;
+    if (ip === undefined) {
+      events.handleFailure("lost");
+      return;
+    }
+    socket = createSocket({ type: isIPv6(ip) ? "udp6" : "udp4", recvBufferSize: RECEIVE_BYTES });
     socket.on("connect", () => events.handleOpen());
     socket.on("message", (frame) => events.handleFrame(frame));
     socket.on("error", handleError);
@@ -55,15 +55,23 @@ function openUdp(host: string, port: number, events: TransportEvents): Transport
   };
 }
 
-function openStream(path: string, events: TransportEvents): Transport {
-  const socket = connect({ path }).unref();
+export function openUnix(path: string, events: TransportEvents): Transport {
+  const socket = connect({ path }, () => events.handleOpen());
+  return frameStream(socket, events, 0);
+}
+
+/** Splits a stream into frames. It is stalled while more than `queuedBytesMax` wait to be sent. */
+export function frameStream(
+  socket: Stream,
+  events: TransportEvents,
+  queuedBytesMax: number,
+): Transport {
   let isClosed = false;
   let unread: Buffer = Buffer.alloc(0);
   const handleEnd = () => {
     if (!isClosed) events.handleFailure("lost");
   };
-  socket.on("connect", () => events.handleOpen());
-  socket.on("error", handleEnd).on("end", handleEnd);
+  socket.unref().on("error", handleEnd).on("end", handleEnd);
   socket.on("data", (chunk) => {
     unread = unread.length === 0 ? chunk : Buffer.concat([unread, chunk]);
     while (unread.length >= HEADER_BYTES && !isClosed) {
@@ -76,7 +84,7 @@ function openStream(path: string, events: TransportEvents): Transport {
   });
   return {
     send: (frame) => socket.write(frame),
-    isStalled: () => socket.writableLength > 0,
+    isStalled: () => socket.writableLength > queuedBytesMax,
     close() {
       isClosed = true;
       socket.destroy();

@@ -114,6 +114,33 @@ export interface Settled {
   unknownUnits?: string[];
 }
 
+/**
+ * How a client identifies itself at `tls://` and `tcp://` addresses, and which nodes it trusts.
+ *
+ * The client reads the files for each new connection, so they can rotate. While a file is unusable,
+ * its last usable content serves.
+ */
+export interface Credentials {
+  /**
+   * Up to 256 bytes of printable ASCII without spaces. A `tcp://` address gets it unencrypted. The
+   * default is `RLNODE_TOKEN`.
+   */
+  token?: string | undefined;
+  /**
+   * A file with the token in its first line that is not empty. The default is `RLNODE_TOKEN_FILE`.
+   * Give at most one of `token` and `tokenFile`. Either overrides both variables.
+   */
+  tokenFile?: string | undefined;
+  /** The authorities to trust, as PEM. The default is `RLNODE_CA_FILE`, or else those of Node.js. */
+  caFile?: string | undefined;
+  /** The client's certificate, as PEM. The default is `RLNODE_CERT_FILE`. */
+  certFile?: string | undefined;
+  /** The key of that certificate, as PEM. The default is `RLNODE_KEY_FILE`. */
+  keyFile?: string | undefined;
+  /** The name in a node's certificate. The default is `RLNODE_SERVER_NAME`, or else the host. */
+  serverName?: string | undefined;
+}
+
 /** A check that got no decision and spent nothing. A denial or a silent node is not an error. */
 export class CheckError extends Error {
   override readonly name = "CheckError";
@@ -123,8 +150,9 @@ export class CheckError extends Error {
      * - `invalid`: the check breaks a bound of the protocol, so the client did not send it.
      * - `busy`: the client has too many frames in flight.
      * - `rejected`: the node refused the check or its frame.
+     * - `credential`: no node answered, and one refused the {@link Credentials} or is not trusted.
      */
-    readonly code: "invalid" | "busy" | "rejected",
+    readonly code: "invalid" | "busy" | "rejected" | "credential",
     message: string,
   ) {
     super(message);

@@ -9,6 +9,12 @@ import { CheckError, Client, LocalLimit } from "rlnode";
  * @property {string[]} addresses
  * @property {number} [timeout_ms]
  * @property {"allow" | "deny" | { count: number, period_ms: number }} on_silence
+ * @property {string} [token]
+ * @property {string} [token_file]
+ * @property {string} [ca_file]
+ * @property {string} [cert_file]
+ * @property {string} [key_file]
+ * @property {string} [server_name]
  *
  * @typedef {object} Call
  * @property {(import("rlnode").Check & { costs?: Record<string, number> })[]} checks
@@ -34,12 +40,18 @@ const client = new Client({
     typeof policy === "object"
       ? new LocalLimit({ count: policy.count, periodMs: policy.period_ms })
       : policy,
+  token: settings.token,
+  tokenFile: settings.token_file,
+  caFile: settings.ca_file,
+  certFile: settings.cert_file,
+  keyFile: settings.key_file,
+  serverName: settings.server_name,
 });
 
 for await (const line of createInterface({ input: process.stdin })) {
   const call = /** @type {Call} */ (parse(line));
   if (call.reservation) {
-    console.log(JSON.stringify([await reserveOrSettle(call.reservation)]));
+    console.log(JSON.stringify([await reserveOrSettle(call.reservation).catch(errorToJson)]));
     continue;
   }
   const checks = call.checks.map((check) => ({ ...check, cost: check.costs }));
@@ -71,7 +83,7 @@ async function reserveOrSettle({ op, subject, cost, min_cost, ttl_ms }) {
 
 /** @param {import("rlnode").Answer | CheckError} result */
 function toJson(result) {
-  if (result instanceof CheckError) return { error: result.message };
+  if (result instanceof CheckError) return errorToJson(result);
   return {
     allowed: result.allowed,
     silence: result.silence,
@@ -82,4 +94,11 @@ function toJson(result) {
     reason: result.reason,
     details: result.details.map((detail) => detail.limitName),
   };
+}
+
+/** @param {unknown} error */
+function errorToJson(error) {
+  if (!(error instanceof CheckError)) throw error;
+  const { code, message } = error;
+  return code === "credential" ? { error: code, message } : { error: message };
 }

@@ -13,10 +13,23 @@ test("parses every spelling, in a list with commas", () => {
     { kind: "unix", path: "./b" },
     { kind: "unix", path: "c" },
   ]);
+  assert.deepEqual(parseAddresses("tls://edge-1:1,tcp://[::1]:2"), [
+    { kind: "tls", host: "edge-1", port: 1 },
+    { kind: "tcp", host: "::1", port: 2 },
+  ]);
 });
 
 test("quotes an invalid address", () => {
-  const hosts = ["", "edge", "edge:0", "edge:65536", "::1:2", "[edge]:1", "tcp://edge:1"];
+  const hosts = [
+    "",
+    "edge",
+    "edge:0",
+    "edge:65536",
+    "::1:2",
+    "[edge]:1",
+    "http://edge:1",
+    "tls://edge",
+  ];
   const paths = ["unix://", "/run/", "/a.seq", "seqpacket:///a", `/${"a".repeat(107)}`];
   for (const text of [...hosts, ...paths]) {
     const quotesIt = (error: Error) => error.message.startsWith(`\`${text}\` is not`);
@@ -31,6 +44,6 @@ test("takes 1 to 16 addresses", () => {
 });
 
 test("pads only beyond loopback", () => {
-  assert(!parseAddresses("127.0.0.2:1,[::1]:1,localhost:1,/a").some(needsPadding));
+  assert(!parseAddresses("127.0.0.2:1,[::1]:1,localhost:1,/a,tls://edge:1").some(needsPadding));
   assert(parseAddresses("192.0.2.1:1,[2001:db8::1]:1,127.example:1").every(needsPadding));
 });

@@ -5,39 +5,28 @@ import { execFile } from "node:child_process";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { test, type TestContext } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { type Answer, CheckError, Client, type ClientOptions, LocalLimit } from "../src/index.js";
 import { FakeNode } from "./fake-node.js";
 import { PACKAGE } from "./fixtures.js";
+import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
 
-/** No test that expects an answer comes near this time-out. */
-const PATIENT_MS = 30_000;
-
-async function setUp(t: TestContext, transport: "udp" | "unix", options: ClientOptions = {}) {
+async function setUp(
+  t: TestContext,
+  transport: FakeNode["transport"],
+  options: ClientOptions = {},
+) {
   const node = await FakeNode.start(t, transport);
   const client = new Client({ address: node.address, timeoutMs: PATIENT_MS, ...options });
   t.after(() => client.close());
   return { node, client };
 }
 
-async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + PATIENT_MS;
-  while (!(await condition())) {
-    assert(performance.now() < deadlineMs, "the condition never held");
-    await sleep(5);
-  }
-}
-
-function blockEventLoop(ms: number): void {
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
-}
-
 const keys = (count: number) => Array.from({ length: count }, (_, index) => `k${index}`);
 const summary = (result: Answer | CheckError) =>
   result instanceof CheckError ? result.code : (result.silence ?? result.limitName);
 
-for (const transport of ["udp", "unix"] as const) {
+for (const transport of ["udp", "unix", "tcp"] as const) {
   test(`${transport}: a notice extends the default time-out`, async (t) => {
     const { node, client } = await setUp(t, transport, { timeoutMs: undefined });
     node.handleFrame = (frame) => frame.send(frame.notice(200_000));

@@ -122,3 +122,29 @@ test("the backoff grows from 10 ms to one second, and an answer resets it", asyn
     }
   }
 });
+
+test("the wait for a round costs no time-out, and is skipped while an address is up", async () => {
+  let nowMs = 0;
+  const timeoutsMs: number[] = [];
+  const frozen: Channel = {
+    send(_checks, _timeoutMs, grace) {
+      if (grace) [nowMs, grace.waitedMs] = [nowMs + 1000, 1000];
+      return Promise.resolve("unreachable");
+    },
+  };
+  const healthy: Channel = {
+    send(_checks, timeoutMs) {
+      timeoutsMs.push(timeoutMs);
+      return Promise.resolve(ANSWERED);
+    },
+  };
+  const failover = new Failover(
+    [frozen, healthy],
+    () => nowMs,
+    () => 0,
+  );
+  await failover.send(CHECKS, 20);
+  nowMs += 10;
+  await failover.send(CHECKS, 20);
+  assert.deepEqual([nowMs, timeoutsMs], [1010, [10, 20, 20]]);
+});

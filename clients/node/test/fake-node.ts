@@ -3,10 +3,11 @@
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer, type Socket } from "node:net";
+import { type AddressInfo, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
+import { createServer as createTlsServer, type TlsOptions } from "node:tls";
 
 export interface SeenCheck {
   op: number;
@@ -31,7 +32,17 @@ export interface SeenFrame {
   error(code: number): Buffer;
   /** Encodes the notice that this frame is deferred. */
   notice(waitUs: number): Buffer;
+  /** These two have bytes after the header, which a client must skip. */
+  welcome(): Buffer;
+  goaway(): Buffer;
   send(bytes: Buffer): void;
+}
+
+/** Where a node on UDP or TCP listens. */
+export interface Listener {
+  ip?: string;
+  port?: number;
+  tls?: TlsOptions;
 }
 
 export interface FakeAnswer {
@@ -69,14 +80,24 @@ export class FakeNode {
   handleFrame = (frame: SeenFrame): void => {
     frame.send(frame.reply(frame.checks.map(({ key }) => ({ name: key.slice(0, 100) }))));
   };
+  /** The token of each hello. */
+  readonly tokens: string[] = [];
+  handleHello = (hello: SeenFrame): void => hello.send(hello.welcome());
   readonly sockets = new Set<Socket>();
   #stop: (() => Promise<unknown>) | undefined;
 
-  private constructor(readonly transport: "udp" | "unix") {}
+  private constructor(
+    readonly transport: "udp" | "unix" | "tcp",
+    readonly listener: Listener & { ip: string; port: number },
+  ) {}
 
   /** Starts a node that stops with the test. */
-  static async start(t: TestContext, transport: "udp" | "unix" = "udp"): Promise<FakeNode> {
-    const node = new FakeNode(transport);
+  static async start(
+    t: TestContext,
+    transport: FakeNode["transport"] = "udp",
+    listener: Listener = {},
+  ): Promise<FakeNode> {
+    const node = new FakeNode(transport, { ip: "127.0.0.1", port: 0, ...listener });
     t.after(() => node.stop());
     if (transport === "unix") {
       const folder = mkdtempSync(join(tmpdir(), "rlnode-"));
@@ -95,9 +116,14 @@ export class FakeNode {
     this.handleFrame = (frame) => frame.send(frame.reply(frame.checks.map(answer)));
   }
 
+  /** Makes each frame need a connection of its own. */
+  goAwayAfterEachFrame(): void {
+    this.handleFrame = (frame) => frame.send(Buffer.concat([frame.goaway(), frame.reply([{}])]));
+  }
+
   /** Listens, at the same address as before if it ran earlier. */
   listen(): Promise<void> {
-    return this.transport === "udp" ? this.#listenOnUdp() : this.#listenOnUnix();
+    return this.transport === "udp" ? this.#listenOnUdp() : this.#listenOnStream();
   }
 
   async stop(): Promise<void> {
@@ -110,13 +136,15 @@ export class FakeNode {
     const socket = createSocket("udp4", (bytes, from) => {
       this.#receive(bytes, (reply) => socket.send(reply, from.port, from.address));
     });
-    await once(socket.bind(Number(this.address.split(":")[1] ?? 0), "127.0.0.1"), "listening");
-    this.address = `127.0.0.1:${socket.address().port}`;
+    const { listener } = this;
+    await once(socket.bind(listener.port, listener.ip), "listening");
+    listener.port = socket.address().port;
+    this.address = `${listener.ip}:${listener.port}`;
     this.#stop = () => once(socket.close(), "close");
   }
 
-  async #listenOnUnix(): Promise<void> {
-    const server = createServer((socket) => {
+  async #listenOnStream(): Promise<void> {
+    const serve = (socket: Socket) => {
       this.sockets.add(socket);
       let unread = Buffer.alloc(0);
       socket.on("error", () => socket.destroy());
@@ -128,8 +156,16 @@ export class FakeNode {
           unread = unread.subarray(length);
         }
       });
-    });
-    await once(server.listen(this.address), "listening");
+    };
+    const { ip, port, tls } = this.listener;
+    const server = tls ? createTlsServer(tls, serve) : createServer({ noDelay: true }, serve);
+    if (this.transport === "unix") {
+      await once(server.listen(this.address), "listening");
+    } else {
+      await once(server.listen(port, ip), "listening");
+      this.listener.port = (server.address() as AddressInfo).port;
+      this.address = `${tls ? "tls" : "tcp"}://${ip}:${this.listener.port}`;
+    }
     this.#stop = () => once(server.close(), "close");
   }
 
@@ -155,8 +191,15 @@ export class FakeNode {
         return withHeader(4, 0, [wait]);
       },
       error: (code) => withHeader(3, 0, [Buffer.from([code, 0, 2, 3])]),
+      welcome: () => withHeader(6, 0, [Buffer.from("later")]),
+      goaway: () => withHeader(7, 0, [Buffer.from("later")]).fill(0, 8, 16),
       send,
     };
+    if (bytes[3] === 5) {
+      this.tokens.push(bytes.toString("utf8", 20));
+      this.handleHello(frame);
+      return;
+    }
     this.frames.push(frame);
     this.handleFrame(frame);
   }

@@ -380,3 +380,24 @@ test("fastify: a caller that cancels its HTTP/2 stream still has an address", as
   await ran;
   assert.equal(node.checks[0]?.key, "0.0.0.0");
 });
+
+for (const [name, serve] of Object.entries(FRAMEWORKS)) {
+  test(`${name}: a refused credential is logged, counted and left to the policy`, async (t) => {
+    const node = await FakeNode.start(t, "tcp");
+    node.handleHello = (hello) => hello.send(hello.error(8));
+    for (const [onSilence, ...statuses] of [
+      ["allow", 200, 200],
+      ["deny", 503, 503],
+      [new LocalLimit({ count: 1, periodMs: 1e9 }), 200, 429],
+    ] as const) {
+      const warnings: string[] = [];
+      const warn = (message: string) => warnings.push(message);
+      const { send } = await setUp(t, serve, { address: node.address, onSilence, warn });
+      const before = forExpress.credentialErrors();
+      assert.deepEqual([(await send()).status, (await send()).status], statuses);
+      assert.equal(forFastify.credentialErrors() - before, 2);
+      assert.equal(warnings.length, 1);
+      assert.match(warnings.join(), /requires a credential/);
+    }
+  });
+}

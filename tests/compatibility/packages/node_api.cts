@@ -131,6 +131,20 @@ export type PromisedLater = [
   Fits<rlnode.Settled["unknownUnits"], string[] | undefined>,
 ];
 
+type Credentials = Optional<
+  Record<"token" | "tokenFile" | "caFile" | "certFile" | "keyFile" | "serverName", string>
+>;
+
+/** What came with `tls://` and `tcp://`. */
+export type PromisedForTcp = [
+  Accepts<rlnode.Credentials, Credentials>,
+  Accepts<rlnode.ClientOptions, Credentials>,
+  Fits<"credential", rlnode.CheckError["code"]>,
+  Fits<rlnode.Client["fallBack"], (check: Check) => Answer>,
+  Fits<typeof express.credentialErrors, () => number>,
+  Fits<typeof fastify.credentialErrors, () => number>,
+];
+
 /** The defaults, which show while no node answers. */
 async function checkDefaults(address: string): Promise<void> {
   const open = new rlnode.Client({ address });
@@ -171,6 +185,8 @@ async function main(): Promise<void> {
   assert.equal(typeof express.rateLimit, "function");
   assert.equal(typeof fastify.rateLimit, "function");
   assert.equal((await import("rlnode")).Client, rlnode.Client);
+  assert.deepEqual([express.credentialErrors(), fastify.credentialErrors()], [0, 0]);
+  new rlnode.Client({ address: "tls://limiter.test:7400,tcp://[::1]:7400" }).close();
   const folder = mkdtempSync(`${tmpdir()}/rlnode-`);
   await checkDefaults(`${folder}/absent.sock`).finally(() => rmdirSync(folder));
   await checkTimeout();

@@ -1,11 +1,9 @@
-// Multiplexes frames to one address: matches replies by id, times frames out, and reconnects on
-// demand. The fail-over decides when to use the address.
+// Multiplexes frames over one socket: matches replies by id, and times frames out. A dialer replaces
+// a link that takes no more frames.
 
 import { randomBytes } from "node:crypto";
-import { isIP } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { type Address, needsPadding } from "./address.js";
-import type { Channel, Outcome } from "./failover.js";
+import type { Outcome } from "./failover.js";
 import {
   decodeNotice,
   decodeReply,
@@ -22,7 +20,17 @@ import {
   isReserve,
   type NeededWait,
 } from "./request.js";
-import { openTransport, type Transport } from "./transport.js";
+import type { Transport, TransportEvents } from "./transport.js";
+
+/** What the links to one address share. */
+export interface LinkSettings {
+  readonly nowMs: () => number;
+  readonly wait: NeededWait;
+  /** A link sets it once its node asks for padding. */
+  isPadded: boolean;
+  /** Sends one release for a late grant. If that is lost, the reservation expires. */
+  readonly release: (settlement: EncodedCheck) => void;
+}
 
 interface PendingFrame {
   checks: readonly EncodedCheck[];
@@ -35,37 +43,57 @@ interface PendingFrame {
   resolve: (outcome: Outcome) => void;
 }
 
-export class Connection implements Channel {
-  readonly #address: Address;
+export class Link {
+  readonly #settings: LinkSettings;
   readonly #nowMs: () => number;
-  readonly #wait: NeededWait;
+  readonly #transport: Transport;
   readonly #pending = new Map<bigint, PendingFrame>();
   /** The reserves that have timed out, oldest first. No caller will see their grants. */
   readonly #abandoned = new Set<bigint>();
-  #transport: Transport | undefined;
-  #isOpen = false;
-  #isPadded: boolean;
+  /** A retired link takes no frames, and closes once it expects no reply. */
+  #state: "opening" | "open" | "retired" | "closed" = "opening";
   /** A random start makes it hard to forge a reply, and 63 bits leave room to count. */
   #nextId = randomBytes(8).readBigUInt64LE() >> 1n;
   #lastReceivedId = -1n;
   /** When the first frame after the latest reply was sent. */
   #silentSinceMs: number | undefined;
+  /** Whether a frame has timed out since then. */
+  #hasTimedOut = false;
 
-  constructor(address: Address, nowMs: () => number, wait: NeededWait) {
-    this.#address = address;
-    this.#nowMs = nowMs;
-    this.#wait = wait;
-    this.#isPadded = needsPadding(address);
-  }
-
-  send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome> {
-    if (this.#mayHaveMoved(timeoutMs)) this.close();
-    this.#silentSinceMs ??= this.#nowMs();
-    this.#transport ??= openTransport(this.#address, {
+  constructor(settings: LinkSettings, open: (events: TransportEvents) => Transport) {
+    this.#settings = settings;
+    this.#nowMs = settings.nowMs;
+    this.#transport = open({
       handleOpen: () => this.#handleOpen(),
-      handleFrame: (frame) => this.#handleFrame(frame),
+      handleFrame: (frame) => {
+        this.#handleFrame(frame);
+        this.#closeIfDrained();
+      },
+      handleGoaway: () => this.retire(),
       handleFailure: (cause) => this.close(cause),
     });
+  }
+
+  get takesFrames(): boolean {
+    return this.#state === "open" || this.#state === "opening";
+  }
+
+  get isClosed(): boolean {
+    return this.#state === "closed";
+  }
+
+  get wasAnswered(): boolean {
+    return this.#lastReceivedId >= 0n;
+  }
+
+  /** Whether a frame has timed out, and nothing has arrived for `ms` since it was sent. */
+  isSilentFor(ms: number): boolean {
+    const sinceMs = this.#silentSinceMs;
+    return this.#hasTimedOut && sinceMs !== undefined && this.#nowMs() - sinceMs >= ms;
+  }
+
+  /** Valid only while the link takes frames. */
+  send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome> {
     return new Promise((resolve) => {
       const id = this.#nextId++;
       const timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(timeoutMs));
@@ -73,28 +101,36 @@ export class Connection implements Channel {
       const flags = { isPadded: false, isOverdue: false, isExtended: false };
       const frame = { checks, deadlineMs, timer, resolve, ...flags };
       this.#pending.set(id, frame);
-      if (this.#isOpen) this.#transmit(id, frame);
+      if (this.#state === "open") this.#transmit(id, frame);
     });
   }
 
-  /** Closes the socket and ends the frames in flight. The next frame opens a new socket. */
-  close(cause: "lost" | "garbled" = "lost"): void {
-    for (const id of this.#pending.keys()) this.#settle(id, this.#isOpen ? cause : "unreachable");
-    this.#transport?.close();
-    this.#transport = undefined;
-    this.#isOpen = false;
-    this.#silentSinceMs = undefined;
+  /** Sends a frame over an open link, and ignores the reply. */
+  post(check: EncodedCheck): void {
+    const { isPadded, wait } = this.#settings;
+    this.#transport.send(encodeFrame(this.#nextId++, [check], isPadded, wait));
   }
 
-  /** A host that has vanished causes no error, so only silence shows that its name may have moved. */
-  #mayHaveMoved(timeoutMs: number): boolean {
-    if (!this.#isOpen || this.#silentSinceMs === undefined) return false;
-    if (this.#nowMs() - this.#silentSinceMs <= Math.max(timeoutMs, SILENCE_MS_MAX)) return false;
-    return this.#address.kind === "udp" && isIP(this.#address.host) === 0;
+  retire(): void {
+    if (this.#state === "open") this.#state = "retired";
+    this.#closeIfDrained();
+  }
+
+  /** Closes the socket and ends the frames in flight. */
+  close(cause: "lost" | "garbled" = "lost"): void {
+    if (this.#state === "closed") return;
+    const outcome = this.#state === "opening" ? "unreachable" : cause;
+    this.#state = "closed";
+    for (const id of this.#pending.keys()) this.#settle(id, outcome);
+    this.#transport.close();
+  }
+
+  #closeIfDrained(): void {
+    if (this.#state === "retired" && this.#pending.size + this.#abandoned.size === 0) this.close();
   }
 
   #handleOpen(): void {
-    this.#isOpen = true;
+    this.#state = "open";
     for (const [id, frame] of this.#pending) {
       this.#transmit(id, frame);
       // A blocked event loop used up the time before the node could see the frame.
@@ -110,6 +146,7 @@ export class Connection implements Channel {
     if (id === null) return;
     this.#lastReceivedId = id;
     this.#silentSinceMs = undefined;
+    this.#hasTimedOut = false;
     const frame = this.#pending.get(id);
     const waitMs = decodeNotice(bytes);
     if (frame === undefined) {
@@ -122,19 +159,17 @@ export class Connection implements Channel {
     }
     const reply = decodeReply(bytes);
     if (reply?.kind === "error" && reply.code === ERROR_NEEDS_PADDING && !frame.isPadded) {
-      this.#isPadded = true;
+      this.#settings.isPadded = true;
       this.#transmit(id, frame);
     } else {
       this.#settle(id, outcomeOf(reply, frame.checks.length));
     }
   }
 
-  /** Sends one release for a late grant. If that is lost, the reservation expires. */
   #release(reply: Reply | null): void {
     const record = reply?.kind === "answers" ? reply.answers[0] : undefined;
     if (typeof record !== "object" || record.grant === undefined) return;
-    const release = encodeSettlement(record.grant.id, { op: "release" });
-    this.#transport?.send(encodeFrame(this.#nextId++, [release], this.#isPadded, this.#wait));
+    this.#settings.release(encodeSettlement(record.grant.id, { op: "release" }));
   }
 
   /** Gives a deferred frame the wait that its node has announced, once. */
@@ -166,17 +201,24 @@ export class Connection implements Channel {
   #expire(id: bigint): void {
     const frame = this.#pending.get(id);
     if (!frame?.isOverdue) return;
+    if (this.#state === "opening") {
+      this.#settle(id, "unreachable");
+      return;
+    }
+    this.#hasTimedOut = this.#silentSinceMs !== undefined;
     if (frame.checks.some(isReserve)) this.#abandoned.add(id);
     const [oldest = id] = this.#abandoned;
     if (this.#abandoned.size > ABANDONED_MAX) this.#abandoned.delete(oldest);
-    this.#settle(id, this.#isOpen ? "timed_out" : "unreachable");
+    this.#settle(id, "timed_out");
     // Otherwise the frames for a node that has stopped reading would pile up without a bound.
-    if (this.#isOpen && this.#transport?.isStalled()) this.close();
+    if (this.#transport.isStalled()) this.close();
+    else this.#closeIfDrained();
   }
 
   #transmit(id: bigint, frame: PendingFrame): void {
-    frame.isPadded = this.#isPadded;
-    this.#transport?.send(encodeFrame(id, frame.checks, frame.isPadded, this.#wait));
+    this.#silentSinceMs ??= this.#nowMs();
+    frame.isPadded = this.#settings.isPadded;
+    this.#transport.send(encodeFrame(id, frame.checks, frame.isPadded, this.#settings.wait));
   }
 
   #settle(id: bigint, outcome: Outcome): void {
@@ -198,5 +240,3 @@ function outcomeOf(reply: Reply | null, checkCount: number): Outcome {
 const DRAIN_TURNS_MAX = 64;
 /** As many as may be in flight. */
 const ABANDONED_MAX = 1024;
-/** A host name is looked up again after its node was silent for this long. */
-const SILENCE_MS_MAX = 1000;
