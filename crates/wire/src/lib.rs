@@ -31,6 +31,7 @@ pub use frame::{
     ErrorCode, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, LIMIT_NAME_BYTES_MAX, NOTICE_BYTES,
     NeededWait, PausedReply, REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX, ReplyExtra, ReplyFrame,
     ReplyWriter, RequestFrame, RequestRecord, RequestRecords, RequestWriter, ReservationCall,
-    ServerFrame, Status, UnknownCosts, VERSION, WriteError, decode_notice, decode_reply, frame_id,
-    frame_length, reply_bytes_max, write_error, write_notice,
+    ServerFrame, SessionFrame, Status, TOKEN_BYTES_MAX, UnknownCosts, VERSION, WriteError,
+    decode_hello, decode_notice, decode_reply, decode_session, frame_id, frame_length,
+    reply_bytes_max, write_error, write_goaway, write_hello, write_notice, write_welcome,
 };

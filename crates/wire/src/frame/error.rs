@@ -124,6 +124,15 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// The node requires a credential, and the client has shown none. Code 8.
+    ///
+    /// This and the next two are not variants, because programs match on this enum exhaustively.
+    pub const NO_CREDENTIAL: Self = Self::Unknown(8);
+    /// The node does not accept the client's token, or the name in its certificate. Code 9.
+    pub const WRONG_CREDENTIAL: Self = Self::Unknown(9);
+    /// The caller lacks the right `check`. Code 10.
+    pub const NO_RIGHT: Self = Self::Unknown(10);
+
     /// Converts from the wire value.
     pub fn from_u16(code: u16) -> Self {
         match code {
@@ -155,7 +164,7 @@ impl ErrorCode {
 
 impl fmt::Display for ErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
+        match *self {
             Self::Malformed => write!(f, "the node found the frame malformed"),
             Self::Version => write!(f, "the node does not support frame version {VERSION}"),
             Self::UnknownFlags => write!(f, "the node does not know the frame's flags"),
@@ -165,6 +174,11 @@ impl fmt::Display for ErrorCode {
                 write!(f, "the reply would be longer than the request; pad the request")
             }
             Self::Busy => write!(f, "the node is busy; retry later"),
+            Self::NO_CREDENTIAL => write!(f, "the node requires a token or a client certificate"),
+            Self::WRONG_CREDENTIAL => {
+                write!(f, "the node has no caller with this token or certificate")
+            }
+            Self::NO_RIGHT => write!(f, "the caller lacks the right `check`"),
             Self::Unknown(code) => write!(f, "the node answered with the unknown error `{code}`"),
         }
     }
@@ -280,7 +294,9 @@ impl fmt::Display for Status {
             Self::BadAttribute => RequestError::Attribute.fmt(f),
             Self::BadCost => RequestError::Cost.fmt(f),
             Self::Starting => write!(f, "the node is starting; retry, or use another node"),
-            Self::Forbidden => write!(f, "the operation is not allowed on this listener"),
+            Self::Forbidden => {
+                write!(f, "the operation is not allowed on this listener, or for this caller")
+            }
             Self::BAD_RESERVATION => write!(f, "the reservation's fields are missing or invalid"),
             Self::Unknown(status) => {
                 write!(f, "the node answered with the unknown status `{status}`")

@@ -13,6 +13,9 @@ pub(super) enum FrameKind {
     Reply = 2,
     Error = 3,
     Notice = 4,
+    Hello = 5,
+    Welcome = 6,
+    Goaway = 7,
 }
 
 /// A header with valid magic bytes. The other fields are not validated yet.
@@ -52,6 +55,9 @@ impl FrameHeader {
             2 => Ok(FrameKind::Reply),
             3 => Ok(FrameKind::Error),
             4 => Ok(FrameKind::Notice),
+            5 => Ok(FrameKind::Hello),
+            6 => Ok(FrameKind::Welcome),
+            7 => Ok(FrameKind::Goaway),
             other => Err(FrameError::Kind(other)),
         }
     }

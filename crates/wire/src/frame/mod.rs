@@ -12,6 +12,7 @@ mod reply_writer;
 mod request;
 mod request_writer;
 mod reservation;
+mod session;
 mod wait;
 
 pub use error::{ErrorCode, FrameError, Status, WriteError, write_error};
@@ -23,6 +24,10 @@ pub use reply_writer::{PausedReply, ReplyWriter};
 pub use request::{Checks, DecodedCheck, ReplyExtra, RequestFrame, RequestRecord, RequestRecords};
 pub use request_writer::RequestWriter;
 pub use reservation::{ReservationCall, UnknownCosts};
+pub use session::{
+    SessionFrame, TOKEN_BYTES_MAX, decode_hello, decode_session, write_goaway, write_hello,
+    write_welcome,
+};
 pub use wait::{NeededWait, decode_notice, write_notice};
 
 /// The version that this crate reads and writes.

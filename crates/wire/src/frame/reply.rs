@@ -35,7 +35,11 @@ pub enum ServerFrame<'a> {
 pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
     let header = FrameHeader::read(bytes)?;
     match header.known_kind()? {
-        FrameKind::Request | FrameKind::Notice => Err(FrameError::Kind(header.kind)),
+        FrameKind::Request
+        | FrameKind::Notice
+        | FrameKind::Hello
+        | FrameKind::Welcome
+        | FrameKind::Goaway => Err(FrameError::Kind(header.kind)),
         FrameKind::Reply => ReplyFrame::read(&header, bytes).map(ServerFrame::Reply),
         FrameKind::Error => {
             let mut body = ByteReader::new(header.body(bytes)?);
