@@ -19,7 +19,10 @@ pub const SEQPACKET_SUFFIX: &str = ".seq";
 /// The maximum length of a unix socket's path: Linux's `sun_path` without the terminating zero.
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// Where a node listens.
+pub(crate) const NEEDS_TLS_FEATURE: &str =
+    "this build has no TLS; turn on the feature `tls` of rlnode-client or rlnode-tower";
+
+/// Where a node listens. For `tcp://` and `tls://`, parse [`Addresses`](crate::Addresses).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Address {
     /// A UDP port. One frame is one datagram.
@@ -103,8 +106,7 @@ impl Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Udp { host, port } if host.contains(':') => write!(f, "udp://[{host}]:{port}"),
-            Self::Udp { host, port } => write!(f, "udp://{host}:{port}"),
+            Self::Udp { host, port } => write_url(f, "udp", host, *port),
             Self::Stream(path) => write!(f, "unix://{}", path.display()),
             Self::Seqpacket(path) => write!(f, "seqpacket://{}", path.display()),
         }
@@ -124,6 +126,7 @@ impl FromStr for Address {
                 "udp" => parse_udp(rest),
                 "unix" => socket_path(rest).map(Self::Stream),
                 "seqpacket" => socket_path(rest).map(Self::Seqpacket),
+                "tcp" | "tls" => Err(AddressErrorKind::Tcp),
                 _ => Err(AddressErrorKind::Scheme),
             }
             .map_err(fail);
@@ -137,8 +140,67 @@ impl FromStr for Address {
     }
 }
 
-/// Parses `HOST:PORT`.
+/// An entry of a list. TCP is no variant of [`Address`], because programs match on that exhaustively.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ListEntry {
+    /// A socket that needs no handshake.
+    Direct(Address),
+    Tcp(TcpAddress),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TcpAddress {
+    /// A host name or IP address, IPv6 without brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) is_tls: bool,
+}
+
+impl ListEntry {
+    pub(crate) fn pads_requests(&self) -> bool {
+        matches!(self, Self::Direct(address) if address.pads_requests())
+    }
+}
+
+impl FromStr for ListEntry {
+    type Err = AddressError;
+
+    fn from_str(text: &str) -> Result<Self, AddressError> {
+        let fail = |kind| AddressError { text: text.to_owned(), kind };
+        match text.split_once("://") {
+            Some(("tls", _)) if !cfg!(feature = "tls") => Err(fail(AddressErrorKind::NoTls)),
+            Some((scheme @ ("tcp" | "tls"), rest)) => {
+                let (host, port) = parse_host_and_port(rest).map_err(fail)?;
+                Ok(Self::Tcp(TcpAddress { host, port, is_tls: scheme == "tls" }))
+            }
+            _ => text.parse().map(Self::Direct),
+        }
+    }
+}
+
+impl fmt::Display for ListEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Direct(address) => address.fmt(f),
+            Self::Tcp(TcpAddress { host, port, is_tls }) => {
+                write_url(f, if *is_tls { "tls" } else { "tcp" }, host, *port)
+            }
+        }
+    }
+}
+
+fn write_url(f: &mut fmt::Formatter<'_>, scheme: &str, host: &str, port: u16) -> fmt::Result {
+    match host.contains(':') {
+        true => write!(f, "{scheme}://[{host}]:{port}"),
+        false => write!(f, "{scheme}://{host}:{port}"),
+    }
+}
+
 fn parse_udp(text: &str) -> Result<Address, AddressErrorKind> {
+    parse_host_and_port(text).map(|(host, port)| Address::Udp { host, port })
+}
+
+fn parse_host_and_port(text: &str) -> Result<(String, u16), AddressErrorKind> {
     let (host, port) = text.rsplit_once(':').ok_or(AddressErrorKind::Port)?;
     let port = match port.parse::<u16>() {
         Ok(port) if port > 0 => port,
@@ -159,7 +221,7 @@ fn parse_udp(text: &str) -> Result<Address, AddressErrorKind> {
     if !is_bracketed && !is_bare {
         return Err(AddressErrorKind::Host);
     }
-    Ok(Address::Udp { host: host.to_owned(), port })
+    Ok((host.to_owned(), port))
 }
 
 fn socket_path(text: &str) -> Result<PathBuf, AddressErrorKind> {
@@ -242,21 +304,37 @@ pub struct AddressError {
     kind: AddressErrorKind,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+impl AddressError {
+    /// The credentials for the addresses in `text` are unusable.
+    pub(crate) fn of_credentials(text: String, message: String) -> Self {
+        Self { text, kind: AddressErrorKind::Credentials(message) }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum AddressErrorKind {
     Scheme,
     Host,
     Port,
     Path,
     PathTooLong,
+    Tcp,
+    NoTls,
+    Credentials(String),
 }
 
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is not a valid node address: ", self.text)?;
         match self.kind {
+            AddressErrorKind::Credentials(_) => write!(f, "cannot use `{}`: ", self.text)?,
+            _ => write!(f, "`{}` is not a valid node address: ", self.text)?,
+        }
+        match &self.kind {
+            AddressErrorKind::Credentials(message) => f.write_str(message),
+            AddressErrorKind::NoTls => f.write_str(NEEDS_TLS_FEATURE),
+            AddressErrorKind::Tcp => write!(f, "an `Address` cannot hold TCP; parse `Addresses`"),
             AddressErrorKind::Scheme => {
-                write!(f, "the scheme is one of udp://, unix://, seqpacket://")
+                write!(f, "the scheme is one of udp://, unix://, seqpacket://, tcp://, tls://")
             }
             AddressErrorKind::Host => write!(
                 f,
@@ -333,6 +411,7 @@ mod tests {
             ("[localhost]:7400", "in brackets"),
             ("host name:7400", "the host is"),
             ("http://localhost:7480", "udp://, unix://, seqpacket://"),
+            ("tcp://localhost:7400", "parse `Addresses`"),
             ("unix://", "path of a socket file"),
             ("/run/", "path of a socket file"),
             ("/run/\0", "path of a socket file"),

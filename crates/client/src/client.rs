@@ -9,14 +9,15 @@ use wire::ratelimit::RateLimitFields;
 
 use crate::answer::{Answer, Silence, Source};
 use crate::clock;
+use crate::failover::REFUSED;
 use crate::fallback::Fallback;
 use crate::nodes::AsyncNodes;
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, answer_unsent, request_as};
 use crate::reservation::{read_reserved, valid_costs};
 use crate::settlement_queue::{QueueHandle, SettlementQueue};
 use crate::{
-    Address, Addresses, Backoff, Counts, Error, Options, OptionsError, ReservationGuard,
-    SettleError,
+    Address, Addresses, Backoff, Counts, Credentials, Error, Options, OptionsError,
+    ReservationGuard, SettleError, SetupError,
 };
 
 /// A client for tokio. Clones share one socket per node, and any number of tasks may call it
@@ -56,13 +57,39 @@ impl Client {
     /// Like [`Client::new`], for the first of `addresses` that answers. A frame moves on to the
     /// next node only if the earlier one cannot have spent anything.
     ///
+    /// A TCP address uses [`Credentials::from_environment`]. While those are unusable, calls fail.
+    ///
     /// # Errors
     /// Fails if the options are out of range or inconsistent.
     ///
     /// # Panics
     /// Panics outside a tokio runtime with I/O and timers enabled.
     pub fn with_failover(addresses: Addresses, options: Options) -> Result<Self, OptionsError> {
-        let (nodes, settlement_queue, task) = AsyncNodes::start(&addresses, &options)?;
+        Self::build(&addresses, options, &Credentials::from_environment())
+    }
+
+    /// Like [`Client::with_failover`], with the `credentials` for `tcp://` and `tls://` addresses.
+    ///
+    /// # Errors
+    /// Fails if the options are invalid, or an address needs a credential that is unusable.
+    ///
+    /// # Panics
+    /// Panics outside a tokio runtime with I/O and timers enabled.
+    pub fn with_credentials(
+        addresses: Addresses,
+        options: Options,
+        credentials: Credentials,
+    ) -> Result<Self, SetupError> {
+        addresses.verify(&credentials).map_err(SetupError::Credentials)?;
+        Self::build(&addresses, options, &credentials).map_err(SetupError::Options)
+    }
+
+    fn build(
+        addresses: &Addresses,
+        options: Options,
+        credentials: &Credentials,
+    ) -> Result<Self, OptionsError> {
+        let (nodes, settlement_queue, task) = AsyncNodes::start(addresses, &options, credentials)?;
         let fallback = Fallback::new(options.on_silence, options.reconnect.max());
         let inner = ClientShared { nodes, settlement_queue, task, fallback, retry: options.retry };
         Ok(Self { inner: Arc::new(inner) })
@@ -148,6 +175,16 @@ impl Client {
         let mut answers = Vec::with_capacity(1);
         packed.answer(requests, outcome, &self.inner.fallback, &mut answers);
         Ok((answers.pop().expect("a frame consumes at least one request")?, fields))
+    }
+
+    /// Answers `request` by [`Options::on_silence`], as if the node were unreachable. A middleware
+    /// calls this after a [refusal](Error::refusal), which must not fail the application.
+    ///
+    /// # Errors
+    /// Fails if the request is invalid.
+    pub fn answer_by_policy(&self, request: &Request<'_>) -> Result<Answer, Error> {
+        request.validate()?;
+        self.inner.fallback.answer(request, REFUSED)
     }
 
     /// Retries `request` until it is allowed, waiting `retry_after` plus jitter after each denial.

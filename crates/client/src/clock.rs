@@ -2,10 +2,18 @@
 
 use std::time::{Duration, SystemTime};
 
+use rustix::time::ClockId;
+
+#[cfg(any(target_os = "linux", target_os = "android"))]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+/// On macOS, this clock includes suspension.
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
+
 /// Returns the nanoseconds since boot, including suspension. The node uses the same clock.
 #[expect(clippy::disallowed_methods, reason = "the client's only read of the host's clock")]
 pub(crate) fn now_ns() -> u64 {
-    let reading = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let reading = rustix::time::clock_gettime(SINCE_BOOT);
     to_ns(Duration::try_from(reading).unwrap_or_default())
 }
 

@@ -1,4 +1,4 @@
-//! The async client's task, which owns the connection, sends requests and routes replies.
+//! The async client's task for a UDP or unix socket. It sends requests and routes replies.
 //!
 //! It sets no timers for requests. Each caller enforces its own time-out.
 
@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::answer::Silence;
 use crate::clock;
+use crate::host::UdpRotation;
 use crate::packing::{FrameOutcome, read_notice};
 use crate::pending::PendingFrames;
 use crate::reconnect::Reconnect;
@@ -18,7 +19,7 @@ use crate::transport::AsyncConnection;
 use crate::{Address, Backoff};
 
 /// Bounds consecutive reads and consecutive sends, so that neither starves the other.
-const CONSECUTIVE_IO_MAX: usize = 64;
+pub(crate) const CONSECUTIVE_IO_MAX: usize = 64;
 
 /// A frame on its way to the driver.
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub(crate) struct QueuedFrame {
     pub(crate) id: u64,
     pub(crate) frame: Vec<u8>,
     pub(crate) timeout: Duration,
+    /// Over TCP, the caller starts its time-out when the driver drops this.
+    pub(crate) timer_start: Option<oneshot::Sender<()>>,
 }
 
 #[derive(Debug)]
@@ -34,6 +37,7 @@ pub(crate) struct ClientDriver {
     pending: Arc<Mutex<PendingFrames>>,
     commands: mpsc::Receiver<QueuedFrame>,
     reconnect: Reconnect,
+    rotation: UdpRotation,
 }
 
 impl ClientDriver {
@@ -43,7 +47,8 @@ impl ClientDriver {
         commands: mpsc::Receiver<QueuedFrame>,
         backoff: Backoff,
     ) -> Self {
-        Self { address, pending, commands, reconnect: Reconnect::new(backoff) }
+        let (reconnect, rotation) = (Reconnect::new(backoff), UdpRotation::default());
+        Self { address, pending, commands, reconnect, rotation }
     }
 
     /// Runs until all clones of the client are dropped. Connects when there is a frame to send.
@@ -55,8 +60,9 @@ impl ClientDriver {
                 self.pending.lock().settle(id, Silence::Unreachable(kind));
                 continue;
             }
+            let attempts = self.reconnect.attempts();
             let connection =
-                match AsyncConnection::open(&self.address, self.reconnect.attempts()).await {
+                match AsyncConnection::open(&self.address, &mut self.rotation, attempts).await {
                     Ok(connection) => connection,
                     Err(error) => {
                         self.handle_failure(Silence::Unreachable(error.kind()), &error);
@@ -135,14 +141,7 @@ impl ClientDriver {
         for _ in 0..CONSECUTIVE_IO_MAX {
             let Some(inbound) = connection.receive()? else { return Ok(()) };
             while let Some(frame) = inbound.next_frame().map_err(to_io)? {
-                let id = wire::frame_id(frame);
-                let is_answer = if let Some(wait) = read_notice(frame) {
-                    self.pending.lock().handle_notice(id, wait)
-                } else {
-                    let outcome = FrameOutcome::read(frame);
-                    self.pending.lock().handle_reply(id, outcome)
-                };
-                if is_answer {
+                if route_reply(&self.pending, frame) {
                     self.reconnect.handle_answer();
                 }
             }
@@ -151,6 +150,16 @@ impl ClientDriver {
     }
 }
 
-fn to_io(error: wire::FrameError) -> io::Error {
+/// Passes a frame from the node to its caller. Returns whether it answers a frame of this client.
+pub(crate) fn route_reply(pending: &Mutex<PendingFrames>, frame: &[u8]) -> bool {
+    let id = wire::frame_id(frame);
+    if let Some(wait) = read_notice(frame) {
+        return pending.lock().handle_notice(id, wait);
+    }
+    let outcome = FrameOutcome::read(frame);
+    pending.lock().handle_reply(id, outcome)
+}
+
+pub(crate) fn to_io(error: wire::FrameError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use limiter::RequestError;
 use wire::{ErrorCode, Status, WriteError};
 
+use crate::Refusal;
 use crate::pending::FRAMES_IN_FLIGHT_MAX;
 
 /// Why a check has no answer. Nothing was spent for it.
@@ -19,7 +20,8 @@ pub enum Error {
     Busy,
     /// The client's task ended with its runtime. The request was not sent.
     Closed,
-    /// The node rejected the whole frame, so client and node are incompatible.
+    /// The node rejected the whole frame, so client and node are incompatible. Or the two do not
+    /// accept each other's credentials, which [`Error::refusal`] tells.
     Rejected {
         /// The error that the node reported.
         code: ErrorCode,
@@ -28,6 +30,13 @@ pub enum Error {
     },
     /// The node accepted the frame but did not decide this check.
     Refused(Status),
+}
+
+impl Error {
+    /// Returns the reason, if a connection over TCP has failed for its credentials.
+    pub fn refusal(&self) -> Option<Refusal> {
+        if let Self::Rejected { code, .. } = self { Refusal::from_code(*code) } else { None }
+    }
 }
 
 impl fmt::Display for Error {
@@ -40,9 +49,10 @@ impl fmt::Display for Error {
                 "{FRAMES_IN_FLIGHT_MAX} frames are already in flight; use batches or slow down"
             ),
             Self::Closed => write!(f, "the client's runtime has ended; make a new client"),
-            Self::Rejected { code, versions: (min, max) } => {
-                write!(f, "{code}; it supports frame versions {min} to {max}")
-            }
+            Self::Rejected { code, versions: (min, max) } => match self.refusal() {
+                Some(refusal) => refusal.fmt(f),
+                None => write!(f, "{code}; it supports frame versions {min} to {max}"),
+            },
             Self::Refused(status) => status.fmt(f),
         }
     }

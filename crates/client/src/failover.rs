@@ -10,7 +10,9 @@ use std::time::Duration;
 use limiter::{Op, Request};
 
 use crate::answer::Silence;
-use crate::{Backoff, clock};
+use crate::packing::FrameOutcome;
+use crate::tcp::RoundWait;
+use crate::{Backoff, Refusal, clock};
 
 /// The health of each node of a list.
 #[derive(Debug)]
@@ -19,10 +21,12 @@ pub(crate) struct Failover {
     backoff: Backoff,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct NodeHealth {
     /// Why the node is down, in terms of a check that was not sent. `None` means that it is up.
     down: Option<Silence>,
+    /// Set if the node is down for a credential.
+    refusal: Option<Refusal>,
     failures: u32,
     retry_at_ns: u64,
     /// When the latest test ends. A time needs no clean-up if the testing call is cancelled.
@@ -45,6 +49,8 @@ pub(crate) struct NodeAttempt {
     /// Whether to send [`test_request`] instead of the frame.
     pub(crate) is_test: bool,
     pub(crate) timeout: Duration,
+    /// Whether to wait for a TCP connection outside the time-out. A test does not while a node is up.
+    pub(crate) awaits_round: bool,
 }
 
 impl FrameRoute {
@@ -52,13 +58,17 @@ impl FrameRoute {
         let deadline_ns = now_ns.saturating_add(clock::to_ns(timeout));
         Self { node: 0, deadline_ns, silence: UNTESTED }
     }
+
+    /// Leaves `wait` out of the frame's time-out.
+    pub(crate) fn handle_wait(&mut self, wait: &RoundWait) {
+        self.deadline_ns = self.deadline_ns.saturating_add(wait.spent_ns);
+    }
 }
 
 impl Failover {
     /// Returns `None` for a single node, which gets every frame.
     pub(crate) fn new(nodes: usize, backoff: Backoff) -> Option<Self> {
-        let health =
-            NodeHealth { down: Some(UNTESTED), failures: 0, retry_at_ns: 0, tested_until_ns: 0 };
+        let health = NodeHealth { down: Some(UNTESTED), ..NodeHealth::default() };
         (nodes > 1).then(|| Self { nodes: vec![health; nodes], backoff })
     }
 
@@ -74,9 +84,10 @@ impl Failover {
         let left_ns = route.deadline_ns.saturating_sub(now_ns);
         let is_any_up = self.nodes.iter().any(|health| health.down.is_none());
         while let Some(health) = self.nodes.get_mut(route.node).filter(|_| left_ns > 0) {
-            let attempt = |is_test, timeout_ns| {
+            let attempt = |is_test: bool, timeout_ns| {
                 let timeout = Duration::from_nanos(timeout_ns);
-                Ok(NodeAttempt { node: route.node, is_test, timeout })
+                let awaits_round = !is_test || !is_any_up;
+                Ok(NodeAttempt { node: route.node, is_test, timeout, awaits_round })
             };
             let Some(silence) = health.down else { return attempt(false, left_ns) };
             if now_ns >= health.retry_at_ns && (now_ns >= health.tested_until_ns || !is_any_up) {
@@ -89,17 +100,27 @@ impl Failover {
         Err(route.silence)
     }
 
+    /// Returns the outcome of a frame that no node has taken. A refusal outweighs the `silence`.
+    pub(crate) fn to_outcome(&self, silence: Silence) -> FrameOutcome {
+        match self.nodes.iter().find_map(|health| health.refusal) {
+            Some(refusal) => FrameOutcome::Failed(refusal.to_error()),
+            None => FrameOutcome::Silent(silence),
+        }
+    }
+
     /// Records how `attempt` ended. Returns whether that is the result of the frame.
     pub(crate) fn handle_outcome(
         &mut self,
         route: &mut FrameRoute,
         attempt: NodeAttempt,
-        silence: Option<Silence>,
+        outcome: &FrameOutcome,
         now_ns: u64,
     ) -> bool {
         let health = &mut self.nodes[attempt.node];
-        let Some(silence) = silence else {
-            *health = NodeHealth { down: None, failures: 0, retry_at_ns: 0, tested_until_ns: 0 };
+        health.refusal =
+            if let FrameOutcome::Failed(error) = outcome { error.refusal() } else { None };
+        let Some(silence) = outcome.silence().or(health.refusal.and(Some(REFUSED))) else {
+            *health = NodeHealth::default();
             return !attempt.is_test;
         };
         route.silence = as_unsent(silence);
@@ -131,6 +152,8 @@ fn as_unsent(silence: Silence) -> Silence {
     }
 }
 
+/// What a refusal counts as, where it is treated like a silence.
+pub(crate) const REFUSED: Silence = Silence::Unreachable(io::ErrorKind::PermissionDenied);
 const UNTESTED: Silence = Silence::Unreachable(io::ErrorKind::NotConnected);
 
 #[cfg(test)]
@@ -164,7 +187,8 @@ mod tests {
             attempts.push(format!("{kind} {} ({})", attempt.node, ns.as_nanos()));
             let response = responses[attempt.node];
             now_ns += if response == TIME_OUT { clock::to_ns(ns) } else { 0 };
-            if failover.handle_outcome(&mut route, attempt, response, now_ns) {
+            let outcome = response.map_or_else(FrameOutcome::empty, FrameOutcome::Silent);
+            if failover.handle_outcome(&mut route, attempt, &outcome, now_ns) {
                 break response;
             }
         };

@@ -33,6 +33,16 @@ impl Inbound {
         self.end = (self.end + len).min(self.buffer.len());
     }
 
+    /// Consumes the next frame if it is complete and `is_skipped`. Returns whether it did.
+    pub(crate) fn skip_if(&mut self, is_skipped: impl FnOnce(&[u8]) -> bool) -> bool {
+        let start = self.start;
+        let skips = self.next_frame().is_ok_and(|frame| frame.is_some_and(is_skipped));
+        if !skips {
+            self.start = start;
+        }
+        skips
+    }
+
     /// Returns the next complete frame of a stream, or the whole message on other transports.
     ///
     /// # Errors

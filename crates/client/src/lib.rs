@@ -3,7 +3,7 @@
 //!
 //! [`Client`] runs on tokio, is cheap to clone, and multiplexes many checks on one socket.
 //! [`blocking::Client`] serves one thread and needs no runtime. Both use the local frame over UDP,
-//! unix stream or unix seqpacket sockets. Both return within the time-out if the node is silent.
+//! TCP, TLS or unix sockets. Both answer by a policy if the node is silent.
 //! The crate evaluates no limits itself, except those of [`OnSilence::Local`].
 
 pub mod address;
@@ -14,11 +14,14 @@ pub mod blocking;
 mod client;
 mod clock;
 mod counts;
+mod credentials;
 mod driver;
+mod environment;
 mod error;
 mod failover;
 mod fallback;
 mod guard;
+mod host;
 mod inbound;
 mod link;
 mod nodes;
@@ -27,8 +30,10 @@ mod pacer;
 mod packing;
 mod pending;
 mod reconnect;
+mod refusal;
 mod reservation;
 mod settlement_queue;
+mod tcp;
 mod transport;
 
 pub use limiter::{
@@ -43,9 +48,11 @@ pub use answer::{Answer, Detail, Silence, Source};
 pub use backoff::Backoff;
 pub use client::Client;
 pub use counts::Counts;
+pub use credentials::{Credentials, SetupError};
 pub use error::Error;
 pub use guard::ReservationGuard;
 pub use options::{DEFAULT_TIMEOUT, NODE_MAX_WAIT, OnSilence, Options, OptionsError, TIMEOUT_MAX};
 pub use pacer::{AcquireError, DENIED_MAX, Pacer, PacerError};
 pub use pending::FRAMES_IN_FLIGHT_MAX;
+pub use refusal::Refusal;
 pub use reservation::{SETTLE_ATTEMPTS_MAX, SettleError};

@@ -1,4 +1,4 @@
-//! The async client's way to one node. The task in `driver` owns the connection.
+//! The async client's way to one node. A task of `driver` or `tcp::driver` owns the connection.
 
 use std::io;
 use std::sync::Arc;
@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 
+use crate::address::ListEntry;
 use crate::answer::Silence;
 use crate::driver::{ClientDriver, QueuedFrame};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::pending::{FRAMES_IN_FLIGHT_MAX, PendingFrames};
 use crate::settlement_queue::QueueHandle;
-use crate::{Address, Backoff, Counts, Error, clock};
+use crate::tcp::{Dialer, ROUND_WAIT_MAX, RoundWait, TcpDriver};
+use crate::{Backoff, Counts, Credentials, Error, clock};
 
 /// A timer of tokio is this late at most, unless the process stalls.
 const TIMER_PRECISION: Duration = Duration::from_millis(2);
@@ -24,20 +27,33 @@ pub(crate) struct AsyncLink {
     pending: Arc<Mutex<PendingFrames>>,
     commands: mpsc::Sender<QueuedFrame>,
     pads_requests: AtomicBool,
+    is_tcp: bool,
 }
 
 impl AsyncLink {
-    /// Returns the link and its driver, which the caller must run.
+    /// Returns the link, and spawns its driver in `drivers`.
     pub(crate) fn new(
-        address: Address,
+        entry: &ListEntry,
+        credentials: &Credentials,
         reconnect: Backoff,
         settlement_queue: QueueHandle,
-    ) -> (Self, ClientDriver) {
+        drivers: &mut JoinSet<()>,
+    ) -> Self {
         let pending = Arc::new(Mutex::new(PendingFrames::new(settlement_queue)));
         let (commands, receiver) = mpsc::channel(FRAMES_IN_FLIGHT_MAX);
-        let pads_requests = AtomicBool::new(address.pads_requests());
-        let driver = ClientDriver::new(address, Arc::clone(&pending), receiver, reconnect);
-        (Self { pending, commands, pads_requests }, driver)
+        let shared = Arc::clone(&pending);
+        match entry {
+            ListEntry::Direct(address) => {
+                drivers
+                    .spawn(ClientDriver::new(address.clone(), shared, receiver, reconnect).run());
+            }
+            ListEntry::Tcp(address) => {
+                let dialer = Dialer::new(address, credentials, reconnect);
+                drivers.spawn(TcpDriver::new(dialer, shared, receiver).run());
+            }
+        }
+        let pads_requests = AtomicBool::new(entry.pads_requests());
+        Self { pending, commands, pads_requests, is_tcp: matches!(entry, ListEntry::Tcp(_)) }
     }
 
     pub(crate) fn counts(&self) -> Counts {
@@ -51,13 +67,14 @@ impl AsyncLink {
         content: CallContent<'_>,
         mut style: FrameStyle,
         timeout: Duration,
+        wait: &mut RoundWait,
     ) -> (PackedRequests, FrameOutcome) {
         style.is_padded = self.pads_requests.load(Ordering::Relaxed);
-        let (packed, outcome) = self.exchange_once(content, style, timeout).await;
+        let (packed, outcome) = self.exchange_once(content, style, timeout, wait).await;
         if !style.is_padded && outcome.needs_padding() {
             self.pads_requests.store(true, Ordering::Relaxed);
             style.is_padded = true;
-            return self.exchange_once(content, style, timeout).await;
+            return self.exchange_once(content, style, timeout, wait).await;
         }
         (packed, outcome)
     }
@@ -67,6 +84,7 @@ impl AsyncLink {
         content: CallContent<'_>,
         style: FrameStyle,
         timeout: Duration,
+        wait: &mut RoundWait,
     ) -> (PackedRequests, FrameOutcome) {
         let Some(guard) = PendingGuard::admit(&self.pending) else {
             return (PackedRequests::unsent(content, style), FrameOutcome::Failed(Error::Busy));
@@ -76,7 +94,7 @@ impl AsyncLink {
         if !packed.has_checks() {
             return (packed, FrameOutcome::empty());
         }
-        let outcome = self.round_trip(guard, frame, timeout).await;
+        let outcome = self.round_trip(guard, frame, timeout, wait).await;
         (packed, outcome)
     }
 
@@ -85,8 +103,11 @@ impl AsyncLink {
         mut guard: PendingGuard<'_>,
         frame: Vec<u8>,
         timeout: Duration,
+        wait: &mut RoundWait,
     ) -> FrameOutcome {
-        match self.commands.try_send(QueuedFrame { id: guard.id, frame, timeout }) {
+        let (timer_start, started) =
+            (self.is_tcp && wait.is_allowed).then(oneshot::channel).unzip();
+        match self.commands.try_send(QueuedFrame { id: guard.id, frame, timeout, timer_start }) {
             Ok(()) => {}
             // Abandoned frames have filled the queue, because the node is not reading.
             Err(mpsc::error::TrySendError::Full(_)) => {
@@ -96,9 +117,16 @@ impl AsyncLink {
                 return FrameOutcome::Failed(Error::Closed);
             }
         }
+        if let Some(started) = started {
+            let queued_ns = clock::now_ns();
+            // The bound holds even if the driver's runtime has stalled.
+            let _ = tokio::time::timeout(ROUND_WAIT_MAX, started).await;
+            wait.spent_ns += clock::now_ns() - queued_ns;
+        }
         if let Some(outcome) = guard.outcome_within(timeout).await {
             return outcome;
         }
+        self.pending.lock().handle_timeout(guard.id);
         // The reply may have arrived just now, and has then removed the extension.
         let extension = self.pending.lock().extension(guard.id);
         let outcome = match extension {

@@ -13,8 +13,9 @@ use crate::link::AsyncLink;
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::reservation::{OwnedSettlement, pause_after, read_settled};
 use crate::settlement_queue::SettlementQueue;
+use crate::tcp::RoundWait;
 use crate::{
-    Address, Addresses, Backoff, Counts, Error, Options, OptionsError, SettleError, clock,
+    Addresses, Backoff, Counts, Credentials, Error, Options, OptionsError, SettleError, clock,
 };
 
 #[derive(Debug)]
@@ -32,14 +33,14 @@ impl AsyncNodes {
     pub(crate) fn start(
         addresses: &Addresses,
         options: &Options,
+        credentials: &Credentials,
     ) -> Result<(Arc<Self>, SettlementQueue, JoinHandle<()>), OptionsError> {
         let style = options.to_frame_style()?;
         let &Options { timeout, reconnect, .. } = options;
         let (settlement_queue, worker) = SettlementQueue::new();
-        let link =
-            |it: &Address| AsyncLink::new(it.clone(), reconnect, settlement_queue.handle().clone());
-        let (links, drivers): (Vec<_>, Vec<_>) = addresses.as_slice().iter().map(link).unzip();
-        let mut drivers: JoinSet<()> = drivers.into_iter().map(|driver| driver.run()).collect();
+        let (queue, mut drivers) = (settlement_queue.handle(), JoinSet::new());
+        let link = |it| AsyncLink::new(it, credentials, reconnect, queue.clone(), &mut drivers);
+        let links: Vec<_> = addresses.entries().iter().map(link).collect();
         let failover = Failover::new(links.len(), reconnect).map(Mutex::new);
         let nodes = Arc::new(Self { links, failover, timeout, reconnect, style });
         let own = Arc::clone(&nodes);
@@ -62,27 +63,31 @@ impl AsyncNodes {
     ) -> (PackedRequests, FrameOutcome) {
         let Self { links, failover, timeout, .. } = self;
         let Some(failover) = failover else {
-            return links[0].exchange(content, style, *timeout).await;
+            return links[0].exchange(content, style, *timeout, &mut RoundWait::new(true)).await;
         };
         let mut now_ns = clock::now_ns();
         let mut route = FrameRoute::new(now_ns, *timeout);
         loop {
-            let attempt = match failover.lock().poll_attempt(&mut route, now_ns) {
+            let attempt = failover.lock().poll_attempt(&mut route, now_ns);
+            let attempt = match attempt {
                 Ok(attempt) => attempt,
                 Err(silence) => {
-                    return (PackedRequests::unsent(content, style), FrameOutcome::Silent(silence));
+                    let outcome = failover.lock().to_outcome(silence);
+                    return (PackedRequests::unsent(content, style), outcome);
                 }
             };
             let test = attempt.is_test.then(|| [test_request()]);
             let sent = test.as_ref().map_or(content, |test| CallContent::Checks(test));
+            let mut wait = RoundWait::new(attempt.awaits_round);
             let (packed, outcome) =
-                links[attempt.node].exchange(sent, style, attempt.timeout).await;
+                links[attempt.node].exchange(sent, style, attempt.timeout, &mut wait).await;
+            route.handle_wait(&wait);
             if matches!(outcome, FrameOutcome::Failed(Error::Busy | Error::Closed)) {
                 // The frame never left, so this says nothing about the node.
                 return (PackedRequests::unsent(content, style), outcome);
             }
             now_ns = clock::now_ns();
-            if failover.lock().handle_outcome(&mut route, attempt, outcome.silence(), now_ns) {
+            if failover.lock().handle_outcome(&mut route, attempt, &outcome, now_ns) {
                 return (packed, outcome);
             }
         }

@@ -4,7 +4,6 @@ use std::fmt;
 use std::time::Duration;
 
 use limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched};
-use rustix::rand::{GetRandomFlags, getrandom};
 use wire::NeededWait;
 
 use crate::Backoff;
@@ -39,6 +38,8 @@ pub struct Options {
     ///
     /// If this and `max_wait` have their defaults, a node that defers a frame extends its time-out
     /// by the wait that the cluster needs, at most a second. Otherwise the time-out is fixed.
+    ///
+    /// Over TCP, a frame may first wait up to a second for a new connection.
     pub timeout: Duration,
     /// How long the node may defer a check while it waits for its peers. Zero disables deferring.
     /// `None`, the default, means the wait that the cluster needs, up to half of a fixed time-out.
@@ -116,7 +117,7 @@ impl OnSilence {
     pub fn local(quota: impl Into<Quota>) -> Result<Self, PlanError> {
         let plan = Plan::compile(vec![Limit::new("local", quota.into())], Unmatched::Allow)?;
         let mut secret = [0; 16];
-        getrandom(&mut secret, GetRandomFlags::empty()).expect("the system has random bytes");
+        getrandom::fill(&mut secret).expect("the system has random bytes");
         let store = StoreConfig::new(LOCAL_MEMORY_BYTES, secret);
         Ok(Self::Local(Box::new(Limiter::new(plan, store))))
     }

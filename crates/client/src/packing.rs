@@ -154,10 +154,11 @@ pub(crate) fn request_as<'r, 'a>(op: Op, request: &'r Request<'a>) -> Cow<'r, Re
     if request.op == op { Cow::Borrowed(request) } else { Cow::Owned(request.clone().with_op(op)) }
 }
 
+/// No node defers a frame for longer.
+pub(crate) const EXTENSION_MAX: Duration = Duration::from_secs(1);
+
 /// If `frame` is a notice, returns the time that it adds to the time-out of the deferred frame.
 pub(crate) fn read_notice(frame: &[u8]) -> Option<Duration> {
-    /// No node defers a frame for longer.
-    const EXTENSION_MAX: Duration = Duration::from_secs(1);
     wire::decode_notice(frame).map(|us| Duration::from_micros(us.into()).min(EXTENSION_MAX))
 }
 

@@ -14,6 +14,7 @@ use crate::counts::Counts;
 use crate::packing::FrameOutcome;
 use crate::reservation::OwnedSettlement;
 use crate::settlement_queue::QueueHandle;
+use crate::tcp::RoundFailure;
 
 /// The maximum number of unanswered frames per client. It bounds memory and how far a client can
 /// get ahead of its node. Use batches to send more checks.
@@ -79,6 +80,8 @@ pub(crate) struct PendingFrames {
     abandoned: AbandonedFrames,
     settlement_queue: QueueHandle,
     counts: Counts,
+    /// Over TCP, the outcome of a frame that times out before it is sent.
+    round_failure: Option<RoundFailure>,
 }
 
 #[derive(Debug)]
@@ -98,6 +101,7 @@ impl PendingFrames {
             abandoned: AbandonedFrames::default(),
             settlement_queue,
             counts: Counts::default(),
+            round_failure: None,
         }
     }
 
@@ -117,6 +121,23 @@ impl PendingFrames {
     pub(crate) fn forget(&mut self, id: u64) {
         if self.waiting.remove(&id).is_some_and(|waiting| waiting.is_sent) {
             self.abandoned.insert(id);
+        }
+    }
+
+    pub(crate) fn is_waiting(&self, id: u64) -> bool {
+        self.waiting.contains_key(&id)
+    }
+
+    pub(crate) fn set_round_failure(&mut self, failure: RoundFailure) {
+        self.round_failure = Some(failure);
+    }
+
+    /// Completes the frame `id` if it still waits for a TCP connection.
+    pub(crate) fn handle_timeout(&mut self, id: u64) {
+        if let Some(failure) = self.round_failure
+            && self.waiting.get(&id).is_some_and(|waiting| !waiting.is_sent)
+        {
+            self.complete(id, failure.into());
         }
     }
 
@@ -181,14 +202,22 @@ impl PendingFrames {
 
     /// Completes one pending frame with `silence`.
     pub(crate) fn settle(&mut self, id: u64, silence: Silence) {
+        self.complete(id, FrameOutcome::Silent(silence));
+    }
+
+    pub(crate) fn complete(&mut self, id: u64, outcome: FrameOutcome) {
         if let Some(waiting) = self.waiting.remove(&id) {
-            let _ = waiting.outcome.send(FrameOutcome::Silent(silence));
+            let _ = waiting.outcome.send(outcome);
         }
+    }
+
+    pub(crate) fn count_failed_connection(&mut self) {
+        self.counts.failed_connections += 1;
     }
 
     /// Completes every frame that was sent on the failed connection with `silence`.
     pub(crate) fn handle_failure(&mut self, silence: Silence) {
-        self.counts.failed_connections += 1;
+        self.count_failed_connection();
         for (_, waiting) in self.waiting.extract_if(|_, waiting| waiting.is_sent) {
             let _ = waiting.outcome.send(FrameOutcome::Silent(silence));
         }

@@ -1,4 +1,4 @@
-//! Opens sockets to a node, and does the async client's non-blocking I/O.
+//! Opens UDP and unix sockets to a node, and does the async client's non-blocking I/O.
 //!
 //! It finds frame boundaries but decodes no frames.
 
@@ -12,14 +12,15 @@ use tokio::io::Interest;
 use tokio::net::{UdpSocket, UnixStream};
 
 use crate::Address;
+use crate::host::{UdpRotation, next_turn};
 use crate::inbound::Inbound;
 
 /// A stream accepts no more frames once it has buffered this much. One write then carries one long
 /// frame or a few hundred checks.
-const OUTBOUND_BYTES_MAX: usize = 65_536;
+pub(crate) const OUTBOUND_BYTES_MAX: usize = 65_536;
 
 /// Bounds a host name lookup. During the lookup, checks end by their own time-outs. After it fails,
-/// the fallback answers them at once.
+/// the last result serves, or else the fallback answers them at once.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
@@ -34,20 +35,9 @@ pub(crate) fn open_unix(path: &Path, is_stream: bool, mode: SocketMode) -> io::R
     open(Domain::UNIX, kind, &SockAddr::unix(path)?, mode)
 }
 
-/// Connects a UDP socket to one of `candidates`, moving to the next after each failed attempt.
-///
-/// IPv4 comes first, because nodes listen on it by default. A connected socket receives only from
-/// the node, and reports a closed port at once.
-pub(crate) fn open_udp(
-    candidates: impl Iterator<Item = SocketAddr>,
-    attempts: u32,
-    mode: SocketMode,
-) -> io::Result<Socket> {
-    let mut candidates: Vec<_> = candidates.collect();
-    candidates.sort_by_key(SocketAddr::is_ipv6);
-    let turn = (attempts as usize).checked_rem(candidates.len());
-    let address = turn.and_then(|turn| candidates.get(turn)).ok_or(io::ErrorKind::NotFound)?;
-    open(Domain::for_address(*address), Type::DGRAM, &SockAddr::from(*address), mode)
+/// A connected socket receives only from the node, and reports a closed port at once.
+pub(crate) fn open_udp(address: SocketAddr, mode: SocketMode) -> io::Result<Socket> {
+    open(Domain::for_address(address), Type::DGRAM, &SockAddr::from(address), mode)
 }
 
 fn open(domain: Domain, kind: Type, address: &SockAddr, mode: SocketMode) -> io::Result<Socket> {
@@ -131,14 +121,19 @@ impl AsyncSocket {
 
 impl AsyncConnection {
     /// Opens a connection. Only a host name lookup waits.
-    pub(crate) async fn open(address: &Address, attempts: u32) -> io::Result<Self> {
+    pub(crate) async fn open(
+        address: &Address,
+        rotation: &mut UdpRotation,
+        attempts: u32,
+    ) -> io::Result<Self> {
         let mode = SocketMode::NonBlocking;
         let unix = |path, is_stream| UnixStream::from_std(open_unix(path, is_stream, mode)?.into());
         let socket = match address {
             Address::Udp { host, port } => {
                 let lookup = tokio::net::lookup_host((host.as_str(), *port));
-                let candidates = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await??;
-                let socket = open_udp(candidates, attempts, mode)?;
+                let found = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+                let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
+                let socket = open_udp(rotation.choose(found, attempts, next_turn())?, mode)?;
                 AsyncSocket::Udp(UdpSocket::from_std(socket.into())?)
             }
             Address::Stream(path) => AsyncSocket::Stream(unix(path, true)?),
@@ -205,33 +200,5 @@ impl AsyncConnection {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(Some(&mut self.inbound)),
             Err(error) => Err(error),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::net::UdpSocket as BlockingUdpSocket;
-
-    #[test]
-    fn each_failed_attempt_moves_on_to_the_next_address_and_ipv4_is_tried_first() {
-        let bind = || BlockingUdpSocket::bind("127.0.0.1:0").expect("a free port");
-        let listeners = [bind(), bind()];
-        let addresses = listeners.each_ref().map(|l| l.local_addr().expect("an address"));
-        let with_ipv6 = || [SocketAddr::from(([0_u16; 8], 1)), addresses[0], addresses[1]];
-        let peer = |attempts| {
-            let socket = open_udp(with_ipv6().into_iter(), attempts, SocketMode::NonBlocking);
-            socket.and_then(|socket| socket.peer_addr()).ok().and_then(|peer| peer.as_socket())
-        };
-        assert_eq!(peer(0), Some(addresses[0]));
-        assert_eq!(peer(1), Some(addresses[1]));
-        assert_eq!(peer(3), Some(addresses[0]));
-    }
-
-    #[test]
-    fn name_without_an_address_is_not_found() {
-        let error =
-            open_udp(std::iter::empty(), 0, SocketMode::NonBlocking).expect_err("no address");
-        assert_eq!(error.kind(), io::ErrorKind::NotFound);
     }
 }

@@ -8,7 +8,7 @@ use limiter::{Decision, Limiter, Op, Request, RequestError, ServiceLimit};
 use wire::WriteError;
 
 use crate::clock;
-use crate::warning::SilenceWarning;
+use crate::warning::NodeWarnings;
 
 /// Requests sweep the limiter, so the layer needs no task. At most one does so in this interval.
 const SWEEP_INTERVAL_NS: u64 = 20_000_000;
@@ -28,7 +28,7 @@ pub(crate) enum LimitBackend {
     /// The duration bounds the wait of a deferred check.
     #[cfg(feature = "member")]
     Member(member::Member, std::time::Duration, SweepTimer),
-    Node(Client, SilenceWarning),
+    Node(Client, NodeWarnings),
 }
 
 /// Why a request has no decision. It does not pass, and nothing was spent.
@@ -107,10 +107,18 @@ impl LimitBackend {
                 }
                 Ok(describe(&decision, &limits))
             }
-            Self::Node(client, warning) => {
-                let (answer, fields) = client.check_with_headers(request).await?;
-                let Source::Fallback(cause) = answer.source else { return Ok((answer, fields)) };
-                warning.handle_silence(clock::now_ns(), cause);
+            Self::Node(client, warnings) => {
+                let (answer, fields) = match client.check_with_headers(request).await {
+                    Ok(decided) => {
+                        let Source::Fallback(cause) = decided.0.source else { return Ok(decided) };
+                        warnings.handle_silence(clock::now_ns(), cause);
+                        decided
+                    }
+                    Err(error) => {
+                        warnings.handle_refusal(clock::now_ns(), error.refusal().ok_or(error)?);
+                        (client.answer_by_policy(request)?, RateLimitFields::default())
+                    }
+                };
                 // Only `OnSilence::Closed` denies in the node's place without consulting a limit.
                 let is_closed = !answer.allowed && answer.reason.is_none();
                 if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }

@@ -7,7 +7,6 @@ use client::{Addresses, AddressesError, Answer, Client, Options, RateLimitFields
 use http::HeaderName;
 use http::request::Parts;
 use limiter::{Limit, Limiter, Network, Plan, Quota, StoreConfig, Unmatched};
-use rustix::rand::{GetRandomFlags, getrandom};
 use tower_layer::Layer;
 
 use crate::backend::{LimitBackend, NoDecision, SweepTimer};
@@ -15,7 +14,7 @@ use crate::caller::{CallerKey, TrustedProxies, address_key, client_address};
 use crate::check::{HttpCheck, has_dot_segment};
 use crate::cors::PreflightMemory;
 use crate::service::RateLimit;
-use crate::warning::SilenceWarning;
+use crate::warning::NodeWarnings;
 
 /// The memory cap of a limiter that the layer creates: enough for two million active keys.
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -58,12 +57,12 @@ impl RateLimitLayer {
     /// Panics if the system provides no random bytes.
     pub fn from_plan(plan: Plan) -> Self {
         let mut secret = [0; 16];
-        getrandom(&mut secret, GetRandomFlags::empty()).expect("the system has random bytes");
+        getrandom::fill(&mut secret).expect("the system has random bytes");
         Self::from_limiter(Arc::new(Limiter::new(plan, StoreConfig::new(MEMORY_BYTES, secret))))
     }
 
     /// Decides with `limiter`, which the layer also sweeps. Any other user of the limiter must pass
-    /// the time of `CLOCK_BOOTTIME`, as the layer does.
+    /// the time of `CLOCK_BOOTTIME`, as the layer does. On macOS, that is `CLOCK_MONOTONIC`.
     pub fn from_limiter(limiter: Arc<Limiter>) -> Self {
         Self::from_backend(LimitBackend::InProcess(limiter, SweepTimer::default()))
     }
@@ -90,7 +89,8 @@ impl RateLimitLayer {
     /// silent.
     ///
     /// # Errors
-    /// Fails if the variable is not a valid list of addresses.
+    /// Fails if the variable is not a valid list of addresses, or if a TCP address needs
+    /// [credentials](client::Credentials::from_environment) that are unusable.
     ///
     /// # Panics
     /// Panics outside a tokio runtime with I/O and timers enabled.
@@ -101,9 +101,19 @@ impl RateLimitLayer {
 
     /// Asks a node through `client`. While the node is silent, the client's
     /// [`OnSilence`](client::OnSilence) applies: `Open` passes requests, `Closed` answers 503, and
-    /// `Local` passes them or answers 429.
+    /// `Local` passes them or answers 429. The same holds after a [refusal](client::Refusal) of
+    /// credentials.
     pub fn from_client(client: Client) -> Self {
-        Self::from_backend(LimitBackend::Node(client, SilenceWarning::default()))
+        Self::from_backend(LimitBackend::Node(client, NodeWarnings::default()))
+    }
+
+    /// Returns how many checks the client's policy has decided after a [refusal](client::Refusal)
+    /// of credentials. Clones of the layer count together.
+    pub fn credential_errors(&self) -> u64 {
+        match &*self.backend {
+            LimitBackend::Node(_, warnings) => warnings.refusals(),
+            _ => 0,
+        }
     }
 
     fn from_backend(backend: LimitBackend) -> Self {

@@ -1,9 +1,10 @@
-//! Says at a limited rate that the node does not answer.
+//! Says at a limited rate that the node does not answer, or that credentials were refused.
 
+use std::fmt;
 use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use client::Silence;
+use client::{Refusal, Silence};
 use tracing::subscriber::NoSubscriber;
 
 const LOG_TARGET: &str = "rlnode_tower";
@@ -11,19 +12,39 @@ const LOG_TARGET: &str = "rlnode_tower";
 const WARN_EVERY_NS: u64 = 10_000_000_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct SilenceWarning {
+pub(crate) struct NodeWarnings {
+    silence: ThrottledWarning,
+    refusal: ThrottledWarning,
+    refusals: AtomicU64,
+}
+
+impl NodeWarnings {
+    pub(crate) fn handle_silence(&self, now_ns: u64, cause: Silence) {
+        self.silence.warn(now_ns, format_args!("the node does not answer ({cause})"));
+    }
+
+    pub(crate) fn handle_refusal(&self, now_ns: u64, refusal: Refusal) {
+        self.refusals.fetch_add(1, Ordering::Relaxed);
+        self.refusal.warn(now_ns, format_args!("a credential was refused ({refusal})"));
+    }
+
+    pub(crate) fn refusals(&self) -> u64 {
+        self.refusals.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Debug, Default)]
+struct ThrottledWarning {
     due_ns: AtomicU64,
     unanswered: AtomicU64,
 }
 
-impl SilenceWarning {
+impl ThrottledWarning {
     /// Counts a request that the policy has decided. An application without a subscriber gets the
     /// warning on its standard error, because failing open must never be silent.
-    pub(crate) fn handle_silence(&self, now_ns: u64, cause: Silence) {
+    fn warn(&self, now_ns: u64, problem: fmt::Arguments<'_>) {
         let Some(count) = self.take_due(now_ns) else { return };
-        let message = format!(
-            "the node does not answer ({cause}); requests that the policy has decided: {count}"
-        );
+        let message = format!("{problem}; requests that the policy has decided: {count}");
         if tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
             let _ = writeln!(std::io::stderr(), "rlnode: {message}");
         } else {
@@ -46,7 +67,7 @@ mod tests {
 
     #[test]
     fn warns_at_once_and_then_every_ten_seconds() {
-        let warning = SilenceWarning::default();
+        let warning = ThrottledWarning::default();
         let due = [5, 6, WARN_EVERY_NS + 4, WARN_EVERY_NS + 5].map(|ns| warning.take_due(ns));
         assert_eq!(due, [Some(1), None, None, Some(3)]);
     }

@@ -1,46 +1,73 @@
 //! The blocking client's way to one node: one frame at a time on one socket.
 
 use std::io;
-use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use limiter::{ReservationId, Settlement};
-use socket2::Socket;
 use wire::{CHECKS_MAX, RequestWriter};
 
+use super::connection::{BlockingConnection, BlockingSocket, PartialSend, WAIT_MIN, is_timeout};
+use super::dialer::BlockingDialer;
+use crate::address::ListEntry;
 use crate::answer::Silence;
 use crate::clock;
-use crate::inbound::Inbound;
+use crate::driver::CONSECUTIVE_IO_MAX;
+use crate::host::UdpRotation;
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests, read_notice};
 use crate::pending::{AbandonedFrames, FrameIds};
 use crate::reconnect::Reconnect;
-use crate::transport::{SocketMode, open_udp, open_unix};
-use crate::{Address, Backoff, Counts};
-
-/// The shortest socket time-out. Zero would disable the time-out.
-const WAIT_MIN: Duration = Duration::from_micros(100);
+use crate::tcp::{Dialer, RoundFailure, RoundWait};
+use crate::{Address, Backoff, Counts, Credentials};
 
 #[derive(Debug)]
 pub(super) struct BlockingLink {
-    address: Address,
+    opener: Opener,
     connection: Option<BlockingConnection>,
-    reconnect: Reconnect,
     ids: FrameIds,
     abandoned: AbandonedFrames,
-    /// The reservations that the current exchange found in replies to abandoned frames.
+    /// The reservations in replies to abandoned frames, which are yet to be released.
     late_grants: Vec<ReservationId>,
     counts: Counts,
     style: FrameStyle,
     frame: Vec<u8>,
 }
 
+/// How a link gets its connections.
+#[derive(Debug)]
+enum Opener {
+    Direct { address: Address, reconnect: Reconnect, rotation: UdpRotation },
+    Tcp(BlockingDialer),
+}
+
+impl Opener {
+    fn handle_answer(&mut self) {
+        if let Self::Direct { reconnect, .. } = self {
+            reconnect.handle_answer();
+        }
+    }
+}
+
 impl BlockingLink {
-    pub(super) fn new(address: Address, style: FrameStyle, reconnect: Backoff) -> Self {
+    pub(super) fn new(
+        entry: &ListEntry,
+        credentials: &Credentials,
+        style: FrameStyle,
+        backoff: Backoff,
+    ) -> Self {
+        let opener = match entry {
+            ListEntry::Direct(address) => Opener::Direct {
+                address: address.clone(),
+                reconnect: Reconnect::new(backoff),
+                rotation: UdpRotation::default(),
+            },
+            ListEntry::Tcp(address) => {
+                Opener::Tcp(BlockingDialer::new(Dialer::new(address, credentials, backoff)))
+            }
+        };
         Self {
-            style: FrameStyle { is_padded: address.pads_requests(), ..style },
-            address,
+            style: FrameStyle { is_padded: entry.pads_requests(), ..style },
+            opener,
             connection: None,
-            reconnect: Reconnect::new(reconnect),
             ids: FrameIds::new(),
             abandoned: AbandonedFrames::default(),
             late_grants: Vec::new(),
@@ -59,11 +86,12 @@ impl BlockingLink {
         &mut self,
         content: CallContent<'_>,
         timeout: Duration,
+        wait: &mut RoundWait,
     ) -> (PackedRequests, FrameOutcome) {
-        let (packed, outcome) = self.exchange_once(content, timeout);
+        let (packed, outcome) = self.exchange_once(content, timeout, wait);
         if !self.style.is_padded && outcome.needs_padding() {
             self.style.is_padded = true;
-            return self.exchange_once(content, timeout);
+            return self.exchange_once(content, timeout, wait);
         }
         (packed, outcome)
     }
@@ -72,6 +100,7 @@ impl BlockingLink {
         &mut self,
         content: CallContent<'_>,
         timeout: Duration,
+        wait: &mut RoundWait,
     ) -> (PackedRequests, FrameOutcome) {
         let id = self.ids.issue();
         self.frame.clear();
@@ -79,14 +108,57 @@ impl BlockingLink {
         if !packed.has_checks() {
             return (packed, FrameOutcome::empty());
         }
-        let outcome = self.round_trip(id, timeout).unwrap_or_else(FrameOutcome::Silent);
+        let outcome = match self.connect_tcp(id, timeout, wait) {
+            Ok(left) => self.round_trip(id, left).unwrap_or_else(FrameOutcome::Silent),
+            Err(failure) => failure.into(),
+        };
+        self.connection.take_if(|connection| connection.has_goaway());
         if matches!(outcome, FrameOutcome::Silent(Silence::TimedOut)) {
             self.abandoned.insert(id);
         }
-        if !self.late_grants.is_empty() {
+        if !self.late_grants.is_empty() && self.connection.is_some() {
             self.release_late_grants();
         }
         (packed, outcome)
+    }
+
+    /// Gives a TCP link a connection that takes the frame `id`. Returns what is left of `timeout`.
+    fn connect_tcp(
+        &mut self,
+        id: u64,
+        timeout: Duration,
+        wait: &mut RoundWait,
+    ) -> Result<Duration, RoundFailure> {
+        let Opener::Tcp(dialer) = &mut self.opener else { return Ok(timeout) };
+        if let Some(connection) = dialer.poll_connection(&mut self.counts) {
+            self.connection = Some(BlockingConnection::Tcp(connection));
+        }
+        self.catch_up(id);
+        let (Opener::Tcp(dialer), None) = (&mut self.opener, &self.connection) else {
+            return Ok(timeout);
+        };
+        let (connection, left) = dialer.connect(timeout, wait, &mut self.counts)?;
+        self.connection = Some(BlockingConnection::Tcp(connection));
+        Ok(left)
+    }
+
+    /// Reads what has arrived since the last call, without blocking. Drops a TCP connection that
+    /// has a goaway, has broken or is silent.
+    fn catch_up(&mut self, unsent_id: u64) {
+        for _ in 0..CONSECUTIVE_IO_MAX {
+            // No reply can have this id yet, and a broken stream drops the connection.
+            let _ = self.read_reply(unsent_id, &mut Duration::default());
+            self.connection.take_if(|connection| connection.has_goaway());
+            let Some(BlockingConnection::Tcp(connection)) = &mut self.connection else { return };
+            match connection.receive() {
+                Ok(true) => {}
+                Ok(false) if connection.is_silent(clock::now_ns()) => {
+                    self.handle_failure(&io::ErrorKind::TimedOut.into());
+                }
+                Ok(false) => return,
+                Err(error) => self.handle_failure(&error),
+            }
+        }
     }
 
     /// Sends the releases once and awaits no reply, so that the current call keeps its time-out. If
@@ -131,9 +203,12 @@ impl BlockingLink {
     }
 
     /// Sends the frame. If the connection fails before it accepts any byte, the node cannot have
-    /// the frame, so this retries once on a new connection.
+    /// the frame, so this retries once on a new UDP or unix socket.
     fn send(&mut self, timeout: Duration) -> Result<(), Silence> {
-        if self.address.is_name() && self.reconnect.needs_lookup(clock::now_ns(), timeout) {
+        if let Opener::Direct { address, reconnect, .. } = &mut self.opener
+            && address.is_name()
+            && reconnect.needs_lookup(clock::now_ns(), timeout)
+        {
             self.connection = None;
         }
         if let Some(connection) = &mut self.connection {
@@ -145,11 +220,13 @@ impl BlockingLink {
                 Err(PartialSend { bytes, error }) => return Err(self.fail_to_send(bytes, &error)),
             }
         }
-        let now_ns = clock::now_ns();
-        self.reconnect.may_try(now_ns).map_err(Silence::Unreachable)?;
-        match BlockingConnection::open(&self.address, self.reconnect.attempts(), timeout) {
-            Ok(connection) => {
-                let connection = self.connection.insert(connection);
+        let Opener::Direct { address, reconnect, rotation } = &mut self.opener else {
+            return Err(Silence::Unreachable(io::ErrorKind::BrokenPipe));
+        };
+        reconnect.may_try(clock::now_ns()).map_err(Silence::Unreachable)?;
+        match BlockingSocket::open(address, rotation, reconnect.attempts(), timeout) {
+            Ok(socket) => {
+                let connection = self.connection.insert(BlockingConnection::Direct(socket));
                 connection
                     .send(&self.frame, timeout)
                     .map_err(|PartialSend { bytes, error }| self.fail_to_send(bytes, &error))
@@ -190,9 +267,9 @@ impl BlockingLink {
         id: u64,
         extension: &mut Duration,
     ) -> Result<Option<FrameOutcome>, Silence> {
-        let connection = self.connection.as_mut().expect("`send` opened the connection");
+        let Some(connection) = &mut self.connection else { return Ok(None) };
         loop {
-            let frame = match connection.inbound.next_frame() {
+            let frame = match connection.next_frame() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return Ok(None),
                 Err(error) => {
@@ -209,7 +286,7 @@ impl BlockingLink {
             }
             match FrameOutcome::read(frame) {
                 Ok(outcome) if is_ours => {
-                    self.reconnect.handle_answer();
+                    self.opener.handle_answer();
                     return Ok(Some(outcome));
                 }
                 Ok(outcome) => {
@@ -217,7 +294,7 @@ impl BlockingLink {
                         self.late_grants.extend(outcome.granted_id());
                     }
                     if self.counts.count_stray(self.ids.has_issued(wire::frame_id(frame))) {
-                        self.reconnect.handle_answer();
+                        self.opener.handle_answer();
                     }
                 }
                 Err(_) => {
@@ -233,79 +310,8 @@ impl BlockingLink {
     fn handle_failure(&mut self, error: &io::Error) {
         self.connection = None;
         self.counts.failed_connections += 1;
-        self.reconnect.handle_failure(clock::now_ns(), error.kind());
-    }
-}
-
-/// An open socket whose calls block until their time-out.
-#[derive(Debug)]
-struct BlockingConnection {
-    socket: Socket,
-    inbound: Inbound,
-    /// The socket's current time-out, cached to save a system call.
-    wait: Duration,
-    is_udp: bool,
-}
-
-/// A send error, and the number of bytes sent before it.
-struct PartialSend {
-    bytes: usize,
-    error: io::Error,
-}
-
-impl BlockingConnection {
-    fn open(address: &Address, attempts: u32, timeout: Duration) -> io::Result<Self> {
-        let timeout = timeout.max(WAIT_MIN);
-        let mode = SocketMode::Blocking(timeout);
-        let socket = match address {
-            Address::Udp { host, port } => {
-                open_udp((host.as_str(), *port).to_socket_addrs()?, attempts, mode)?
-            }
-            Address::Stream(path) => open_unix(path, true, mode)?,
-            Address::Seqpacket(path) => open_unix(path, false, mode)?,
-        };
-        let inbound = Inbound::new(address.is_stream());
-        let is_udp = matches!(address, Address::Udp { .. });
-        Ok(Self { socket, inbound, wait: timeout, is_udp })
-    }
-
-    fn send(&mut self, frame: &[u8], wait: Duration) -> Result<(), PartialSend> {
-        let mut bytes = 0;
-        self.set_wait(wait).map_err(|error| PartialSend { bytes, error })?;
-        while let Some(rest) = frame.get(bytes..).filter(|rest| !rest.is_empty()) {
-            match self.socket.send(rest) {
-                Ok(len) => bytes += len,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(PartialSend { bytes, error }),
-            }
-        }
-        Ok(())
-    }
-
-    fn set_wait(&mut self, wait: Duration) -> io::Result<()> {
-        let wait = wait.max(WAIT_MIN);
-        if wait != self.wait {
-            self.socket.set_read_timeout(Some(wait))?;
-            self.socket.set_write_timeout(Some(wait))?;
-            self.wait = wait;
-        }
-        Ok(())
-    }
-
-    fn receive(&mut self, wait: Duration) -> io::Result<()> {
-        self.set_wait(wait)?;
-        match io::Read::read(&mut &self.socket, self.inbound.space()) {
-            Ok(0) if !self.is_udp => Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(len) => {
-                self.inbound.handle_received(len);
-                Ok(())
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-            Err(error) => Err(error),
+        if let Opener::Direct { reconnect, .. } = &mut self.opener {
+            reconnect.handle_failure(clock::now_ns(), error.kind());
         }
     }
-}
-
-fn is_timeout(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

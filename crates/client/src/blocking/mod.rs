@@ -1,5 +1,7 @@
 //! The blocking client. It sends one frame at a time and needs no runtime.
 
+mod connection;
+mod dialer;
 mod guard;
 mod link;
 
@@ -16,15 +18,19 @@ use crate::packing::{
     CallContent, FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as,
 };
 use crate::reservation::{pause_after, read_reserved, read_settled, valid_costs};
-use crate::{Address, Addresses, Backoff, Counts, Error, Options, OptionsError, SettleError};
+use crate::tcp::RoundWait;
+use crate::{
+    Address, Addresses, Backoff, Counts, Credentials, Error, Options, OptionsError, SettleError,
+    SetupError,
+};
 
 pub use self::guard::BlockingReservationGuard;
 pub use crate::pacer::blocking::Pacer;
 
 /// A client that blocks its thread until the node answers or the time-out expires.
 ///
-/// Connecting to a host name calls the system's resolver, which may outlast the time-out. IP
-/// addresses and socket paths need no lookup.
+/// Over UDP, connecting to a host name calls the system's resolver, which may outlast the time-out.
+/// Over TCP, a short-lived thread opens each connection.
 #[derive(Debug)]
 pub struct Client {
     links: Vec<BlockingLink>,
@@ -50,14 +56,37 @@ impl Client {
     /// Like [`Client::new`], for the first of `addresses` that answers. A frame moves on to the
     /// next node only if the earlier one cannot have spent anything.
     ///
+    /// A TCP address uses [`Credentials::from_environment`]. While those are unusable, calls fail.
+    ///
     /// # Errors
     /// Fails if the options are out of range or inconsistent.
     pub fn with_failover(addresses: Addresses, options: Options) -> Result<Self, OptionsError> {
+        Self::build(&addresses, options, &Credentials::from_environment())
+    }
+
+    /// Like [`Client::with_failover`], with the `credentials` for `tcp://` and `tls://` addresses.
+    ///
+    /// # Errors
+    /// Fails if the options are invalid, or an address needs a credential that is unusable.
+    pub fn with_credentials(
+        addresses: Addresses,
+        options: Options,
+        credentials: Credentials,
+    ) -> Result<Self, SetupError> {
+        addresses.verify(&credentials).map_err(SetupError::Credentials)?;
+        Self::build(&addresses, options, &credentials).map_err(SetupError::Options)
+    }
+
+    fn build(
+        addresses: &Addresses,
+        options: Options,
+        credentials: &Credentials,
+    ) -> Result<Self, OptionsError> {
         let style = options.to_frame_style()?;
-        let link = |address: &Address| BlockingLink::new(address.clone(), style, options.reconnect);
+        let link = |entry| BlockingLink::new(entry, credentials, style, options.reconnect);
         Ok(Self {
-            links: addresses.as_slice().iter().map(link).collect(),
-            failover: Failover::new(addresses.as_slice().len(), options.reconnect),
+            links: addresses.entries().iter().map(link).collect(),
+            failover: Failover::new(addresses.entries().len(), options.reconnect),
             fallback: Fallback::new(options.on_silence, options.reconnect.max()),
             timeout: options.timeout,
             style,
@@ -242,7 +271,7 @@ impl Client {
     /// Sends as much of `content` as fits in one frame to the first node that answers.
     fn exchange(&mut self, content: CallContent<'_>) -> (PackedRequests, FrameOutcome) {
         let Some(failover) = &mut self.failover else {
-            return self.links[0].exchange(content, self.timeout);
+            return self.links[0].exchange(content, self.timeout, &mut RoundWait::new(true));
         };
         let mut now_ns = clock::now_ns();
         let mut route = FrameRoute::new(now_ns, self.timeout);
@@ -251,14 +280,17 @@ impl Client {
                 Ok(attempt) => attempt,
                 Err(silence) => {
                     let packed = PackedRequests::unsent(content, self.style);
-                    return (packed, FrameOutcome::Silent(silence));
+                    return (packed, failover.to_outcome(silence));
                 }
             };
             let test = attempt.is_test.then(|| [test_request()]);
             let sent = test.as_ref().map_or(content, |test| CallContent::Checks(test));
-            let (packed, outcome) = self.links[attempt.node].exchange(sent, attempt.timeout);
+            let mut wait = RoundWait::new(attempt.awaits_round);
+            let (packed, outcome) =
+                self.links[attempt.node].exchange(sent, attempt.timeout, &mut wait);
+            route.handle_wait(&wait);
             now_ns = clock::now_ns();
-            if failover.handle_outcome(&mut route, attempt, outcome.silence(), now_ns) {
+            if failover.handle_outcome(&mut route, attempt, &outcome, now_ns) {
                 return (packed, outcome);
             }
         }

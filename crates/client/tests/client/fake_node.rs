@@ -3,7 +3,7 @@
 //! It has no limiter. The script decides which replies to send, withhold or corrupt.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::JoinHandle;
@@ -89,7 +89,7 @@ pub(crate) struct FakeListener {
 
 enum BoundSocket {
     Udp(UdpSocket, Option<SocketAddr>),
-    Unix(Socket, Kind),
+    Listening(Socket, Kind),
 }
 
 impl FakeListener {
@@ -108,6 +108,23 @@ impl FakeListener {
         (Self { socket, client: None, received: Vec::new() }, address)
     }
 
+    /// Listens on TCP, and returns the address as text.
+    pub(crate) fn bind_tcp() -> (Self, String) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let address = format!("tcp://{}", listener.local_addr().expect("a port"));
+        let socket = Socket::from(listener);
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a time-out");
+        socket.set_tcp_nodelay(true).expect("a TCP socket");
+        let socket = BoundSocket::Listening(socket, Kind::Stream);
+        (Self { socket, client: None, received: Vec::new() }, address)
+    }
+
+    /// Hands the open connection over, so that the next frame comes from a new one.
+    pub(crate) fn set_aside(&mut self) -> Socket {
+        self.received.clear();
+        self.client.take().expect("a connected client")
+    }
+
     /// Receives the next frame, accepting a connection first if necessary.
     pub(crate) fn receive(&mut self) -> Vec<u8> {
         self.try_receive().expect("a frame, not the end of the connection")
@@ -123,7 +140,7 @@ impl FakeListener {
                 buffer.truncate(len);
                 return Some(buffer);
             }
-            BoundSocket::Unix(listener, kind) => (listener, *kind),
+            BoundSocket::Listening(listener, kind) => (listener, *kind),
         };
         let client = self.client.get_or_insert_with(|| {
             let (client, _) = listener.accept().expect("a client");
@@ -153,7 +170,7 @@ impl FakeListener {
                 let client = client.expect("a connected client");
                 socket.send_to(bytes, client).expect("a datagram sent");
             }
-            (BoundSocket::Unix(..), client) => {
+            (BoundSocket::Listening(..), client) => {
                 let client = client.as_mut().expect("a connected client");
                 client.write_all(bytes).expect("bytes sent");
             }
@@ -178,7 +195,7 @@ fn listen(kind: Kind, socket_type: Type, path: &Path) -> BoundSocket {
     socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a time-out");
     socket.bind(&SockAddr::unix(path).expect("a short path")).expect("a free path");
     socket.listen(16).expect("a listener");
-    BoundSocket::Unix(socket, kind)
+    BoundSocket::Listening(socket, kind)
 }
 
 pub(crate) fn keys(frame: &[u8]) -> Vec<String> {

@@ -8,3 +8,4 @@ mod notices;
 mod pacing;
 mod reservations;
 mod silence;
+mod tcp;

@@ -59,7 +59,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         return Err("usage: shop NODE ADDRESS FOLDER".into());
     };
     let options = Options { timeout: Duration::from_secs(10), ..Options::default() };
-    let limit = RateLimitLayer::from_client(Client::new(node.parse()?, options)?)
+    let limit = RateLimitLayer::from_client(Client::with_failover(node.parse()?, options)?)
         .key_header("x-api-key")
         .trust_proxies("x-forwarded-for", ["127.0.0.1".parse()?]);
     let app = shop(limit, files.into()).into_make_service_with_connect_info::<SocketAddr>();
