@@ -1,6 +1,6 @@
 apiVersion: v2
 name: rlnode
-description: A clustered in-memory rate limiter that runs on every host
+description: A clustered in-memory rate limiter that runs on every host, or as a tier of a few members
 type: application
 # scripts/package sets both versions of the packaged chart to that of the binary.
 version: 0.4.0

@@ -1,4 +1,4 @@
-# Every value of the chart of release 0.3.0, with its default.
+# Every value of the charts up to release 0.4.0, with its default.
 nameOverride: ""
 fullnameOverride: ""
 image:
@@ -21,6 +21,7 @@ cluster:
     key: secret.pem
   domain: cluster.local
 listeners:
+  tcp: false
   udp: false
   redis: false
   envoy: false
@@ -35,6 +36,7 @@ exact:
   voters: 0
   storageSize: ""
   storageClass: ""
+  updateStrategy: RollingUpdate
 openshift: auto
 resources:
   requests:
@@ -49,3 +51,31 @@ affinity: {}
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
+priority: 0
+files: {}
+tier:
+  members: 0
+  topologySpreadConstraints: []
+tls:
+  secret: ""
+  keepPlain: false
+  clientCa:
+    name: ""
+    key: ca.crt
+callers: {}
+access:
+  anonymous: null
+  openUdp: false
+admin:
+  token:
+    name: ""
+    key: token
+networkPolicy:
+  enabled: false
+  clients: []
+  monitors: []
+podMonitor:
+  enabled: false
+  labels: {}
+  caller: ""
+  endpoint: {}

@@ -19,7 +19,7 @@ but a service's name may not. It leaves room for "-peers" within the 63 characte
 {{- regexReplaceAll "[^a-z0-9-]" $name "-" | trunc 57 | trimAll "-" -}}
 {{- end }}
 
-{{/* Kubernetes refuses to change a DaemonSet's selector, so these must stay the same in every release. */}}
+{{/* Kubernetes refuses to change a workload's selector, so these must stay the same in every release. */}}
 {{- define "rlnode.selectorLabels" -}}
 app.kubernetes.io/name: {{ include "rlnode.labelValue" (.Values.nameOverride | default .Chart.Name) | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -30,7 +30,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- include "rlnode.fullname" . | trunc 46 | trimAll "-" }}-voter
 {{- end }}
 
-{{/* Neither the DaemonSet nor the clients' service selects a voter. */}}
+{{/* Neither the other nodes' workload nor the clients' services select a voter. */}}
 {{- define "rlnode.voterSelectorLabels" -}}
 app.kubernetes.io/name: {{ printf "%s-voter" (include "rlnode.labelValue" (.Values.nameOverride | default .Chart.Name) | trunc 57) | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -41,6 +41,46 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ include "rlnode.labelValue" .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ include "rlnode.labelValue" (printf "%s-%s" .Chart.Name .Chart.Version) | quote }}
+{{- end }}
+
+{{- define "rlnode.voterLabels" -}}
+{{- include "rlnode.overlay" (list (include "rlnode.labels" . | fromYaml) (include "rlnode.voterSelectorLabels" . | fromYaml)) -}}
+{{- end }}
+
+{{/* Selects every pod of the release, with the voters. */}}
+{{- define "rlnode.clusterSelector" -}}
+{{- $key := "app.kubernetes.io/name" -}}
+matchLabels:
+  app.kubernetes.io/instance: {{ .Release.Name | quote }}
+matchExpressions:
+  - key: {{ $key }}
+    operator: In
+    values:
+      - {{ get (include "rlnode.selectorLabels" . | fromYaml) $key | quote }}
+      - {{ get (include "rlnode.voterSelectorLabels" . | fromYaml) $key | quote }}
+{{- end }}
+
+{{/* The kind of the workload that answers the clients. */}}
+{{- define "rlnode.kind" -}}
+{{- if (.Values.tier).members }}Deployment{{ else }}DaemonSet{{ end -}}
+{{- end }}
+
+{{/* The name of a tier's headless service. */}}
+{{- define "rlnode.tierName" -}}
+{{- include "rlnode.fullname" . }}-tier
+{{- end }}
+
+{{- define "rlnode.clusterTlsSecret" -}}
+{{- .Values.cluster.tlsSecret | default (printf "%s-tls" (include "rlnode.fullname" .)) -}}
+{{- end }}
+
+{{/* A class belongs to no namespace, and its value cannot change, so the name of the chart's own has both. */}}
+{{- define "rlnode.priorityClassName" -}}
+{{- if .Values.priority -}}
+{{- printf "%s.%s.%d" (include "rlnode.fullname" .) .Release.Namespace (int .Values.priority) -}}
+{{- else -}}
+{{- .Values.priorityClassName | default "" -}}
+{{- end -}}
 {{- end }}
 
 {{/* Takes the chart's map and the user's, and prints each key once. The user's value wins, even if it is empty. */}}
@@ -79,64 +119,4 @@ true
 {{- define "rlnode.neededMiB" -}}
 {{- $cap := divf (include "rlnode.capBytes" .) 0x1p20 -}}
 {{- addf $cap (maxf (divf $cap 4) 16) 64 | ceil | int64 -}}
-{{- end }}
-
-{{/* The tables of cluster.toml that a node reads only when it starts. */}}
-{{- define "rlnode.startupConfig" -}}
-{{- $any := eq .Values.ipFamily "IPv6" | ternary "[::]" "0.0.0.0" -}}
-{{- $voters := list -}}
-{{- range (.Values.exact).voters | int | until }}{{ $voters = append $voters (printf "%s-%d" (include "rlnode.voterName" $) .) }}{{ end -}}
-{{- $domain := printf "%s.svc.%s." .Release.Namespace .Values.cluster.domain -}}
-[listen]
-http = "{{ $any }}:7480"
-{{- /* UDP cannot listen on a wildcard, so the node's name is then the pod's address. */}}
-udp = {{ .Values.listeners.udp | ternary (quote "{node}:7400") "false" }}
-{{- if .Values.listeners.redis }}
-redis = "{{ $any }}:6379"
-{{- end }}
-{{- if .Values.listeners.envoy }}
-envoy = "{{ $any }}:8081"
-{{- end }}
-
-[memory]
-max = {{ quote .Values.memory.max }}
-when_full = {{ quote .Values.memory.whenFull }}
-{{- if (.Values.storage).hostPath }}
-
-[storage]
-{{- /* The node creates this subfolder, private to its user, whatever the mode of the host's folder. */}}
-dir = "/var/lib/rlnode-host/usage"
-{{- end }}
-
-[cluster]
-name = "{{ include "rlnode.fullname" . }}"
-listen = "{{ $any }}:7401"
-peers = ["{{ include "rlnode.fullname" . }}-peers.{{ $domain }}:7401"{{ if $voters }}, "{{ include "rlnode.voterName" . }}.{{ $domain }}:7401"{{ end }}]
-expect = {{ required "set cluster.expect to the smallest number of hosts that run the DaemonSet" .Values.cluster.expect | add (len $voters) }}
-{{- with .Values.cluster.forgetIsolatedAfter }}
-forget_isolated_after = {{ quote . }}
-{{- end }}
-{{- if .Values.cluster.waitForLatePeers }}
-wait_for_late_peers = true
-{{- end }}
-{{- if (.Values.cluster.secret).name }}
-secret = "/etc/rlnode-secret/secret.pem"
-{{- end }}
-
-[cluster.tls]
-{{- if eq (toString .Values.cluster.tlsSecretType) "kubernetes.io/tls" }}
-ca = "/etc/rlnode-tls/ca.crt"
-cert = "/etc/rlnode-tls/tls.crt"
-key = "/etc/rlnode-tls/tls.key"
-{{- else }}
-ca = "/etc/rlnode-tls/ca.pem"
-cert = "/etc/rlnode-tls/fleet.pem"
-key = "/etc/rlnode-tls/fleet.key"
-{{- end }}
-{{- if $voters }}
-
-[exact]
-voters = {{ toJson $voters }}
-dir = "/var/lib/rlnode-host/exact"
-{{- end }}
 {{- end }}

@@ -1,4 +1,18 @@
-{{/* The pod of a node. It takes the chart's context, and whether the node is a voter. */}}
+{{/* The pod template of a node. It takes the chart's context, and whether the node is a voter. */}}
+{{- define "rlnode.pod" -}}
+{{- $chart := first . -}}
+{{- $labels := include (last . | ternary "rlnode.voterLabels" "rlnode.labels") $chart | fromYaml -}}
+metadata:
+  labels:
+    {{- include "rlnode.overlay" (list $labels (omit ($chart.Values.podLabels | default dict) "app.kubernetes.io/name")) | nindent 4 }}
+  annotations:
+    # The checksum leaves out `config` and the rights, so that a change of them replaces no pod.
+    {{- $checksum := dict "checksum/startup-config" (include "rlnode.startupConfig" $chart | sha256sum) }}
+    {{- include "rlnode.overlay" (list $checksum $chart.Values.podAnnotations) | nindent 4 }}
+spec:
+  {{- include "rlnode.podSpec" . | nindent 2 }}
+{{- end }}
+
 {{- define "rlnode.podSpec" -}}
 {{- $isVoter := last . -}}
 {{- with first . -}}
@@ -8,15 +22,21 @@
 {{- /* A voter has a volume claim instead of the host's folder, and no clients. */ -}}
 {{- $hostPath := $isVoter | ternary "" $storage.hostPath -}}
 {{- $listeners := $isVoter | ternary dict .Values.listeners -}}
-{{- $values := .Values -}}
-{{- if $isVoter -}}
-{{- /* One host must not take two voters with it. */ -}}
-{{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "rlnode.voterSelectorLabels" . | fromYaml)) -}}
+{{- $credentials := include "rlnode.credentials" . | fromYamlArray -}}
+{{- $fileVolumes := include "rlnode.fileVolumes" . | fromYamlArray -}}
+{{- $probePort := empty (include "rlnode.isTlsOnly" .) | ternary "port: http" "port: https, scheme: HTTPS" -}}
+{{- /* The voters' disruption budget counts ready pods. Images before 0.4.0 lack their probe. */ -}}
+{{- $hasVoterProbe := and $isVoter (not (regexMatch `^v?0\.3\.` (toString .Values.image.tag))) -}}
+{{- $values := set (omit .Values "priorityClassName") "priorityClassName" (include "rlnode.priorityClassName" .) -}}
+{{- if or $isVoter (and $hostPath (.Values.tier).members) -}}
+{{- /* One host must not take two voters with it, and two members cannot share its folder. */ -}}
+{{- $selector := include ($isVoter | ternary "rlnode.voterSelectorLabels" "rlnode.selectorLabels") . | fromYaml -}}
+{{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) -}}
 {{- $affinity := .Values.affinity | default dict | deepCopy -}}
 {{- $anti := get $affinity "podAntiAffinity" | default dict -}}
 {{- $rules := "requiredDuringSchedulingIgnoredDuringExecution" -}}
 {{- $_ := set $anti $rules (append (get $anti $rules | default list) $apart) -}}
-{{- $values = set (omit .Values "affinity") "affinity" (set $affinity "podAntiAffinity" $anti) -}}
+{{- $_ = set $values "affinity" (set $affinity "podAntiAffinity" $anti) -}}
 {{- end -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
@@ -65,22 +85,17 @@ containers:
       - name: RLNODE_LOG
         value: {{ quote .Values.log }}
     ports:
-      - { name: http, containerPort: 7480 }
+      {{- range include "rlnode.ports" . | fromYamlArray }}
+      {{- if or (not $isVoter) (eq .listener "http") }}
+      - { name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }} }
+      {{- end }}
+      {{- end }}
       - { name: peers, containerPort: 7401, protocol: UDP }
-      {{- if $listeners.udp }}
-      - { name: binary, containerPort: 7400, protocol: UDP }
-      {{- end }}
-      {{- if $listeners.redis }}
-      - { name: redis, containerPort: 6379 }
-      {{- end }}
-      {{- if $listeners.envoy }}
-      - { name: grpc, containerPort: 8081 }
-      {{- end }}
     livenessProbe:
-      httpGet: { path: /livez, port: http }
+      httpGet: { path: /livez, {{ $probePort }} }
       timeoutSeconds: 3
     readinessProbe:
-      httpGet: { path: /readyz, port: http }
+      httpGet: { path: {{ $hasVoterProbe | ternary "/voterz" "/readyz" }}, {{ $probePort }} }
       periodSeconds: 2
     lifecycle:
       # The node keeps answering while the host stops routing new clients to it.
@@ -111,13 +126,19 @@ containers:
       {{- if or $hostPath $isVoter }}
       - { name: storage, mountPath: /var/lib/rlnode-host }
       {{- end }}
+      {{- if $credentials }}
+      - { name: access, mountPath: /etc/rlnode-access, readOnly: true }
+      {{- end }}
+      {{- range $fileVolumes }}
+      - { name: {{ .name }}, mountPath: /etc/rlnode-files/{{ trimPrefix "files-" .name }}, readOnly: true }
+      {{- end }}
 volumes:
   - name: config
     configMap:
-      name: {{ include ($isVoter | ternary "rlnode.voterName" "rlnode.fullname") . | quote }}
+      name: {{ include "rlnode.configName" (list . $isVoter) | quote }}
   - name: tls
     secret:
-      secretName: {{ .Values.cluster.tlsSecret | default (printf "%s-tls" (include "rlnode.fullname" .)) | quote }}
+      secretName: {{ include "rlnode.clusterTlsSecret" . | quote }}
       # This is 0440. With `fsGroup`, only root and the node can read the key.
       defaultMode: 288
   - name: sockets
@@ -138,6 +159,21 @@ volumes:
       path: {{ quote $hostPath }}
       # The node could not write to a folder that the kubelet has created for root.
       type: {{ empty $storage.chownImage | ternary "Directory" "DirectoryOrCreate" }}
+  {{- end }}
+  {{- with $credentials }}
+  - name: access
+    projected:
+      defaultMode: 288
+      sources:
+        {{- range . }}
+        - secret:
+            name: {{ quote .secret }}
+            items:
+              - { key: {{ quote .key }}, path: {{ quote .path }} }
+        {{- end }}
+  {{- end }}
+  {{- with $fileVolumes }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- range $field := list "imagePullSecrets" "priorityClassName" "nodeSelector" "affinity" "tolerations" }}
 {{- with get $values $field }}

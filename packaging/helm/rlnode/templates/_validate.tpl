@@ -39,7 +39,7 @@
 {{- end -}}
 
 {{- if regexMatch `(?m)^[ \t]*\[[ \t]*exact[ \t]*\]` .Values.config -}}
-{{- fail "the pods of the DaemonSet cannot be voters; remove `[exact]` from config, and set exact.voters" -}}
+{{- fail "the pods that answer clients cannot be voters; remove `[exact]` from config, and set exact.voters" -}}
 {{- end -}}
 {{- if (.Values.exact).voters -}}
 {{- if not .Values.exact.storageSize -}}
@@ -47,6 +47,80 @@
 {{- end -}}
 {{- else if regexMatch `(?m)^([^#\n]*[{,])?[ \t]*exact[ \t]*=[ \t]*true` .Values.config -}}
 {{- fail "a limit in config is exact, which needs voters; set exact.voters=3 and exact.storageSize" -}}
+{{- end -}}
+
+{{- with (.Values.tier).members | int -}}
+{{- if eq . 1 -}}
+{{- fail "a tier of one member loses all usage with its pod; set tier.members to 2 or more" -}}
+{{- end -}}
+{{- if gt (int $.Values.cluster.expect) . -}}
+{{- fail (printf "cluster.expect `%v` is above tier.members, so a part of each limit would stay unused; set it to %d" $.Values.cluster.expect .) -}}
+{{- end -}}
+{{- end -}}
+
+{{- if and .Values.priority .Values.priorityClassName -}}
+{{- fail "priority creates a class, and priorityClassName names another; remove one of them" -}}
+{{- end -}}
+
+{{- /* A file in another folder may come from the image or a webhook, so NOTES.txt only warns of it. */ -}}
+{{- range include "rlnode.unmountedFiles" . | fromYamlArray -}}
+{{- if regexMatch "^/etc/rlnode(-files)?/" . -}}
+{{- fail (printf "config names `%s`, which no pod has; for a table, set files.NAME to its volume and write `/etc/rlnode-files/NAME/%s`; for the admin token, set admin.token.name instead" . (base .)) -}}
+{{- end -}}
+{{- end -}}
+
+{{- end }}
+
+{{- define "rlnode.validateAccess" -}}
+{{- $tls := .Values.tls | default dict -}}
+{{- $callers := include "rlnode.callers" . | fromYaml -}}
+{{- $anonymous := include "rlnode.anonymousRights" . | fromJsonArray -}}
+
+{{- with regexFind `(?m)^[ \t]*\[+[ \t]*(tls|caller|access)[ \t]*\]+` .Values.config -}}
+{{- fail (printf "the chart writes `%s`; remove it from config, and use the values tls, callers and access" (trim .)) -}}
+{{- end -}}
+{{- if and ((.Values.admin).token).name (regexMatch `(?m)^[ \t]*\[[ \t]*admin[ \t]*\]` .Values.config) -}}
+{{- fail "admin.token adds `[admin]`; remove that table from config" -}}
+{{- end -}}
+
+{{- if and ($tls.clientCa).name (not $tls.secret) -}}
+{{- fail "tls.clientCa needs TLS; set tls.secret" -}}
+{{- end -}}
+{{- if has (include "rlnode.clusterTlsSecret" .) (list $tls.secret ($tls.clientCa).name) -}}
+{{- fail (printf "the secret `%s` is for the links between nodes; give tls a secret from another authority" (include "rlnode.clusterTlsSecret" .)) -}}
+{{- end -}}
+
+{{- range $name, $caller := $callers -}}
+{{- if not (or ($caller.token).name $caller.certificate) -}}
+{{- fail (printf "the caller `%s` has no credential; set its token.name or certificate" $name) -}}
+{{- end -}}
+{{- if and $caller.certificate (not ($tls.clientCa).name) -}}
+{{- fail (printf "the certificate of the caller `%s` needs an authority; set tls.clientCa.name" $name) -}}
+{{- end -}}
+{{- end -}}
+
+{{- if and .Values.listeners.udp (not (has "check" $anonymous)) (not (.Values.access).openUdp) -}}
+{{- fail "listeners.udp lets every pod check without a credential; use listeners.tcp instead, or set access.openUdp=true" -}}
+{{- end -}}
+
+{{- if and (.Values.networkPolicy).enabled (not .Values.networkPolicy.clients) -}}
+{{- fail "this NetworkPolicy would lock out every client; set networkPolicy.clients" -}}
+{{- end -}}
+
+{{- if (.Values.podMonitor).enabled -}}
+{{- with .Values.podMonitor.caller -}}
+{{- $caller := get $callers . | default dict -}}
+{{- if not (and ($caller.token).name (has "read" ($caller.rights | default list))) -}}
+{{- fail (printf "podMonitor.caller `%s` cannot read the metrics; list it in callers with a token and the right `read`" .) -}}
+{{- end -}}
+{{- else -}}
+{{- if not (or (has "read" $anonymous) ((.Values.podMonitor.endpoint).tlsConfig).cert) -}}
+{{- fail "the metrics need the right `read`; set podMonitor.caller, or add it to access.anonymous" -}}
+{{- end -}}
+{{- end -}}
+{{- if and (.Values.networkPolicy).enabled (not .Values.networkPolicy.monitors) -}}
+{{- fail "this NetworkPolicy would lock out Prometheus; set networkPolicy.monitors" -}}
+{{- end -}}
 {{- end -}}
 
 {{- end }}

@@ -1,13 +1,26 @@
+{{- include "rlnode.validate" . -}}
+{{- include "rlnode.validateAccess" . -}}
+{{- include "rlnode.validateUpgrade" . -}}
+{{- range $isVoter := empty (.Values.exact).voters | ternary (list false) (list false true) }}
+{{- $node := list $ $isVoter }}
+{{- $files := dict (include "rlnode.configName" $node) (include "rlnode.config" $node) }}
+{{- /* The old pods of a rollout keep their file, and can start again with it. */}}
+{{- range $name := include "rlnode.formerConfigs" $node | splitList " " | compact }}
+{{- with (include "rlnode.live" (list $ "v1" "ConfigMap" $name) | fromJson).data }}
+{{- $_ := set $files $name (get . "cluster.toml") }}
+{{- end }}
+{{- end }}
+{{- range $name, $file := $files }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "rlnode.fullname" . | quote }}
-  namespace: {{ .Release.Namespace | quote }}
+  name: {{ quote $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
-    {{- include "rlnode.labels" . | nindent 4 }}
+    {{- include ($isVoter | ternary "rlnode.voterLabels" "rlnode.labels") $ | nindent 4 }}
 data:
-  {{- /* `config` comes first, because it may have settings that must precede every table. */}}
   cluster.toml: |
-    {{- .Values.config | trim | nindent 4 }}
-    {{- "\n" }}
-    {{- include "rlnode.startupConfig" . | nindent 4 }}
+    {{- trim $file | nindent 4 }}
+{{- end }}
+{{- end }}

@@ -1,4 +1,4 @@
-{{- include "rlnode.validate" . -}}
+{{- if not (.Values.tier).members -}}
 {{- $storage := .Values.storage | default dict -}}
 apiVersion: apps/v1
 kind: DaemonSet
@@ -7,6 +7,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "rlnode.labels" . | nindent 4 }}
+  annotations:
+    rlnode/former-configs: {{ include "rlnode.formerConfigs" (list . false) | quote }}
 spec:
   selector:
     matchLabels:
@@ -25,12 +27,5 @@ spec:
       {{- end }}
   minReadySeconds: 10
   template:
-    metadata:
-      labels:
-        {{- include "rlnode.overlay" (list (include "rlnode.labels" . | fromYaml) .Values.podLabels) | nindent 8 }}
-      annotations:
-        # The checksum leaves out `config`, so that a changed limit replaces no pod.
-        {{- $checksum := dict "checksum/startup-config" (include "rlnode.startupConfig" . | sha256sum) }}
-        {{- include "rlnode.overlay" (list $checksum .Values.podAnnotations) | nindent 8 }}
-    spec:
-      {{- include "rlnode.podSpec" (list . false) | nindent 6 }}
+    {{- include "rlnode.pod" (list . false) | nindent 4 }}
+{{- end }}

@@ -1,4 +1,4 @@
-# Clients use this service. It leads only to the node on the client's own host.
+# Clients use this service. Without a tier, it leads only to the node on the client's own host.
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,18 +7,9 @@ metadata:
   labels:
     {{- include "rlnode.labels" . | nindent 4 }}
 spec:
-  internalTrafficPolicy: Local
+  internalTrafficPolicy: {{ if (.Values.tier).members }}Cluster{{ else }}Local{{ end }}
   ipFamilies: [{{ .Values.ipFamily }}]
   selector:
     {{- include "rlnode.selectorLabels" . | nindent 4 }}
   ports:
-    - { name: http, port: 7480, targetPort: http }
-    {{- if .Values.listeners.udp }}
-    - { name: binary, port: 7400, targetPort: binary, protocol: UDP }
-    {{- end }}
-    {{- if .Values.listeners.redis }}
-    - { name: redis, port: 6379, targetPort: redis }
-    {{- end }}
-    {{- if .Values.listeners.envoy }}
-    - { name: grpc, port: 8081, targetPort: grpc }
-    {{- end }}
+    {{- include "rlnode.servicePorts" . | trim | nindent 4 }}

@@ -1,6 +1,7 @@
 {{- if (.Values.exact).voters -}}
 {{- $name := include "rlnode.voterName" . -}}
-{{- $labels := include "rlnode.overlay" (list (include "rlnode.labels" . | fromYaml) (include "rlnode.voterSelectorLabels" . | fromYaml)) -}}
+{{- $labels := include "rlnode.voterLabels" . -}}
+{{- $pod := include "rlnode.pod" (list . true) -}}
 # The voters of the exact limits. They are members of the cluster with stable names and disks.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -9,25 +10,23 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- $labels | nindent 4 }}
+  annotations:
+    checksum/pod: {{ sha256sum $pod | quote }}
+    rlnode/former-configs: {{ include "rlnode.formerConfigs" (list . true) | quote }}
 spec:
   replicas: {{ .Values.exact.voters }}
   serviceName: {{ quote $name }}
   # A group starts only once all of its voters run.
   podManagementPolicy: Parallel
+  {{- if eq (toString .Values.exact.updateStrategy) "OnDelete" }}
+  updateStrategy: { type: OnDelete }
+  {{- end }}
   minReadySeconds: 10
   selector:
     matchLabels:
       {{- include "rlnode.voterSelectorLabels" . | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- $own := omit (.Values.podLabels | default dict) "app.kubernetes.io/name" }}
-        {{- include "rlnode.overlay" (list (fromYaml $labels) $own) | nindent 8 }}
-      annotations:
-        {{- $checksum := dict "checksum/startup-config" (include "rlnode.startupConfig" . | sha256sum) }}
-        {{- include "rlnode.overlay" (list $checksum .Values.podAnnotations) | nindent 8 }}
-    spec:
-      {{- include "rlnode.podSpec" (list . true) | nindent 6 }}
+    {{- $pod | nindent 4 }}
   volumeClaimTemplates:
     - metadata:
         name: storage
@@ -39,20 +38,6 @@ spec:
         resources:
           requests:
             storage: {{ quote .Values.exact.storageSize }}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ quote $name }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- $labels | nindent 4 }}
-data:
-  {{- /* A voter's name is no address, so it cannot listen for UDP. */}}
-  cluster.toml: |
-    {{- .Values.config | trim | nindent 4 }}
-    {{- "\n" }}
-    {{- include "rlnode.startupConfig" . | replace "udp = \"{node}:7400\"" "udp = false" | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service
