@@ -20,19 +20,9 @@ pub(crate) struct QuotaLog {
     due: Mutex<QuotaChanges>,
     /// When an override has changed the length of a bucket's ticks. The commands bound its size.
     rescaled: Mutex<BTreeMap<BucketId, u64>>,
-    /// The rules for which some peer has other parameters or customers.
-    differing: Mutex<BTreeSet<RuleNumber>>,
 }
 
 impl QuotaLog {
-    pub(crate) fn set_differing(&self, rule_numbers: BTreeSet<RuleNumber>) {
-        *self.differing.lock() = rule_numbers;
-    }
-
-    pub(crate) fn differs(&self, rule_number: RuleNumber) -> bool {
-        self.differing.lock().contains(&rule_number)
-    }
-
     pub(crate) fn add(&self, id: BucketId) {
         self.due.lock().entry(id.rule_number).or_default().add(id.hash);
     }

@@ -26,7 +26,7 @@ pub(crate) struct RememberedUsage {
     refilling: u64,
     /// The units that count until the end.
     fixed: u64,
-    /// What a shorter quota has admitted since. It is never recalled, or a temporary raise would end
+    /// What an operator's brief raise has admitted since. It is never recalled, or the raise would end
     /// in debt. Returns take it first, so that they do not free older usage.
     interim: u64,
     /// The time from its beginning to its end.
@@ -100,15 +100,12 @@ impl RememberedUsage {
         self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > parameters.lifetime_ns()
     }
 
-    /// Counts `units` more, which were spent `under` these parameters, or else under the former quota.
-    /// Negative units come off, and the result says how many there were to take.
-    pub(crate) fn add(&mut self, units: i64, under: Option<&Parameters>, now_ns: u64) -> u64 {
+    /// Counts `units` more. `raise` is the operator's override under which they were spent, if that is
+    /// larger than the key's quota. Negative units come off, and the result says how many there were.
+    pub(crate) fn add(&mut self, units: i64, raise: Option<&Parameters>, now_ns: u64) -> u64 {
         if units >= 0 {
-            let sum = if under.is_some_and(|it| self.outlasts(it)) {
-                &mut self.interim
-            } else {
-                &mut self.fixed
-            };
+            let is_interim = raise.is_some_and(|it| self.outlasts(it));
+            let sum = if is_interim { &mut self.interim } else { &mut self.fixed };
             *sum = sum.saturating_add_signed(units);
             return 0;
         }
@@ -190,6 +187,21 @@ impl RememberedUsage {
             Algorithm::Count(counter) => Spent::Count(self.to_count(counter, units, now)),
         };
         self.suits(&LocalBucket { parameters, spent: &mut spent, now }).then_some(spent)
+    }
+
+    /// What a level owes when it gets `parameters` that are long enough for this usage, but too small:
+    /// as much as after a direct move from the former quota.
+    pub(crate) fn to_debt(
+        self,
+        parameters: &Parameters,
+        members: Option<usize>,
+        now: Now,
+    ) -> Option<Spent> {
+        let missing = self.units(now.ns).min(parameters.debit_max());
+        let saved = SavedUsage::Level { missing, per_ns: 0, per_unit: 1 };
+        let is_owed =
+            missing > 0 && self.refilling > parameters.debit_max() && !self.outlasts(parameters);
+        is_owed.then(|| Spent::load((&saved, 0), parameters, members, now))
     }
 
     /// Dates all `units` so that they end about when this usage does.

@@ -34,6 +34,8 @@ struct LoadedBucket {
     asked: TakeBucket,
     unit_id: u64,
     is_queue: bool,
+    /// An operator has given the key more than the file does.
+    is_raised: bool,
     owner: BucketOwner,
     parameters: Parameters,
     spent: Spent,
@@ -123,8 +125,10 @@ impl LoadedBucket {
             }
             _ => false,
         };
+        let of_file = plan.rule_by_id(asked.rule).and_then(|rule| rule.parameters_of(asked.hash));
         Some(Self {
             asked,
+            is_raised: of_file.is_some_and(|it| parameters.capacity() > it.capacity()),
             unit_id,
             is_queue,
             owner,
@@ -154,6 +158,14 @@ impl LoadedBucket {
     /// the stored row.
     fn follow_quota(&mut self, table: &mut dyn ExactTable) {
         let (hash, now) = (self.asked.hash, self.now);
+        // Such a debt outlasts the remembered usage, so a bucket without a row has not had it yet.
+        if let Some(debt) =
+            self.remembered(table).and_then(|it| it.to_debt(&self.parameters, None, now))
+            && (self.is_outdated || table.read(hash).is_none())
+        {
+            self.spent = self.spent.larger(debt, &self.parameters, now);
+            self.is_outdated |= table.has_room(hash, self.owner);
+        }
         if let Some(usage) = self.remembered(table)
             && let Some(recalled) = usage.recall(&self.parameters, None, now)
         {
@@ -187,7 +199,7 @@ impl LoadedBucket {
 
     fn add_remembered(&self, units: i64, table: &mut dyn ExactTable) {
         if let Some(mut usage) = self.remembered(table) {
-            usage.add(units, Some(&self.parameters), self.now.ns);
+            usage.add(units, self.is_raised.then_some(&self.parameters), self.now.ns);
             self.remember(usage, table);
         }
     }

@@ -118,7 +118,7 @@ impl Replica<'_> {
             |delta| delta.bucket,
             |shard, delta| {
                 if sender.adds_usage {
-                    shard.receive_remembered(delta.bucket, delta.spent);
+                    shard.add_remembered(delta.bucket, delta.spent);
                 }
                 if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
                     return;

@@ -243,7 +243,7 @@ impl Replica<'_> {
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
                 }
-                new_rows[first..].iter().for_each(|row| shard.receive_remembered(*id, row.units));
+                new_rows[first..].iter().for_each(|row| _ = shard.add_remembered(*id, row.units));
                 let demand =
                     entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
                 if merged.is_some() || demand.is_some() {

@@ -79,7 +79,6 @@ impl Replica<'_> {
     /// Call this when a peer links and whenever either side's limits change, before applying that
     /// peer's usage.
     pub fn set_peer_parameters(&self, now_ns: u64, others: &[(u16, TickParameters)]) {
-        self.sync.quota_log.set_differing(others.iter().map(|it| it.0).collect());
         // Peers mostly agree with each other, and a table may have thousands of plans.
         let others: HashSet<_> = others.iter().copied().collect();
         let rules = others.into_iter().flat_map(|(rule_number, theirs)| {

@@ -33,8 +33,23 @@ impl Shard {
             _ => from.lifetime_ns(),
         };
         usage.convert(from, to, self.group(), now);
+        self.impose_debt((id, usage), to, now);
         let before = RememberedUsage::of((&saved, 0), life_ns_max, from, now.ns);
         self.reconcile((id, usage), (before, to), (plan, now));
+    }
+
+    /// See [`RememberedUsage::to_debt`].
+    fn impose_debt(
+        &self,
+        (id, usage): (BucketId, &mut BucketUsage),
+        parameters: &Parameters,
+        now: Now,
+    ) {
+        let members = self.group().map(|it| it.size);
+        if let Some(debt) = self.remembered(id).and_then(|it| it.to_debt(parameters, members, now))
+        {
+            usage.include(debt, parameters, now);
+        }
     }
 
     /// Gives the bucket its remembered usage if `parameters` can hold that. Then it remembers
@@ -129,12 +144,9 @@ impl LockedShard<'_> {
     }
 
     /// Adds `units` to the remembered usage of `id`, if it has any. Returns by how many it has fallen.
+    #[inline(always)]
     pub(crate) fn add_remembered(&mut self, id: BucketId, units: i64) -> u64 {
-        if self.remembers(id) {
-            self.change_remembered(id, units, self.parameters_of(id).cloned().as_ref())
-        } else {
-            0
-        }
+        if self.remembers(id) { self.change_remembered(id, units, None) } else { 0 }
     }
 
     /// The same for a bucket that is open.
@@ -147,23 +159,12 @@ impl LockedShard<'_> {
         }
     }
 
-    /// The same for the usage of a peer. While their files differ, that may still have the former quota.
-    #[inline(always)]
-    pub(crate) fn receive_remembered(&mut self, id: BucketId, units: i64) {
-        if !self.remembers(id) {
-            return;
-        }
-        if self.peers().sync.quota_log.differs(id.rule_number) && !self.has_own_parameters(id) {
-            self.change_remembered(id, units, None);
-        } else {
-            self.add_remembered(id, units);
-        }
-    }
-
     #[cold]
-    fn change_remembered(&mut self, id: BucketId, units: i64, under: Option<&Parameters>) -> u64 {
+    fn change_remembered(&mut self, id: BucketId, units: i64, open: Option<&Parameters>) -> u64 {
         let mut usage = *self.shard.remembered(id).expect("it has a row");
-        let fallen = usage.add(units, under, self.now.ns);
+        let of_file = self.plan.parameters_of(id).map_or(0, Parameters::capacity);
+        let raise = open.or_else(|| self.parameters_of(id)).filter(|it| it.capacity() > of_file);
+        let fallen = usage.add(units, raise, self.now.ns);
         if units != 0 {
             self.shard.set_remembered(id, Some(usage));
         }
@@ -192,6 +193,9 @@ impl LockedShard<'_> {
         self.with(id, |it, bucket| {
             if let Some((parameters, usage)) = bucket.split() {
                 it.shard.remember(id, loaded, it.plan);
+                if usage.spent.is_nothing() {
+                    it.shard.impose_debt((id, usage), parameters, it.now);
+                }
                 it.shard.reconcile((id, usage), (None, parameters), (it.plan, it.now));
             }
         });

@@ -1,7 +1,7 @@
 //! Usage that a smaller or shorter quota cannot hold, and that counts again later.
 
 use limiter::replication::{LoadMode, StorePart};
-use limiter::{Limit, Limiter, Op, Plan, Quota, Request, StoreConfig, Unmatched};
+use limiter::{Limit, Limiter, Op, Operation, Plan, Quota, Request, StoreConfig, Unmatched};
 
 use crate::algorithms::each;
 use crate::support::{DAY, HOUR, SECOND, START, bucket, submit};
@@ -44,7 +44,7 @@ fn usage_outlasts_a_short_quota_and_a_restart_under_it() {
             assert_eq!(it.saver().load(now_ns, 0, &saved, LoadMode::Replace).unknown, 0);
         }
         for it in restarted.iter().chain([&limiter]) {
-            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), 100, "{name}");
+            assert_eq!(left_under(it, &large, now_ns + 5 * SECOND), 93, "{name}");
         }
     }
 }
@@ -62,10 +62,27 @@ fn a_level_that_was_cut_goes_on_refilling_at_its_former_pace() {
 #[test]
 fn a_temporary_raise_leaves_no_debt_and_its_refunds_free_no_older_usage() {
     let (daily, now_ns) = (bucket(1_000, 1_000, DAY), START + SECOND);
-    let limiter = lowered(&daily, &bucket(10_000, 10_000, SECOND));
+    let (limiter, quota) = (lowered(&daily, &daily), bucket(10_000, 10_000, SECOND));
+    let (key, limit) = (|| request(Op::Check, 1), "l");
+    limiter
+        .operate(START, &Operation::Override { request: key(), limit, quota, for_ns: None })
+        .unwrap();
     assert!(submit(&limiter, now_ns, &request(Op::Check, 3_000)).allowed);
     submit(&limiter, now_ns, &request(Op::Refund, 500));
+    limiter.operate(now_ns + SECOND, &Operation::EndOverride { request: key(), limit }).unwrap();
     assert_eq!(left_under(&limiter, &daily, now_ns + SECOND), 100);
+}
+
+/// The debit was taken for the usage of a raise, and the large usage suited no quota.
+#[test]
+fn a_detour_through_a_short_quota_loses_neither_a_debit_nor_a_debt() {
+    let (daily, brief) = (bucket(1_000, 1_000, DAY), bucket(10, 10, SECOND));
+    let limiter = lowered(&daily, &brief);
+    submit(&limiter, START, &request(Op::Debit, 60));
+    assert_eq!(left_under(&limiter, &daily, START + 5 * SECOND), 40);
+    let limiter = lowered(&daily, &brief);
+    assert_eq!(left_under(&limiter, &bucket(400, 400, DAY), START + 5 * SECOND), 0);
+    assert_eq!(left_under(&limiter, &daily, START + 6 * SECOND), 100);
 }
 
 /// The debt of the first throttle lasted longer, and took the place of the usage.

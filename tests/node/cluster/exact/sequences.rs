@@ -95,9 +95,7 @@ impl Customer {
                     true,
                     "{self:#?}"
                 );
-                // A keeper that has just restarted may settle only after the next reload.
-                let is_prompt = !self.story.last().is_some_and(|it| it.contains("start of"));
-                self.usage.add(cost.cast_signed() - ESTIMATE.cast_signed(), is_paid && is_prompt);
+                self.usage.add(cost.cast_signed() - ESTIMATE.cast_signed(), is_paid);
                 format!("commit {cost}")
             }
             (0 | 1, _) if is_paid => self.spend((nodes, host), "reserve", ESTIMATE),
