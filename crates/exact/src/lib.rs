@@ -15,6 +15,7 @@
 //! | `table`, `file` | the committed usage; the frames of a voter's files |
 //! | `context` | what all parts of one node share |
 //! | `roster` | what the voters last said |
+//! | `progress` | whether this voter's log keeps up |
 //! | `host`, `status`, `rules` | the node's surroundings and settings; its report; the rules of exactness |
 
 mod context;
@@ -24,6 +25,7 @@ mod engine;
 mod file;
 mod gateway;
 mod host;
+mod progress;
 mod roster;
 mod rules;
 mod service;
@@ -39,7 +41,7 @@ pub use host::{Folder, Host, Settings};
 pub use rules::CLOCK_SPREAD_NS_MAX;
 pub use service::Exact;
 pub use status::{
-    GroupStatus, KEYS_PERCENT_MAX, MARKS_PERCENT_MAX, Status, VoterState, VoterStatus,
+    GroupStatus, KEYS_PERCENT_MAX, MARKS_PERCENT_MAX, Status, VoterFitness, VoterState, VoterStatus,
 };
 
 /// Whether this build can be a voter.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use wire::exact::Beacon;
 
+use crate::progress::LogProgress;
 use crate::status::{GroupStatus, VoterState, VoterStatus};
 
 /// The voters that this node has heard within the failure timeout, itself included.
@@ -16,6 +17,7 @@ pub(crate) struct Roster {
     group: u64,
     /// When a voter of that group last said that it leads, or else when this node started.
     pub(crate) led_ns: u64,
+    pub(crate) progress: LogProgress,
 }
 
 #[derive(Debug)]
@@ -34,7 +36,8 @@ impl HeardVoter {
 
 impl Roster {
     pub(crate) fn new(now_ns: u64, failure_timeout_ns: u64) -> Self {
-        Self { heard: BTreeMap::new(), failure_timeout_ns, group: 0, led_ns: now_ns }
+        let progress = LogProgress::default();
+        Self { heard: BTreeMap::new(), failure_timeout_ns, group: 0, led_ns: now_ns, progress }
     }
 
     /// `named` are the voters of the settings. The node follows the first group that it hears of from
@@ -46,7 +49,7 @@ impl Roster {
         beacon: Beacon,
         named: &[String],
     ) {
-        let Beacon { group, is_leading, .. } = beacon;
+        let Beacon { group, is_leading, last, .. } = beacon;
         self.heard.retain(|_, it| now_ns.saturating_sub(it.at_ns) < self.failure_timeout_ns);
         self.heard.insert(from, HeardVoter { beacon, at_ns: now_ns });
         let heard = named.iter().filter_map(|name| self.heard.get(name.as_str()));
@@ -56,6 +59,7 @@ impl Roster {
         }
         if is_leading && group == self.group {
             self.led_ns = now_ns;
+            self.progress.handle_leader_log(now_ns, last);
         }
     }
 
@@ -79,6 +83,11 @@ impl Roster {
     /// A deposed leader may not know it yet, so the highest term counts.
     pub(crate) fn leader(&self, now_ns: u64) -> Option<(&Arc<str>, &Beacon)> {
         self.followed(now_ns).filter(|(_, it)| it.is_leading).max_by_key(|(_, it)| (it.term, it.id))
+    }
+
+    /// Whether some voter of the group leads, or hears one that does.
+    pub(crate) fn is_led(&self, now_ns: u64) -> bool {
+        self.followed(now_ns).any(|(_, it)| it.is_leading || it.hears_leader)
     }
 
     /// The beacon that knows most about the group.

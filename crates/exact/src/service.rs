@@ -14,12 +14,15 @@ use wire::exact::{ExactMessage, read_message};
 use crate::context::{Context, LOG_TARGET};
 use crate::gateway::Gateway;
 use crate::host::{Host, Settings};
-use crate::status::Status;
+use crate::rules::CLOCK_SPREAD_NS_MAX;
+use crate::status::{Status, VoterFitness, VoterState};
 #[cfg(feature = "engine")]
 use crate::voter::Seat;
 
 /// A node that stops waits this many ticks for the leader to confirm its last debits.
 const DRAIN_TICKS: u32 = 6;
+/// A fit voter has what the leader had this many ticks ago. That outlasts an election.
+const LAG_TICKS: u32 = 40;
 
 /// A member's part in the exact limits.
 pub struct Exact {
@@ -84,6 +87,37 @@ impl Exact {
         }
     }
 
+    /// Judges this node as a voter. `None` means that it is none.
+    pub fn fitness(&self) -> Option<VoterFitness> {
+        let Context { host, node, settings, roster, .. } = &*self.context;
+        settings.borrow().has_voter(node).then_some(())?;
+        let (now_ns, unix_ns, roster) = (host.now_ns(), host.unix_ns(), roster.lock());
+        let own = roster.describe(now_ns, unix_ns, node);
+        let leader = roster.leader(now_ns).and_then(|(name, _)| roster.find(now_ns, name));
+        let is_clock_off = leader.is_some_and(|it| {
+            it.clock_offset_ns(now_ns, unix_ns).unsigned_abs() > u128::from(CLOCK_SPREAD_NS_MAX)
+        });
+        let lag_ns = roster.progress.lag_ns(now_ns);
+        let keeps_up = lag_ns.is_some_and(|ns| ns < self.context.ticks_ns(LAG_TICKS));
+        let is_stopped = host.limiter().uplink().is_isolated() && !roster.is_led(now_ns);
+        Some(match own.state {
+            VoterState::Silent => VoterFitness::Unfit("it has yet to open its folder"),
+            VoterState::Failed => VoterFitness::Unfit("it cannot use its folder"),
+            VoterState::Foreign => VoterFitness::Unfit("it has the folder of another group"),
+            _ if is_clock_off => {
+                VoterFitness::Unfit("its wall clock is more than 2 s off the leader's")
+            }
+            VoterState::Leader => VoterFitness::Fit,
+            VoterState::Follower if keeps_up => VoterFitness::Fit,
+            VoterState::Follower if is_stopped => VoterFitness::Waiting,
+            VoterState::Empty if is_stopped && roster.group(now_ns).is_none() => {
+                VoterFitness::Waiting
+            }
+            _ if leader.is_none() => VoterFitness::Unfit("it hears no leader"),
+            _ => VoterFitness::Unfit("it is catching up with the leader"),
+        })
+    }
+
     /// Makes [`Self::run`] return.
     pub fn stop(&self) {
         self.stop.notify_one();
@@ -134,7 +168,10 @@ impl Exact {
     fn handle(&self, gateway: &mut Gateway<'_>, from: Arc<str>, message: ExactMessage) {
         match message {
             ExactMessage::Beacon(beacon) => {
-                let Context { roster, settings, host, .. } = &*self.context;
+                let Context { roster, settings, host, node, .. } = &*self.context;
+                if from == *node {
+                    roster.lock().progress.handle_own_log(beacon.last);
+                }
                 roster.lock().handle_beacon(host.now_ns(), from, beacon, &settings.borrow().voters);
                 gateway.follow_roster();
             }

@@ -52,6 +52,17 @@ pub struct VoterStatus {
     pub clock_offset_ms: Option<i64>,
 }
 
+/// Whether the group can count on this node while another voter is away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VoterFitness {
+    /// It votes, and keeps up with the leader.
+    Fit,
+    /// Its folder works, but it hears too few voters to found a group or to elect a leader.
+    Waiting,
+    /// It cannot vote, or lacks usage. The text says why.
+    Unfit(&'static str),
+}
+
 /// What a voter does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterState {

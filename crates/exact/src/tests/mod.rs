@@ -10,6 +10,7 @@
 //! | `operations` | slow disks, bad bits, clocks that go back, and former voters |
 
 mod faults;
+mod fitness;
 mod fleet;
 mod group;
 mod host;

@@ -1,9 +1,9 @@
 //! The voters of the exact limits, as the status, `why` and the fleet's report show them.
 
-use exact::{CLOCK_SPREAD_NS_MAX, VoterStatus};
+use exact::{CLOCK_SPREAD_NS_MAX, VoterFitness, VoterStatus};
 use serde::{Deserialize, Serialize};
 
-use crate::node::Node;
+use crate::node::{Node, NodeReadiness};
 
 /// The voters as one member sees them. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,4 +91,29 @@ impl VoterJson {
     pub fn votes(&self) -> bool {
         ["follower", "leader"].contains(&&*self.state)
     }
+}
+
+/// Succeeds if the other voters can count on `node`. Anyone may read the error, so it has no path.
+///
+/// A sound voter also passes while the group lacks a majority. Otherwise a rollout that repairs all
+/// voters would wait for the first one forever.
+pub(crate) fn voter_readiness(node: &Node) -> Result<(), String> {
+    if node.readiness() != NodeReadiness::Ready {
+        return Err(node.readiness().as_str().to_owned());
+    }
+    let why = match node.exact().service.get().and_then(|it| it.fitness()) {
+        None => return Err("this node is no voter".to_owned()),
+        Some(VoterFitness::Unfit(why)) => why,
+        Some(VoterFitness::Waiting) if is_cut_off(node) => "it reaches too few members",
+        Some(VoterFitness::Fit | VoterFitness::Waiting) => return Ok(()),
+    };
+    Err(format!("this voter is not ready: {why}"))
+}
+
+/// Whether the voters that `node` does not hear may well be running.
+fn is_cut_off(node: &Node) -> bool {
+    node.member().is_some_and(|member| {
+        let cluster = &member.status().cluster;
+        cluster.reached * 2 < cluster.members || cluster.indirect > 0
+    })
 }
