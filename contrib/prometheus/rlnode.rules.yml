@@ -119,9 +119,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Checks at {{ $labels.instance }} lack an attribute that a limit needs. Look at the gateway."
+      # Releases before 0.4.0 have only the histogram that includes the waits for peers and voters.
       - alert: RlnodeSlow
         expr: >
-          histogram_quantile(0.99, sum by (job, instance, le) (rate(rlnode_frame_duration_seconds_bucket[5m]))) > 0.001
+          histogram_quantile(0.99, sum by (job, instance, le) (
+            rate(rlnode_prompt_frame_duration_seconds_bucket[5m])
+            or on (job, instance) rate(rlnode_frame_duration_seconds_bucket[5m])
+          )) > 0.001
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -139,9 +143,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Some keys of {{ $labels.instance }} may get the whole limit in each group. End the partition, or raise max in [memory]."
+      # The floor is 20 such denials in ten minutes.
       - alert: RlnodeRefusesForShare
         expr: >
-          sum by (job, instance, limit) (rate(rlnode_cluster_share_denied_total[10m]))
+          (sum by (job, instance, limit) (rate(rlnode_cluster_share_denied_total[10m])) > 20 / 600)
           / sum by (job, instance, limit) (rate(rlnode_decisions_total{outcome="denied"}[10m])) > 0.5
         for: 30m
         labels: {severity: warning}

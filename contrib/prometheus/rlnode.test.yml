@@ -311,3 +311,32 @@ tests:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
               summary: "Some keys of a may get the whole limit in each group. End the partition, or raise max in [memory]."
+  - name: 2 % of the frames wait for the leader on one node, and for the CPU on another
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+98x20}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+100x20}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="+Inf"}', values: 0+100x20}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+98x20}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+98x20}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="a", le="+Inf"}', values: 0+98x20}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="b", le="0.0005"}', values: 0+98x20}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="b", le="0.004"}', values: 0+100x20}
+      - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="b", le="+Inf"}', values: 0+100x20}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="b", le="0.0005"}', values: 0+98x20}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="b", le="0.004"}', values: 0+100x20}
+      - {series: 'rlnode_prompt_frame_duration_seconds_bucket{job="rlnode", instance="b", le="+Inf"}', values: 0+100x20}
+    alert_rule_test:
+      - alertname: RlnodeSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: b}
+            exp_annotations:
+              summary: "b takes over 1 ms for 1 % of its frames. Look at its CPU."
+  - name: the few denials of a limit are all for share
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_cluster_share_denied_total{job="rlnode", instance="a", limit="api"}', values: 0+1x45}
+      - {series: 'rlnode_decisions_total{job="rlnode", instance="a", limit="api", outcome="denied"}', values: 0+1x45}
+    alert_rule_test:
+      - {alertname: RlnodeRefusesForShare, eval_time: 40m, exp_alerts: []}

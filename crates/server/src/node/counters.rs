@@ -34,6 +34,7 @@ struct ListenerGauges {
     connections_open: AtomicU64,
     connections_total: AtomicU64,
     durations: Histogram,
+    prompt_durations: Histogram,
 }
 
 impl ListenerCounters {
@@ -75,9 +76,15 @@ impl ListenerCounters {
         self.shard().short_waits[listener as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Adds the duration of a sampled frame.
+    /// Adds the duration of a sampled frame that has waited for the peers or the leader.
     pub fn record_duration(&self, listener: ListenerKind, ns: u64) {
         self.listeners[listener as usize].durations.record(ns);
+    }
+
+    /// Adds the duration of a sampled frame without a deferred check.
+    pub fn record_prompt_duration(&self, listener: ListenerKind, ns: u64) {
+        self.record_duration(listener, ns);
+        self.listeners[listener as usize].prompt_durations.record(ns);
     }
 
     /// Counts a connection for as long as the guard lives.
@@ -121,6 +128,11 @@ impl ListenerCounters {
     /// Durations of the sampled frames at `listener`.
     pub fn durations(&self, listener: ListenerKind) -> &Histogram {
         &self.listeners[listener as usize].durations
+    }
+
+    /// The same for the frames without a deferred check.
+    pub fn prompt_durations(&self, listener: ListenerKind) -> &Histogram {
+        &self.listeners[listener as usize].prompt_durations
     }
 
     fn sum(&self, counter: impl Fn(&CounterShard) -> &AtomicU64) -> u64 {

@@ -24,6 +24,7 @@ use prometheus_client::registry::Registry;
 
 use crate::host::log::{self, Dropped};
 use crate::node::Node;
+use crate::node::counters::ListenerCounters;
 use crate::node::histogram::Histogram;
 use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::member_report::MemberReport;
@@ -87,6 +88,7 @@ impl Collector for NodeCollector {
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
         encode_memory(&mut encoder, node)?;
         encode_listeners(&mut encoder, node)?;
+        encode_durations(&mut encoder, node.counters())?;
         reservations::encode(&mut encoder, node)?;
         encode_operations(&mut encoder, node)?;
         encode_reloads(&mut encoder, node)?;
@@ -299,18 +301,27 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
         "Connections accepted by listener",
         ListenerKind::ALL
             .map(|listener| ([("door", listener.as_str())], counters.connections_total(listener))),
-    )?;
-    let mut family = encoder.encode_descriptor(
+    )
+}
+
+fn encode_durations(encoder: &mut DescriptorEncoder<'_>, counters: &ListenerCounters) -> Encoded {
+    let mut encode = |name, help, of: fn(&ListenerCounters, ListenerKind) -> &Histogram| {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        ListenerKind::ALL.into_iter().try_for_each(|listener| {
+            let labels = [("door", listener.as_str())];
+            encode_histogram(family.encode_family(&labels)?, of(counters, listener))
+        })
+    };
+    encode(
         "rlnode_frame_duration_seconds",
         "Time from receipt until the reply is encoded, for one frame in 16, by listener",
-        None,
-        MetricType::Histogram,
+        ListenerCounters::durations,
     )?;
-    for listener in ListenerKind::ALL {
-        let labels = [("door", listener.as_str())];
-        encode_histogram(family.encode_family(&labels)?, counters.durations(listener))?;
-    }
-    Ok(())
+    encode(
+        "rlnode_prompt_frame_duration_seconds",
+        "Duration of the sampled frames that waited for no peer and no leader, by listener",
+        ListenerCounters::prompt_durations,
+    )
 }
 
 #[expect(
@@ -478,6 +489,15 @@ mod tests {
             assert!(lines.contains(&line), "{line}");
         }
         assert_eq!(sum_of(&lines, "rlnode_frame_duration_seconds_count{door=\"udp\"}"), 3);
+    }
+
+    #[test]
+    fn a_deferred_frame_counts_in_one_histogram_and_a_prompt_one_in_both() {
+        let node = Node::with_burst(1);
+        node.counters().record_duration(ListenerKind::Udp, 5_000_000);
+        node.counters().record_prompt_duration(ListenerKind::Udp, 1_000);
+        assert_eq!(sum_of(&lines(&node), "rlnode_frame_duration_seconds_count"), 2);
+        assert_eq!(sum_of(&lines(&node), "rlnode_prompt_frame_duration_seconds_count"), 1);
     }
 
     #[test]
