@@ -168,7 +168,7 @@ const CONFINED: [(&str, &[&str]); 12] = [
     ("quinn", &["rlnode-member"]),
     // Only `rlnode import` reads YAML; the server does not.
     ("saphyr", &["rlnode-lab"]),
-    ("rustls", &["rlnode-member"]),
+    ("rustls", &["rlnode-client", "rlnode-member", "rlnode-server"]),
 ];
 
 /// The fuzz targets form a separate workspace because `fuzz_target!` needs `unsafe`.

@@ -189,7 +189,7 @@ impl GrpcClient {
     }
 
     #[track_caller]
-    fn over<S>(connect: impl Future<Output = std::io::Result<S>>) -> Self
+    pub(crate) fn over<S>(connect: impl Future<Output = std::io::Result<S>>) -> Self
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -225,6 +225,27 @@ impl GrpcClient {
         request.headers_mut().insert("grpc-timeout", deadline.parse().expect("a header value"));
         let answer = unary(self.requests.clone(), request, call.bytes());
         self.runtime.block_on(async { with_timeout(answer).await }).map(reply_of)
+    }
+
+    /// Sends `call`, or else an empty message, with a token. Returns the status in the response's head.
+    pub(crate) fn early_status(
+        &mut self,
+        path: &str,
+        token: Option<&str>,
+        call: Option<&Call>,
+    ) -> Option<i32> {
+        let mut request = request(SHOULD_RATE_LIMIT);
+        *request.uri_mut() = format!("http://localhost{path}").parse().expect("a path");
+        let bearer = token.map(|it| format!("Bearer {it}").parse().expect("a header value"));
+        request.headers_mut().extend(bearer.map(|it| (http::header::AUTHORIZATION, it)));
+        let head = self.runtime.block_on(async {
+            let (head, mut body) =
+                self.requests.clone().ready().await?.send_request(request, false)?;
+            // A refusal may come before the message has left.
+            let _ = body.send_data(call.map_or_else(|| framed(&()), Call::bytes), true);
+            head.await
+        });
+        head.expect("a response").headers().get("grpc-status")?.to_str().ok()?.parse().ok()
     }
 
     /// Sends `call` to the method at `path`.

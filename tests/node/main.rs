@@ -3,6 +3,7 @@
 //! Each test starts its own nodes in a temporary directory and on free ports, so all tests can run
 //! in parallel.
 
+mod access;
 mod client_contract;
 mod clients;
 mod cluster;
@@ -10,6 +11,7 @@ mod commands;
 mod daemon;
 mod examples;
 mod grpc;
+mod hosts;
 mod limits;
 mod listeners;
 mod load;

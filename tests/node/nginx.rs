@@ -343,3 +343,19 @@ fn an_attribute_can_be_added() {
     assert_eq!((pro.status, pro.number("X-RateLimit-Limit")), (200, 500));
     assert_eq!(nginx.connection().get("/").number("X-RateLimit-Limit"), 1);
 }
+
+#[test]
+fn nginx_asks_over_tls_and_a_refused_token_causes_no_outage() {
+    let Some(program) = installed() else { return };
+    let (node, token) = crate::access::manual::protected_node();
+    let tls = block("tls").replace("/etc/nginx", &node.fixture().folder().to_string_lossy());
+    let start = |token: &str| {
+        let secured = tls.replace("TOKEN", token) + "proxy_pass https://rlnode";
+        let conf = nginx_conf(FailureMode::Open, &node.http().to_string());
+        let conf = conf.replace("connect_timeout 400ms", "connect_timeout 5s");
+        Nginx::start(&program, &conf.replace("proxy_pass http://rlnode", &secured))
+    };
+    assert_limits(&start(&token));
+    assert_eq!(start("wrong").connection().get("/page").status, 200);
+    assert!(node.log().wait_for("no caller with this token", testkit::time::PATIENCE));
+}

@@ -14,7 +14,7 @@
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
 //! | `syntax` | what all tables share: schemas, typed values and error messages |
-//! | [`descriptor`], `dialect` | how Envoy's descriptors map to checks; the conventions for rate limit headers |
+//! | [`descriptor`], `dialect`, `rights` | how Envoy's descriptors map to checks; the conventions for rate limit headers; what a caller may do |
 //! | [`attack_results`], [`wait`], [`csv`], [`encoding`] | measured overshoots; the bounds of `max_wait`; rows and cells; text from editors |
 //! | [`display`] | text for people |
 
@@ -28,6 +28,7 @@ pub mod display;
 pub mod encoding;
 mod explain;
 mod file;
+mod rights;
 mod syntax;
 mod table;
 #[cfg(test)]
@@ -44,10 +45,12 @@ pub use explain::{
 pub use file::{
     Config, FILE_BYTES_MAX, LiveSettings, load, parse, read, read_customers, read_table,
 };
+pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use syntax::schema::{Applied, SettingValues};
 pub use syntax::secrets::hide_secrets;
 pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
+pub use table::access::{AccessConfig, Caller, ListenerTlsFiles};
 pub use table::audit::{AUDIT_BYTES_MAX, AUDIT_BYTES_MIN, AuditSettings, KeySample};
 pub use table::cluster::{ClusterConfig, MEMBERS_MAX};
 pub use table::customers::CustomerSource;
@@ -55,13 +58,13 @@ pub use table::exact::ExactConfig;
 pub use table::key_override::{OverrideParameters, describe_override, parse_time};
 pub use table::limits::LimitSettings;
 pub use table::listen::{
-    ADDRESSES_MAX, DEFAULT_HTTP, DEFAULT_UDP, DEFAULT_UNIX_MODE, HostContext, Listen,
-    OptionalListener, UnixSocket,
+    ADDRESSES_MAX, DEFAULT_HTTP, DEFAULT_UDP, HostContext, Listen, OptionalListener, TlsPorts,
 };
 pub use table::memory::{
     DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
     RESERVATIONS_MAX,
 };
 pub use table::region::{PARTS_MAX, RegionPart};
+pub use table::unix::{DEFAULT_UNIX_MODE, UnixSocket};
 pub use warnings::forget_after_warning;
 pub use write::{write_limits, write_limits_with_plans};

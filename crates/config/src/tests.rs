@@ -10,6 +10,7 @@ use proptest::prelude::*;
 
 use crate::file::{SCHEMAS, TOP};
 use crate::syntax::schema::Names;
+use crate::table::access::{ACCESS, CALLER, TLS};
 use crate::table::admin::ADMIN;
 use crate::table::audit::AUDIT;
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
@@ -24,6 +25,7 @@ use crate::table::node::NODE;
 use crate::table::storage::STORAGE;
 use crate::*;
 
+mod access;
 mod changes;
 mod decisions;
 mod exact;
@@ -104,6 +106,16 @@ fn file_with(schema: &dyn Names, name: &str, line: &str) -> (String, usize) {
             format!("{ONE_LIMIT}[[envoy]]\n{own}")
         }
         title if title == ADMIN.title => format!("{ONE_LIMIT}[admin]\n"),
+        title if title == ACCESS.title => format!("{ONE_LIMIT}[access]\n"),
+        title if title == TLS.title => {
+            format!("{ONE_LIMIT}[tls]\n{}", without(&["cert = \"c\"", "key = \"k\""]))
+        }
+        title if title == CALLER.title => {
+            let own = without(&["name = \"a\"", "token_file = \"t\""]);
+            format!(
+                "{ONE_LIMIT}[tls]\ncert = \"c\"\nkey = \"k\"\nclient_ca = \"a\"\n[[caller]]\n{own}"
+            )
+        }
         title if title == ALLOW.title => format!("{ONE_LIMIT}[allow]\n"),
         title if title == BAN.title => format!("{ONE_LIMIT}[ban]\n"),
         title if title == AUDIT.title => format!("{ONE_LIMIT}[audit]\n"),

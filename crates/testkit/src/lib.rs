@@ -7,6 +7,7 @@
 //! | start a cluster of them | [`Fleet`]; [`distant`] and [`Network`] put a network between them |
 //! | start members in this process | [`members`] |
 //! | send checks | [`client`], [`http`], [`resp`] |
+//! | make credentials, and connect over TLS | [`tls`] |
 //! | read what a node reports | [`log`], [`metrics`] |
 //! | run a command | [`process`] |
 //! | wait for a state | [`wait_until`], and the `await_` functions of [`fleet`] |
@@ -28,6 +29,7 @@ pub mod node;
 pub mod process;
 pub mod resp;
 pub mod time;
+pub mod tls;
 
 pub use address::free_port;
 pub use answer::{Answer, Refusal};

@@ -189,6 +189,10 @@ impl Node {
         self.address("udp")
     }
 
+    pub fn tcp(&self) -> SocketAddr {
+        self.address("tcp")
+    }
+
     pub fn http(&self) -> SocketAddr {
         self.address("http")
     }
@@ -203,6 +207,16 @@ impl Node {
             .flat_map(|it| it["addresses"].as_array().expect("a list of addresses"))
             .find_map(|address| address.as_str()?.parse().ok())
             .unwrap_or_else(|| panic!("no address of `{listener}` in {}", self.listeners))
+    }
+
+    /// The first address of a listener that serves TLS.
+    #[track_caller]
+    pub fn tls_address(&self, listener: &str) -> SocketAddr {
+        let found =
+            self.listeners.as_array().into_iter().flatten().find(|it| it["door"] == listener);
+        found
+            .and_then(|it| it["tls_addresses"][0].as_str()?.parse().ok())
+            .expect("an address with TLS")
     }
 
     /// The unix socket with this extension: `sock`, `seq`, `http`, `redis` or `envoy`.

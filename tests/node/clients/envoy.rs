@@ -417,3 +417,21 @@ fn envoy_waits_for_distant_peers() {
     assert_eq!(burst.map(|mut it| it.receive().expect("a response").status), [200; 50]);
     assert_eq!(node.metrics().checks("envoy", "allowed"), 50);
 }
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn envoy_asks_over_tls_with_a_token() {
+    let Some(program) = program() else { return };
+    let ((node, token), application) =
+        (crate::access::manual::protected_node(), Application::start());
+    let tls =
+        block("yaml", "tls").replace("/etc/envoy", &node.fixture().folder().to_string_lossy());
+    for (token, statuses) in [("wrong", [0, 0, 110]), (&token, [100, 10, 0])] {
+        let service = "cluster_name: rlnode }\n";
+        let with_token = service.to_owned() + &block("yaml", "token").replace("TOKEN", token);
+        let change = |conf: String| conf.replace(service, &with_token).replace("0.1s", "5s") + &tls;
+        let envoy = Envoy::start_with(&program, &address_of(&node), &application, true, change);
+        assert_eq!(flood(envoy.proxy, "/page", 110).0, statuses, "{}", envoy.log.text());
+    }
+    assert_eq!(node.metrics().errors("envoy", "forbidden"), 110);
+}

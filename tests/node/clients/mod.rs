@@ -15,6 +15,7 @@ mod page;
 mod prometheus;
 mod proxy;
 mod redis;
+mod tls;
 mod traefik;
 
 use std::io::{Read, Write};

@@ -2,6 +2,7 @@
 //!
 //! The text, the file name and the host are arguments. Only `read.rs` does I/O.
 
+mod live;
 mod read;
 
 use std::borrow::Cow;
@@ -12,13 +13,14 @@ use toml::Spanned;
 use toml::de::DeTable;
 use wire::path::Paths;
 
+pub use self::live::LiveSettings;
 pub use self::read::{load, read, read_customers, read_table};
 use crate::descriptor::DescriptorMappings;
-use crate::dialect::Dialects;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
 use crate::syntax::schema::{Names, Schema, Setting, SettingValues, hash};
 use crate::syntax::section::ConfigSection;
+use crate::table::access::{ACCESS, AccessConfig, CALLER, TLS, read_access};
 use crate::table::admin::{ADMIN, read_admin};
 use crate::table::audit::{AUDIT, AuditSettings, read_audit};
 use crate::table::cluster::{CLUSTER, CLUSTER_TLS, ClusterConfig, NODE_CLUSTER};
@@ -57,6 +59,9 @@ pub(crate) const TOP: Schema<Config> = Schema {
         Setting::table("listen", "[listen]", |it| LISTEN.values(&it.listen)),
         Setting::table("memory", "[memory]", |it| MEMORY.values(&it.memory)),
         Setting::table("admin", "[admin]", |it| ADMIN.values(&it.admin)),
+        Setting::table("tls", "[tls]", |it| TLS.values(&it.access.tls)),
+        Setting::table("access", "[access]", |it| ACCESS.values(&it.access)),
+        Setting::reload("caller", "[[caller]]", |it| hash(&it.access.callers)),
         Setting::table("audit", "[audit]", |it| AUDIT.values_if_present(it.audit.as_ref())),
         Setting::table("storage", "[storage]", |it| STORAGE.values(&it.storage)),
         Setting::table("cluster", "[cluster]", |it| CLUSTER.values_if_present(it.cluster.as_ref())),
@@ -68,7 +73,7 @@ pub(crate) const TOP: Schema<Config> = Schema {
 };
 
 /// Every table of the file.
-pub(crate) const SCHEMAS: [&dyn Names; 18] = [
+pub(crate) const SCHEMAS: [&dyn Names; 21] = [
     &TOP,
     &LISTEN,
     &MEMORY,
@@ -87,6 +92,9 @@ pub(crate) const SCHEMAS: [&dyn Names; 18] = [
     &ALLOW,
     &BAN,
     &EXACT,
+    &TLS,
+    &CALLER,
+    &ACCESS,
 ];
 
 /// The size limit of a configuration file. It leaves 1 KiB for each of [`limiter::RULES_MAX`]
@@ -116,6 +124,8 @@ pub struct Config {
     pub audit: Option<AuditSettings>,
     /// The file with the token for remote operator commands. `None` disables those commands.
     pub admin: Option<PathBuf>,
+    /// The callers, and the certificate of the listeners.
+    pub access: AccessConfig,
     /// The settings that a running node reads as it answers.
     pub live: LiveSettings,
     /// The compiled limits, including `lists`.
@@ -145,28 +155,6 @@ impl Config {
     /// The values of all settings but the limits, to compare them with those of another file.
     pub fn setting_values(&self) -> SettingValues {
         TOP.values(self)
-    }
-}
-
-/// The settings that a running node reads as it answers. A reload replaces them as a whole.
-#[derive(Clone, Debug, Default)]
-pub struct LiveSettings {
-    /// Whether logs show raw keys instead of hashes.
-    pub show_keys: bool,
-    /// Whether the HTTP listener serves the live page.
-    pub has_page: bool,
-    /// The rate limit headers in responses to gateways.
-    pub headers: Dialects,
-    /// Whether the paths that gateways send are normalised.
-    pub paths: Paths,
-    /// The mappings from Envoy descriptors to checks.
-    pub envoy: DescriptorMappings,
-}
-
-impl LiveSettings {
-    /// A hash of how gateways' requests become checks. Only nodes of one version can compare it.
-    pub fn gateways_digest(&self) -> u64 {
-        hash(&(self.paths, self.envoy.iter().collect::<Vec<_>>()))
     }
 }
 
@@ -258,6 +246,7 @@ fn read_document(
     let audit = audit.map(|section| read_audit(section, folder, &node.name, problems));
     let admin = top.take_section("admin", &ADMIN, problems);
     let admin = admin.and_then(|section| read_admin(section, folder, &node.name, problems));
+    let access = read_access(&mut top, (folder, &node.name), &listen, problems);
     let mappings = top.take_sections("envoy", &ENVOY, problems).unwrap_or_default();
     let envoy = read_mappings(mappings, problems);
     let sections = top.take_sections("limit", &LIMIT, problems).unwrap_or_default();
@@ -283,18 +272,11 @@ fn read_document(
         }
     }
     let plan = compile(&limits, unmatched.unwrap_or(Unmatched::Allow), problems)?;
-    let plan = match listen.redis.unix || !listen.redis.tcp.is_empty() {
-        true => with_per_request_limit(plan, &limits, problems)?,
-        false => plan,
-    };
-    let (plan, envoy_warning) = match listen.envoy.unix || !listen.envoy.tcp.is_empty() {
-        true => with_descriptor_limits(plan),
-        false => (plan, None),
-    };
+    let (plan, envoy_warning) = with_listener_limits(plan, &listen, &limits, problems)?;
     // `read_lists` has already reported, with both lines, any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
     let (paths, path_warnings) = choose_paths(paths, &plan, &envoy);
-    let mut warnings = listen.warnings();
+    let mut warnings = access.warnings(&listen);
     warnings.extend(envoy_warning);
     warnings.extend(standalone_warning(&plan).filter(|_| cluster.is_none()));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
@@ -311,6 +293,7 @@ fn read_document(
         storage,
         audit,
         admin,
+        access,
         live: LiveSettings { show_keys, has_page, headers, paths, envoy },
         plan,
         lists,
@@ -352,6 +335,20 @@ fn compile(
     Some(others.fold(plan, |plan, read| {
         plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")
     }))
+}
+
+/// Adds the limits that the Redis and Envoy listeners need, with a warning about the latter.
+fn with_listener_limits(
+    mut plan: Plan,
+    listen: &Listen,
+    limits: &[ParsedLimit<'_>],
+    problems: &mut Problems,
+) -> Option<(Plan, Option<String>)> {
+    if listen.redis.unix || listen.has_port("redis") {
+        plan = with_per_request_limit(plan, limits, problems)?;
+    }
+    let has_envoy = listen.envoy.unix || listen.has_port("envoy");
+    Some(if has_envoy { with_descriptor_limits(plan) } else { (plan, None) })
 }
 
 /// Adds the per-request limit, which the Redis listener needs.

@@ -4,9 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use toml::Spanned;
-
-use super::listen::replace_node;
+use super::access::take_file;
 use crate::syntax::error::Problems;
 use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
@@ -24,11 +22,7 @@ pub(crate) fn read_admin(
     node: &str,
     problems: &mut Problems,
 ) -> Option<PathBuf> {
-    let parse = |text: &str| match replace_node(text, node)? {
-        path if path.is_empty() => Err("`token_file` is empty; name a file".to_owned()),
-        path => Ok(folder.join(path)),
-    };
-    let file = section.take_parsed("token_file", parse, problems).map(Spanned::into_inner);
+    let file = take_file(&mut section, "token_file", (folder, node), problems);
     if file.is_none() && !section.has("token_file") {
         let message = "`[admin]` does not say where the token is; write `token_file = \"FILE\"`";
         problems.add(section.span(), message);

@@ -3,17 +3,18 @@
 //! This module resolves no names and creates no sockets or folders. The environment is an argument.
 
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use client::Environment;
-use client::address::{self, SOCKET_PATH_BYTES_MAX};
 use toml::Spanned;
 
+use super::unix::{
+    DEFAULT_UNIX_MODE, GROUP_READ_WRITE, UnixSocket, check_unix_path, default_unix_path,
+    read_group, read_mode,
+};
 use crate::syntax::error::{Problems, quoted};
 use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
-use crate::syntax::value::{check_mode, parse_mode};
 
 /// The most addresses per protocol. Each costs a socket and a task, and for UDP one per worker.
 pub const ADDRESSES_MAX: usize = 16;
@@ -21,25 +22,19 @@ pub const ADDRESSES_MAX: usize = 16;
 pub const DEFAULT_UDP: &str = "127.0.0.1:7400";
 /// The default of `listen.http`.
 pub const DEFAULT_HTTP: &str = "127.0.0.1:7480";
-/// The default permissions of the unix sockets.
-pub const DEFAULT_UNIX_MODE: u32 = 0o600;
 
-const SEQPACKET_EXTENSION: &str = "seq";
-const HTTP_EXTENSION: &str = "http";
-const REDIS_EXTENSION: &str = "redis";
-const ENVOY_EXTENSION: &str = "envoy";
-/// The extensions of the stream socket's sibling sockets.
-const EXTENSIONS: [&str; 4] =
-    [SEQPACKET_EXTENSION, HTTP_EXTENSION, REDIS_EXTENSION, ENVOY_EXTENSION];
+/// The prefix of an address that serves TLS.
+const TLS_SCHEME: &str = "tls://";
 const NODE_PLACEHOLDER: &str = "{node}";
-/// Permissions that let a socket's group use it.
-const GROUP_READ_WRITE: u32 = 0o060;
 
 pub(crate) const LISTEN: Schema<Listen> = Schema {
     title: "in [listen]",
     settings: &[
         Setting::restart("udp", r#"udp = "127.0.0.1:7400""#, |it| hash(&it.udp)),
-        Setting::restart("http", r#"http = "127.0.0.1:7480""#, |it| hash(&it.http)),
+        Setting::restart("tcp", r#"tcp = "127.0.0.1:7400""#, |it| hash(&(&it.tcp, &it.tls.tcp))),
+        Setting::restart("http", r#"http = "127.0.0.1:7480""#, |it| {
+            hash(&(&it.http, &it.tls.http))
+        }),
         Setting::restart("unix", r#"unix = "rlnode.sock""#, |it| {
             hash(&it.unix.as_ref().map(|it| (&it.path, &it.private_folder)))
         }),
@@ -49,8 +44,12 @@ pub(crate) const LISTEN: Schema<Listen> = Schema {
         Setting::restart("unix_group", r#"unix_group = "www-data""#, |it| {
             hash(&it.unix.as_ref().map(|it| &it.group))
         }),
-        Setting::restart("redis", r#"redis = "127.0.0.1:7379""#, |it| hash(&it.redis)),
-        Setting::restart("envoy", r#"envoy = "127.0.0.1:7481""#, |it| hash(&it.envoy)),
+        Setting::restart("redis", r#"redis = "127.0.0.1:7379""#, |it| {
+            hash(&(&it.redis, &it.tls.redis))
+        }),
+        Setting::restart("envoy", r#"envoy = "127.0.0.1:7481""#, |it| {
+            hash(&(&it.envoy, &it.tls.envoy))
+        }),
     ],
     refused: &[],
 };
@@ -76,11 +75,13 @@ pub struct OptionalListener {
     pub unix: bool,
 }
 
-/// The node's listeners. At least one of `udp`, `http` and `unix` is enabled.
+/// The node's listeners. At least one of `udp`, `tcp`, `http` and `unix` is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listen {
     /// UDP addresses for the binary protocol: at most [`ADDRESSES_MAX`], and no wildcard address.
     pub udp: Vec<SocketAddr>,
+    /// TCP addresses for the binary protocol, at most [`ADDRESSES_MAX`].
+    pub tcp: Vec<SocketAddr>,
     /// Addresses of HTTP over TCP, at most [`ADDRESSES_MAX`].
     pub http: Vec<SocketAddr>,
     /// The unix sockets, unless they are turned off.
@@ -89,55 +90,70 @@ pub struct Listen {
     pub redis: OptionalListener,
     /// Envoy's rate limit service.
     pub envoy: OptionalListener,
+    /// The addresses that serve TLS. The other fields leave them out.
+    pub tls: TlsPorts,
 }
 
-/// The unix sockets, whose paths differ only in their extension: stream, seqpacket, HTTP, and Redis
-/// and Envoy if enabled.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnixSocket {
-    /// Path of the stream socket.
-    pub path: PathBuf,
-    /// A folder that the node creates with mode 0700, and rejects if another user owns it. `None`
-    /// means that the socket's folder must exist already.
-    pub private_folder: Option<PathBuf>,
-    /// Permissions of the sockets, at most 0o777.
-    pub mode: u32,
-    /// The group that owns the sockets, if one is set.
-    pub group: Option<String>,
+/// The addresses that serve TLS, by protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsPorts {
+    /// The binary protocol.
+    pub tcp: Vec<SocketAddr>,
+    /// HTTP.
+    pub http: Vec<SocketAddr>,
+    /// The Redis protocol.
+    pub redis: Vec<SocketAddr>,
+    /// Envoy's rate limit service.
+    pub envoy: Vec<SocketAddr>,
 }
 
-impl UnixSocket {
-    /// The stream socket's path with the extension `seq`.
-    pub fn seqpacket_path(&self) -> PathBuf {
-        self.path.with_extension(SEQPACKET_EXTENSION)
+impl TlsPorts {
+    /// Each address, with the name of its setting.
+    pub fn ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        named([&self.tcp, &self.http, &self.redis, &self.envoy])
+    }
+}
+
+impl Listen {
+    /// Each TCP address without TLS, with the name of its setting.
+    pub fn plain_ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        named([&self.tcp, &self.http, &self.redis.tcp, &self.envoy.tcp])
     }
 
-    /// The stream socket's path with the extension `http`.
-    pub fn http_path(&self) -> PathBuf {
-        self.path.with_extension(HTTP_EXTENSION)
+    /// Whether `setting` has a TCP address, with or without TLS.
+    pub(crate) fn has_port(&self, setting: &str) -> bool {
+        self.plain_ports().chain(self.tls.ports()).any(|(name, _)| name == setting)
     }
+}
 
-    /// The stream socket's path with the extension `redis`.
-    pub fn redis_path(&self) -> PathBuf {
-        self.path.with_extension(REDIS_EXTENSION)
-    }
+fn named(lists: [&Vec<SocketAddr>; 4]) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let lists = ["tcp", "http", "redis", "envoy"].into_iter().zip(lists);
+    lists.flat_map(|(name, list)| list.iter().map(move |address| (name, *address)))
+}
 
-    /// The stream socket's path with the extension `envoy`.
-    pub fn envoy_path(&self) -> PathBuf {
-        self.path.with_extension(ENVOY_EXTENSION)
-    }
+/// Whether other hosts can reach `address`.
+pub(crate) fn is_exposed(address: SocketAddr) -> bool {
+    !address.ip().to_canonical().is_loopback()
+}
+
+/// The addresses of one setting.
+#[derive(Clone, Default)]
+struct RawPorts {
+    plain: Vec<SocketAddr>,
+    tls: Vec<SocketAddr>,
 }
 
 /// A `[listen]` table before defaults apply. `None` means that a setting is absent.
 #[derive(Clone, Default)]
 pub(crate) struct RawListen {
-    udp: Option<Vec<SocketAddr>>,
-    http: Option<Vec<SocketAddr>>,
+    udp: Option<RawPorts>,
+    tcp: Option<RawPorts>,
+    http: Option<RawPorts>,
     unix: Option<RawUnix>,
     mode: Option<u32>,
     group: Option<String>,
-    redis: Option<Spanned<Vec<SocketAddr>>>,
-    envoy: Option<Spanned<Vec<SocketAddr>>>,
+    redis: Option<Spanned<RawPorts>>,
+    envoy: Option<Spanned<RawPorts>>,
 }
 
 #[derive(Clone)]
@@ -157,6 +173,7 @@ impl RawListen {
         problems: &mut Problems,
     ) -> Self {
         let udp = read_addresses(&mut section, "udp", parse_udp_address, node, problems);
+        let tcp = read_addresses(&mut section, "tcp", parse_address, node, problems);
         let http = read_addresses(&mut section, "http", parse_address, node, problems);
         let redis = read_optional_listener(&mut section, "redis", general.redis, node, problems);
         let envoy = read_optional_listener(&mut section, "envoy", general.envoy, node, problems);
@@ -181,6 +198,7 @@ impl RawListen {
         section.finish(problems);
         Self {
             udp: udp.or(general.udp),
+            tcp: tcp.or(general.tcp),
             http: http.or(general.http),
             unix: unix.or(general.unix),
             mode,
@@ -192,7 +210,10 @@ impl RawListen {
 
     /// Applies the defaults and checks the listeners as a whole.
     pub(crate) fn resolve(self, environment: &Environment, problems: &mut Problems) -> Listen {
-        let default = |address: &str| vec![address.parse().expect("the defaults are valid")];
+        let default = |address: &str| RawPorts {
+            plain: vec![address.parse().expect("the defaults are valid")],
+            tls: Vec::new(),
+        };
         let (path, private_folder) = match self.unix {
             Some(RawUnix::Off) => (None, None),
             Some(RawUnix::Path(path)) => (Some(path), None),
@@ -210,26 +231,32 @@ impl RawListen {
         let mode = self.mode.unwrap_or(DEFAULT_UNIX_MODE);
         let group = self.group;
         let has_unix = path.is_some();
-        let mut open = |name: &str, written: Option<Spanned<Vec<SocketAddr>>>| {
-            let Some(written) = written else { return OptionalListener::default() };
-            if written.get_ref().is_empty() && !has_unix {
+        let mut open = |name: &str, written: Option<Spanned<RawPorts>>| {
+            let Some(written) = written else { return Default::default() };
+            let RawPorts { plain, tls } = written.get_ref().clone();
+            if plain.is_empty() && tls.is_empty() && !has_unix {
                 let message = format!(
                     "`{name} = true` opens the unix socket alone, and `unix` is `false`; write \
                      an address and a port"
                 );
                 problems.add(&written.span(), message);
             }
-            OptionalListener { tcp: written.into_inner(), unix: has_unix }
+            (OptionalListener { tcp: plain, unix: has_unix }, tls)
         };
         let (redis, envoy) = (open("redis", self.redis), open("envoy", self.envoy));
+        let tcp = self.tcp.unwrap_or_default();
+        let http = self.http.unwrap_or_else(|| default(DEFAULT_HTTP));
         let listen = Listen {
-            redis,
-            envoy,
-            udp: self.udp.unwrap_or_else(|| default(DEFAULT_UDP)),
-            http: self.http.unwrap_or_else(|| default(DEFAULT_HTTP)),
+            redis: redis.0,
+            envoy: envoy.0,
+            udp: self.udp.unwrap_or_else(|| default(DEFAULT_UDP)).plain,
+            tcp: tcp.plain,
+            http: http.plain,
+            tls: TlsPorts { tcp: tcp.tls, http: http.tls, redis: redis.1, envoy: envoy.1 },
             unix: path.map(|path| UnixSocket { path, private_folder, mode, group }),
         };
-        if listen.udp.is_empty() && listen.http.is_empty() && listen.unix.is_none() {
+        let has_port = listen.has_port("tcp") || listen.has_port("http");
+        if listen.udp.is_empty() && !has_port && listen.unix.is_none() {
             problems.add_about_file(
                 "`udp`, `http` and `unix` are all `false`, so no client could connect; leave one \
                  out for its default",
@@ -239,35 +266,15 @@ impl RawListen {
     }
 }
 
-impl Listen {
-    /// Returns a warning for each address that is not a loopback address.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let exposed = |kind: &'static str, addresses: &[SocketAddr]| -> Vec<String> {
-            let others = addresses.iter().filter(|a| !a.ip().to_canonical().is_loopback());
-            others
-                .map(|address| {
-                    format!(
-                        "`{kind}` listens on `{address}`, beyond this host, and answers any \
-                         client; restrict access with a firewall, or listen on a loopback address"
-                    )
-                })
-                .collect()
-        };
-        let (redis, envoy) = (&self.redis.tcp, &self.envoy.tcp);
-        let all = [("udp", &self.udp), ("http", &self.http), ("redis", redis), ("envoy", envoy)];
-        all.into_iter().flat_map(|(kind, addresses)| exposed(kind, addresses)).collect()
-    }
-}
-
 fn read_addresses(
     section: &mut ConfigSection<'_, '_>,
     name: &'static str,
     parse: fn(&str, &str) -> Result<SocketAddr, String>,
     node: &str,
     problems: &mut Problems,
-) -> Option<Vec<SocketAddr>> {
+) -> Option<RawPorts> {
     if take_false(section, name) {
-        return Some(Vec::new());
+        return Some(RawPorts::default());
     }
     let written = section.take_strings(name, problems)?;
     if let Some(beyond) = written.get(ADDRESSES_MAX) {
@@ -278,8 +285,20 @@ fn read_addresses(
         return None;
     }
     let mut addresses: Vec<Spanned<SocketAddr>> = Vec::with_capacity(written.len());
+    let mut ports = RawPorts::default();
     for text in &written {
-        match parse(text.get_ref(), node) {
+        let secured = text.get_ref().strip_prefix(TLS_SCHEME);
+        if secured.is_some() && name == "udp" {
+            problems.add(&text.span(), "`udp` has no TLS; write this address for `tcp`");
+            continue;
+        }
+        if let Some((_, rest)) = text.get_ref().split_once("://").filter(|_| secured.is_none()) {
+            let why =
+                format!("an address has no scheme but `{TLS_SCHEME}`; write {}", quoted(rest));
+            problems.add(&text.span(), format!("{why}, with that in front for TLS"));
+            continue;
+        }
+        match parse(secured.unwrap_or(text.get_ref()), node) {
             Ok(address) => {
                 // Port 0 may repeat, because the system picks a different port each time.
                 let same = addresses.iter().find(|a| *a.get_ref() == address);
@@ -288,11 +307,12 @@ fn read_addresses(
                     problems.add_pair(&text.span(), &same.span(), message);
                 }
                 addresses.push(Spanned::new(text.span(), address));
+                if secured.is_some() { &mut ports.tls } else { &mut ports.plain }.push(address);
             }
             Err(message) => problems.add(&text.span(), message),
         }
     }
-    Some(addresses.into_iter().map(Spanned::into_inner).collect())
+    Some(ports)
 }
 
 /// Reads the addresses of an optional listener. `true` gives an empty list, which enables only the
@@ -300,13 +320,13 @@ fn read_addresses(
 fn read_optional_listener(
     section: &mut ConfigSection<'_, '_>,
     name: &'static str,
-    inherited: Option<Spanned<Vec<SocketAddr>>>,
+    inherited: Option<Spanned<RawPorts>>,
     node: &str,
     problems: &mut Problems,
-) -> Option<Spanned<Vec<SocketAddr>>> {
+) -> Option<Spanned<RawPorts>> {
     let Some(value) = section.take(name) else { return inherited };
     match value.get_ref().as_bool() {
-        Some(true) => Some(Spanned::new(value.span(), Vec::new())),
+        Some(true) => Some(Spanned::new(value.span(), RawPorts::default())),
         Some(false) => None,
         None => read_addresses(section, name, parse_address, node, problems)
             .map(|addresses| Spanned::new(value.span(), addresses)),
@@ -331,35 +351,6 @@ fn read_unix(
         }
     };
     section.take_parsed("unix", parse, problems).map(|path| RawUnix::Path(path.into_inner()))
-}
-
-/// Reads `unix_mode` as an octal number or a string of octal digits. Decimal numbers are rejected:
-/// 660 is 0o1224, which is never intended.
-fn read_mode(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<u32> {
-    const NAME: &str = "unix_mode";
-    let value = section.take(NAME)?;
-    let mode = match (value.get_ref().as_integer(), value.get_ref().as_str()) {
-        (_, Some(text)) => parse_mode(text),
-        (Some(number), _) if number.radix() == 8 => {
-            // Saturate, so that `check_mode` rejects a number beyond 32 bits as too large.
-            check_mode(u32::from_str_radix(number.as_str(), 8).unwrap_or(u32::MAX))
-        }
-        (Some(number), _) => {
-            let mode = parse_mode(number.as_str()).unwrap_or(DEFAULT_UNIX_MODE | GROUP_READ_WRITE);
-            let shown = quoted(&number.to_string());
-            Err(format!("the mode {shown} is not octal; write it as `0o{mode:o}`"))
-        }
-        (None, None) => return section.wrong_type(NAME, value, "an octal number", problems),
-    };
-    mode.map_err(|message| problems.add(&value.span(), message)).ok()
-}
-
-fn read_group(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<String> {
-    let parse = |text: &str| match text {
-        "" => Err("`unix_group` is empty; write a group's name".into()),
-        name => Ok(name.to_owned()),
-    };
-    section.take_parsed("unix_group", parse, problems).map(Spanned::into_inner)
 }
 
 /// Returns whether `name` is `false`, which turns a listener off.
@@ -415,38 +406,9 @@ pub(crate) fn replace_node(text: &str, node: &str) -> Result<String, String> {
     Ok(text.replace(NODE_PLACEHOLDER, node))
 }
 
-/// Returns the default path of the stream socket, and its folder if the node must create it. Only
-/// the service manager's runtime directory exists already.
-fn default_unix_path(environment: &Environment) -> (PathBuf, Option<PathBuf>) {
-    let path = address::default_socket_path(environment);
-    let folder = path.parent().map(Path::to_owned);
-    let is_made = address::service_folder(environment).is_some();
-    (path, folder.filter(|_| !is_made))
-}
-
-/// Checks that the stream socket and all its siblings can be bound at `path`.
-fn check_unix_path(path: &Path) -> Result<(), String> {
-    let shown = quoted(&path.display().to_string());
-    if path.file_name().is_none() || path.as_os_str().as_bytes().contains(&0) {
-        return Err(format!("{shown} names no file"));
-    }
-    if let Some(taken) = path.extension().filter(|own| EXTENSIONS.iter().any(|it| own == it)) {
-        let taken = taken.display();
-        return Err(format!("{shown} ends in `.{taken}`, the name of another socket of the node"));
-    }
-    let siblings = EXTENSIONS.iter().map(|it| path.with_extension(it).as_os_str().len());
-    let longest = siblings.fold(path.as_os_str().len(), usize::max);
-    if longest > SOCKET_PATH_BYTES_MAX {
-        return Err(format!(
-            "{shown} with the longest socket extension has {longest} bytes, and the system allows \
-             {SOCKET_PATH_BYTES_MAX}"
-        ));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use client::address::SOCKET_PATH_BYTES_MAX;
     use toml::de::DeTable;
 
     use super::*;
@@ -611,17 +573,6 @@ mod tests {
             assert!(message.contains(want), "{written}: {message}");
         }
         assert_eq!(read("http = [\"0.0.0.0:1\", \"[::]:2\"]").http.len(), 2);
-    }
-
-    #[test]
-    fn listeners_beyond_loopback_give_a_warning_each() {
-        let listen = read("udp = [\"127.0.0.1:1\", \"192.0.2.7:2\"]\nhttp = \"[::]:3\"");
-        let warnings = listen.warnings();
-        assert_eq!(warnings.len(), 2);
-        assert!(warnings[0].starts_with("`udp` listens on `192.0.2.7:2`"), "{warnings:?}");
-        assert!(warnings[1].starts_with("`http` listens on `[::]:3`"), "{warnings:?}");
-        let local = read("udp = [\"127.9.9.9:1\", \"[::1]:1\", \"[::ffff:127.0.0.1]:1\"]");
-        assert_eq!(local.warnings(), Vec::<String>::new());
     }
 
     #[test]

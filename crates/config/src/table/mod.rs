@@ -1,6 +1,7 @@
 //! One module for each table of the file. It declares the table's settings in a schema, and reads
 //! them into a struct.
 
+pub(crate) mod access;
 pub(crate) mod admin;
 pub(crate) mod audit;
 pub(crate) mod cluster;
@@ -21,3 +22,4 @@ mod quota;
 pub(crate) mod region;
 pub(crate) mod reservations;
 pub(crate) mod storage;
+pub(crate) mod unix;

@@ -21,7 +21,8 @@ pub struct Expiry {
 
 impl Expiry {
     /// Returns `None` if the certificate is not valid X.509.
-    pub(super) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+    #[must_use]
+    pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let mut outer = Der(certificate.as_ref());
         let mut certificate = Der(outer.expect(SEQUENCE)?);
         let mut signed = Der(certificate.expect(SEQUENCE)?);

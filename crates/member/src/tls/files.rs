@@ -131,14 +131,13 @@ pub(super) struct PemContents {
 
 pub(super) fn read(files: &TlsFiles) -> Result<PemContents, CredentialsError> {
     let (mut roots, mut authorities) = (RootCertStore::empty(), Vec::new());
-    for authority in certificates(&files.ca)? {
+    for authority in read_certificates(&files.ca)? {
         authorities.push(authority.to_vec());
         roots.add(authority).map_err(|_| CredentialsError::new(&files.ca, Fault::NotX509))?;
     }
-    let chain = certificates(&files.cert)?;
+    let chain = read_certificates(&files.cert)?;
     let text = read_text(&files.key)?;
-    let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-        .map_err(|_| CredentialsError::new(&files.key, Fault::NoKey))?;
+    let key = key(&files.key, &text)?;
     let mut warnings = Vec::new();
     warnings.extend(warning_of(&files.key));
     let secret = match &files.secret {
@@ -165,12 +164,29 @@ pub(super) fn describe(
     Ok((identity, expiry))
 }
 
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
+/// Reads the one or more certificates in a PEM file.
+///
+/// # Errors
+/// The file is unusable.
+pub fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
     let text = read_text(file)?;
     let fault = || CredentialsError::new(file, Fault::NoCertificate);
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let certificates = certificates.map_err(|_| fault())?;
     if certificates.is_empty() { Err(fault()) } else { Ok(certificates) }
+}
+
+/// Reads the private key in a PEM file.
+///
+/// # Errors
+/// The file is unusable.
+pub fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, CredentialsError> {
+    key(file, &read_text(file)?)
+}
+
+fn key(file: &Path, text: &str) -> Result<PrivateKeyDer<'static>, CredentialsError> {
+    PrivateKeyDer::from_pem_slice(text.as_bytes())
+        .map_err(|_| CredentialsError::new(file, Fault::NoKey))
 }
 
 fn secret(file: &Path, text: &str) -> Result<Secret, CredentialsError> {

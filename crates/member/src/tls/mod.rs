@@ -23,7 +23,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub use cluster::Identity;
 pub use expiry::Expiry;
-pub use files::{CredentialsError, Fault};
+pub use files::{CredentialsError, Fault, read_certificates, read_key};
 pub use identity::NAME_LEN_MAX;
 pub(crate) use identity::certificate_identity;
 pub use secret::{SECRET_LABEL, Secret};

@@ -17,7 +17,7 @@ use crate::disk::storage::StorageStart;
 use crate::host::{clock, random};
 use crate::listener::bind::Bound;
 use crate::node::Node;
-use crate::node::admin::Admin;
+use crate::node::access::{Access, AccessSource};
 use crate::node::engine::Engine;
 use crate::node::labels::ListenerAddress;
 use crate::node::member_report::MemberTimes;
@@ -36,6 +36,7 @@ pub(super) async fn assemble(
     bound: &mut Bound,
     inheritance: Option<Inheritance>,
 ) -> Result<Assembled, ServerError> {
+    let access = AccessSource::of(&config);
     let mut cluster = None;
     if let Some(mut settings) = config.cluster.take() {
         // The clients of the previous process must not notice that this one has yet to join.
@@ -47,11 +48,11 @@ pub(super) async fn assemble(
         cluster = Some((settings, socket));
     }
     let reads_files = cluster.is_some()
-        || config.admin.is_some()
+        || access.files().next().is_some()
         || config.audit.is_some()
         || config.storage.is_some();
     let addresses = bound.addresses.clone();
-    let build = move || build(config, cluster, addresses, inheritance);
+    let build = move || build(config, &access, cluster, addresses, inheritance);
     if !reads_files {
         return build();
     }
@@ -62,6 +63,7 @@ pub(super) async fn assemble(
 /// A member resolves its peers first, which can block for a few seconds.
 fn build(
     config: Config,
+    access: &AccessSource,
     cluster: Option<(ClusterConfig, UdpSocket)>,
     addresses: Vec<ListenerAddress>,
     inheritance: Option<Inheritance>,
@@ -69,7 +71,8 @@ fn build(
     exact::unsupported(&config).map_or(Ok(()), |why| Err(ServerError::Unsupported(why)))?;
     let voters = exact::settings_of(&config);
     let Config { node: name, memory, plan, .. } = config;
-    let admin = config.admin.map(|it| Admin::load(&it)).transpose().map_err(ServerError::Admin)?;
+    let (access, errors) = Access::default().renewed(access, &addresses);
+    errors.into_iter().next().map_or(Ok(()), |why| Err(ServerError::Access(why)))?;
     let storage = config.storage.map(|dir| match inheritance {
         Some(_) => Ok(StorageStart::inherit(dir)),
         None => StorageStart::read(dir.clone()).map_err(|_| ServerError::Storage(dir)),
@@ -107,7 +110,7 @@ fn build(
         let fitness = check_fitness(&previous, &node, (member.as_ref(), &voters), storage.as_ref());
         fitness.map_err(|why| ServerError::Handover(io::Error::other(why)))?;
     }
-    node.set_admin(admin);
+    node.set_access(access);
     node.apply(config.live);
     exact::apply(&node, voters).map_err(ServerError::System)?;
 

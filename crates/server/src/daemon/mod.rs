@@ -36,7 +36,6 @@ use crate::disk::storage::Storage;
 use crate::host::shutdown::{DRAIN, ShutdownPhase};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::Transfers;
-use crate::node::admin::AdminError;
 use crate::node::reloads::ReloadReply;
 use crate::node::{Node, NodeReadiness};
 
@@ -170,6 +169,7 @@ impl RunningServer {
                 target: LOG_TARGET,
                 door = at.listener.as_str(),
                 address = at.address,
+                tls = at.has_tls.then_some(true),
                 "listening"
             );
         }
@@ -233,6 +233,7 @@ impl RunningServer {
     async fn stop(&mut self, upkeep: &mut Upkeep) {
         self.node.set_readiness(NodeReadiness::Stopping);
         upkeep.stop.advance(ShutdownPhase::Draining);
+        self.listeners.stop.advance(ShutdownPhase::Draining);
         tokio::time::sleep(DRAIN).await;
         // The listeners have the only copies now, so each socket closes with its listener.
         self.bound.sockets.clear();
@@ -309,8 +310,8 @@ pub enum ServerError {
     Member(StartError),
     /// The audit recorder could not start.
     Audit(AuditError),
-    /// The admin token could not be loaded.
-    Admin(AdminError),
+    /// A token or a file of `[tls]` is unusable, for this reason.
+    Access(String),
     /// Another process uses this storage folder.
     Storage(PathBuf),
     /// This process could not take over from the previous one.
@@ -331,7 +332,7 @@ impl fmt::Display for ServerError {
             Self::Bind(error) => error.fmt(f),
             Self::Member(error) => error.fmt(f),
             Self::Audit(error) => error.fmt(f),
-            Self::Admin(error) => error.fmt(f),
+            Self::Access(why) => f.write_str(why),
             Self::Storage(dir) => write!(
                 f,
                 "another process uses the storage folder `{}`; stop it, or set `dir` in [storage] \

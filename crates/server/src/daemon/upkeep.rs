@@ -80,7 +80,9 @@ async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
         version = env!("CARGO_PKG_VERSION"),
         "ready"
     );
-    if let Some(address) = node.addresses().first().map(ListenerAddress::to_argument) {
+    let is_plain = |it: &&ListenerAddress| !it.has_tls && it.listener != ListenerKind::Tcp;
+    if let Some(address) = node.addresses().iter().find(is_plain).map(ListenerAddress::to_argument)
+    {
         tracing::info!(target: LOG_TARGET, "try it: rlnode check 'GET /' alice --addr {address}");
     }
 }

@@ -14,6 +14,10 @@ pub const FINISH: Duration = Duration::from_secs(2);
 /// How long a listener keeps reading after the drain, for requests that have already arrived.
 pub const FINAL_READ: Duration = Duration::from_millis(20);
 
+/// How long a restart waits for a client whose connection it cannot hand over. That covers a round trip
+/// between continents. The new process replicates only afterwards.
+pub const LINGER: Duration = Duration::from_millis(250);
+
 /// The progress of a shutdown. Phases only move forward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ShutdownPhase {

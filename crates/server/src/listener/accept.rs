@@ -17,6 +17,7 @@ use super::{CONNECTIONS_MAX, ListenerContext};
 use crate::host::log::Throttle;
 use crate::host::shutdown::{FINISH, Shutdown, ShutdownPhase};
 use crate::node::Node;
+use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
 
 const LOG_TARGET: &str = "rlnode::endpoint::accept";
@@ -26,65 +27,81 @@ const LOG_TARGET: &str = "rlnode::endpoint::accept";
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// A listening socket.
-pub(super) trait Accept: Send + Sync + 'static {
+pub(super) trait Accept: Send + 'static {
     type Connection: Send + 'static;
     const IS_UNIX: bool;
+    /// Whether a restart can hand its connections over. It then implements the last two methods.
+    const CAN_PARK: bool = true;
 
     /// Waits for a connection. This method is cancel safe.
-    fn accept(&self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
+    fn accept(&mut self) -> impl Future<Output = io::Result<Accepted<Self>>> + Send;
 
-    /// The user id of the client, if the system knows it.
-    fn peer_uid(connection: &Self::Connection) -> Option<u32>;
+    /// Returns the next client that has connected before the listener closed. Those in the accept
+    /// queue would be reset, unless a restart leaves the socket open for the next listener.
+    fn accept_remaining(
+        &mut self,
+        is_handover: bool,
+    ) -> impl Future<Output = Option<Accepted<Self>>> + Send {
+        async move {
+            if is_handover { None } else { timeout(Duration::ZERO, self.accept()).await.ok()?.ok() }
+        }
+    }
 
     /// Takes a connection out of the runtime.
-    fn detach(connection: Self::Connection) -> io::Result<OwnedFd>;
+    fn detach(_: Self::Connection) -> io::Result<OwnedFd> {
+        Err(ErrorKind::Unsupported.into())
+    }
 
     /// The inverse of [`Self::detach`], possibly in another process.
-    fn attach(socket: OwnedFd) -> io::Result<Self::Connection>;
+    fn attach(_: OwnedFd) -> io::Result<Accepted<Self>> {
+        Err(ErrorKind::Unsupported.into())
+    }
 }
+
+pub(super) type Accepted<L> = (<L as Accept>::Connection, ClientOrigin);
 
 impl Accept for UnixListener {
     type Connection = UnixStream;
     const IS_UNIX: bool = true;
 
-    async fn accept(&self) -> io::Result<UnixStream> {
-        Self::accept(self).await.map(|(stream, _)| stream)
-    }
-
-    fn peer_uid(connection: &UnixStream) -> Option<u32> {
-        connection.peer_cred().ok().map(|cred| cred.uid())
+    async fn accept(&mut self) -> io::Result<Accepted<Self>> {
+        Self::accept(self).await.map(|(stream, _)| with_user(stream))
     }
 
     fn detach(connection: UnixStream) -> io::Result<OwnedFd> {
         connection.into_std().map(OwnedFd::from)
     }
 
-    fn attach(socket: OwnedFd) -> io::Result<UnixStream> {
-        UnixStream::from_std(socket.into())
+    fn attach(socket: OwnedFd) -> io::Result<Accepted<Self>> {
+        UnixStream::from_std(socket.into()).map(with_user)
     }
+}
+
+fn with_user(stream: UnixStream) -> Accepted<UnixListener> {
+    let owners = [0, rustix::process::geteuid().as_raw()];
+    let is_owner = stream.peer_cred().is_ok_and(|it| owners.contains(&it.uid()));
+    (stream, if is_owner { ClientOrigin::Owner } else { ClientOrigin::Local })
 }
 
 impl Accept for TcpListener {
     type Connection = TcpStream;
     const IS_UNIX: bool = false;
 
-    async fn accept(&self) -> io::Result<TcpStream> {
-        let (stream, _) = Self::accept(self).await?;
+    async fn accept(&mut self) -> io::Result<Accepted<Self>> {
+        let (stream, address) = Self::accept(self).await?;
         // Replies are small and written whole, so Nagle's algorithm would only delay them.
         stream.set_nodelay(true)?;
-        Ok(stream)
-    }
-
-    fn peer_uid(_: &TcpStream) -> Option<u32> {
-        None
+        Ok((stream, ClientOrigin::Network { address: Some(address), names: None }))
     }
 
     fn detach(connection: TcpStream) -> io::Result<OwnedFd> {
         connection.into_std().map(OwnedFd::from)
     }
 
-    fn attach(socket: OwnedFd) -> io::Result<TcpStream> {
-        TcpStream::from_std(socket.into())
+    fn attach(socket: OwnedFd) -> io::Result<Accepted<Self>> {
+        let stream = TcpStream::from_std(socket.into())?;
+        let address = stream.peer_addr().ok();
+        Ok((stream, ClientOrigin::Network { address, names: None }))
     }
 }
 
@@ -92,10 +109,10 @@ impl Accept for TcpListener {
 /// [`ShutdownPhase::Closing`]. Then waits at most [`FINISH`] for them to end. In a handover,
 /// `serve` returns its connection.
 pub(super) async fn serve_connections<L, F>(
-    socket: L,
+    mut socket: L,
     kind: ListenerKind,
     context: ListenerContext,
-    serve: impl Fn(L::Connection, ConnectionState, Arc<Node>, Shutdown) -> F,
+    serve: impl Fn(Accepted<L>, ConnectionState, Arc<Node>, Shutdown) -> F,
 ) where
     L: Accept,
     F: Future<Output = Option<ParkedConnection>> + Send + 'static,
@@ -126,7 +143,9 @@ pub(super) async fn serve_connections<L, F>(
                 Ok(connection) => open(&mut connections, connection, ConnectionState::default()),
                 Err(error) => recover(error, kind, &node, &throttle).await,
             },
-            ParkedConnection { socket, state, .. } = transfers.next_adopted(kind, L::IS_UNIX) => {
+            ParkedConnection { socket, state, .. } = transfers.next_adopted(kind, L::IS_UNIX),
+                if L::CAN_PARK =>
+            {
                 match L::attach(socket) {
                     Ok(connection) => open(&mut connections, connection, state),
                     Err(error) => recover(error, kind, &node, &throttle).await,
@@ -135,14 +154,9 @@ pub(super) async fn serve_connections<L, F>(
             Some(ended) = connections.join_next() => log_panic(kind, ended),
         }
     }
-    // Clients in the accept queue are already connected. Closing the socket would reset them. In a
-    // restart it stays open, and the next listener accepts them.
-    let queued_max = if shutdown.is_handover() { 0 } else { CONNECTIONS_MAX };
-    for _ in 0..queued_max {
-        match timeout(Duration::ZERO, socket.accept()).await {
-            Ok(Ok(connection)) => open(&mut connections, connection, ConnectionState::default()),
-            _ => break,
-        }
+    for _ in 0..CONNECTIONS_MAX {
+        let Some(accepted) = socket.accept_remaining(shutdown.is_handover()).await else { break };
+        open(&mut connections, accepted, ConnectionState::default());
     }
     drop(socket);
     finish(connections, kind).await;
@@ -229,26 +243,14 @@ mod tests {
         type Connection = ();
         const IS_UNIX: bool = true;
 
-        async fn accept(&self) -> io::Result<()> {
+        async fn accept(&mut self) -> io::Result<Accepted<Self>> {
             match (self.result)(self.accepted.load(Ordering::Relaxed)) {
                 Some(result) => {
                     self.accepted.fetch_add(1, Ordering::Relaxed);
-                    result
+                    result.map(|()| ((), ClientOrigin::Local))
                 }
                 None => std::future::pending().await,
             }
-        }
-
-        fn peer_uid(_: &()) -> Option<u32> {
-            None
-        }
-
-        fn detach((): ()) -> io::Result<OwnedFd> {
-            Err(ErrorKind::Unsupported.into())
-        }
-
-        fn attach(_: OwnedFd) -> io::Result<()> {
-            Ok(())
         }
     }
 
@@ -261,7 +263,7 @@ mod tests {
             accepted: Arc::clone(&accepted),
             result: |i| (i < CONNECTIONS_MAX + 3).then_some(Ok(())),
         };
-        let serve = |(), _, _node, mut shutdown: Shutdown| async move {
+        let serve = |_, _, _node, mut shutdown: Shutdown| async move {
             shutdown.reached(ShutdownPhase::Closing).await;
             None
         };
@@ -304,7 +306,7 @@ mod tests {
             socket,
             ListenerKind::Stream,
             ListenerContext::for_test(&node, shutdown),
-            |(), _, node: Arc<Node>, _| async move {
+            |_, _, node: Arc<Node>, _| async move {
                 assert_eq!(node.counters().connections_open(ListenerKind::Stream), 1);
                 None
             },
@@ -340,7 +342,7 @@ mod tests {
             socket,
             ListenerKind::Http,
             ListenerContext::for_test(&node, shutdown),
-            |(), _, _, _| std::future::pending(),
+            |_, _, _, _| std::future::pending(),
         );
         let stopped = async {
             while node.counters().connections_open(ListenerKind::Http) == 0 {

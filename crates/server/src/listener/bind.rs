@@ -6,13 +6,14 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use config::{Listen, UnixSocket};
 use member::StartError;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::BoundListener;
+use super::{BoundListener, HandshakeThread};
 use crate::host::port_owner::{Transport, owner_of};
 use crate::host::socket_file::{ACCEPT_QUEUE_LEN, Access, PathLock, SocketFile, SocketFileError};
 use crate::node::labels::{ListenerAddress, ListenerKind};
@@ -46,6 +47,8 @@ pub struct Bound {
     socket_files: Vec<SocketFile>,
     /// The sockets of the previous process that no setting has claimed.
     inherited: Sockets,
+    /// It exists only if an address serves TLS.
+    handshakes: Option<Arc<HandshakeThread>>,
 }
 
 impl Bound {
@@ -57,17 +60,18 @@ impl Bound {
     pub fn bind(listen: &Listen, workers: usize, inherited: Sockets) -> Result<Self, ListenError> {
         let mut bound = Self { inherited, ..Self::default() };
         for address in &listen.udp {
-            bound.bind_port(ListenerKind::Udp, *address, || udp_sockets(*address, workers))?;
+            bound
+                .bind_port(ListenerKind::Udp, *address, false, || udp_sockets(*address, workers))?;
         }
-        let tcp = [
-            (ListenerKind::Http, &listen.http),
-            (ListenerKind::Redis, &listen.redis.tcp),
-            (ListenerKind::Envoy, &listen.envoy.tcp),
-        ];
-        for (listener, addresses) in tcp {
-            for address in addresses {
-                bound.bind_port(listener, *address, || Ok(vec![tcp_listener(*address)?]))?;
-            }
+        let plain = listen.plain_ports().map(|port| (port, false));
+        for ((name, address), has_tls) in plain.chain(listen.tls.ports().map(|port| (port, true))) {
+            let listener = ListenerKind::ALL.into_iter().find(|it| it.as_str() == name);
+            let listener = listener.expect("a setting has the name of its listener");
+            bound.bind_port(listener, address, has_tls, || Ok(vec![tcp_listener(address)?]))?;
+        }
+        if bound.addresses.iter().any(|it| it.has_tls) {
+            bound.handshakes =
+                Some(Arc::new(HandshakeThread::start().map_err(ListenError::Runtime)?));
         }
         if let Some(unix) = &listen.unix {
             bound.bind_unix(unix, listen)?;
@@ -96,7 +100,16 @@ impl Bound {
     /// The process is out of file descriptors, or the runtime cannot poll a socket.
     pub fn listeners(&self) -> Result<Vec<BoundListener>, ListenError> {
         let sockets = self.sockets.iter().filter_map(|(role, it)| Some((role.listener?, it)));
-        let listeners = sockets.map(|(listener, it)| BoundListener::new(listener, it.try_clone()?));
+        let listeners = sockets.map(|(listener, socket)| {
+            let address = socket.local_addr()?.as_socket().map(|it| it.to_string());
+            let has_tls =
+                self.addresses.iter().any(|it| it.has_tls && Some(&it.address) == address.as_ref());
+            BoundListener::new(
+                listener,
+                socket.try_clone()?,
+                self.handshakes.clone().filter(|_| has_tls),
+            )
+        });
         listeners.collect::<io::Result<_>>().map_err(ListenError::Runtime)
     }
 
@@ -120,13 +133,20 @@ impl Bound {
     }
 
     fn claim(&mut self, role: &SocketRole) -> Vec<Socket> {
-        self.inherited.extract_if(.., |(it, _)| it == role).map(|(_, socket)| socket).collect()
+        // Two TCP addresses with the port 0 have one role, and only one of them may serve TLS.
+        let most = if role.listener == Some(ListenerKind::Udp) { usize::MAX } else { 1 };
+        self.inherited
+            .extract_if(.., |(it, _)| it == role)
+            .take(most)
+            .map(|(_, socket)| socket)
+            .collect()
     }
 
     fn bind_port(
         &mut self,
         listener: ListenerKind,
         address: SocketAddr,
+        has_tls: bool,
         bind: impl FnOnce() -> io::Result<Vec<Socket>>,
     ) -> Result<(), ListenError> {
         let fail = |error| ListenError::at_port(listener, address, error);
@@ -136,7 +156,7 @@ impl Bound {
             sockets = bind().map_err(fail)?;
         }
         let bound_at = sockets[0].local_addr().map_err(fail)?.as_socket().unwrap_or(address);
-        self.addresses.push(ListenerAddress { listener, address: bound_at.to_string() });
+        self.addresses.push(ListenerAddress { listener, address: bound_at.to_string(), has_tls });
         self.sockets.extend(sockets.into_iter().map(|socket| (role.clone(), socket)));
         Ok(())
     }
@@ -166,7 +186,7 @@ impl Bound {
             };
             self.socket_files.push(file);
             self.sockets.push((role, socket));
-            self.addresses.push(ListenerAddress { listener, address });
+            self.addresses.push(ListenerAddress { listener, address, has_tls: false });
         }
         Ok(())
     }

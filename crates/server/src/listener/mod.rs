@@ -2,7 +2,7 @@
 //!
 //! | module | protocol | where a request becomes a decision |
 //! |---|---|---|
-//! | `binary` | frames over UDP, a unix stream or seqpacket | `binary/frame/mod.rs` |
+//! | `binary` | frames over UDP, TCP, a unix stream or seqpacket | `binary/frame/mod.rs` |
 //! | [`http`] | HTTP/1.1 | `http/auth.rs` and `http/routes.rs` |
 //! | [`envoy`] | Envoy's rate limit service | `envoy/service.rs` |
 //! | [`redis`] | RESP2 and RESP3 | `redis/pipeline.rs` |
@@ -11,7 +11,8 @@
 //! `envoy/response.rs` builds the headers for Envoy.
 //!
 //! Every protocol has the entry point `serve`. [`bind`] opens the sockets, so a test
-//! can pass in any. `accept` is the loop that all protocols with connections share.
+//! can pass in any. `accept` is the loop that all protocols with connections share, and
+//! `tls` puts TLS below any of them.
 
 mod accept;
 mod binary;
@@ -21,6 +22,7 @@ pub mod http;
 pub mod redis;
 mod redis_session;
 mod timeouts;
+mod tls;
 pub(crate) mod transfer;
 mod when_woken;
 mod write_timeout;
@@ -29,15 +31,21 @@ use std::io;
 use std::net::UdpSocket;
 use std::sync::Arc;
 
+use futures_util::future::poll_immediate;
+use hyper::header::{AUTHORIZATION, HeaderMap};
 use socket2::Socket;
-use tokio::io::Interest;
+use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
+use self::accept::Accept;
 pub(crate) use self::binary::dedicated::DedicatedThreads;
-use self::binary::{seqpacket, stream, udp};
+use self::binary::{seqpacket, stream, tcp, udp};
+pub use self::tls::HandshakeThread;
+use self::tls::TlsListener;
 use self::transfer::Transfers;
 use crate::host::shutdown::Shutdown;
 use crate::node::Node;
+use crate::node::access::TokenDigest;
 use crate::node::labels::ListenerKind;
 
 /// The maximum number of connections per listening socket. Ten thousand idle connections must not
@@ -72,65 +80,86 @@ pub enum BoundListener {
         /// Whether other hosts can reach the socket.
         is_exposed: bool,
     },
-    /// Frames over a unix stream.
-    Stream(UnixListener),
-    /// Frames over unix seqpacket.
-    Seqpacket(UnixListener),
-    /// HTTP over TCP.
-    Http(TcpListener),
-    /// HTTP over a unix socket.
-    HttpUnix(UnixListener),
-    /// The Redis protocol over TCP.
-    Redis(TcpListener),
-    /// The Redis protocol over a unix socket.
-    RedisUnix(UnixListener),
-    /// Envoy's rate limit service over TCP.
-    Envoy(TcpListener),
-    /// Envoy's rate limit service over a unix socket.
-    EnvoyUnix(UnixListener),
+    /// A unix socket.
+    Unix(ListenerKind, UnixListener),
+    /// A TCP socket, with the thread for its handshakes if it serves TLS.
+    Tcp(ListenerKind, TcpListener, Option<Arc<HandshakeThread>>),
 }
 
 impl BoundListener {
     /// Registers a bound socket of the kind `listener` with the runtime.
-    ///
-    /// # Errors
-    /// The runtime cannot poll the socket.
-    pub fn new(listener: ListenerKind, socket: Socket) -> io::Result<Self> {
+    fn new(
+        listener: ListenerKind,
+        socket: Socket,
+        tls: Option<Arc<HandshakeThread>>,
+    ) -> io::Result<Self> {
         let ip = socket.local_addr()?.as_socket().map(|address| address.ip().to_canonical());
-        let unix = |socket: Socket| UnixListener::from_std(socket.into());
-        let tcp = |socket: Socket| TcpListener::from_std(socket.into());
         Ok(match (listener, ip) {
-            (ListenerKind::Udp, _) => Self::Udp {
-                socket: socket.into(),
-                is_exposed: !ip.is_some_and(|ip| ip.is_loopback()),
-            },
-            (ListenerKind::Stream, _) => Self::Stream(unix(socket)?),
-            (ListenerKind::Seqpacket, _) => Self::Seqpacket(unix(socket)?),
-            (ListenerKind::Http, Some(_)) => Self::Http(tcp(socket)?),
-            (ListenerKind::Http, None) => Self::HttpUnix(unix(socket)?),
-            (ListenerKind::Redis, Some(_)) => Self::Redis(tcp(socket)?),
-            (ListenerKind::Redis, None) => Self::RedisUnix(unix(socket)?),
-            (ListenerKind::Envoy, Some(_)) => Self::Envoy(tcp(socket)?),
-            (ListenerKind::Envoy, None) => Self::EnvoyUnix(unix(socket)?),
+            (_, None) => Self::Unix(listener, UnixListener::from_std(socket.into())?),
+            (ListenerKind::Udp, Some(ip)) => {
+                Self::Udp { socket: socket.into(), is_exposed: !ip.is_loopback() }
+            }
+            (_, Some(_)) => Self::Tcp(listener, TcpListener::from_std(socket.into())?, tls),
         })
     }
 
     /// Serves the socket until the shutdown closes it and all received requests are answered.
     pub(crate) async fn serve(self, context: ListenerContext) {
         match self {
-            Self::Udp { socket, is_exposed } => {
-                udp::serve(socket, is_exposed, context).await;
+            Self::Udp { socket, is_exposed } => udp::serve(socket, is_exposed, context).await,
+            Self::Unix(ListenerKind::Stream, socket) => stream::serve(socket, context).await,
+            Self::Unix(ListenerKind::Seqpacket, socket) => seqpacket::serve(socket, context).await,
+            Self::Unix(kind, socket) => serve_streams(kind, socket, context).await,
+            Self::Tcp(kind, socket, None) => serve_streams(kind, socket, context).await,
+            Self::Tcp(kind, socket, Some(thread)) => {
+                let socket = TlsListener::new(socket, kind, Arc::clone(&context.node), thread);
+                serve_streams(kind, socket, context).await;
             }
-            Self::Stream(socket) => stream::serve(socket, context).await,
-            Self::Seqpacket(socket) => seqpacket::serve(socket, context).await,
-            Self::Http(socket) => http::serve(socket, context).await,
-            Self::HttpUnix(socket) => http::serve(socket, context).await,
-            Self::Redis(socket) => redis::serve(socket, context).await,
-            Self::RedisUnix(socket) => redis::serve(socket, context).await,
-            Self::Envoy(socket) => envoy::serve(socket, context).await,
-            Self::EnvoyUnix(socket) => envoy::serve(socket, context).await,
         }
     }
+}
+
+/// Serves a protocol that runs over any stream of bytes.
+async fn serve_streams<L>(kind: ListenerKind, socket: L, context: ListenerContext)
+where
+    L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>,
+{
+    match kind {
+        ListenerKind::Tcp => tcp::serve(socket, context).await,
+        ListenerKind::Http => http::serve(socket, context).await,
+        ListenerKind::Redis => redis::serve(socket, context).await,
+        ListenerKind::Envoy => envoy::serve(socket, context).await,
+        ListenerKind::Udp | ListenerKind::Stream | ListenerKind::Seqpacket => {
+            unreachable!("{kind:?} has its own kind of socket")
+        }
+    }
+}
+
+/// Waits for `answer`, and records its duration if it has a `started_ns`.
+async fn timed<T>(
+    node: &Node,
+    listener: ListenerKind,
+    started_ns: Option<u64>,
+    mut answer: impl Future<Output = T> + Unpin,
+) -> T {
+    let Some(started_ns) = started_ns else { return answer.await };
+    let took_ns = || node.clock().now_ns().saturating_sub(started_ns);
+    if let Some(answer) = poll_immediate(&mut answer).await {
+        node.counters().record_prompt_duration(listener, took_ns());
+        return answer;
+    }
+    let answer = answer.await;
+    node.counters().record_duration(listener, took_ns());
+    answer
+}
+
+/// The tokens in the `Authorization` headers of an HTTP or gRPC request.
+fn bearer_tokens(headers: &HeaderMap) -> impl Iterator<Item = TokenDigest> {
+    const SCHEME: &[u8] = b"Bearer ";
+    headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| {
+        let (scheme, token) = value.as_bytes().split_at_checked(SCHEME.len())?;
+        scheme.eq_ignore_ascii_case(SCHEME).then(|| TokenDigest::of(token))
+    })
 }
 
 /// Distinguishes a full close from a half-close after the client has stopped sending.

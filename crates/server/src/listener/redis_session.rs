@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::node::access::TokenDigest;
+
 /// The maximum number of queued commands per connection.
 pub(super) const COMMANDS_MAX: usize = 1_024;
 /// The maximum total size of the raw queued commands: twice the longest command.
@@ -16,6 +18,8 @@ pub(crate) struct SavedSession {
     pub(super) is_resp3: bool,
     pub(super) name: Vec<u8>,
     pub(super) is_operator: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) token: Option<TokenDigest>,
     pub(super) transaction: Transaction,
 }
 

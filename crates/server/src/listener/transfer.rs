@@ -50,7 +50,7 @@ pub(crate) struct Transfers {
 impl Transfers {
     pub(crate) fn new(listeners: &[ListenerAddress]) -> Self {
         let mut adopted: [[_; 2]; ListenerKind::ALL.len()] = Default::default();
-        for at in listeners {
+        for at in listeners.iter().filter(|it| !it.has_tls) {
             let is_unix = at.address.parse::<SocketAddr>().is_err();
             adopted[at.listener as usize][usize::from(is_unix)] = Some(Queue::new());
         }

@@ -23,12 +23,14 @@ pub enum ListenerKind {
     Redis,
     /// Envoy's rate limit service on TCP and on a unix socket.
     Envoy,
+    /// Frames one after the other on TCP, after a hello.
+    Tcp,
 }
 
 impl ListenerKind {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Self; 6] =
-        [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy];
+    pub const ALL: [Self; 7] =
+        [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy, Self::Tcp];
 
     /// The name used in logs, metrics and status.
     pub fn as_str(self) -> &'static str {
@@ -39,6 +41,7 @@ impl ListenerKind {
             Self::Http => "http",
             Self::Redis => "redis",
             Self::Envoy => "envoy",
+            Self::Tcp => "tcp",
         }
     }
 }
@@ -50,6 +53,8 @@ pub struct ListenerAddress {
     pub listener: ListenerKind,
     /// Address or path.
     pub address: String,
+    /// Whether it serves TLS.
+    pub has_tls: bool,
 }
 
 impl ListenerAddress {
@@ -135,7 +140,7 @@ pub enum ListenerFault {
     TooManyChecks,
     /// A datagram on a non-loopback socket that is shorter than its longest possible reply.
     TooShortForReply,
-    /// A refund or an operator command from an untrusted client, or a failed authentication.
+    /// A request for which the client lacks the right, or a failed authentication.
     Forbidden,
     /// An invalid check in a well-formed request.
     BadCheck,
@@ -156,11 +161,13 @@ pub enum ListenerFault {
     ConnectionLimit,
     /// The listener closed a connection that was idle or too slow to complete a request.
     Timeout,
+    /// A TLS handshake failed, took too long, or had to make room for a newer one.
+    Handshake,
 }
 
 impl ListenerFault {
     /// All faults, in the order of their discriminants.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Malformed,
         Self::Version,
         Self::UnknownFlags,
@@ -177,6 +184,7 @@ impl ListenerFault {
         Self::Accept,
         Self::ConnectionLimit,
         Self::Timeout,
+        Self::Handshake,
     ];
 
     /// The name used in metrics.
@@ -198,6 +206,7 @@ impl ListenerFault {
             Self::Accept => "accept",
             Self::ConnectionLimit => "connection_limit",
             Self::Timeout => "timeout",
+            Self::Handshake => "handshake",
         }
     }
 }

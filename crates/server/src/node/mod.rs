@@ -5,13 +5,13 @@
 //! | a check, or several that are decided together | `check.rs` |
 //! | a batch of independent checks | `batch.rs` |
 //! | a reservation or its settlement | `reservation.rs` |
-//! | an operator command | `operation.rs`, once [`admin`] has authenticated it |
+//! | an operator command | `operation.rs`, once [`access`] has authenticated it |
 //! | a report of the whole fleet | `queries.rs` asks the peers |
 //! | a reload or a restart | [`reloads`] and [`restarts`] pass it to the daemon |
 //!
 //! The node owns no socket and spawns no task.
 
-pub mod admin;
+pub mod access;
 mod batch;
 mod check;
 pub mod counters;
@@ -38,12 +38,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use arc_swap::{ArcSwap, Guard};
 use config::LiveSettings;
 use limiter::{Decision, Freshness, Limiter, Wait};
 use member::Member;
+use tokio::sync::watch;
 
-use self::admin::Admin;
+use self::access::Access;
 pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
@@ -82,8 +83,8 @@ pub struct Node {
     readiness: AtomicU8,
     settings: ArcSwap<LiveSettings>,
     audit: Option<AuditHandle>,
-    /// `None` means that remote operator commands are disabled.
-    admin: ArcSwapOption<Admin>,
+    access: ArcSwap<Access>,
+    access_changes: watch::Sender<()>,
     storage: Option<Storage>,
     restarts: Restarts,
     operations: OperationCounters,
@@ -113,7 +114,8 @@ impl Node {
             readiness: AtomicU8::new(NodeReadiness::Starting as u8),
             settings: ArcSwap::default(),
             audit: None,
-            admin: ArcSwapOption::empty(),
+            access: ArcSwap::default(),
+            access_changes: watch::Sender::new(()),
             storage: None,
             restarts: Restarts::default(),
             operations: OperationCounters::default(),
@@ -142,21 +144,6 @@ impl Node {
     pub fn with_audit(mut self, audit: Option<AuditHandle>) -> Self {
         self.audit = audit;
         self
-    }
-
-    /// Sets the token that authenticates remote operators.
-    pub fn set_admin(&self, admin: Option<Admin>) {
-        self.admin.store(admin.map(Arc::new));
-    }
-
-    /// Whether an admin token is configured.
-    pub fn has_admin_token(&self) -> bool {
-        self.admin.load().is_some()
-    }
-
-    /// Whether `token` is the admin token.
-    pub fn is_admin_token(&self, token: &[u8]) -> bool {
-        self.admin.load().as_ref().is_some_and(|admin| admin.allows(token))
     }
 
     /// Sets the storage of the node's usage.

@@ -100,6 +100,11 @@ impl Reloads {
         }
     }
 
+    /// Records the outcome of a renewal between two reloads.
+    pub(crate) fn record_renewal(&self, not_renewed: Vec<String>) {
+        self.state.lock().not_renewed = not_renewed;
+    }
+
     /// The number of successful reloads.
     pub fn successes(&self) -> u64 {
         self.successes.load(Ordering::Relaxed)

@@ -248,6 +248,9 @@ pub struct ListenerStatus {
     pub listener: String,
     /// The bound addresses and socket paths. The list is empty if the listener is disabled.
     pub addresses: Vec<String>,
+    /// Those of them that serve TLS.
+    #[serde(default)]
+    pub tls_addresses: Vec<String>,
     /// Frames or requests received.
     pub frames: u64,
     /// Checks by outcome.
@@ -309,6 +312,11 @@ fn listener_status(node: &Node, listener: ListenerKind) -> ListenerStatus {
         .filter(|(_, count)| *count > 0);
     ListenerStatus {
         listener: listener.as_str().to_owned(),
+        tls_addresses: addresses
+            .clone()
+            .filter(|at| at.has_tls)
+            .map(|at| at.address.clone())
+            .collect(),
         addresses: addresses.map(|at| at.address.clone()).collect(),
         frames: counters.frames(listener),
         checks: checks.into(),

@@ -9,6 +9,14 @@ use wire::{
 };
 
 fuzz_target!(|bytes: &[u8]| {
+    if wire::decode_session(bytes).is_some() {
+        assert_eq!(frame_length(bytes), Ok(Some(bytes.len())));
+    }
+    if let Ok(Some(token)) = wire::decode_hello(bytes) {
+        let mut written = Vec::new();
+        wire::write_hello(&mut written, 0, token);
+        assert_eq!(wire::decode_hello(&written), Ok(Some(token)));
+    }
     match decode_reply(bytes) {
         Ok(ServerFrame::Reply(reply)) => check_reply(bytes, &reply),
         Ok(ServerFrame::Error { id, code, .. }) => {

@@ -150,6 +150,7 @@ mod tests {
 
     fn found(http: &str, udp: &str) -> Result<String, String> {
         let listener = ListenerStatus {
+            tls_addresses: Vec::new(),
             listener: "udp".into(),
             addresses: vec![udp.into()],
             frames: 0,

@@ -13,11 +13,13 @@ use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 
 use self::customers::{TableWatcher, vanished_rows};
+use self::renewal::Renewal;
 use self::watch::{FileContent, POLL_INTERVAL, Watcher, hash_content};
 use super::exact;
 use crate::host::clock;
 use crate::host::shutdown::{Shutdown, ShutdownPhase};
 use crate::node::Node;
+use crate::node::access::AccessSource;
 use crate::node::labels::ListenerKind;
 use crate::node::reloads::{ReloadError, ReloadReply, Reloaded};
 
@@ -48,6 +50,7 @@ pub(super) struct Reloader {
     active: SettingValues,
     /// Whether an open listener needs the per-request limit.
     has_per_request_limit: bool,
+    renewal: Renewal,
 }
 
 impl Reloader {
@@ -56,6 +59,7 @@ impl Reloader {
         Self {
             content: source.watcher.last(),
             source,
+            renewal: Renewal::new(AccessSource::of(config)),
             started: config.setting_values(),
             active: config.setting_values(),
             has_per_request_limit: config.plan.rules().iter().any(Rule::is_carried),
@@ -77,7 +81,10 @@ impl Reloader {
                 Some(()) = hang_up.recv() => drop(self.reload(&node).await),
                 // Unlike an interval, a sleep keeps two polls a full period apart even if one was
                 // slow.
-                () = tokio::time::sleep(POLL_INTERVAL) => self.reload_if_changed(&node).await,
+                () = tokio::time::sleep(POLL_INTERVAL) => {
+                    self.reload_if_changed(&node).await;
+                    self.renewal.renew_if_changed(&node).await;
+                }
                 () = shutdown.reached(ShutdownPhase::Closing) => return,
             }
         }
@@ -169,7 +176,7 @@ impl Reloader {
         node: &Arc<Node>,
         mut config: Config,
     ) -> Result<Reloaded, ReloadError> {
-        let token_file = config.admin.clone();
+        let access = AccessSource::of(&config);
         let member = config.cluster.as_ref().map(|cluster| cluster.member.clone());
         let (has_per_request_limit, task_node) = (self.has_per_request_limit, Arc::clone(node));
         // Tens of thousands of limits take long to activate, and would block a worker thread's
@@ -192,7 +199,7 @@ impl Reloader {
         let needs_restart = self.started.differing(&values, Applied::AtRestart);
         let also_changed = self.active.differing(&values, Applied::AtReload);
         self.active = values;
-        let not_renewed = renewal::renew(node, token_file, tls).await;
+        let not_renewed = self.renewal.renew(node, access, tls).await;
         Ok(Reloaded { limits, also_changed, needs_restart, not_renewed, warnings })
     }
 }

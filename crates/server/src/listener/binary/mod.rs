@@ -4,4 +4,5 @@ pub(super) mod dedicated;
 mod frame;
 pub(super) mod seqpacket;
 pub(super) mod stream;
+pub(super) mod tcp;
 pub(super) mod udp;

@@ -1,4 +1,5 @@
-//! Frames over a unix stream socket. [`answer_frames`] decides them.
+//! Frames over a unix stream socket, and the part that [`tcp`](super::tcp) shares.
+//! [`answer_frames`] decides them.
 //!
 //! One read may bring many frames. Their checks form batches, and their replies go out in one
 //! write.
@@ -6,6 +7,7 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrayvec::ArrayVec;
 use futures_util::StreamExt;
@@ -14,7 +16,7 @@ use limiter::BATCH_MAX;
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read};
 use rustix::net::send;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use wire::RequestFrame;
 
@@ -39,8 +41,9 @@ const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Stream);
 /// Serves connections until the shutdown closes them and all received frames are answered.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
     let threads = context.threads.clone();
-    let serve =
-        |io, state, node, shutdown| serve_connection(io, state, node, shutdown, threads.watch());
+    let serve = |(io, _), state, node, shutdown| {
+        serve_connection(io, state, node, shutdown, threads.watch())
+    };
     serve_connections(socket, ListenerKind::Stream, context, serve).await;
 }
 
@@ -51,13 +54,23 @@ async fn serve_connection(
     shutdown: Shutdown,
     traffic: Traffic,
 ) -> Option<ParkedConnection> {
-    StreamConnection { input: state.input, ..StreamConnection::new(&node) }
-        .run(stream, shutdown, traffic)
-        .await
+    StreamConnection::new(&node, ORIGIN, state.input).run(stream, shutdown, traffic).await
+}
+
+/// A connection that carries frames one after the other.
+pub(super) trait FrameStream: AsyncRead + AsyncWrite + Unpin + Send {
+    /// Whether a client that has stopped sending has also stopped reading.
+    fn has_disconnected(&self) -> impl Future<Output = bool> + Send;
+}
+
+impl FrameStream for UnixStream {
+    async fn has_disconnected(&self) -> bool {
+        has_disconnected(self).await
+    }
 }
 
 /// Why a connection ends. None of these is an error of the node.
-enum StreamCloseReason {
+pub(super) enum StreamCloseReason {
     /// The client closed the connection, failed, or broke the framing.
     Client,
     /// The client took too long.
@@ -67,18 +80,19 @@ enum StreamCloseReason {
 }
 
 impl From<io::Error> for StreamCloseReason {
-    fn from(_: io::Error) -> Self {
-        Self::Client
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::TimedOut { Self::Timeout } else { Self::Client }
     }
 }
 
-struct StreamConnection<'n> {
+pub(super) struct StreamConnection<'n> {
     node: &'n Node,
+    origin: FrameOrigin,
     timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
     input: Vec<u8>,
     /// Replies that are not written yet.
-    output: Vec<u8>,
+    pub(super) output: Vec<u8>,
     /// Replies that wait for a deferred check, at most [`DEFERRED_FRAMES_MAX`].
     deferred: FuturesUnordered<DeferredReply<'n>>,
     /// The client broke the framing, so the connection writes its pending replies and closes.
@@ -86,11 +100,12 @@ struct StreamConnection<'n> {
 }
 
 impl<'n> StreamConnection<'n> {
-    fn new(node: &'n Node) -> Self {
+    pub(super) fn new(node: &'n Node, origin: FrameOrigin, input: Vec<u8>) -> Self {
         Self {
             node,
+            origin,
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
-            input: Vec::new(),
+            input,
             output: Vec::new(),
             deferred: FuturesUnordered::new(),
             is_closing: false,
@@ -111,7 +126,7 @@ impl<'n> StreamConnection<'n> {
                 },
                 () = shutdown.reached(ShutdownPhase::Closing) => match shutdown.is_handover() {
                     true => return self.park(stream).await,
-                    false => break self.finish(&mut stream).await,
+                    false => break self.finish(&mut stream, FINAL_READ).await,
                 },
             };
             stream = thread.serve_connection(stream, &shutdown, |it| self.serve_read(it)).ok()?;
@@ -162,19 +177,28 @@ impl<'n> StreamConnection<'n> {
             && !self.is_closing
     }
 
-    /// Drains the input buffer and the socket at shutdown.
-    async fn finish(&mut self, stream: &mut UnixStream) -> StreamCloseReason {
-        let drain = async {
-            loop {
-                self.answer(stream).await?;
-                self.progress(stream).await?;
-            }
-        };
-        let finished: Result<(), _> = match tokio::time::timeout(FINAL_READ, drain).await {
+    /// Reads for some more `time`, and answers all that has come by then.
+    pub(super) async fn finish(
+        &mut self,
+        stream: &mut impl FrameStream,
+        time: Duration,
+    ) -> StreamCloseReason {
+        match tokio::time::timeout(time, self.serve(stream)).await {
             Ok(ended) => ended,
-            Err(_) => self.finish_frames(stream).await,
-        };
-        finished.err().unwrap_or(StreamCloseReason::Stop)
+            Err(_) => self.finish_frames(stream).await.err().unwrap_or(StreamCloseReason::Stop),
+        }
+    }
+
+    /// Reads and answers frames until the connection ends. This method is cancel safe.
+    pub(super) async fn serve(&mut self, stream: &mut impl FrameStream) -> StreamCloseReason {
+        loop {
+            if let Err(ended) = self.answer(stream).await {
+                return ended;
+            }
+            if let Err(ended) = self.progress(stream).await {
+                return ended;
+            }
+        }
     }
 
     /// Answers the frames that were read, and passes the connection on.
@@ -185,7 +209,7 @@ impl<'n> StreamConnection<'n> {
     }
 
     /// Waits for input or for a deferred reply.
-    async fn progress(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
+    async fn progress(&mut self, stream: &mut impl FrameStream) -> Result<(), StreamCloseReason> {
         self.reserve_input();
         loop {
             tokio::select! {
@@ -209,21 +233,27 @@ impl<'n> StreamConnection<'n> {
 
     /// Handles the end of the input. A half-closed client still gets its replies. The deferred
     /// checks of a disconnected client are dropped and cost nothing.
-    async fn end(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
-        if !has_disconnected(stream).await {
+    async fn end(&mut self, stream: &mut impl FrameStream) -> Result<(), StreamCloseReason> {
+        if !stream.has_disconnected().await {
             self.finish_frames(stream).await?;
         }
         Err(StreamCloseReason::Client)
     }
 
     /// Answers every complete frame, including those with deferred checks.
-    async fn finish_frames(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
+    async fn finish_frames(
+        &mut self,
+        stream: &mut impl FrameStream,
+    ) -> Result<(), StreamCloseReason> {
         self.answer(stream).await?;
         self.finish_deferred(stream).await
     }
 
     /// Writes each deferred reply as soon as it is ready.
-    async fn finish_deferred(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
+    async fn finish_deferred(
+        &mut self,
+        stream: &mut impl FrameStream,
+    ) -> Result<(), StreamCloseReason> {
         while let Some(reply) = self.deferred.next().await {
             self.output.extend_from_slice(&reply);
             self.write(stream).await?;
@@ -241,7 +271,7 @@ impl<'n> StreamConnection<'n> {
 
     /// Answers every complete frame in the input. Answered frames leave the buffer before any
     /// await, so a cancellation at shutdown cannot decide a frame twice. Returns the time.
-    async fn answer(&mut self, stream: &mut UnixStream) -> Result<u64, StreamCloseReason> {
+    async fn answer(&mut self, stream: &mut impl FrameStream) -> Result<u64, StreamCloseReason> {
         loop {
             let answered = self.answer_until_full();
             self.write(stream).await?;
@@ -276,7 +306,7 @@ impl<'n> StreamConnection<'n> {
                 Ok(Some(length)) if length <= rest.len() => length,
                 Ok(_) => break InputOutcome::WantsMore,
                 Err(error) => {
-                    refuse_frame(self.node, error, rest, &mut self.output, ORIGIN);
+                    refuse_frame(self.node, error, rest, &mut self.output, self.origin);
                     self.is_closing = true;
                     continue;
                 }
@@ -284,13 +314,13 @@ impl<'n> StreamConnection<'n> {
             let now_ns = self.node.clock().now_ns();
             // Each of the frames may be deferred, unless there is no room for any.
             let room = DEFERRED_FRAMES_MAX - self.deferred.len();
-            let origin = FrameOrigin { may_defer: room > 0, ..ORIGIN };
+            let origin = FrameOrigin { may_defer: room > 0, ..self.origin };
             let mut frames = ArrayVec::<_, BATCH_MAX>::new();
             frames.extend(batch_of_frames(rest).take(if room > 0 { room } else { BATCH_MAX }));
             if frames.is_empty() {
                 // The next frame is complete but invalid, and gets its error.
                 let refused =
-                    answer_frame(self.node, now_ns, &rest[..length], &mut self.output, ORIGIN);
+                    answer_frame(self.node, now_ns, &rest[..length], &mut self.output, origin);
                 self.is_closing = refused.is_err_and(|error| error.closes_stream());
                 taken += length;
             } else {
@@ -304,7 +334,7 @@ impl<'n> StreamConnection<'n> {
         answered
     }
 
-    async fn write(&mut self, stream: &mut UnixStream) -> Result<(), StreamCloseReason> {
+    async fn write(&mut self, stream: &mut impl FrameStream) -> Result<(), StreamCloseReason> {
         while !self.output.is_empty() {
             tokio::select! {
                 biased;
@@ -330,7 +360,7 @@ impl<'n> StreamConnection<'n> {
             }
         }
         self.output.shrink_to(2 * WRITE_BYTES);
-        Ok(())
+        Ok(stream.flush().await?)
     }
 }
 

@@ -11,6 +11,7 @@ mod calls;
 mod descriptor;
 pub mod descriptor_limit;
 pub mod frames;
+mod guard;
 mod health;
 mod kuadrant;
 pub mod messages;
@@ -24,6 +25,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Right;
 use config::wait::DEFAULT_MAX_WAIT;
 use futures_util::FutureExt;
 use futures_util::future::poll_immediate;
@@ -39,16 +41,18 @@ use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
-use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
 use super::when_woken::WhenWoken;
 use super::write_timeout::{WriteTimeout, is_stalled};
+use super::{ListenerContext, timed};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
+use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongMessagePermits};
 use calls::{CallTracker, OpenCall};
 use frames::Http2Filter;
+use guard::GrpcClient;
 use messages::{HealthCheckRequest, HealthCheckResponse};
 use refusals::RefusalReporter;
 
@@ -86,7 +90,7 @@ where
 }
 
 async fn serve_connection(
-    io: impl AsyncRead + AsyncWrite + Unpin,
+    (io, origin): (impl AsyncRead + AsyncWrite + Unpin, ClientOrigin),
     node: Arc<Node>,
     refusals: RefusalReporter,
     mut shutdown: Shutdown,
@@ -95,6 +99,7 @@ async fn serve_connection(
     let calls = Arc::new(CallTracker::default());
     let context = Arc::new(CallContext {
         node: Arc::clone(&node),
+        origin,
         permits: LongMessagePermits::default(),
         refusals,
         shutdown: shutdown.clone(),
@@ -147,6 +152,7 @@ async fn serve_connection(
 /// What the calls of a connection share.
 struct CallContext {
     node: Arc<Node>,
+    origin: ClientOrigin,
     permits: LongMessagePermits,
     refusals: RefusalReporter,
     shutdown: Shutdown,
@@ -157,13 +163,17 @@ async fn answer(
     call: Request<Incoming>,
     open: OpenCall,
 ) -> Response<Body> {
-    let CallContext { node, permits, refusals, shutdown } = &*context;
+    let CallContext { node, origin, permits, refusals, shutdown } = &*context;
+    let client = GrpcClient::new(node, origin, call.headers());
     let node = Arc::clone(node);
     let Some(method) = GrpcMethod::from_path(call.uri().path()) else {
         let reason = "there is no such method; only version 3 of Envoy's service is served";
         refusals.report(ListenerFault::Malformed, reason);
         return Status::new(Code::Unimplemented, "there is no such method").into_http();
     };
+    if let Some(Err(status)) = method.right().map(|right| client.require(right)) {
+        return status.into_http();
+    }
     // Defer for at most half of the client's timeout, so that the response arrives in time.
     let max_wait =
         timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| node.wait_needed().min(it / 2));
@@ -176,7 +186,13 @@ async fn answer(
         let call = Request::from_parts(head, axum::body::Body::from(message));
         match method {
             GrpcMethod::ShouldRateLimit => {
-                let method = |node, call| service::should_rate_limit(node, call, max_wait);
+                let method = |node, call| {
+                    let admitted = client.admit_refunds(&call);
+                    async move {
+                        admitted?;
+                        service::should_rate_limit(node, call, max_wait).await
+                    }
+                };
                 grpc().unary(RateLimitHandler(node, method), call).await
             }
             GrpcMethod::CheckRateLimit => {
@@ -184,7 +200,9 @@ async fn answer(
                 grpc().unary(RateLimitHandler(node, method), call).await
             }
             GrpcMethod::Report => {
-                let method = |node: Arc<Node>, call| ready(kuadrant::report(&node, &call));
+                let method = |node: Arc<Node>, call| {
+                    ready(client.admit_refunds(&call).and_then(|()| kuadrant::report(&node, &call)))
+                };
                 grpc().unary(RateLimitHandler(node, method), call).await
             }
             GrpcMethod::Reserve => {
@@ -240,6 +258,11 @@ enum GrpcMethod {
 }
 
 impl GrpcMethod {
+    /// Probes of the health service have no credential.
+    fn right(&self) -> Option<Right> {
+        (!matches!(self, Self::Check | Self::Watch)).then_some(Right::Check)
+    }
+
     fn from_path(path: &str) -> Option<Self> {
         Some(match path.strip_prefix('/')?.split_once('/')? {
             (RATE_LIMIT_SERVICE, "ShouldRateLimit") => Self::ShouldRateLimit,
@@ -297,12 +320,9 @@ where
         let started_ns = is_sampled.then(|| node.clock().now_ns());
         let answer = self.1(Arc::clone(&node), call.into_inner());
         Box::pin(async move {
-            let answer = answer.await?;
-            if let Some(started_ns) = started_ns {
-                let took_ns = node.clock().now_ns().saturating_sub(started_ns);
-                node.counters().record_duration(ListenerKind::Envoy, took_ns);
-            }
-            Ok(tonic::Response::new(answer))
+            timed(&node, ListenerKind::Envoy, started_ns, std::pin::pin!(answer))
+                .await
+                .map(tonic::Response::new)
         })
     }
 }

@@ -13,17 +13,17 @@ use limiter::TOP_MINUTES_MAX;
 use serde::Deserialize;
 
 use super::check::InvalidHttpRequest;
-use super::operations::require_operator;
+use super::guard::require_operator;
 use super::problem::ProblemDetails;
-use super::routes::{ClientRole, refuse_invalid};
+use super::routes::refuse_invalid;
 use crate::host::random;
 use crate::node::Node;
 use crate::report::fleet::FleetJson;
 use crate::report::query::TopOptions;
 use crate::report::top::{TOP_COUNT_MAX, TopJson};
 
-pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
-    let require_operator = from_fn_with_state((Arc::clone(node), role), require_operator);
+pub(super) fn router(node: &Arc<Node>) -> Router<Arc<Node>> {
+    let require_operator = from_fn_with_state(Arc::clone(node), require_operator);
     Router::new()
         .route("/", get(page))
         .route("/v1/fleet", get(fleet))

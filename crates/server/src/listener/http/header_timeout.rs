@@ -59,16 +59,15 @@ impl HeaderTimeout {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::os::fd::OwnedFd;
     use std::sync::Arc;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::{Instant, sleep, timeout};
 
-    use super::super::{ClientRole, HttpService, serve_connection};
+    use super::super::{HttpService, serve_connection};
     use super::*;
     use crate::host::shutdown::Stop;
-    use crate::listener::accept::Accept;
+    use crate::listener::accept::{Accept, Accepted};
     use crate::listener::transfer::ConnectionState;
     use crate::node::Node;
     use crate::node::labels::{ListenerFault, ListenerKind};
@@ -83,19 +82,7 @@ mod tests {
         type Connection = DuplexStream;
         const IS_UNIX: bool = false;
 
-        async fn accept(&self) -> io::Result<DuplexStream> {
-            Err(io::ErrorKind::Unsupported.into())
-        }
-
-        fn peer_uid(_: &DuplexStream) -> Option<u32> {
-            None
-        }
-
-        fn detach(_: DuplexStream) -> io::Result<OwnedFd> {
-            Err(io::ErrorKind::Unsupported.into())
-        }
-
-        fn attach(_: OwnedFd) -> io::Result<DuplexStream> {
+        async fn accept(&mut self) -> io::Result<Accepted<Self>> {
             Err(io::ErrorKind::Unsupported.into())
         }
     }
@@ -111,7 +98,7 @@ mod tests {
         let node = Node::with_burst(10);
         let (_stop, shutdown) = Stop::new();
         let (io, mut pipe) = duplex(PIPE_BYTES);
-        let service = HttpService::new(Arc::clone(&node), ClientRole::Unprivileged);
+        let service = HttpService::new(Arc::clone(&node));
         let state = ConnectionState::default();
         let opened = virtual_now();
         tokio::spawn(serve_connection::<Pipes>(io, state, service, shutdown, virtual_ns));

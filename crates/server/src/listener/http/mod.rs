@@ -2,13 +2,14 @@
 //! for gateways, operator commands, status, metrics and the live page.
 //!
 //! This file serves connections and bounds the size of request headers. Every request then enters
-//! at `service.rs`. `auth.rs` answers gateways, and `routes.rs` has the other handlers and bounds
-//! the body.
+//! at `service.rs`, and must pass `guard.rs`. `auth.rs` answers gateways, and `routes.rs` has the
+//! other handlers and bounds the body.
 
 mod auth;
 pub mod check;
 mod fleet;
 mod forwarded;
+mod guard;
 mod header_timeout;
 mod operations;
 mod problem;
@@ -24,10 +25,12 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use hyper::Request;
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -39,12 +42,11 @@ use super::transfer::{ConnectionState, ParkedConnection};
 use super::when_woken::WhenWoken;
 use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::host::clock::node_ns;
-use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
+use crate::host::shutdown::{FINAL_READ, LINGER, Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::labels::{ListenerFault, ListenerKind};
 pub use forwarded::{Forwarded, parse_forwarded};
 use header_timeout::HeaderTimeout;
-use routes::ClientRole;
 use service::HttpService;
 use turns::{Turn, TurnStream};
 
@@ -59,28 +61,18 @@ where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
-    // A client's role is known when it connects, so one router per role saves work on each request.
-    // The first client of a role builds its router, which keeps that work out of the node's start.
-    let (for_operators, for_others) = (OnceLock::new(), OnceLock::new());
-    serve_connections(socket, ListenerKind::Http, context, |io, state, node, shutdown| {
-        let role = role_of::<L>(&io);
-        let service = match role {
-            ClientRole::Operator => &for_operators,
-            ClientRole::Unprivileged => &for_others,
-        };
-        let service = service.get_or_init(|| HttpService::new(node, role));
-        serve_connection::<L>(io, state, service.clone(), shutdown, node_ns)
-    })
+    // The first client builds the router, which keeps that work out of the node's start.
+    let service = OnceLock::new();
+    serve_connections(
+        socket,
+        ListenerKind::Http,
+        context,
+        |(io, origin), state, node, shutdown| {
+            let service = service.get_or_init(|| HttpService::new(node)).for_origin(origin);
+            serve_connection::<L>(io, state, service, shutdown, node_ns)
+        },
+    )
     .await;
-}
-
-fn role_of<L: Accept>(connection: &L::Connection) -> ClientRole {
-    match L::peer_uid(connection) {
-        Some(user) if user == 0 || user == rustix::process::geteuid().as_raw() => {
-            ClientRole::Operator
-        }
-        _ => ClientRole::Unprivileged,
-    }
 }
 
 async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>(
@@ -93,11 +85,14 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
     let turn = Turn::default();
     let timeout = &HeaderTimeout::new(now_ns);
     let io = TurnStream { io: WriteTimeout::new(io), unread: state.input, turn: &turn, timeout };
-    let service = &service;
+    let (service, is_last) = (&service, &AtomicBool::new(false));
     let answer = service_fn(|request: Request<Incoming>| {
         timeout.record_request();
         async move {
-            let response = service.answer(request).await;
+            let mut response = service.answer(request).await;
+            if is_last.load(Ordering::Relaxed) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             timeout.record_response();
             Ok::<_, Infallible>(response)
         }
@@ -116,10 +111,12 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
             return None;
         }
     };
-    let is_handover = shutdown.is_handover();
+    let is_handover = shutdown.is_handover() && L::CAN_PARK;
     if ended.is_none() && !is_handover {
         // An unread request may already be in the socket. Its response ends the connection.
-        ended = tokio::time::timeout(FINAL_READ, &mut connection).await.ok();
+        is_last.store(true, Ordering::Relaxed);
+        let time = if shutdown.is_handover() { LINGER } else { FINAL_READ };
+        ended = tokio::time::timeout(time, &mut connection).await.ok();
     } else if ended.is_none() && !turn.park() {
         // Answer the current request as usual, so that the client keeps the connection.
         let answered = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {

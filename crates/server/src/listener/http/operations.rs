@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{Request as HttpRequest, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -17,23 +17,19 @@ use super::check::{
     CheckBody, InvalidHttpRequest, JsonObject, JsonU64, Pairs, ParsedCheck, key_of, parse_body,
     parse_json, to_base64,
 };
+use super::guard::require_operator;
 use super::problem::ProblemDetails;
-use super::routes::{self, ClientRole};
+use super::routes;
 use crate::node::Node;
 use crate::node::OperateError;
 use crate::node::exact::NoLeader;
-use crate::node::labels::{ListenerFault, ListenerKind};
-use crate::report::Audience;
 use crate::report::customers::LeftOutJson;
 use crate::report::decision::DecisionJson;
 use crate::report::limits::LimitsJson;
 use config::wait::MAX_WAIT_MAX;
 
-/// The prefix of the admin token in the `Authorization` header.
-const BEARER: &[u8] = b"Bearer ";
-
 /// The routes of the operator commands, guarded by [`require_operator`].
-pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
+pub(super) fn router(node: &Arc<Node>) -> Router<Arc<Node>> {
     let check_route =
         |op| post(move |node: State<Arc<Node>>, body: HttpRequest| peek_or_refund(node, op, body));
     let command_route = |route| {
@@ -52,41 +48,7 @@ pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
         .route("/v1/keys/overrides", get(overrides))
         .route("/v1/usage", post(super::usage::usage))
         .route("/v1/limits", get(limits))
-        .route_layer(from_fn_with_state((Arc::clone(node), role), require_operator))
-}
-
-/// Operators are the node's user and root on the unix socket, and any client with the admin token.
-pub(super) fn audience(node: &Node, role: ClientRole, headers: &HeaderMap) -> Audience {
-    let shown = headers.get(header::AUTHORIZATION);
-    let token = shown.and_then(|value| value.as_bytes().strip_prefix(BEARER));
-    if role == ClientRole::Operator || token.is_some_and(|token| node.is_admin_token(token)) {
-        Audience::Operator
-    } else {
-        Audience::Public
-    }
-}
-
-/// Admits only operators.
-pub(super) async fn require_operator(
-    State((node, role)): State<(Arc<Node>, ClientRole)>,
-    request: HttpRequest,
-    next: Next,
-) -> Response {
-    if audience(&node, role, request.headers()) == Audience::Operator {
-        return next.run(request).await;
-    }
-    node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
-    if !node.has_admin_token() {
-        return ProblemDetails::new(
-            StatusCode::FORBIDDEN,
-            "operator commands are restricted to the node's user and root at its unix socket; \
-             `[admin]` with a `token_file` also admits clients that send the token",
-        )
-        .into_response();
-    }
-    let detail = "operator commands need the admin token: `Authorization: Bearer TOKEN`";
-    let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
-    (challenge, ProblemDetails::new(StatusCode::UNAUTHORIZED, detail)).into_response()
+        .route_layer(from_fn_with_state(Arc::clone(node), require_operator))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,21 +13,25 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use config::Right;
 use futures_util::future::join_all;
-use limiter::{Decision, Replaced};
+use limiter::{Decision, Op, Replaced};
 use member::ForgetFailure;
 use serde::Serialize;
 
 use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse_body};
 use super::forwarded::parse_why;
+use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
 use super::{fleet, operations, reservations};
 use crate::host::log::Throttle;
+use crate::listener::timed;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::reloads::Reloaded;
 use crate::node::{Node, NodeReadiness, Submission, Undecided};
 use crate::report::decision::DecisionJson;
+use crate::report::exact::voter_readiness;
 use crate::report::metrics;
 use crate::report::status::NodeStatusJson;
 use crate::report::why::WhyJson;
@@ -40,33 +45,24 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const _: () = assert!(CHECKS_MAX <= BODY_BYTES_MAX / r#"{"key":"k"},"#.len());
 
-/// The privilege that a client has by its connection alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ClientRole {
-    /// The node's user or root, on the unix socket.
-    Operator,
-    /// Any other client. It needs the admin token for operator commands.
-    Unprivileged,
-}
-
-pub(super) fn router(node: Arc<Node>, role: ClientRole) -> Router {
-    let require_operator =
-        from_fn_with_state((Arc::clone(&node), role), operations::require_operator);
+pub(super) fn router(node: Arc<Node>) -> Router {
+    let require_operator = from_fn_with_state(Arc::clone(&node), guard::require_operator);
     Router::new()
         .route("/v1/nodes/{name}/forget", post(forget).route_layer(require_operator.clone()))
         .route("/v1/restart", post(restart).route_layer(require_operator.clone()))
         .route("/v1/reload", post(reload).route_layer(require_operator))
-        .merge(operations::router(&node, role))
+        .merge(operations::router(&node))
         .merge(reservations::router())
-        .merge(fleet::router(&node, role))
+        .merge(fleet::router(&node))
         .route("/v1/check", post(check))
         // `service.rs` answers a GET. HEAD is refused too, because it would charge the check.
         .route("/v1/auth", any(refuse_all_but_get))
-        .route("/v1/status", get(move |node, headers| status(node, role, headers)))
-        .route("/v1/why", get(move |node, headers, query| why(node, role, headers, query)))
+        .route("/v1/status", get(status))
+        .route("/v1/why", get(why))
         .route("/v1/openapi.json", get(openapi))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
+        .route("/voterz", get(voterz))
         .route("/metrics", get(show_metrics))
         .fallback(refuse_path)
         .method_not_allowed_fallback(refuse_method)
@@ -95,12 +91,24 @@ enum BatchElementJson<'d> {
     Error { error: String },
 }
 
-async fn check(State(node): State<Arc<Node>>, request: Request) -> Response {
+async fn check(
+    State(node): State<Arc<Node>>,
+    Extension(client): Extension<HttpClient>,
+    request: Request,
+) -> Response {
     let body = match read_body(&node, request).await {
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
     };
+    let refusal = |body: &CheckBody| {
+        let has_refund = match body {
+            CheckBody::One(check) => check.op == Op::Refund,
+            CheckBody::Many(checks) => checks.iter().any(|check| check.op == Op::Refund),
+        };
+        if has_refund { client.refusal(&node, Right::Refund) } else { None }
+    };
     measured(&node, async |now_ns| match parse_body(&body) {
+        Ok(body) if let Some(refusal) = refusal(&body) => refusal,
         Ok(CheckBody::One(check)) => answer_one(&node, now_ns, &check).await,
         Ok(CheckBody::Many(checks)) => answer_many(&node, now_ns, &checks).await,
         Err(error) => refuse_invalid(&node, error),
@@ -184,10 +192,9 @@ pub(super) async fn await_decision<'n>(
 
 async fn status(
     State(node): State<Arc<Node>>,
-    role: ClientRole,
-    headers: HeaderMap,
+    Extension(client): Extension<HttpClient>,
 ) -> Json<NodeStatusJson> {
-    Json(NodeStatusJson::of(&node, operations::audience(&node, role, &headers)).await)
+    Json(NodeStatusJson::of(&node, client.audience()).await)
 }
 
 /// Serves the OpenAPI description of this listener.
@@ -200,16 +207,14 @@ async fn openapi() -> Response {
 /// Explains the decision that a request would get, without counting or changing anything.
 async fn why(
     State(node): State<Arc<Node>>,
-    role: ClientRole,
-    headers: HeaderMap,
+    Extension(client): Extension<HttpClient>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let check = match parse_why(query.as_deref().unwrap_or_default()) {
         Ok(check) => check.with_paths(node.settings().paths),
         Err(error) => return refuse_invalid(&node, error),
     };
-    match WhyJson::of(&node, &check.to_request(), operations::audience(&node, role, &headers)).await
-    {
+    match WhyJson::of(&node, &check.to_request(), client.audience()).await {
         Ok(why) => Json(why).into_response(),
         Err(error) => {
             node.counters().count_fault(ListenerKind::Http, ListenerFault::BadCheck);
@@ -296,6 +301,13 @@ async fn readyz(State(node): State<Arc<Node>>) -> (StatusCode, String) {
         NodeReadiness::Starting | NodeReadiness::Stopping => StatusCode::SERVICE_UNAVAILABLE,
     };
     (status, format!("{}\n", readiness.as_str()))
+}
+
+async fn voterz(State(node): State<Arc<Node>>) -> (StatusCode, String) {
+    match voter_readiness(&node) {
+        Ok(()) => readyz(State(node)).await,
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+    }
 }
 
 async fn show_metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
@@ -397,12 +409,7 @@ pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
 pub(super) async fn measured(node: &Node, answer: impl AsyncFnOnce(u64) -> Response) -> Response {
     let is_sampled = node.counters().count_frame(ListenerKind::Http);
     let now_ns = node.clock().now_ns();
-    let response = answer(now_ns).await;
-    if is_sampled {
-        let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-        node.counters().record_duration(ListenerKind::Http, took_ns);
-    }
-    response
+    timed(node, ListenerKind::Http, is_sampled.then_some(now_ns), pin!(answer(now_ns))).await
 }
 
 #[cfg(test)]
@@ -434,7 +441,7 @@ mod tests {
 
     async fn send(node: &Arc<Node>, method: Method, path: &str, body: impl Into<Body>) -> Answer {
         let request = HttpRequest::builder().method(method).uri(path).header("host", "x");
-        let service = HttpService::new(Arc::clone(node), ClientRole::Unprivileged);
+        let service = HttpService::new(Arc::clone(node));
         let response = service.answer(request.body(body.into()).expect("a request")).await;
         let (parts, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await.expect("a body");
@@ -738,7 +745,8 @@ mod tests {
         assert_eq!(get_of(&node, path).await.status, StatusCode::METHOD_NOT_ALLOWED);
 
         let request = HttpRequest::post(path).body(Body::empty()).expect("a request");
-        let response = router(Arc::clone(&node), ClientRole::Operator).oneshot(request).await;
+        let response =
+            router(Arc::clone(&node)).layer(HttpClient::operator()).oneshot(request).await;
         let response = response.expect("an answer");
         assert_eq!(response.status(), StatusCode::CONFLICT);
         let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");

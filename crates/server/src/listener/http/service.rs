@@ -14,21 +14,30 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
 use super::auth;
+use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
-use super::routes::{ClientRole, add_common_headers, router};
+use super::routes::{add_common_headers, router};
 use crate::node::Node;
+use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
 
-/// Answers the requests of the clients of one role.
+/// Answers the requests of one connection.
 #[derive(Clone)]
 pub(super) struct HttpService {
     pub(super) node: Arc<Node>,
     router: TowerToHyperService<Router>,
+    origin: Arc<ClientOrigin>,
 }
 
 impl HttpService {
-    pub(super) fn new(node: Arc<Node>, role: ClientRole) -> Self {
-        Self { router: TowerToHyperService::new(router(Arc::clone(&node), role)), node }
+    /// The service for a client whose connection proves nothing.
+    pub(super) fn new(node: Arc<Node>) -> Self {
+        let origin = Arc::new(ClientOrigin::Network { address: None, names: None });
+        Self { router: TowerToHyperService::new(router(Arc::clone(&node))), node, origin }
+    }
+
+    pub(super) fn for_origin(&self, origin: ClientOrigin) -> Self {
+        Self { origin: Arc::new(origin), ..self.clone() }
     }
 
     pub(super) async fn answer<B>(&self, mut request: Request<B>) -> Response
@@ -39,6 +48,10 @@ impl HttpService {
             return refusal;
         }
         if request.method() != Method::GET || request.uri().path() != "/v1/auth" {
+            if let Some(mut refusal) = self.admit(&mut request) {
+                add_common_headers(&self.node, refusal.headers_mut());
+                return refusal;
+            }
             let Ok(response) = self.router.call(request).await;
             return response;
         }
@@ -47,13 +60,29 @@ impl HttpService {
         // Hyper skips a body only once nobody can read it.
         drop(request);
         let query = uri.query().unwrap_or_default();
-        let mut response = auth::answer(&self.node, query, &mut headers).await;
+        let mut response = match guard::gateway_refusal(&self.node, &self.origin, &headers) {
+            None => auth::answer(&self.node, query, &mut headers).await,
+            Some(refusal) => refusal,
+        };
         add_common_headers(&self.node, response.headers_mut());
         // Hyper would add the length too, but at another place among the headers than the router.
         if let Some(length @ 1..) = response.body().size_hint().exact() {
             response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
         }
         response
+    }
+
+    /// Gives a request for the router its [`HttpClient`], or else returns its refusal.
+    fn admit<B>(&self, request: &mut Request<B>) -> Option<Response> {
+        let (node, headers) = (&*self.node, request.headers());
+        let client = HttpClient::new(node, &self.origin, headers);
+        let right = guard::right_for(request.uri().path());
+        let mut refusal = right.and_then(|right| client.refusal(node, right));
+        if refusal.is_none() && !request.method().is_safe() {
+            refusal = guard::cross_site_refusal(node, headers);
+        }
+        request.extensions_mut().insert(client);
+        refusal
     }
 
     /// Counts and answers a request that must reach no route.
@@ -89,7 +118,7 @@ mod tests {
 
     async fn get(node: &Arc<Node>, target: &str) -> Response {
         let request = Request::get(target).header("host", "x").header("cookie", "secret");
-        let service = HttpService::new(Arc::clone(node), ClientRole::Unprivileged);
+        let service = HttpService::new(Arc::clone(node));
         service.answer(request.body(Body::empty()).expect("a request")).await
     }
 

@@ -47,7 +47,7 @@ fn members(value: &Value, prefix: &str, has_paths: bool, into: &mut BTreeSet<Str
 
 async fn send(node: &Arc<Node>, mut request: Request<Body>) -> (HeaderMap, Value) {
     request.headers_mut().insert(header::HOST, HeaderValue::from_static("x"));
-    let service = HttpService::new(Arc::clone(node), routes::ClientRole::Unprivileged);
+    let service = HttpService::new(Arc::clone(node));
     let (parts, body) = service.answer(request).await.into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("a body");
     (parts.headers, serde_json::from_slice(&body).unwrap_or_default())
@@ -79,7 +79,7 @@ async fn the_contract_has_every_path_and_method_and_no_other() {
         let methods = methods.as_object().expect("methods");
         let described: Vec<_> = methods.keys().map(|it| it.to_uppercase()).collect();
         let uri = path.replace("{name}", "x");
-        let router = routes::router(Arc::clone(&node), routes::ClientRole::Operator);
+        let router = routes::router(Arc::clone(&node)).layer(super::guard::HttpClient::operator());
         let request = Request::builder().method("DELETE").uri(uri).body(Body::empty());
         let response = router.oneshot(request.expect("a request")).await.expect("an answer");
         assert_eq!(response.status(), 405, "{path}");

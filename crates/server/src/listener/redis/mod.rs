@@ -29,6 +29,7 @@ use super::write_timeout::WriteTimeout;
 use crate::host::log::Throttle;
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
+use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use command::{AfterReply, Execution};
 use session::RedisSession;
@@ -49,24 +50,28 @@ where
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     let warnings = Arc::new(Throttle::default());
-    serve_connections(socket, ListenerKind::Redis, context, |io, state, node, shutdown| {
-        let user = L::peer_uid(&io);
-        let own = rustix::process::geteuid().as_raw();
-        let is_operator = user.is_some_and(|user| user == 0 || user == own);
-        let warnings = Arc::clone(&warnings);
-        async move {
-            let io = WriteTimeout::new(io);
-            let mut connection = RedisConnection::new(io, &node, is_operator, &warnings);
-            connection.input = state.input;
-            state.redis.into_iter().for_each(|saved| connection.session.restore(saved));
-            if !connection.run(shutdown).await {
-                return None;
+    serve_connections(
+        socket,
+        ListenerKind::Redis,
+        context,
+        |(io, origin), state, node, shutdown| {
+            let warnings = Arc::clone(&warnings);
+            async move {
+                let io = WriteTimeout::new(io);
+                let mut connection = RedisConnection::new(io, &node, origin, &warnings);
+                connection.input = state.input;
+                state.redis.into_iter().for_each(|saved| connection.session.restore(saved));
+                if !connection.run(shutdown).await || !L::CAN_PARK {
+                    // TLS announces its end, unless the client has left already.
+                    let _ = tokio::time::timeout(FINAL_READ, connection.io.shutdown()).await;
+                    return None;
+                }
+                let RedisConnection { io, session, input, .. } = connection;
+                let state = ConnectionState { input, redis: Some(session.save()) };
+                ParkedConnection::new(ListenerKind::Redis, L::detach(io.into_inner()), state)
             }
-            let RedisConnection { io, session, input, .. } = connection;
-            let state = ConnectionState { input, redis: Some(session.save()) };
-            ParkedConnection::new(ListenerKind::Redis, L::detach(io.into_inner()), state)
-        }
-    })
+        },
+    )
     .await;
 }
 
@@ -108,11 +113,11 @@ struct RedisConnection<'n, S> {
 }
 
 impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
-    fn new(io: S, node: &'n Node, is_operator: bool, warnings: &'n Throttle) -> Self {
+    fn new(io: S, node: &'n Node, origin: ClientOrigin, warnings: &'n Throttle) -> Self {
         Self {
             io,
             node,
-            session: RedisSession::new(is_operator),
+            session: RedisSession::new(node, origin),
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input: Vec::new(),
             released: 0,
@@ -241,6 +246,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     /// Runs commands until replies must be flushed or awaited. Returns whether no complete command
     /// is left to run.
     fn execute(&mut self) -> bool {
+        self.session.review(self.node);
         let (mut input, mut taken) = (std::mem::take(&mut self.input), 0);
         let is_done = loop {
             if self.is_closing {

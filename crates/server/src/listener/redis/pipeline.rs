@@ -56,7 +56,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         while !requests.is_full()
             && let Ok(Parsed::Command(arguments, length)) = &parse(rest)
             && other_protocol(rest, arguments).is_none()
-            && let Some(parser) = check_parser(arguments)
+            && let Some(parser) = check_parser(&self.session, arguments)
             && let Ok(check) = push_request(&mut requests, parser, arguments)
         {
             checks.push((check, *length));
@@ -95,7 +95,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                 (check.write)(&mut self.reply(), node, now_ns, decision);
                 if is_sampled {
                     let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-                    node.counters().record_duration(ListenerKind::Redis, took_ns);
+                    node.counters().record_prompt_duration(ListenerKind::Redis, took_ns);
                 }
             }
             Ok(Submission::Deferred(deferred)) => self.push_pending(Box::pin(async move {

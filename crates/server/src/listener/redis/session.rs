@@ -6,6 +6,8 @@ use wire::resp::RespVersion;
 
 use super::stall::Stall;
 use crate::listener::redis_session::{SavedSession, Transaction};
+use crate::node::Node;
+use crate::node::access::{ClientOrigin, Grant, TokenDigest};
 
 /// Longest name that a client may give itself, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 64;
@@ -17,43 +19,65 @@ pub(super) struct RedisSession {
     pub(super) id: u64,
     pub(super) version: RespVersion,
     pub(super) name: Vec<u8>,
-    /// Whether the client may send operator commands.
+    pub(super) origin: ClientOrigin,
+    /// The token of the last `AUTH` that succeeded.
+    pub(super) token: Option<TokenDigest>,
+    /// The client has sent the admin token. Unlike a caller's, that lasts as long as the connection.
     pub(super) is_operator: bool,
-    /// The initial value of `is_operator`, which `RESET` restores.
-    was_operator: bool,
+    /// What these three allow, as of the last [`Self::review`].
+    pub(super) grant: Grant,
     pub(super) transaction: Transaction,
     pub(super) stall: Stall,
 }
 
 impl RedisSession {
-    pub(super) fn new(is_operator: bool) -> Self {
+    pub(super) fn new(node: &Node, origin: ClientOrigin) -> Self {
         Self {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
             version: RespVersion::V2,
             name: Vec::new(),
-            is_operator,
-            was_operator: is_operator,
+            grant: node.access().grant(&origin, None),
+            origin,
+            token: None,
+            is_operator: false,
             transaction: Transaction::Closed,
             stall: Stall::default(),
         }
     }
 
+    /// Judges the credentials again, because they or the node's callers may have changed.
+    pub(super) fn review(&mut self, node: &Node) {
+        self.grant = match self.is_operator {
+            true => Grant::OPERATOR,
+            false => node.access().grant(&self.origin, self.token),
+        };
+    }
+
     pub(super) fn save(self) -> SavedSession {
-        let Self { name, is_operator, transaction, .. } = self;
-        SavedSession { is_resp3: self.version == RespVersion::V3, name, is_operator, transaction }
+        let Self { name, token, transaction, .. } = self;
+        let is_operator = self.is_operator || matches!(self.origin, ClientOrigin::Owner);
+        SavedSession {
+            is_resp3: self.version == RespVersion::V3,
+            name,
+            is_operator,
+            token,
+            transaction,
+        }
     }
 
     pub(super) fn restore(&mut self, saved: SavedSession) {
-        let SavedSession { is_resp3, name, is_operator, transaction } = saved;
+        let SavedSession { is_resp3, name, is_operator, token, transaction } = saved;
         self.version = if is_resp3 { RespVersion::V3 } else { RespVersion::V2 };
         (self.name, self.is_operator, self.transaction) = (name, is_operator, transaction);
+        self.token = token;
     }
 
     /// Restores the state of a new connection.
-    pub(super) fn reset(&mut self) {
+    pub(super) fn reset(&mut self, node: &Node) {
         self.version = RespVersion::V2;
         self.name.clear();
-        self.is_operator = self.was_operator;
+        (self.token, self.is_operator) = (None, false);
+        self.review(node);
         self.transaction.end();
     }
 }

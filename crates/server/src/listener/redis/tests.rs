@@ -22,7 +22,9 @@ impl Served {
         let served = Arc::clone(node);
         let task = tokio::spawn(async move {
             let warnings = Throttle::default();
-            RedisConnection::new(server, &served, true, &warnings).run(shutdown).await;
+            RedisConnection::new(server, &served, ClientOrigin::Owner, &warnings)
+                .run(shutdown)
+                .await;
         });
         Self { client, node: Arc::clone(node), stop, task }
     }
@@ -145,7 +147,7 @@ async fn an_operator_command_refuses_too_many_attributes() {
 async fn replies_to(node: &Node, reads: &[&str]) -> Vec<String> {
     let (mut written, warnings) = (Vec::new(), Throttle::default());
     let io = tokio::io::join(tokio::io::empty(), &mut written);
-    let mut connection = RedisConnection::new(io, node, true, &warnings);
+    let mut connection = RedisConnection::new(io, node, ClientOrigin::Owner, &warnings);
     for read in reads {
         connection.input.extend_from_slice(read.as_bytes());
         if connection.answer().await.is_err() {
@@ -189,7 +191,8 @@ async fn a_pipeline_is_answered_and_counted_like_single_commands() {
 async fn a_batch_stops_at_the_bound_of_pending_replies() {
     let ((node, peer), warnings) = (Scripted::node(1_000), Throttle::default());
     peer.spend_share(node.clock().now_ns(), b"bob");
-    let mut connection = RedisConnection::new(tokio::io::empty(), &node, true, &warnings);
+    let mut connection =
+        RedisConnection::new(tokio::io::empty(), &node, ClientOrigin::Owner, &warnings);
     connection.input = CHECK.repeat(PENDING_REPLIES_MAX + 3).into_bytes();
     assert!(!connection.execute());
     assert_eq!(connection.pending.len(), PENDING_REPLIES_MAX);

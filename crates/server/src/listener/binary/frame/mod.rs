@@ -1,4 +1,4 @@
-//! Turns request frames into decisions and replies, for the UDP and unix listeners.
+//! Turns request frames into decisions and replies, on any transport.
 //!
 //! The checks are decoded into batches, which may span frames. Each answer is encoded as soon as
 //! the limiter gives it. A reply is thus ready at once, unless its frame has deferred checks.
@@ -43,6 +43,8 @@ pub(super) struct FrameOrigin {
     /// The source address may be spoofed. The reply must then be no longer than the request, and
     /// refunds are forbidden.
     pub(super) is_forgeable: bool,
+    /// Whether the client has the right to refund.
+    pub(super) may_refund: bool,
     /// Whether the node may defer checks. It is false while the socket has the maximum number of
     /// deferred frames, and the node then decides at once regardless of `max_wait`.
     pub(super) may_defer: bool,
@@ -51,7 +53,7 @@ pub(super) struct FrameOrigin {
 impl FrameOrigin {
     /// An origin that cannot be spoofed: a client on this host, or one with a connection.
     pub(super) const fn known(listener: ListenerKind) -> Self {
-        Self { listener, is_forgeable: false, may_defer: true }
+        Self { listener, is_forgeable: false, may_refund: true, may_defer: true }
     }
 }
 
@@ -136,7 +138,7 @@ async fn answer_deferred<'n>(
     }
     reply.finish();
     if let Some(started_ns) = started_ns {
-        record_duration(node, listener, started_ns);
+        node.counters().record_duration(listener, elapsed_ns(node, started_ns));
     }
     out
 }
@@ -185,9 +187,8 @@ fn write_decision(
     }
 }
 
-fn record_duration(node: &Node, listener: ListenerKind, started_ns: u64) {
-    let took_ns = node.clock().now_ns().saturating_sub(started_ns);
-    node.counters().record_duration(listener, took_ns);
+fn elapsed_ns(node: &Node, started_ns: u64) -> u64 {
+    node.clock().now_ns().saturating_sub(started_ns)
 }
 
 /// Counts an invalid frame, and appends the error frame for its sender, if any.
@@ -213,7 +214,7 @@ pub(super) fn refuse_frame(
     match (error.code(), origin.listener) {
         (Some(code), _) => refuse(node, code, fault, bytes, out, origin),
         // The listener is about to close the stream, so send the client the reason.
-        (None, ListenerKind::Stream) => {
+        (None, ListenerKind::Stream | ListenerKind::Tcp) => {
             refuse(node, ErrorCode::Malformed, fault, bytes, out, origin);
         }
         (None, _) => node.counters().count_fault(origin.listener, fault),
@@ -267,6 +268,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
         let mut requests = ArrayVec::<_, N>::new();
         let mut max_waits_us = [None; N];
         let needed_us = self.wait_needed_us;
+        let may_refund = self.origin.may_refund && !self.origin.is_forgeable;
         for (record, max_wait_us) in self.frames.iter().flat_map(|it| records_of(it, needed_us)) {
             let index = requests.len();
             requests.push(Request::check(b"", b""));
@@ -279,7 +281,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
                     None
                 }
                 Err(status) => Some((status, ListenerFault::BadCheck)),
-                Ok(_) if self.origin.is_forgeable && requests[index].op == Op::Refund => {
+                Ok(_) if requests[index].op == Op::Refund && !may_refund => {
                     Some((Status::Forbidden, ListenerFault::Forbidden))
                 }
                 Ok(ReplyExtra::Nothing) => None,
@@ -387,7 +389,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
         let is_sampled = node.counters().count_frame(listener);
         let out = if unwritten.is_empty() {
             if is_sampled {
-                record_duration(node, listener, self.now_ns);
+                node.counters().record_prompt_duration(listener, elapsed_ns(node, self.now_ns));
             }
             writer.finish()
         } else {

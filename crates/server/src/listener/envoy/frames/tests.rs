@@ -88,6 +88,7 @@ impl Client {
         let (io, other) = duplex(256 * 1024);
         let (node, (stop, shutdown)) = (Node::with_burst(100), Stop::new());
         let refusals = RefusalReporter::new(Arc::clone(&node));
+        let other = (other, crate::node::access::ClientOrigin::Local);
         let served = tokio::spawn(serve_connection(other, Arc::clone(&node), refusals, shutdown));
         Self { io, node, served, _stop: stop }
     }

@@ -1,10 +1,12 @@
 //! Connection commands: `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`, `AUTH`, `HELLO` and `CLIENT`.
 
+use config::Right;
 use wire::resp::RespVersion;
 
 use super::super::session::NAME_BYTES_MAX;
 use super::{AfterReply, CommandContext, Execution, is_v3, is_word};
-use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::node::access::{AccessRefusal, TokenDigest};
+use crate::node::labels::ListenerKind;
 
 /// The Redis version that the node reports. Clients choose their commands by it.
 pub(super) const VERSION: &str = "7.4.0";
@@ -43,7 +45,7 @@ pub(super) fn select<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
 
 /// `RESET`: restores the initial state of the connection.
 pub(super) fn reset<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
-    call.session.reset();
+    call.session.reset(call.node);
     call.reply().word("RESET");
     Execution::Done(AfterReply::Continue)
 }
@@ -54,7 +56,7 @@ pub(super) fn quit<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     Execution::Done(AfterReply::Close)
 }
 
-/// `AUTH [user] token`: authorises the client to send operator commands.
+/// `AUTH [user] token`: gives the client the rights of the token. The user does not matter.
 pub(super) fn auth<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let ([token] | [_, token]) = call.arguments else {
         return call.wrong_arity();
@@ -69,16 +71,20 @@ pub(super) fn auth<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
 }
 
 fn authenticate(call: &mut CommandContext<'_, '_>, token: &[u8]) -> Result<(), &'static str> {
-    if !call.node.has_admin_token() {
-        return Err(
-            "ERR AUTH called without any password configured: the node's file has no [admin]",
-        );
+    let (access, token) = (call.node.access(), TokenDigest::of(token));
+    if !access.has_tokens() {
+        return Err("ERR AUTH called without any password configured: the node's file has no \
+                    [admin], and no [[caller]] with a token");
     }
-    if !call.node.is_admin_token(token) {
-        call.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Forbidden);
-        return Err("WRONGPASS invalid username-password pair: it is not the token of [admin]");
-    }
-    call.session.is_operator = true;
+    let Some(rights) = access.rights_of(token) else {
+        let refusal = AccessRefusal::WrongCredential;
+        call.node.report_refusal(ListenerKind::Redis, &call.session.origin, refusal);
+        return Err("WRONGPASS invalid username-password pair: it is not the token of [admin] or \
+                    of a [[caller]]");
+    };
+    call.session.is_operator = rights.has(Right::Operate);
+    call.session.token = Some(token).filter(|_| !call.session.is_operator);
+    call.session.review(call.node);
     Ok(())
 }
 

@@ -14,11 +14,13 @@ mod transaction;
 use std::pin::Pin;
 use std::time::Duration;
 
+use config::Right;
 use limiter::{Decision, Request};
 use wire::resp::{Arguments, RespVersion, RespWriter};
 
 use super::session::RedisSession;
 use super::stall::Stall;
+use crate::node::access::AccessRefusal;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::{Node, Undecided};
 use table::{RedisCommand, RedisCommandKind, RedisHandler};
@@ -119,9 +121,24 @@ impl<'n> CommandContext<'_, 'n> {
         self.refuse(&self.command.arity_error())
     }
 
+    /// Refuses the command of a client that lacks the right.
+    fn deny(&mut self, refusal: AccessRefusal) -> Execution<'n> {
+        self.node.report_refusal(ListenerKind::Redis, &self.session.origin, refusal);
+        self.session.transaction.abort();
+        self.reply().error(&match refusal {
+            AccessRefusal::NoRight(_) => format!("NOPERM {refusal}"),
+            _ => format!("NOAUTH {refusal}; send AUTH with the token"),
+        });
+        // A client library sends its new token only on a new connection.
+        let is_withdrawn =
+            refusal == AccessRefusal::WrongCredential && self.session.token.is_some();
+        Execution::Done(if is_withdrawn { AfterReply::Close } else { AfterReply::Continue })
+    }
+
     /// Returns whether the client may send this command, and writes the error reply if not.
     fn authorise(&mut self) -> bool {
-        let is_authorised = self.session.is_operator || !self.command.is_operator_only();
+        let is_authorised =
+            self.session.grant.rights.has(Right::Operate) || !self.command.is_operator_only();
         if !is_authorised {
             const TEXT: &str = "NOPERM operator commands are restricted to the node's user and \
                                 root at its unix socket; other clients must send AUTH with \
@@ -182,6 +199,9 @@ pub(super) fn execute<'n>(
         return refuse(node, session, out, ListenerFault::Malformed, &text);
     };
     let mut call = CommandContext { node, session, command, arguments, out };
+    if let Err(refusal) = command.admit(call.session.grant) {
+        return call.deny(refusal);
+    }
     if !command.takes(arguments.len()) {
         return call.wrong_arity();
     }
@@ -194,10 +214,13 @@ pub(super) fn execute<'n>(
     }
 }
 
-/// Returns the parser of the command, if it is a check with a valid number of arguments.
-pub(super) fn check_parser(arguments: &Arguments<'_>) -> Option<CheckParser> {
+/// Returns the parser of the command, if it is a permitted check with a valid number of arguments.
+pub(super) fn check_parser(
+    session: &RedisSession,
+    arguments: &Arguments<'_>,
+) -> Option<CheckParser> {
     let (name, arguments) = arguments.split_first()?;
-    let command = RedisCommand::from_name(name)?;
+    let command = RedisCommand::from_name(name).filter(|it| it.admit(session.grant).is_ok())?;
     match command.handler {
         RedisHandler::Check(parser) => command.takes(arguments.len()).then_some(parser),
         RedisHandler::Run(_) => None,

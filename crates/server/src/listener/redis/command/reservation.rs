@@ -156,7 +156,7 @@ fn measured<'n>(node: &Node, answer: impl FnOnce(u64) -> Execution<'n>) -> Execu
     let execution = answer(now_ns);
     if is_sampled && matches!(execution, Execution::Done(_)) {
         let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-        node.counters().record_duration(ListenerKind::Redis, took_ns);
+        node.counters().record_prompt_duration(ListenerKind::Redis, took_ns);
     }
     execution
 }

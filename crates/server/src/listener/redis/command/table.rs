@@ -1,5 +1,6 @@
 //! The table of all Redis commands that the node supports.
 
+use config::{Right, Rights};
 use wire::resp::ARGUMENTS_MAX;
 
 use self::RedisHandler::{Check, Run};
@@ -7,6 +8,7 @@ use super::{
     CheckParser, CommandContext, Execution, check, connection, operate, reservation, server,
     throttle, transaction,
 };
+use crate::node::access::{AccessRefusal, Grant};
 
 /// A command that clients may send.
 pub(super) struct RedisCommand {
@@ -36,6 +38,8 @@ pub(super) enum RedisCommandKind {
     Control,
     /// Takes a key as its first argument.
     Key,
+    /// Takes a key as its first argument, and returns units.
+    Refund,
     /// Takes the id of a reservation, which is not a key, as its first argument.
     Settlement,
     /// Takes a key as its first argument, and is restricted to operators.
@@ -68,7 +72,7 @@ pub(super) static COMMANDS: [RedisCommand; 31] = [
     RedisCommand { name: "RL.GRANT", arguments: (3, ANY), usage: operate::GRANT_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::grant) },
     RedisCommand { name: "RL.OVERRIDE", arguments: (3, ANY), usage: operate::OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::override_key) },
     RedisCommand { name: "RL.PEEK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::peek) },
-    RedisCommand { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::refund) },
+    RedisCommand { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Refund, handler: Check(check::refund) },
     RedisCommand { name: "RL.RELEASE", arguments: (1, 1), usage: reservation::RELEASE_USAGE, kind: RedisCommandKind::Settlement, handler: Run(reservation::release) },
     RedisCommand { name: "RL.RENEW", arguments: (1, 3), usage: reservation::RENEW_USAGE, kind: RedisCommandKind::Settlement, handler: Run(reservation::renew) },
     RedisCommand { name: "RL.RESERVE", arguments: (2, ANY), usage: reservation::RESERVE_USAGE, kind: RedisCommandKind::Key, handler: Run(reservation::reserve) },
@@ -111,7 +115,26 @@ impl RedisCommand {
 
     /// Whether the first argument is a key.
     pub(super) fn has_key(&self) -> bool {
-        matches!(self.kind, RedisCommandKind::Key | RedisCommandKind::KeyOperation)
+        matches!(
+            self.kind,
+            RedisCommandKind::Key | RedisCommandKind::Refund | RedisCommandKind::KeyOperation
+        )
+    }
+
+    /// Tests the rights of a caller. An operator command has a further test, after its arguments.
+    #[inline]
+    pub(super) fn admit(&self, grant: Grant) -> Result<(), AccessRefusal> {
+        match self.kind {
+            RedisCommandKind::Key | RedisCommandKind::Settlement => grant.require(Right::Check),
+            RedisCommandKind::Refund => grant.require(Right::Refund),
+            // As in Redis, a stranger can only log in or leave.
+            _ if grant.rights != Rights::NONE
+                || ["auth", "hello", "quit", "reset"].contains(&self.name) =>
+            {
+                Ok(())
+            }
+            _ => grant.require(Right::Check),
+        }
     }
 
     pub(super) fn is_operator_only(&self) -> bool {

@@ -3,6 +3,8 @@
 //! This module works on PEM text and does no file I/O. The caller supplies the time and the
 //! cluster's secret. Private keys are generated randomly.
 
+mod access;
+
 use std::fmt;
 use std::ops::Range;
 
@@ -14,6 +16,8 @@ use rcgen::{
     KeyUsagePurpose, PublicKeyData, SanType,
 };
 use time::{Duration, OffsetDateTime};
+
+pub use self::access::{AccessAuthority, CertificateUse};
 
 /// Validity of an authority in days. It is long because a renewal touches every host.
 pub const AUTHORITY_DAYS: u32 = 3_650;
@@ -103,7 +107,7 @@ pub fn new_authority(
     secret: [u8; SECRET_BYTES],
 ) -> Result<CertificateFiles, CertificateError> {
     let key = KeyPair::generate().map_err(signing)?;
-    let params = authority(validity(unix_s, AUTHORITY_DAYS)?);
+    let params = authority(AUTHORITY_NAME, validity(unix_s, AUTHORITY_DAYS)?);
     let certificate = params.self_signed(&key).map_err(signing)?;
     Ok(CertificateFiles { certificate: certificate.pem(), key: key_file(&key, &secret) })
 }
@@ -149,19 +153,7 @@ impl Authority {
         let secret = block(key, SECRET_TAG)
             .and_then(|block| block.contents().try_into().ok())
             .ok_or(CertificateError::Secret)?;
-        // The DER contains these values verbatim. A byte search recognises the one kind of
-        // certificate that `new_authority` creates, and saves the dozen crates of an X.509 parser.
-        let contains =
-            |bytes: &[u8]| certificate.contents().windows(bytes.len()).any(|at| at == bytes);
-        if !contains(&IS_AUTHORITY) || !contains(AUTHORITY_NAME.as_bytes()) {
-            return Err(CertificateError::Certificate);
-        }
-        if !contains(&pair.subject_public_key_info()) {
-            return Err(CertificateError::Pair);
-        }
-        // Any dates will do: issued certificates do not include the issuer's validity.
-        let params = authority(OffsetDateTime::UNIX_EPOCH..OffsetDateTime::UNIX_EPOCH);
-        Ok(Self { issuer: Issuer::new(params, pair), secret })
+        Ok(Self { issuer: issuer(AUTHORITY_NAME, &certificate, pair)?, secret })
     }
 
     /// Issues a certificate for the node `name`, or for [`ANY_NODE`], valid for `days` from the
@@ -220,8 +212,28 @@ impl Authority {
     }
 }
 
-fn authority(validity: Range<OffsetDateTime>) -> CertificateParams {
-    let mut params = named(AUTHORITY_NAME, validity);
+/// Checks that `certificate` is that of the authority `name` with the key `pair`.
+fn issuer(
+    name: &str,
+    certificate: &Pem,
+    pair: KeyPair,
+) -> Result<Issuer<'static, KeyPair>, CertificateError> {
+    // The DER contains these values verbatim. A byte search recognises the one kind of
+    // certificate that `new_authority` creates, and saves the dozen crates of an X.509 parser.
+    let contains = |bytes: &[u8]| certificate.contents().windows(bytes.len()).any(|at| at == bytes);
+    if !contains(&IS_AUTHORITY) || !contains(name.as_bytes()) {
+        return Err(CertificateError::Certificate);
+    }
+    if !contains(&pair.subject_public_key_info()) {
+        return Err(CertificateError::Pair);
+    }
+    // Any dates will do: issued certificates do not include the issuer's validity.
+    let params = authority(name, OffsetDateTime::UNIX_EPOCH..OffsetDateTime::UNIX_EPOCH);
+    Ok(Issuer::new(params, pair))
+}
+
+fn authority(name: &str, validity: Range<OffsetDateTime>) -> CertificateParams {
+    let mut params = named(name, validity);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

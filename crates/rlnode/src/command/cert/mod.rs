@@ -1,5 +1,7 @@
 //! `rlnode cert init`, `issue` and `renew`: the certificates of a cluster and its secret.
 
+mod access;
+
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -27,7 +29,7 @@ const PUBLIC_MODE: u32 = 0o644;
 /// Permissions of a new folder, which will contain the authority's key.
 const FOLDER_MODE: u32 = 0o700;
 
-/// Create the certificates with which the nodes of a cluster authenticate each other
+/// Create the certificates with which the nodes of a cluster and their callers authenticate each other
 #[derive(Debug, Args)]
 pub(crate) struct CertArgs {
     #[command(subcommand)]
@@ -39,6 +41,8 @@ enum CertCommand {
     Init(Init),
     Issue(Issue),
     Renew(Renew),
+    Server(access::Server),
+    Caller(access::Caller),
 }
 
 /// Create a certificate authority and the cluster's secret: `ca.pem` for every node, `ca.key` for
@@ -97,6 +101,8 @@ impl CertArgs {
             CertCommand::Init(init) => init.run(),
             CertCommand::Issue(issue) => issue.run(),
             CertCommand::Renew(renew) => renew.run(),
+            CertCommand::Server(server) => server.run(),
+            CertCommand::Caller(caller) => caller.run(),
         };
         match created {
             Ok(lines) => {

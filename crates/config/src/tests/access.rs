@@ -1,0 +1,69 @@
+//! Callers, TLS, and the notices about open listeners.
+
+use super::*;
+use crate::{Right, Rights};
+
+const SHOP: &str = "[[caller]]\nname = \"shop\"\ntoken_file = \"t\"\n";
+const FILES: &str = "[tls]\ncert = \"c\"\nkey = \"k\"\n";
+
+fn with(tables: &str) -> Config {
+    accepted(&format!("{tables}\n{ONE_LIMIT}"))
+}
+
+#[test]
+fn the_first_caller_closes_the_listeners_unless_the_file_says_otherwise() {
+    assert_eq!(with("").access.anonymous, Rights::OPEN);
+    let access = with(SHOP).access;
+    assert_eq!(
+        [access.anonymous, access.callers[0].rights],
+        [Rights::NONE, Rights::NONE.with(Right::Check)]
+    );
+    let access = with(&format!("{SHOP}[access]\nanonymous = \"read\"")).access;
+    assert_eq!(access.anonymous, Rights::NONE.with(Right::Read));
+}
+
+#[test]
+fn listeners_beyond_loopback_give_a_warning_each() {
+    let listen = "[listen]\nudp = [\"127.0.0.1:1\", \"192.0.2.7:2\"]\nhttp = \"[::]:3\"\n";
+    let [udp, http] = with(listen).warnings.try_into().unwrap();
+    assert!(udp.starts_with("`udp` listens on `192.0.2.7:2`") && !udp.contains("refunds"), "{udp}");
+    assert!(http.starts_with("`http` listens on `[::]:3`") && http.contains("refunds"), "{http}");
+    assert!(http.contains("add a [[caller]]"), "{http}");
+    let closed = with(&format!("{listen}[access]\nanonymous = []\nopen_udp = true"));
+    assert_eq!(closed.warnings, [udp]);
+    let local = with("[listen]\nudp = [\"127.9.9.9:1\", \"[::1]:1\", \"[::ffff:127.0.0.1]:1\"]");
+    assert_eq!(local.warnings, [""; 0]);
+}
+
+#[test]
+fn tokens_need_tls_and_tls_needs_callers_to_avoid_a_warning() {
+    let of = |address: &str, tables: &str| {
+        with(&format!("[listen]\ntcp = \"{address}\"\n{tables}")).warnings.concat()
+    };
+    assert!(of("0.0.0.0:1", SHOP).contains("in clear"));
+    assert!(of("tls://0.0.0.0:1", FILES).contains("answers any client"));
+    assert_eq!(of("tls://0.0.0.0:1", &format!("{FILES}{SHOP}")), "");
+}
+
+#[test]
+fn settings_that_cannot_work_name_their_remedy() {
+    let many: String = (0..1_025).map(|it| SHOP.replace("shop", &it.to_string())).collect();
+    for (tables, remedy) in [
+        ("[listen]\nredis = \"tls://127.0.0.1:1\"", "write [tls]"),
+        ("[listen]\nudp = \"tls://127.0.0.1:1\"", "for `tcp`"),
+        ("[listen]\nhttp = \"https://127.0.0.1:1\"", "`tls://`"),
+        (&format!("{FILES}[listen]\ntcp = [\"[::]:1\", \"tls://[::]:1\"]"), "twice"),
+        (&format!("{SHOP}[listen]\nudp = \"192.0.2.7:2\""), "`open_udp = true`"),
+        ("[tls]\ncert = \"c\"", "lacks `key`"),
+        ("[[caller]]\nname = \"a\"", "`token_file` or `certificate`"),
+        (&format!("{SHOP}certificate = \"shop\""), "`client_ca`"),
+        (&format!("{FILES}client_ca = \"a\"\n{SHOP}certificate = \"CN=shop\""), "DNS name"),
+        (&format!("{SHOP}rights = \"operate\""), "`check`, `refund` or `read`"),
+        (&format!("{SHOP}rights = \"refund\""), "without `check`"),
+        (&SHOP.repeat(2), "rename one"),
+        (&many, "more than 1024"),
+    ] {
+        let (_, message) = only_error(&format!("{tables}\n{ONE_LIMIT}"));
+        assert!(message.contains(remedy), "{message}");
+    }
+}

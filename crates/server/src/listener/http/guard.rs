@@ -1,0 +1,133 @@
+//! Decides whether a request may reach its route.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use config::Right;
+
+use super::problem::ProblemDetails;
+use crate::listener::bearer_tokens;
+use crate::node::Node;
+use crate::node::access::{AccessRefusal, ClientOrigin, Grant, TokenDigest};
+use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::report::Audience;
+
+/// A gateway's token has a header of its own, because `Authorization` belongs to its user.
+const TOKEN: HeaderName = HeaderName::from_static("rlnode-token");
+
+/// The client of a request. Every request that reaches the router has it as an extension.
+#[derive(Clone, Debug)]
+pub(super) struct HttpClient {
+    pub(super) origin: Arc<ClientOrigin>,
+    pub(super) grant: Grant,
+}
+
+impl HttpClient {
+    pub(super) fn new(node: &Node, origin: &Arc<ClientOrigin>, headers: &HeaderMap) -> Self {
+        let grant = node.access().grant(origin, own_tokens(headers).chain(bearer_tokens(headers)));
+        Self { origin: Arc::clone(origin), grant }
+    }
+
+    #[cfg(test)]
+    pub(super) fn operator() -> Extension<Self> {
+        Extension(Self { origin: Arc::new(ClientOrigin::Owner), grant: Grant::OPERATOR })
+    }
+
+    /// Returns the response if the client lacks `right`.
+    pub(super) fn refusal(&self, node: &Node, right: Right) -> Option<Response> {
+        let refusal = self.grant.require(right).err()?;
+        node.report_refusal(ListenerKind::Http, &self.origin, refusal);
+        Some(match refusal {
+            AccessRefusal::NoRight(_) => forbidden(&refusal.to_string()),
+            _ => challenge(&format!("{refusal}; send `Authorization: Bearer TOKEN`")),
+        })
+    }
+
+    pub(super) fn audience(&self) -> Audience {
+        if self.grant.rights.has(Right::Operate) { Audience::Operator } else { Audience::Public }
+    }
+}
+
+/// The right that any request for `path` needs. Refunds and operator commands need a further one.
+pub(super) fn right_for(path: &str) -> Option<Right> {
+    match path {
+        "/" | "/livez" | "/readyz" | "/voterz" | "/v1/openapi.json" => None,
+        "/v1/status" | "/v1/fleet" | "/v1/why" | "/metrics" => Some(Right::Read),
+        _ => Some(Right::Check),
+    }
+}
+
+/// Returns the response if a gateway may not use `/v1/auth`. It is never 403, which gateways take
+/// for a denial.
+pub(super) fn gateway_refusal(
+    node: &Node,
+    origin: &ClientOrigin,
+    headers: &HeaderMap,
+) -> Option<Response> {
+    let access = node.access();
+    if access.anonymous().has(Right::Check) {
+        return None;
+    }
+    let refusal = access.grant(origin, own_tokens(headers)).require(Right::Check).err()?;
+    node.report_refusal(ListenerKind::Http, origin, refusal);
+    Some(challenge(&format!("{refusal}; a gateway sends `Rlnode-Token: TOKEN`")))
+}
+
+fn own_tokens(headers: &HeaderMap) -> impl Iterator<Item = TokenDigest> {
+    headers.get_all(TOKEN).into_iter().map(|it| TokenDigest::of(it.as_bytes()))
+}
+
+/// Admits the node's user and root on the unix socket, and any client with the admin token.
+pub(super) async fn require_operator(
+    State(node): State<Arc<Node>>,
+    Extension(client): Extension<HttpClient>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if client.audience() == Audience::Operator {
+        return next.run(request).await;
+    }
+    node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
+    if node.has_admin_token() {
+        return challenge("operator commands need the admin token: `Authorization: Bearer TOKEN`");
+    }
+    forbidden(
+        "operator commands are restricted to the node's user and root at its unix socket; \
+         `[admin]` with a `token_file` also admits clients that send the token",
+    )
+}
+
+/// Returns the response if a page of another site has made a browser send this write.
+pub(super) fn cross_site_refusal(node: &Node, headers: &HeaderMap) -> Option<Response> {
+    let text = |name| headers.get(name).and_then(|it| it.to_str().ok());
+    let is_cross_site = match (text("sec-fetch-site"), text("origin")) {
+        (Some(site), _) => site == "cross-site",
+        (None, None) => false,
+        // Browsers send only `Origin` to another host without TLS. They ask first before they send
+        // JSON to another site, and the node never agrees.
+        (None, Some(origin)) => {
+            let is_json = text("content-type").is_some_and(|it| it.starts_with("application/json"));
+            let own = text("host").and_then(|it| it.parse::<Authority>().ok());
+            let is_own = |it: Uri| own.is_some_and(|own| it.host() == Some(own.host()));
+            !is_json && !origin.parse().is_ok_and(is_own)
+        }
+    };
+    is_cross_site.then(|| {
+        node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
+        forbidden("a page of another site may not write here; send the request from a server")
+    })
+}
+
+fn challenge(detail: &str) -> Response {
+    let problem = ProblemDetails::new(StatusCode::UNAUTHORIZED, detail);
+    ([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response()
+}
+
+fn forbidden(detail: &str) -> Response {
+    ProblemDetails::new(StatusCode::FORBIDDEN, detail).into_response()
+}

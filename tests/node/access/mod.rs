@@ -1,0 +1,77 @@
+//! TLS, callers and their rights.
+
+mod browsers;
+mod handshakes;
+pub(crate) mod manual;
+mod rotation;
+mod table;
+
+use std::io::Write;
+use std::os::unix::net::UnixStream;
+
+use testkit::client::read_frame;
+use testkit::tls::{TLS_TABLE, TestAuthority, tunnel, write_private};
+use testkit::{Config, Fixture, HttpConnection, Node};
+
+const LISTEN: &str = r#"
+tcp = "tls://127.0.0.1:0"
+http = ["127.0.0.1:0", "tls://127.0.0.1:0"]
+redis = ["127.0.0.1:0", "tls://127.0.0.1:0"]
+envoy = "tls://127.0.0.1:0"
+"#;
+
+const CALLERS: &str = r#"
+[[caller]]
+name = "shop"
+token_file = "shop"
+certificate = "Shop.example"
+
+[[caller]]
+name = "billing"
+token_file = "billing"
+rights = ["check", "refund"]
+
+[[caller]]
+name = "monitor"
+token_file = "monitor"
+rights = ["read"]
+"#;
+
+/// All tokens begin with this.
+const SECRET: &str = "0123456789abcdef";
+
+fn token(owner: &str) -> String {
+    format!("{SECRET}{owner}")
+}
+
+/// Starts a node with every listener, an admin token and `tables`. It logs all that it can.
+fn start(tables: &str) -> (Node, TestAuthority) {
+    let rest = "[admin]\ntoken_file = \"admin\"\n[[limit]]\nname = \"a\"\nrate = \"100000/h\"";
+    let fixture =
+        Fixture::new(&Config::new(&format!("{TLS_TABLE}{tables}\n{rest}")).listen(LISTEN));
+    let authority = TestAuthority::install(fixture.folder());
+    authority.issue_caller("shop", "shop.example");
+    authority.issue_caller("stranger", "stranger.example");
+    for owner in ["admin", "shop", "billing", "monitor"] {
+        write_private(&fixture.folder().join(owner), &token(owner));
+    }
+    let mut command = fixture.command();
+    command.env("RLNODE_LOG", "trace");
+    (Node::spawn(fixture, command), authority)
+}
+
+fn connect(node: &Node, listener: &str, certificate: Option<&str>) -> UnixStream {
+    tunnel(node.tls_address(listener), node.fixture().folder(), certificate).0
+}
+
+fn https(node: &Node, certificate: Option<&str>) -> HttpConnection {
+    HttpConnection::over(connect(node, "http", certificate)).expect("a connection")
+}
+
+/// Sends a hello. Returns the code of the error frame, if there is one.
+fn greet(stream: &mut UnixStream, token: &str) -> Option<u8> {
+    let mut hello = Vec::new();
+    wire::write_hello(&mut hello, 1, token.as_bytes());
+    stream.write_all(&hello).expect("it is sent");
+    read_frame(stream).expect("an answer").get(wire::HEADER_BYTES).copied()
+}
