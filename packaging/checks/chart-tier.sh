@@ -75,7 +75,7 @@ claim "after the next rollout, the pods have only the service's ports with TLS, 
 template --values manual.yaml "${tier[@]}" | apply
 roll 103
 probe 105 liveness
-in_pod 105 validate /etc/rlnode/cluster.toml >>validate.log
+in_pod 105 validate /etc/rlnode/cluster.toml &>>validate.log
 jq '.[] | select(.metadata.name == "rlnode-tier").spec.ports[].port' all.json | sort >ports
 ip netns exec pod-105 ss -Hltn | grep -oP '0\.0\.0\.0:\K\d+' | sort | diff ports -
 while read -r port; do
@@ -113,7 +113,7 @@ for values in listeners.udp=true,access.openUdp=true,exact.voters=3,exact.storag
     template --values manual.yaml --set "$values" | to_json >other.json
     while read -r file; do
         jq -r . <<<"$file" >pod-105/var/lib/rlnode/other.toml
-        RLNODE_NODE=192.0.2.105 in_pod 105 validate /var/lib/rlnode/other.toml >>validate.log
+        RLNODE_NODE=192.0.2.105 in_pod 105 validate /var/lib/rlnode/other.toml &>>validate.log
     done < <(jq '.[].data["cluster.toml"] // empty' other.json)
 done
 stop_pods 105 106

@@ -122,6 +122,7 @@ while read -r values message; do prints "$message" template --set "$values"; don
 callers.a.rights={check} has no credential
 callers.a.token.name=a,callers.a.rights={write} rights
 callers.a.certificate=a set tls.clientCa.name
+callers.a.certificate=a.crt,tls.secret=a,tls.clientCa.name=a callers.a.certificate
 tls.clientCa.name=a set tls.secret
 tls.secret=rlnode-tls another authority
 callers.a.token.name=a,listeners.udp=true access.openUdp

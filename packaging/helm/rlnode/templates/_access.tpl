@@ -65,8 +65,8 @@ token_file = "/etc/rlnode-access/caller-{{ $name }}.token"
 {{- with $caller.certificate }}
 certificate = {{ quote . }}
 {{- end }}
-{{- with $caller.rights }}
-rights = {{ toJson . }}
+{{- if kindIs "slice" $caller.rights }}
+rights = {{ toJson $caller.rights }}
 {{- end }}
 {{- end }}
 {{- if or (include "rlnode.callers" .) (kindIs "slice" (.Values.access).anonymous) }}
