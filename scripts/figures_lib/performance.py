@@ -28,6 +28,12 @@ THROUGHPUT = (
     "rlbench load --listener udp --batch 64 --window 8 --redis --preload --pin 0:1"
     " --duration 1s --warmup 100ms"
 )
+TIER = (
+    "rlbench load --member --keys 100000 --preload --redis --redis-server valkey-server"
+    " --batch 1,64 --pin 0:0 --duration 400ms --warmup 200ms"
+)
+TIER_TLS = f"{TIER} --listener tcp,redis,auth,http --tls"
+TIER_PLAIN = f"{TIER} --listener tcp"
 MEMORY = "rlbench memory --keys 1000000"
 GROWTH = "rlbench growth --from 1000000 --to 4000000 --pin 0"
 FLOOD = "rlbench flood --keys 20000000 --memory-mib 256"
@@ -85,6 +91,16 @@ SECTIONS = [
         """The client has its own CPU, and keeps eight UDP frames or Redis pipelines of
         64 checks in flight. Figures are medians of five runs.""",
         [THROUGHPUT],
+    ),
+    Section(
+        "TLS",
+        """A member of three and a standalone node take turns with Valkey, which is the
+        server `redis` and runs the token bucket script. All use TLS 1.3 and a token, and
+        the listener `tcp` carries frames. The goal is at most half of Valkey's CPU time
+        per check. The client shares the server's CPU, so the latency of a request includes
+        the encryption on both sides. The second command measures frames without TLS.
+        [bench/README.md](../../bench/README.md#tls) has the method.""",
+        [TIER_TLS, TIER_PLAIN],
     ),
     Section(
         "Memory",

@@ -168,7 +168,7 @@ const CONFINED: [(&str, &[&str]); 12] = [
     ("quinn", &["rlnode-member"]),
     // Only `rlnode import` reads YAML; the server does not.
     ("saphyr", &["rlnode-lab"]),
-    ("rustls", &["rlnode-client", "rlnode-member", "rlnode-server"]),
+    ("rustls", &["rlnode-client", "rlnode-member", "rlnode-bench", "rlnode-server", "rlnode"]),
 ];
 
 /// The fuzz targets form a separate workspace because `fuzz_target!` needs `unsafe`.
@@ -413,11 +413,11 @@ fn finds_a_runtime_in_a_core_crate() {
     let wire = "[package]\nname = 'rlnode-wire'\n[dependencies]\ntokio-util = '1'\ntokyo = '1'";
     let limiter = "[package]\nname = 'rlnode-limiter'\n[dependencies]\n\
                    rt = { package = 'tokio', version = '1' }";
-    let daemon = "[package]\nname = 'rlnode'\n[dependencies]\ntokio = '1'\nrustls = '1'";
+    let daemon = "[package]\nname = 'rlnode'\n[dependencies]\ntokio = '1'\nquinn = '1'";
     assert_finds(
         runtimes_stay_at_the_edge,
         &[("Cargo.toml", daemon), ("a/Cargo.toml", limiter), ("b/Cargo.toml", wire)],
-        &["imports `rustls`", "imports `tokio`", "imports `tokio-util`"],
+        &["imports `quinn`", "imports `tokio`", "imports `tokio-util`"],
     );
 }
 

@@ -21,6 +21,7 @@ pub(crate) use self::echo::EchoOptions;
 pub(crate) use self::node::{GivenNode, NodeConfig};
 pub(crate) use self::pair::{NodePair, wait_for_hold};
 pub(crate) use self::preload::{PreloadMemory, per_key, preload, preload_from};
+pub(crate) use self::redis::RedisConfig;
 use crate::procfs::{self, ProcessActivity};
 use crate::traffic::LoadTarget;
 
@@ -64,6 +65,8 @@ pub(crate) enum LoadListener {
     Unix,
     /// Frames over a unix seqpacket socket.
     Seqpacket,
+    /// Frames over TCP.
+    Tcp,
     /// `POST /v1/check` over TCP.
     Http,
     /// The same over a unix socket.
@@ -85,6 +88,7 @@ impl LoadListener {
             Self::Udp => "udp",
             Self::Unix => "unix",
             Self::Seqpacket => "seqpacket",
+            Self::Tcp => "tcp",
             Self::Http => "http",
             Self::HttpUnix => "http-unix",
             Self::Auth => "auth",
@@ -95,6 +99,11 @@ impl LoadListener {
     /// The name of the comparable Redis socket: TCP if this listener uses the network stack.
     pub(crate) fn redis_socket(self) -> &'static str {
         if self.is_unix() { "unix" } else { "tcp" }
+    }
+
+    /// Whether the listener is on TCP, and so can serve TLS.
+    pub(crate) fn is_tcp(self) -> bool {
+        !self.is_unix() && self != Self::Udp
     }
 
     fn is_unix(self) -> bool {

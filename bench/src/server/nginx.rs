@@ -48,7 +48,7 @@ fn start_limiter(
     let (process, version) = spawn(program, &folder, cpus, &http)?;
     let address = ServerAddress::Tcp(tcp);
     process.wait_until(|| address.connect(REPLY_TIMEOUT).is_ok())?;
-    let target = LoadTarget { address, codec: Codec::Get(PageCodec::auth(false)) };
+    let target = LoadTarget { address, codec: Codec::Get(PageCodec::auth(false, None)) };
     let server = SingleServer { process, listener: LoadListener::Auth, target, _folder: folder };
     let version = version.trim_start_matches("nginx/").into();
     Ok(Server { name: "nginx", version, kind: ServerKind::Single(server) })

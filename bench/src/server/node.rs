@@ -8,7 +8,7 @@ use std::time::Duration;
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::keys::Keys;
-use bench::local::{LocalNode, NodeSpec, OptionalListener, PROGRAM};
+use bench::local::{CALLER_TOKEN, LocalNode, NodeSpec, OptionalListener, PROGRAM};
 use bench::pin::{CpuList, Pins};
 use rustix::process::Pid;
 
@@ -49,21 +49,27 @@ impl LoadListener {
     /// The address and protocol of this listener of `node`.
     pub(crate) fn of(self, node: &LocalNode) -> LoadTarget {
         let (listeners, unix) = (&node.listeners, &node.listeners.unix);
-        let http = |address| LoadTarget { address, codec: Codec::Http };
+        let tcp = |address| ServerAddress::over_tcp(address, node.authority.as_deref());
+        let (http_port, token) = match node.authority {
+            Some(_) => (listeners.https, Some(CALLER_TOKEN)),
+            None => (listeners.http, None),
+        };
+        let http = |address| LoadTarget { address, codec: Codec::Http { token } };
         match self {
             Self::Udp => LoadTarget::frames(ServerAddress::Udp(listeners.udp)),
             Self::Unix => LoadTarget::frames(ServerAddress::Unix(unix.clone())),
             Self::Seqpacket => {
                 LoadTarget::frames(ServerAddress::Seqpacket(unix.with_extension("seq")))
             }
-            Self::Http => http(ServerAddress::Tcp(listeners.http)),
+            Self::Tcp => LoadTarget::frames(tcp(listeners.tcp)),
+            Self::Http => http(tcp(http_port)),
             Self::HttpUnix => http(ServerAddress::Unix(unix.with_extension("http"))),
             Self::Auth => LoadTarget {
-                address: ServerAddress::Tcp(listeners.http),
-                codec: Codec::Get(PageCodec::auth(true)),
+                address: tcp(http_port),
+                codec: Codec::Get(PageCodec::auth(true, token)),
             },
             Self::Redis => LoadTarget {
-                address: ServerAddress::Tcp(listeners.redis),
+                address: tcp(listeners.redis),
                 codec: Codec::Command(RedisCommand::Check),
             },
         }
@@ -136,7 +142,7 @@ impl GivenNode {
         let address = self.address.clone();
         match self.listener {
             LoadListener::Http | LoadListener::HttpUnix => {
-                LoadTarget { address, codec: Codec::Http }
+                LoadTarget { address, codec: Codec::Http { token: None } }
             }
             _ => LoadTarget::frames(address),
         }

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use bench::error::BenchError;
 use bench::generator::ServerAddress;
+use bench::local::CALLER_TOKEN;
+use bench::local::certificates::issue_for_listeners;
 use bench::pin::CpuList;
 use bench::process::{Folder, Process, free_tcp_port};
 
 use super::{LoadLimit, LoadListener, Server, ServerKind, SingleServer};
-use crate::traffic::LoadTarget;
 use crate::traffic::codec::resp::{Reply, read_reply, write_command};
 use crate::traffic::codec::{BucketScript, Codec, RedisCommand};
+use crate::traffic::{LoadTarget, REDIS_USER};
 
 const TOKEN_BUCKET: &str = include_str!("token_bucket.lua");
 const THREE_LIMITS: &str = include_str!("three_limits/redis.lua");
@@ -26,11 +28,29 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply to such a command.
 const REPLY_BYTES_MAX: usize = 4096;
 
+/// How to start Redis.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RedisConfig<'c> {
+    /// Its path, or a name in `PATH`.
+    pub(crate) program: &'c Path,
+    /// Its CPUs, if pinned.
+    pub(crate) cpus: Option<&'c CpuList>,
+    /// Whether its TCP port serves TLS.
+    pub(crate) has_tls: bool,
+}
+
+impl<'c> RedisConfig<'c> {
+    /// Runs `program` on any CPU, without TLS.
+    pub(crate) fn plain(program: &'c Path) -> Self {
+        Self { program, cpus: None, has_tls: false }
+    }
+}
+
 /// A running Redis, its sockets, and the command of a check.
 #[derive(Debug)]
 pub(super) struct RedisServer {
     pub(super) process: Process,
-    tcp: SocketAddr,
+    tcp: ServerAddress,
     unix: PathBuf,
     codec: Codec,
     version: String,
@@ -39,11 +59,8 @@ pub(super) struct RedisServer {
 
 impl RedisServer {
     pub(super) fn target(&self, is_unix: bool) -> LoadTarget {
-        let address = if is_unix {
-            ServerAddress::Unix(self.unix.clone())
-        } else {
-            ServerAddress::Tcp(self.tcp)
-        };
+        let address =
+            if is_unix { ServerAddress::Unix(self.unix.clone()) } else { self.tcp.clone() };
         LoadTarget { address, codec: self.codec.clone() }
     }
 
@@ -62,16 +79,15 @@ impl RedisServer {
 }
 
 impl Server {
-    /// Starts `program` on `cpus` and loads the script into it.
+    /// Starts Redis and loads the script into it.
     ///
     /// # Errors
     /// Fails if it is not installed or does not start.
     pub(crate) fn start_redis(
-        program: &Path,
-        cpus: Option<&CpuList>,
+        config: RedisConfig<'_>,
         limit: LoadLimit,
     ) -> Result<Self, BenchError> {
-        Self::start_redis_with(program, cpus, |digest| {
+        Self::start_redis_with(config, |digest| {
             BucketScript::new(digest, limit.period_ms, limit.burst)
         })
     }
@@ -81,11 +97,10 @@ impl Server {
     /// # Errors
     /// Fails if Redis is not installed or does not start.
     pub(crate) fn start_redis_with(
-        program: &Path,
-        cpus: Option<&CpuList>,
+        config: RedisConfig<'_>,
         bucket: impl FnOnce(&str) -> BucketScript,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(program, cpus, IN_MEMORY)?
+        Self::spawn_redis(config, IN_MEMORY)?
             .with_script(TOKEN_BUCKET, |digest| Codec::Redis(bucket(digest)))
     }
 
@@ -97,9 +112,10 @@ impl Server {
         program: &Path,
         limit: LoadLimit,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(program, None, DURABLE)?.with_script(TOKEN_BUCKET, |digest| {
-            Codec::Redis(BucketScript::new(digest, limit.period_ms, limit.burst))
-        })
+        Self::spawn_redis(RedisConfig::plain(program), DURABLE)?
+            .with_script(TOKEN_BUCKET, |digest| {
+                Codec::Redis(BucketScript::new(digest, limit.period_ms, limit.burst))
+            })
     }
 
     /// Like [`Server::start_redis`], with a script for [`super::THREE_LIMITS`].
@@ -107,10 +123,9 @@ impl Server {
     /// # Errors
     /// Fails if it is not installed or does not start.
     pub(crate) fn start_redis_with_three_limits(
-        program: &Path,
-        cpus: Option<&CpuList>,
+        config: RedisConfig<'_>,
     ) -> Result<Self, BenchError> {
-        Self::spawn_redis(program, cpus, IN_MEMORY)?.with_script(THREE_LIMITS, |digest| {
+        Self::spawn_redis(config, IN_MEMORY)?.with_script(THREE_LIMITS, |digest| {
             Codec::Command(RedisCommand::ThreeLimits(digest.into()))
         })
     }
@@ -119,8 +134,8 @@ impl Server {
     ///
     /// # Errors
     /// Fails if it is not installed or does not start.
-    pub(crate) fn start_incr(program: &Path, cpus: Option<&CpuList>) -> Result<Self, BenchError> {
-        let redis = Self::spawn_redis(program, cpus, IN_MEMORY)?;
+    pub(crate) fn start_incr(config: RedisConfig<'_>) -> Result<Self, BenchError> {
+        let redis = Self::spawn_redis(config, IN_MEMORY)?;
         let target = redis.target(false);
         let RedisServer { process, version, folder, .. } = redis;
         let server =
@@ -130,10 +145,10 @@ impl Server {
 
     /// Starts a Redis without a script, whose check is `INCR`.
     fn spawn_redis(
-        program: &Path,
-        cpus: Option<&CpuList>,
+        config: RedisConfig<'_>,
         persistence: &[&str],
     ) -> Result<RedisServer, BenchError> {
+        let RedisConfig { program, cpus, has_tls } = config;
         // The child has another working directory, so a path must be absolute. A bare name is
         // looked up in `PATH`.
         let absolute = program.components().count() > 1;
@@ -145,16 +160,29 @@ impl Server {
         let unix = folder.path().join("redis.sock");
         let mut command = Command::new(&program);
         command
-            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
+            .args(["--bind", "127.0.0.1"])
             .arg("--unixsocket")
             .arg(&unix)
             .args(["--save", "", "--daemonize", "no"])
             .args(persistence)
             .arg("--dir")
             .arg(folder.path());
+        let tls = has_tls.then(|| issue_for_listeners(&folder, "redis")).transpose()?;
+        match &tls {
+            None => command.args(["--port", &port.to_string()]),
+            Some(files) => command
+                .args(["--port", "0", "--tls-port", &port.to_string()])
+                .args(["--tls-auth-clients", "no"])
+                .arg("--tls-cert-file")
+                .arg(&files.cert)
+                .arg("--tls-key-file")
+                .arg(&files.key)
+                .args(["--user", REDIS_USER, "on", &format!(">{CALLER_TOKEN}"), "~*", "+@all"]),
+        };
         let process = Process::start("redis", &mut command, &folder, cpus)?;
         process.wait_until(|| call(&unix, &[b"PING"]).is_ok_and(|reply| reply == b"PONG"))?;
-        let tcp = SocketAddr::from(([127, 0, 0, 1], port));
+        let authority = tls.as_ref().map(|files| files.ca.as_path());
+        let tcp = ServerAddress::over_tcp(SocketAddr::from(([127, 0, 0, 1], port)), authority);
         let codec = Codec::Command(RedisCommand::Incr);
         Ok(RedisServer { process, tcp, unix, codec, version, folder })
     }

@@ -11,6 +11,7 @@ use bench::keys::Keys;
 
 use super::LoadTarget;
 use super::codec::Codec;
+use super::greeting::Greeting;
 use super::pace::Pace;
 use super::tally::LoadTally;
 
@@ -68,7 +69,10 @@ impl SteadyClient {
     /// Fails if the server does not accept them.
     pub(crate) fn open(target: &LoadTarget, shape: Shape, keys: Keys) -> Result<Self, BenchError> {
         let addresses = std::iter::repeat_n(&target.address, shape.connections);
-        let generator = Generator::open(addresses, Outages::Fail)?;
+        let mut generator = Generator::open(addresses, Outages::Fail)?;
+        if let Some(greeting) = Greeting::of(target) {
+            greeting.exchange(&mut generator, shape.connections)?;
+        }
         Ok(Self { generator, codec: target.codec.clone(), shape, keys })
     }
 

@@ -77,6 +77,20 @@ fn measures_a_member_beside_an_echo_server_and_another_build() {
     }
 }
 
+/// The large batches span several TLS records in both directions.
+#[test]
+fn every_listener_on_tcp_decides_with_and_without_tls() {
+    let load = "load --listener tcp,http,auth,redis --batch 1,64 --connections 2 --window 8 \
+                --keys 100 --runs 1 --duration 100ms --warmup 0s";
+    for report in [report_of(load), report_of(&format!("{load} --tls"))] {
+        for cell in report["cells"].as_array().expect("a list") {
+            let node = &cell["medians"][0];
+            assert!(node["checks_per_s"].as_f64() > Some(0.0), "{cell:#}");
+            assert!(node["errors"] == 0.0 && node["denied"] == 0.0, "{cell:#}");
+        }
+    }
+}
+
 /// The node denies a check that lacks its address.
 #[test]
 fn every_protocol_meets_three_limits() {

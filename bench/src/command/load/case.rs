@@ -35,6 +35,7 @@ pub(crate) struct LoadCase {
 ///
 /// # Errors
 /// Fails if there are fewer connections than threads, or a server to compare with would get no case.
+/// Also fails if a listener cannot serve the TLS that `options` ask for.
 pub(super) fn plan(
     options: &LoadOptions,
     pins: Option<&Pins>,
@@ -51,6 +52,11 @@ pub(super) fn plan(
         None if options.matrix || options.listener.is_empty() => LoadListener::DEFAULT.to_vec(),
         None => options.listener.clone(),
     };
+    if let Some(plain) = listeners.iter().find(|it| options.tls && !it.is_tcp()) {
+        return Err(BenchError::new(format!(
+            "`{plain}` cannot serve TLS; remove it from --listener"
+        )));
+    }
     for (flag, is_given, served) in [
         ("--echo", options.echo, FRAMES.as_slice()),
         ("--nginx", options.nginx.is_some(), &[LoadListener::Auth]),
@@ -113,6 +119,13 @@ mod tests {
             let error = planned(&format!("{all} {listeners}")).unwrap_err().to_string();
             assert!(error.contains(flag), "{error}");
         }
+    }
+
+    #[test]
+    fn tls_needs_listeners_on_tcp() {
+        assert!(planned("--tls --listener tcp,http,auth,redis").is_ok());
+        let error = planned("--tls --listener tcp,udp").unwrap_err().to_string();
+        assert!(error.contains("`udp`"), "{error}");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use rustix::process::Pid;
 use self::report::{CaseReport, LoadFigures, LoadReport, MeasuredServer, ResidentMemory};
 use crate::procfs;
 use crate::server::{
-    DEFAULT_MEMORY_MIB, LoadListener, NodeConfig, PreloadMemory, Server, THREE_LIMITS,
+    DEFAULT_MEMORY_MIB, LoadListener, NodeConfig, PreloadMemory, RedisConfig, Server, THREE_LIMITS,
     preload_from, turns,
 };
 pub(crate) use options::LoadOptions;
@@ -71,8 +71,8 @@ pub(crate) fn run(options: &LoadOptions) -> Result<LoadReport, BenchError> {
 fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Server>, BenchError> {
     let (cpus, limit) = (pins.map(|pins| &pins.server), options.limit());
     let program = options.rlnode.as_deref();
-    let redis = options.listener.contains(&LoadListener::Redis).then_some(OptionalListener::Redis);
-    let optional = redis.as_slice();
+    let redis = RedisConfig { program: &options.redis_server, cpus, has_tls: options.tls };
+    let optional = &optional_listeners(options);
     let tables = if options.three_limits { THREE_LIMITS.into() } else { limit.to_toml() };
     let config = NodeConfig { program, cpus, memory_mib: DEFAULT_MEMORY_MIB, optional, tables };
     let start = if options.member { Server::start_member } else { Server::start_node };
@@ -81,9 +81,9 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
         None => start(&config)?,
     }];
     if options.redis && options.three_limits {
-        servers.push(Server::start_redis_with_three_limits(&options.redis_server, cpus)?);
+        servers.push(Server::start_redis_with_three_limits(redis)?);
     } else if options.redis {
-        servers.push(Server::start_redis(&options.redis_server, cpus, limit)?);
+        servers.push(Server::start_redis(redis, limit)?);
     }
     if options.echo {
         servers.push(Server::start_echo(cpus)?);
@@ -92,7 +92,7 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
         servers.push(Server::start_nginx(nginx.as_deref(), cpus, options.keys)?);
     }
     if options.incr {
-        servers.push(Server::start_incr(&options.redis_server, cpus)?);
+        servers.push(Server::start_incr(redis)?);
     }
     if options.member {
         servers.push(Server::start_node(&config)?.named("standalone"));
@@ -105,6 +105,15 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
         servers.push(start(&NodeConfig { program: Some(before), ..config })?.named("before"));
     }
     Ok(servers)
+}
+
+fn optional_listeners(options: &LoadOptions) -> Vec<OptionalListener> {
+    let wanted = [
+        options.listener.contains(&LoadListener::Redis).then_some(OptionalListener::Redis),
+        options.listener.contains(&LoadListener::Tcp).then_some(OptionalListener::Tcp),
+        options.tls.then_some(OptionalListener::Tls),
+    ];
+    wanted.into_iter().flatten().collect()
 }
 
 /// Creates every key on every server, if requested, and returns each server's memory growth.

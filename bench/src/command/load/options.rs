@@ -23,9 +23,12 @@ const ZIPF_MAX: f64 = 5.0;
 /// Options of `rlbench load`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
-    /// Listeners to measure [default: all but auth and redis, or that of --addr]
+    /// Listeners to measure [default: all but tcp, auth and redis, or that of --addr]
     #[arg(long, alias = "door", value_delimiter = ',', value_name = "LISTENER,...")]
     pub(crate) listener: Vec<LoadListener>,
+    /// Use TLS and a token for the node and Redis; only for the listeners tcp, http, auth and redis
+    #[arg(long, requires = "listener", conflicts_with_all = ["addr", "matrix", "nginx"])]
+    pub(crate) tls: bool,
     /// Checks per frame, or commands per Redis pipeline: 1 to 64
     #[arg(long, value_delimiter = ',', default_value = "1", value_name = "N,...",
           value_parser = clap::value_parser!(u64).range(1..=BATCH_MAX))]
@@ -186,7 +189,7 @@ mod tests {
         assert_eq!(options.listener, [LoadListener::Udp, LoadListener::HttpUnix]);
         assert_eq!(options.batch, [1, 16, 64]);
         assert!(load("--batch 1,65").is_err());
-        assert!(load("--listener tcp").is_err());
+        assert!(load("--listener sctp").is_err());
     }
 
     #[test]
@@ -209,6 +212,8 @@ mod tests {
             "--settle 1s --denied",
             "--nginx",
             "--idle-peers",
+            "--tls",
+            "--tls --addr http://127.0.0.1:1",
         ] {
             assert!(load(arguments).is_err(), "{arguments}");
         }

@@ -12,7 +12,7 @@ use bench::process::{Folder, Process, free_udp_port, ports};
 use super::fleet::{CounterSnapshot, NodesConfig, OvershootNodes, ReplicationCounters, loopback};
 use super::options::{Comparator, OvershootOptions};
 use super::schedule::WorkloadSpec;
-use crate::server::{LoadListener, Server};
+use crate::server::{LoadListener, RedisConfig, Server};
 use crate::traffic::LoadTarget;
 use crate::traffic::codec::BucketScript;
 
@@ -81,7 +81,8 @@ impl Contender {
             Comparator::Redis => {
                 let script =
                     |digest: &str| BucketScript::per_second(digest, limit.per_s, limit.burst);
-                let server = Server::start_redis_with(&options.redis_server, None, script)?;
+                let server =
+                    Server::start_redis_with(RedisConfig::plain(&options.redis_server), script)?;
                 Ok(Self::Redis(Box::new(server), spec.members))
             }
             Comparator::Rateguard => {

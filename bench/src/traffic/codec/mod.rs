@@ -32,7 +32,10 @@ pub(crate) enum Codec {
     /// A request frame that comes back unchanged. Its checks count as allowed.
     Echo,
     /// `POST /v1/check` of rlnode.
-    Http,
+    Http {
+        /// The bearer token of each request.
+        token: Option<&'static str>,
+    },
     /// One pipelined `GET` per check, sent to a gateway or to `/v1/auth`.
     Get(PageCodec),
     /// A token bucket in Redis, one `EVALSHA` for each check, pipelined.
@@ -103,7 +106,7 @@ impl Codec {
             Self::Frame { is_padded } => frame::encode(out, id, keys, checks, *is_padded, None),
             Self::PatientFrame => frame::encode(out, id, keys, checks, false, Some(1_000_000)),
             Self::Echo => frame::encode(out, id, keys, checks, false, None),
-            Self::Http => http::encode(out, keys, checks),
+            Self::Http { token } => http::encode(out, keys, checks, *token),
             Self::Get(page) => page.encode(out, keys, checks),
             Self::Redis(bucket) => bucket.encode(out, keys, checks, now_ms),
             Self::Command(command) => command.encode(out, keys, checks, now_ms),
@@ -127,7 +130,7 @@ impl Codec {
                 frame::read(bytes, checks).map_err(CodecError::Frame)
             }
             Self::Echo => frame::read_echo(bytes, checks).map_err(CodecError::Frame),
-            Self::Http => http::read(bytes, checks).map_err(CodecError::Http),
+            Self::Http { .. } => http::read(bytes, checks).map_err(CodecError::Http),
             Self::Get(page) => page.read(bytes, checks).map_err(CodecError::Http),
             Self::Command(RedisCommand::Incr) => {
                 redis::read_incr(bytes, checks).map_err(CodecError::Resp)

@@ -10,6 +10,7 @@ use rustix::net::{RecvFlags, SendFlags, recv, send};
 
 use super::Load;
 use super::socket::ServerAddress;
+use super::tls::TlsSession;
 use crate::clock;
 use crate::convert::to_ns;
 use crate::error::BenchError;
@@ -70,6 +71,7 @@ impl Pending {
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: OwnedFd,
+    tls: Option<Box<TlsSession>>,
     address: ServerAddress,
     tolerates_outages: bool,
     next_id: u64,
@@ -82,8 +84,17 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn open(address: &ServerAddress, outages: Outages) -> Result<Self, BenchError> {
+        let socket = address.connect(REPLY_TIMEOUT)?;
+        let failed = |error| BenchError::because(format!("no handshake with `{address}`"), error);
+        let tls = match address {
+            ServerAddress::Tls(_, authority) => {
+                Some(Box::new(TlsSession::open(&socket, authority).map_err(failed)?))
+            }
+            _ => None,
+        };
         Ok(Self {
-            socket: address.connect(REPLY_TIMEOUT)?,
+            socket,
+            tls,
             address: address.clone(),
             tolerates_outages: outages == Outages::Tolerate && address.loses_messages(),
             next_id: 1,
@@ -120,7 +131,7 @@ impl Connection {
         debug_assert!(self.has_room(usize::MAX), "the load asks for room first");
         let id = self.next_id;
         self.next_id += 1;
-        write(id, &mut self.outbox)?;
+        write(id, self.tls.as_mut().map_or(&mut self.outbox, |tls| &mut tls.requests))?;
         let sent_ns = clock::now_ns();
         self.pending.requests.push_back(SentRequest { id, tag, sent_ns });
         if self.address.keeps_messages() {
@@ -131,6 +142,9 @@ impl Connection {
 
     /// Sends as much output as the socket accepts.
     pub(super) fn flush(&mut self) -> Result<(), BenchError> {
+        if let Some(tls) = &mut self.tls {
+            tls.encrypt(&mut self.outbox).map_err(|error| self.failed("cannot encrypt", error))?;
+        }
         while !self.outbox.is_empty() {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(sent) => drop(self.outbox.drain(..sent)),
@@ -161,16 +175,21 @@ impl Connection {
 
     /// Receives once, and returns whether there was input.
     fn receive(&mut self, flags: RecvFlags, load: &mut impl Load) -> Result<bool, BenchError> {
-        match recv(&self.socket, &mut self.inbox[self.inbox_len..], flags) {
+        let room = &mut self.inbox[self.inbox_len..];
+        let buffer = self.tls.as_mut().map_or(&mut *room, |tls| &mut tls.records);
+        let length = match recv(&self.socket, buffer, flags) {
             Ok((0, _)) if !self.tolerates_outages => {
                 return Err(self.failed("connection failed", "the server closed the connection"));
             }
-            Ok((received, _)) => self.inbox_len += received,
+            Ok((received, _)) => {
+                self.tls.as_mut().map_or(Ok(received), |tls| tls.decrypt(received, room))
+            }
             // No data is ready, or a blocking receive has timed out.
             Err(Errno::AGAIN | Errno::INTR) => return Ok(false),
             Err(Errno::CONNREFUSED) if self.tolerates_outages => return Ok(false),
             Err(error) => return Err(self.failed("cannot receive", error)),
-        }
+        };
+        self.inbox_len += length.map_err(|error| self.failed("cannot decrypt", error))?;
         match self.take_replies(load) {
             _ if self.tolerates_outages => self.inbox_len = 0,
             taken => taken.map_err(|error| self.failed("connection failed", error))?,

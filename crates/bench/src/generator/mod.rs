@@ -6,6 +6,7 @@
 
 mod connection;
 mod socket;
+mod tls;
 mod waiter;
 
 use self::connection::Connection;

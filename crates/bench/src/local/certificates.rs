@@ -1,10 +1,12 @@
 //! Creates a temporary certificate authority and a certificate for each member. The files are
-//! `ca.pem`, `{node}.pem` and `{node}.key`.
+//! `ca.pem`, `{node}.pem` and `{node}.key`. A listener with TLS gets an authority of its own.
 
 use std::path::Path;
 
 use member::tls::TlsFiles;
-use server::host::certificate::{Authority, DEFAULT_NODE_DAYS, new_authority};
+use server::host::certificate::{
+    AccessAuthority, Authority, CertificateUse, DEFAULT_NODE_DAYS, new_authority,
+};
 
 use crate::error::BenchError;
 use crate::process::Folder;
@@ -46,4 +48,24 @@ pub fn issue(folder: &Folder, names: &[String]) -> Result<(), BenchError> {
         folder.write(&key(name), &issued.key)?;
     }
     Ok(())
+}
+
+/// Writes the files with which the server `name` serves TLS on loopback.
+///
+/// # Errors
+/// Fails if one cannot be written.
+pub fn issue_for_listeners(folder: &Folder, name: &str) -> Result<TlsFiles, BenchError> {
+    let failed = |error| BenchError::because("cannot create certificates", error);
+    let now_s = server::host::clock::unix_s();
+    let ca = AccessAuthority::create(now_s).map_err(failed)?;
+    let issued = AccessAuthority::read(&ca)
+        .expect("the authority has just been created")
+        .issue(CertificateUse::Server, &["127.0.0.1".into()], now_s, DEFAULT_NODE_DAYS)
+        .map_err(failed)?;
+    Ok(TlsFiles {
+        ca: folder.write(&format!("{name}-access-ca.pem"), &ca.certificate)?,
+        cert: folder.write(&format!("{name}-server.pem"), &issued.certificate)?,
+        key: folder.write(&format!("{name}-server.key"), &issued.key)?,
+        secret: None,
+    })
 }

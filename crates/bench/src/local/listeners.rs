@@ -21,6 +21,10 @@ pub struct NodeListeners {
     pub envoy: SocketAddr,
     /// The Redis protocol, likewise.
     pub redis: SocketAddr,
+    /// Frames over TCP, likewise.
+    pub tcp: SocketAddr,
+    /// HTTP over TLS, likewise.
+    pub https: SocketAddr,
     /// The stream socket. The other unix sockets differ in their extension.
     pub unix: PathBuf,
 }
@@ -28,7 +32,7 @@ pub struct NodeListeners {
 impl NodeListeners {
     /// Picks free ports, and unix sockets named `name` in `folder`.
     pub(super) fn free(folder: &Path, name: &str) -> Result<Self, BenchError> {
-        let [http, envoy, redis] = *ports(3, free_tcp_port)? else {
+        let [http, envoy, redis, tcp, https] = *ports(5, free_tcp_port)? else {
             unreachable!("`ports` returns the requested number of ports");
         };
         Ok(Self {
@@ -36,6 +40,8 @@ impl NodeListeners {
             http: SocketAddr::from(([127, 0, 0, 1], http)),
             envoy: SocketAddr::from(([127, 0, 0, 1], envoy)),
             redis: SocketAddr::from(([127, 0, 0, 1], redis)),
+            tcp: SocketAddr::from(([127, 0, 0, 1], tcp)),
+            https: SocketAddr::from(([127, 0, 0, 1], https)),
             unix: folder.join(format!("{name}.sock")),
         })
     }

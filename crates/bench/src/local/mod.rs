@@ -16,5 +16,5 @@ pub use self::faults::{
 };
 pub use self::http::http_get;
 pub use self::listeners::NodeListeners;
-pub use self::node::{LocalNode, NodeSpec, OptionalListener, PROGRAM, program};
+pub use self::node::{CALLER_TOKEN, LocalNode, NodeSpec, OptionalListener, PROGRAM, program};
 pub use self::status::{ClusterExcerpt, MetricsText, StatusExcerpt};
