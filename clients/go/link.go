@@ -13,7 +13,7 @@ import (
 const (
 	// After silenceMax without a reply, a new link looks for a node whose name or socket has moved.
 	silenceMax = time.Second
-	// A TCP link is left once a frame has timed out, and its node has been silent for tcpSilenceMax.
+	// A TCP link is left once a frame has timed out, and no reply has come in time for tcpSilenceMax.
 	// That outlasts one retransmission.
 	tcpSilenceMax = 500 * time.Millisecond
 	// abandonedMax bounds the reserves whose late grants a link recognises. At the bound it forgets
@@ -45,9 +45,9 @@ type link struct {
 	// abandoned has the ids of the reserves that no caller waits for any more, oldest first.
 	abandoned []uint64
 	answered  bool
-	// silentSince is the time of the first time-out since the last reply, or zero.
+	// silentSince is the time of the first time-out since the last sign of life, or zero.
 	silentSince time.Time
-	// askedAt is when a TCP link sent its first frame since the last reply, or zero.
+	// askedAt is when a TCP link sent its first frame since the last sign of life, or zero.
 	askedAt time.Time
 }
 

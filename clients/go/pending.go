@@ -69,8 +69,9 @@ func (l *link) handleFrame(b []byte) (isLate bool) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.answered, l.silentSince, l.askedAt = true, time.Time{}, time.Time{}
-	switch f := l.pending[id]; {
+	f := l.pending[id]
+	l.noteArrival(f != nil && !isNotice)
+	switch {
 	case f != nil && isNotice:
 		f.extension = wait
 	case f != nil:
@@ -86,11 +87,24 @@ func (l *link) handleFrame(b []byte) (isLate bool) {
 	return isLate
 }
 
+// noteArrival needs the lock. Over TCP only a timely reply is a sign of life, because a node that is
+// always late checks nothing.
+func (l *link) noteArrival(isTimelyReply bool) {
+	l.answered = true
+	switch {
+	case isTimelyReply || !l.isTCP:
+		l.silentSince, l.askedAt = time.Time{}, time.Time{}
+	case l.silentSince.IsZero() && len(l.pending) == 0:
+		// The call was cancelled, so a later time-out must not count from its frame.
+		l.askedAt = time.Time{}
+	}
+}
+
 func (l *link) handleTimeout(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.isTCP && l.askedAt.IsZero() {
-		// Something has arrived since the frame was sent.
+		// A reply has come in time since the frame was sent.
 		return
 	}
 	if l.silentSince.IsZero() {
@@ -130,7 +144,7 @@ func (l *link) close(silence Silence) {
 	l.closeIfDrained()
 }
 
-// takesFrames also retires a TCP link whose node has frozen.
+// takesFrames also retires a TCP link whose node is frozen or too slow.
 func (l *link) takesFrames() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -144,13 +144,39 @@ func TestATCPLinkIsLeftOnlyAfterATimeoutAndHalfASecondOfSilence(t *testing.T) {
 	abandonReserve(l, 1)
 	l.handleTimeout(time.Now())
 	want(t, l.takesFrames(), true)
-	l.handleFrame(fakenode.EncodeReply(1, fakenode.Answer{}))
+	l.register(newFrame(patience), 2)
+	l.handleFrame(fakenode.EncodeReply(2, fakenode.Answer{}))
 
-	abandonReserve(l, 2)
+	abandonReserve(l, 3)
 	l.askedAt = l.askedAt.Add(-tcpSilenceMax)
 	want(t, l.takesFrames(), true)
 	l.handleTimeout(time.Now())
 	want(t, l.takesFrames(), false)
+}
+
+func TestALateReplyKeepsNoTCPLinkButItsGrantIsReleased(t *testing.T) {
+	conn, _ := net.Pipe()
+	l := newLink(conn, networkTCP, nil)
+	abandonReserve(l, 1)
+	abandonReserve(l, 2)
+	l.handleTimeout(time.Now())
+	l.askedAt = l.askedAt.Add(-tcpSilenceMax)
+	want(t, l.handleFrame(fakenode.EncodeReply(1, grant)), true)
+	want(t, l.takesFrames(), false)
+	want(t, l.isClosed(), false)
+	want(t, l.handleFrame(fakenode.EncodeReply(2, grant)), true)
+	want(t, l.isClosed(), true)
+}
+
+func TestACancelledCallDoesNotCountTowardsLeavingATCPLink(t *testing.T) {
+	conn, _ := net.Pipe()
+	l := newLink(conn, networkTCP, nil)
+	abandonReserve(l, 1)
+	l.askedAt = l.askedAt.Add(-tcpSilenceMax)
+	l.handleFrame(fakenode.EncodeReply(1, grant))
+	abandonReserve(l, 2)
+	l.handleTimeout(time.Now())
+	want(t, l.takesFrames(), true)
 }
 
 func TestASessionBoundsItsQueue(t *testing.T) {

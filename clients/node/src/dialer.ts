@@ -21,7 +21,13 @@ export class Dialer implements Channel {
     this.#address = address;
     this.#isNamed = address.kind === "udp" && isIP(address.host) === 0;
     const release = (settlement: EncodedCheck) => this.#link?.post(settlement);
-    this.#settings = { nowMs, wait, isPadded: needsPadding(address), release };
+    this.#settings = {
+      nowMs,
+      wait,
+      isPadded: needsPadding(address),
+      needsTimelyReplies: false,
+      release,
+    };
   }
 
   send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome> {

@@ -28,6 +28,8 @@ export interface LinkSettings {
   readonly wait: NeededWait;
   /** A link sets it once its node asks for padding. */
   isPadded: boolean;
+  /** Whether only a reply that a caller still waits for is a sign of life. Otherwise any frame is. */
+  readonly needsTimelyReplies: boolean;
   /** Sends one release for a late grant. If that is lost, the reservation expires. */
   readonly release: (settlement: EncodedCheck) => void;
 }
@@ -35,6 +37,7 @@ export interface LinkSettings {
 interface PendingFrame {
   checks: readonly EncodedCheck[];
   isPadded: boolean;
+  hasCaller: boolean;
   deadlineMs: number;
   isOverdue: boolean;
   isExtended: boolean;
@@ -55,7 +58,7 @@ export class Link {
   /** A random start makes it hard to forge a reply, and 63 bits leave room to count. */
   #nextId = randomBytes(8).readBigUInt64LE() >> 1n;
   #lastReceivedId = -1n;
-  /** When the first frame after the latest reply was sent. */
+  /** When the first frame after the latest sign of life was sent. */
   #silentSinceMs: number | undefined;
   /** Whether a frame has timed out since then. */
   #hasTimedOut = false;
@@ -86,20 +89,20 @@ export class Link {
     return this.#lastReceivedId >= 0n;
   }
 
-  /** Whether a frame has timed out, and nothing has arrived for `ms` since it was sent. */
+  /** Whether a frame has timed out, and no sign of life has come for `ms` since it was sent. */
   isSilentFor(ms: number): boolean {
     const sinceMs = this.#silentSinceMs;
     return this.#hasTimedOut && sinceMs !== undefined && this.#nowMs() - sinceMs >= ms;
   }
 
   /** Valid only while the link takes frames. */
-  send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome> {
+  send(checks: readonly EncodedCheck[], timeoutMs: number, hasCaller = true): Promise<Outcome> {
     return new Promise((resolve) => {
       const id = this.#nextId++;
       const timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(timeoutMs));
       const deadlineMs = this.#nowMs() + timeoutMs;
       const flags = { isPadded: false, isOverdue: false, isExtended: false };
-      const frame = { checks, deadlineMs, timer, resolve, ...flags };
+      const frame = { checks, hasCaller, deadlineMs, timer, resolve, ...flags };
       this.#pending.set(id, frame);
       if (this.#state === "open") this.#transmit(id, frame);
     });
@@ -145,10 +148,12 @@ export class Link {
     const id = frameId(bytes);
     if (id === null) return;
     this.#lastReceivedId = id;
-    this.#silentSinceMs = undefined;
-    this.#hasTimedOut = false;
     const frame = this.#pending.get(id);
     const waitMs = decodeNotice(bytes);
+    if (!this.#settings.needsTimelyReplies || (frame?.hasCaller && waitMs === null)) {
+      this.#silentSinceMs = undefined;
+      this.#hasTimedOut = false;
+    }
     if (frame === undefined) {
       if (waitMs === null && this.#abandoned.delete(id)) this.#release(decodeReply(bytes));
       return;
@@ -216,7 +221,7 @@ export class Link {
   }
 
   #transmit(id: bigint, frame: PendingFrame): void {
-    this.#silentSinceMs ??= this.#nowMs();
+    if (frame.hasCaller) this.#silentSinceMs ??= this.#nowMs();
     frame.isPadded = this.#settings.isPadded;
     this.#transport.send(encodeFrame(id, frame.checks, frame.isPadded, this.#settings.wait));
   }

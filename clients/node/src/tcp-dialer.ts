@@ -39,9 +39,8 @@ export class TcpDialer implements Channel {
     this.#address = address;
     this.#keyring = keyring;
     this.#resolver = new Resolver(address.host);
-    // The link that brought the late grant may have had its goaway.
-    const release = (settlement: EncodedCheck) => void this.send([settlement], GRACE_MS);
-    this.#settings = { nowMs, wait, isPadded: false, release };
+    const release = (settlement: EncodedCheck) => this.#release([settlement]);
+    this.#settings = { nowMs, wait, isPadded: false, needsTimelyReplies: true, release };
   }
 
   get refusal(): CheckError | undefined {
@@ -65,6 +64,16 @@ export class TcpDialer implements Channel {
     for (const link of this.#links.splice(0)) link.close();
   }
 
+  /**
+   * The link that brought the late grant may be retired. Even a slow node answers within this long
+   * time-out, so the reply must not count as a sign of life.
+   */
+  #release(checks: readonly EncodedCheck[]): void {
+    const [link, hasCaller] = [this.#useLink(), false];
+    if (link) void link.send(checks, GRACE_MS, hasCaller);
+    else void this.#connectAndSend(checks, GRACE_MS, undefined, hasCaller);
+  }
+
   #useLink(): Link | undefined {
     if (this.#current === undefined) return undefined;
     const { link } = this.#current;
@@ -77,6 +86,7 @@ export class TcpDialer implements Channel {
     checks: readonly EncodedCheck[],
     leftMs: number,
     grace: Grace | undefined,
+    hasCaller = true,
   ): Promise<Outcome> {
     const { nowMs } = this.#settings;
     // A waiting call keeps the process alive, and a round alone does not.
@@ -94,7 +104,7 @@ export class TcpDialer implements Channel {
         if (!(await within(allottedMs, round.ended))) break;
         leftMs -= Math.min(nowMs() - startMs, allottedMs);
         const link = this.#useLink();
-        if (link) return await link.send(checks, leftMs);
+        if (link) return await link.send(checks, leftMs, hasCaller);
       }
       return "unreachable";
     } finally {
@@ -153,7 +163,7 @@ const GRACE_MS = 1000;
 const IP_MS_MAX = 400;
 /** The last address has no successor to hurry for, and this covers a lost SYN. */
 const LAST_IP_MS_MAX = 3000;
-/** After a time-out, a link is left once its node was silent for longer than one retransmission. */
+/** After a time-out, a link is left once no reply came in time for longer than a retransmission. */
 const SILENCE_MS_MAX = 500;
 /** A node that is about to stop may send its goaway right after its welcome. */
 const ROUNDS_PER_FRAME_MAX = 2;

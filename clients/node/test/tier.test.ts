@@ -6,7 +6,7 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "../src/index.js";
 import { Resolver, UdpRotation } from "../src/resolver.js";
-import { FakeNode, RELEASE, type SeenFrame } from "./fake-node.js";
+import { FakeNode, grantOrSettle, RELEASE, RESERVE, type SeenFrame } from "./fake-node.js";
 import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
 
 async function startTier(t: TestContext, transport: "udp" | "tcp", size = 3) {
@@ -53,6 +53,37 @@ for (const transport of ["udp", "tcp"] as const) {
     assert.deepEqual(nodes.map((node) => node.frames.length).sort(), [0, 1, 2]);
   });
 }
+
+// Late replies, and the replies to the releases of late grants, once kept a client on such a node.
+test("a client leaves a node that is always late, and releases its grants", async (t) => {
+  const { nodes, open } = await startTier(t, "tcp", 2);
+  const frames: SeenFrame[] = [];
+  const grant = (frame: SeenFrame) => frame.send(frame.reply(frame.checks.map(grantOrSettle)));
+  const count = (op: number) =>
+    nodes.flatMap((it) => it.checks).filter((it) => it.op === op).length;
+  for (const node of nodes) node.handleFrame = (frame) => frames.push(frame);
+  const client = open(20);
+  await until(async () => {
+    await client.reserve("alice");
+    frames.splice(0).forEach(grant);
+    return nodes.every((node) => node.frames.length > 0);
+  });
+  await until(() => {
+    frames.splice(0).forEach(grant);
+    return count(RELEASE) === count(RESERVE);
+  });
+});
+
+test("a timely reply after a time-out keeps the connection", async (t) => {
+  const { first, open } = await startTier(t, "tcp", 1);
+  const [client, answer] = [open(100), first.handleFrame];
+  first.handleFrame = ignore;
+  assert.equal(await silenceOf(client), "timed_out");
+  first.handleFrame = answer;
+  assert.equal(await silenceOf(client), null);
+  await sleep(500);
+  assert.deepEqual([await silenceOf(client), first.tokens.length], [null, 1]);
+});
 
 test("UDP takes IPv6 only after every IPv4 address was mute", () => {
   const [rotation, ips] = [new UdpRotation(), ["127.0.0.1", "::1"]];

@@ -195,7 +195,7 @@ class Link:
 
 
 class TcpLink(Link):
-    """A link that outlives a time-out, and ends after a goaway or a long silence."""
+    """A link that outlives a time-out, and ends after a goaway or once timely replies cease."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, session: Session, divert: Callable[[Exchange], None]
@@ -207,7 +207,7 @@ class TcpLink(Link):
 
     async def exchange(self, exchange: Exchange) -> bytes | Silence:
         session = self._session
-        # The loop may have been blocked or stopped since a goaway, a close or a late reply came.
+        # The loop may have been blocked or stopped since a goaway, a close or a reply came.
         if not (self._waiting or self._reserves):
             session.poll()
         elif session.is_silent or not self._waiting:
@@ -224,9 +224,14 @@ class TcpLink(Link):
     def _handle_timeout(self) -> None:
         """Keeps the connection, because a new one costs a handshake."""
 
+    def _finish(self, frame_id: int, outcome: bytes | Silence) -> None:
+        if isinstance(outcome, bytes) and frame_id in self._waiting:
+            self._session.handle_timely_reply()
+        super()._finish(frame_id, outcome)
+
     def _release(self, release: Exchange) -> None:
         # A goaway would drop a release that waits for room in the socket.
-        if self._session.is_leaving or self._rest or self._unsent:
+        if self._session.is_leaving or self._session.is_silent or self._rest or self._unsent:
             self._divert(release)
         else:
             super()._release(release)

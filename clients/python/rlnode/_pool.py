@@ -109,7 +109,9 @@ class Pool:
             sent_at = time.monotonic()
             is_usable = not (session.is_leaving or session.is_silent)
             reply = _round_trip(session, exchange) if is_usable else "unreachable"
-            if reply == "timed_out":
+            if isinstance(reply, bytes):
+                session.handle_timely_reply()
+            elif reply == "timed_out":
                 session.handle_timeout(sent_at)
             return reply
         finally:

@@ -15,7 +15,7 @@ from ._resolver import Resolver
 _ADDRESS_S = 0.4
 # No other address is left to try, and TCP repeats a lost SYN only after a second.
 _LAST_ADDRESS_S = 3.0
-# It outlasts a retransmission, and still lets a client leave a frozen host within a second.
+# It outlasts a retransmission, and still lets a client leave a frozen or slow host within a second.
 _SILENT_S = 0.5
 # It protects a caller from a flood.
 _POLL_READS_MAX = 64
@@ -59,7 +59,7 @@ class Session(Channel):
         self.ip = ip
         self._resolver = dialer.resolver
         self._tls = dialer.credentials.begin_tls(dialer.address)
-        self._heard_at = 0.0
+        self._answered_at = 0.0
         self._silent_since: float | None = None
         deadline = time.monotonic() + wait_s
         super().__init__(dialer.address, ip, wait_s)
@@ -78,7 +78,6 @@ class Session(Channel):
 
     def receive(self) -> list[bytes]:
         data = self._read()
-        self._heard_at, self._silent_since = time.monotonic(), None
         if self._tls:
             data = self._tls.decrypt(data)
         frames, self._partial = codec.split_stream(self._partial + data)
@@ -100,14 +99,18 @@ class Session(Channel):
         except (OSError, codec.MalformedError):
             self.leave()
 
+    def handle_timely_reply(self) -> None:
+        """Notes a sign of life. A late reply is none, because its request went unchecked."""
+        self._answered_at, self._silent_since = time.monotonic(), None
+
     def handle_timeout(self, sent_at: float) -> None:
         """Notes that the frame which left at `sent_at` has timed out."""
-        if self._silent_since is None and self._heard_at <= sent_at:
+        if self._silent_since is None and self._answered_at <= sent_at:
             self._silent_since = sent_at
 
     @property
     def is_silent(self) -> bool:
-        """Whether the host seems frozen or gone. Read what has arrived before asking."""
+        """Whether the host seems gone, frozen or too slow. Read awaited replies before asking."""
         since = self._silent_since
         return since is not None and time.monotonic() - since >= _SILENT_S
 

@@ -177,6 +177,31 @@ def test_one_time_out_keeps_the_connection(
     client = connect(timeout_s=SHORT_S)
     assert client.check("a").silence == "timed_out"
     assert (client.check("b").limit_name, node.connection_count) == ("b", 1)
+    monkeypatch.setattr(_session, "_SILENT_S", 0)
+    assert (client.check("c").limit_name, node.connection_count) == ("c", 1)
+
+
+@pytest.mark.parametrize("call", ["peek", "reserve"])
+def test_leaves_a_slow_host_and_releases_its_grants(
+    tier: list[FakeNode], connect: Connect, call: str
+) -> None:
+    client = connect(timeout_s=SHORT_S)
+    client.peek("a")
+    (slow,) = (it for it in tier if it.requests)
+
+    def respond(request: Request) -> list[bytes]:
+        time.sleep(1.5 * SHORT_S)
+        return slow.count(request)
+
+    def count(op: int, nodes: list[FakeNode]) -> int:
+        return sum(record.op == op for node in nodes for record in node.records)
+
+    slow.respond = respond
+    for key in "bcdef":
+        getattr(client, call)(key)
+    assert any(it.requests for it in tier if it is not slow)
+    # The peeks run the event loop.
+    wait_until(lambda: client.peek("a") and count(RELEASE, tier) == count(RESERVE, [slow]))
 
 
 def test_leaves_a_frozen_host(tier: list[FakeNode], connect: Connect) -> None:
