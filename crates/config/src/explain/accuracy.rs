@@ -36,6 +36,20 @@ pub struct StatedCluster {
     pub round_trip_us: Option<u64>,
 }
 
+/// Stands in for the `[cluster]` of a file without one. Bounds depend on no name, address or file.
+pub(super) fn default_cluster() -> ClusterConfig {
+    let tls =
+        member::tls::TlsFiles { ca: "".into(), cert: "".into(), key: "".into(), secret: None };
+    ClusterConfig {
+        member: member::Settings::new("", "", ([0; 4], 0).into(), [""; 0], tls),
+        share: None,
+        failure_timeout: member::DEFAULT_FAILURE_TIMEOUT,
+        forget_isolated_after: None,
+        wait_for_late_peers: false,
+        spans_regions: false,
+    }
+}
+
 /// The nodes that enforce the limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Deployment<'c> {

@@ -17,7 +17,7 @@ use limiter::{
 use wire::path::Paths;
 
 pub use self::accuracy::{ClusterMeasurement, StatedCluster};
-use self::accuracy::{Deployment, describe_mode};
+use self::accuracy::{Deployment, default_cluster, describe_mode};
 use self::cost::describe_cost;
 use self::customers::describe_customers;
 use self::exact::{describe_exact_limit, describe_voters};
@@ -89,11 +89,16 @@ pub fn explain_measured(
     measured: Option<&ClusterMeasurement>,
     stated: StatedCluster,
 ) -> Result<String, UnknownLimit> {
-    let deployment = Deployment::new(config.cluster.as_ref(), measured, stated);
+    let assumed = stated.members.filter(|_| config.cluster.is_none()).map(|_| default_cluster());
+    let deployment =
+        Deployment::new(config.cluster.as_ref().or(assumed.as_ref()), measured, stated);
     let is_short = limit.is_none();
     let explained = |rule| ExplainedRule::new(config, rule, deployment, is_short);
     let rules: Vec<_> = config.plan.rules().iter().filter_map(explained).collect();
-    let bounds = deployment.describe_assumptions(measured, stated);
+    let mut bounds = deployment.describe_assumptions(measured, stated);
+    if assumed.is_some() {
+        bounds.push_str("The file has no [cluster], so its settings have their defaults.\n");
+    }
     let leader = measured.and_then(|it| it.leader.as_deref());
     let voters = config.exact.as_ref().map(|exact| describe_voters(exact, leader));
     let Some(name) = limit else {
