@@ -92,6 +92,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 30 days. Run rlnode cert renew."
+      - alert: RlnodeListenerCertificateExpires
+        expr: (rlnode_listener_certificate_end_time_seconds > 0) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate that {{ $labels.instance }} shows to callers expires within 30 days. Replace the files of [tls]."
       - alert: RlnodeStorageBehind
         expr: time() - rlnode_storage_last_success_timestamp_seconds > 120
         labels: {severity: critical}
@@ -114,6 +119,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses connections. Look at its open files and its clients."
+      - alert: RlnodeCallersRefused
+        expr: sum by (job, instance) (rate(rlnode_errors_total{kind=~"forbidden|handshake"}[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses a client's credential, so its requests may pass unchecked. The log has its address."
       - alert: RlnodeAttributeMissing
         expr: rate(rlnode_missing_attribute_total[15m]) > 0
         labels: {severity: warning}

@@ -121,6 +121,7 @@ tests:
       - {series: 'rlnode_entries_max{job="rlnode", instance="a"}', values: 100x25}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="accept"}', values: 0x4 1+1x20}
       - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="malformed"}', values: 0+1x25}
+      - {series: 'rlnode_errors_total{job="rlnode", instance="a", kind="forbidden"}', values: 0+1x4 100+100x20}
       - {series: 'rlnode_missing_attribute_total{job="rlnode", instance="a"}', values: 0x4 1+1x20}
       - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.0005"}', values: 0+100x10 1000x15}
       - {series: 'rlnode_frame_duration_seconds_bucket{job="rlnode", instance="a", le="0.004"}', values: 0+100x26}
@@ -147,6 +148,13 @@ tests:
           - exp_labels: {severity: critical, job: rlnode, instance: a}
             exp_annotations:
               summary: "a refuses connections. Look at its open files and its clients."
+      - {alertname: RlnodeCallersRefused, eval_time: 13m, exp_alerts: []}
+      - alertname: RlnodeCallersRefused
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "a refuses a client's credential, so its requests may pass unchecked. The log has its address."
       - {alertname: RlnodeAttributeMissing, eval_time: 4m, exp_alerts: []}
       - alertname: RlnodeAttributeMissing
         eval_time: 7m
@@ -340,3 +348,16 @@ tests:
       - {series: 'rlnode_decisions_total{job="rlnode", instance="a", limit="api", outcome="denied"}', values: 0+1x45}
     alert_rule_test:
       - {alertname: RlnodeRefusesForShare, eval_time: 40m, exp_alerts: []}
+  - name: the certificate of one node's listeners ages, and another node has none
+    interval: 1m
+    input_series:
+      - {series: 'rlnode_listener_certificate_end_time_seconds{job="rlnode", instance="a"}', values: 2592300x10}
+      - {series: 'rlnode_listener_certificate_end_time_seconds{job="rlnode", instance="b"}', values: 0x10}
+    alert_rule_test:
+      - {alertname: RlnodeListenerCertificateExpires, eval_time: 4m, exp_alerts: []}
+      - alertname: RlnodeListenerCertificateExpires
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: rlnode, instance: a}
+            exp_annotations:
+              summary: "The certificate that a shows to callers expires within 30 days. Replace the files of [tls]."

@@ -35,6 +35,29 @@ impl Plan {
         })
     }
 
+    /// Returns the rules that count by an attribute instead of the key, such as `{ip}`, and in which
+    /// `request` selects no bucket. They can deny its caller too. Each limit has one at most.
+    pub fn rules_by_attribute<'a>(&'a self, request: &Request<'a>) -> Vec<&'a Rule> {
+        let matched: Vec<_> =
+            self.matched(request, &mut Matched::new()).map(|rule| rule.at.limit).collect();
+        let is_unreached = |rule: &&Rule| {
+            let attributes = || {
+                rule.template.sources().filter_map(|source| match source {
+                    KeySource::Attribute(name) => Some(request.attribute(name)),
+                    _ => None,
+                })
+            };
+            let is_matched = matched.contains(&rule.at.limit);
+            rule.template.sources().all(|it| *it != KeySource::Key)
+                && attributes().any(|value| value.is_none() || !is_matched)
+                && self.find_other(rule, request, is_matched).is_none()
+        };
+        let counting = self.rules().iter().filter(|it| it.parameters().is_some() && !it.shadow);
+        let mut rules: Vec<_> = counting.filter(is_unreached).collect();
+        rules.dedup_by_key(|rule| rule.at.limit);
+        rules
+    }
+
     fn find_other<'a>(
         &'a self,
         rule: &'a Rule,

@@ -206,6 +206,9 @@ pub struct LeftOutJson {
     /// The number of further ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_left_out: Option<usize>,
+    /// The first unreached limits that count by an attribute instead of the key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub by_attribute: Vec<LeftOutRule>,
 }
 
 /// A limit or override that an operator command did not reach.
@@ -248,7 +251,14 @@ impl LeftOutJson {
         let mut others =
             plan.other_buckets(request, limit).filter(|it| has_slots || !it.rule.has_slots());
         let left_out = others.by_ref().take(LEFT_OUT_MAX).map(describe).collect();
-        Self { left_out, more_left_out: Some(others.count()).filter(|more| *more > 0) }
+        let by_attribute = (plan.rules_by_attribute(request).into_iter())
+            .filter(|rule| limit.is_none() && (has_slots || !rule.has_slots()))
+            .map(|rule| describe(OtherBuckets { rule, request: None }));
+        Self {
+            left_out,
+            more_left_out: Some(others.count()).filter(|more| *more > 0),
+            by_attribute: by_attribute.take(LEFT_OUT_MAX).collect(),
+        }
     }
 }
 

@@ -282,3 +282,30 @@ fn steady_commits_do_not_fill_the_table() {
     // A sixteenth of the table has 409 rows.
     assert!(nodes[ASKER].status()["exact"]["rows"].as_u64().is_some_and(|it| it <= 410));
 }
+
+/// A voter with a broken folder was ready, so Kubernetes allowed the eviction of a second one.
+#[test]
+fn the_voters_probe_fails_for_a_broken_folder_and_lets_all_voters_recover() {
+    let (fleet, mut nodes) = start("");
+    let await_probe = |node: &Node, status, words| {
+        wait_until(words, 3 * PATIENCE, || {
+            let response = node.connection().get("/voterz");
+            response.status == status && response.text().contains(words)
+        });
+    };
+    await_probe(&nodes[ASKER], 503, "no voter");
+    nodes[..ASKER].iter().for_each(|node| await_probe(node, 200, "ready"));
+
+    nodes.drain(..ASKER).for_each(Node::stop);
+    for name in ["a", "b"] {
+        let voter = fleet.spawn(name).await_ready();
+        await_probe(&voter, 200, "ready");
+        nodes.push(voter);
+    }
+    let log = fleet.folder().join("c.exact/log");
+    fs::remove_file(&log).and_then(|()| fs::create_dir(&log)).expect("a writable folder");
+    let broken = fleet.spawn("c").await_ready();
+    await_probe(&broken, 503, "cannot use its folder");
+    fs::remove_dir(&log).expect("an empty folder");
+    await_probe(&broken, 200, "ready");
+}

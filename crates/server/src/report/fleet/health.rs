@@ -67,6 +67,10 @@ pub struct Health {
     pub storage: Option<StorageHealth>,
     /// When its certificate expires, in Unix seconds. A standalone node has none.
     pub certificate_ends_s: Option<i64>,
+    /// When the certificate of its listeners expires, if it has `[tls]`.
+    pub listener_certificate_ends_s: Option<i64>,
+    /// What its listeners allow to other hosts without a credential.
+    pub notices: Vec<String>,
     /// The number of its entries.
     pub entries: u64,
     /// The maximum number of entries.
@@ -167,6 +171,8 @@ impl Health {
                 error: it.error.as_deref().map(first_line),
             }),
             certificate_ends_s: member.map(|it| it.status.certificate_expiry.unix_s),
+            listener_certificate_ends_s: node.access().certificate_ends_s(),
+            notices: node.access().notices().iter().map(|it| first_line(it)).collect(),
             entries: usage.entries,
             entries_max: usage.entries_max,
             memory_percent: occupancy.used_permille / 10,

@@ -7,7 +7,7 @@ pub mod attention;
 mod health;
 mod links;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use limiter::TOP_MINUTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,9 @@ pub struct FleetJson {
     pub has_admin_token: bool,
     /// What needs attention, the most urgent first.
     pub attention: Vec<Attention>,
+    /// What may be intended, and so needs no attention.
+    #[serde(default)]
+    pub notices: Vec<FleetNotice>,
     /// The members and the recently forgotten ones, sorted by name.
     pub members: Vec<FleetMember>,
     /// The entries of its `peers` that lead to a host without a link.
@@ -54,6 +57,15 @@ pub struct FleetJson {
     pub step_s: u64,
     /// The recent checks of the members that report, oldest first.
     pub traffic: Vec<TrafficStep>,
+}
+
+/// A listener that is open to other hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FleetNotice {
+    /// The members that it concerns.
+    pub subjects: Vec<String>,
+    /// What the listener allows, and which setting closes it.
+    pub text: String,
 }
 
 /// One member of the fleet.
@@ -92,6 +104,9 @@ pub struct FleetLimit {
     pub name: String,
     /// Whether its denials stopped no request.
     pub shadow: bool,
+    /// Whether it is an exact limit on the asked node.
+    #[serde(default)]
+    pub exact: bool,
     /// Checks that it admitted or denied.
     pub checks: u64,
     /// Checks that it denied.
@@ -130,7 +145,11 @@ impl FleetJson {
         let mut recent = limiter::Top::default();
         reports().for_each(|report| recent.add(report.recent.to_top()));
         let TopJson { window_ms, limits, .. } = TopJson::from_top(&recent);
+        let plan = node.limiter().plan();
+        let exact_limits: BTreeSet<_> =
+            plan.rules().iter().filter(|it| it.is_exact()).map(|it| it.limit_name()).collect();
         let limits = limits.into_iter().map(|it| FleetLimit {
+            exact: exact_limits.contains(&*it.name),
             name: it.name,
             shadow: it.shadow,
             checks: it.checks.total,
@@ -150,6 +169,7 @@ impl FleetJson {
                 clock::unix_s(),
             ),
             exact,
+            notices: merge_notices(&members),
             members,
             absent: cluster.as_ref().map(|it| it.absent.clone()).unwrap_or_default(),
             cluster: cluster.map(|it| it.name),
@@ -190,6 +210,16 @@ fn list_members(
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|a, b| a.name == b.name);
     all
+}
+
+fn merge_notices(members: &[FleetMember]) -> Vec<FleetNotice> {
+    let mut by_text = BTreeMap::<_, Vec<_>>::new();
+    for FleetMember { name, health, .. } in members {
+        for text in health.iter().flat_map(|it| &it.notices) {
+            by_text.entry(text.clone()).or_default().push(name.clone());
+        }
+    }
+    by_text.into_iter().map(|(text, subjects)| FleetNotice { subjects, text }).collect()
 }
 
 /// Adds up the steps of all members that have settled at `unix_s`.

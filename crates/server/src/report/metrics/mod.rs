@@ -105,6 +105,12 @@ fn encode_node(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
     gauge_family(encoder, "rlnode_build_info", "Version and name of the node", [(labels, 1)])?;
     gauge(
         encoder,
+        "rlnode_listener_certificate_end_time_seconds",
+        "Unix time at which the certificate of the listeners expires, or 0 without one",
+        node.access().certificate_ends_s().map_or(0, |ends_s| ends_s.max(1).unsigned_abs()),
+    )?;
+    gauge(
+        encoder,
         "rlnode_start_time_seconds",
         "Unix time at which the node started",
         node.started_unix_s(),

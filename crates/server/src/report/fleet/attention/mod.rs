@@ -1,10 +1,11 @@
 //! Finds what needs an operator's attention in a fleet, and says what to do about it.
 
+mod voters;
+
 use std::collections::BTreeSet;
 use std::fmt;
 
 use config::display;
-use exact::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
 use limiter::CARRIED;
 use serde::{Deserialize, Serialize};
 
@@ -12,14 +13,12 @@ use super::links::Links;
 use super::{FleetMember, Health, MemberState};
 use crate::host::certificate::expiry_state;
 use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
-use crate::report::exact::{ExactJson, VoterJson};
+use crate::report::exact::ExactJson;
 use crate::report::query::NoReport;
 
 /// A journal is normally a second old.
 const STORAGE_BEHIND_MS: u64 = 30_000;
 const MEMORY_PERCENT_MAX: u64 = 80;
-/// A group of voters needs attention for this long after its start.
-const NEW_GROUP_S: i64 = 600;
 
 /// One problem of some members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,9 +82,15 @@ const LATE: Kind = (Severity::Warning, "late");
 const DISTANT: Kind = (Severity::Warning, "distant");
 const UNTRACKED: Kind = (Severity::Warning, "untracked");
 const CLOCK: Kind = (Severity::Warning, "clock");
-const NO_LEADER: Kind = (Severity::Critical, "no_leader");
-const VOTER: Kind = (Severity::Warning, "voter");
-const NEW_GROUP: Kind = (Severity::Warning, "new_group");
+
+/// The kind of problem, the words for the certificate, and the remedy.
+const CLUSTER_CERTIFICATE: [&str; 3] =
+    ["certificate", "the certificate", "renew it with `rlnode cert renew`, and reload"];
+const LISTENER_CERTIFICATE: [&str; 3] = [
+    "listener_certificate",
+    "the certificate of the listeners",
+    "replace the files of `[tls]`, as with `rlnode cert server --force`; the node reloads them",
+];
 
 /// Judges the fleet that the node `own_name` sees at `unix_s`.
 pub(super) fn find(
@@ -155,19 +160,25 @@ impl Findings {
 
     fn of_links(&mut self, own_name: &str, cluster: &ClusterStatusJson) {
         let advice = cluster.advice.as_deref().unwrap_or_default();
-        for peer in cluster.peers.iter().filter(|peer| !peer.is_reachable()) {
-            match &peer.name {
-                Some(name) if !peer.is_missing() => {
-                    let remedy =
-                        "wait until it has joined or resynced; if it flaps, look for packet loss";
-                    self.add(NOT_READY, name, "has a link, but shares no usage yet", remedy);
-                }
-                name => {
-                    let remedy = format!("start it, or repair the network. Until then, {advice}");
-                    let subject = name.as_deref().unwrap_or("an expected member");
-                    self.add(MISSING, subject, format!("has no link to {own_name}"), remedy);
-                }
+        let unreached = || cluster.peers.iter().filter(|peer| !peer.is_reachable());
+        let mut missing = Vec::new();
+        for (peer, name) in unreached().filter_map(|peer| Some((peer, peer.name.clone()?))) {
+            if peer.is_missing() {
+                missing.push(name);
+            } else {
+                let remedy =
+                    "wait until it has joined or resynced; if it flaps, look for packet loss";
+                self.add(NOT_READY, &name, "has a link, but shares no usage yet", remedy);
             }
+        }
+        match unreached().filter(|peer| peer.name.is_none()).count() {
+            0 => {}
+            1 => missing.push("an expected member".to_owned()),
+            count => missing.push(format!("each of {count} expected members")),
+        }
+        for subject in missing {
+            let remedy = format!("start it, or repair the network. Until then, {advice}");
+            self.add(MISSING, &subject, format!("has no link to {own_name}"), remedy);
         }
         for name in cluster.peers.iter().filter(|it| it.clock_off).filter_map(|it| it.name.as_ref())
         {
@@ -261,69 +272,6 @@ impl Findings {
                 let remedy = "start it; if it is gone for good, this notice ends by itself";
                 self.add(FORGOTTEN, &member.name, problem, remedy);
             }
-        }
-    }
-
-    fn of_voters(&mut self, exact: &ExactJson, unix_s: i64) {
-        const ALL: &str = "exact limits";
-        let has_usage = exact.voters.iter().any(VoterJson::votes);
-        let new = exact.voters.iter().filter(|it| ["empty", "joining"].contains(&&*it.state));
-        if exact.isolated {
-            let remedy = match has_usage && new.count() > exact.voters.len() / 2 {
-                true => {
-                    "if `voters` has changed, change it back; if most voters have lost their folder, empty the others too, which starts fresh budgets"
-                }
-                false => "start the voters, or repair their links to each other and to this node",
-            };
-            self.add(NO_LEADER, ALL, "have no leader, so `when_isolated` decides them", remedy);
-        }
-        if exact.has_clock_fault() {
-            let problem = "the wall clocks of the voters are more than 2 s apart";
-            self.add((Severity::Critical, CLOCK.1), ALL, problem, "synchronise them with NTP");
-        }
-        let shortage = match exact.table_percent {
-            KEYS_PERCENT_MAX.. => Some((Severity::Critical, "new keys are denied")),
-            MARKS_PERCENT_MAX.. => Some((Severity::Warning, "reservations return no units")),
-            _ => None,
-        };
-        if let Some((severity, effect)) = shortage {
-            let problem =
-                format!("fill {} % of the voters' table, so {effect}", exact.table_percent);
-            let remedy = "raise `max` in `[memory]` on the voters, and restart one at a time";
-            self.add((severity, MEMORY.1), ALL, problem, remedy);
-        }
-        for voter in &exact.voters {
-            let (problem, remedy) = match (&*voter.state, &voter.fault) {
-                ("silent", _) => (
-                    "is a voter, but is not heard".into(),
-                    "start it with the same file, or replace it in `voters`",
-                ),
-                ("failed", Some(fault)) => (
-                    format!("cannot vote: {fault}"),
-                    "repair its disk or folder; it then votes again by itself",
-                ),
-                ("foreign", _) => (
-                    "has the folder of another group".into(),
-                    "stop it, empty its `dir`, and start it",
-                ),
-                ("empty", _) => (
-                    "has an empty folder".into(),
-                    "it waits for a leader, or for all voters at a first start",
-                ),
-                ("joining", _) => (
-                    "does not vote yet".into(),
-                    "wait until it has the usage, before you stop another voter",
-                ),
-                _ => continue,
-            };
-            self.add(VOTER, &voter.name, problem, remedy);
-        }
-        if exact
-            .group_started_ms
-            .is_some_and(|ms| unix_s.saturating_sub_unsigned(ms / 1_000) < NEW_GROUP_S)
-        {
-            let remedy = "unless this is their first start, look why the voters lost their folders";
-            self.add(NEW_GROUP, ALL, "started with fresh budgets in the last ten minutes", remedy);
         }
     }
 
@@ -431,12 +379,15 @@ impl Findings {
             let remedy = "if that lasts, `rlnode status` there says why";
             self.add(NOT_READY, name, format!("is {}", health.readiness), remedy);
         }
-        if let Some(ends_s) = health.certificate_ends_s
-            && let Some(state) = expiry_state(ends_s, unix_s)
-        {
-            let severity = if ends_s <= unix_s { Severity::Critical } else { Severity::Warning };
-            let remedy = "renew it with `rlnode cert renew`, and reload";
-            self.add((severity, "certificate"), name, format!("the certificate {state}"), remedy);
+        let certificates = [
+            (health.certificate_ends_s, CLUSTER_CERTIFICATE),
+            (health.listener_certificate_ends_s, LISTENER_CERTIFICATE),
+        ];
+        for (ends_s, [kind, what, remedy]) in certificates {
+            let Some(state) = ends_s.and_then(|it| expiry_state(it, unix_s)) else { continue };
+            let severity =
+                if ends_s <= Some(unix_s) { Severity::Critical } else { Severity::Warning };
+            self.add((severity, kind), name, format!("{what} {state}"), remedy);
         }
         if let Some(storage) = &health.storage
             && (storage.error.is_some() || storage.saved_ago_ms > STORAGE_BEHIND_MS)
@@ -523,7 +474,7 @@ mod tests {
     #[test]
     fn each_fault_of_a_member_is_found_alone() {
         type Fault = fn(&mut Health);
-        let faults: [(&str, Fault); 22] = [
+        let faults: [(&str, Fault); 23] = [
             ("vanished", |it| it.reload_warnings = vec!["half are gone".into()]),
             ("customers", |it| {
                 it.customers.push(CustomersStatus {
@@ -545,6 +496,7 @@ mod tests {
             ("certificate", |it| it.certificate_ends_s = Some(NOW_S + 9 * DAY_S)),
             ("storage", |it| it.storage.as_mut().expect("storage").saved_ago_ms = 31_000),
             ("storage", |it| it.storage.as_mut().expect("storage").error = Some("full".into())),
+            ("listener_certificate", |it| it.listener_certificate_ends_s = Some(NOW_S)),
             ("memory", |it| it.entries = 81),
             ("memory", |it| it.memory_percent = 81),
             ("gap", |it| it.has_gap = true),
@@ -576,6 +528,14 @@ mod tests {
         assert_eq!(found(&cluster, &members), ["lists a+b", "version old", "no_report slow"]);
         let lists = &find("a", (Some(&cluster), None), &members, NOW_S)[0];
         assert!(lists.problem.ends_with("than c and 2 more"), "{lists}");
+    }
+
+    /// They were listed as "an expected member, an expected member".
+    #[test]
+    fn members_that_were_never_seen_are_counted() {
+        let peers = vec![PeerStatusJson { state: "missing".into(), ..Default::default() }; 2];
+        let cluster = ClusterStatusJson { peers, ..ClusterStatusJson::default() };
+        assert_eq!(found(&cluster, &[]), ["missing each of 2 expected members"]);
     }
 
     #[test]
