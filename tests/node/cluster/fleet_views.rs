@@ -278,6 +278,24 @@ fn top_finds_ten_abusers_in_a_flood_of_keys_on_all_nodes() {
 }
 
 #[test]
+fn top_looks_up_one_key_and_gives_a_load_test_one_row() {
+    let by_address =
+        "[[limit]]\nname = \"ip\"\nkey = \"{ip}\"\nrate = \"100/s\"\nmissing = \"skip\"\n";
+    let node = Node::start(&Config::new(&format!("{HUNDRED_PER_HOUR}{by_address}")));
+    node.client(Listener::Stream).decide_all(&vec![check("", "alice"); 102]);
+    let top = |arguments: &[&str]| command(&node, &[&["top"], arguments].concat()).stdout;
+    assert!(top(&["--key", "bob"]).contains("the key has none"));
+
+    let socket = node.http_path().display().to_string();
+    let bench = run(&["bench", "--nodes", &socket, "--yes", "--duration", "2s"]);
+    let all = top(&["--count", "2"]);
+    assert!(all.contains("keys of rlnode bench)") && all.contains("alice"), "{all}{bench:?}");
+    assert!(!all.contains("rlnode-bench-") && !all.contains("3fff:"), "{all}");
+    let one = top(&["--key", "alice"]);
+    assert!(one.contains("2  exact  limit  alice") && !one.contains("bench"), "{one}");
+}
+
+#[test]
 fn a_standalone_node_reports_itself_and_a_watch_repeats() {
     let node = Node::start(&Config::of_rate("1/h"));
     node.client(Listener::Udp).decide_all(&vec![check("", "alice"); 3]);

@@ -161,7 +161,8 @@ fn explain_states_the_cost_at_a_given_size_and_distance() {
     assert_eq!(explain("cluster.toml", "65").code, Some(2));
     let alone = "[[limit]]\nname = \"quota\"\nrate = \"1/h\"\n";
     fs::write(fleet.folder().join("alone.toml"), alone).expect("a file");
-    let refused = explain("alone.toml", "3");
-    assert!(refused.stderr.contains("the file has no [cluster]"), "{refused:?}");
-    assert_eq!(refused.code, Some(1));
+    let planned = explain("alone.toml", "3");
+    for words in ["Bounds are for 3 members", "The file has no [cluster]", "1 of the 3 members"] {
+        assert!(planned.code == Some(0) && planned.stdout.contains(words), "{planned:?}");
+    }
 }

@@ -11,4 +11,5 @@ mod demo;
 mod explain;
 mod import;
 pub(crate) mod operations;
+pub(crate) mod protected;
 mod validate;

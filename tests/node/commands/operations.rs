@@ -248,3 +248,24 @@ fn a_command_on_one_node_applies_to_all() {
         wait_until("the override ends", PATIENCE, || left(node, "carol") == 100);
     }
 }
+
+/// After a reset, a limit by address still denied the user, and no command had named it.
+#[test]
+fn a_command_names_the_limits_by_attribute_that_it_does_not_reach() {
+    let login =
+        "[[limit]]\nname = \"login\"\nendpoint = \"/login\"\nkey = \"{ip}\"\nrate = \"5/h\"\n";
+    let node = Node::start(&Config::new(&format!("{HUNDRED_PER_HOUR}{login}")));
+    for (line, is_named) in [
+        ("peek alice", true),
+        ("reset alice --all", true),
+        ("reset alice --endpoint /login", true),
+        ("peek alice --attribute ip=192.0.2.1", true),
+        ("reset alice --endpoint /login --attribute ip=192.0.2.1", false),
+        ("reset alice --limit per-key", false),
+    ] {
+        let ended = key_command(&node, &Vec::from_iter(line.split(' ')));
+        let has_note =
+            ended.stderr.contains("`login` can deny this caller too: it counts by `{ip}`");
+        assert_eq!((ended.code, has_note), (Some(0), is_named), "{line}: {ended:?}");
+    }
+}

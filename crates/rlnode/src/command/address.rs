@@ -34,6 +34,12 @@ pub(super) enum NodeAddress {
     Tcp(String),
     /// An HTTP port.
     Http(String),
+    /// An HTTP port with TLS.
+    Https(String),
+    /// A TCP port for binary frames.
+    TcpFrames(String),
+    /// A port with TLS. It gets the frames of checks, and otherwise HTTP.
+    Tls(String),
     /// A unix stream socket of any protocol.
     Stream(PathBuf),
     /// A unix seqpacket socket.
@@ -97,11 +103,14 @@ impl NodeAddress {
         match text.split_once("://").map(|(scheme, rest)| (scheme, rest.trim_end_matches('/'))) {
             Some(("udp", rest)) => port(rest).map(Self::Udp),
             Some(("http", rest)) => port(rest).map(Self::Http),
+            Some(("https", rest)) => port(rest).map(Self::Https),
+            Some(("tcp", rest)) => port(rest).map(Self::TcpFrames),
+            Some(("tls", rest)) => port(rest).map(Self::Tls),
             Some(("redis" | "grpc", rest)) => port(rest).map(Self::Tcp),
             Some(("unix" | "seqpacket", _)) => socket(text),
             Some(_) => Err(format!(
-                "`{text}` is not a valid node address: the scheme is one of udp://, http://, \
-                 redis://, grpc://, unix://, seqpacket://"
+                "`{text}` is not a valid node address: the scheme is one of udp://, tcp://, \
+                 tls://, http://, https://, redis://, grpc://, unix://, seqpacket://"
             )),
             None if text.contains('/') || (!text.contains(':') && Path::new(text).exists()) => {
                 socket(&format!("unix://{text}"))
@@ -111,16 +120,18 @@ impl NodeAddress {
     }
 
     /// Returns the address for binary frames, if the listener may accept them.
-    pub(super) fn to_frames(&self) -> Option<Address> {
+    pub(super) fn to_frames(&self) -> Option<Addresses> {
         match self {
             Self::Port(port) | Self::Udp(port) => format!("udp://{port}").parse().ok(),
-            Self::Tcp(_) | Self::Http(_) => None,
+            Self::TcpFrames(port) => format!("tcp://{port}").parse().ok(),
+            Self::Tls(port) => format!("tls://{port}").parse().ok(),
+            Self::Tcp(_) | Self::Http(_) | Self::Https(_) => None,
             // The configuration reserves these extensions.
             Self::Stream(path) => match path.extension().and_then(|it| it.to_str()) {
                 Some(HTTP_EXTENSION | "redis" | "envoy") => None,
-                _ => Some(Address::Stream(path.clone())),
+                _ => Some(Address::Stream(path.clone()).into()),
             },
-            Self::Seqpacket(path) => Some(Address::Seqpacket(path.clone())),
+            Self::Seqpacket(path) => Some(Address::Seqpacket(path.clone()).into()),
         }
     }
 
@@ -134,11 +145,14 @@ impl NodeAddress {
                 return Ok(HttpTarget::Unix(path.with_extension(HTTP_EXTENSION)));
             }
             Self::Http(port) => return Ok(HttpTarget::Tcp(port.clone())),
+            Self::Https(port) => return Ok(HttpTarget::Tls(port.clone())),
             Self::Port(port) => (port, &[Transport::Tcp, Transport::Udp]),
-            Self::Tcp(port) => (port, &[Transport::Tcp]),
+            Self::Tcp(port) | Self::TcpFrames(port) | Self::Tls(port) => (port, &[Transport::Tcp]),
             Self::Udp(port) => (port, &[Transport::Udp]),
         };
         match (owner_of(port, transports, timeout), self) {
+            (PortOwner::Node(target @ HttpTarget::Unix(_)), _) => Ok(target),
+            (_, Self::Tls(_)) => Ok(HttpTarget::Tls(port.clone())),
             (PortOwner::Node(target), _) => Ok(target),
             (PortOwner::Vacant, Self::Udp(_)) => {
                 Err(format!("no answer from `udp://{port}`: {NO_NODE}"))
@@ -188,6 +202,8 @@ mod tests {
             ("[fe80::1%2]:7480", NodeAddress::Port("[fe80::1%2]:7480".into())),
             ("http://localhost:7480/", NodeAddress::Http("localhost:7480".into())),
             ("udp://[::1]:7400", NodeAddress::Udp("[::1]:7400".into())),
+            ("https://a:1/", NodeAddress::Https("a:1".into())),
+            ("tls://a:1", NodeAddress::Tls("a:1".into())),
             ("redis://a:6379", NodeAddress::Tcp("a:6379".into())),
             ("run/n.sock", NodeAddress::Stream("run/n.sock".into())),
             ("unix://n.seq", NodeAddress::Seqpacket("n.seq".into())),
@@ -195,7 +211,7 @@ mod tests {
             let given = NodeAddress::given(Some(text), &environment(Some("/run/n.sock")));
             assert_eq!(given, Ok(Some(address)));
         }
-        for text in ["", "localhost", "https://a:1", "http://a", "a:65536", "/run/"] {
+        for text in ["", "localhost", "ftp://a:1", "https://a", "http://a", "a:65536", "/run/"] {
             assert!(NodeAddress::parse(text).unwrap_err().contains("not a valid"), "{text}");
         }
     }

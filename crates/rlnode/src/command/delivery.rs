@@ -5,18 +5,20 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use clap::Args;
-use client::{Address, Answer, DEFAULT_TIMEOUT, OnSilence, Options, Silence, Source, blocking};
+use client::{
+    Addresses, Answer, Credentials, DEFAULT_TIMEOUT, OnSilence, Options, Silence, Source, blocking,
+};
 use config::wait::MAX_WAIT_MAX;
 use server::host::environment;
 
-use super::address::{ADDRESS_HELP, NodeAddress};
-use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure};
+use super::address::NodeAddress;
+use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure, TargetArgs};
 
 /// The options that say where a request goes.
 #[derive(Debug, Args)]
 pub(super) struct DeliveryArgs {
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// How long to wait for the answer, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1_000)]
     timeout: u64,
@@ -41,11 +43,13 @@ pub(super) enum Undelivered {
     Silent(Silence),
     /// The client or the node refused the request. Nothing was changed.
     Refused(String),
+    /// One side does not accept the other's credentials.
+    Distrusted(client::Refusal),
 }
 
 impl From<client::Error> for Undelivered {
     fn from(error: client::Error) -> Self {
-        Self::Refused(error.to_string())
+        error.refusal().map_or_else(|| Self::Refused(error.to_string()), Self::Distrusted)
     }
 }
 
@@ -69,17 +73,32 @@ impl DeliveryArgs {
     /// The address is invalid, or the node refuses the request or does not answer.
     pub(super) fn send<D: Deliverable>(&self, request: &D) -> Result<D::Reply, String> {
         let environment = environment::of_process();
-        let given = NodeAddress::given(self.addr.as_deref(), &environment)?;
+        let given = NodeAddress::given(self.target.addr.as_deref(), &environment)?;
         let address = match &given {
             Some(given) => match given.to_frames() {
                 Some(address) => address,
                 None => return self.send_http(given, request),
             },
-            None => NodeAddress::default_frames(&environment),
+            None => NodeAddress::default_frames(&environment).into(),
         };
-        let silence = match request.send_frame(&mut self.client(&address)?) {
+        let options = &self.target.credentials;
+        let credentials = match &given {
+            Some(NodeAddress::Tls(_)) => options.to_client()?,
+            Some(NodeAddress::TcpFrames(_)) => {
+                options.allow_plain(&address).and(options.to_client())?
+            }
+            Some(NodeAddress::Port(port) | NodeAddress::Udp(port)) => {
+                options.allow_plain(port).map(|()| Credentials::default())?
+            }
+            _ => Credentials::default(),
+        };
+        let silence = match request.send_frame(&mut self.client(&address, credentials)?) {
             Ok(reply) => return Ok(reply),
             Err(Undelivered::Refused(message)) => return Err(message),
+            Err(Undelivered::Distrusted(refusal)) => {
+                let consequence = request.consequence(false);
+                return Err(format!("no connection to `{address}`: {refusal}; {consequence}"));
+            }
             Err(Undelivered::Silent(silence)) => silence,
         };
         let (cause, may_have_applied) = match &given {
@@ -92,7 +111,11 @@ impl DeliveryArgs {
         Err(format!("no answer from `{address}`: {cause}; {consequence}"))
     }
 
-    fn client(&self, address: &Address) -> Result<blocking::Client, String> {
+    fn client(
+        &self,
+        address: &Addresses,
+        credentials: Credentials,
+    ) -> Result<blocking::Client, String> {
         let timeout = Duration::from_millis(self.timeout);
         let options = Options {
             timeout,
@@ -101,7 +124,8 @@ impl DeliveryArgs {
             on_silence: OnSilence::Closed,
             ..Options::default()
         };
-        blocking::Client::new(address.clone(), options).map_err(|error| error.to_string())
+        blocking::Client::with_credentials(address.clone(), options, credentials)
+            .map_err(|error| error.to_string())
     }
 
     fn send_http<D: Deliverable>(
@@ -115,9 +139,11 @@ impl DeliveryArgs {
             HttpTarget::TcpOrUdp(port) => HttpTarget::Tcp(port),
             target => target,
         };
-        request.send_http(&Operator::anonymous(target), timeout).map_err(|failure| {
-            format!("{}; {}", failure.message, request.consequence(failure.may_have_applied))
-        })
+        request.send_http(&Operator::at(target, &self.target.credentials)?, timeout).map_err(
+            |failure| {
+                format!("{}; {}", failure.message, request.consequence(failure.may_have_applied))
+            },
+        )
     }
 }
 

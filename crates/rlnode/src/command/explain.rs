@@ -12,13 +12,19 @@ use server::report::limits::limits_hash;
 use server::report::status::NodeStatusJson;
 
 use super::config_file::FILE_HELP;
+use super::http_client::TargetArgs;
 use super::local_node::listens_at;
 use super::status::{fetch, format_limit};
 use super::{Console, load_config};
 use crate::exit::Exit;
 
+const ADDRESS_HELP: &str = "Any listener of the node to take live figures from [default: \
+                            $RLNODE_ADDR, else the default sockets, if that node runs this \
+                            configuration]";
+
 /// Describe which requests each limit matches and how much it admits
 #[derive(Debug, Args)]
+#[command(mut_arg("addr", |addr| addr.help(ADDRESS_HELP)))]
 pub(crate) struct ExplainArgs {
     /// Name of one limit, or of an override as LIMIT/OVERRIDE
     limit: Option<String>,
@@ -27,10 +33,8 @@ pub(crate) struct ExplainArgs {
     /// Name of the node that would read it [default: $RLNODE_NODE, else the host name]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Any listener of the node to take live figures from [default: $RLNODE_ADDR, else the default
-    /// sockets, if that node runs this configuration]
-    #[arg(long, value_name = "ADDRESS")]
-    addr: Option<String>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Number of members to assume [default: that of the running node, else that of the file]
     #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::new().range(1..=MEMBERS_MAX as u64))]
     members: Option<usize>,
@@ -60,11 +64,11 @@ impl ExplainArgs {
         };
         let round_trip_us = self.round_trip.map(|ns| ns.div_ceil(1_000));
         let stated = StatedCluster { members: self.members, round_trip_us };
-        if config.cluster.is_none() && stated != StatedCluster::default() {
-            output.print_error(&"--members and --round-trip describe a cluster, but the file has no [cluster]; add one, or drop them");
+        if config.cluster.is_none() && self.members.is_none() && round_trip_us.is_some() {
+            output.print_error(&"the file has no [cluster], so --round-trip needs --members");
             return Exit::Refused;
         }
-        let status = fetch(self.addr.as_deref());
+        let status = fetch(&self.target);
         let measured = status.as_ref().ok().and_then(|status| measured_by(status, &config));
         match config::explain_measured(&config, self.limit.as_deref(), measured.as_ref(), stated) {
             Ok(text) => output.print_line(&text.trim_end()),
@@ -74,7 +78,7 @@ impl ExplainArgs {
             }
         }
         match status {
-            Ok(status) if self.addr.is_none() && !runs(&status, &config) => {}
+            Ok(status) if self.target.addr.is_none() && !runs(&status, &config) => {}
             Ok(status) => {
                 let uptime = Duration::from_millis(status.uptime_ms);
                 output.print_line(&format_args!(
@@ -97,7 +101,7 @@ impl ExplainArgs {
                     output.print_line(&format_args!("  {}", format_limit(limit)));
                 }
             }
-            Err(error) if self.addr.is_some() => {
+            Err(error) if self.target.addr.is_some() => {
                 output.print_error(&error);
                 return Exit::Error;
             }
@@ -119,6 +123,9 @@ fn runs(status: &NodeStatusJson, config: &Config) -> bool {
         (None, None) => {
             has_ports(ListenerKind::Udp, &config.listen.udp)
                 && has_ports(ListenerKind::Http, &config.listen.http)
+                && has_ports(ListenerKind::Http, &config.listen.tls.http)
+                && has_ports(ListenerKind::Tcp, &config.listen.tcp)
+                && has_ports(ListenerKind::Tcp, &config.listen.tls.tcp)
         }
         _ => false,
     };

@@ -45,6 +45,14 @@ pub(super) fn format_fleet(fleet: &FleetJson) -> String {
             [&it.subjects.join(", "), &it.problem, &it.remedy].map(|it| escaped(it));
         let _ = write!(text, "\n{severity} {subjects}: {problem}\n         -> {remedy}\n");
     }
+    for it in &fleet.notices {
+        let _ = write!(
+            text,
+            "\nnotice   {}: {}\n",
+            escaped(&it.subjects.join(", ")),
+            escaped(&it.text)
+        );
+    }
     let mut rows = vec![COLUMNS.map(str::to_owned).to_vec()];
     rows.extend(fleet.members.iter().map(|member| member_row(member, fleet.at_ms / 1_000)));
     let unnamed = fleet.absent.iter().filter(|it| it.nodes.is_empty());

@@ -2,21 +2,23 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
+use clap::Args;
 use hyper::client::conn::http1::handshake;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use server::host::environment;
-use server::node::access::trim_token;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::address::NodeAddress;
+use super::address::{ADDRESS_HELP, NodeAddress};
+use super::credentials::{CommandToken, CredentialArgs};
+use super::https::{HttpsConnector, refused_certificate};
 
 /// How long a request that changes nothing waits for its response.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +37,22 @@ pub(super) const NO_NODE: &str = "no node listens here";
 pub(super) const OTHER_PORTS: &str = "give the node's HTTP port or the path of its socket (its \
                                       other ports work only on its host, for its user and root)";
 
+/// The options that lead to a node.
+#[derive(Debug, Default, Args)]
+pub(super) struct TargetArgs {
+    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
+    pub(super) addr: Option<String>,
+    #[command(flatten)]
+    pub(super) credentials: CredentialArgs,
+}
+
+impl TargetArgs {
+    /// See [`Operator::new`].
+    pub(super) fn operator(&self) -> Result<Operator, String> {
+        Operator::new(self.addr.as_deref(), &self.credentials)
+    }
+}
+
 /// The address of an HTTP listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HttpTarget {
@@ -42,6 +60,8 @@ pub(super) enum HttpTarget {
     Tcp(String),
     /// `HOST:PORT`, where a node may listen on UDP instead.
     TcpOrUdp(String),
+    /// `HOST:PORT` with TLS.
+    Tls(String),
     /// Path of a socket.
     Unix(PathBuf),
 }
@@ -50,6 +70,7 @@ impl fmt::Display for HttpTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) | Self::TcpOrUdp(address) => f.write_str(address),
+            Self::Tls(address) => write!(f, "https://{address}"),
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
         }
     }
@@ -77,32 +98,42 @@ impl RequestFailure {
 /// The target and the credentials of an operator's requests.
 pub(super) struct Operator {
     target: HttpTarget,
-    /// The admin token. The node's own user needs none on the unix socket.
-    token: Option<Vec<u8>>,
+    token: CommandToken,
+    /// Only a target with TLS has one.
+    https: Option<HttpsConnector>,
 }
 
 impl Operator {
-    /// Finds the node at `address` and reads the token, if any. `None` means the default node.
+    /// Finds the node at `address` and reads the credentials. `None` means the default node.
     ///
     /// # Errors
-    /// The address is invalid or leads to no HTTP listener, or the token file cannot be read.
-    pub(super) fn new(address: Option<&str>, token_file: Option<&Path>) -> Result<Self, String> {
+    /// The address is invalid or leads to no HTTP listener, or a credential is unusable.
+    pub(super) fn new(address: Option<&str>, credentials: &CredentialArgs) -> Result<Self, String> {
         let environment = environment::of_process();
         let target = NodeAddress::given(address, &environment)?
             .unwrap_or_else(|| NodeAddress::default_http(&environment))
             .find_http(READ_TIMEOUT)?;
-        let read = |file: &Path| {
-            let shown = file.display();
-            std::fs::read(file)
-                .map(|content| trim_token(&content).to_vec())
-                .map_err(|error| format!("the token file `{shown}` cannot be read: {error}"))
-        };
-        Ok(Self { target, token: token_file.map(read).transpose()? })
+        Self::at(target, credentials)
     }
 
-    /// A client of `target` without a token.
+    /// A client of `target`.
+    ///
+    /// # Errors
+    /// A credential is unusable.
+    pub(super) fn at(target: HttpTarget, credentials: &CredentialArgs) -> Result<Self, String> {
+        let https = match &target {
+            HttpTarget::Tls(address) => Some(HttpsConnector::new(address, credentials.tls()?)?),
+            HttpTarget::Tcp(_) | HttpTarget::TcpOrUdp(_) => {
+                credentials.allow_plain(&target).map(|()| None)?
+            }
+            HttpTarget::Unix(_) => None,
+        };
+        Ok(Self { target, token: credentials.token()?, https })
+    }
+
+    /// A client without credentials, for a `target` without TLS.
     pub(super) fn anonymous(target: HttpTarget) -> Self {
-        Self { target, token: None }
+        Self { target, token: CommandToken::Absent, https: None }
     }
 
     /// The node's HTTP listener.
@@ -160,11 +191,12 @@ impl Operator {
         body: Body,
         timeout: Duration,
     ) -> Result<T, RequestFailure> {
-        let Self { target, token } = self;
-        let mut request =
-            Request::builder().method(method).uri(path).header(header::HOST, "rlnode");
-        if let Some(token) = token {
-            request = request.header(header::AUTHORIZATION, [b"Bearer ", &token[..]].concat());
+        let Self { target, token, https } = self;
+        // A proxy that ends TLS routes by this header.
+        let host = if let HttpTarget::Tls(address) = target { address } else { "rlnode" };
+        let mut request = Request::builder().method(method).uri(path).header(header::HOST, host);
+        if let CommandToken::Given(token) = token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(body).map_err(RequestFailure::unapplied)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -176,6 +208,10 @@ impl Operator {
                 HttpTarget::Tcp(address) | HttpTarget::TcpOrUdp(address) => {
                     round_trip(target, TcpStream::connect(address), request, timeout).await
                 }
+                HttpTarget::Tls(address) => {
+                    let https = https.as_ref().expect("a target with TLS has a connector");
+                    round_trip(target, https.connect(address), request, timeout).await
+                }
                 HttpTarget::Unix(path) => {
                     round_trip(target, UnixStream::connect(path), request, timeout).await
                 }
@@ -185,23 +221,13 @@ impl Operator {
             message: format!("no answer from `{target}`: {}", failure.message),
             ..failure
         })?;
-        parse_response(target, status, &body)
+        parse_response(target, token, status, &body)
     }
-}
-
-/// Gets JSON from `path` on the node at `address`. `None` means the default node.
-///
-/// # Errors
-/// As [`Operator::new`] and [`Operator::get`].
-pub(super) fn fetch_json<T: DeserializeOwned>(
-    address: Option<&str>,
-    path: &str,
-) -> Result<T, String> {
-    Operator::new(address, None)?.get(path, READ_TIMEOUT)
 }
 
 fn parse_response<T: DeserializeOwned>(
     target: &HttpTarget,
+    token: &CommandToken,
     status: StatusCode,
     body: &[u8],
 ) -> Result<T, RequestFailure> {
@@ -214,7 +240,9 @@ fn parse_response<T: DeserializeOwned>(
     let detail = problem.get("detail").and_then(Value::as_str);
     let message = match detail {
         Some(detail) if status == StatusCode::UNAUTHORIZED => {
-            format!("refused by `{target}`: {detail}; --token-file must name the node's token")
+            // The node's own remedy names a header.
+            let (why, _) = detail.split_once("; ").unwrap_or((detail, ""));
+            format!("refused by `{target}`: {why}; {}", token.remedy())
         }
         Some(detail) => format!("refused by `{target}`: {detail}"),
         None => format!("no answer from `{target}`: it answered {status}"),
@@ -234,7 +262,13 @@ async fn round_trip(
 ) -> Result<(StatusCode, Bytes), RequestFailure> {
     let connected = tokio::time::timeout(timeout.min(READ_TIMEOUT), connect).await;
     let io = connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+        if let Some(why) = refused_certificate(&error) {
+            return RequestFailure::unapplied(why);
+        }
         RequestFailure::unapplied(match (error.kind(), target) {
+            (ErrorKind::InvalidData | ErrorKind::UnexpectedEof, HttpTarget::Tls(_)) => {
+                format!("the TLS handshake failed: {error}; is that a port with TLS?")
+            }
             (ErrorKind::ConnectionRefused, HttpTarget::TcpOrUdp(_)) => {
                 format!("the TCP port is closed; {OTHER_PORTS}")
             }
@@ -251,9 +285,14 @@ async fn exchange(
     request: Request<Body>,
 ) -> Result<(StatusCode, Bytes), RequestFailure> {
     let describe = |error: hyper::Error| {
+        if let Some(why) = refused_certificate(&error) {
+            return RequestFailure::unapplied(why);
+        }
         // Hyper cancels an unsent request if the server speaks first, as in HTTP/2.
         if error.is_parse() || error.is_canceled() {
-            RequestFailure::unapplied(format!("it does not speak HTTP/1.1; {OTHER_PORTS}"))
+            RequestFailure::unapplied(format!(
+                "it does not speak HTTP/1.1; {OTHER_PORTS}; a port with TLS needs `https://`"
+            ))
         } else {
             RequestFailure::uncertain(error)
         }
@@ -318,7 +357,9 @@ mod tests {
             [(409, problem, false), (503, problem, false), (503, "", true), (504, problem, true)]
         {
             let status = StatusCode::from_u16(status).unwrap();
-            let failure = parse_response::<Value>(&target, status, body.as_bytes()).unwrap_err();
+            let failure =
+                parse_response::<Value>(&target, &CommandToken::Absent, status, body.as_bytes())
+                    .unwrap_err();
             assert_eq!(failure.may_have_applied, may_have_applied, "{status} {body}");
         }
     }

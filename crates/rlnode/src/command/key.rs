@@ -1,7 +1,5 @@
 //! `rlnode key ...`: sends an operator command to one node, which replicates it to its peers.
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
 use config::display::{self, count};
 use config::parse_time;
@@ -9,9 +7,8 @@ use limiter::ATTRIBUTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::Console;
-use super::address::ADDRESS_HELP;
 use super::check::{parse_attribute, parse_positive_units, parse_units};
-use super::http_client::{Operator, READ_TIMEOUT};
+use super::http_client::{READ_TIMEOUT, TargetArgs};
 use super::key_buckets::{KeyOutcome, aim_at_limit};
 use crate::exit::Exit;
 
@@ -49,11 +46,8 @@ enum KeyCommand {
 /// The options that every `key` command takes.
 #[derive(Debug, Args)]
 struct NodeAccessArgs {
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Print the node's JSON response
     #[arg(long)]
     json: bool,
@@ -257,13 +251,9 @@ fn duration_field(for_ns: Option<u64>) -> JsonFields {
 }
 
 impl NodeAccessArgs {
-    fn operator(&self) -> Result<Operator, String> {
-        Operator::new(self.addr.as_deref(), self.token_file.as_deref())
-    }
-
     fn send(self, route: &str, body: JsonFields) -> Result<String, String> {
         let answer: Value =
-            self.operator()?.command(&format!("/v1/keys/{route}"), &Value::Object(body))?;
+            self.target.operator()?.command(&format!("/v1/keys/{route}"), &Value::Object(body))?;
         self.format_changes(route, &answer)
     }
 
@@ -283,7 +273,8 @@ impl NodeAccessArgs {
     }
 
     fn list(self, route: &str, format_row: fn(&Value) -> String) -> Result<String, String> {
-        let answer: Value = self.operator()?.get(&format!("/v1/keys/{route}"), READ_TIMEOUT)?;
+        let answer: Value =
+            self.target.operator()?.get(&format!("/v1/keys/{route}"), READ_TIMEOUT)?;
         if self.json {
             return Ok(display::escaped_json(&answer.to_string()));
         }
@@ -325,7 +316,7 @@ impl AllBucketArgs {
         let mut body = self.selected.body()?;
         body.extend(more);
         let path = format!("/v1/keys/{route}");
-        let operator = self.selected.node.operator()?;
+        let operator = self.selected.node.target.operator()?;
         let KeyOutcome { answer, notes: left_out } =
             KeyOutcome::of(&body, self.all, |body| match route {
                 "peek" => operator.post(&path, &body.into(), READ_TIMEOUT).map_err(|it| it.message),
@@ -357,7 +348,7 @@ impl ScopedBucketArgs {
         }
         body.extend(more);
         let (node, path) = (&self.bucket.selected.node, format!("/v1/keys/{route}"));
-        let operator = node.operator()?;
+        let operator = node.target.operator()?;
         if self.bucket.all && body.contains_key("limit_name") {
             let request = self.bucket.selected.body()?.into();
             let peek = operator.post("/v1/keys/peek", &request, READ_TIMEOUT);

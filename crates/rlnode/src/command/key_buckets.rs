@@ -52,6 +52,9 @@ impl KeyOutcome {
         });
         let more = others.more_left_out.map(|more| count(more, "more limit"));
         notes.extend(more.map(|more| format!("left out {more}; name one with --limit")));
+        notes.extend(others.by_attribute.iter().map(|rule| {
+            format!("`{}` can deny this caller too: {}", escaped(&rule.limit_name), remedy(rule))
+        }));
         if let Some(left_out) = answer.get_mut("left_out") {
             *left_out = json!(others.left_out);
         }

@@ -48,7 +48,13 @@ pub(super) fn owner_of(port: &str, transports: &[Transport], timeout: Duration) 
         // An HTTP port is used as given, so that it always demands the token.
         let is_http =
             transport == Transport::Tcp && listens_at(&status, ListenerKind::Http, socket.address);
-        return PortOwner::Node(if is_http { HttpTarget::Tcp(port.to_owned()) } else { target });
+        let mut with_tls = status.listeners.iter().flat_map(|it| &it.tls_addresses);
+        let has_tls = with_tls.any(|bound| bound.parse() == Ok(socket.address));
+        return PortOwner::Node(match (is_http, has_tls) {
+            (true, true) => HttpTarget::Tls(port.to_owned()),
+            (true, false) => HttpTarget::Tcp(port.to_owned()),
+            (false, _) => target,
+        });
     }
     PortOwner::Vacant
 }

@@ -18,6 +18,7 @@ pub(crate) mod compare;
 pub(crate) mod completions;
 mod config_file;
 mod costs;
+mod credentials;
 mod delivery;
 #[cfg(feature = "lab")]
 pub(crate) mod demo;
@@ -25,6 +26,7 @@ mod exact_text;
 pub(crate) mod explain;
 mod fleet_text;
 mod http_client;
+mod https;
 #[cfg(feature = "lab")]
 pub(crate) mod import;
 pub(crate) mod init;

@@ -1,13 +1,10 @@
 //! `rlnode node forget NAME`: removes a member that will not return from the cluster.
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
 use config::is_node_name;
 
 use super::Console;
-use super::address::ADDRESS_HELP;
-use super::http_client::Operator;
+use super::http_client::TargetArgs;
 use crate::exit::Exit;
 
 /// Manage the members of a running cluster
@@ -27,11 +24,8 @@ enum NodeCommand {
 struct Forget {
     /// Name of the member
     name: String,
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
 }
 
 impl NodeArgs {
@@ -53,12 +47,12 @@ impl NodeArgs {
 
 impl Forget {
     fn run(self) -> Result<String, String> {
-        let Self { name, addr, token_file } = self;
+        let Self { name, target } = self;
         // The name becomes a segment of the URL path, so it must not contain a slash.
         if !is_node_name(&name) {
             return Err(format!("`{}` is not a valid node name", name.escape_debug()));
         }
-        let operator = Operator::new(addr.as_deref(), token_file.as_deref())?;
+        let operator = target.operator()?;
         let path = format!("/v1/nodes/{name}/forget");
         let answer: serde_json::Value = operator.command(&path, &serde_json::Value::Null)?;
         let members = super::number_field(&answer, "members")?;

@@ -1,23 +1,17 @@
 //! `rlnode reload`: makes a running node reload its configuration.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use serde_json::Value;
 
 use super::Console;
-use super::address::ADDRESS_HELP;
-use super::http_client::Operator;
+use super::http_client::TargetArgs;
 use crate::exit::Exit;
 
 /// Reload the configuration of a running node; an invalid file changes nothing
 #[derive(Debug, Args)]
 pub(crate) struct ReloadArgs {
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
 }
 
 impl ReloadArgs {
@@ -36,7 +30,7 @@ impl ReloadArgs {
     }
 
     fn send(self, output: &mut Console<'_>) -> Result<String, String> {
-        let operator = Operator::new(self.addr.as_deref(), self.token_file.as_deref())?;
+        let operator = self.target.operator()?;
         let answer: Value = operator.command("/v1/reload", &Value::Null)?;
         let number = |name: &str| super::number_field(&answer, name);
         let mut line = format!(

@@ -1,6 +1,5 @@
 //! `rlnode restart`: replaces the process of a running node without a gap.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,8 +9,7 @@ use server::report::exact::VoterJson;
 use server::report::status::NodeStatusJson;
 
 use super::Console;
-use super::address::ADDRESS_HELP;
-use super::http_client::Operator;
+use super::http_client::TargetArgs;
 use crate::exit::Exit;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,11 +22,8 @@ const REACH_NS_MAX: u64 = 2_000_000_000;
 /// Replace a running node by a new process, without a gap; a failure leaves the old one running
 #[derive(Debug, Args)]
 pub(crate) struct RestartArgs {
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
 }
 
 impl RestartArgs {
@@ -54,7 +49,7 @@ impl RestartArgs {
     }
 
     fn restart(&self) -> Result<NodeStatusJson, String> {
-        let operator = Operator::new(self.addr.as_deref(), self.token_file.as_deref())?;
+        let operator = self.target.operator()?;
         // A new voter, or one without a leader, may need the next host's restart before it can vote.
         let before = operator.get("/v1/status", STATUS_TIMEOUT);
         let has_voted = before.is_ok_and(|status| votes(&status) == Some(true));

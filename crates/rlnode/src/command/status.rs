@@ -13,19 +13,18 @@ use server::report::status::{
 };
 
 use super::Console;
-use super::address::ADDRESS_HELP;
 use super::cluster_text::format_cluster;
 use super::exact_text::format_exact;
 use super::fleet_text::format_fleet;
-use super::http_client::{FLEET_TIMEOUT, Operator, fetch_json};
+use super::http_client::{FLEET_TIMEOUT, READ_TIMEOUT, TargetArgs};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
 /// Show the state and counters of a running node; exit 2 if it does not answer
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Show every member and what needs attention; exit 1 if anything does
     #[arg(long)]
     fleet: bool,
@@ -39,23 +38,26 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     /// Fetches and prints the status.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        let (address, is_json) = (self.addr.as_deref(), self.json);
-        let presentation = Presentation { is_json, is_watching: self.watch };
+        let presentation = Presentation { is_json: self.json, is_watching: self.watch };
         if !self.fleet {
-            return presentation.show(output, || fetch(address), |it| (true, format_status(it)));
+            return presentation.show(
+                output,
+                || fetch(&self.target),
+                |it| (true, format_status(it)),
+            );
         }
-        let fetch = || Operator::new(address, None)?.get("/v1/fleet", FLEET_TIMEOUT);
+        let fetch = || self.target.operator()?.get("/v1/fleet", FLEET_TIMEOUT);
         presentation
             .show(output, fetch, |it: &FleetJson| (it.attention.is_empty(), format_fleet(it)))
     }
 }
 
-/// Fetches the status of the node at `address`. `None` means the default node.
+/// Fetches the status of the node at `target`.
 ///
 /// # Errors
 /// The node is unreachable, or its response cannot be parsed.
-pub(super) fn fetch(address: Option<&str>) -> Result<NodeStatusJson, String> {
-    fetch_json(address, "/v1/status")
+pub(super) fn fetch(target: &TargetArgs) -> Result<NodeStatusJson, String> {
+    target.operator()?.get("/v1/status", READ_TIMEOUT)
 }
 
 fn format_status(status: &NodeStatusJson) -> String {
@@ -196,10 +198,14 @@ pub(super) fn format_limit(limit: &LimitStatus) -> String {
 
 fn format_listener(listener: &ListenerStatus) -> String {
     let checks: u64 = listener.checks.values().sum();
+    let addresses = listener.addresses.iter().map(|it| match listener.tls_addresses.contains(it) {
+        true => format!("{it} (TLS)"),
+        false => it.clone(),
+    });
     let mut text = format!(
         "{} at {}: {}, {}, {}",
         listener.listener,
-        listener.addresses.join(", "),
+        addresses.collect::<Vec<_>>().join(", "),
         display::count(listener.frames, "frame"),
         display::count(checks, "check"),
         display::count(listener.connections, "connection")

@@ -1,7 +1,7 @@
 //! `rlnode top`: lists the most denied and the busiest keys of the whole fleet.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
-use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 use config::display::{self, escaped};
@@ -9,10 +9,9 @@ use limiter::TOP_MINUTES_MAX;
 use server::report::top::{KeyCountJson, RankingJson, TOP_COUNT_MAX, TopJson};
 
 use super::Console;
-use super::address::ADDRESS_HELP;
 use super::columns::align;
 use super::fleet_text::{format_denials, whole_seconds};
-use super::http_client::{FLEET_TIMEOUT, Operator, percent_encoded};
+use super::http_client::{FLEET_TIMEOUT, TargetArgs, percent_encoded};
 use super::watch::{Presentation, WATCH_HELP};
 use crate::exit::Exit;
 
@@ -22,6 +21,9 @@ pub(crate) struct TopArgs {
     /// Show only this limit
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
+    /// Show only this key, as the lists write it
+    #[arg(long, conflicts_with_all = ["count", "json"])]
+    key: Option<String>,
     /// Keys per list
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = value_parser!(u8).range(1..=i64::from(TOP_COUNT_MAX)))]
@@ -30,11 +32,8 @@ pub(crate) struct TopArgs {
     #[arg(long, value_name = "N", default_value_t = TOP_MINUTES_MAX)]
     #[arg(value_parser = value_parser!(u8).range(1..=i64::from(TOP_MINUTES_MAX)))]
     minutes: u8,
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
     #[arg(long, help = WATCH_HELP)]
     watch: bool,
     /// Print the node's JSON response
@@ -45,21 +44,73 @@ pub(crate) struct TopArgs {
 impl TopArgs {
     /// Fetches and prints the keys.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        let mut path = format!("/v1/top?count={}&minutes={}", self.count, self.minutes);
+        let count = if self.json { self.count } else { TOP_COUNT_MAX };
+        let mut path = format!("/v1/top?count={count}&minutes={}", self.minutes);
         if let Some(limit) = &self.limit {
             path.push_str("&limit=");
             path.push_str(&percent_encoded(limit));
         }
-        let fetch = || {
-            Operator::new(self.addr.as_deref(), self.token_file.as_deref())?
-                .get(&path, FLEET_TIMEOUT)
-        };
+        let fetch = || self.target.operator()?.get(&path, FLEET_TIMEOUT);
         let presentation = Presentation { is_json: self.json, is_watching: self.watch };
-        presentation.show(output, fetch, |top| (true, format_top(top)))
+        let shown =
+            self.key.as_deref().map_or(ShownKeys::First(self.count.into()), ShownKeys::Only);
+        presentation.show(output, fetch, |top| (true, format_top(top, shown)))
     }
 }
 
-fn format_top(top: &TopJson) -> String {
+/// The part of each ranking that the text shows.
+#[derive(Clone, Copy)]
+enum ShownKeys<'k> {
+    First(usize),
+    Only(&'k str),
+}
+
+impl ShownKeys<'_> {
+    /// Returns the rows, and a note about the keys that they lack.
+    fn select(self, ranking: &RankingJson) -> (Vec<KeyCountJson>, Option<String>) {
+        match self {
+            Self::First(count) => {
+                let mut keys = with_bench_folded(&ranking.keys);
+                let dropped = keys.drain(count.min(keys.len())..);
+                let counts = dropped.map(|it| it.count.saturating_add(it.missed_max));
+                let most = counts.fold(ranking.unlisted_max, u64::max);
+                (keys, (most > 0).then(|| format!("any other key has at most {most}")))
+            }
+            Self::Only(key) => {
+                let found = ranking.keys.iter().find(|it| key_text(it) == key);
+                let note = found.is_none().then(|| match ranking.unlisted_max {
+                    0 => "the key has none".to_owned(),
+                    most => format!("the key is not listed, so it has at most {most}"),
+                });
+                (found.into_iter().cloned().collect(), note)
+            }
+        }
+    }
+}
+
+/// Sums up the made-up callers of `rlnode bench` in one row, so that they crowd out no real ones.
+/// They stay visible, because anyone can send such a key.
+fn with_bench_folded(keys: &[KeyCountJson]) -> Vec<KeyCountJson> {
+    let is_made_up = |key: &str| key.contains("rlnode-bench-") || key.starts_with("3fff:");
+    let (bench, mut rows): (Vec<_>, Vec<_>) =
+        keys.iter().cloned().partition(|it| it.key.as_deref().is_some_and(is_made_up));
+    let name = format!("({} keys of rlnode bench)", bench.len());
+    rows.extend(bench.into_iter().reduce(|sum, it| KeyCountJson {
+        key: Some(name.clone()),
+        count: sum.count.saturating_add(it.count),
+        missed_max: sum.missed_max.saturating_add(it.missed_max),
+        sampling_error: sum.sampling_error.saturating_add(it.sampling_error),
+        ..sum
+    }));
+    rows.sort_by_key(|it| Reverse(it.count));
+    rows
+}
+
+fn key_text(row: &KeyCountJson) -> String {
+    row.key.clone().unwrap_or_else(|| row.key_bytes().escape_ascii().to_string())
+}
+
+fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
     let (window, nodes) = (whole_seconds(top.window_ms), display::count(top.nodes.len(), "node"));
     let mut text = format!("the last {window} on {nodes}\n");
     if !top.lacking.is_empty() {
@@ -82,10 +133,10 @@ fn format_top(top: &TopJson) -> String {
             Some((_, name)) => format!("{} in {name}", it.reason),
             None => it.reason.clone(),
         };
-        text.push_str(&format_ranking(&limit.denials, ["denied", "why"], why));
+        text.push_str(&format_ranking(&limit.denials, shown, ["denied", "why"], why));
         if !limit.name.is_empty() {
             let rule = |it: &KeyCountJson| it.limit_name.clone();
-            text.push_str(&format_ranking(&limit.checks, ["checks", "under"], rule));
+            text.push_str(&format_ranking(&limit.checks, shown, ["checks", "under"], rule));
         }
     }
     text
@@ -94,6 +145,7 @@ fn format_top(top: &TopJson) -> String {
 /// The key comes last, so that a long one shifts no column.
 fn format_ranking(
     ranking: &RankingJson,
+    shown: ShownKeys<'_>,
     [counted, detail]: [&str; 2],
     detail_of: impl Fn(&KeyCountJson) -> String,
 ) -> String {
@@ -101,16 +153,12 @@ fn format_ranking(
         return String::new();
     }
     let mut rows = vec![[counted, "range", detail, "key"].map(str::to_owned).to_vec()];
-    rows.extend(ranking.keys.iter().map(|it| {
-        let key = it.key.clone().unwrap_or_else(|| it.key_bytes().escape_ascii().to_string());
-        vec![it.count.to_string(), format_range(it), detail_of(it), key]
-    }));
-    if ranking.unlisted_max > 0 {
-        rows.push(vec![
-            String::new(),
-            format!("any other key has at most {}", ranking.unlisted_max),
-        ]);
-    }
+    let (keys, note) = shown.select(ranking);
+    rows.extend(
+        keys.iter()
+            .map(|it| vec![it.count.to_string(), format_range(it), detail_of(it), key_text(it)]),
+    );
+    rows.extend(note.map(|note| vec![String::new(), note]));
     align("  ", &rows, &[0])
 }
 
@@ -158,6 +206,6 @@ api: in shadow mode, would have denied 1000 of 4000 checks (25 %)
        7  exact     limit in pro  \xff\x00
           any other key has at most 6
 ";
-        assert_eq!(format_top(&top), want);
+        assert_eq!(format_top(&top, ShownKeys::First(10)), want);
     }
 }

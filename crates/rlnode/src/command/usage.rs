@@ -13,8 +13,7 @@ use server::report::customers::{USAGE_KEYS_MAX, UsagePage, UsageQuery, UsageRow}
 use server::report::status::NodeStatusJson;
 
 use super::Console;
-use super::address::ADDRESS_HELP;
-use super::http_client::Operator;
+use super::http_client::{Operator, TargetArgs};
 use crate::exit::Exit;
 
 /// A page may wait for a reload.
@@ -44,11 +43,8 @@ pub(crate) struct UsageArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
 }
 
 impl UsageArgs {
@@ -79,7 +75,7 @@ impl UsageArgs {
             config::parse_keys(&config::read_table(file)?, file, self.column.as_deref())
         };
         let keys = self.keys.as_ref().map(read).transpose().map_err(|it| it.to_string())?;
-        let operator = Operator::new(self.addr.as_deref(), self.token_file.as_deref())?;
+        let operator = self.target.operator()?;
         let mut fetch = |query: &UsageQuery| {
             let page = operator.post::<UsagePage>("/v1/usage", &json!(query), TIMEOUT);
             let page = page.map_err(|failure| failure.message)?;

@@ -6,9 +6,8 @@ use server::host::clock;
 use server::report::why::WhyJson;
 
 use super::Console;
-use super::address::ADDRESS_HELP;
 use super::check::parse_attribute;
-use super::http_client::{fetch_json, percent_encoded};
+use super::http_client::{READ_TIMEOUT, TargetArgs, percent_encoded};
 use super::why_text::format_why;
 use crate::exit::Exit;
 
@@ -22,8 +21,8 @@ pub(crate) struct WhyArgs {
     /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Print the node's JSON response
     #[arg(long)]
     json: bool,
@@ -47,7 +46,7 @@ impl WhyArgs {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
         }
-        fetch_json(self.addr.as_deref(), &self.path())
+        self.target.operator()?.get(&self.path(), READ_TIMEOUT)
     }
 
     /// Builds the path and query of the HTTP request.
@@ -75,7 +74,7 @@ mod tests {
             endpoint: "GET /a?b&c=d".into(),
             key: "ä+%".into(),
             attributes: vec![("plan".into(), "p=q".into())],
-            addr: None,
+            target: TargetArgs::default(),
             json: false,
         };
         let want = "/v1/why?endpoint=GET%20%2Fa%3Fb%26c%3Dd&key=%C3%A4%2B%25&attr.plan=p%3Dq";

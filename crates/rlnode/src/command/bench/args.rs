@@ -12,6 +12,7 @@ use bench::units::{parse_duration, parse_nonzero_duration};
 use clap::{Args, value_parser};
 use config::wait::MAX_WAIT_MAX;
 
+use crate::command::credentials::CredentialArgs;
 use crate::command::trace_args::TraceArgs;
 
 const DURATION: Duration = Duration::from_secs(6);
@@ -58,6 +59,8 @@ pub(crate) struct BenchArgs {
     pub(super) local: LocalArgs,
     #[command(flatten)]
     pub(super) running: RunningArgs,
+    #[command(flatten)]
+    pub(super) credentials: CredentialArgs,
     #[command(flatten)]
     pub(super) traces: TraceArgs,
 }
@@ -117,9 +120,6 @@ pub(super) struct RunningArgs {
     /// Test these nodes: the HTTP port or the unix socket of each
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS,...")]
     pub(super) nodes: Vec<String>,
-    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
-    #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
-    pub(super) token_file: Option<PathBuf>,
     /// Start without asking
     #[arg(long)]
     pub(super) yes: bool,

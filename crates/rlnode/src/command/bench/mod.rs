@@ -141,7 +141,7 @@ impl BenchArgs {
     }
 
     fn test_running(&self, output: &mut Console<'_>) -> Result<Recording, BenchFailure> {
-        let running = RunningNodes::find(&self.running.nodes, self.running.token_file.as_deref())?;
+        let running = RunningNodes::find(&self.running.nodes, &self.credentials)?;
         let name = &running.listeners[0].status.node;
         let file = self.config.as_deref().map(|file| load(Some(file), name)).transpose()?;
         let limits = running.limits(file.as_ref().map(|it| Limits::of(&it.plan)).transpose()?)?;

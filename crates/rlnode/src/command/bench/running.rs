@@ -12,6 +12,7 @@ use server::report::limits::LimitsJson;
 use server::report::status::NodeStatusJson;
 
 use super::BenchFailure;
+use crate::command::credentials::CredentialArgs;
 use crate::command::http_client::{HttpTarget, Operator};
 
 /// Writing tens of thousands of limits takes a node some seconds.
@@ -27,10 +28,10 @@ pub(super) struct RunningNodes {
 
 impl RunningNodes {
     /// Reads the status of each node.
-    pub(super) fn find(addresses: &[String], token_file: Option<&Path>) -> Result<Self, String> {
+    pub(super) fn find(addresses: &[String], credentials: &CredentialArgs) -> Result<Self, String> {
         let mut nodes = Self { operators: Vec::new(), listeners: Vec::new() };
         for given in addresses {
-            let operator = Operator::new(Some(given), token_file)?;
+            let operator = Operator::new(Some(given), credentials)?;
             let status: NodeStatusJson = operator.get("/v1/status", TIMEOUT)?;
             if status.readiness != "ready" {
                 return Err(format!(
@@ -124,7 +125,7 @@ fn frame_address(http: &HttpTarget, status: &NodeStatusJson) -> Result<ServerAdd
             let name = name.ok_or("has no stream socket; name its HTTP port")?;
             return Ok(ServerAddress::Unix(path.with_file_name(name)));
         }
-        HttpTarget::Tcp(port) | HttpTarget::TcpOrUdp(port) => port,
+        HttpTarget::Tcp(port) | HttpTarget::TcpOrUdp(port) | HttpTarget::Tls(port) => port,
     };
     let hosts: Vec<_> = port.to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect();
     let reachable = |udp: SocketAddr| {
