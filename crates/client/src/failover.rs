@@ -82,7 +82,8 @@ impl Failover {
         now_ns: u64,
     ) -> Result<NodeAttempt, Silence> {
         let left_ns = route.deadline_ns.saturating_sub(now_ns);
-        let is_any_up = self.nodes.iter().any(|health| health.down.is_none());
+        // A node that this frame has passed cannot take it, even if a late reply has marked it up.
+        let is_any_up = self.nodes[route.node..].iter().any(|health| health.down.is_none());
         while let Some(health) = self.nodes.get_mut(route.node).filter(|_| left_ns > 0) {
             let attempt = |is_test: bool, timeout_ns| {
                 let timeout = Duration::from_nanos(timeout_ns);
@@ -245,6 +246,20 @@ mod tests {
         let tested = ("test 0 (40), test 1 (20)".into(), unsent);
         assert_eq!(route(&mut failover, 0, [TIME_OUT; 2]), tested);
         assert_eq!(route(&mut failover, 100, [TIME_OUT; 2]), (String::new(), unsent));
+    }
+
+    #[test]
+    fn a_late_reply_of_a_stopping_node_makes_no_call_skip_the_next_node() {
+        let mut failover = pair();
+        route(&mut failover, 0, [ANSWER; 2]);
+        let [mut testing, mut moving, mut late] = [(); 3].map(|()| FrameRoute::new(0, TIMEOUT));
+        let attempt = failover.poll_attempt(&mut late, 0).unwrap();
+        for route in [&mut testing, &mut moving] {
+            failover.handle_outcome(route, attempt, &FrameOutcome::Silent(UNTESTED), 0);
+        }
+        assert!(failover.poll_attempt(&mut testing, 0).unwrap().is_test);
+        failover.handle_outcome(&mut late, attempt, &FrameOutcome::empty(), 0);
+        assert_eq!(failover.poll_attempt(&mut moving, 0).map(|it| it.node), Ok(1));
     }
 
     #[test]

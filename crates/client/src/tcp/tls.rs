@@ -130,7 +130,10 @@ impl TlsSession {
     }
 
     pub(super) fn close(&mut self) {
-        self.0.send_close_notify();
+        // During a handshake, the node would log this alert as fatal.
+        if !self.0.is_handshaking() {
+            self.0.send_close_notify();
+        }
     }
 }
 
