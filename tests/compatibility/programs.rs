@@ -4,6 +4,7 @@
 mod client_addresses;
 mod client_asynchronous;
 mod client_blocking;
+mod client_credentials;
 mod client_pacers;
 mod client_reservations;
 mod client_silence;

@@ -1,16 +1,19 @@
 //! The contract of docs/connect/clients.md, which every client must keep against real nodes.
 //!
 //! An [`Adapter`] drives one client with JSON. `rust.rs` has those of the Rust clients, and
-//! `clients/languages.rs` starts the programs that do the same for Python and Node.
+//! `clients/languages.rs` starts the programs that do the same for Python, Node and Go.
 //!
 //! | message | JSON |
 //! |---|---|
 //! | settings | `addresses`, optionally `timeout_ms`, and `on_silence`: `"allow"`, `"deny"` or `{count, period_ms}` |
+//! | further settings | `token`, `token_file`, `ca_file`, `cert_file`, `key_file`, `server_name` |
 //! | call | `checks`, and `concurrent`: single calls at once instead of one batch |
 //! | check | `key`, and optionally `endpoint`, `op`, `attributes`, `costs`, `details` |
 //! | result | `error`, or `allowed`, `silence`, `limit_name`, `limit`, `remaining`, `retry_after_ms`, `reason`, `details` |
+//! | result of a refusal | `error`: `"credential"`, and `message` |
 
 mod rust;
+pub(crate) mod tls;
 
 use std::net::SocketAddr;
 
@@ -22,6 +25,8 @@ use testkit::fleet::{await_left, left};
 use testkit::time::PATIENCE;
 use testkit::{Config, Listener, Node, wait_until};
 
+use self::tls::Secrets;
+
 /// One open client.
 pub(crate) trait Adapter {
     /// Returns one result for each check of `call`.
@@ -32,7 +37,14 @@ pub(crate) trait Adapter {
 pub(crate) struct Contract<'c> {
     /// Opens a client with the given settings.
     pub(crate) open: &'c dyn Fn(&Value) -> Box<dyn Adapter>,
+    /// Its transports besides TCP and TLS, which every client has.
     pub(crate) transports: &'c [Listener],
+}
+
+#[derive(Clone, Copy)]
+enum Transport<'s> {
+    Local(Listener),
+    Tls(&'s Secrets),
 }
 
 /// No answer on a loaded machine takes this long.
@@ -60,19 +72,26 @@ rate = "5000/1000d"
 impl Contract<'_> {
     /// Runs every scenario on every transport.
     pub(crate) fn verify(&self) {
-        for &transport in self.transports {
-            testkit::process::report(&format!("transport: {transport:?}"));
-            let node = start(LIMITS);
-            let client = &mut *self.client(&[address(&node, transport)], LONG_MS, json!("deny"));
-            operations_change_the_level(client);
-            attributes_costs_and_details_arrive(client);
-            a_long_batch_keeps_its_order_around_an_invalid_check(client);
-            concurrent_calls_get_their_own_answers(client);
-            self.a_stalled_node_gets_each_check_once(&node, transport);
-            self.the_policy_answers_until_a_killed_node_is_back(node, transport);
-            self.a_list_fails_over_and_back(transport);
+        for &listener in self.transports {
+            testkit::process::report(&format!("transport: {listener:?}"));
+            self.verify_on(Transport::Local(listener));
         }
+        testkit::process::report("transport: TLS");
+        self.verify_on(Transport::Tls(&Secrets::new()));
+        self.verify_sessions();
         self.distant_peers_cause_no_denial();
+    }
+
+    fn verify_on(&self, transport: Transport<'_>) {
+        let node = transport.start(LIMITS);
+        let client = &mut *(self.open)(&transport.settings(&[&node], LONG_MS, json!("deny")));
+        operations_change_the_level(client);
+        attributes_costs_and_details_arrive(client);
+        a_long_batch_keeps_its_order_around_an_invalid_check(client);
+        concurrent_calls_get_their_own_answers(client);
+        self.a_stalled_node_gets_each_check_once(&node, transport);
+        self.the_policy_answers_until_a_killed_node_is_back(node, transport);
+        self.a_list_fails_over_and_back(transport);
     }
 
     /// Each key gets a new client, so its very first check is deferred.
@@ -89,22 +108,24 @@ impl Contract<'_> {
                 is_answered.then(|| results.iter().filter(|it| it["allowed"] == true).count())
             });
         }
-        let addresses = [address(&cluster.nodes[0], self.transports[0])];
-        let client = &mut *self.client(&addresses, LONG_MS, json!("deny"));
+        let transport = Transport::Local(self.transports[0]);
+        let client =
+            &mut *(self.open)(&transport.settings(&[&cluster.nodes[0]], LONG_MS, json!("deny")));
         assert_has(&one(client, large_check("fixed")), json!({"allowed": true}));
     }
 
-    fn client(&self, addresses: &[String], timeout_ms: u64, on_silence: Value) -> Box<dyn Adapter> {
-        (self.open)(
-            &json!({"addresses": addresses, "timeout_ms": timeout_ms, "on_silence": on_silence}),
-        )
-    }
-
-    fn a_stalled_node_gets_each_check_once(&self, node: &Node, transport: Listener) {
-        let client = &mut *self.client(&[address(node, transport)], SHORT_MS, json!("deny"));
-        await_limit(client, "per-key");
+    fn a_stalled_node_gets_each_check_once(&self, node: &Node, transport: Transport<'_>) {
+        let open = || {
+            let mut client = (self.open)(&transport.settings(&[node], SHORT_MS, json!("deny")));
+            await_limit(&mut *client, "per-key");
+            client
+        };
+        let client = &mut *open();
+        // A client leaves a silent TCP connection, and could then not send the debit.
+        let mut other = matches!(transport, Transport::Tls(_)).then(open);
         node.suspend();
-        let results = batch(client, vec![json!({"key": "stalled"}); 257]);
+        let results =
+            batch(other.as_deref_mut().unwrap_or(client), vec![json!({"key": "stalled"}); 257]);
         assert_has(&results[0], json!({"allowed": false, "silence": "timed_out"}));
         assert_has(&results[256], json!({"allowed": false, "silence": "not_asked"}));
         let debit = json!({"key": "once", "op": "debit", "costs": {"requests": 7}});
@@ -120,14 +141,15 @@ impl Contract<'_> {
         await_left(node, "once", 93);
     }
 
-    fn the_policy_answers_until_a_killed_node_is_back(&self, node: Node, transport: Listener) {
+    fn the_policy_answers_until_a_killed_node_is_back(&self, node: Node, transport: Transport<'_>) {
         let policies = [
             (json!("allow"), [true, true, true], ""),
             (json!("deny"), [false, false, false], ""),
             (json!({"count": 2, "period_ms": 3_600_000}), [true, true, false], "local"),
         ];
-        let addresses = [address(&node, transport)];
-        let open = |(policy, ..): &(Value, _, _)| self.client(&addresses, LONG_MS, policy.clone());
+        let open = |(policy, ..): &(Value, _, _)| {
+            (self.open)(&transport.settings(&[&node], LONG_MS, policy.clone()))
+        };
         let mut clients = policies.each_ref().map(open);
         clients.iter_mut().for_each(|client| await_limit(&mut **client, "per-key"));
         let fixture = node.fixture().clone();
@@ -148,11 +170,12 @@ impl Contract<'_> {
         assert_eq!(left(&node, "killed"), 100, "no client has resent a check");
     }
 
-    fn a_list_fails_over_and_back(&self, transport: Listener) {
+    fn a_list_fails_over_and_back(&self, transport: Transport<'_>) {
         let [first, second] = ["first", "second"]
-            .map(|name| start(&format!("[[limit]]\nname = '{name}'\nrate = '100/1000h'\n")));
-        let addresses = [address(&first, transport), address(&second, transport)];
-        let client = &mut *self.client(&addresses, 5 * SHORT_MS, json!("deny"));
+            .map(|name| format!("[[limit]]\nname = '{name}'\nrate = '100/1000h'\n"))
+            .map(|limit| transport.start(&limit));
+        let settings = transport.settings(&[&first, &second], 5 * SHORT_MS, json!("deny"));
+        let client = &mut *(self.open)(&settings);
         let answered_by =
             |client: &mut dyn Adapter| one(client, json!({"key": "k"}))["limit_name"].take();
         assert_eq!(answered_by(client), "first");
@@ -169,7 +192,7 @@ impl Contract<'_> {
         // This frame was on its way to the dead node, so it may get the policy's answer.
         answered_by(client);
         assert_eq!([answered_by(client), answered_by(client)], ["second"; 2]);
-        let late = &mut *self.client(&addresses, 5 * SHORT_MS, json!("deny"));
+        let late = &mut *(self.open)(&settings);
         assert_eq!(answered_by(late), "second", "a new client loses no check to a dead node");
         let _first = fixture.start();
         await_limit(client, "first");
@@ -233,10 +256,26 @@ fn costing(prefix: &str, index: u64) -> Value {
     json!({"key": format!("{prefix}-{index}"), "costs": {"requests": 1 + index % 97}})
 }
 
-/// Starts a node whose UDP address stays the same after a restart.
-fn start(limits: &str) -> Node {
-    let udp = SocketAddr::new(on_loopback(1)[0].ip(), 7402);
-    Node::start(&Config::new(limits).listen(&format!("udp = \"{udp}\"")))
+impl Transport<'_> {
+    /// Starts a node whose address stays the same after a restart.
+    fn start(self, limits: &str) -> Node {
+        if let Self::Tls(secrets) = self {
+            return secrets.start(limits);
+        }
+        let udp = SocketAddr::new(on_loopback(1)[0].ip(), 7402);
+        Node::start(&Config::new(limits).listen(&format!("udp = \"{udp}\"")))
+    }
+
+    fn settings(self, nodes: &[&Node], timeout_ms: u64, on_silence: Value) -> Value {
+        let mut settings = json!({"timeout_ms": timeout_ms, "on_silence": on_silence});
+        match self {
+            Self::Local(listener) => {
+                settings["addresses"] = nodes.iter().map(|node| address(node, listener)).collect();
+                settings
+            }
+            Self::Tls(secrets) => secrets.settings(nodes, settings),
+        }
+    }
 }
 
 fn address(node: &Node, transport: Listener) -> String {

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use client::limiter::Op;
-use client::{Addresses, Answer, Client, Error, OnSilence, Options, Rate, Reason, Request, Source};
+use client::{
+    Addresses, Answer, Client, Credentials, Error, OnSilence, Options, Rate, Reason, Request,
+    Source,
+};
 use serde_json::{Value, json};
 use testkit::Listener;
 use tokio::runtime::Runtime;
@@ -17,7 +20,9 @@ fn the_async_client_keeps_the_contract() {
     let open = |settings: &Value| -> Box<dyn Adapter> {
         let runtime = Runtime::new().expect("a runtime");
         let (addresses, options) = parse(settings);
-        let client = runtime.block_on(async { Client::with_failover(addresses, options) });
+        let client = runtime.block_on(async {
+            Client::with_credentials(addresses, options, credentials(settings))
+        });
         Box::new((client.expect("valid options"), runtime))
     };
     Contract { open: &open, transports: &TRANSPORTS }.verify();
@@ -28,7 +33,8 @@ fn the_blocking_client_keeps_the_contract() {
     let open = |settings: &Value| -> Box<dyn Adapter> {
         let (addresses, options) = parse(settings);
         Box::new(
-            client::blocking::Client::with_failover(addresses, options).expect("valid options"),
+            client::blocking::Client::with_credentials(addresses, options, credentials(settings))
+                .expect("valid options"),
         )
     };
     Contract { open: &open, transports: &TRANSPORTS }.verify();
@@ -78,6 +84,21 @@ fn parse(settings: &Value) -> (Addresses, Options) {
     (addresses, Options { timeout, on_silence, ..Options::default() })
 }
 
+fn credentials(settings: &Value) -> Credentials {
+    let all = settings.as_object().expect("an object").iter();
+    all.fold(Credentials::default(), |credentials, (name, value)| {
+        match (name.as_str(), value.as_str()) {
+            ("token", Some(token)) => credentials.with_token(token),
+            ("token_file", Some(path)) => credentials.with_token_file(path),
+            ("ca_file", Some(path)) => credentials.with_ca_file(path),
+            ("cert_file", Some(path)) => credentials.with_cert_file(path),
+            ("key_file", Some(path)) => credentials.with_key_file(path),
+            ("server_name", Some(name)) => credentials.with_server_name(name),
+            _ => credentials,
+        }
+    })
+}
+
 fn checks(call: &Value) -> impl Iterator<Item = &Value> {
     call["checks"].as_array().expect("a list").iter()
 }
@@ -106,6 +127,9 @@ fn to_request(check: &Value) -> Request<'_> {
 fn to_result(answer: Result<Answer, Error>) -> Value {
     let answer = match answer {
         Ok(answer) => answer,
+        Err(error) if error.refusal().is_some() => {
+            return json!({"error": "credential", "message": error.to_string()});
+        }
         Err(error) => return json!({"error": error.to_string()}),
     };
     let silence = match answer.source {

@@ -20,8 +20,10 @@ use testkit::{
 };
 
 use super::downloaded;
+use crate::client_contract::tls::{Secrets, a_name_stands_for_all_its_addresses};
 use crate::client_contract::{Adapter, Contract, assert_has, one};
 use crate::examples::{WebExample, node};
+use crate::hosts;
 
 /// A program that takes its settings as an argument, and answers each line of JSON with one.
 struct AdapterProgram {
@@ -69,8 +71,15 @@ fn verify(program: &str, script: Option<&str>, arguments: &[&str], transports: &
     };
     let open = |it: &Value| -> Box<dyn Adapter> { Box::new(start(Command::new(program), it)) };
     Contract { open: &open, transports }.verify();
-    reservations_are_granted_and_settled(&open);
+    reservations_are_granted_and_settled(&open, false);
+    reservations_are_granted_and_settled(&open, true);
     a_commit_reaches_the_next_node_and_charges_once(&open);
+    if hosts::is_permitted() {
+        let folder = tempfile::tempdir().expect("a folder");
+        a_name_stands_for_all_its_addresses(folder.path(), &|settings| {
+            Box::new(start(hosts::command(folder.path(), program), settings))
+        });
+    }
 
     let Some(network) = Network::open(2) else { return };
     let udp = format!("{}:7400", network.address(0));
@@ -95,8 +104,9 @@ fn ask(client: &mut dyn Adapter, call: Value) -> Value {
     client.call(&Value::from_iter([("reservation", call)])).remove(0)
 }
 
-fn reservations_are_granted_and_settled(open: OpenAdapter<'_>) {
-    let node = Node::start(&Config::new(
+fn reservations_are_granted_and_settled(open: OpenAdapter<'_>, is_tls: bool) {
+    let secrets = Secrets::new();
+    let node = secrets.start(
         r#"
         [[limit]]
         name = "tokens"
@@ -108,8 +118,9 @@ fn reservations_are_granted_and_settled(open: OpenAdapter<'_>) {
         concurrency = 2
         lease = "10m"
         "#,
-    ));
-    let settings = json!({"addresses": [node.udp()], "timeout_ms": 10_000, "on_silence": "deny"});
+    );
+    let changes = if is_tls { json!({}) } else { json!({"addresses": [node.udp()]}) };
+    let settings = secrets.settings(&[&node], changes);
     let client = &mut *open(&settings);
     let mut expect = |call: Value, want: Value| {
         let result = ask(client, call);

@@ -19,18 +19,21 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use limiter::Op;
 use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
+use testkit::tls::write_private;
 use testkit::{Config, HttpConnection, Listener, Node, Response, check, pause, wait_until};
 
 use super::downloaded;
 use super::languages::{is_node_client_built, source, with_package};
+use crate::client_contract::tls::{OTHER_TOKEN, Secrets, TOKEN};
 use crate::examples::{WebExample, example};
+use crate::hosts;
 
 /// Each limited route: its pattern, the usual request, and other spellings of that. A framework may
 /// serve, redirect or refuse a spelling, but it must not serve one beyond the limit.
@@ -143,22 +146,26 @@ fn counted(node: &Node, key: &str) -> u64 {
 }
 
 /// Runs the table against the shop that `prepare` builds for a node, an address and a folder.
-fn verify(prepare: impl FnOnce(&str, SocketAddr, &Path) -> Command) {
+fn verify(prepare: impl Fn(&str, SocketAddr, &Path) -> Command) {
     let node = Node::start(&Config::new(&limits()));
     let folder = tempfile::tempdir().expect("a folder");
     let (files, log) = (folder.path().join("public"), folder.path().join("log"));
     fs::create_dir_all(files.join("Files/a:b")).expect("a folder");
     fs::create_dir(files.join("x")).expect("a folder");
     fs::write(files.join("Files/a:b/map"), "ran").expect("a file");
-    let (udp, mut chosen) = (node.udp().to_string(), None);
-    let process = WebExample::start(|address| {
-        chosen = Some(address);
-        let mut command = prepare(&udp, address, &files);
-        command.env("RLNODE_ADDR", &udp).env("PORT", address.port().to_string());
-        command.env("FILES", &files).stderr(File::create(&log).expect("a file"));
-        command
-    });
-    let shop = Shop { _process: process, address: chosen.expect("it has started") };
+    let start = |node: &str, variables: &[(&str, PathBuf)]| {
+        let mut chosen = None;
+        let process = WebExample::start(|address| {
+            chosen = Some(address);
+            let mut command = prepare(node, address, &files);
+            command.env("RLNODE_ADDR", node).env("PORT", address.port().to_string());
+            command.env("FILES", &files).stderr(File::create(&log).expect("a file"));
+            command.envs(variables.iter().cloned());
+            command
+        });
+        Shop { _process: process, address: chosen.expect("it has started") }
+    };
+    let shop = start(&node.udp().to_string(), &[]);
 
     no_spelling_escapes_its_limit(&shop);
     a_request_counts_once(&shop, &node);
@@ -169,8 +176,43 @@ fn verify(prepare: impl FnOnce(&str, SocketAddr, &Path) -> Command) {
 
     node.crash();
     assert!((0..5).all(|_| shop.status("POST /login", "silence") == 200));
-    let warnings =
-        || fs::read_to_string(&log).expect("a log").matches("the node does not answer").count();
+    assert_warns(&log, "the node does not answer");
+    drop(shop);
+
+    fs::remove_file(&log).expect("a log");
+    the_policy_decides_until_the_credential_is_right(start, &log);
+}
+
+fn the_policy_decides_until_the_credential_is_right(
+    start: impl Fn(&str, &[(&str, PathBuf)]) -> Shop,
+    log: &Path,
+) {
+    let secrets = Secrets::new();
+    let (node, token_file) = (secrets.start(&limits()), secrets.path("own.token"));
+    write_private(&token_file, OTHER_TOKEN);
+    let variables = [
+        ("RLNODE_TOKEN_FILE", token_file.clone()),
+        ("RLNODE_CA_FILE", secrets.path("access-ca.crt")),
+        ("RLNODE_SERVER_NAME", hosts::NAME.into()),
+    ];
+    let shop = start(&format!("tls://{}", node.tcp()), &variables);
+    // The second path has two readings, so the middleware peeks first.
+    for request in ["POST /login", "GET /users/a%40b"] {
+        assert!((0..5).all(|_| shop.status(request, "refused") == 200), "{request}");
+    }
+    assert_eq!(counted(&node, "refused"), 0);
+    assert_warns(log, "token");
+    assert!(!fs::read_to_string(log).expect("a log").contains(OTHER_TOKEN));
+
+    write_private(&token_file, TOKEN);
+    wait_until("a denial", PATIENCE, || shop.status("POST /login", "accepted") == 429);
+    a_request_counts_once(&shop, &node);
+}
+
+/// Five requests or more have had a reason for a warning with these `words`.
+#[track_caller]
+fn assert_warns(log: &Path, words: &str) {
+    let warnings = || fs::read_to_string(log).expect("a log").matches(words).count();
     wait_until("a warning", PATIENCE, || warnings() > 0);
     assert!(warnings() < 5, "the warnings have a limited rate");
 }
@@ -274,7 +316,7 @@ fn a_caller_that_hangs_up_is_counted(shop: &Shop) {
 fn verify_python(framework: &str, server: &str, is_oldest: bool) {
     let Some(python) = downloaded("python/bin/python", "Python's frameworks") else { return };
     verify(|_, _, _| {
-        let mut command = with_package(Command::new(python), is_oldest);
+        let mut command = with_package(Command::new(&python), is_oldest);
         command.arg(source("python/tests/shop.py")).args([framework, server]);
         command
     });
@@ -319,13 +361,14 @@ fn express_and_fastify_pass_the_table() {
 #[ignore = "needs real clients: scripts/clients"]
 fn go_passes_the_table() {
     let Some(program) = downloaded("go-programs/shop", "the Go client") else { return };
-    verify(|_, _, _| Command::new(program));
+    verify(|_, _, _| Command::new(&program));
 }
 
 #[test]
 fn tower_passes_the_table() {
-    let Some(mut command) = example("shop") else { return };
+    let Some(shop) = example("shop") else { return };
     verify(|node, address, files| {
+        let mut command = Command::new(shop.get_program());
         command.args([node, &address.to_string()]).arg(files);
         command
     });

@@ -20,5 +20,6 @@ mod renewal;
 mod replication;
 mod sick;
 mod tails;
+mod tier;
 mod trust;
 mod upgrade;
