@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const [chromium, url, token, profile, screenshots] = process.argv.slice(2);
+const [chromium, url, token, profile, screenshots, protectedUrl] = process.argv.slice(2);
 const flags = ["--headless", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe", `--user-data-dir=${profile}`];
 // The browser must contact no other host.
 const offline = ["--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"];
@@ -48,8 +48,8 @@ async function tabTo(id) {
   }
 }
 
-async function enterToken(typed) {
-  await tabTo("token");
+async function enterToken(typed, id = "token") {
+  await tabTo(id);
   await send("Input.insertText", { text: typed });
   await press("Enter");
 }
@@ -105,6 +105,38 @@ assert.deepEqual(of("Runtime.exceptionThrown"), []);
 assert.deepEqual(of("Log.entryAdded").filter(({ entry }) => entry.source === "security"), []);
 const requested = of("Network.requestWillBeSent").map(({ request }) => request.url);
 assert.deepEqual(requested.filter((it) => !it.startsWith(url) && !it.startsWith("data:")), []);
+
+await send("Page.navigate", { url: protectedUrl });
+await shows("body", /Enter a token with the right read/);
+assert.doesNotMatch(await text("body"), /does not answer|Members/);
+await enterToken(`${token}wrong`, "read-token");
+await shows("#sign-in-note", /does not accept/);
+await enterToken(`${token}shop`, "read-token");
+await shows("#sign-in-note", /may not read/);
+await enterToken(`${token}monitor`, "read-token");
+await shows("body", /Yes, one standalone node/);
+await enterToken(`${token}admin`);
+await shows("#who", /Nobody/);
+
+// These cases take minutes or faults to produce, so they are added to the node's responses.
+const keys = ["rlnode-bench-1", "3fff:1::/64", "bob"].map((key) => ({ key, limit_name: "login", reason: "share", count: 7, missed_max: 0, sampling_error: 0 }));
+const added = {
+  cluster: "rlnode",
+  notices: [{ subjects: ["a"], text: "is open" }],
+  traffic: [0, 600, 605].map((at_s) => ({ at_s, admitted: at_s ? 10 : 50000, denied: 0 })),
+  limits: [{ name: "login", exact: true, checks: 21, denied: 21, denials: { keys, unlisted_max: 0 } }],
+};
+await evaluate(`Response.prototype.json = async function () {
+  return { ...JSON.parse(await this.text()), ...${JSON.stringify(added)} };
+}`);
+await shows("#title", /^rlnode$/);
+await shows("#attention", /Nothing\.\s+notice\s*a: is open/i);
+await shows("#keys", /\(2 keys of rlnode bench\)\s+14.*bob\s+7\s+the leader did not answer/s);
+assert.match(await evaluate("chart.textContent"), /10K/);
+await tabTo("span");
+await press("ArrowDown");
+assert.doesNotMatch(await evaluate("chart.textContent"), /K/);
+assert.deepEqual(of("Runtime.exceptionThrown"), []);
 
 await send("Network.emulateNetworkConditions", { offline: true, latency: 0, downloadThroughput: 0, uploadThroughput: 0 });
 await shows("#stale", /does not answer/);

@@ -9,6 +9,7 @@ use super::folder;
 use super::proxy::installed;
 use crate::cluster::fleet_views::TroubledFleet;
 use crate::commands::operations::TOKEN;
+use crate::commands::protected::protected_node;
 
 /// The script leaves its screenshots in `clients/page` of the target folder.
 #[test]
@@ -20,6 +21,8 @@ fn the_page_answers_by_keyboard_at_every_width_and_runs_no_key() {
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/clients/page.mjs")).arg(chromium);
     command.arg(format!("http://{}/", troubled.nodes[0].http())).arg(TOKEN);
     command.arg(troubled.fleet.folder().join("browser")).arg(folder().join("page"));
+    let protected = protected_node();
+    command.arg(format!("http://{}/", protected.http()));
     let ended = process::finish_within(command, 12 * PATIENCE);
     assert_eq!(ended.code, Some(0), "{}{}", ended.stdout, ended.stderr);
 }

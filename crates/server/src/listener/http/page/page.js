@@ -1,7 +1,7 @@
 // The live page. It polls `v1/fleet`, and `v1/top` once it has the admin token.
 //
 // Keys and names come from users. They reach the document only as text nodes, never as markup. The
-// token stays in a variable, so closing or reloading the page forgets it.
+// tokens stay in variables, so closing or reloading the page forgets them.
 
 /**
  * The parts of the responses that the page reads. docs/openapi.json describes them.
@@ -13,11 +13,12 @@
  *   certificate_ends_s: number | null }} Health
  * @typedef {{ name: string, state: string, since_ms: number | null, health: Health | null,
  *   no_report: string | null }} Member
- * @typedef {{ name: string, shadow: boolean, checks: number, denied: number }} LimitTotals
+ * @typedef {{ name: string, shadow: boolean, exact: boolean, checks: number, denied: number }} LimitTotals
  * @typedef {{ name: string, state: string, fault: string | null }} Voter
  * @typedef {{ leader: string | null, group_started_ms: number | null, rows: number, voters: Voter[] }} Exact
  * @typedef {{ node: string, cluster: string | null, at_ms: number, has_admin_token: boolean,
- *   attention: Attention[], members: Member[], absent: { entry: string, nodes: string[] }[],
+ *   attention: Attention[], notices: { subjects: string[], text: string }[],
+ *   members: Member[], absent: { entry: string, nodes: string[] }[],
  *   window_ms: number, limits: LimitTotals[], step_s: number, traffic: Step[], exact?: Exact }} Fleet
  * @typedef {{ key?: string, key_b64?: string, limit_name: string, reason: string, count: number,
  *   missed_max: number, sampling_error: number }} KeyCount
@@ -29,6 +30,10 @@
 const POLL_MS = 2000;
 const TIMEOUT_MS = 8000;
 const ROWS_MAX = 10;
+/** The most that the node lists. Those of a load test shrink to one row. */
+const KEYS_MAX = 50;
+const BENCH_KEY = /rlnode-bench-|^3fff:/;
+const REFUSALS = [401, 403];
 const NO_LIMIT = "(no limit)";
 /** No limit's name has a slash. */
 const ALL_LIMITS = "/";
@@ -45,14 +50,25 @@ const REASONS = {
 };
 
 /** @type {Record<string, string | undefined>} */
+const EXACT_REASONS = {
+  ...REASONS,
+  share: "the leader did not answer within the check's wait",
+  isolated: "the node heard no leader",
+  full: "the table is full",
+};
+
+/** @type {Record<string, string | undefined>} */
 const NO_REPORTS = {
   old_release: "no report: a release before 0.3.0",
   declined: "no report: it is embedded in a program",
   silent: "no report: it did not reply in time",
 };
 
-/** @type {{ token: string, isPaused: boolean, fleet?: Fleet, keys?: TopKeys }} */
-const state = { token: "", isPaused: false };
+/**
+ * `token` shows the keys, and `readToken` the rest, if the node asks for one.
+ * @type {{ token: string, readToken: string, isPaused: boolean, fleet?: Fleet, keys?: TopKeys }}
+ */
+const state = { token: "", readToken: "", isPaused: false };
 const chart = new Chart(byId("chart"), byId("reading"));
 
 // Building elements
@@ -234,7 +250,10 @@ function showAttention(fleet) {
     );
     return element("li", "", problem, element("p", "quiet", "→ ", ...withCode(it.remedy)));
   });
-  fill("attention", ...(items.length ? items : [element("li", "good", "Nothing.")]));
+  const notices = fleet.notices.map(({ subjects, text }) =>
+    element("li", "quiet", element("span", "severity", "notice"), listed(subjects), ": ", ...withCode(text)),
+  );
+  fill("attention", ...(items.length ? items : [element("li", "good", "Nothing.")]), ...notices);
 }
 
 /** @param {Fleet} fleet */
@@ -329,14 +348,42 @@ function showVoters({ exact, at_ms }) {
   fill("voters", table(["Voter", "State", "Fault"], rows));
 }
 
+function showTraffic() {
+  if (!state.fleet) return;
+  const { traffic, step_s } = state.fleet;
+  const firstS = (traffic.at(-1)?.at_s ?? 0) - Number(field("span").value);
+  const steps = traffic.filter((it) => it.at_s >= firstS);
+  chart.show(steps, step_s);
+}
+
+/**
+ * Sums up the made-up callers of `rlnode bench` in one row, as `rlnode top` does.
+ * @param {KeyCount[]} keys
+ */
+function withBenchFolded(keys) {
+  const bench = keys.filter((it) => BENCH_KEY.test(it.key ?? ""));
+  if (!bench.length) return keys;
+  const folded = bench.reduce((sum, it) => ({
+    ...sum,
+    key: `(${bench.length} keys of rlnode bench)`,
+    count: sum.count + it.count,
+    missed_max: sum.missed_max + it.missed_max,
+    sampling_error: sum.sampling_error + it.sampling_error,
+  }));
+  return [folded, ...keys.filter((it) => !bench.includes(it))];
+}
+
 /**
  * The keys of all `limits`, by descending count. Shadow limits come last, because they stop nobody.
  * @param {LimitKeys[]} limits
  * @param {"denials" | "checks"} ranking
  */
 function ranked(limits, ranking) {
-  const rows = limits.flatMap((limit) => limit[ranking].keys.map((row) => ({ ...row, shadow: limit.shadow })));
-  return rows.sort((a, b) => Number(a.shadow) - Number(b.shadow) || b.count - a.count).slice(0, ROWS_MAX);
+  const rows = limits.flatMap(({ name, shadow, [ranking]: { keys } }) => {
+    const reasons = state.fleet?.limits.find((it) => it.name === name)?.exact ? EXACT_REASONS : REASONS;
+    return withBenchFolded(keys).map((row) => ({ ...row, shadow, why: reasons[row.reason] ?? row.reason }));
+  });
+  return rows.sort((a, b) => Number(a.shadow) - Number(b.shadow) || b.count - a.count);
 }
 
 /** @param {LimitKeys[]} limits */
@@ -375,16 +422,20 @@ function showKeys() {
   const chosen = keys.limits.filter((it) => [ALL_LIMITS, it.name].includes(field("limit").value));
   const isDenials = field("ranking").value === "denials";
   const ranking = isDenials ? "denials" : "checks";
-  const rows = ranked(chosen, ranking).map((row) => [
-    cell(keyText(row), "key"),
-    cell(grouped(row.count), "number"),
-    ...(isDenials ? [cell(REASONS[row.reason] ?? row.reason)] : []),
-    cell(limitName(row.limit_name, row.shadow), "text"),
-    cell(range(row), "number quiet"),
-  ]);
+  const all = ranked(chosen, ranking);
+  const rows = all
+    .slice(0, ROWS_MAX)
+    .map((row) => [
+      cell(keyText(row), "key"),
+      cell(grouped(row.count), "number"),
+      ...(isDenials ? [cell(row.why)] : []),
+      cell(limitName(row.limit_name, row.shadow), "text"),
+      cell(range(row), "number quiet"),
+    ]);
   const titles = ["Key", ...(isDenials ? ["#Denied", "Why"] : ["#Checks"]), "Limit", "#Range"];
   fill("keys", rows.length ? table(titles, rows) : "No keys.");
-  const unlisted = Math.max(0, ...chosen.map((it) => it[ranking].unlisted_max));
+  const dropped = all.slice(ROWS_MAX).map((it) => it.count + it.missed_max);
+  const unlisted = Math.max(0, ...dropped, ...chosen.map((it) => it[ranking].unlisted_max));
   fill(
     "keys-note",
     keys.lacking.length ? `Without the counts of ${listed(keys.lacking)}. ` : "",
@@ -396,33 +447,55 @@ function showKeys() {
 
 /**
  * @param {string} path relative to the page, so that a proxy may serve it under a prefix
- * @param {Record<string, string>} [headers]
+ * @param {string} token may be empty
  */
-function request(path, headers) {
+function request(path, token) {
+  const headers = token ? { Authorization: `Bearer ${token}` } : undefined;
   return fetch(path, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
 }
 
 async function loadFleet() {
-  const response = await request("v1/fleet");
+  const { readToken } = state;
+  const response = await request("v1/fleet", readToken);
+  // The reader may have entered a token meanwhile.
+  if (readToken !== state.readToken) return;
+  if (REFUSALS.includes(response.status)) {
+    const why = response.status === 401 ? "The node does not accept this token." : "This caller may not read.";
+    return askForToken(readToken || response.status === 403 ? why : "");
+  }
   if (!response.ok) throw new Error(`it answered ${response.status}`);
   const fleet = /** @type {Fleet} */ (await response.json());
   state.fleet = fleet;
-  const title = `rlnode · ${fleet.cluster ?? fleet.node}`;
+  byId("sign-in").hidden = true;
+  byId("fleet").hidden = false;
+  const name = fleet.cluster ?? fleet.node;
+  const title = name === "rlnode" ? name : `rlnode · ${name}`;
   document.title = fleet.attention.length ? `(${fleet.attention.length}) ${title}` : title;
   fill("title", title);
   fill("updated", `Seen from ${fleet.node} at ${clockTime(fleet.at_ms / 1000)}`);
   for (const show of [showAnswers, showAttention, showLimits, showMembers, showVoters, showKeys]) show(fleet);
-  chart.show(fleet.traffic, fleet.step_s);
+  showTraffic();
+}
+
+/** @param {string} note */
+function askForToken(note) {
+  state.readToken = "";
+  lock("");
+  byId("fleet").hidden = true;
+  byId("sign-in").hidden = false;
+  fill("updated", "");
+  fill("sign-in-note", note);
+  byId("read-token").focus();
 }
 
 async function loadKeys() {
   const { token } = state;
   if (!token) return;
-  const response = await request("v1/top", { Authorization: `Bearer ${token}` });
+  const response = await request(`v1/top?count=${KEYS_MAX}`, token);
   const keys = response.ok ? /** @type {TopKeys} */ (await response.json()) : undefined;
   // The reader may have hidden the keys meanwhile.
   if (token !== state.token) return;
-  if ([401, 403].includes(response.status)) return lock("The node does not accept this token.");
+  if (REFUSALS.includes(response.status)) return lock("The node does not accept this token.");
   if (!keys) throw new Error(`it answered ${response.status}`);
   state.keys = keys;
   showKeys();
@@ -451,22 +524,39 @@ async function refresh() {
 }
 
 async function poll() {
-  if (!state.isPaused && (!document.hidden || !state.fleet)) await refresh();
+  // The node counts each refusal as an error, so the page waits for a token.
+  const mayRead = byId("sign-in").hidden || state.readToken;
+  if (mayRead && !state.isPaused && (!document.hidden || !state.fleet)) await refresh();
   setTimeout(poll, POLL_MS);
 }
 
+/**
+ * Empties a field, and returns its token. `fetch` throws for some characters, and no token has them.
+ * @param {string} id
+ * @param {(note: string) => void} refuse
+ */
+function takeToken(id, refuse) {
+  const token = field(id).value.trim();
+  field(id).value = "";
+  if (/^[!-~]+$/.test(token)) return token;
+  refuse("A token has only printable ASCII characters.");
+  return "";
+}
+
+byId("sign-in").addEventListener("submit", async (event) => {
+  event.preventDefault();
+  state.readToken = takeToken("read-token", askForToken);
+  if (state.readToken) await refresh();
+});
+byId("span").addEventListener("change", showTraffic);
 byId("pause").addEventListener("click", () => {
   state.isPaused = !state.isPaused;
   byId("pause").textContent = state.isPaused ? "Resume" : "Pause";
 });
 byId("unlock").addEventListener("submit", async (event) => {
   event.preventDefault();
-  const token = field("token").value.trim();
-  field("token").value = "";
-  // `fetch` throws for some characters, and no token has them.
-  if (!/^[!-~]+$/.test(token)) return lock("A token has only printable ASCII characters.");
-  state.token = token;
-  await refresh();
+  state.token = takeToken("token", lock);
+  if (state.token) await refresh();
   if (state.keys) byId("ranking").focus();
 });
 byId("lock").addEventListener("click", () => {
