@@ -286,6 +286,9 @@ impl BlockingLink {
             }
             match FrameOutcome::read(frame) {
                 Ok(outcome) if is_ours => {
+                    if let BlockingConnection::Tcp(connection) = connection {
+                        connection.handle_timely_reply();
+                    }
                     self.opener.handle_answer();
                     return Ok(Some(outcome));
                 }

@@ -28,7 +28,7 @@ pub(crate) struct TcpConnection {
     /// The bytes that the socket has not accepted yet.
     outbound: Vec<u8>,
     has_goaway: bool,
-    /// When the node counts as gone, unless something arrives first.
+    /// When the node counts as gone, unless it answers a call in time.
     silent_at_ns: u64,
 }
 
@@ -69,7 +69,13 @@ impl TcpConnection {
         self.silent_at_ns = self.silent_at_ns.min(silent_at_ns);
     }
 
-    /// Whether a call has timed out, and nothing has arrived for [`SILENCE_MAX`] since it began.
+    /// Records a reply that a caller still waits for. Late ones do not count, or a client would stay
+    /// with a node that is too slow for every call.
+    pub(crate) fn handle_timely_reply(&mut self) {
+        self.silent_at_ns = u64::MAX;
+    }
+
+    /// Whether a call has timed out, and none has had a reply for [`SILENCE_MAX`] since it began.
     pub(crate) fn is_silent(&self, now_ns: u64) -> bool {
         now_ns >= self.silent_at_ns
     }
@@ -124,7 +130,6 @@ impl TcpConnection {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
-        self.silent_at_ns = u64::MAX;
         Ok(true)
     }
 

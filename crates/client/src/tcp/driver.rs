@@ -254,7 +254,11 @@ impl SessionReplies {
                 if read_notice(frame).is_none() {
                     self.unanswered.remove(&wire::frame_id(frame));
                 }
+                let is_timely = self.pending.lock().is_waiting(wire::frame_id(frame));
                 route_reply(&self.pending, frame);
+                if is_timely {
+                    connection.handle_timely_reply();
+                }
             }
         }
         Ok(false)

@@ -209,6 +209,26 @@ fn a_connection_outlasts_one_time_out_but_not_half_a_second_of_silence() {
     });
 }
 
+/// Late replies counted as signs of life, so every call passed unchecked.
+#[test]
+fn a_node_that_answers_too_late_is_left() {
+    let step = Barrier::new(2);
+    let script = |[node]: &mut [_; 1]| {
+        welcome(node);
+        step.wait();
+        node.serve_one();
+        let _slow = node.set_aside();
+        welcome(node);
+        node.serve_one();
+    };
+    with_each_client(SHORT, &Credentials::default(), script, |check| {
+        assert_eq!(check(), TIMED_OUT);
+        step.wait();
+        pause(SHORT * 2);
+        assert_eq!(check(), ANSWERED);
+    });
+}
+
 #[test]
 fn a_check_on_a_broken_connection_is_not_sent_again() {
     let script = |[node]: &mut [_; 1]| {
