@@ -350,10 +350,19 @@ fn nginx_asks_over_tls_and_a_refused_token_causes_no_outage() {
     let (node, token) = crate::access::manual::protected_node();
     let tls = block("tls").replace("/etc/nginx", &node.fixture().folder().to_string_lossy());
     let start = |token: &str| {
-        let secured = tls.replace("TOKEN", token) + "proxy_pass https://rlnode";
-        let conf = nginx_conf(FailureMode::Open, &node.http().to_string());
-        let conf = conf.replace("connect_timeout 400ms", "connect_timeout 5s");
-        Nginx::start(&program, &conf.replace("proxy_pass http://rlnode", &secured))
+        // The first member of the tier has stopped.
+        let members =
+            format!("127.0.0.1:{} max_fails=0; server {}", testkit::free_port(), node.http());
+        let conf = nginx_conf(FailureMode::Open, &members)
+            .replace("connect_timeout 400ms", "connect_timeout 5s");
+        let (_, section) = RECIPE.split_once("## A node on another host").expect("the section");
+        let rows = section
+            .lines()
+            .filter(|it| it.starts_with("| `"))
+            .map(|it| Vec::from_iter(it.split('`')));
+        let conf = rows.fold(conf, |conf, row| conf.replace(row[1], row[3]));
+        let secured = tls.replace("TOKEN", token) + "proxy_pass https";
+        Nginx::start(&program, &conf.replace("proxy_pass https", &secured))
     };
     assert_limits(&start(&token));
     assert_eq!(start("wrong").connection().get("/page").status, 200);
