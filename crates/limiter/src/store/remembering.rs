@@ -33,7 +33,10 @@ impl Shard {
             _ => from.lifetime_ns(),
         };
         usage.convert(from, to, self.group(), now);
-        self.impose_debt((id, usage), to, now);
+        // A reload also comes here for customers whose quota has stayed.
+        if from.level() != to.level() {
+            self.impose_debt((id, usage), to, now);
+        }
         let before = RememberedUsage::of((&saved, 0), life_ns_max, from, now.ns);
         self.reconcile((id, usage), (before, to), (plan, now));
     }
