@@ -7,7 +7,7 @@ use std::ops::BitOr;
 pub enum Right {
     /// Checks, peeks, debits, reservations and their settlements.
     Check,
-    /// Refunds, with which a caller can lift any limit. They need [`Self::Check`] too.
+    /// Refunds, with which a caller can lift any limit. A file that grants it grants [`Self::Check`] too.
     Refund,
     /// The status, the metrics and explanations.
     Read,

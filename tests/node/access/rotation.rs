@@ -44,6 +44,9 @@ fn a_token_rotates_even_while_the_file_is_invalid() {
     );
     assert!(redis.line("rl.check k e").error().starts_with("NOAUTH"));
     assert_eq!((status(&mut http, "shop"), redis.rest()), (401, String::new()));
+
+    write_private(&file, &format!("#{}", token("new")));
+    wait_until("the last token to go", PATIENCE, || status(&mut http, "new") == 401);
 }
 
 #[test]
@@ -59,8 +62,12 @@ fn an_unusable_file_keeps_its_last_content_and_holds_up_no_other() {
     });
     assert_eq!(status(&mut https(&node, None), "shop"), 200);
 
+    fs::copy(folder.join("shop.crt"), folder.join("server.crt")).expect("a file");
+    wait_until("a refusal", PATIENCE, || is_reported("is not for servers"));
+    assert_eq!(status(&mut https(&node, None), "shop"), 200);
+
     TestAuthority::install(folder).issue_caller("shop", "shop.example");
-    wait_until("the new certificate", PATIENCE, || !is_reported("server.key"));
+    wait_until("the new certificate", PATIENCE, || !is_reported("server.crt"));
     assert_eq!(
         [status(&mut https(&node, Some("shop")), "nobody"), status(&mut old, "shop")],
         [200; 2]

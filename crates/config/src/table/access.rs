@@ -272,9 +272,5 @@ fn take_rights(
             ),
         }
     }
-    if rights.has(Right::Refund) && !rights.has(Right::Check) {
-        problems
-            .add(&section.value_span(name)?, "`refund` has no effect without `check`; add that");
-    }
-    Some(rights)
+    Some(if rights.has(Right::Refund) { rights.with(Right::Check) } else { rights })
 }

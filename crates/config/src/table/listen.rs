@@ -31,10 +31,10 @@ pub(crate) const LISTEN: Schema<Listen> = Schema {
     title: "in [listen]",
     settings: &[
         Setting::restart("udp", r#"udp = "127.0.0.1:7400""#, |it| hash(&it.udp)),
-        Setting::restart("tcp", r#"tcp = "127.0.0.1:7400""#, |it| hash(&(&it.tcp, &it.tls.tcp))),
         Setting::restart("http", r#"http = "127.0.0.1:7480""#, |it| {
             hash(&(&it.http, &it.tls.http))
         }),
+        Setting::restart("tcp", r#"tcp = "127.0.0.1:7400""#, |it| hash(&(&it.tcp, &it.tls.tcp))),
         Setting::restart("unix", r#"unix = "rlnode.sock""#, |it| {
             hash(&it.unix.as_ref().map(|it| (&it.path, &it.private_folder)))
         }),

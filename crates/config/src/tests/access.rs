@@ -18,8 +18,8 @@ fn the_first_caller_closes_the_listeners_unless_the_file_says_otherwise() {
         [access.anonymous, access.callers[0].rights],
         [Rights::NONE, Rights::NONE.with(Right::Check)]
     );
-    let access = with(&format!("{SHOP}[access]\nanonymous = \"read\"")).access;
-    assert_eq!(access.anonymous, Rights::NONE.with(Right::Read));
+    let access = with(&format!("{SHOP}[access]\nanonymous = \"refund\"")).access;
+    assert_eq!(access.anonymous, Rights::NONE.with(Right::Check).with(Right::Refund));
 }
 
 #[test]
@@ -59,7 +59,6 @@ fn settings_that_cannot_work_name_their_remedy() {
         (&format!("{SHOP}certificate = \"shop\""), "`client_ca`"),
         (&format!("{FILES}client_ca = \"a\"\n{SHOP}certificate = \"CN=shop\""), "DNS name"),
         (&format!("{SHOP}rights = \"operate\""), "`check`, `refund` or `read`"),
-        (&format!("{SHOP}rights = \"refund\""), "without `check`"),
         (&SHOP.repeat(2), "rename one"),
         (&many, "more than 1024"),
     ] {

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::InvalidMessage::InvalidContentType;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
@@ -116,7 +117,12 @@ impl TlsListener {
             !matches!(it.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
         };
         if let Some(error) = outcome.as_ref().err().filter(is_fault) {
-            self.report(client, error);
+            match error.get_ref().and_then(|it| it.downcast_ref()) {
+                Some(rustls::Error::InvalidMessage(InvalidContentType)) => {
+                    self.report(client, "the client does not use TLS")
+                }
+                _ => self.report(client, error),
+            }
         }
         outcome.ok()
     }

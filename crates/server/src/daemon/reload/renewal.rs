@@ -16,6 +16,9 @@ use crate::node::access::AccessSource;
 
 const LOG_TARGET: &str = "rlnode::reload::renewal";
 
+/// An unusable file is read again this often, because a certificate can become valid.
+const RETRY_NS: u64 = 10_000_000_000;
+
 /// Keeps a node's credentials in line with their files. Its tasks fail only if the node is stopping.
 #[derive(Debug)]
 pub(super) struct Renewal {
@@ -23,6 +26,7 @@ pub(super) struct Renewal {
     /// The files at the last poll, and at the last one that read them.
     polled: Vec<Option<FileStamp>>,
     read: Vec<Option<FileStamp>>,
+    read_ns: u64,
     access_errors: Vec<String>,
     member_error: Option<String>,
 }
@@ -30,7 +34,14 @@ pub(super) struct Renewal {
 impl Renewal {
     pub(super) fn new(source: AccessSource) -> Self {
         let (polled, read, access_errors) = Default::default();
-        Self { source: Arc::new(source), polled, read, access_errors, member_error: None }
+        Self {
+            source: Arc::new(source),
+            polled,
+            read,
+            read_ns: 0,
+            access_errors,
+            member_error: None,
+        }
     }
 
     /// Activates `source`, and the member's credentials in `tls`. Returns the reasons why some were
@@ -61,7 +72,10 @@ impl Renewal {
         let stamps = spawn_blocking(move || source.files().map(|file| stamp(file)).collect());
         let Ok(stamps) = stamps.await else { return };
         let before = std::mem::replace(&mut self.polled, stamps);
-        if before == self.polled && before != self.read {
+        let now_ns = node.clock().now_ns();
+        let must_retry = !self.access_errors.is_empty() && now_ns >= self.read_ns + RETRY_NS;
+        if before == self.polled && (before != self.read || must_retry) {
+            self.read_ns = now_ns;
             let is_first = std::mem::replace(&mut self.read, before).is_empty();
             self.renew_access(node).await;
             node.reloads().record_renewal(self.errors());

@@ -19,8 +19,8 @@ use self::grant::Proof;
 pub(crate) use self::grant::{AccessRefusal, ClientOrigin, Grant};
 pub(crate) use self::tls::ListenerTls;
 pub(crate) use self::tokens::TokenDigest;
-use self::tokens::read_tokens;
 pub use self::tokens::trim_token;
+use self::tokens::{TokenOwner, read_tokens};
 use super::Node;
 use super::labels::{ListenerAddress, ListenerFault, ListenerKind};
 use crate::host::certificate::expiry_state;
@@ -66,7 +66,8 @@ impl AccessSource {
             return Err(errors.join("\n"));
         }
         let state = access.certificate_ends_s().and_then(|it| expiry_state(it, unix_s()));
-        errors.extend(state.map(|state| format!("`cert` in [tls] {state}; replace it")));
+        let flaw = access.tls.and_then(|it| it.flaw.clone());
+        errors.extend(flaw.or(state.map(|state| format!("`cert` in [tls] {state}; replace it"))));
         Ok(errors)
     }
 }
@@ -108,9 +109,11 @@ impl Access {
     ) -> (Self, Vec<String>) {
         let (mut new, mut errors, mut config) =
             (Self::default(), Vec::new(), source.config.clone());
-        let mut read = |file: &PathBuf| read_tokens(file).map_err(|error| errors.push(error)).ok();
+        let mut read = |file: &PathBuf, owner| {
+            read_tokens(file, owner).map_err(|error| errors.push(error)).ok()
+        };
         if let Some(file) = &source.admin {
-            new.admin = read(file).unwrap_or_else(|| self.admin.clone());
+            new.admin = read(file, TokenOwner::Admin).unwrap_or_else(|| self.admin.clone());
             new.by_token.extend(new.admin.iter().map(|token| (*token, Rights::ALL)));
         }
         for caller in &source.config.callers {
@@ -119,7 +122,9 @@ impl Access {
                 grant(new.by_certificate.entry(tls::comparable(name)).or_insert(Rights::NONE));
             }
             let Some(file) = &caller.token_file else { continue };
-            match read(file).or_else(|| self.of_callers.get(&caller.name).cloned()) {
+            match read(file, TokenOwner::Caller)
+                .or_else(|| self.of_callers.get(&caller.name).cloned())
+            {
                 Some(tokens) => {
                     tokens
                         .iter()
@@ -143,10 +148,11 @@ impl Access {
     fn renewed_tls(&self, source: &AccessSource) -> Result<Option<ListenerTls>, String> {
         let Some(files) = &source.config.tls else { return Ok(None) };
         let tls = ListenerTls::load(files, source.cluster_ca.as_deref())?;
-        if tls.ends_s < unix_s() && self.certificate_ends_s() > Some(tls.ends_s) {
-            return Err(format!("`{}` has expired; replace it", files.cert.display()));
+        // A flaw stops no start, because the other listeners still work.
+        match (&tls.flaw, &self.tls) {
+            (Some(flaw), Some(active)) if active.flaw.is_none() => Err(flaw.clone()),
+            _ => Ok(Some(tls)),
         }
-        Ok(Some(tls))
     }
 
     /// The rights of a client that has sent `tokens`: all that any of its credentials has.
@@ -180,7 +186,7 @@ impl Access {
     }
 
     pub(crate) fn has_tokens(&self) -> bool {
-        !self.by_token.is_empty()
+        !self.admin.is_empty() || !self.of_callers.is_empty()
     }
 
     pub(crate) fn tls(&self) -> Option<&Arc<ListenerTls>> {

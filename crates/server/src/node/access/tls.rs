@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
-use webpki::{EndEntityCert, anchor_from_trusted_cert};
+use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::node::labels::ListenerKind;
 
@@ -27,6 +27,8 @@ pub(crate) struct ListenerTls {
     members: Option<Arc<dyn ClientCertVerifier>>,
     /// The earliest expiry in the node's chain, in seconds of Unix time.
     pub(super) ends_s: i64,
+    /// Why no client would have accepted the certificate when it was read.
+    pub(super) flaw: Option<String>,
 }
 
 impl ListenerTls {
@@ -43,6 +45,7 @@ impl ListenerTls {
         let malformed = |file: &Path| format!("`{}`: {}", file.display(), Fault::NotX509);
         let expiry = chain.iter().map(Expiry::of).min().flatten();
         let ends_s = expiry.ok_or_else(|| malformed(&files.cert))?.unix_s;
+        let flaw = flaw_of(&chain[0]).map(|it| format!("`{}` {it}", files.cert.display()));
         let callers = match &files.client_ca {
             Some(file) => verifier(&authorities).ok_or_else(|| malformed(file))?,
             None => WebPkiClientVerifier::no_client_auth(),
@@ -60,7 +63,8 @@ impl ListenerTls {
         let mut grpc_config = config.clone();
         grpc_config.alpn_protocols = vec![b"h2".to_vec()];
         let (config, grpc_config) = (Arc::new(config), Arc::new(grpc_config));
-        let tls = Self { config, grpc_config, authorities, members: verifier(&of_cluster), ends_s };
+        let tls =
+            Self { config, grpc_config, authorities, members: verifier(&of_cluster), ends_s, flaw };
         tls.ensure_apart(&of_cluster).map(|()| tls)
     }
 
@@ -101,6 +105,17 @@ impl ListenerTls {
         }
         let own = EndEntityCert::try_from(own).expect("it was parsed for its verification");
         Ok(own.valid_dns_names().chain(own.valid_uri_names()).map(comparable).collect())
+    }
+}
+
+/// webpki tests the dates and the purpose before it looks for an issuer, which only clients know.
+fn flaw_of(certificate: &CertificateDer<'_>) -> Option<&'static str> {
+    let (own, purpose) = (EndEntityCert::try_from(certificate).ok()?, KeyUsage::server_auth());
+    match own.verify_for_usage(&[], &[], &[], UnixTime::now(), purpose, None, None).err()? {
+        webpki::Error::CertExpired { .. } => Some("has expired; replace it"),
+        webpki::Error::CertNotValidYet { .. } => Some("is not valid yet; check the clock"),
+        webpki::Error::RequiredEkuNotFoundContext(_) => Some("is not for servers; replace it"),
+        _ => None,
     }
 }
 

@@ -34,11 +34,20 @@ impl fmt::Debug for TokenDigest {
     }
 }
 
+/// Whose tokens a file has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TokenOwner {
+    /// The file must have a token, which may begin with any character.
+    Admin,
+    /// Deleting a line or commenting it out withdraws its token, even the last one.
+    Caller,
+}
+
 /// Reads the tokens in `file`, one on each line.
 ///
 /// # Errors
 /// The file cannot be read, other users may read it, or a token is invalid.
-pub(super) fn read_tokens(file: &Path) -> Result<Vec<TokenDigest>, String> {
+pub(super) fn read_tokens(file: &Path, owner: TokenOwner) -> Result<Vec<TokenDigest>, String> {
     let fail = |why: &str| format!("the token file `{}` {why}", file.display());
     let unreadable = |error: io::Error| fail(&format!("cannot be read: {error}"));
     let opened = File::open(file).map_err(unreadable)?;
@@ -52,11 +61,12 @@ pub(super) fn read_tokens(file: &Path) -> Result<Vec<TokenDigest>, String> {
     }
     let mut bytes = Vec::new();
     opened.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(unreadable)?;
-    let tokens: Vec<_> = lines(&bytes).collect();
+    let is_admin = owner == TokenOwner::Admin;
+    let tokens: Vec<_> = lines(&bytes).filter(|it| is_admin || !it.starts_with(b"#")).collect();
     let fits = |token: &&[u8]| (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len());
     if !tokens.iter().copied().flatten().all(u8::is_ascii_graphic) {
         Err(fail("must contain only printable ASCII without spaces, saved as UTF-8"))
-    } else if tokens.is_empty() || !tokens.iter().all(fits) {
+    } else if (is_admin && tokens.is_empty()) || !tokens.iter().all(fits) {
         Err(fail(&format!(
             "does not have {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} bytes on each line; write a \
              random token, for example with `openssl rand -hex 16`"
@@ -103,7 +113,7 @@ mod tests {
         let file = folder.path().join("token");
         fs::write(&file, content).expect("written");
         fs::set_permissions(&file, Permissions::from_mode(mode)).expect("set");
-        read_tokens(&file)
+        read_tokens(&file, TokenOwner::Admin)
     }
 
     #[test]
@@ -163,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_named() {
-        let error = read_tokens(Path::new("/nonexistent/token")).expect_err("no file");
+        let error =
+            read_tokens(Path::new("/nonexistent/token"), TokenOwner::Admin).expect_err("no file");
         assert!(error.contains("`/nonexistent/token` cannot be read"), "{error}");
     }
 }
