@@ -110,14 +110,14 @@ pub struct TlsPorts {
 impl TlsPorts {
     /// Each address, with the name of its setting.
     pub fn ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        named([&self.tcp, &self.http, &self.redis, &self.envoy])
+        named([&self.http, &self.tcp, &self.redis, &self.envoy])
     }
 }
 
 impl Listen {
     /// Each TCP address without TLS, with the name of its setting.
     pub fn plain_ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        named([&self.tcp, &self.http, &self.redis.tcp, &self.envoy.tcp])
+        named([&self.http, &self.tcp, &self.redis.tcp, &self.envoy.tcp])
     }
 
     /// Whether `setting` has a TCP address, with or without TLS.
@@ -126,8 +126,9 @@ impl Listen {
     }
 }
 
+/// The node binds them in this order, and a command looks for HTTP at the first port of a process.
 fn named(lists: [&Vec<SocketAddr>; 4]) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-    let lists = ["tcp", "http", "redis", "envoy"].into_iter().zip(lists);
+    let lists = ["http", "tcp", "redis", "envoy"].into_iter().zip(lists);
     lists.flat_map(|(name, list)| list.iter().map(move |address| (name, *address)))
 }
 
