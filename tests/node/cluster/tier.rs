@@ -38,13 +38,12 @@ name = "plenty"
 endpoint = "GET /"
 rate = "1000000/s"
 "#;
-/// Each client pauses this long between its checks. In a debug build, 10,000 checks a second fill
-/// two CPUs, and handshakes then take longer than calls wait for them.
-const INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 500 } else { 100 });
 
 struct Scale {
     members: &'static [&'static str],
     clients: usize,
+    /// Each client pauses this long between its checks.
+    interval: Duration,
     timeout: Duration,
     /// How soon after a kill every client has an answer again.
     moved_within: Duration,
@@ -53,8 +52,13 @@ struct Scale {
 /// The times leave room for a busy machine.
 #[test]
 fn a_small_tier_checks_every_request() {
-    let scale =
-        Scale { members: &["a", "b", "c"], clients: 30, timeout: PATIENCE, moved_within: PATIENCE };
+    let scale = Scale {
+        members: &["a", "b", "c"],
+        clients: 30,
+        interval: Duration::from_millis(100),
+        timeout: PATIENCE,
+        moved_within: PATIENCE,
+    };
     in_namespaces("a_small_tier_checks_every_request", &scale);
 }
 
@@ -64,6 +68,9 @@ fn five_members_serve_a_thousand_connections() {
     let scale = Scale {
         members: &["a", "b", "c", "d", "e"],
         clients: 1_000,
+        // A debug build on two CPUs cannot make hundreds of handshakes within a second beside
+        // 10,000 checks a second.
+        interval: Duration::from_millis(if cfg!(debug_assertions) { 1_000 } else { 100 }),
         // One machine runs all members and clients, and both sides of each handshake.
         timeout: Duration::from_millis(500),
         moved_within: Duration::from_secs(1),
@@ -113,24 +120,37 @@ fn verify(scale: &Scale, hosts_folder: &Path) {
     assert!((100..=105).contains(&admitted));
 
     let mut phase = |name: &str, event: &dyn Fn(&mut Vec<Node>)| {
-        let (checks, unchecked) = under_traffic(&runtime, &clients, || event(&mut nodes));
+        let (checks, unchecked) =
+            under_traffic(&runtime, &clients, scale.interval, || event(&mut nodes));
         report(&format!("{name}: {unchecked} of {checks} unchecked; {:?}", connections(&nodes)));
         assert_eq!(unchecked, 0);
+    };
+    // Otherwise the handshakes of several members' clients would pile up on this one machine.
+    let await_clients = |nodes: &[Node]| {
+        await_connected(nodes);
+        wait_until("every client to have moved", PATIENCE, || {
+            connections(nodes).iter().sum::<u64>() >= scale.clients as u64
+        });
     };
     phase("rotation", &|nodes| rotate(scale, fleet.folder(), nodes, &runtime));
     phase("rolling stop and start", &|nodes| {
         for _ in scale.members {
             let next = fleet.spawn_after(nodes.remove(0), Node::stop);
             nodes.push(next.await_ready());
-            await_connected(nodes);
+            await_clients(nodes);
         }
     });
-    phase("rolling handover", &|nodes| nodes.iter_mut().for_each(Node::restart));
+    phase("rolling handover", &|nodes| {
+        for index in 0..nodes.len() {
+            nodes[index].restart();
+            await_clients(nodes);
+        }
+    });
 
     nodes.sort_by_cached_key(connections_of);
     let busiest = nodes.pop().expect("a member");
     let victims = connections_of(&busiest);
-    let (_, unchecked) = under_traffic(&runtime, &clients, || {
+    let (_, unchecked) = under_traffic(&runtime, &clients, scale.interval, || {
         let since = Stopwatch::start();
         busiest.end(Signal::KILL);
         let answered = |client: Client| async move {
@@ -223,23 +243,28 @@ struct Traffic {
 
 /// Lets every client check around `event`. Returns the number of checks, and of those that no node
 /// has decided.
-fn under_traffic(runtime: &Runtime, clients: &[Client], event: impl FnOnce()) -> (u64, u64) {
+fn under_traffic(
+    runtime: &Runtime,
+    clients: &[Client],
+    interval: Duration,
+    event: impl FnOnce(),
+) -> (u64, u64) {
     let (traffic, mut tasks) = (Arc::<Traffic>::default(), JoinSet::new());
     for (index, client) in (0..).zip(clients.iter().cloned()) {
         let (traffic, key) = (Arc::clone(&traffic), index.to_string());
         tasks.spawn(async move {
-            tokio::time::sleep(INTERVAL * (index * 37 % 100) / 100).await;
+            tokio::time::sleep(interval * (index * 37 % 100) / 100).await;
             while !traffic.has_ended.load(Ordering::Relaxed) {
                 let is_unchecked = !is_answered(&client, &key).await;
                 traffic.unchecked.fetch_add(is_unchecked.into(), Ordering::Relaxed);
                 traffic.checks.fetch_add(1, Ordering::Relaxed);
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(interval).await;
             }
         });
     }
-    pause(INTERVAL);
+    pause(interval);
     event();
-    pause(INTERVAL * 2);
+    pause(interval * 2);
     traffic.has_ended.store(true, Ordering::Relaxed);
     runtime.block_on(tasks.join_all());
     (traffic.checks.load(Ordering::Relaxed), traffic.unchecked.load(Ordering::Relaxed))
