@@ -41,7 +41,7 @@ func (c *Client) deliver(ctx context.Context, f *frame) (Silence, error) {
 	for _, r := range c.routes {
 		var err error
 		if !r.health.isUp() {
-			if r.health.skips(time.Now(), c.hasRouteUp()) {
+			if r.health.skips(time.Now(), c.hasRouteUpAfter(r)) {
 				continue
 			}
 			if silence, err = c.test(ctx, r, f); err != nil {
@@ -67,8 +67,10 @@ func (c *Client) deliver(ctx context.Context, f *frame) (Silence, error) {
 	return silence, nil
 }
 
-func (c *Client) hasRouteUp() bool {
-	return slices.ContainsFunc(c.routes, func(r *route) bool { return r.health.isUp() })
+// An earlier route cannot take the frame, even if a late reply has marked it up.
+func (c *Client) hasRouteUpAfter(r *route) bool {
+	later := c.routes[slices.Index(c.routes, r)+1:]
+	return slices.ContainsFunc(later, func(r *route) bool { return r.health.isUp() })
 }
 
 // test peeks at a down address, with half of the time that a frame has left. It returns no silence
@@ -80,7 +82,7 @@ func (c *Client) test(ctx context.Context, r *route, f *frame) (Silence, error) 
 	peek := newFrame(f.left / 2)
 	defer peek.free()
 	peek.addCheck(OpPeek, &probe, 0)
-	peek.skipsGrace = c.hasRouteUp()
+	peek.skipsGrace = c.hasRouteUpAfter(r)
 
 	// If this process stalls during the test, the frame still keeps its own half of the time.
 	f.left -= peek.left

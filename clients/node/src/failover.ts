@@ -56,7 +56,7 @@ export class Failover {
       if (!route.isUp && route.channel.hasRecovered) route.retryAtMs = -Infinity;
       if (!route.isUp && this.#nowMs() < route.retryAtMs) continue;
       if (!route.isUp && this.#routes.length > 1) {
-        if (route.testsInFlight > 0 && this.#hasRouteUp()) continue;
+        if (route.testsInFlight > 0 && this.#hasRouteUpAfter(route)) continue;
         route.testsInFlight++;
         const tested = await this.#attempt(route, TEST, budget);
         route.testsInFlight--;
@@ -73,8 +73,9 @@ export class Failover {
     return this.#routes.find(({ channel }) => channel.refusal)?.channel.refusal ?? cause;
   }
 
-  #hasRouteUp(): boolean {
-    return this.#routes.some((route) => route.isUp);
+  /** An earlier route cannot take the frame, even if a late reply has marked it up. */
+  #hasRouteUpAfter(route: Route): boolean {
+    return this.#routes.slice(this.#routes.indexOf(route) + 1).some((it) => it.isUp);
   }
 
   async #attempt(
@@ -86,7 +87,7 @@ export class Failover {
     const wasUp = route.isUp;
     const allottedMs = isTest ? budget.leftMs / 2 : budget.leftMs;
     const startMs = this.#nowMs();
-    const grace = isTest && this.#hasRouteUp() ? undefined : budget;
+    const grace = isTest && this.#hasRouteUpAfter(route) ? undefined : budget;
     budget.waitedMs = 0;
     const outcome = await route.channel.send(checks, allottedMs, grace);
     // Any time beyond the allotted one went to a blocked event loop, which says nothing of a node.

@@ -310,7 +310,9 @@ class Core:
         now_ns = self._clock_ns()
         if now_ns < route.retry_at_ns:
             return True
-        return now_ns < route.tested_until_ns and any(other.is_up for other in self.routes)
+        # An earlier route cannot take the frame, even if a late reply has marked it up.
+        later = self.routes[self.routes.index(route) + 1 :]
+        return now_ns < route.tested_until_ns and any(other.is_up for other in later)
 
     def _test(self, route: Route, frame: _Frame[_T]) -> Steps[Silence | None]:
         """Peeks at a down address, with half of the frame's remaining time."""
