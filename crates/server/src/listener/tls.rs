@@ -119,7 +119,7 @@ impl TlsListener {
         if let Some(error) = outcome.as_ref().err().filter(is_fault) {
             match error.get_ref().and_then(|it| it.downcast_ref()) {
                 Some(rustls::Error::InvalidMessage(InvalidContentType)) => {
-                    self.report(client, "the client does not use TLS")
+                    self.report(client, "the client does not use TLS");
                 }
                 _ => self.report(client, error),
             }
