@@ -147,6 +147,10 @@ pub fn parse_body(body: &[u8]) -> Result<CheckBody, InvalidHttpRequest> {
 
 /// Parses `body` as exactly one JSON value. An error names the path of the offending field.
 pub(super) fn parse_json<'b, T: Deserialize<'b>>(body: &'b [u8]) -> Result<T, InvalidHttpRequest> {
+    // Tracking the path allocates for each field, so only an invalid body is parsed with it.
+    if let Ok(value) = serde_json::from_slice(body) {
+        return Ok(value);
+    }
     let mut json = serde_json::Deserializer::from_slice(body);
     let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
         let path = error.path().to_string();

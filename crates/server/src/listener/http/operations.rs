@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use axum::extract::{Request as HttpRequest, State};
 use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
@@ -266,7 +265,7 @@ async fn run_command(
 async fn execute(
     node: &Node,
     route: KeyRoute,
-    body: &Bytes,
+    body: &[u8],
     left_out: &mut LeftOutJson,
 ) -> Result<Operated, KeyRouteError> {
     let mut raw = RawKeyCommand::read(body, route)?;

@@ -1,14 +1,14 @@
 //! The HTTP routes and their handlers.
 
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::extract::rejection::{BytesRejection, FailedToBufferBody};
-use axum::extract::{DefaultBodyLimit, FromRequest, Path, RawQuery, Request, State};
+use axum::body::{Bytes, HttpBody};
+use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
@@ -40,6 +40,8 @@ const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 
 /// The longest body, in bytes: the size of the longest frame, rounded up.
 const BODY_BYTES_MAX: usize = 64 * 1024;
+/// Most decisions without details take fewer bytes as JSON.
+const DECISION_BYTES: usize = 256;
 /// A body must be complete this long after its header.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -54,9 +56,9 @@ pub(super) fn router(node: Arc<Node>) -> Router {
         .merge(operations::router(&node))
         .merge(reservations::router())
         .merge(fleet::router(&node))
-        .route("/v1/check", post(check))
-        // `service.rs` answers a GET. HEAD is refused too, because it would charge the check.
-        .route("/v1/auth", any(refuse_all_but_get))
+        // `service.rs` answers these two. HEAD is refused too, because it would charge the check.
+        .route("/v1/check", any(|| refuse_all_but("POST")))
+        .route("/v1/auth", any(|| refuse_all_but("GET")))
         .route("/v1/status", get(status))
         .route("/v1/why", get(why))
         .route("/v1/openapi.json", get(openapi))
@@ -66,7 +68,6 @@ pub(super) fn router(node: Arc<Node>) -> Router {
         .route("/metrics", get(show_metrics))
         .fallback(refuse_path)
         .method_not_allowed_fallback(refuse_method)
-        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(map_response_with_state(Arc::clone(&node), with_common_headers))
         .with_state(node)
 }
@@ -91,12 +92,12 @@ enum BatchElementJson<'d> {
     Error { error: String },
 }
 
-async fn check(
-    State(node): State<Arc<Node>>,
-    Extension(client): Extension<HttpClient>,
-    request: Request,
+pub(super) async fn check(
+    node: &Node,
+    client: &HttpClient,
+    request: Request<impl HttpBody<Data = Bytes>>,
 ) -> Response {
-    let body = match read_body(&node, request).await {
+    let body = match read_body(node, request).await {
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
     };
@@ -105,13 +106,13 @@ async fn check(
             CheckBody::One(check) => check.op == Op::Refund,
             CheckBody::Many(checks) => checks.iter().any(|check| check.op == Op::Refund),
         };
-        if has_refund { client.refusal(&node, Right::Refund) } else { None }
+        if has_refund { client.refusal(node, Right::Refund) } else { None }
     };
-    measured(&node, async |now_ns| match parse_body(&body) {
+    measured(node, async |now_ns| match parse_body(&body) {
         Ok(body) if let Some(refusal) = refusal(&body) => refusal,
-        Ok(CheckBody::One(check)) => answer_one(&node, now_ns, &check).await,
-        Ok(CheckBody::Many(checks)) => answer_many(&node, now_ns, &checks).await,
-        Err(error) => refuse_invalid(&node, error),
+        Ok(CheckBody::One(check)) => answer_one(node, now_ns, &check).await,
+        Ok(CheckBody::Many(checks)) => answer_many(node, now_ns, &checks).await,
+        Err(error) => refuse_invalid(node, error),
     })
     .await
 }
@@ -119,7 +120,14 @@ async fn check(
 async fn answer_one(node: &Node, now_ns: u64, check: &ParsedCheck) -> Response {
     match await_decision(node, submit(node, now_ns, check, node.wait_needed())).await {
         (at_ns, Ok(decision)) => {
-            Json(DecisionJson::new(&decision, check.details, node.clock(), at_ns)).into_response()
+            // `Json` would grow a smaller buffer, and write to it through two adapters.
+            let mut body = Vec::with_capacity(DECISION_BYTES);
+            let json = DecisionJson::new(&decision, check.details, node.clock(), at_ns);
+            serde_json::to_writer(&mut body, &json).expect("a decision has only text keys");
+            let mut response = Response::new(body.into());
+            let content_type = const { HeaderValue::from_static("application/json") };
+            response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+            response
         }
         (_, Err(undecided)) => refuse_undecided(undecided),
     }
@@ -337,37 +345,39 @@ async fn refuse_method() -> Response {
     .into_response()
 }
 
-async fn refuse_all_but_get() -> Response {
-    ([(header::ALLOW, "GET")], refuse_method().await).into_response()
+async fn refuse_all_but(method: &'static str) -> Response {
+    ([(header::ALLOW, method)], refuse_method().await).into_response()
 }
 
 /// Reads the whole body, within [`BODY_BYTES_MAX`] and [`BODY_TIMEOUT`].
 pub(super) async fn read_body(
     node: &Node,
-    request: Request,
-) -> Result<Bytes, Box<ProblemDetails<'static>>> {
+    request: Request<impl HttpBody<Data = Bytes>>,
+) -> Result<Vec<u8>, Box<ProblemDetails<'static>>> {
     let fail = |fault, status, detail: &str| {
         node.counters().count_fault(ListenerKind::Http, fault);
         Err(Box::new(ProblemDetails::new(status, detail)))
     };
-    match tokio::time::timeout(BODY_TIMEOUT, Bytes::from_request(request, &())).await {
-        Ok(Ok(body)) => Ok(body),
-        Ok(Err(BytesRejection::FailedToBufferBody(FailedToBufferBody::LengthLimitError(_)))) => {
-            fail(
-                ListenerFault::TooLarge,
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "the body is longer than 65536 bytes; send fewer checks at once",
-            )
+    let mut body = pin!(request.into_body());
+    let read = async {
+        let mut bytes = Vec::new();
+        while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
+            let Ok(frame) = frame else {
+                let detail = "the body is incomplete";
+                return fail(ListenerFault::Malformed, StatusCode::BAD_REQUEST, detail);
+            };
+            bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+            if bytes.len() > BODY_BYTES_MAX {
+                let detail = "the body is longer than 65536 bytes; send fewer checks at once";
+                return fail(ListenerFault::TooLarge, StatusCode::PAYLOAD_TOO_LARGE, detail);
+            }
         }
-        Ok(Err(_)) => {
-            fail(ListenerFault::Malformed, StatusCode::BAD_REQUEST, "the body is incomplete")
-        }
-        Err(_) => fail(
-            ListenerFault::Timeout,
-            StatusCode::REQUEST_TIMEOUT,
-            "the body was not complete in 30 seconds",
-        ),
-    }
+        Ok(bytes)
+    };
+    tokio::time::timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_| {
+        let detail = "the body was not complete in 30 seconds";
+        fail(ListenerFault::Timeout, StatusCode::REQUEST_TIMEOUT, detail)
+    })
 }
 
 /// Logs a refused request, at most once per minute.

@@ -1,8 +1,8 @@
 //! The entry of every HTTP request.
 //!
-//! A gateway calls `GET /v1/auth` for each request of its own, so that route bypasses the router,
-//! whose layers and extractors clone and allocate. A rule that all routes must obey therefore
-//! belongs in [`HttpService::refusal`], and not in a layer.
+//! Callers send `GET /v1/auth` or `POST /v1/check` for each request of their own, so those routes
+//! bypass the router, whose layers and extractors clone and allocate. A rule that all routes must
+//! obey therefore belongs in [`HttpService::refusal`], and not in a layer.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use hyper_util::service::TowerToHyperService;
 use super::auth;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
-use super::routes::{add_common_headers, router};
+use super::routes::{self, add_common_headers, router};
 use crate::node::Node;
 use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
@@ -47,22 +47,21 @@ impl HttpService {
         if let Some(refusal) = self.refusal(&request) {
             return refusal;
         }
-        if request.method() != Method::GET || request.uri().path() != "/v1/auth" {
-            if let Some(mut refusal) = self.admit(&mut request) {
-                add_common_headers(&self.node, refusal.headers_mut());
-                return refusal;
+        let mut response = if request.method() == Method::GET && request.uri().path() == "/v1/auth"
+        {
+            self.answer_gateway(request).await
+        } else {
+            let client = HttpClient::new(&self.node, &self.origin, request.headers());
+            if let Some(refusal) = self.client_refusal(&client, &request) {
+                refusal
+            } else if request.method() == Method::POST && request.uri().path() == "/v1/check" {
+                // The box keeps this large future out of the one that every request moves.
+                Box::pin(routes::check(&self.node, &client, request)).await
+            } else {
+                request.extensions_mut().insert(client);
+                let Ok(response) = self.router.call(request).await;
+                return response;
             }
-            let Ok(response) = self.router.call(request).await;
-            return response;
-        }
-        let uri = std::mem::take(request.uri_mut());
-        let mut headers = std::mem::take(request.headers_mut());
-        // Hyper skips a body only once nobody can read it.
-        drop(request);
-        let query = uri.query().unwrap_or_default();
-        let mut response = match guard::gateway_refusal(&self.node, &self.origin, &headers) {
-            None => auth::answer(&self.node, query, &mut headers).await,
-            Some(refusal) => refusal,
         };
         add_common_headers(&self.node, response.headers_mut());
         // Hyper would add the length too, but at another place among the headers than the router.
@@ -72,17 +71,26 @@ impl HttpService {
         response
     }
 
-    /// Gives a request for the router its [`HttpClient`], or else returns its refusal.
-    fn admit<B>(&self, request: &mut Request<B>) -> Option<Response> {
-        let (node, headers) = (&*self.node, request.headers());
-        let client = HttpClient::new(node, &self.origin, headers);
-        let right = guard::right_for(request.uri().path());
-        let mut refusal = right.and_then(|right| client.refusal(node, right));
-        if refusal.is_none() && !request.method().is_safe() {
-            refusal = guard::cross_site_refusal(node, headers);
+    async fn answer_gateway<B>(&self, mut request: Request<B>) -> Response {
+        let uri = std::mem::take(request.uri_mut());
+        let mut headers = std::mem::take(request.headers_mut());
+        // Hyper skips a body only once nobody can read it.
+        drop(request);
+        match guard::gateway_refusal(&self.node, &self.origin, &headers) {
+            None => auth::answer(&self.node, uri.query().unwrap_or_default(), &mut headers).await,
+            Some(refusal) => refusal,
         }
-        request.extensions_mut().insert(client);
-        refusal
+    }
+
+    /// Returns the response if `client` may not send `request`.
+    fn client_refusal<B>(&self, client: &HttpClient, request: &Request<B>) -> Option<Response> {
+        let right = guard::right_for(request.uri().path());
+        match right.and_then(|right| client.refusal(&self.node, right)) {
+            None if !request.method().is_safe() => {
+                guard::cross_site_refusal(&self.node, request.headers())
+            }
+            refusal => refusal,
+        }
     }
 
     /// Counts and answers a request that must reach no route.
