@@ -21,7 +21,7 @@ type Credentials struct {
 	// Token (RLNODE_TOKEN) has up to 256 bytes of printable ASCII without spaces. A tcp:// address
 	// gets it unencrypted.
 	Token string
-	// TokenFile (RLNODE_TOKEN_FILE) has the token in its first line that is not empty. Give at most
+	// TokenFile (RLNODE_TOKEN_FILE) has the token in its first line, after any `#` comments. Give at most
 	// one of Token and TokenFile. Either overrides both variables.
 	TokenFile string
 	// CAFile (RLNODE_CA_FILE) has the PEM certificates of the authorities to trust. The default is
@@ -117,7 +117,7 @@ func (k *keyring) readToken() error {
 		if err != nil {
 			return unusable(what, err)
 		}
-		text, _, _ = strings.Cut(strings.TrimSpace(strings.TrimPrefix(string(content), "\ufeff")), "\n")
+		text = firstToken(string(content))
 	} else if text == "" {
 		return nil
 	}
@@ -161,4 +161,14 @@ func (k *keyring) readCertificate() error {
 
 func unusable(what string, cause error) error {
 	return fmt.Errorf("rlnode: cannot use %s: %w", what, cause)
+}
+
+// firstToken returns the first line of a token file that is neither empty nor a comment.
+func firstToken(content string) string {
+	for _, line := range strings.Split(strings.TrimPrefix(content, "\ufeff"), "\n") {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			return line
+		}
+	}
+	return ""
 }

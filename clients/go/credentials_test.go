@@ -130,7 +130,7 @@ func TestARefusedCredentialIsAnErrorUnlessAnotherNodeAnswers(t *testing.T) {
 
 func TestFilesRotateAndTheirLastUsableContentServes(t *testing.T) {
 	own, files := newIdentity(t), newIdentity(t).credentials()
-	files.Token, files.TokenFile = "", newFile(t, "\ufeff\r\n first \r\nother\r\n")
+	files.Token, files.TokenFile = "", newFile(t, "\ufeff#old\r\n\r\n first \r\nother\r\n")
 	node := fakenode.TCP{TLS: own.serverConfig(t)}.Start(t, answerOnce)
 	client := openWith(t, files, node.Address)
 	wantRefusal(t, client, "not trusted")

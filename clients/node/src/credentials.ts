@@ -114,8 +114,8 @@ function firstCertificate(pem: string): X509Certificate {
 
 function readToken(path: string): string {
   // Trimming also removes a byte order mark.
-  const [line = ""] = readText(path).trim().split("\n", 1);
-  return validToken(line);
+  const lines = readText(path).split("\n");
+  return validToken(lines.find((line) => /^\s*[^\s#]/.test(line)) ?? "");
 }
 
 function validToken(text: string): string {

@@ -127,7 +127,7 @@ export interface Credentials {
    */
   token?: string | undefined;
   /**
-   * A file with the token in its first line that is not empty. The default is `RLNODE_TOKEN_FILE`.
+   * A file with the token in its first line, after any `#` comments. The default is `RLNODE_TOKEN_FILE`.
    * Give at most one of `token` and `tokenFile`. Either overrides both variables.
    */
   tokenFile?: string | undefined;

@@ -100,7 +100,7 @@ for (const [code, part] of Object.entries({ 8: "requires", 9: "not accept", 10: 
 test("files rotate, and their last usable content serves", async (t) => {
   const node = await startTls(t);
   node.goAwayAfterEachFrame();
-  const files = { ...newIdentity(), tokenFile: newFile("\ufeff\r\n first \r\nother\r\n") };
+  const files = { ...newIdentity(), tokenFile: newFile("\ufeff#old\r\n\r\n first \r\nother\r\n") };
   const client = open(t, { address: node.address, ...files });
   await assert.rejects(client.check("a"), refusal("not trusted"));
   copyFileSync(own.certFile, files.certFile);

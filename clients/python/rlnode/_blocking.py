@@ -38,7 +38,7 @@ class Client:
             which a node extends while it waits for its peers. A given time-out is fixed.
         on_silence: The answer if no node gives one: "allow", "deny" or a `LocalLimit`.
         token: The caller's token.
-        token_file: A file whose first non-empty line is the token.
+        token_file: A file whose first line, after any `#` comments, is the token.
         ca_file: The authorities of the node's certificate, as PEM. The default is the system's.
         cert_file: The caller's certificate and its chain, as PEM.
         key_file: The unencrypted key of that certificate, as PEM.

@@ -99,7 +99,8 @@ def _read_token(token: str | None, token_file: File | None) -> _Renewed[bytes] |
 
 
 def _first_token(file: Path) -> bytes:
-    line, _, _ = _read(file).removeprefix(codecs.BOM_UTF8).lstrip().partition(b"\n")
+    lines = map(bytes.strip, _read(file).removeprefix(codecs.BOM_UTF8).split(b"\n"))
+    line = next((it for it in lines if it and not it.startswith(b"#")), b"")
     return _valid_token(line, f"the token in `{file}`")
 
 

@@ -35,7 +35,7 @@ def test_an_argument_overrides_the_environment(
 ) -> None:
     connect().peek("a")
     monkeypatch.setenv("RLNODE_TOKEN", "variable\n")
-    (file := tmp_path / "token").write_bytes(b"\xef\xbb\xbf\r\n  first \r\nsecond\r\n")
+    (file := tmp_path / "token").write_bytes(b"\xef\xbb\xbf#old\r\n\r\n  first \r\nsecond\r\n")
     for client in (connect(), connect(token="given"), connect(token_file=file)):
         client.peek("a")
     assert node.tokens == [b"", b"variable", b"given", b"first"]

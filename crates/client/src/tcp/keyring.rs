@@ -56,7 +56,8 @@ fn read_token(source: &TokenSource) -> Result<Token, String> {
         TokenSource::Given(Token(text)) => (text.clone(), "the token".to_owned()),
         TokenSource::File(path) => (read_file(path)?, format!("the token in `{}`", path.display())),
     };
-    match text.lines().map(str::trim).find(|line| !line.is_empty()) {
+    let is_comment = |line: &str| matches!(source, TokenSource::File(_)) && line.starts_with('#');
+    match text.lines().map(str::trim).find(|line| !line.is_empty() && !is_comment(line)) {
         Some(token) if token.len() <= TOKEN_BYTES_MAX => Ok(Token(token.to_owned())),
         Some(_) => Err(format!("{subject} is longer than {TOKEN_BYTES_MAX} bytes")),
         None => Err(format!("{subject} is empty")),

@@ -282,7 +282,8 @@ fn each_connection_shows_the_last_usable_token() {
     let folder = Folder::new();
     let path = folder.0.join("token");
     fs::write(&path, "initial").unwrap();
-    let contents = [("\u{feff}\r\n one \r\ntwo\r\n", "one"), ("", "one"), ("three", "three")];
+    let contents =
+        [("\u{feff}#old\r\n\r\n one \r\ntwo\r\n", "one"), ("", "one"), ("three", "three")];
     let script = |[node]: &mut [_; 1]| {
         for (_, token) in contents {
             assert_eq!(welcome(node), token.as_bytes());

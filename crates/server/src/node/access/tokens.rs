@@ -80,7 +80,9 @@ pub(super) fn read_tokens(file: &Path, owner: TokenOwner) -> Result<Vec<TokenDig
 
 /// Returns the first token in a file's `content`, which is the one to send.
 pub fn trim_token(content: &[u8]) -> &[u8] {
-    lines(content).next().unwrap_or_default()
+    // Only an admin token may look like a comment.
+    let first = lines(content).find(|it| !it.starts_with(b"#"));
+    first.or_else(|| lines(content).next()).unwrap_or_default()
 }
 
 /// The lines that are not blank, without byte order marks and surrounding white space.
