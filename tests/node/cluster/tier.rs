@@ -54,8 +54,8 @@ struct Scale {
 fn a_small_tier_checks_every_request() {
     let scale = Scale {
         members: &["a", "b", "c"],
-        clients: 30,
-        interval: Duration::from_millis(100),
+        clients: 75,
+        interval: Duration::from_millis(250),
         timeout: PATIENCE,
         moved_within: PATIENCE,
     };
@@ -111,9 +111,11 @@ fn verify(scale: &Scale, hosts_folder: &Path) {
     };
     let clients: Vec<_> = (0..scale.clients).map(connect).collect();
 
-    let (spread, even) = (connections(&nodes), (scale.clients / nodes.len()) as u64);
+    let even = (scale.clients / nodes.len()) as u64;
+    let is_even = |spread: &[u64]| spread.iter().all(|count| count.abs_diff(even) * 5 <= even);
+    let spread = connections(&nodes);
     report(&format!("connections: {spread:?}"));
-    assert!(spread.iter().all(|count| count.abs_diff(even) * 5 <= even));
+    assert!(is_even(&spread));
 
     let admitted = runtime.block_on(spend_scarce_key(&clients));
     report(&format!("admitted: {admitted} of 100"));
@@ -132,6 +134,9 @@ fn verify(scale: &Scale, hosts_folder: &Path) {
             connections(nodes).iter().sum::<u64>() >= scale.clients as u64
         });
     };
+    let await_even_spread = |nodes: &[Node]| {
+        wait_until("an even spread", PATIENCE * 6, || is_even(&connections(nodes)));
+    };
     phase("rotation", &|nodes| rotate(scale, fleet.folder(), nodes, &runtime));
     phase("rolling stop and start", &|nodes| {
         for _ in scale.members {
@@ -139,12 +144,14 @@ fn verify(scale: &Scale, hosts_folder: &Path) {
             nodes.push(next.await_ready());
             await_clients(nodes);
         }
+        await_even_spread(nodes);
     });
     phase("rolling handover", &|nodes| {
         for index in 0..nodes.len() {
             nodes[index].restart();
             await_clients(nodes);
         }
+        await_even_spread(nodes);
     });
 
     nodes.sort_by_cached_key(connections_of);

@@ -15,7 +15,7 @@ use crate::node::labels::{ListenerAddress, ListenerKind};
 use crate::node::traffic::TRAFFIC_STEP_S;
 use crate::node::{Node, sweep};
 use crate::report::distance::{latency_warning, setting_warnings};
-use crate::report::reply;
+use crate::report::{balance, reply};
 
 /// How often the node checks whether its tables are full.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +40,9 @@ impl Upkeep {
         tasks.spawn(warn_of_expiry(Arc::clone(node), shutdown.clone()));
         tasks.spawn(record_traffic(Arc::clone(node), shutdown.clone()));
         tasks.spawn(answer_peers(Arc::clone(node), shutdown.clone()));
+        if node.addresses().iter().any(|it| it.listener == ListenerKind::Tcp) {
+            tasks.spawn(balance_clients(Arc::clone(node), shutdown.clone()));
+        }
         if node.audit().is_some() {
             tasks.spawn(audit::watch(Arc::clone(node), shutdown.clone()));
         }
@@ -84,6 +87,13 @@ async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
     if let Some(address) = node.addresses().iter().find(is_plain).map(ListenerAddress::to_argument)
     {
         tracing::info!(target: LOG_TARGET, "try it: rlnode check 'GET /' alice --addr {address}");
+    }
+}
+
+async fn balance_clients(node: Arc<Node>, mut shutdown: Shutdown) {
+    tokio::select! {
+        () = balance::run(&node) => {}
+        () = shutdown.reached(ShutdownPhase::Draining) => {}
     }
 }
 

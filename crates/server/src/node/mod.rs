@@ -42,9 +42,9 @@ use arc_swap::{ArcSwap, Guard};
 use config::LiveSettings;
 use limiter::{Decision, Freshness, Limiter, Wait};
 use member::Member;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-use self::access::Access;
+use self::access::{Access, RecentRefusals};
 pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
@@ -85,6 +85,8 @@ pub struct Node {
     audit: Option<AuditHandle>,
     access: ArcSwap<Access>,
     access_changes: watch::Sender<()>,
+    refusals: RecentRefusals,
+    goaways: Notify,
     storage: Option<Storage>,
     restarts: Restarts,
     operations: OperationCounters,
@@ -116,6 +118,8 @@ impl Node {
             audit: None,
             access: ArcSwap::default(),
             access_changes: watch::Sender::new(()),
+            refusals: RecentRefusals::default(),
+            goaways: Notify::new(),
             storage: None,
             restarts: Restarts::default(),
             operations: OperationCounters::default(),
@@ -156,6 +160,11 @@ impl Node {
     /// The storage, if it is enabled.
     pub fn storage(&self) -> Option<&Storage> {
         self.storage.as_ref()
+    }
+
+    /// Each notification asks the oldest client of the frames over TCP to reconnect.
+    pub(crate) fn goaways(&self) -> &Notify {
+        &self.goaways
     }
 
     /// The requests for a restart, and their outcomes.

@@ -14,6 +14,8 @@ pub(super) enum Query {
     Member,
     /// Asks for the heavy hitters of the peer alone.
     Top(TopOptions),
+    /// Asks whether the peer is new, and how many clients it has on TCP.
+    Vacancy,
 }
 
 /// What to rank.

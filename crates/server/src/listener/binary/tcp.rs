@@ -1,7 +1,8 @@
 //! Frames over TCP, with or without TLS.
 //!
 //! A connection gets its rights with its hello, so its checks pay nothing for them. Whatever would
-//! change a connection ends it with a goaway instead: new rights, a stop, a restart, or its age.
+//! change a connection ends it with a goaway instead: new rights, a stop, a restart, its age, or a
+//! [new member](crate::report::balance).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::{Node, NodeReadiness};
 
 const TCP: ListenerKind = ListenerKind::Tcp;
-/// A connection lives for one to two times this long. Its client then finds the members that are new,
+/// A connection lives for one to two times this long. Its client then resolves the name again,
 /// and shows its certificate again.
 const AGE_MIN: Duration = Duration::from_secs(295);
 
@@ -152,6 +153,7 @@ impl<'n> Session<'n> {
             |(): &()| self.node.access().grant(&self.origin, self.token).rights != self.rights;
         tokio::select! {
             () = sleep(AGE_MIN + AGE_MIN * u32::from(lot) / (1 << u16::BITS)) => {}
+            () = self.node.goaways().notified() => {}
             () = changes.wait_for(has_other_rights).map(drop) => {}
             () = shutdown.reached(ShutdownPhase::Draining) => {}
         }

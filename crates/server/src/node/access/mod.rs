@@ -3,6 +3,7 @@
 //! A listener only collects what its client has shown, and names the right that a request needs.
 
 mod grant;
+mod refusals;
 mod tls;
 mod tokens;
 
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 
 use self::grant::Proof;
 pub(crate) use self::grant::{AccessRefusal, ClientOrigin, Grant};
+pub(super) use self::refusals::RecentRefusals;
 pub(crate) use self::tls::ListenerTls;
 pub(crate) use self::tokens::TokenDigest;
 pub use self::tokens::trim_token;
@@ -235,6 +237,7 @@ impl Node {
     ) {
         static THROTTLES: [Throttle; ListenerKind::ALL.len()] = [const { Throttle::new() }; _];
         self.counters().count_fault(listener, ListenerFault::Forbidden);
+        self.refusals.record(self.clock().now_ns());
         if let ClientOrigin::Network { address, names } = origin
             && let Some(held_back) = THROTTLES[listener as usize].pass(self.clock().now_ns())
         {
@@ -247,5 +250,10 @@ impl Node {
                 "a client was refused: {refusal}"
             );
         }
+    }
+
+    /// Whether it has refused many clients in the last minute.
+    pub(crate) fn is_refusing_clients(&self) -> bool {
+        self.refusals.are_frequent(self.clock().now_ns())
     }
 }

@@ -71,6 +71,8 @@ pub struct Health {
     pub listener_certificate_ends_s: Option<i64>,
     /// What its listeners allow to other hosts without a credential.
     pub notices: Vec<String>,
+    /// Whether it has refused the credentials or rights of clients 20 times in the last minute.
+    pub is_refusing_clients: bool,
     /// The number of its entries.
     pub entries: u64,
     /// The maximum number of entries.
@@ -173,6 +175,7 @@ impl Health {
             certificate_ends_s: member.map(|it| it.status.certificate_expiry.unix_s),
             listener_certificate_ends_s: node.access().certificate_ends_s(),
             notices: node.access().notices().iter().map(|it| first_line(it)).collect(),
+            is_refusing_clients: node.is_refusing_clients(),
             entries: usage.entries,
             entries_max: usage.entries_max,
             memory_percent: occupancy.used_permille / 10,

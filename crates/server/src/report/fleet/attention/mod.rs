@@ -74,6 +74,7 @@ const VANISHED: Kind = (Severity::Warning, "vanished");
 const RELOAD: Kind = (Severity::Critical, "reload");
 const RESTART: Kind = (Severity::Warning, "restart");
 const CREDENTIALS: Kind = (Severity::Warning, "credentials");
+const REFUSED: Kind = (Severity::Warning, "refused");
 const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const GAP: Kind = (Severity::Warning, "gap");
@@ -378,6 +379,10 @@ impl Findings {
         if health.readiness != "ready" {
             let remedy = "if that lasts, `rlnode status` there says why";
             self.add(NOT_READY, name, format!("is {}", health.readiness), remedy);
+        }
+        if health.is_refusing_clients {
+            let problem = "keeps refusing clients, whose requests may pass unchecked";
+            self.add(REFUSED, name, problem, "its log names them and the reason");
         }
         let certificates = [
             (health.certificate_ends_s, CLUSTER_CERTIFICATE),
