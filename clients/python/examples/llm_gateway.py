@@ -1,4 +1,4 @@
-"""A gateway that meters a streaming language model. docs/llm-gateway.md has its limits.
+"""A gateway that meters a streaming language model. docs/guide/llm-gateway.md has its limits.
 
 rlnode --config cluster.toml &
 uvicorn llm_gateway:app

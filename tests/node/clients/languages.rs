@@ -279,7 +279,7 @@ fn the_express_and_fastify_examples_limit() {
     }
 }
 
-const GATEWAY_PAGE: &str = include_str!("../../../docs/llm-gateway.md");
+const GATEWAY_PAGE: &str = include_str!("../../../docs/guide/llm-gateway.md");
 
 /// The page's first code block in `language`.
 fn gateway_block(language: &str) -> &'static str {
@@ -287,7 +287,7 @@ fn gateway_block(language: &str) -> &'static str {
     blocks.find_map(|block| block.strip_prefix(language)).expect("the page has such a block")
 }
 
-/// The example of docs/llm-gateway.md, and a node with the limits of that page.
+/// The example of docs/guide/llm-gateway.md, and a node with the limits of that page.
 struct LlmGateway {
     process: Option<WebExample>,
     address: SocketAddr,
