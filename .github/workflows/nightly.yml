@@ -21,7 +21,7 @@ jobs:
         shell: bash
         run: scripts/long list | jq -Rnr '"names=\([inputs])"' >>"$GITHUB_OUTPUT"
 
-  # Each long test needs an idle machine. They include the simulator's table of requirements.
+  # Each long test needs an idle machine. The simulator's tables also go to the summary of the run.
   long:
     needs: list
     runs-on: ubuntu-24.04
@@ -33,9 +33,13 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-      - run: scripts/long "$NAME"
+      # Naming the shell turns on `pipefail`, so that `tee` cannot hide a failure.
+      - shell: bash
+        run: scripts/long "$NAME" | tee "$RUNNER_TEMP/output"
         env:
           NAME: ${{ matrix.name }}
+      - if: ${{ !cancelled() && startsWith(matrix.name, 'table') }}
+        run: cat "$RUNNER_TEMP/output" >>"$GITHUB_STEP_SUMMARY"
 
   upgrade:
     runs-on: ubuntu-24.04

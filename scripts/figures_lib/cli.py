@@ -8,7 +8,6 @@ with 1 and leaves the page as it is.
 
 import argparse
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from . import accuracy, build, clients, cost, fleet, performance, simulation
@@ -85,12 +84,8 @@ def measure(section: Section, runner: Runner, *, resume: bool) -> None:
         if stored is None or stored.problem:
             commands.append(command)
     started = time.monotonic()
-    if section.parallel:
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(runner.measure, commands))
-    else:
-        for command in commands:
-            runner.measure(command, section.procedure)
+    for command in commands:
+        runner.measure(command, section.procedure)
     log(f"{section.title}: {time.monotonic() - started:.0f} s")
 
 

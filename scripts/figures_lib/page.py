@@ -56,8 +56,6 @@ class Section:
     commands: Sequence[str]
     # The default shows the tables of each command.
     body: Callable[[Reader], Iterable[str]] | None = None
-    # Only commands that measure no real time may share the machine.
-    parallel: bool = False
     # The binaries that the commands need. rlbench starts rlnode.
     programs: Sequence[str] = ("rlbench", "rlnode")
     # Measures in place of a command that is not a binary.

@@ -111,8 +111,7 @@ class Runner:
             arguments += ["--envoy", str(self.envoy)]
         if "rateguard" in command and self.rateguard.exists():
             arguments += ["--rateguard", str(self.rateguard)]
-        # The simulator would only repeat itself.
-        for _ in range(1 if program == "rlnode-sim" else ATTEMPTS):
+        for _ in range(ATTEMPTS):
             started = time.monotonic()
             status, stdout, stderr = (
                 procedure(self.binaries)

@@ -154,9 +154,10 @@ impl TailRetention {
     }
 }
 
-/// Whether another group may forget this one, and drop its tails. Any group that this one does
-/// not outnumber may: after a recent join, it need not know of the first member. So may a node
-/// that shares a peer with this one, because it counts that peer for its own side.
+/// Whether another group may forget this one, and drop its tails. That can happen to an isolated
+/// group, and in an even split too: if the tie-breaking member joined recently, both halves may
+/// believe that they won. It can also happen across a single broken link, because each end counts
+/// their common peers for its own side.
 fn must_retain(cx: &NodeContext, members: &Membership, replication: &Replication) -> bool {
     let lasts = |since_ns| cx.elapsed_ns(since_ns) >= cx.config.forget_after_ns / 2;
     members.is_isolated()
