@@ -100,6 +100,14 @@ pub fn text_cell(text: &str) -> String {
     }
 }
 
+/// Removes the apostrophes that [`text_cell`] has added to `cell`. `None` means that it has added none.
+pub(crate) fn unmarked(cell: &str) -> Option<String> {
+    let parts = cell.split_inclusive(';').map(|part| part.strip_prefix('\'').unwrap_or(part));
+    let text: String = parts.collect();
+    let is_marked = text != cell && cells(&text_cell(&text), ',').is_ok_and(|it| it == [cell]);
+    is_marked.then_some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

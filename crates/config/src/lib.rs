@@ -10,7 +10,7 @@
 //! | `explain`, `write` | the text of `rlnode explain`; compiled limits as a file again |
 //! | `file` | the whole file: its top level, the resulting [`Config`], and what a reload changes |
 //! | `customers` | a limit's table of customers, from CSV |
-//! | `warnings` | warnings about a valid file |
+//! | `warnings`, `unmatchable` | warnings about a valid file |
 //! | `table` | one module for each table of the file. **A new setting goes here.** |
 //! | [`ceiling`] | the proven overshoot of a limit in a given cluster |
 //! | `syntax` | what all tables share: schemas, typed values and error messages |
@@ -33,6 +33,7 @@ mod syntax;
 mod table;
 #[cfg(test)]
 mod tests;
+mod unmatchable;
 pub mod wait;
 mod warnings;
 mod write;
@@ -43,7 +44,8 @@ pub use explain::{
     ClusterMeasurement, StatedCluster, UnknownLimit, explain, explain_measured, worst_overshoot,
 };
 pub use file::{
-    Config, FILE_BYTES_MAX, LiveSettings, load, parse, read, read_customers, read_table,
+    Config, FILE_BYTES_MAX, LiveSettings, load, open_table, parse, read, read_customers,
+    read_customers_from, read_table,
 };
 pub use rights::{Right, Rights};
 pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
@@ -66,5 +68,6 @@ pub use table::memory::{
 };
 pub use table::region::{PARTS_MAX, RegionPart};
 pub use table::unix::{DEFAULT_UNIX_MODE, UnixSocket};
+pub use unmatchable::key_list_warnings;
 pub use warnings::forget_after_warning;
 pub use write::{write_limits, write_limits_with_plans};

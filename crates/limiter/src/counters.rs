@@ -84,6 +84,7 @@ pub(crate) struct RuleCounters {
     events: Striped<{ RuleEvent::ShareDenied as usize + 1 }>,
     allowed: Sampler,
     denied: Sampler,
+    debited: Sampler,
 }
 
 impl RuleCounters {
@@ -117,10 +118,22 @@ impl RuleCounters {
         self.denied.pick(self.events.increment(event as usize))
     }
 
+    /// Counts a debit of `units`, and may pick it as a sample.
+    pub(crate) fn add_debit(&self, units: u64) -> Option<Sample<'_>> {
+        self.add(RuleEvent::Units, units);
+        self.debited.pick(self.events.increment(RuleEvent::Debit as usize)).filter(|_| units > 0)
+    }
+
+    /// Whether `sample` comes from [`Self::add_debit`].
+    pub(crate) fn is_debit(&self, sample: Sample<'_>) -> bool {
+        std::ptr::eq(sample.sampler, &raw const self.debited)
+    }
+
     /// Picks every check, until a [`Sample`] lowers the rate.
     pub(crate) fn sample_all(&self) {
         self.allowed.bound.store(u64::MAX, Ordering::Relaxed);
         self.denied.bound.store(u64::MAX, Ordering::Relaxed);
+        self.debited.bound.store(u64::MAX, Ordering::Relaxed);
     }
 
     pub(crate) fn evicted(&self) -> u64 {

@@ -73,6 +73,10 @@ fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
     let top = node.connection().get("/v1/top").json();
     let faults = pattern::faults(&json!({ "nodes": ["a", "b"], "lacking": [] }), &top);
     promises.check("`GET /v1/top` has the released member's report", &faults);
+
+    let top = node.connection().get("/v1/top?by=units").json();
+    let faults = pattern::faults(&json!({ "nodes": ["a"], "lacking": ["b"] }), &top);
+    promises.check("a ranking by units names the member whose report has none", &faults);
 }
 
 fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {

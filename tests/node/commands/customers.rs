@@ -28,14 +28,14 @@ pub(super) fn export(folder: &Path, rows: &str) {
     fs::rename(draft, folder.join("customers.csv")).expect("file I/O");
 }
 
-fn start(tables: &str, rows: &str) -> Node {
+pub(super) fn start(tables: &str, rows: &str) -> Node {
     let fixture = Fixture::new(&Config::new(tables));
     export(fixture.folder(), rows);
     fixture.start()
 }
 
 #[track_caller]
-fn command(node: &Node, words: &str, code: i32) -> Ended {
+pub(super) fn command(node: &Node, words: &str, code: i32) -> Ended {
     let address = node.http_path().display().to_string();
     let words: Vec<_> = words.split(' ').chain(["--addr", &address]).collect();
     let ended = run_in(node.fixture().folder(), &words);

@@ -10,6 +10,7 @@ mod customers;
 mod demo;
 mod explain;
 mod import;
+mod misses;
 pub(crate) mod operations;
 pub(crate) mod protected;
 mod validate;

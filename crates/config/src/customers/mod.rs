@@ -16,9 +16,11 @@ use limiter::{
 };
 
 use self::rows::{Column, Fault, Rows, key_of, value_of};
+use crate::csv::unmarked;
 use crate::syntax::error::ConfigErrors;
 use crate::table::customers::{CustomerSource, divide, quota_columns};
 use crate::table::key_override::OverrideParameters;
+use crate::unmatchable::RowDoubts;
 
 /// The size limit of a file of customers or keys. It leaves 268 bytes for each of a million rows.
 pub const CUSTOMER_FILE_BYTES_MAX: u64 = 256 << 20;
@@ -43,6 +45,15 @@ pub fn parse_customers(
     source: &CustomerSource,
     limit: &Limit,
 ) -> Result<CustomerTable, ConfigErrors> {
+    parse_with_warnings(bytes, source, limit).map(|(table, _)| table)
+}
+
+/// Like [`parse_customers`], and warns about the rows that cannot match.
+pub(crate) fn parse_with_warnings(
+    bytes: &[u8],
+    source: &CustomerSource,
+    limit: &Limit,
+) -> Result<(CustomerTable, Vec<String>), ConfigErrors> {
     let refuse = |why: String| ConfigErrors::about_file(&source.file, why);
     let text = crate::encoding::decode(bytes).map_err(|error| refuse(error.to_string()))?;
     let mut rows = Rows::after_header(&text, &columns(source)).map_err(refuse)?;
@@ -54,13 +65,14 @@ pub fn parse_customers(
         spellings: HashMap::new(),
         spelling: String::new(),
         lines: Vec::new(),
+        doubts: RowDoubts::new(limit),
     };
     // The usage of a suspended customer may age by a plan that no row names any more.
     for plan in &source.plans {
         reader.builder.add_plan(plan.clone()).map_err(|error| refuse(error.to_string()))?;
     }
     rows.read_each(&source.file, |line, cells| reader.add(line, cells))?;
-    Ok(reader.builder.finish())
+    Ok((reader.builder.finish(), reader.doubts.warnings()))
 }
 
 /// Parses a list of keys: the column `column` of CSV, or else one key on each line.
@@ -83,9 +95,13 @@ pub fn parse_keys(
             return Err(refuse("no header has the column of --column; check its name".into()));
         }
     };
+    let is_usage_report = rows.has_column("limit_name") && rows.has_column("standing");
     let mut keys = Vec::new();
     rows.read_each(file, |_, [key]| {
-        keys.push(key_of(key).map_err(|why| Fault::at(KEY, why))?.to_owned());
+        keys.push(match is_usage_report.then(|| unmarked(key)).flatten() {
+            Some(key) => key,
+            None => key_of(key).map_err(|why| Fault::at(KEY, why))?.to_owned(),
+        });
         Ok(())
     })?;
     Ok(keys)
@@ -133,11 +149,13 @@ struct TableReader<'s> {
     spelling: String,
     /// The line of each row in `builder`.
     lines: Vec<u32>,
+    doubts: RowDoubts<'s>,
 }
 
 impl TableReader<'_> {
     fn add(&mut self, line: u32, [key, plan, quota, burst]: [&str; 4]) -> Result<(), Fault> {
         let key = key_of(key).map_err(|why| Fault::at(KEY, why))?;
+        self.doubts.add(line, key);
         let cells = [plan, quota, burst].map(value_of);
         self.spelling.clear();
         self.spelling.extend(cells.iter().flat_map(|cell| [cell, "\0"]));

@@ -14,7 +14,7 @@ use toml::de::DeTable;
 use wire::path::Paths;
 
 pub use self::live::LiveSettings;
-pub use self::read::{load, read, read_customers, read_table};
+pub use self::read::{load, open_table, read, read_customers, read_customers_from, read_table};
 use crate::descriptor::DescriptorMappings;
 use crate::syntax::characters::{string_warnings, syntax_cause};
 use crate::syntax::error::{ConfigErrors, LineIndex, Problems, quoted};
@@ -41,7 +41,7 @@ use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
 use crate::table::region::RegionPart;
 use crate::table::storage::{STORAGE, read_storage};
-use crate::warnings;
+use crate::{unmatchable, warnings};
 
 pub(crate) const TOP: Schema<Config> = Schema {
     title: "at the top of the file",
@@ -281,6 +281,7 @@ fn read_document(
     warnings.extend(standalone_warning(&plan).filter(|_| cluster.is_none()));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
+    warnings.extend(unmatchable::for_file(&plan, &lists));
     warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
     Some(Config {
         node: node.name.clone(),
@@ -311,7 +312,7 @@ fn choose_paths(
         Some(paths) => (paths, warnings::for_paths(paths, plan, envoy)),
         None => {
             let (paths, warning) = infer_paths(plan, envoy);
-            (paths, warning.into_iter().collect())
+            (paths, warning.into_iter().chain(warnings::for_paths(paths, plan, envoy)).collect())
         }
     }
 }

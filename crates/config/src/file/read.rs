@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use super::{Config, FILE_BYTES_MAX, parse};
-use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_customers};
+use crate::customers::{CUSTOMER_FILE_BYTES_MAX, parse_with_warnings};
 use crate::syntax::error::ConfigErrors;
 use crate::table::listen::HostContext;
 
@@ -21,11 +21,31 @@ pub fn load(file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
 ///
 /// # Errors
 /// Fails at the first table that is unreadable, too large or invalid.
-pub fn read_customers(mut config: Config) -> Result<Config, ConfigErrors> {
+pub fn read_customers(config: Config) -> Result<Config, ConfigErrors> {
+    let files = config.customer_sources().map(|(_, it)| open_table(&it.file));
+    let files: Vec<_> = files.collect::<Result<_, _>>()?;
+    read_customers_from(config, &files)
+}
+
+/// Like [`read_customers`], from `files` in the order of [`Config::customer_sources`].
+///
+/// # Errors
+/// As [`read_customers`].
+///
+/// # Panics
+/// Panics if a table has no file.
+pub fn read_customers_from<'f>(
+    mut config: Config,
+    files: impl IntoIterator<Item = &'f File>,
+) -> Result<Config, ConfigErrors> {
+    let mut files = files.into_iter();
     for (index, settings) in config.limit_settings.iter().enumerate() {
         let Some(source) = &settings.customers else { continue };
         let limit = config.plan.limits()[index].clone();
-        let table = parse_customers(&read_table(&source.file)?, source, &limit)?;
+        let bytes = read_opened(files.next().expect("each table has a file"), &source.file)?;
+        let (table, warnings) = parse_with_warnings(&bytes, source, &limit)?;
+        drop(bytes);
+        config.warnings.extend(warnings);
         let plan = config.plan.with_customers(&limit.name, table);
         config.plan = plan.expect("the table was built for this limit");
     }
@@ -38,21 +58,35 @@ pub fn read_customers(mut config: Config) -> Result<Config, ConfigErrors> {
 /// # Errors
 /// Fails if it is unreadable, no regular file, or larger than [`CUSTOMER_FILE_BYTES_MAX`].
 pub fn read_table(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
-    let refuse = |why: String| Err(ConfigErrors::about_file(file, why));
+    read_opened(&open_table(file)?, file)
+}
+
+/// Opens a file of customers or keys.
+///
+/// # Errors
+/// As [`read_table`].
+pub fn open_table(file: &Path) -> Result<File, ConfigErrors> {
     let unreadable = |error| ConfigErrors::about_file(file, describe(&error));
-    let too_large = || {
-        let mib = CUSTOMER_FILE_BYTES_MAX >> 20;
-        refuse(format!("the file is larger than {mib} MiB; export only the columns that are read"))
-    };
     let metadata = std::fs::metadata(file).map_err(unreadable)?;
     if !metadata.is_file() {
         // Opening a pipe would wait for a writer.
-        return refuse("this is no regular file; name a CSV file".into());
+        return Err(ConfigErrors::about_file(file, "this is no regular file; name a CSV file"));
     } else if metadata.len() > CUSTOMER_FILE_BYTES_MAX {
-        return too_large();
+        return Err(too_large(file));
     }
-    let bytes = read_bounded(file, CUSTOMER_FILE_BYTES_MAX).map_err(unreadable)?;
-    if bytes.len() as u64 > CUSTOMER_FILE_BYTES_MAX { too_large() } else { Ok(bytes) }
+    File::open(file).map_err(unreadable)
+}
+
+fn read_opened(opened: &File, file: &Path) -> Result<Vec<u8>, ConfigErrors> {
+    let bytes = read_bounded(opened, CUSTOMER_FILE_BYTES_MAX)
+        .map_err(|error| ConfigErrors::about_file(file, describe(&error)))?;
+    if bytes.len() as u64 > CUSTOMER_FILE_BYTES_MAX { Err(too_large(file)) } else { Ok(bytes) }
+}
+
+fn too_large(file: &Path) -> ConfigErrors {
+    let mib = CUSTOMER_FILE_BYTES_MAX >> 20;
+    let why = format!("the file is larger than {mib} MiB; export only the columns that are read");
+    ConfigErrors::about_file(file, why)
 }
 
 /// Reads the configuration `file` for [`parse`]. No other code reads that file.
@@ -60,7 +94,8 @@ pub fn read_table(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
 /// # Errors
 /// Fails if the file is unreadable.
 pub fn read(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
-    read_bounded(file, FILE_BYTES_MAX as u64)
+    File::open(file)
+        .and_then(|opened| read_bounded(&opened, FILE_BYTES_MAX as u64))
         .map_err(|error| ConfigErrors::about_file(file, describe(&error)))
 }
 
@@ -78,8 +113,7 @@ fn describe(error: &io::Error) -> String {
 }
 
 /// Reads up to one byte past `bytes_max`, so that the caller can detect an oversized file.
-fn read_bounded(file: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let opened = File::open(file)?;
+fn read_bounded(opened: &File, bytes_max: u64) -> io::Result<Vec<u8>> {
     let expected = opened.metadata()?.len().min(bytes_max) + 1;
     let mut bytes = Vec::with_capacity(usize::try_from(expected).expect("the bound fits"));
     opened.take(bytes_max + 1).read_to_end(&mut bytes)?;

@@ -36,7 +36,8 @@ impl<'a, 'r> Callers<'a, 'r> {
         sample: Sample<'_>,
     ) {
         let key = self.key_of(state, plan, matched).unwrap_or_default();
-        let check = SampledCheck { rule: Some(matched.rule), key: &key, reason };
+        let check =
+            SampledCheck { rule: Some(matched.rule), key: &key, reason, cost: matched.cost };
         state.top.record(state.hasher.digester(), &check, sample);
     }
 
@@ -47,7 +48,7 @@ impl<'a, 'r> Callers<'a, 'r> {
             && let Some(request) = requests.get(index).filter(|it| !it.is_peek())
             && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)
         {
-            let check = SampledCheck { rule: None, key: request.key, reason };
+            let check = SampledCheck { rule: None, key: request.key, reason, cost: 0 };
             state.top.record(state.hasher.digester(), &check, sample);
         }
     }

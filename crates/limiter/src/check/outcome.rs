@@ -37,7 +37,7 @@ impl Ending<'_, '_> {
         }
     }
 
-    /// Counts the outcome, and may pick a check as a sample.
+    /// Counts the outcome, and may pick a check or a debit as a sample.
     #[inline(always)]
     fn count<'p>(self, matched: RuleMatch<'p>, outcome: &RuleOutcome) -> Option<Sample<'p>> {
         let RuleMatch { rule, cost, .. } = matched;
@@ -53,8 +53,9 @@ impl Ending<'_, '_> {
                 return counters.add_allowed(cost, left);
             }
             Op::Debit => {
-                counters.add(RuleEvent::Debit, 1);
-                counters.add(RuleEvent::Units, if outcome.is_blocked { 0 } else { cost });
+                let sample = counters.add_debit(if outcome.is_blocked { 0 } else { cost });
+                // A settlement knows its bucket, but not the key.
+                return sample.filter(|_| !self.intent.is_settlement);
             }
             Op::Refund => counters.add(RuleEvent::Refund, 1),
             // A check that another rule refused counts only there.

@@ -1,4 +1,4 @@
-//! The heavy hitters: for each limit, the keys with the most checks and the most denials.
+//! The heavy hitters: for each limit, the keys with the most checks, denials and units.
 //!
 //! [`crate::counters`] picks a sample of the checks, so that the others cost next to nothing. Each
 //! minute counts its samples in a [`Summary`] per limit. A reader adds the last minutes up.
@@ -23,8 +23,8 @@ use crate::plan::{Digester, Names, Plan, Rule};
 pub const TOP_MINUTES_MAX: u8 = 5;
 /// A longer key is abbreviated to a prefix and a digest.
 const KEY_BYTES_MAX: usize = 256;
-/// The limits per minute that have a summary of their checks, and those that have one of their
-/// denials. With the longest keys, all summaries together then take about 35 MB.
+/// The limits per minute that have a summary of their checks, and likewise of their denials and
+/// their units. With the longest keys, all summaries together then take about 65 MB.
 const LIMITS_MAX: usize = 128;
 /// A summary takes one event in two once it has counted twice this many, one in four at four
 /// times as many, and so on.
@@ -56,6 +56,7 @@ struct Minute {
     began_ns: u64,
     checks: Summaries,
     denials: Summaries,
+    units: Summaries,
 }
 
 /// A summary for each limit, by its name.
@@ -66,13 +67,15 @@ struct Summaries {
     untracked: u64,
 }
 
-/// A check that was picked as a sample.
+/// A check or a debit that was picked as a sample.
 pub(crate) struct SampledCheck<'a> {
     /// `None` means that no limit decided.
     pub(crate) rule: Option<&'a Rule>,
     pub(crate) key: &'a [u8],
     /// [`Reason::Ok`] if the rule admitted the check.
     pub(crate) reason: Reason,
+    /// In the rule's unit.
+    pub(crate) cost: u64,
 }
 
 impl HeavyHitters {
@@ -100,15 +103,22 @@ impl HeavyHitters {
             hash: u128::from_le_bytes(digester.digest(&key)),
             key: &key,
             weight: sample.weight(),
+            size: 1,
             name_at: check.rule.map(|rule| rule.name_at),
             is_shadow: check.rule.is_some_and(|rule| rule.shadow),
             reason: check.reason,
         };
         let limit = check.rule.map_or("", Rule::limit_name);
-        let Minute { checks, denials, .. } = &mut self.minutes.lock().current;
+        let Minute { checks, denials, units, .. } = &mut self.minutes.lock().current;
+        let spent = Occurrence { size: check.cost, ..occurrence };
+        if check.rule.is_some_and(|rule| rule.counters().is_debit(sample)) {
+            return sample.take_one_in(units.add(limit, &spent));
+        }
         let mut one_in = checks.add(limit, &occurrence);
         if check.reason != Reason::Ok {
             one_in = denials.add(limit, &occurrence);
+        } else if check.cost > 0 {
+            units.add(limit, &spent);
         }
         sample.take_one_in(one_in);
     }
@@ -122,8 +132,9 @@ impl HeavyHitters {
         let mut minutes = self.minutes.lock();
         if is_due() {
             let mut ended = std::mem::take(&mut minutes.current);
-            let Minute { checks, denials, .. } = &mut ended;
-            let summaries = checks.by_limit.values_mut().chain(denials.by_limit.values_mut());
+            let Minute { checks, denials, units, .. } = &mut ended;
+            let summaries =
+                [checks, denials, units].into_iter().flat_map(|it| it.by_limit.values_mut());
             summaries.for_each(Summary::close);
             minutes.past.push_front(Arc::new(ended));
             minutes.past.truncate(TOP_MINUTES_MAX.into());
@@ -169,10 +180,14 @@ impl Minute {
             let limit = limits.entry(name.clone()).or_default();
             (limit.denials, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow());
         }
+        for (name, summary) in &self.units.by_limit {
+            let limit = limits.entry(name.clone()).or_default();
+            limit.units = summary.to_ranking(names);
+        }
         Top {
             window_ns: now_ns.saturating_sub(self.began_ns),
             limits,
-            untracked_checks: self.checks.untracked,
+            untracked_checks: self.checks.untracked.max(self.units.untracked),
             untracked_denials: self.denials.untracked,
         }
     }
@@ -187,7 +202,7 @@ impl Summaries {
         }
         let summary = self.by_limit.entry_ref(limit).or_default();
         summary.add(occurrence);
-        one_in(summary.total())
+        one_in(summary.events())
     }
 }
 

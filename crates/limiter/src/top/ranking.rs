@@ -29,6 +29,9 @@ pub struct LimitTop {
     pub checks: KeyRanking,
     /// The checks that it denied.
     pub denials: KeyRanking,
+    /// The units that admitted checks and debits have spent. A reservation counts as it was granted,
+    /// and refunds do not count.
+    pub units: KeyRanking,
 }
 
 /// The most frequent keys among some events.
@@ -71,6 +74,7 @@ impl Top {
             limit.is_shadow |= other.is_shadow;
             limit.checks.add(other.checks);
             limit.denials.add(other.denials);
+            limit.units.add(other.units);
         }
     }
 
@@ -79,6 +83,7 @@ impl Top {
         for limit in self.limits.values_mut() {
             limit.checks.truncate(keys);
             limit.denials.truncate(keys);
+            limit.units.truncate(keys);
         }
     }
 }
@@ -119,7 +124,12 @@ impl KeyCount {
         self.count = self.count.saturating_add(other.count);
         self.missed_max = self.missed_max.saturating_add(other.missed_max);
         // The samples are independent, so their variances add up.
-        let squares = [self.sampling_error, other.sampling_error].map(|it| it.saturating_pow(2));
-        self.sampling_error = squares[0].saturating_add(squares[1]).isqrt();
+        let squares = [self.sampling_error, other.sampling_error].map(|it| u128::from(it).pow(2));
+        self.sampling_error = root(squares[0].saturating_add(squares[1]));
     }
+}
+
+/// The square root, rounded down.
+pub(super) fn root(square: u128) -> u64 {
+    u64::try_from(square.isqrt()).expect("a root has half the bits")
 }

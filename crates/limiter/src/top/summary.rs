@@ -5,7 +5,7 @@
 //! smallest entry only when that cell has grown beyond it. A flood of distinct keys thus raises all
 //! cells evenly, and displaces no frequent key.
 
-use super::ranking::{KeyCount, KeyRanking};
+use super::ranking::{KeyCount, KeyRanking, root};
 use crate::model::Reason;
 use crate::plan::Names;
 
@@ -20,13 +20,15 @@ pub(super) struct Summary {
     entries: Vec<Entry>,
     /// For each cell, the most that one of its keys without an entry can have. It stays empty while
     /// all keys have an entry.
-    cells: Vec<u32>,
+    cells: Vec<u64>,
     /// No entry is smaller, so most keys of a flood need not search for the smallest.
     entry_min: u64,
     /// The largest cell.
     unlisted_max: u64,
     total: u64,
+    events: u64,
     weight_max: u64,
+    size_max: u64,
     is_shadow: bool,
 }
 
@@ -34,12 +36,12 @@ pub(super) struct Summary {
 struct Entry {
     hash: u128,
     key: Box<[u8]>,
-    /// The weights since the key got this entry.
+    /// The amounts since the key got this entry.
     count: u64,
     /// The key's cell at that time.
     missed_max: u64,
     /// What sampling has added to the variance of `count`.
-    variance: u64,
+    variance: u128,
     name_at: Option<usize>,
     /// The reason of the majority, if there is one (Boyer and Moore's vote).
     reason: Reason,
@@ -52,15 +54,25 @@ pub(super) struct Occurrence<'k> {
     pub(super) hash: u128,
     pub(super) key: &'k [u8],
     pub(super) weight: u64,
+    /// What each of the events adds to the count.
+    pub(super) size: u64,
     /// The interned name of the rule.
     pub(super) name_at: Option<usize>,
     pub(super) is_shadow: bool,
     pub(super) reason: Reason,
 }
 
+impl Occurrence<'_> {
+    fn amount(&self) -> u64 {
+        self.weight.saturating_mul(self.size)
+    }
+}
+
 impl Summary {
     pub(super) fn add(&mut self, occurrence: &Occurrence<'_>) {
-        self.total += occurrence.weight;
+        self.events += occurrence.weight;
+        self.total = self.total.saturating_add(occurrence.amount());
+        self.size_max = self.size_max.max(occurrence.size);
         self.weight_max = self.weight_max.max(occurrence.weight);
         self.is_shadow = occurrence.is_shadow;
         if let Some(entry) = self.entries.iter_mut().find(|it| it.hash == occurrence.hash) {
@@ -70,8 +82,8 @@ impl Summary {
             return self.entries.push(Entry::new(occurrence, 0));
         }
         self.cells.resize(CELLS, 0);
-        let cell = u64::from(self.cells[cell_of(occurrence.hash)]);
-        let (mut hash, mut count_max) = (occurrence.hash, cell + occurrence.weight);
+        let cell = self.cells[cell_of(occurrence.hash)];
+        let (mut hash, mut count_max) = (occurrence.hash, cell.saturating_add(occurrence.amount()));
         if count_max > self.entry_min {
             let smallest = self.entries.iter_mut().min_by_key(|it| it.count_max());
             let smallest = smallest.expect("the entries are full");
@@ -82,14 +94,13 @@ impl Summary {
             }
         }
         let cell = &mut self.cells[cell_of(hash)];
-        // No node decides 2^32 checks in a minute.
-        *cell = u32::try_from(count_max).unwrap_or(u32::MAX).max(*cell);
+        *cell = count_max.max(*cell);
         self.unlisted_max = self.unlisted_max.max(count_max);
     }
 
     /// The sum of all weights.
-    pub(super) fn total(&self) -> u64 {
-        self.total
+    pub(super) fn events(&self) -> u64 {
+        self.events
     }
 
     pub(super) fn is_shadow(&self) -> bool {
@@ -107,18 +118,20 @@ impl Summary {
             return KeyRanking { total: self.total, unlisted_max: self.total, keys: Vec::new() };
         };
         // A key that the samples missed looks exact. So each has the variance of one more sample.
-        let unseen = variance_of(self.weight_max);
+        let unseen = variance_of(self.weight_max, self.size_max);
         let count_of = |entry: &Entry| KeyCount {
             key: entry.key.to_vec(),
             rule: entry.name_at.map_or("", |at| names.get(at)).to_owned(),
             reason: entry.reason,
             count: entry.count,
             missed_max: entry.missed_max,
-            sampling_error: (entry.variance + unseen).saturating_mul(4).isqrt(),
+            sampling_error: root(entry.variance.saturating_add(unseen).saturating_mul(4)),
         };
         let keys = self.entries.iter().map(count_of).collect();
         let unsampled = MISSED_SAMPLES * self.weight_max.saturating_sub(1);
-        KeyRanking { total: self.total, unlisted_max: self.unlisted_max + unsampled, keys }
+        let unlisted_max =
+            self.unlisted_max.saturating_add(unsampled.saturating_mul(self.size_max));
+        KeyRanking { total: self.total, unlisted_max, keys }
     }
 }
 
@@ -133,9 +146,9 @@ impl Entry {
     }
 
     fn add(&mut self, occurrence: &Occurrence<'_>) {
-        let Occurrence { weight, name_at, reason, .. } = *occurrence;
-        self.count += weight;
-        self.variance += variance_of(weight);
+        let Occurrence { weight, size, name_at, reason, .. } = *occurrence;
+        self.count = self.count.saturating_add(occurrence.amount());
+        self.variance = self.variance.saturating_add(variance_of(weight, size));
         self.name_at = name_at;
         if self.lead == 0 {
             self.reason = reason;
@@ -144,13 +157,13 @@ impl Entry {
     }
 
     fn count_max(&self) -> u64 {
-        self.count + self.missed_max
+        self.count.saturating_add(self.missed_max)
     }
 }
 
-/// What a sample that stands for `weight` events adds to the variance of a count.
-fn variance_of(weight: u64) -> u64 {
-    weight * weight.saturating_sub(1)
+/// What a sample that stands for `weight` events of `size` adds to the variance of a count.
+fn variance_of(weight: u64, size: u64) -> u128 {
+    u128::from(weight * weight.saturating_sub(1)).saturating_mul(u128::from(size).pow(2))
 }
 
 fn cell_of(hash: u128) -> usize {
@@ -168,7 +181,15 @@ mod tests {
     /// Keys that differ by 64 share a cell.
     fn add(summary: &mut Summary, key: u16, weight: u64, reason: Reason) {
         let (hash, key) = (u128::from(key) * 64, &key.to_le_bytes());
-        summary.add(&Occurrence { hash, key, weight, name_at: None, is_shadow: false, reason });
+        summary.add(&Occurrence {
+            hash,
+            key,
+            weight,
+            size: 1,
+            name_at: None,
+            is_shadow: false,
+            reason,
+        });
     }
 
     fn any_stream() -> impl Strategy<Value = Vec<(u16, u64)>> {

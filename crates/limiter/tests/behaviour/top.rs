@@ -241,3 +241,25 @@ fn ten_abusers_stand_out_among_a_million_keys_on_five_nodes() {
         assert!(limit.checks.keys.iter().filter(is_in_range).count() >= 9, "{limit:?}");
     }
 }
+
+#[test]
+fn sampled_units_stay_within_their_error_and_huge_ones_saturate() {
+    let limiter = watched(vec![Limit::new("l", Quota::Unlimited)]);
+    let spend = |key: &'static [u8], op, cost| {
+        let mut request = Request::check(b"", key).with_op(op);
+        request.costs.push((b"requests", cost));
+        submit(&limiter, START, &request);
+    };
+    for _ in 0..20_000 {
+        spend(b"small", Op::Check, 2);
+        spend(b"large", Op::Check, 1 << 32);
+        spend(b"late", Op::Debit, 1 << 31);
+    }
+    let keys = || limiter.top(START, 5, 64).limits["l"].units.keys.clone();
+    assert_eq!(keys().len(), 3);
+    for (key, cost) in keys().iter().zip([1 << 32, 1 << 31, 2]) {
+        assert!(key.count.abs_diff(20_000 * cost) <= key.sampling_error, "{key:?}");
+    }
+    (0..100).for_each(|_| spend(b"huge", Op::Check, u64::MAX));
+    assert_eq!(keys()[0].count, u64::MAX);
+}

@@ -10,6 +10,7 @@ use super::Console;
 use super::check::{parse_attribute, parse_positive_units, parse_units};
 use super::http_client::{READ_TIMEOUT, TargetArgs};
 use super::key_buckets::{KeyOutcome, aim_at_limit};
+use super::key_notes;
 use crate::exit::Exit;
 
 /// Manage keys across the cluster: peek, reset, grant, refund, ban, override
@@ -206,9 +207,9 @@ impl KeyArgs {
             KeyCommand::Ban(Ban { subject, for_ns, node }) => {
                 let mut body = subject.body();
                 body.extend(duration_field(for_ns));
-                node.send("ban", body)
+                node.send("ban", body, notes)
             }
-            KeyCommand::Unban(Unban { subject, node }) => node.send("unban", subject.body()),
+            KeyCommand::Unban(Unban { subject, node }) => node.send("unban", subject.body(), notes),
             KeyCommand::Override(OverrideArgs { bucket, limit, parameters, burst, for_ns }) => {
                 let mut body = parameters.body();
                 body.extend(burst.map(|burst| ("burst".to_owned(), burst.into())));
@@ -251,9 +252,16 @@ fn duration_field(for_ns: Option<u64>) -> JsonFields {
 }
 
 impl NodeAccessArgs {
-    fn send(self, route: &str, body: JsonFields) -> Result<String, String> {
-        let answer: Value =
-            self.target.operator()?.command(&format!("/v1/keys/{route}"), &Value::Object(body))?;
+    fn send(
+        self,
+        route: &str,
+        body: JsonFields,
+        notes: &mut Vec<String>,
+    ) -> Result<String, String> {
+        let body = Value::Object(body);
+        let answer: Value = self.target.operator()?.command(&format!("/v1/keys/{route}"), &body)?;
+        notes.extend(key_notes::of_no_change(route, &answer));
+        notes.extend(text(&body, "key").and_then(|key| key_notes::of_ban(route, key, &answer)));
         self.format_changes(route, &answer)
     }
 
@@ -317,12 +325,15 @@ impl AllBucketArgs {
         body.extend(more);
         let path = format!("/v1/keys/{route}");
         let operator = self.selected.node.target.operator()?;
+        let peek = || operator.post::<Value>("/v1/keys/peek", &json!(body), READ_TIMEOUT).ok();
+        let before = (route == "refund").then(peek).flatten();
         let KeyOutcome { answer, notes: left_out } =
             KeyOutcome::of(&body, self.all, |body| match route {
                 "peek" => operator.post(&path, &body.into(), READ_TIMEOUT).map_err(|it| it.message),
                 _ => operator.command(&path, &body.into()),
             })?;
         *notes = left_out;
+        notes.extend(before.and_then(|before| key_notes::of_refund(&before, &answer)));
         if self.selected.node.json {
             return Ok(display::escaped_json(&answer.to_string()));
         }
@@ -356,7 +367,8 @@ impl ScopedBucketArgs {
         }
         let outcome =
             KeyOutcome::of(&body, self.bucket.all, |body| operator.command(&path, &body.into()))?;
-        *notes = outcome.notes;
+        notes.extend(key_notes::of_no_change(route, &outcome.answer));
+        notes.extend(outcome.notes);
         node.format_changes(route, &outcome.answer)
     }
 }

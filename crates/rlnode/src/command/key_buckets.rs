@@ -5,6 +5,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use server::report::customers::{LeftOutJson, LeftOutRule};
 
+use super::key_notes::{self, flags};
+
 /// The outcome of a command for the buckets of one key.
 pub(super) struct KeyOutcome {
     /// The node's response. With `--all`, it sums up all responses.
@@ -52,9 +54,12 @@ impl KeyOutcome {
         });
         let more = others.more_left_out.map(|more| count(more, "more limit"));
         notes.extend(more.map(|more| format!("left out {more}; name one with --limit")));
+        let key = body.get("key").and_then(Value::as_str).unwrap_or_default();
         notes.extend(others.by_attribute.iter().map(|rule| {
-            format!("`{}` can deny this caller too: {}", escaped(&rule.limit_name), remedy(rule))
+            let remedy = key_notes::by_attribute(rule, key).unwrap_or_else(|| remedy(rule));
+            format!("`{}` can deny this caller too: {remedy}", escaped(&rule.limit_name))
         }));
+        notes.extend(key_notes::of_address(body));
         if let Some(left_out) = answer.get_mut("left_out") {
             *left_out = json!(others.left_out);
         }
@@ -98,11 +103,8 @@ fn remedy(rule: &LeftOutRule) -> String {
             "it counts by `{template}`; select a bucket with --endpoint or --attribute"
         );
     };
-    let endpoint = (!by.endpoint.is_empty()).then(|| format!("--endpoint '{}'", by.endpoint));
-    let attributes =
-        by.attributes.iter().map(|(name, value)| format!("--attribute {name}={value}"));
-    match endpoint.into_iter().chain(attributes).collect::<Vec<_>>().join(" ") {
+    match flags(by) {
         flags if flags.is_empty() => "add --all, or drop --endpoint and --attribute".into(),
-        flags => format!("add --all, or give {}", escaped(&flags)),
+        flags => format!("add --all, or give {flags}"),
     }
 }

@@ -32,6 +32,7 @@ pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod key;
 mod key_buckets;
+mod key_notes;
 mod local_node;
 pub(crate) mod man;
 pub(crate) mod node;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::fmt::Write;
 
-use clap::{Args, value_parser};
+use clap::{Args, ValueEnum, value_parser};
 use config::display::{self, escaped};
 use limiter::TOP_MINUTES_MAX;
 use server::report::top::{KeyCountJson, RankingJson, TOP_COUNT_MAX, TopJson};
@@ -24,6 +24,9 @@ pub(crate) struct TopArgs {
     /// Show only this key, as the lists write it
     #[arg(long, conflicts_with_all = ["count", "json"])]
     key: Option<String>,
+    /// What makes a key one of the busiest
+    #[arg(long, value_enum, default_value_t = Measure::Checks)]
+    by: Measure,
     /// Keys per list
     #[arg(long, value_name = "N", default_value_t = 10)]
     #[arg(value_parser = value_parser!(u8).range(1..=i64::from(TOP_COUNT_MAX)))]
@@ -41,6 +44,14 @@ pub(crate) struct TopArgs {
     json: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Measure {
+    /// The number of its checks
+    Checks,
+    /// The units that it has spent; a reservation counts with its estimate
+    Units,
+}
+
 impl TopArgs {
     /// Fetches and prints the keys.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
@@ -49,6 +60,10 @@ impl TopArgs {
         if let Some(limit) = &self.limit {
             path.push_str("&limit=");
             path.push_str(&percent_encoded(limit));
+        }
+        // A node of an earlier release refuses the parameter.
+        if self.by == Measure::Units {
+            path.push_str("&by=units");
         }
         let fetch = || self.target.operator()?.get(&path, FLEET_TIMEOUT);
         let presentation = Presentation { is_json: self.json, is_watching: self.watch };
@@ -136,7 +151,11 @@ fn format_top(top: &TopJson, shown: ShownKeys<'_>) -> String {
         text.push_str(&format_ranking(&limit.denials, shown, ["denied", "why"], why));
         if !limit.name.is_empty() {
             let rule = |it: &KeyCountJson| it.limit_name.clone();
-            text.push_str(&format_ranking(&limit.checks, shown, ["checks", "under"], rule));
+            text.push_str(&match &limit.units {
+                Some(units) if units.total == 0 => "  no units were spent\n".to_owned(),
+                Some(units) => format_ranking(units, shown, ["units", "under"], rule),
+                None => format_ranking(&limit.checks, shown, ["checks", "under"], rule),
+            });
         }
     }
     text
@@ -194,7 +213,13 @@ mod tests {
             window_ms: 61_500,
             nodes: vec!["a".into()],
             lacking: vec!["b".into()],
-            limits: vec![LimitTopJson { name: "api".into(), shadow: true, denials, checks }],
+            limits: vec![LimitTopJson {
+                name: "api".into(),
+                shadow: true,
+                denials,
+                checks,
+                units: None,
+            }],
             ..TopJson::default()
         };
         let want = r"the last 62 s on 1 node

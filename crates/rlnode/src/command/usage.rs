@@ -75,6 +75,7 @@ impl UsageArgs {
             config::parse_keys(&config::read_table(file)?, file, self.column.as_deref())
         };
         let keys = self.keys.as_ref().map(read).transpose().map_err(|it| it.to_string())?;
+        listing.notes.extend(config::key_list_warnings(keys.as_deref().unwrap_or_default()));
         let operator = self.target.operator()?;
         let mut fetch = |query: &UsageQuery| {
             let page = operator.post::<UsagePage>("/v1/usage", &json!(query), TIMEOUT);

@@ -7,6 +7,7 @@ pub mod handover;
 mod listeners;
 pub mod reload;
 mod restart;
+mod uncharged;
 mod upkeep;
 
 use std::num::NonZero;

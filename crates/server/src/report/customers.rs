@@ -2,7 +2,7 @@
 //! `POST /v1/usage`, and the buckets that an operator command left out.
 
 use limiter::{
-    BucketId, Freshness, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, UsageReader,
+    BucketId, Freshness, KeyStanding, KeyUsage, OtherBuckets, Plan, Request, Rule, UsageReader,
 };
 use serde::{Deserialize, Serialize};
 
@@ -221,6 +221,9 @@ pub struct LeftOutRule {
     /// What a command needs to reach the key's bucket there. `None` means that the key may have
     /// several, or that the node knows no such command.
     pub reached_by: Option<ReachedBy>,
+    /// The endpoint pattern and the attributes that a limit by an attribute asks for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selector: Option<ReachedBy>,
 }
 
 /// The fields of an operator command that select a bucket, besides the key.
@@ -239,6 +242,7 @@ impl LeftOutJson {
         let describe = |OtherBuckets { rule, request }: OtherBuckets<'_>| LeftOutRule {
             limit_name: rule.name().to_owned(),
             key_template: plan.limits()[rule.at().limit].key.clone(),
+            selector: None,
             reached_by: request.map(|it| ReachedBy {
                 endpoint: text(it.endpoint),
                 attributes: it
@@ -252,13 +256,27 @@ impl LeftOutJson {
             plan.other_buckets(request, limit).filter(|it| has_slots || !it.rule.has_slots());
         let left_out = others.by_ref().take(LEFT_OUT_MAX).map(describe).collect();
         let by_attribute = (plan.rules_by_attribute(request).into_iter())
-            .filter(|rule| limit.is_none() && (has_slots || !rule.has_slots()))
-            .map(|rule| describe(OtherBuckets { rule, request: None }));
+            .filter(|rule| limit.is_none_or(|name| name == rule.limit_name()))
+            .filter(|rule| has_slots || !rule.has_slots())
+            .map(|rule| LeftOutRule {
+                selector: Some(selector_of(plan, rule)),
+                ..describe(OtherBuckets { rule, request: None })
+            });
         Self {
             left_out,
             more_left_out: Some(others.count()).filter(|more| *more > 0),
             by_attribute: by_attribute.take(LEFT_OUT_MAX).collect(),
         }
+    }
+}
+
+fn selector_of(plan: &Plan, rule: &Rule) -> ReachedBy {
+    let limit = &plan.limits()[rule.at().limit];
+    let own = rule.at().override_index.map(|index| &limit.overrides[index].selector);
+    let selectors = || own.into_iter().chain([&limit.selector]);
+    ReachedBy {
+        endpoint: selectors().find_map(|it| it.endpoint.clone()).unwrap_or_default(),
+        attributes: selectors().flat_map(|it| it.attributes.clone()).collect(),
     }
 }
 

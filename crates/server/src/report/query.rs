@@ -25,6 +25,20 @@ pub struct TopOptions {
     pub minutes: u8,
     /// The name of a limit. `None` means all of them.
     pub limit: Option<String>,
+    /// A release before 0.4.0 neither sends nor reads this.
+    #[serde(default)]
+    pub by: RankedBy,
+}
+
+/// What makes a key one of the busiest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RankedBy {
+    /// The number of its checks.
+    #[default]
+    Checks,
+    /// The units that it has spent.
+    Units,
 }
 
 /// Why a linked peer gave no report.

@@ -10,7 +10,7 @@ use limiter::{KeyCount, KeyRanking, LimitTop, Reason, TOP_MINUTES_MAX, Top};
 use serde::{Deserialize, Serialize};
 use wire::peer::QUERY_BODY_BYTES_MAX;
 
-use super::query::{Query, TopOptions, ask, to_body};
+use super::query::{Query, RankedBy, TopOptions, ask, to_body};
 use crate::node::Node;
 use crate::node::member_report::MemberReport;
 
@@ -48,6 +48,9 @@ pub struct LimitTopJson {
     pub denials: RankingJson,
     /// The checks that it admitted or denied.
     pub checks: RankingJson,
+    /// The units that were spent, if the query asks for them. See [`LimitTop::units`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub units: Option<RankingJson>,
 }
 
 /// See [`KeyRanking`].
@@ -91,7 +94,9 @@ impl TopJson {
         let sum = tokio::task::spawn_blocking(move || {
             let (mut top, mut nodes) = (own_top(&node, &options), vec![node.name().to_owned()]);
             for (name, reply) in replies {
-                if let Ok(reply) = reply {
+                if let Ok(reply) = reply
+                    && reply.is_ranked(options.by)
+                {
                     top.add(reply.to_top());
                     nodes.push(name);
                 }
@@ -100,24 +105,32 @@ impl TopJson {
             nodes.sort();
             let peers = member.iter().flat_map(|it| peers_within(it, top.window_ns));
             let lacking = peers.filter(|it| !nodes.contains(it)).cloned();
-            Self { lacking: lacking.collect(), nodes, ..Self::from_top(&top) }
+            Self { lacking: lacking.collect(), nodes, ..Self::from_top(&top, options.by) }
         });
         sum.await.unwrap_or_default()
     }
 
     /// This node's reply to a peer, with as many keys as fit in it.
     pub(super) fn reply(node: &Node, options: &TopOptions) -> Vec<u8> {
-        fitted(own_top(node, options))
+        fitted(own_top(node, options), options.by)
     }
 
-    pub(super) fn from_top(top: &Top) -> Self {
+    /// A peer of an earlier release replies without units. It must not pass for one that spent none.
+    fn is_ranked(&self, by: RankedBy) -> bool {
+        by == RankedBy::Checks || self.limits.iter().all(|it| it.units.is_some())
+    }
+
+    pub(super) fn from_top(top: &Top, by: RankedBy) -> Self {
         let of_limit = |(name, limit): (&String, &LimitTop)| LimitTopJson {
             name: name.clone(),
             shadow: limit.is_shadow,
             denials: RankingJson::new(&limit.denials),
             checks: RankingJson::new(&limit.checks),
+            units: (by == RankedBy::Units).then(|| RankingJson::new(&limit.units)),
         };
         let mut limits: Vec<_> = top.limits.iter().map(of_limit).collect();
+        // A limit may have had only debits.
+        limits.retain(|it| it.units.is_some() || it.checks.total > 0 || it.denials.total > 0);
         limits.sort_by_key(|it| std::cmp::Reverse((it.denials.total, it.checks.total)));
         Self {
             window_ms: top.window_ns / 1_000_000,
@@ -131,7 +144,8 @@ impl TopJson {
     pub(super) fn to_top(&self) -> Top {
         let of_limit = |it: &LimitTopJson| {
             let (checks, denials) = (it.checks.to_ranking(), it.denials.to_ranking());
-            (it.name.clone(), LimitTop { is_shadow: it.shadow, checks, denials })
+            let units = it.units.as_ref().map(RankingJson::to_ranking).unwrap_or_default();
+            (it.name.clone(), LimitTop { is_shadow: it.shadow, checks, denials, units })
         };
         Top {
             window_ns: self.window_ms.saturating_mul(1_000_000),
@@ -199,10 +213,10 @@ fn own_top(node: &Node, options: &TopOptions) -> Top {
 }
 
 /// Encodes `top`, and halves its rankings until it fits in a reply. That widens their bounds.
-fn fitted(mut top: Top) -> Vec<u8> {
+fn fitted(mut top: Top, by: RankedBy) -> Vec<u8> {
     let mut keys = CONTRIBUTED_KEYS;
     loop {
-        let body = to_body(&TopJson::from_top(&top));
+        let body = to_body(&TopJson::from_top(&top, by));
         if body.len() <= QUERY_BODY_BYTES_MAX || keys == 0 {
             return body;
         }
@@ -226,7 +240,8 @@ mod tests {
         };
         let keys = (1..=100).rev().map(count_of).collect();
         let checks = KeyRanking { total: 5_050, unlisted_max: 0, keys };
-        let limit = LimitTop { is_shadow: true, denials: checks.clone(), checks };
+        let limit =
+            LimitTop { is_shadow: true, denials: checks.clone(), units: checks.clone(), checks };
         let limits = (0..limits).map(|number| (number.to_string(), limit.clone())).collect();
         Top { window_ns: 7_000_000, limits, untracked_checks: 1, untracked_denials: 2 }
     }
@@ -238,12 +253,13 @@ mod tests {
     #[test]
     fn a_reply_keeps_keys_that_are_not_text() {
         let top = top_of(2, |count| (count * 3).to_le_bytes().to_vec());
-        assert_eq!(read(&fitted(top.clone())), top);
+        assert_eq!(read(&fitted(top.clone(), RankedBy::Units)), top);
     }
 
     #[test]
     fn a_large_reply_keeps_the_first_keys_and_a_bound_on_the_others() {
-        let body = fitted(top_of(100, |count| format!("{count:0256}").into_bytes()));
+        let body =
+            fitted(top_of(100, |count| format!("{count:0256}").into_bytes()), RankedBy::Checks);
         assert!(body.len() <= QUERY_BODY_BYTES_MAX);
         let checks = &read(&body).limits["99"].checks;
         assert_eq!(checks.keys.iter().map(|it| it.count).collect::<Vec<_>>(), [100, 99]);

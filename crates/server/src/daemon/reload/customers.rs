@@ -2,8 +2,12 @@
 //!
 //! The first half of an export is valid CSV. Only a pause in the writing tells it from the whole.
 //! The files may be large, so this module compares their metadata and not their content.
+//!
+//! The pause is that of the opened file, and not of its path. Finished files may therefore replace
+//! each other at any pace.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use config::{Config, ConfigErrors};
@@ -24,13 +28,20 @@ const VANISHED_PERCENT: usize = 10;
 /// Polls the tables of one configuration.
 #[derive(Clone, Debug, Default)]
 pub struct TableWatcher {
-    files: Vec<PathBuf>,
+    tables: Vec<WatchedTable>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct WatchedTable {
+    path: PathBuf,
     /// What the last poll saw. `None` stands for a missing file.
-    stamps: Vec<Option<FileStamp>>,
-    /// When a poll first saw `stamps`, by the node's clock.
+    stamp: Option<FileStamp>,
+    /// When a poll first saw `stamp`, by the node's clock.
     since_ns: u64,
-    /// Whether a reload has dealt with `stamps`.
+    /// Whether a reload has dealt with `stamp`.
     is_read: bool,
+    /// Whether another file has replaced one that was not read.
+    is_overtaken: bool,
 }
 
 impl TableWatcher {
@@ -40,64 +51,101 @@ impl TableWatcher {
     /// # Errors
     /// A table is invalid or keeps changing. The next poll after a change reports it.
     pub fn read(&mut self, config: Config) -> Result<Config, ConfigErrors> {
-        let files: Vec<_> = config.customer_sources().map(|(_, it)| it.file.clone()).collect();
-        if files != self.files {
-            *self = Self { files, ..Self::default() };
+        let paths = || config.customer_sources().map(|(_, it)| &it.file);
+        if !paths().eq(self.tables.iter().map(|it| &it.path)) {
+            self.tables = paths().map(|path| WatchedTable::new(path)).collect();
         }
         let started_ns = clock::node_ns();
-        loop {
-            let (now_ns, unix_ns) = (clock::node_ns(), clock::unix_ns());
-            self.look(now_ns);
-            let is_recent =
-                |stamp: &Option<FileStamp>| stamp.is_some_and(|it| it.age_ns(unix_ns) < QUIET_NS);
-            // A file server's clock may be ahead, so what the polls saw counts too.
-            let Some(index) =
-                self.stamps.iter().position(is_recent).filter(|_| !self.is_quiet(now_ns))
-            else {
-                break;
-            };
-            if now_ns - started_ns >= WAIT_NS_MAX {
-                self.is_read = false;
-                return Err(self.refuse_changing(index));
+        self.tables.iter_mut().for_each(|it| it.look(started_ns));
+        self.skip();
+        let files = self.tables.iter().map(|it| config::open_table(&it.path));
+        let mut files: Vec<_> = files.collect::<Result<_, _>>()?;
+        while let Some(table) = self.find_changing(&mut files)? {
+            if clock::node_ns() - started_ns >= WAIT_NS_MAX {
+                return Err(table.refuse_changing());
             }
             #[expect(clippy::disallowed_methods, reason = "a short, bounded wait off the workers")]
             std::thread::sleep(WAIT_STEP);
         }
-        let (before, read) = (self.stamps.clone(), config::read_customers(config));
-        self.is_read = true;
-        self.look(clock::node_ns());
-        match before.iter().zip(&self.stamps).position(|(before, after)| before != after) {
-            Some(index) => Err(self.refuse_changing(index)),
+        let read = config::read_customers_from(config, &files);
+        match self.tables.iter_mut().zip(&files).find(|(table, file)| !table.describes(file)) {
+            Some((table, _)) => Err(table.refuse_changing()),
             None => read,
         }
     }
 
-    /// Returns whether a table has changed since it was read, and all have been quiet since.
+    /// Returns whether a table has changed since it was read, and a reload need not wait for a writer.
     pub(super) fn poll(&mut self, now_ns: u64) -> bool {
-        self.look(now_ns);
-        !self.is_read && !self.files.is_empty() && self.is_quiet(now_ns)
+        self.tables.iter_mut().for_each(|it| it.look(now_ns));
+        self.tables.iter().any(|it| !it.is_read)
+            && self.tables.iter().all(|it| it.is_read || it.is_overtaken || it.is_quiet(now_ns))
     }
 
-    /// Notes a reload that failed before it came to the tables. Repeating it would not help.
+    /// Notes a reload that has dealt with the tables as they are. Repeating it would not help.
     pub(super) fn skip(&mut self) {
-        self.is_read = true;
+        self.tables.iter_mut().for_each(WatchedTable::mark_read);
+    }
+
+    /// Returns the first table whose opened file may be incomplete.
+    fn find_changing(
+        &mut self,
+        files: &mut [File],
+    ) -> Result<Option<&mut WatchedTable>, ConfigErrors> {
+        let (now_ns, unix_ns) = (clock::node_ns(), clock::unix_ns());
+        let is_old =
+            |stamp: Option<FileStamp>| stamp.is_some_and(|it| it.age_ns(unix_ns) >= QUIET_NS);
+        let mut changing = None;
+        for (table, file) in self.tables.iter_mut().zip(files) {
+            let latest = stamp(&table.path);
+            if !table.describes(file) || (latest != table.stamp && is_old(latest)) {
+                table.look(now_ns);
+                table.mark_read();
+                *file = config::open_table(&table.path)?;
+            }
+            // A file server's clock may be ahead, so what the polls saw counts too.
+            let has_paused = is_old(table.stamp) || table.is_quiet(now_ns);
+            if !has_paused || !table.describes(file) {
+                changing = changing.or(Some(table));
+            }
+        }
+        Ok(changing)
+    }
+}
+
+impl WatchedTable {
+    fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), ..Self::default() }
     }
 
     fn look(&mut self, now_ns: u64) {
-        let stamps: Vec<_> = self.files.iter().map(|file| stamp(file)).collect();
-        if stamps != self.stamps {
-            (self.stamps, self.since_ns, self.is_read) = (stamps, now_ns, false);
+        let stamp = stamp(&self.path);
+        if stamp != self.stamp {
+            let is_replaced =
+                self.stamp.zip(stamp).is_some_and(|(old, new)| !old.is_same_file(new));
+            self.is_overtaken = is_replaced && !self.is_read;
+            (self.stamp, self.since_ns, self.is_read) = (stamp, now_ns, false);
         }
+    }
+
+    fn mark_read(&mut self) {
+        (self.is_read, self.is_overtaken) = (true, false);
+    }
+
+    /// Whether `file` is still as the last look saw it.
+    fn describes(&self, file: &File) -> bool {
+        let both = self.stamp.zip(file.metadata().ok());
+        both.is_some_and(|(seen, now)| seen.is_same_content(FileStamp::of(&now)))
     }
 
     fn is_quiet(&self, now_ns: u64) -> bool {
         now_ns.saturating_sub(self.since_ns) >= QUIET_NS
     }
 
-    fn refuse_changing(&self, index: usize) -> ConfigErrors {
+    fn refuse_changing(&mut self) -> ConfigErrors {
+        self.is_read = false;
         let why = "the file is still being written; wait for its end, or write under another name \
                    and rename the finished file";
-        ConfigErrors::about_file(&self.files[index], why)
+        ConfigErrors::about_file(&self.path, why)
     }
 }
 
@@ -125,7 +173,7 @@ mod tests {
     fn reports_a_change_only_after_the_writing_has_paused() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("customers.csv");
-        let mut watcher = TableWatcher { files: vec![file.clone()], ..TableWatcher::default() };
+        let mut watcher = TableWatcher { tables: vec![WatchedTable::new(&file)] };
         let mut text = String::from("key,plan\n");
         for step in 0..10 {
             text.push_str(&format!("k{step},pro\n"));

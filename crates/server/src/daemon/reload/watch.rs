@@ -7,7 +7,7 @@ use std::fs;
 use std::hash::{DefaultHasher, Hasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::host::clock;
 
@@ -23,6 +23,8 @@ const STABLE_AFTER_S: i64 = 2;
 pub(super) struct FileStamp {
     device: u64,
     inode: u64,
+    /// It tells two files apart that got the same inode in turn.
+    created: Option<SystemTime>,
     bytes: u64,
     mtime_s: i64,
     mtime_ns: i64,
@@ -31,6 +33,29 @@ pub(super) struct FileStamp {
 }
 
 impl FileStamp {
+    pub(super) fn of(metadata: &fs::Metadata) -> Self {
+        Self {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            created: metadata.created().ok(),
+            bytes: metadata.size(),
+            mtime_s: metadata.mtime(),
+            mtime_ns: metadata.mtime_nsec(),
+            ctime_s: metadata.ctime(),
+            ctime_ns: metadata.ctime_nsec(),
+        }
+    }
+
+    /// Whether both belong to one file, which may have been written in between.
+    pub(super) fn is_same_file(self, other: Self) -> bool {
+        (self.device, self.inode, self.created) == (other.device, other.inode, other.created)
+    }
+
+    /// Whether nothing was written in between. The loss of its name changes only a file's `ctime`.
+    pub(super) fn is_same_content(self, other: Self) -> bool {
+        self == Self { ctime_s: self.ctime_s, ctime_ns: self.ctime_ns, ..other }
+    }
+
     /// The time from the last write until `unix_ns`. A rename does not count as a write.
     pub(super) fn age_ns(self, unix_ns: u64) -> u64 {
         let written_ns = i128::from(self.mtime_s) * 1_000_000_000 + i128::from(self.mtime_ns);
@@ -80,16 +105,7 @@ impl Watcher {
 }
 
 pub(super) fn stamp(file: &Path) -> Option<FileStamp> {
-    let metadata = fs::metadata(file).ok()?;
-    Some(FileStamp {
-        device: metadata.dev(),
-        inode: metadata.ino(),
-        bytes: metadata.size(),
-        mtime_s: metadata.mtime(),
-        mtime_ns: metadata.mtime_nsec(),
-        ctime_s: metadata.ctime(),
-        ctime_ns: metadata.ctime_nsec(),
-    })
+    fs::metadata(file).ok().as_ref().map(FileStamp::of)
 }
 
 fn is_stable(stamp: FileStamp) -> bool {

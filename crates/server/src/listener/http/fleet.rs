@@ -19,7 +19,7 @@ use super::routes::refuse_invalid;
 use crate::host::random;
 use crate::node::Node;
 use crate::report::fleet::FleetJson;
-use crate::report::query::TopOptions;
+use crate::report::query::{RankedBy, TopOptions};
 use crate::report::top::{TOP_COUNT_MAX, TopJson};
 
 pub(super) fn router(node: &Arc<Node>) -> Router<Arc<Node>> {
@@ -40,11 +40,12 @@ struct TopQuery {
     limit: Option<String>,
     minutes: u8,
     count: u8,
+    by: RankedBy,
 }
 
 impl Default for TopQuery {
     fn default() -> Self {
-        Self { limit: None, minutes: TOP_MINUTES_MAX, count: 10 }
+        Self { limit: None, minutes: TOP_MINUTES_MAX, count: 10, by: RankedBy::Checks }
     }
 }
 
@@ -55,10 +56,10 @@ async fn top(
     let is_valid = |it: &Query<TopQuery>| {
         (1..=TOP_MINUTES_MAX).contains(&it.minutes) && (1..=TOP_COUNT_MAX).contains(&it.count)
     };
-    let Some(Query(TopQuery { limit, minutes, count })) = query.ok().filter(is_valid) else {
+    let Some(Query(TopQuery { limit, minutes, count, by })) = query.ok().filter(is_valid) else {
         let message = format!(
-            "the query may have `limit` (a name), `minutes` (1 to {TOP_MINUTES_MAX}) and `count` \
-             (1 to {TOP_COUNT_MAX}), each once"
+            "the query may have `limit` (a name), `minutes` (1 to {TOP_MINUTES_MAX}), `count` \
+             (1 to {TOP_COUNT_MAX}) and `by` (`checks` or `units`), each once"
         );
         return refuse_invalid(&node, InvalidHttpRequest::new(message));
     };
@@ -69,7 +70,7 @@ async fn top(
         let detail = "the node has no such limit; name a limit, without its override";
         return ProblemDetails::new(StatusCode::NOT_FOUND, detail).into_response();
     }
-    Json(TopJson::of_fleet(&node, TopOptions { minutes, limit }, count).await).into_response()
+    Json(TopJson::of_fleet(&node, TopOptions { minutes, limit, by }, count).await).into_response()
 }
 
 /// Serves the page as one document. The browser runs only the script and the styles that have this

@@ -9,7 +9,9 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use config::{OverrideParameters, describe_override};
-use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridden, Subject};
+use limiter::{
+    Banned, Network, Op, Operated, Operation, OperationError, Overridden, Request, Subject,
+};
 use serde::Serialize;
 
 use super::check::{
@@ -250,11 +252,14 @@ async fn run_command(
                 OperationError::Full | OperationError::NoRoom => StatusCode::CONFLICT,
                 OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
             };
-            let hint = match error == OperationError::NoLimit && !left_out.left_out.is_empty() {
-                true => {
+            let hint = match error {
+                OperationError::NoLimit if !left_out.left_out.is_empty() => {
                     "; give the endpoint or the attributes that the limit needs, or `--all` to the command"
                 }
-                false => "",
+                OperationError::NoLimit if !left_out.by_attribute.is_empty() => {
+                    "; the limit counts by an attribute, and `rlnode key peek` says what to add"
+                }
+                _ => "",
             };
             ProblemDetails::new(status, format!("{error}{hint}")).into_response()
         }
@@ -304,6 +309,9 @@ async fn execute(
         // Only its reservation frees a slot.
         let has_slots = matches!(route, KeyRoute::Override | KeyRoute::EndOverride);
         *left_out = LeftOutJson::of(&plan, request, limit, has_slots);
+    } else if let Operation::Ban { subject: Subject::Key(key), .. } = &operation {
+        let others = LeftOutJson::of(&node.limiter().plan(), &Request::check(b"", key), None, true);
+        left_out.by_attribute = others.by_attribute;
     }
     Ok(node.operate(&operation).await?)
 }

@@ -16,7 +16,7 @@ use self::attention::Attention;
 pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
-use super::query::{NoReport, Query, ask};
+use super::query::{NoReport, Query, RankedBy, ask};
 use super::top::TopJson;
 use crate::host::clock;
 use crate::node::Node;
@@ -127,7 +127,7 @@ impl MemberReply {
         let recent = node.limiter().top(node.clock().now_ns(), TOP_MINUTES_MAX, 0);
         Self {
             health: Health::of(node, member),
-            recent: TopJson::from_top(&recent),
+            recent: TopJson::from_top(&recent, RankedBy::Checks),
             traffic: node.traffic(),
         }
     }
@@ -144,7 +144,7 @@ impl FleetJson {
         let reports = || replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
         let mut recent = limiter::Top::default();
         reports().for_each(|report| recent.add(report.recent.to_top()));
-        let TopJson { window_ms, limits, .. } = TopJson::from_top(&recent);
+        let TopJson { window_ms, limits, .. } = TopJson::from_top(&recent, RankedBy::Checks);
         let plan = node.limiter().plan();
         let exact_limits: BTreeSet<_> =
             plan.rules().iter().filter(|it| it.is_exact()).map(|it| it.limit_name()).collect();

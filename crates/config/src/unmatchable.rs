@@ -1,0 +1,227 @@
+//! Warnings about keys, rows and endpoints that are valid, but match no caller as they are meant to.
+//!
+//! An application may send any text, so none of this is an error. Keys can be secrets, so a warning
+//! gives a position instead.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
+
+use limiter::{
+    Limit, Lists, Network, Plan, Selector, Subject, caller_network, forwarded_addresses,
+};
+
+use crate::csv::unmarked;
+use crate::display::is_invisible;
+use crate::syntax::error::{WARNINGS_MAX, quoted};
+
+/// Warns about the selectors of `plan`, and about `lists`.
+pub(crate) fn for_file(plan: &Plan, lists: &Lists) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for rules in plan.rules().chunk_by(|a, b| a.at().limit == b.at().limit) {
+        // The per-request limit has no entry in `limits`.
+        let Some(limit) = plan.limits().get(rules[0].at().limit) else { continue };
+        let keys = LimitKeys::new(limit);
+        let overrides = limit.overrides.iter().map(|it| &it.selector);
+        for (rule, selector) in rules.iter().zip(std::iter::once(&limit.selector).chain(overrides))
+        {
+            let doubts = for_selector(selector, &keys).into_iter();
+            warnings.extend(doubts.map(|it| format!("the limit {}: {it}", quoted(rule.label()))));
+        }
+    }
+    let counts_by = |part| plan.limits().iter().any(|it| it.key.contains(part));
+    let is_by_address = counts_by("{ip}") && !counts_by("{key}");
+    for (name, list) in [("allow", &lists.allow), ("ban", &lists.ban)] {
+        warnings.extend(for_list(list, is_by_address).iter().map(|it| format!("`[{name}]`: {it}")));
+    }
+    let more = warnings.len().saturating_sub(WARNINGS_MAX);
+    warnings.truncate(WARNINGS_MAX);
+    warnings.extend((more > 0).then(|| format!("{more} more warnings about what cannot match")));
+    warnings
+}
+
+/// Warns about the `keys` of a list that its writer seems to have escaped.
+pub fn key_list_warnings(keys: &[String]) -> Vec<String> {
+    Doubts::of(keys.iter().map(|key| of_export(key))).describe("key")
+}
+
+/// Collects the doubts about the rows of one table.
+pub(crate) struct RowDoubts<'l> {
+    keys: LimitKeys<'l>,
+    /// The keys whose every request an override decides.
+    overridden: HashSet<Cow<'l, [u8]>>,
+    doubts: Doubts,
+}
+
+impl<'l> RowDoubts<'l> {
+    pub(crate) fn new(limit: &'l Limit) -> Self {
+        let selectors = limit.overrides.iter().map(|it| &it.selector);
+        let by_key_alone = selectors.filter(|it| it.endpoint.is_none() && it.attributes.is_empty());
+        let overridden =
+            by_key_alone.flat_map(|it| &it.keys).map(|key| normal(limit, key)).collect();
+        Self { keys: LimitKeys::new(limit), overridden, doubts: Doubts::default() }
+    }
+
+    pub(crate) fn add(&mut self, line: u32, key: &str) {
+        let is_overridden = !self.overridden.is_empty()
+            && self.overridden.contains(&*normal(self.keys.limit, key.as_bytes()));
+        let doubt = of_export(key).or_else(|| self.keys.doubt(key));
+        self.doubts.add(line, doubt.or(is_overridden.then_some(OVERRIDDEN)));
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let name = quoted(&self.keys.limit.name);
+        self.doubts.describe("line").iter().map(|it| format!("the table of {name}: {it}")).collect()
+    }
+}
+
+/// For each doubt, its first position and the number of further ones.
+#[derive(Default)]
+struct Doubts(BTreeMap<&'static str, (u32, usize)>);
+
+impl Doubts {
+    fn of(entries: impl Iterator<Item = Option<&'static str>>) -> Self {
+        let mut doubts = Self::default();
+        (1..).zip(entries).for_each(|(position, doubt)| doubts.add(position, doubt));
+        doubts
+    }
+
+    fn add(&mut self, position: u32, doubt: Option<&'static str>) {
+        if let Some(doubt) = doubt {
+            self.0.entry(doubt).and_modify(|(_, more)| *more += 1).or_insert((position, 0));
+        }
+    }
+
+    fn describe(&self, place: &str) -> Vec<String> {
+        let described = self.0.iter().map(|(doubt, (first, more))| match more {
+            0 => format!("{place} {first} {doubt}"),
+            _ => format!("{place} {first}, like {more} more, {doubt}"),
+        });
+        described.collect()
+    }
+}
+
+/// The keys to which a limit can apply.
+struct LimitKeys<'l> {
+    limit: &'l Limit,
+    /// Empty if the limit lists none.
+    listed: HashSet<Cow<'l, [u8]>>,
+}
+
+impl<'l> LimitKeys<'l> {
+    fn new(limit: &'l Limit) -> Self {
+        Self { limit, listed: limit.selector.keys.iter().map(|key| normal(limit, key)).collect() }
+    }
+
+    fn doubt(&self, key: &str) -> Option<&'static str> {
+        let is_listed = || self.listed.contains(&*normal(self.limit, key.as_bytes()));
+        match self.limit.key.as_str() {
+            "{ip}" if network_address(key).is_some() => Some(NETWORK),
+            "{ip}" if address(key.as_bytes()).is_none() => Some(NO_ADDRESS),
+            // An IPv6 network is the usual key of one caller.
+            "{key}" if network_address(key).is_some_and(|it| it.is_ipv4()) => Some(NETWORK),
+            _ if has_wildcard(key) => Some(WILDCARD),
+            _ => (!self.listed.is_empty() && !is_listed()).then_some(UNLISTED),
+        }
+    }
+}
+
+fn for_selector(selector: &Selector, keys: &LimitKeys<'_>) -> Vec<String> {
+    let doubts = selector.keys.iter().map(|key| keys.doubt(&String::from_utf8_lossy(key)));
+    let mut warnings = Doubts::of(doubts).describe("in `keys`, entry");
+    let patterns = selector.attributes.iter().filter(|(_, value)| has_wildcard(value));
+    warnings.extend(patterns.map(|(name, _)| format!("the attribute {} {WILDCARD}", quoted(name))));
+    if let Some(endpoint) = &selector.endpoint
+        && let Some(remedy) = endpoint_remedy(endpoint)
+    {
+        warnings.push(format!(
+            "the endpoint {} matches only that text; {remedy}, unless an application sends exactly this",
+            quoted(endpoint)
+        ));
+    }
+    warnings
+}
+
+fn for_list(list: &[Subject], is_by_address: bool) -> Vec<String> {
+    let keys = list.iter().filter_map(|subject| match subject {
+        Subject::Key(key) => Some(String::from_utf8_lossy(key)),
+        Subject::Network(_) => None,
+    });
+    let doubts = keys.map(|key| match key.parse::<Network>() {
+        Ok(_) if is_by_address => Some(NO_KEY),
+        Ok(network) if key.contains('/') && network.prefix < CALLER_PREFIX_MIN => Some(NO_KEY),
+        _ => has_wildcard(&key).then_some(WILDCARD),
+    });
+    Doubts::of(doubts).describe("in `keys`, entry")
+}
+
+/// What to write instead of an endpoint that looks like a slip.
+fn endpoint_remedy(endpoint: &str) -> Option<String> {
+    let (word, rest) =
+        endpoint.split_at(endpoint.bytes().take_while(u8::is_ascii_uppercase).count());
+    if endpoint.contains(",/") {
+        Some("write a limit or an override for each path".to_owned())
+    } else if METHODS.contains(&word) {
+        let path = if rest.is_empty() { "/*" } else { rest.trim_start_matches(':') };
+        path.starts_with('/').then(|| format!("write {}", quoted(&format!("{word} {path}"))))
+    } else {
+        let has_its_letters = |method: &&str| {
+            method.chars().all(|c| word.contains(c)) && word.chars().all(|c| method.contains(c))
+        };
+        let method = METHODS.into_iter().find(has_its_letters).filter(|_| rest.starts_with(' '))?;
+        Some(format!("write the method `{method}`"))
+    }
+}
+
+/// What the writer of a file may have added to `key`.
+fn of_export(key: &str) -> Option<&'static str> {
+    if key.contains(r"\\") {
+        Some(BACKSLASHES)
+    } else if key.starts_with('\'') && unmarked(key).is_some() {
+        Some(APOSTROPHE)
+    } else {
+        (key.trim() != key || (!key.is_ascii() && key.contains(is_invisible))).then_some(INVISIBLE)
+    }
+}
+
+/// One form for all keys that select the same bucket of `limit`.
+fn normal<'k>(limit: &Limit, key: &'k [u8]) -> Cow<'k, [u8]> {
+    match (limit.key == "{ip}").then(|| address(key)).flatten() {
+        Some(address) => {
+            caller_network(address, limit.ipv6_prefix).0.to_string().into_bytes().into()
+        }
+        None => key.into(),
+    }
+}
+
+fn address(key: &[u8]) -> Option<IpAddr> {
+    forwarded_addresses(key).next()?
+}
+
+/// The address of a text such as `192.0.2.7/24`, whose host bits may be set.
+fn network_address(key: &str) -> Option<IpAddr> {
+    key.split_once('/').filter(|(_, bits)| bits.parse::<u8>().is_ok())?.0.parse().ok()
+}
+
+fn has_wildcard(text: &str) -> bool {
+    text.starts_with('*') || text.ends_with('*')
+}
+
+const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+/// A wider network is not the key of one caller. An IPv6 site usually has this prefix at most.
+const CALLER_PREFIX_MIN: u8 = 48;
+
+const NETWORK: &str = "is a network, which matches none of its addresses; write each address \
+                       without `/`, or let the callers send an attribute for the network";
+const NO_ADDRESS: &str =
+    "has no address, but the limit counts by `{ip}`; write one like `192.0.2.7`";
+const NO_KEY: &str = "matches only a key with that text, and no attribute `ip`; move it to `ips`";
+const WILDCARD: &str = "has a `*`, which matches only itself; write each value in full";
+const UNLISTED: &str = "never applies, because the limit's own `keys` lack it; add it there";
+const OVERRIDDEN: &str = "never applies, because an override lists its key; drop one of them";
+const BACKSLASHES: &str = "has two backslashes, which do not match one; if the export has doubled \
+                           them, use `mysql --raw` or `COPY` with `FORMAT csv`";
+const APOSTROPHE: &str = "begins with the `'` that marks text in a spreadsheet, but here it is a \
+                          part of the key; drop it";
+const INVISIBLE: &str = "has an invisible character, or white space at an end; remove it, unless \
+                         the callers send it too";

@@ -1,0 +1,104 @@
+//! Says that a `key` command has changed nothing, or may have missed the caller, and what to add.
+
+use config::display::escaped;
+use limiter::Network;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use server::report::customers::{LeftOutJson, LeftOutRule, ReachedBy};
+
+/// Explains an `answer` to the command `route` that reports no change.
+pub(super) fn of_no_change(route: &str, answer: &Value) -> Option<String> {
+    let why = match (route, answer["changed"].as_u64()?, answer["units"].as_u64()?) {
+        ("reset" | "grant", 0, _) => {
+            "no limit counts this key with this endpoint and these attributes"
+        }
+        ("reset" | "grant", _, 0) => "the key has no usage in the buckets that the command reached",
+        ("unban", 0, _) => {
+            "`rlnode key bans` has no such entry; one in `[ban]` ends only in the file"
+        }
+        ("end-override", 0, _) => "this bucket has no override; see `rlnode key overrides`",
+        _ => return None,
+    };
+    Some(format!("nothing changed: {why}"))
+}
+
+/// Explains a refund after which no limit has more left than at the peek `before` it.
+pub(super) fn of_refund(before: &Value, after: &Value) -> Option<String> {
+    let left = |answer: &Value| {
+        let details = answer["details"].as_array().into_iter().flatten();
+        details.map(|it| it["remaining"].as_u64()).collect::<Vec<_>>()
+    };
+    (left(before) == left(after)).then(|| {
+        "nothing changed in what is left: the key had no usage, is still in debt, or its limits \
+         count another --unit"
+            .to_owned()
+    })
+}
+
+/// Warns if the `key` of a ban or its end may be an address or the value of an attribute.
+pub(super) fn of_ban(route: &str, key: &str, answer: &Value) -> Option<String> {
+    if let Ok(network) = key.parse::<Network>() {
+        return (route == "ban" || answer["changed"] == 0).then(|| {
+            format!("this covers only checks whose key is that text; for the attribute `ip`, give --ip {network}")
+        });
+    }
+    let rules = LeftOutJson::deserialize(answer).ok()?.by_attribute;
+    let rule = rules.iter().find(|it| attributes_of(it).any(|name| name != "ip"))?;
+    let name = escaped(&rule.limit_name);
+    Some(format!(
+        "a ban covers only checks with this key, and `rlnode key override --deny` also reaches \
+         `{name}`: {}",
+        by_attribute(rule, key)?
+    ))
+}
+
+/// Warns if the attribute `ip` of a command is a network, as `rlnode top` shows for IPv6.
+pub(super) fn of_address(body: &Map<String, Value>) -> Option<String> {
+    let text = body.get("attributes")?["ip"].as_str().filter(|it| it.contains('/'))?;
+    let address = text.parse::<Network>().ok()?.address;
+    Some(format!(
+        "a network selects no caller's bucket; give one address, as in --attribute ip={address}"
+    ))
+}
+
+/// Says how to reach `rule`, supposing that `key` is the value of its attribute. `None` means that
+/// the node, of an earlier release, does not tell.
+pub(super) fn by_attribute(rule: &LeftOutRule, key: &str) -> Option<String> {
+    let mut by = rule.selector.clone()?;
+    let is_single = attributes_of(rule).count() == 1;
+    for name in attributes_of(rule) {
+        let value = match (name, key.parse::<Network>()) {
+            ("ip", Ok(network)) => network.address.to_string(),
+            ("ip", Err(_)) => "ADDRESS".to_owned(),
+            (_, Err(_)) if is_single => key.to_owned(),
+            _ => "VALUE".to_owned(),
+        };
+        by.attributes.entry(name.to_owned()).or_insert(value);
+    }
+    if rule.key_template.contains("{endpoint}") {
+        by.endpoint = "ENDPOINT".to_owned();
+    }
+    Some(format!("it counts by `{}`; give {}", escaped(&rule.key_template), flags(&by)))
+}
+
+/// The options that select `by`.
+pub(super) fn flags(by: &ReachedBy) -> String {
+    let endpoint =
+        (!by.endpoint.is_empty()).then(|| format!("--endpoint {}", shell_word(&by.endpoint)));
+    let pairs = by.attributes.iter().map(|(name, value)| shell_word(&format!("{name}={value}")));
+    let attributes = pairs.map(|pair| format!("--attribute {pair}"));
+    escaped(&endpoint.into_iter().chain(attributes).collect::<Vec<_>>().join(" "))
+}
+
+/// Callers choose their keys, and an operator may paste the note into a shell.
+fn shell_word(text: &str) -> String {
+    match text.chars().all(|c| c.is_ascii_alphanumeric() || "=-_.:@".contains(c)) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', "'\"'\"'")),
+    }
+}
+
+fn attributes_of(rule: &LeftOutRule) -> impl Iterator<Item = &str> {
+    let names = rule.key_template.split('{').filter_map(|part| Some(part.split_once('}')?.0));
+    names.filter(|name| *name != "endpoint")
+}
