@@ -23,6 +23,7 @@ from ._model import (
     SettleOutcome,
     Silence,
 )
+from ._outcome import Outcome
 from ._paths import normalise
 from ._reservation import AsyncReservation, Reservation
 
@@ -41,6 +42,7 @@ __all__ = [
     "LocalLimit",
     "OnSilence",
     "Op",
+    "Outcome",
     "Reason",
     "RejectedError",
     "Reservation",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
@@ -16,6 +15,7 @@ from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
 from ._session import Dialer
+from ._tasks import running_loop
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -149,7 +149,7 @@ class AsyncClient:
         return await self._driver().settle(record)
 
     def _driver(self) -> AsyncioDriver | TrioDriver:
-        if (loop := _running_loop()) is None:
+        if (loop := running_loop()) is None:
             from ._trio import TrioDriver
 
             self._trio = self._trio or TrioDriver(self._core, self._dialers)
@@ -163,18 +163,3 @@ class AsyncClient:
         for loop in list(self._drivers):
             if loop.is_closed() and (driver := self._drivers.pop(loop, None)):
                 driver.close()
-
-
-async def sleep(time_s: float) -> None:
-    """Sleeps on asyncio or trio."""
-    await (asyncio if _running_loop() else sys.modules["trio"]).sleep(time_s)
-
-
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    """Returns `None` on trio."""
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        if "trio" in sys.modules:
-            return None
-        raise

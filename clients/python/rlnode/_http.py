@@ -3,8 +3,7 @@
 import ipaddress
 import re
 import time
-from collections.abc import Callable, Iterator, MutableMapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -14,12 +13,11 @@ from ._core import log
 from ._cors import CrossOriginCall, PreflightMemory
 from ._model import Answer, Check, CredentialError, Error, UnfitRequestError
 from ._paths import routed_endpoint
-from ._responses import Headers, Refusal, refuse_answer, refuse_error
+from ._responses import Headers, Refusal, added_headers, refuse_answer, refuse_error
 
 WARN_EVERY_S = 10
 
 _ANONYMOUS = "-"
-_PASSED = "rlnode.passed"
 _WITH_PORT = re.compile(r"\[(.+)\](?::\d+)?|([\d.]+):\d+")
 _NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
 # Each network chooses where these addresses have the IPv4 address (RFC 8215).
@@ -87,22 +85,6 @@ def _network(address: str) -> str:
     return str(ip if ip in _LOCAL_NAT64 else ipaddress.IPv6Network((int(ip), 64), strict=False))
 
 
-def is_counted(state: MutableMapping[str, Any], client: object, checks: list[Check]) -> bool:
-    """Whether an outer middleware has admitted the request by the same checks."""
-    return (client, checks) in state.get(_PASSED, ())
-
-
-@contextmanager
-def counted(state: MutableMapping[str, Any], client: object, checks: list[Check]) -> Iterator[None]:
-    """Tells inner middleware, through the scope or the environ, what has admitted the request."""
-    outer = state.get(_PASSED, ())
-    state[_PASSED] = (*outer, (client, checks))
-    try:
-        yield
-    finally:
-        state[_PASSED] = outer
-
-
 def to_peeks(readings: Sequence[Check]) -> list[Check]:
     """The peeks whose answers `choose` needs."""
     return [replace(check, op="peek", headers=False) for check in readings]
@@ -127,11 +109,30 @@ def choose(readings: list[Check], peeked: Sequence[Answer | Error]) -> list[Chec
 class Responder:
     """Decides the response to an answer. Threads may share it: a race repeats a warning at most."""
 
-    def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, clock_s: Callable[[], float] = time.monotonic, *, has_headers: bool = True
+    ) -> None:
+        self._has_headers = has_headers
         self._clock_s = clock_s
         self._preflights = PreflightMemory()
         self._unanswered = 0
         self._warn_at_s = self._report_at_s = clock_s()
+        self._repeat_at_s: dict[str, float] = {}
+
+    def warn(self, template: str, *values: object) -> None:
+        """Logs a warning, unless one with that template is recent."""
+        now_s = self._clock_s()
+        if now_s >= self._repeat_at_s.get(template, now_s):
+            self._repeat_at_s[template] = now_s + WARN_EVERY_S
+            log.warning(template, *values)
+
+    def handle_own_refusal_error(self, error: Exception) -> None:
+        """Reports why the caller gets the standard refusal."""
+        self.warn("`on_denied` failed with %r, so the standard refusal is sent", error)
+
+    def added_headers(self, answer: Answer, own: Headers) -> Headers:
+        """What to add to the application's `own` headers."""
+        return added_headers(answer, own) if self._has_headers else []
 
     def refuse_error(self, request: HttpRequest, error: Error) -> Refusal:
         """Returns the response to a request whose check has no answer."""
@@ -146,10 +147,10 @@ class Responder:
     def handle_answer(self, request: HttpRequest, answer: Answer) -> Refusal | None:
         """Returns the response to send instead of running the application, if any."""
         if answer.silence:
-            self._warn(answer)
+            self._warn_of_silence(answer)
         if answer.allowed and answer.delay_ns is not None:
             return None
-        return self._for_browser(request, refuse_answer(answer))
+        return self._for_browser(request, refuse_answer(answer, has_headers=self._has_headers))
 
     def handle_response(self, request: HttpRequest, status: int, headers: Headers) -> None:
         """Takes note of the application's response."""
@@ -163,7 +164,7 @@ class Responder:
             return self._preflights.replay(request.call, self._clock_s()) or refusal
         return self._preflights.make_readable(request.call, refusal, self._clock_s())
 
-    def _warn(self, answer: Answer) -> None:
+    def _warn_of_silence(self, answer: Answer) -> None:
         self._unanswered += 1
         if (now_s := self._clock_s()) >= self._warn_at_s:
             count, self._unanswered, self._warn_at_s = self._unanswered, 0, now_s + WARN_EVERY_S

@@ -1,6 +1,8 @@
 """The headers and the responses that the middleware sends for an answer."""
 
 import json
+import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 
@@ -9,8 +11,11 @@ from ._local import LOCAL_NAME
 from ._model import NS_PER_S, Answer, Error, UnfitRequestError, divide_up
 
 Headers = list[tuple[str, str]]
+PlainResponse = tuple[int, Mapping[str, str], str | bytes]
 
 _QUOTA_EXCEEDED = "https://iana.org/assignments/http-problem-types#quota-exceeded"
+_HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+_HEADER_VALUE = re.compile(r"[\t -~\x80-\xff]*")
 _SINGLE_HEADERS = frozenset(("x-ratelimit-limit", "x-ratelimit-remaining", "x-ratelimit-reset"))
 
 
@@ -18,7 +23,7 @@ _SINGLE_HEADERS = frozenset(("x-ratelimit-limit", "x-ratelimit-remaining", "x-ra
 class Refusal:
     """A response in place of the application's."""
 
-    status: HTTPStatus
+    status: int
     headers: Headers
     body: bytes
 
@@ -55,9 +60,9 @@ def refuse_error(error: Error) -> Refusal:
     return _problem(HTTPStatus.INTERNAL_SERVER_ERROR, "the rate limiter rejected the check", [])
 
 
-def refuse_answer(answer: Answer) -> Refusal:
+def refuse_answer(answer: Answer, *, has_headers: bool) -> Refusal:
     """The response to a denial. The body is that of the node's `GET /v1/auth`."""
-    headers = limit_headers(answer)
+    headers = limit_headers(answer) if has_headers else []
     if answer.retry_after_ns is not None:
         headers.append(("retry-after", str(max(divide_up(answer.retry_after_ns, NS_PER_S), 1))))
     if answer.silence and answer.limit_name != LOCAL_NAME:
@@ -83,6 +88,31 @@ def refuse_answer(answer: Answer) -> Refusal:
     advice = "no wait helps" if retry_ms is None else f"it would pass in {retry_ms} ms"
     detail = f"denied{by} ({answer.reason or 'unknown'}); {advice}"
     return _problem(HTTPStatus.TOO_MANY_REQUESTS, detail, headers, **fields)
+
+
+def from_plain(response: PlainResponse) -> Refusal:
+    """The response with that status, those headers and that body."""
+    status, named, body = response
+    headers = {"content-type": "text/plain; charset=utf-8"}
+    headers.update((name.lower(), value) for name, value in named.items())
+    return Refusal(status, list(headers.items()), body.encode() if isinstance(body, str) else body)
+
+
+def complete_refusal(own: Refusal, standard: Refusal) -> Refusal:
+    """Adds the headers that the application's `own` refusal lacks.
+
+    Raises:
+        ValueError: A server could not send it.
+    """
+    if own.status not in range(200, 600) or not isinstance(own.body, bytes):
+        raise ValueError("a response needs a status from 200 to 599, and text or bytes as its body")
+    for name, value in own.headers:
+        if not (_HEADER_NAME.fullmatch(name) and _HEADER_VALUE.fullmatch(value)):
+            raise ValueError(f"the header `{name}` has an invalid character")
+    taken = {name.lower() for name, _ in own.headers} - {"vary"}
+    offered = [it for it in standard.headers if not it[0].startswith("content-")]
+    offered.append(("content-length", str(len(own.body))))
+    return Refusal(own.status, own.headers + [it for it in offered if it[0] not in taken], own.body)
 
 
 def _problem(status: HTTPStatus, detail: str, headers: Headers, /, **fields: object) -> Refusal:

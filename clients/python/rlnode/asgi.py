@@ -3,14 +3,21 @@
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
+from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from typing import Any, TypeVar
 
-from ._async_client import AsyncClient, sleep
-from ._http import HttpRequest, Responder, choose, counted, is_counted, to_peeks
+from ._asgi_hold import AsgiHold
+from ._async_client import AsyncClient
+from ._http import HttpRequest, Responder, choose, to_peeks
 from ._model import Answer, Attributes, BusyError, Check, Cost, CredentialError, Error
+from ._outcome import Outcome
+from ._passage import Passage
 from ._paths import readings, without_prefix
-from ._responses import Headers, Refusal, added_headers
+from ._reservation import AsyncReservation
+from ._responses import Headers, PlainResponse, Refusal, complete_refusal, from_plain
+from ._tasks import sleep
 
 __all__ = ["RateLimitMiddleware"]
 
@@ -22,6 +29,7 @@ App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 _T = TypeVar("_T")
 _From = Callable[[Scope], _T | Awaitable[_T]]
+_Response = App | PlainResponse
 
 _RESPONSE_STARTS = ("http.response.start", "websocket.accept", "websocket.http.response.start")
 _LOST_ADDRESS = "0.0.0.0"
@@ -46,6 +54,10 @@ class RateLimitMiddleware:
         skip: Returns whether the request passes without a check.
         prefix: A prefix of the path that the application strips itself, if it is there. The default
             is FastAPI's `root_path` or Django's `FORCE_SCRIPT_NAME`.
+        outcome: Counts failures, and holds slots until the response ends.
+        on_denied: Also receives the answer, and returns the response in place of a 429: an
+            application such as Starlette's `Response`, or a tuple of status, headers and body.
+        headers: Whether to send `RateLimit*` and `X-RateLimit-*`. A refusal keeps `Retry-After`.
     """
 
     def __init__(
@@ -60,7 +72,12 @@ class RateLimitMiddleware:
         cost: _From[Cost] | None = None,
         skip: _From[bool] | None = None,
         prefix: str | None = None,
+        outcome: Outcome | None = None,
+        on_denied: Callable[[Scope, Answer], _Response | Awaitable[_Response]] | None = None,
+        headers: bool = True,
     ) -> None:
+        if not isinstance(outcome, Outcome | None):
+            raise TypeError(f"`{outcome!r}` is not an `Outcome`; write `Outcome([401, 403])`")
         if key_header:
             if key:
                 raise ValueError("give `key` or `key_header`, not both")
@@ -71,7 +88,10 @@ class RateLimitMiddleware:
         self._functions = {name: it for name, it in functions.items() if it}
         self._skip = skip
         self._prefix = prefix
-        self._responder = Responder()
+        self._given_client = client
+        self._outcome = outcome
+        self._on_denied = on_denied
+        self._responder = Responder(has_headers=headers)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         is_request = scope["type"] in ("http", "websocket")
@@ -81,34 +101,91 @@ class RateLimitMiddleware:
         try:
             given = {name: await _call(it, scope) for name, it in self._functions.items()}
             checks = request.to_checks(given)
-            answer = None if is_counted(scope, self.client, checks) else await self._ask(checks)
+            passage: Passage[AsgiHold] = Passage(
+                scope, self._given_client, checks, "endpoint" not in given
+            )
+            answer = await self._admit(passage, request.method)
         except Error as error:
             return await _refuse(scope, send, self._responder.refuse_error(request, error))
         if answer is None:
             return await self.app(scope, receive, send)
         scope.setdefault("state", {})["rlnode"] = answer
         if refusal := self._responder.handle_answer(request, answer):
-            return await _refuse(scope, send, refusal)
+            return await _refuse(scope, send, await self._reword(scope, receive, answer, refusal))
+        send = self._to_send(send, request, answer, passage.hold)
+        with passage.admitted():
+            if passage.hold is None:
+                return await self._run(answer, scope, receive, send)
+            # The first read sends `100 Continue`, which is the application's decision.
+            reads_ahead = _first_header("expect", scope) is None
+            async with passage.hold.watching(receive, reads_ahead=reads_ahead) as watched:
+                return await self._run(answer, scope, watched, send)
+
+    async def _run(self, answer: Answer, scope: Scope, receive: Receive, send: Send) -> None:
         if answer.delay_s:
             await sleep(answer.delay_s)
+        await self.app(scope, receive, send)
 
+    def _to_send(
+        self, send: Send, request: HttpRequest, answer: Answer, hold: AsgiHold | None
+    ) -> Send:
         async def send_with_headers(message: Message) -> None:
             if message["type"] in _RESPONSE_STARTS:
                 raw = list(message.get("headers", ()))
-                own = _decode(raw)
-                self._responder.handle_response(request, message.get("status", 101), own)
-                message = {**message, "headers": raw + _encode(added_headers(answer, own))}
+                status, own = message.get("status", 101), _decode(raw)
+                self._responder.handle_response(request, status, own)
+                if hold:
+                    hold.handle_start(status, own)
+                added = self._responder.added_headers(answer, own)
+                message = {**message, "headers": raw + _encode(added)}
+            if hold:
+                await hold.handle_message(message)
             await send(message)
 
-        with counted(scope, self.client, checks):
-            return await self.app(scope, receive, send_with_headers)
+        return send_with_headers
 
-    async def _ask(self, checks: list[Check]) -> Answer:
+    async def _reword(
+        self, scope: Scope, receive: Receive, answer: Answer, refusal: Refusal
+    ) -> Refusal:
+        if not self._on_denied or refusal.status != HTTPStatus.TOO_MANY_REQUESTS:
+            return refusal
         try:
+            result = self._on_denied(scope, answer)
+            response = await result if isinstance(result, Awaitable) else result
+            return complete_refusal(await _record(response, scope, receive), refusal)
+        except Exception as error:
+            self._responder.handle_own_refusal_error(error)
+            return refusal
+
+    async def _admit(self, passage: Passage[AsgiHold], method: str) -> Answer | None:
+        """Returns `None` if outer middleware has done all that this one would."""
+        outcome = self._outcome
+        held: list[AsyncReservation] = []
+        try:
+            answer = await self._ask(passage, held)
+            if outcome and answer and answer.delay_ns is not None:
+                passage.hold = AsgiHold(outcome, held, method, self._responder.warn)
+            return answer
+        finally:
+            # One reading may be reserved although another keeps the request from the application.
+            for reservation in () if passage.hold else held:
+                with suppress(Error):
+                    await reservation.release()
+
+    async def _ask(self, passage: Passage[AsgiHold], held: list[AsyncReservation]) -> Answer | None:
+        checks = passage.checks
+        try:
+            if peeks := passage.mount_peeks():
+                passage.handle_mount_peeks(await self.client.batch(peeks))
+            if passage.join(self._outcome):
+                return None
+            for hold in passage.replaced_holds():
+                await hold.end(wait_s=None)
+            checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
                 checks = choose(checks, await self.client.batch(to_peeks(checks)))
             for check in checks:
-                if not (answer := await self.client.send(check)):
+                if not (answer := await self._spend(check, held)):
                     break
         except BusyError:
             return self.client.fall_back(checks[0])
@@ -116,6 +193,22 @@ class RateLimitMiddleware:
             self._responder.handle_credential_error(error)
             return self.client.fall_back(checks[0], error)
         return answer
+
+    async def _spend(self, check: Check, held: list[AsyncReservation]) -> Answer:
+        if self._outcome is None:
+            return await self.client.send(check)
+        reservation = await self.client.reserve(
+            check.key,
+            check.endpoint,
+            ttl_s=self._outcome.ttl_s,
+            cost=check.cost,
+            attributes=check.attributes,
+            details=check.details,
+            headers=check.headers,
+        )
+        if reservation.id:
+            held.append(reservation)
+        return reservation.answer
 
 
 async def _call(function: Callable[[Scope], object], scope: Scope) -> object:
@@ -164,13 +257,28 @@ def _first_header(name: str, scope: Scope) -> bytes | None:
     return next((value for field, value in scope["headers"] if field.lower() == wanted), None)
 
 
+async def _record(response: _Response, scope: Scope, receive: Receive) -> Refusal:
+    """Nothing is sent yet, so the standard refusal can still replace a response that fails."""
+    if isinstance(response, tuple):
+        return from_plain(response)
+    messages: list[Message] = []
+
+    async def keep(message: Message) -> None:
+        messages.append(message)
+
+    await response({"method": "GET", **scope, "type": "http", "extensions": {}}, receive, keep)
+    start, *chunks = messages
+    body = b"".join(it.get("body", b"") for it in chunks)
+    return Refusal(start["status"], _decode(start.get("headers", ())), body)
+
+
 async def _refuse(scope: Scope, send: Send, refusal: Refusal) -> None:
     kind = "http.response" if scope["type"] == "http" else "websocket.http.response"
     if scope["type"] == "websocket" and kind not in (scope.get("extensions") or {}):
         # Without that extension, the server can only answer 403.
         await send({"type": "websocket.close"})
         return
-    start = {"status": refusal.status.value, "headers": _encode(refusal.headers)}
+    start = {"status": int(refusal.status), "headers": _encode(refusal.headers)}
     await send({"type": f"{kind}.start", **start})
     await send({"type": f"{kind}.body", "body": refusal.body})
 

@@ -1,6 +1,8 @@
 """The application of tests/node/clients/middleware.rs, which describes its routes.
 
 Usage: shop.py fastapi|django|flask uvicorn|trio|gunicorn|eventlet
+
+SHOP_MODE=login counts by outcome, and SHOP_MODE=own refuses in its own words.
 """
 
 import importlib
@@ -8,15 +10,23 @@ import os
 import posixpath
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from typing import Any
 
 if sys.argv[-1] == "eventlet":
     importlib.import_module("eventlet").monkey_patch()
 
-from rlnode import AsyncClient, Client, asgi, wsgi
+from rlnode import AsyncClient, Client, Outcome, asgi, wsgi
 
 PORT, FILES = int(os.environ["PORT"]), os.environ["FILES"]
+MODE = os.environ.get("SHOP_MODE", "")
+MODES: dict[str, dict[str, Any]] = {
+    "": {},
+    "login": {"outcome": Outcome([401, 403])},
+    "own": {"headers": False, "on_denied": lambda *_: (418, {}, "slow down")},
+}
+OPTIONS = {"key_header": "X-Api-Key", **MODES[MODE]}
+TIMEOUT_S = 5 if MODE == "login" else 10
 SHOP = {"Access-Control-Allow-Origin": "https://shop.example"}
 EVERY_METHOD = ["GET", "POST", "OPTIONS", "PUT"]
 ROUTES = {
@@ -51,8 +61,30 @@ def respond(route: str, method: str) -> tuple[str, int, dict[str, str]]:
     return "ran", 200, OWN_HEADERS.get(route, {})
 
 
+def log_in(query: Mapping[str, Any]) -> int:
+    """Returns the status."""
+    runs.append("/login")
+    time.sleep(int(query.get("ms", 0)) / 1000)
+    if query.get("password") == "crash":
+        raise RuntimeError("the login has crashed")
+    return 200 if query.get("password") == "right" else 401
+
+
+def stream(query: Mapping[str, Any]) -> Iterator[bytes]:
+    yield b"first\n"
+    time.sleep(int(query.get("ms", 0)) / 1000)
+    yield b"last\n"
+
+
+async def async_stream(query: Mapping[str, Any]) -> AsyncIterator[bytes]:
+    yield b"first\n"
+    await importlib.import_module("anyio").sleep(int(query.get("ms", 0)) / 1000)
+    yield b"last\n"
+
+
 def fastapi_shop(_: bool) -> Any:
     from fastapi import FastAPI, Request, Response
+    from fastapi.responses import StreamingResponse
     from fastapi.staticfiles import StaticFiles
 
     def handler(route: str) -> Callable[[Request], Any]:
@@ -62,6 +94,9 @@ def fastapi_shop(_: bool) -> Any:
         return handle
 
     app = FastAPI(root_path="/shop")
+    if MODE == "login":
+        app.add_route("/login", lambda it: Response("ran", log_in(it.query_params)), ["POST"])
+        app.add_route("/stream", lambda it: StreamingResponse(async_stream(it.query_params)))
     for route, methods in ROUTES.items():
         app.add_api_route(route.replace("<id>", "{id}"), handler(route), methods=methods)
     files = StaticFiles(directory=FILES)
@@ -77,7 +112,7 @@ def django_shop(is_asgi: bool) -> Any:
     from django.conf import settings
     from django.core.asgi import get_asgi_application
     from django.core.wsgi import get_wsgi_application
-    from django.http import HttpRequest, HttpResponse
+    from django.http import HttpRequest, HttpResponse, StreamingHttpResponse
     from django.urls import path
     from django.views.static import serve
 
@@ -86,6 +121,12 @@ def django_shop(is_asgi: bool) -> Any:
         return HttpResponse(body, status=status, headers=headers)
 
     patterns = [path(route[1:], view, {"route": route}) for route in ROUTES]
+    if MODE == "login":
+        chunks = async_stream if is_asgi else stream
+        patterns[:0] = [
+            path("login", lambda it: HttpResponse("ran", status=log_in(it.GET))),
+            path("stream", lambda it: StreamingHttpResponse(chunks(it.GET))),
+        ]
     patterns.append(path("<path:path>", serve, {"document_root": FILES}))
     urls = type("Urls", (), {"urlpatterns": patterns})
     settings.configure(ROOT_URLCONF=urls, ALLOWED_HOSTS=["*"], FORCE_SCRIPT_NAME="/shop")
@@ -96,6 +137,9 @@ def flask_shop(_: bool) -> Any:
     from flask import Flask, request
 
     app = Flask("shop", static_folder=FILES, static_url_path="")
+    if MODE == "login":
+        app.add_url_rule("/login", "login", lambda: ("ran", log_in(request.args)), methods=["POST"])
+        app.add_url_rule("/stream", "stream", lambda: stream(request.args))
     for route, methods in ROUTES.items():
         app.add_url_rule(
             route, route, lambda route=route, **_: respond(route, request.method), methods=methods
@@ -108,7 +152,7 @@ def limit_asgi(app: asgi.App) -> asgi.App:
 
     # This layer stands between the middleware and the application's own prefix.
     app = GZipMiddleware(app)
-    options: dict[str, Any] = {"client": AsyncClient(timeout_s=10), "key_header": "X-Api-Key"}
+    options: dict[str, Any] = {"client": AsyncClient(timeout_s=TIMEOUT_S), **OPTIONS}
     once = asgi.RateLimitMiddleware(app, **options, skip=lambda it: it["path"] == "/runs")
     twice = asgi.RateLimitMiddleware(once, **options, skip=lambda it: it["path"] != "/twice")
 
@@ -123,7 +167,7 @@ def limit_asgi(app: asgi.App) -> asgi.App:
 
 
 def limit_wsgi(app: Any) -> Any:
-    options: dict[str, Any] = {"client": Client(timeout_s=10), "key_header": "X-Api-Key"}
+    options: dict[str, Any] = {"client": Client(timeout_s=TIMEOUT_S), **OPTIONS}
     once = wsgi.RateLimitMiddleware(app, **options, skip=lambda it: it["PATH_INFO"] == "/runs")
     twice = wsgi.RateLimitMiddleware(once, **options, skip=lambda it: it["PATH_INFO"] != "/twice")
 
@@ -145,10 +189,12 @@ def serve(server: str, app: Any) -> None:
         load("trio").run(load("hypercorn.trio").serve, app, config)
     elif server == "eventlet":
         listener = load("eventlet").listen(("127.0.0.1", PORT))
-        load("eventlet.wsgi").server(listener, app, log_output=False)
+        load("eventlet.wsgi").server(listener, app, log_output=False, minimum_chunk_size=1)
     else:
         # The worker notices within the time-out that its parent was killed.
         sys.argv[1:] = ["--no-control-socket", "--timeout", "10", "--bind", address, "unused"]
+        if MODE == "login":
+            sys.argv += ["--threads", "64"]
         gunicorn = load("gunicorn.app.wsgiapp").WSGIApplication()
         gunicorn.callable = app
         gunicorn.run()

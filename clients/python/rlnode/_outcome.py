@@ -1,0 +1,133 @@
+"""Counting by outcome (docs/connect/middleware.md#counting-by-outcome). It does no I/O."""
+
+import inspect
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
+from http import HTTPStatus
+
+from ._codec import encode_reserve
+from ._model import Check, Cost, Reserved, Settled
+from ._responses import Headers
+
+# The end of a response waits this long at most for its commit. Without the wait, the caller's next
+# request could overtake the commit, and find its unit or slot still reserved.
+COMMIT_WAIT_S = 0.02
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """Makes middleware reserve each request, and settle it when the response ends.
+
+    The request holds its slots in concurrency limits until then.
+
+    Raises:
+        ValueError: An argument is invalid.
+    """
+
+    failures: Collection[int] | Callable[[int, Mapping[str, str]], bool] | None = None
+    """The statuses that cost one `unit`, or a function of the status and the headers, whose names
+    are in lower case. A hang-up, an exception, status 500 and an expiry always cost one. With
+    `None`, the middleware only holds slots."""
+    _: KW_ONLY
+    unit: str = "failures"
+    """The unit of the limits that count failures."""
+    ttl_s: float | None = None
+    """How long a reservation outlives a crashed process. The default is the node's."""
+
+    def __post_init__(self) -> None:
+        failures = self.failures
+        if inspect.iscoroutinefunction(failures):
+            raise ValueError("`failures` is async; use a plain `def`")
+        is_list = isinstance(failures, Collection) and all(it in range(100, 600) for it in failures)
+        if not (is_list or failures is None or callable(failures)):
+            raise ValueError(f"`{failures!r}` is not a list of statuses; write it like [401, 403]")
+        if self.unit in ("", "requests"):
+            raise ValueError(f"every request costs the unit `{self.unit}`; name another one")
+        encode_reserve(Check("-", cost={self.unit: 1}), None, self.ttl_s)
+
+
+def unit_of(outcome: Outcome) -> str | None:
+    """The unit to reserve, if any."""
+    return None if outcome.failures is None else outcome.unit
+
+
+class Hold:
+    """What one request has reserved, and what has become of its response."""
+
+    def __init__(
+        self,
+        outcome: Outcome,
+        reservations: Sequence[Reserved],
+        method: str,
+        warn: Callable[..., None],
+    ) -> None:
+        self.unit = unit_of(outcome)
+        # Inner middleware with the same unit adds its own.
+        self.outcomes = [outcome]
+        self.is_complete = False
+        self._method = method
+        self._warn = warn
+        self._ttl_s = min((it.ttl_s for it in reservations if it.ttl_s), default=0)
+        self._expires_at_s = time.monotonic() + self._ttl_s
+        self._bytes_left: int | None = None
+        self._needs_body = True
+        self._has_failed = False
+        self._cost: Cost | None = None
+
+    @property
+    def renew_after_s(self) -> float:
+        """Half of the remaining time, so that an unanswered renewal gets further attempts."""
+        return max((self._expires_at_s - time.monotonic()) / 2, self._ttl_s / 8)
+
+    def handle_start(self, status: int, headers: Headers) -> None:
+        """Judges the response by its status and headers."""
+        named = {name.lower(): value for name, value in headers}
+        is_empty = status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+        length = "0" if is_empty else named.get("content-length", "")
+        self._bytes_left = int(length) if length.isdecimal() else None
+        self.is_complete = self._bytes_left == 0
+        self._needs_body = self._method != "HEAD" and status // 100 not in (1, 3)
+        # Django and Flask turn an exception into this status before any middleware can see it.
+        self._has_failed |= status == HTTPStatus.INTERNAL_SERVER_ERROR
+        for rule in (it.failures for it in self.outcomes if it.failures is not None):
+            try:
+                self._has_failed |= bool(rule(status, named) if callable(rule) else status in rule)
+            except Exception as error:
+                self._has_failed = True
+                self._warn("`failures` raised %r, so the request counts as a failure", error)
+
+    def handle_body(self, size: int, *, is_last: bool = False) -> None:
+        """A caller has the whole response at its stated length, even if empty chunks follow."""
+        if self._bytes_left is not None:
+            self._bytes_left -= size
+            self.is_complete |= self._bytes_left <= 0
+        self.is_complete |= is_last
+
+    def handle_hang_up(self) -> None:
+        """A caller may leave once it has all that it needs."""
+        self._has_failed |= self._needs_body
+
+    def handle_exception(self) -> None:
+        self._has_failed = True
+
+    def _handle_end(self) -> None:
+        """Fixes the cost. Later events change nothing."""
+        if self.unit and self._cost is None:
+            is_cut = self._needs_body and not self.is_complete
+            has_expired = time.monotonic() >= self._expires_at_s
+            self._cost = {self.unit: int(self._has_failed or is_cut or has_expired)}
+
+    def _handle_renewals(self, renewals: Sequence[Settled]) -> None:
+        if all(renewals):
+            self._ttl_s = min(it.ttl_s or self._ttl_s for it in renewals)
+            self._expires_at_s = time.monotonic() + self._ttl_s
+
+    def _handle_commit(self, settled: Settled) -> None:
+        if settled.unknown_units:
+            self._warn("no limit counts the unit `%s`; set it as the `unit` of a limit", self.unit)
+        if settled.silence:
+            self._handle_unsettled(settled.silence)
+
+    def _handle_unsettled(self, cause: object) -> None:
+        self._warn("cannot settle a request (%s), so its reservation may expire", str(cause))

@@ -1,0 +1,109 @@
+"""Lets a request count once, however many middleware it passes. It does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, MutableMapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, Generic, TypeVar
+
+from ._codec import by_unit
+from ._http import to_peeks
+from ._model import Answer, Check, Error
+from ._outcome import Hold, Outcome, unit_of
+
+_PASSED = "rlnode.passed"
+
+_H = TypeVar("_H", bound=Hold)
+
+
+class Passage(Generic[_H]):
+    """The way of one request through one middleware.
+
+    Args:
+        state: The scope or the environ.
+        client: The client that the application gave. All default clients ask the same node.
+        checks: One for each reading of the path.
+        is_routed: Whether their endpoints come from the path, which a mount shortens.
+    """
+
+    def __init__(
+        self, state: MutableMapping[str, Any], client: object, checks: list[Check], is_routed: bool
+    ) -> None:
+        self.checks = checks
+        self.hold: _H | None = None
+        self._state = state
+        self._client = client
+        self._is_routed = is_routed
+        self._outer: list[Passage[_H]] = [
+            it for it in state.get(_PASSED, ()) if it._client is client
+        ]
+
+    def mount_peeks(self) -> list[Check]:
+        """The peeks that compare this path with the one that outer middleware has counted."""
+        counted = self._checks_above_mount()
+        return to_peeks(counted + self.checks) if counted else []
+
+    def handle_mount_peeks(self, peeked: Sequence[Answer | Error]) -> None:
+        """Adopts the outer path, unless that would skip a limit which only this one meets."""
+        counted = self._checks_above_mount()
+        answers = [it for it in peeked if isinstance(it, Answer) and not it.details_cut]
+        limits = [{detail.limit_name for detail in it.details} for it in answers]
+        met = set().union(*limits[: len(counted)])
+        if len(answers) == len(peeked) and all(it <= met for it in limits):
+            self.checks = counted
+
+    def join(self, outcome: Outcome | None) -> bool:
+        """Leaves the request to outer middleware if that does all the work, and says so."""
+        if outcome is None:
+            return bool(self._equals())
+        for hold in self._outer_holds():
+            if unit_of(outcome) in (None, hold.unit):
+                hold.outcomes.append(outcome)
+                return True
+        return False
+
+    def replaced_holds(self) -> list[_H]:
+        """The outer holds that only have slots. They must end, or the request would take two."""
+        return [it for it in self._outer_holds() if it.unit is None]
+
+    def to_readings(self, outcome: Outcome | None) -> list[Check]:
+        """The checks, with the costs that remain to be charged."""
+        if outcome is None:
+            return self.checks
+        unit = unit_of(outcome)
+        failure = {unit: 1} if unit else {}
+        cost = by_unit(0 if self._equals() else self.checks[0].cost) | failure
+        readings = [replace(it, cost=cost) for it in self.checks]
+        # A limit on failures may name the full path, whose other costs are charged already.
+        above = self._checks_above_mount()
+        if unit and not any(it.checks == above and it.hold and it.hold.unit == unit for it in self._outer):
+            readings += [replace(it, cost=by_unit(0) | failure) for it in above]
+        return readings
+
+    @contextmanager
+    def admitted(self) -> Iterator[None]:
+        """Shows this passage to inner middleware."""
+        outer = self._state.get(_PASSED, ())
+        self._state[_PASSED] = (*outer, self)
+        try:
+            yield
+        finally:
+            self._state[_PASSED] = outer
+
+    def _equals(self) -> list[Passage[_H]]:
+        return [it for it in self._outer if it.checks == self.checks]
+
+    def _outer_holds(self) -> list[_H]:
+        return [it.hold for it in self._equals() if it.hold]
+
+    def _checks_above_mount(self) -> list[Check]:
+        if self._outer and self._is_routed and not self._equals():
+            for outer in self._outer:
+                if outer._is_routed and _pathless(outer.checks[0]) == _pathless(self.checks[0]):
+                    return outer.checks
+        return []
+
+
+def _pathless(check: Check) -> Check:
+    return replace(check, endpoint="", attributes={**(check.attributes or {}), "path-ignores": ""})

@@ -1,0 +1,305 @@
+"""Counting by outcome, nested middleware and the application's own refusal, against a fake node."""
+
+import asyncio
+import importlib
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+import anyio
+import anyio.lowlevel
+import flask
+import pytest
+from fake_node import COMMIT, PATIENCE_S, RELEASE, RENEW, RESERVE, FakeNode, decision, settled
+from fastapi import FastAPI
+from fastapi.responses import PlainTextResponse
+from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
+
+from rlnode import AsyncClient, Check, Client, Outcome, asgi, wsgi
+from rlnode._asgi_hold import READ_AHEAD_BYTES_MAX
+from rlnode._outcome import Hold
+from rlnode._passage import Passage
+
+CHECK = 1
+LOGIN = {"outcome": Outcome([401, 403])}
+
+
+@dataclass
+class Script:
+    """A response of two chunks, and what happens between them."""
+
+    status: int = 200
+    length: int = 4
+    method: str = "POST"
+    hangs_up: bool = False
+    crashes: bool = False
+    waits_for: Callable[[], object] = lambda: True
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline_s = time.monotonic() + PATIENCE_S
+    while not condition():
+        assert time.monotonic() < deadline_s
+        time.sleep(0.002)
+
+
+def costs(node: FakeNode, op: int) -> list[dict[bytes, int]]:
+    return [it.costs for it in node.records if it.op == op]
+
+
+def play_wsgi(script: Script, layers: Any, is_over: Callable[[], bool]) -> None:
+    def respond(_: wsgi.Environ, start: Any) -> Iterator[bytes]:
+        start(f"{script.status} -", [("Content-Length", str(script.length))])
+        yield b"ab"
+        wait_until(script.waits_for)
+        if script.crashes:
+            raise ZeroDivisionError
+        yield b"cd"
+
+    app: Any = respond
+    with Client(timeout_s=PATIENCE_S) as client:
+        for options in reversed(layers):
+            app = wsgi.RateLimitMiddleware(app, client, **options)
+        body = app({"REQUEST_METHOD": script.method}, lambda *_: None)
+        with suppress(ZeroDivisionError):
+            for _ in body:
+                if script.hangs_up:
+                    break
+        body.close()
+        wait_until(is_over)
+
+
+async def play_asgi(script: Script, layers: Any, is_over: Callable[[], bool]) -> None:
+    hung_up, unread = anyio.Event(), [{"type": "http.request"}]
+
+    async def receive() -> asgi.Message:
+        if unread:
+            return unread.pop()
+        await hung_up.wait()
+        return {"type": "http.disconnect"}
+
+    async def respond(_: asgi.Scope, __: asgi.Receive, send: asgi.Send) -> None:
+        headers = [(b"content-length", b"%d" % script.length)]
+        await send({"type": "http.response.start", "status": script.status, "headers": headers})
+        await send({"type": "http.response.body", "body": b"ab", "more_body": True})
+        if script.hangs_up:
+            hung_up.set()
+            await anyio.wait_all_tasks_blocked()
+        await anyio.to_thread.run_sync(wait_until, script.waits_for)
+        if script.crashes:
+            raise ZeroDivisionError
+        await send({"type": "http.response.body", "body": b"cd"})
+
+    app: Any = respond
+    async with AsyncClient(timeout_s=PATIENCE_S) as client:
+        for options in reversed(layers):
+            app = asgi.RateLimitMiddleware(app, client, **options)
+        with suppress(ZeroDivisionError):
+            await app(asgi_scope(Sent(script.method)), receive, lambda _: anyio.lowlevel.checkpoint())
+        await anyio.to_thread.run_sync(wait_until, is_over)
+
+
+Play = Callable[..., None]
+
+
+@pytest.fixture(params=["asyncio", "trio", "wsgi"])
+def play(request: pytest.FixtureRequest, node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> Play:
+    """Runs a script behind one middleware for each set of options, until all is settled."""
+    commits: list[None] = []
+    handle = Hold._handle_commit
+    monkeypatch.setattr(Hold, "_handle_commit", lambda *given: commits.append(handle(*given)))
+
+    def is_over() -> bool:
+        return len(commits) == len(costs(node, RESERVE))
+
+    def play(script: Script, *layers: dict[str, Any]) -> None:
+        if request.param == "wsgi":
+            play_wsgi(script, layers, is_over)
+        else:
+            anyio.run(play_asgi, script, layers, is_over, backend=request.param)
+
+    return play
+
+
+@pytest.mark.parametrize(
+    ("script", "failures"),
+    [
+        (Script(200), 0),
+        (Script(404), 0),
+        (Script(401), 1),
+        (Script(500), 1),
+        (Script(crashes=True), 1),
+        (Script(hangs_up=True), 1),
+        (Script(hangs_up=True, length=2), 0),
+        (Script(hangs_up=True, method="HEAD"), 0),
+        (Script(204, hangs_up=True), 0),
+        (Script(302, hangs_up=True), 0),
+    ],
+)
+def test_commits_the_outcome(node: FakeNode, play: Play, script: Script, failures: int) -> None:
+    play(script, LOGIN)
+    assert costs(node, RESERVE) == [{b"requests": 1, b"failures": 1}]
+    assert costs(node, COMMIT) == [{b"failures": failures}]
+
+
+def test_a_function_judges_and_its_error_is_a_failure(node: FakeNode, play: Play) -> None:
+    play(Script(), {"outcome": Outcome(lambda _, it: it["content-length"] != "4", unit="bad")})
+    play(Script(), {"outcome": Outcome(lambda _, it: it["absent"] != "4", unit="bad")})
+    assert costs(node, COMMIT) == [{b"bad": 0}, {b"bad": 1}]
+
+
+def test_renews_while_streaming(
+    node: FakeNode, play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Hold, "renew_after_s", 0.005)
+    play(Script(waits_for=lambda: len(costs(node, RENEW)) > 1), {"outcome": Outcome(ttl_s=7)})
+    first, *_, last = node.records
+    assert (first.ttl_ms, first.costs, last.op, last.costs) == (7000, {b"requests": 1}, COMMIT, {})
+
+
+def test_warns_of_an_unknown_unit(
+    node: FakeNode, play: Play, caplog: pytest.LogCaptureFixture
+) -> None:
+    node.respond = lambda it: (
+        [it.reply(settled(unknown=1))] if it.records[0].op == COMMIT else node.count(it)
+    )
+    play(Script(), LOGIN)
+    assert caplog.text.count("no limit counts the unit `failures`") == 1
+
+
+@pytest.mark.parametrize(
+    ("layers", "ops"),
+    [
+        (({}, LOGIN), [CHECK, RESERVE, COMMIT]),
+        ((LOGIN, {}), [RESERVE, COMMIT]),
+        (({"outcome": Outcome([404])}, LOGIN), [RESERVE, COMMIT]),
+        (({"outcome": Outcome()}, LOGIN), [RESERVE, COMMIT, RESERVE, COMMIT]),
+    ],
+)
+def test_nested_middleware_counts_each_unit_once(
+    node: FakeNode, play: Play, layers: Any, ops: list[int]
+) -> None:
+    play(Script(401), *layers)
+    assert [it.op for it in node.records] == ops
+    assert sum(it.costs.get(b"requests", 1) for it in node.records if it.op != COMMIT) == 1
+    assert node.records[-1].costs == {b"failures": 1}
+
+
+@pytest.mark.parametrize(
+    ("inner_limit", "checked"), [(b"all", [b"GET /v1/a"]), (b"own", [b"GET /v1/a", b"GET /a"])]
+)
+def test_mounted_application_checks_again_only_for_a_limit_of_its_own(
+    node: FakeNode, inner_limit: bytes, checked: list[bytes]
+) -> None:
+    """A mount shortens the path, so the checks differed and every limit counted twice."""
+    names = {b"GET /v1/a": b"all", b"GET /a": inner_limit}
+    node.respond = lambda request: [
+        request.reply(*(decision(name=names[it.endpoint]) for it in request.records))
+    ]
+    client, outer, inner = AsyncClient(timeout_s=PATIENCE_S), FastAPI(), FastAPI()
+    for app in (outer, inner):
+        app.add_middleware(asgi.RateLimitMiddleware, client=client)
+    outer.mount("/v1", inner)
+    call_asgi(outer, client, Sent(target="/v1/a"))
+    assert [it.endpoint for it in node.records if it.op == CHECK] == checked
+
+
+def test_mounted_application_reserves_the_failure_under_both_paths() -> None:
+    state: dict[str, Any] = {}
+    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True).admitted():
+        inner = Passage[Hold](state, None, [Check("ann", "POST /login")], True)
+    assert {it.endpoint: it.cost for it in inner.to_readings(Outcome([401]))} == {
+        "POST /login": {"requests": 1, "failures": 1},
+        "POST /v1/login": {"requests": 0, "failures": 1},
+    }
+
+
+def test_reads_ahead_within_a_bound_and_a_cancelled_request_fails(node: FakeNode) -> None:
+    chunks: list[bytes] = []
+
+    async def receive() -> asgi.Message:
+        chunks.append(bytes([len(chunks)]) * (READ_AHEAD_BYTES_MAX // 2))
+        return {"type": "http.request", "body": chunks[-1], "more_body": True}
+
+    async def upload(_: asgi.Scope, receive: asgi.Receive, __: asgi.Send) -> None:
+        await anyio.wait_all_tasks_blocked()
+        assert len(chunks) == 2
+        assert [(await receive())["body"] for _ in range(5)] == chunks[:5]
+        raise asyncio.CancelledError
+
+    async def main() -> None:
+        async with AsyncClient(timeout_s=PATIENCE_S) as client:
+            app = asgi.RateLimitMiddleware(upload, client, outcome=Outcome([401]))
+            with pytest.raises(asyncio.CancelledError):
+                await app(asgi_scope(Sent()), receive, lambda _: asyncio.sleep(0))
+            await asyncio.to_thread(wait_until, lambda: costs(node, COMMIT))
+
+    asyncio.run(main())
+    assert costs(node, COMMIT) == [{b"failures": 1}]
+
+
+def test_login_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = AsyncClient(timeout_s=PATIENCE_S)
+    monkeypatch.setattr(asgi, "AsyncClient", lambda: client)
+    app = importlib.import_module("fastapi_login").app
+
+    async def log_in(password: bytes, commits: int) -> None:
+        scope, inbox = asgi_scope(Sent("POST", "/login")), asyncio.Queue[asgi.Message]()
+        scope["headers"].append((b"content-type", b"application/json"))
+        inbox.put_nowait({"type": "http.request", "body": b'{"password": "%b"}' % password})
+        async with client:
+            await app(scope, inbox.get, lambda _: asyncio.sleep(0))
+            await asyncio.to_thread(wait_until, lambda: len(costs(node, COMMIT)) == commits)
+
+    asyncio.run(log_in(b"right", 1))
+    asyncio.run(log_in(b"guess", 2))
+    assert costs(node, COMMIT) == [{b"failures": 0}, {b"failures": 1}]
+
+
+@pytest.mark.parametrize(
+    "options", [{"failures": 401}, {"failures": ["401"]}, {"unit": "requests"}, {"ttl_s": -1}]
+)
+def test_refuses_an_invalid_outcome(options: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match="`"):
+        Outcome(**options)
+
+
+def ask(kind: str, target: str = "/", **options: Any) -> Any:
+    sent = Sent(target=target)
+    if kind == "asgi":
+        aclient = AsyncClient(timeout_s=PATIENCE_S, on_silence="deny")
+        return call_asgi(asgi.RateLimitMiddleware(asgi_app, aclient, **options), aclient, sent)
+    client = Client(timeout_s=PATIENCE_S, on_silence="deny")
+    return call_wsgi(wsgi.RateLimitMiddleware(wsgi_app, client, **options), client, sent)
+
+
+@pytest.mark.parametrize("kind", ["asgi", "wsgi"])
+def test_denied_reading_releases_the_other(node: FakeNode, kind: str) -> None:
+    peeks = [decision(name=b"short"), decision(name=b"long")]
+    replies = iter([peeks, [decision(granted=[1, 1])], [decision(allowed=False)], [settled()]])
+    node.respond = lambda request: [request.reply(*next(replies))]
+    assert ask(kind, "/shop/a", prefix="/shop", outcome=Outcome([401])).status == 429
+    assert [it.op for it in node.records[2:]] == [RESERVE, RESERVE, RELEASE]
+
+
+@pytest.mark.parametrize("kind", ["asgi", "wsgi"])
+def test_leaves_out_the_headers(node: FakeNode, kind: str) -> None:
+    allowed, _, denied = (ask(kind, headers=False) for _ in range(3))
+    assert not any("ratelimit" in name for name in [*allowed.headers, *denied.headers])
+    assert denied.headers["retry-after"] == "2"
+
+
+@pytest.mark.parametrize("kind", ["asgi", "wsgi"])
+def test_own_refusal_replaces_only_a_429(node: FakeNode, kind: str) -> None:
+    node.respond = lambda request: [request.reply(decision(allowed=False))]
+    native = PlainTextResponse if kind == "asgi" else flask.Response
+    for own in ((420, {"Retry-After": "9"}, "calm"), native("calm", 420, {"Retry-After": "9"})):
+        got = ask(kind, on_denied=lambda *_, own=own: own)
+        assert (got.status, got.body, got.headers["content-length"]) == (420, b"calm", "4")
+        assert (got.headers["retry-after"], got.headers["x-ratelimit-limit"]) == ("9", "2")
+    for broken in (None, (7, {}, ""), (418, {"a": "\n"}, ""), lambda *_: 1 / 0):
+        assert ask(kind, on_denied=lambda *_, own=broken: own).status == 429
+    node.respond = lambda request: [request.error(7)]
+    assert ask(kind, on_denied=lambda *_: (418, {}, "")).status == 503
