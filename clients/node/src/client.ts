@@ -132,7 +132,20 @@ export class Client {
   }
 
   /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
-  async reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
+  reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
+    return this.#reserve(key, options);
+  }
+
+  /**
+   * Like {@link reserve}, but the policy also answers if too many frames are in flight.
+   *
+   * @internal
+   */
+  reserveOrFallBack(key: Bytes, options: ReserveOptions): Promise<Reservation> {
+    return this.#reserve(key, options, "overloaded");
+  }
+
+  async #reserve(key: Bytes, options: ReserveOptions, whenBusy?: Silence): Promise<Reservation> {
     const { cost = 1 } = options;
     const encoded = encodeReserve(key, { ...options, cost }, this.#maxWaitUs);
     const estimate = byUnit(cost);
@@ -142,7 +155,7 @@ export class Client {
       return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
     };
 
-    const record = soleRecord(await this.#send([encoded]));
+    const record = soleRecord(await this.#send([encoded], whenBusy));
     if (typeof record === "string") return withoutId(this.#fallBack(encoded, record));
     const { grant, ...answer } = record;
     if (!answer.allowed) return withoutId(answer);

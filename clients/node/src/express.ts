@@ -6,6 +6,8 @@ import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
 export { credentialErrors } from "./middleware.js";
+export type { OutcomeOptions } from "./outcome.js";
+export type { OwnRefusal } from "./responses.js";
 
 declare global {
   // eslint-disable-next-line @typescript-eslint/no-namespace -- express is extended only this way.
@@ -32,7 +34,7 @@ export function rateLimit(options: RateLimitOptions = {}): RequestHandler {
     // Unlike `originalUrl`, this is what the router matches, after its parsing and any rewrite.
     const target = (request.baseUrl + request.path).toLowerCase();
     gate
-      .rule(request, target)
+      .rule(request, { raw: response, getHeaders: () => response.getHeaders() }, target)
       .then(({ answer, headers, refusal, handleResponse }) => {
         request.rlnode = answer;
         // Other middleware, such as a time-out, may have responded during the wait.

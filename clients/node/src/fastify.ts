@@ -1,11 +1,19 @@
 // The entry point `rlnode/fastify`, for fastify 5.
 
-import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyRequest } from "fastify";
+import type {
+  FastifyError,
+  FastifyInstance,
+  FastifyPluginCallback,
+  FastifyReply,
+  FastifyRequest,
+} from "fastify";
 import { Client } from "./client.js";
-import { Gate, type LimitOptions } from "./middleware.js";
+import { Gate, handleException, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
 export { credentialErrors } from "./middleware.js";
+export type { OutcomeOptions } from "./outcome.js";
+export type { OwnRefusal } from "./responses.js";
 
 declare module "fastify" {
   interface FastifyRequest {
@@ -28,23 +36,31 @@ export interface RateLimitOptions extends LimitOptions<FastifyRequest> {
  * and answers denials. It closes its client with the server, unless the options supply one.
  */
 export const rateLimit: FastifyPluginCallback<RateLimitOptions> = (app, options, done) => {
-  let client: Client;
+  const { targetOf, ignoresCase } = routerView(app.initialConfig);
+  let client: Client, gate: Gate<FastifyRequest>;
   try {
     client = options.client ?? new Client();
+    gate = new Gate(client, options, ignoresCase);
   } catch (error) {
     done(error as Error);
     return;
   }
   if (client !== options.client) app.addHook("onClose", () => client.close());
   if (!app.hasRequestDecorator("rlnode")) app.decorateRequest("rlnode");
-  const { targetOf, ignoresCase } = routerView(app.initialConfig);
-  const gate = new Gate<FastifyRequest>(client, options, ignoresCase);
+  if (options.outcome) {
+    app.addHook("onError", (request, reply, error, next) => {
+      // A handler may throw in order to answer 4xx. Such a response counts by its status.
+      const status = (error as Partial<FastifyError> | undefined)?.statusCode ?? reply.statusCode;
+      if (status < 400 || status > 499) handleException(request);
+      next();
+    });
+  }
 
   // With a callback, the handler runs only after `next`, however long a denial takes to send.
   const hook = (request: FastifyRequest, reply: FastifyReply, next: (error?: Error) => void) => {
     const target = targetOf(request.url);
     gate
-      .rule(request, target, ...withEmptyParameters(target, request.params))
+      .rule(request, reply, target, ...withEmptyParameters(target, request.params))
       .then(({ answer, headers, refusal, handleResponse }) => {
         request.rlnode = answer;
         reply.headers(headers);

@@ -9,10 +9,14 @@ import { isDeepStrictEqual } from "node:util";
 import { addressKey, addressOf, keepAddresses } from "./caller.js";
 import type { Client } from "./client.js";
 import { crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
+import { Hold, type OutcomeOptions, type Reply, unitOf, validateOutcome } from "./outcome.js";
 import { routedEndpoints } from "./path.js";
-import { ATTRIBUTES_MAX } from "./request.js";
+import { ATTRIBUTES_MAX, byUnit } from "./request.js";
+import type { Reservation } from "./reservation.js";
 import {
+  completeRefusal,
   type Headers,
+  type OwnRefusal,
   rateLimitHeaders,
   type Refusal,
   refuseAnswer,
@@ -28,6 +32,7 @@ import {
 } from "./types.js";
 
 type From<Request, Value> = (request: Request) => Value | Promise<Value>;
+type Spend = (check: Check) => Promise<Answer>;
 
 /** How a request becomes a check. A function may be async, and its errors go to the framework. */
 export interface LimitOptions<Request> {
@@ -46,7 +51,13 @@ export interface LimitOptions<Request> {
   cost?: From<Request, CheckOptions["cost"]> | undefined;
   /** Whether the request passes without a check. */
   skip?: From<Request, boolean> | undefined;
-  /** Receives warnings about a silent node or a refused credential. The default is `console.warn`. */
+  /** Counts failures, and holds slots until the response ends. */
+  outcome?: OutcomeOptions | undefined;
+  /** Returns the response in place of a 429. If it fails, the standard refusal is sent. */
+  onDenied?: ((request: Request, answer: Answer) => OwnRefusal | Promise<OwnRefusal>) | undefined;
+  /** `false` leaves out `RateLimit*` and `X-RateLimit-*`. A refusal keeps `Retry-After`. */
+  headers?: boolean | undefined;
+  /** Receives warnings, such as about a silent node. The default is `console.warn`. */
   warn?: ((message: string) => void) | undefined;
 }
 
@@ -68,8 +79,22 @@ interface HttpRequest {
   socket: Socket;
 }
 
-/** The checks that have admitted each request. */
-const passed = new WeakMap<object, { client: Client; checks: Check[]; answer: Answer }[]>();
+/** How one middleware has decided a request. */
+interface Passage {
+  /** The client that the application gave. All default clients ask the same node. */
+  client: Client | undefined;
+  checks: Check[];
+  answer: Answer;
+  hold?: Hold;
+}
+
+/** What has admitted each request. */
+const passed = new WeakMap<object, Passage[]>();
+
+/** Counts `request` as a failure, whatever its status will be. */
+export function handleException(request: object): void {
+  for (const { hold } of passed.get(request) ?? []) hold?.handleException();
+}
 
 let credentialErrorCount = 0;
 
@@ -95,9 +120,11 @@ export class Gate<Request extends HttpRequest> {
   readonly #preflights = new PreflightMemory();
   readonly #silences: Tally = { requests: 0, warnAtMs: -Infinity };
   readonly #refusals: Tally = { requests: 0, warnAtMs: -Infinity };
+  readonly #repeatAtMs = new Map<string, number>();
 
   /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
   constructor(client: Client, options: LimitOptions<Request>, ignoresCase: boolean) {
+    if (options.outcome) validateOutcome(options.outcome);
     this.#client = client;
     this.#options = options;
     this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
@@ -109,30 +136,35 @@ export class Gate<Request extends HttpRequest> {
    * router compares it, and `others` are further readings. Rejects if the node rejects the check, or
    * if an option's function fails or returns an invalid value.
    */
-  async rule(request: Request, target: string, ...others: string[]): Promise<Ruling> {
+  async rule(request: Request, reply: Reply, target: string, ...others: string[]): Promise<Ruling> {
     if (await this.#options.skip?.(request)) return { headers: {} };
     const call = crossOriginCall(request.method, request.headers, target);
-    const refuse = (plain: Refusal) => {
-      const refusal = call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
-      return { headers: refusal.headers, refusal };
-    };
-    const [client, earlier] = [this.#client, passed.get(request) ?? []];
-    let checks: Check[], answer: Answer;
+    const adapt = (plain: Refusal) =>
+      call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
+    const earlier = passed.get(request) ?? [];
+    let passage: Passage;
     try {
-      checks = await this.#checksOf(request, [target, ...others], call?.isPreflight ?? false);
-      const same = earlier.find(
-        (it) => it.client === client && isDeepStrictEqual(it.checks, checks),
+      const checks = await this.#checksOf(request, [target, ...others], call?.isPreflight ?? false);
+      const equals = earlier.filter(
+        (it) => it.client === this.#options.client && isDeepStrictEqual(it.checks, checks),
       );
-      if (same) return { answer: same.answer, headers: {} };
-      answer = await this.#decide(checks);
+      const joined = this.#join(equals);
+      if (joined) return { answer: joined.answer, headers: {} };
+      passage = await this.#admit(request, reply, checks, equals);
     } catch (error) {
       if (!(error instanceof UnfitRequestError)) throw error;
-      return refuse(refuseUnfit(error.message));
+      const refusal = adapt(refuseUnfit(error.message));
+      return { headers: refusal.headers, refusal };
     }
-    if (!answer.allowed) return { answer, ...refuse(refuseAnswer(answer)) };
-    passed.set(request, [...earlier, { client, checks, answer }]);
+    const { answer } = passage;
+    const headers = this.#options.headers === false ? {} : rateLimitHeaders(answer);
+    if (!answer.allowed) {
+      const refusal = await this.#reword(request, answer, adapt(refuseAnswer(answer, headers)));
+      return { answer, headers: refusal.headers, refusal };
+    }
+    passed.set(request, [...earlier, passage]);
     if (answer.delayMs !== 0) await sleep(Math.min(answer.delayMs ?? Infinity, TIMER_MS_MAX));
-    const ruling: Ruling = { answer, headers: rateLimitHeaders(answer) };
+    const ruling: Ruling = { answer, headers };
     if (call?.isPreflight) {
       ruling.handleResponse = (status, headers) =>
         this.#preflights.remember(call, status, headers, performance.now());
@@ -161,9 +193,71 @@ export class Gate<Request extends HttpRequest> {
     return endpoints.map((endpoint) => ({ ...shared, endpoint }));
   }
 
-  async #decide(readings: Check[]): Promise<Answer> {
+  /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
+  #join(equals: Passage[]): Passage | undefined {
+    const { outcome } = this.#options;
+    if (!outcome) return equals.at(-1);
+    const unit = unitOf(outcome);
+    const joined = equals.find(({ hold }) => hold && (unit === undefined || unit === hold.unit));
+    joined?.hold?.outcomes.push(outcome);
+    return joined;
+  }
+
+  async #admit(
+    request: Request,
+    reply: Reply,
+    checks: Check[],
+    equals: Passage[],
+  ): Promise<Passage> {
+    const { client, outcome } = this.#options;
+    if (!outcome) {
+      const answer = await this.#decide(checks, (it) => this.#client.checkOrFallBack(it));
+      return { client, checks, answer };
+    }
+    // An earlier hold that only has slots must end, or the request would take two.
+    for (const { hold } of equals) if (hold && hold.unit === undefined) await hold.end();
+    const [cost, unit] = [byUnit(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1)), unitOf(outcome)];
+    if (unit !== undefined) cost.set(unit, 1);
+    const readings = checks.map((it) => ({ ...it, cost: Object.fromEntries(cost) }));
+    const held: Reservation[] = [];
     try {
-      const answer = await this.#ask(readings);
+      const answer = await this.#decide(readings, async ({ key, ...check }) => {
+        const reserved = await this.#client.reserveOrFallBack(key, {
+          ...check,
+          ttlMs: outcome.ttlMs,
+        });
+        if (reserved.id !== null) held.push(reserved);
+        return reserved.answer;
+      });
+      if (!answer.allowed) return { client, checks, answer };
+      const hold = new Hold(
+        outcome,
+        held.splice(0),
+        request.socket,
+        reply,
+        this.#report.bind(this),
+      );
+      return { client, checks, answer, hold };
+    } finally {
+      // One reading may be reserved although another keeps the request from the application.
+      void Promise.allSettled(held.map((it) => it.release()));
+    }
+  }
+
+  async #reword(request: Request, answer: Answer, refusal: Refusal): Promise<Refusal> {
+    const { onDenied } = this.#options;
+    if (!onDenied || refusal.status !== 429) return refusal;
+    try {
+      return completeRefusal(await onDenied(request, answer), refusal);
+    } catch (error) {
+      this.#report("`onDenied` failed, so the standard refusal is sent", String(error));
+      return refusal;
+    }
+  }
+
+  async #decide(readings: Check[], spend: Spend): Promise<Answer> {
+    try {
+      const answer = await this.#ask(readings, spend);
       if (answer.silence)
         this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
       return answer;
@@ -175,17 +269,24 @@ export class Gate<Request extends HttpRequest> {
     }
   }
 
-  async #ask(readings: Check[]): Promise<Answer> {
+  async #ask(readings: Check[], spend: Spend): Promise<Answer> {
     const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
     const checks =
       readings.length > 1
         ? choose(readings, await this.#client.batch(readings.map(peek)))
         : readings;
     for (const check of checks.slice(0, -1)) {
-      const answer = await this.#client.checkOrFallBack(check);
+      const answer = await spend(check);
       if (!answer.allowed) return answer;
     }
-    return this.#client.checkOrFallBack(checks.at(-1) ?? assert.fail("a path has a reading"));
+    return spend(checks.at(-1) ?? assert.fail("a path has a reading"));
+  }
+
+  /** Warns, unless a warning about that problem is recent. */
+  #report(problem: string, detail: string): void {
+    if (performance.now() < (this.#repeatAtMs.get(problem) ?? 0)) return;
+    this.#repeatAtMs.set(problem, performance.now() + WARN_EVERY_MS);
+    (this.#options.warn ?? console.warn)(`rlnode: ${problem}; ${detail}`);
   }
 
   #warn(tally: Tally, cause: string): void {

@@ -1,5 +1,6 @@
 // The headers and the responses that the middleware sends for an answer.
 
+import { validateHeaderName, validateHeaderValue } from "node:http";
 import type { Answer } from "./types.js";
 
 export type Headers = Record<string, string>;
@@ -11,9 +12,38 @@ export interface Refusal {
   body?: Buffer;
 }
 
-/** The response to a denial. */
-export function refuseAnswer(answer: Answer): Refusal {
-  const headers = rateLimitHeaders(answer);
+/** The application's own response to a denial. */
+export interface OwnRefusal {
+  /** From 200 to 599. The default is 429. */
+  status?: number | undefined;
+  /** They replace the middleware's headers of the same names. */
+  headers?: Readonly<Headers> | undefined;
+  /** Text, bytes, or an object to send as JSON. */
+  body?: string | Uint8Array | object | undefined;
+}
+
+/** Adds the headers that the application's `own` refusal lacks. Throws if it is invalid. */
+export function completeRefusal(own: OwnRefusal, standard: Refusal): Refusal {
+  const { status = standard.status, headers: named = {}, body = "", ...unknown } = own;
+  if (Object.keys(unknown).length > 0) throw new TypeError("return { status, headers, body }");
+  if (!(Number.isInteger(status) && status >= 200 && status <= 599))
+    throw new RangeError(`the status \`${status}\` is invalid; give 200 to 599`);
+  const isJson = typeof body !== "string" && !(body instanceof Uint8Array);
+  const headers: Headers = {};
+  for (const [name, value] of Object.entries(standard.headers)) headers[name.toLowerCase()] = value;
+  headers["content-type"] = `${isJson ? "application/json" : "text/plain"}; charset=utf-8`;
+  for (const [name, value] of Object.entries(named)) {
+    validateHeaderName(name);
+    validateHeaderValue(name, value);
+    const lower = name.toLowerCase();
+    headers[lower] = lower === "vary" && headers.vary ? `${value}, ${headers.vary}` : value;
+  }
+  return { status, headers, body: Buffer.from(isJson ? JSON.stringify(body) : body) };
+}
+
+/** The response to a denial, with those rate limit headers. */
+export function refuseAnswer(answer: Answer, limitHeaders: Headers): Refusal {
+  const headers = { ...limitHeaders };
   if (answer.retryAfterMs !== null) {
     headers["Retry-After"] = String(Math.max(toSeconds(answer.retryAfterMs), 1));
   }

@@ -9,8 +9,9 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
+import { COMMIT, FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
 import { PACKAGE, readRepository } from "./fixtures.js";
+import { until } from "./waiting.js";
 
 /** A node that admits 100 checks for each key. */
 async function startNode(t: TestContext): Promise<FakeNode> {
@@ -62,7 +63,31 @@ async function assertLimits(t: TestContext, args: string[]): Promise<void> {
   assert.equal((await get("bob")).status, 200);
 }
 
-for (const file of readdirSync(join(PACKAGE, "examples"))) {
+const LOGIN = "express-login.mjs";
+
+test(`${LOGIN} counts only wrong passwords`, async (t) => {
+  const node = await startNode(t);
+  const env = { RLNODE_ADDR: node.address, PORT: String(await freePort()) };
+  const child = spawn(process.execPath, [join("examples", LOGIN)], { cwd: PACKAGE, env });
+  t.after(() => child.kill());
+  for (const [password, status, failures] of [
+    ["right", 200, 0],
+    ["guess", 401, 1],
+  ] as const) {
+    // On a busy host, some reserves exceed the default time-out and have nothing to commit.
+    await until(async () => {
+      const response = await fetch(`http://127.0.0.1:${env.PORT}/login`, {
+        method: "POST",
+        headers: { "Content-Type": "application/json" },
+        body: JSON.stringify({ password }),
+      }).catch(() => undefined);
+      if (response) assert.equal(response.status, status, await response.text());
+      return node.checks.some(({ op, costs }) => op === COMMIT && costs.failures === failures);
+    });
+  }
+});
+
+for (const file of readdirSync(join(PACKAGE, "examples")).filter((it) => it !== LOGIN)) {
   test(`${file} limits each key`, (t) => assertLimits(t, [join("examples", file)]));
 }
 

@@ -145,6 +145,28 @@ export type PromisedForTcp = [
   Fits<typeof fastify.credentialErrors, () => number>,
 ];
 
+type Outcome = Optional<{
+  failures: readonly number[] | ((status: number, headers: Record<string, unknown>) => boolean);
+  unit: string;
+  ttlMs: number;
+}>;
+type OwnRefusal = Optional<{ status: number; headers: Record<string, string>; body: Bytes | object }>;
+type LoginOptions<Source> = Optional<{
+  outcome: Outcome;
+  onDenied: (request: Source, answer: Answer) => OwnRefusal | Promise<OwnRefusal>;
+  headers: boolean;
+}>;
+
+/** What came with counting by outcome. */
+export type PromisedForLogins = [
+  Accepts<express.OutcomeOptions, Outcome>,
+  Accepts<fastify.OutcomeOptions, Outcome>,
+  Accepts<express.OwnRefusal, OwnRefusal>,
+  Accepts<fastify.OwnRefusal, OwnRefusal>,
+  Accepts<express.RateLimitOptions, LoginOptions<Request>>,
+  Accepts<fastify.RateLimitOptions, LoginOptions<FastifyRequest>>,
+];
+
 /** The defaults, which show while no node answers. */
 async function checkDefaults(address: string): Promise<void> {
   const open = new rlnode.Client({ address });

@@ -1,0 +1,199 @@
+// Counting by outcome (docs/connect/middleware.md#counting-by-outcome): holds a request's
+// reservations until its response has ended.
+
+import type { OutgoingHttpHeaders, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+import { inspect } from "node:util";
+import { encodeReserve } from "./request.js";
+import type { Reservation } from "./reservation.js";
+
+/** Makes middleware reserve each request, and hold its slots until the response ends. */
+export interface OutcomeOptions {
+  /**
+   * The statuses that cost one `unit`, or a function that is not async. A hang-up, status 500 and
+   * an expiry always cost one. Without it, the middleware only holds slots.
+   */
+  failures?:
+    readonly number[] | ((status: number, headers: OutgoingHttpHeaders) => boolean) | undefined;
+  /** The unit of the limits that count failures. The default is `"failures"`. */
+  unit?: string | undefined;
+  /** How long a reservation outlives a crashed process. The default is the node's. */
+  ttlMs?: number | undefined;
+}
+
+/** Throws if the option is invalid. A mistake in plain JavaScript must not leave a login open. */
+export function validateOutcome(outcome: OutcomeOptions): void {
+  const { failures = [], unit, ttlMs, ...unknown } = outcome;
+  const isStatus = (it: number) => Number.isInteger(it) && it >= 100 && it <= 599;
+  const isRule =
+    typeof failures === "function" || (Array.isArray(failures) && failures.every(isStatus));
+  if (typeof outcome !== "object" || !isRule || Object.keys(unknown).length > 0) {
+    throw new TypeError(
+      `outcome \`${inspect(outcome)}\` is invalid; write it like { failures: [401, 403] }`,
+    );
+  }
+  if (unit === "" || unit === "requests")
+    throw new TypeError(`every request costs the unit \`${unit}\`; name another one`);
+  encodeReserve("-", { cost: { [unit ?? DEFAULT_UNIT]: 1 }, ttlMs }, null);
+}
+
+/** The unit to reserve, if any. */
+export function unitOf({ failures, unit = DEFAULT_UNIT }: OutcomeOptions): string | undefined {
+  return failures && unit;
+}
+
+/** A response, with the framework's view of its headers. */
+export interface Reply {
+  raw: ServerResponse;
+  getHeaders(): Record<string, OutgoingHttpHeaders[string]>;
+}
+
+/** Renews the reservations of one request, and commits them when its response ends. */
+export class Hold {
+  readonly unit: string | undefined;
+  /** Inner middleware with the same unit adds its own. */
+  readonly outcomes: OutcomeOptions[];
+  readonly #reservations: Reservation[];
+  readonly #socket: Socket;
+  readonly #reply: Reply;
+  readonly #warn: (problem: string, detail: string) => void;
+  #timer: NodeJS.Timeout | undefined;
+  #expiresAtMs = 0;
+  #giveUpAtMs = Infinity;
+  #bodyBytes = 0;
+  #isHandlerOver = false;
+  #isClosed = false;
+  #hasFailed = false;
+
+  constructor(
+    outcome: OutcomeOptions,
+    reservations: Reservation[],
+    socket: Socket,
+    reply: Reply,
+    warn: (problem: string, detail: string) => void,
+  ) {
+    this.unit = unitOf(outcome);
+    this.outcomes = [outcome];
+    this.#reservations = reservations;
+    this.#socket = socket;
+    this.#reply = reply;
+    this.#warn = warn;
+    if (reservations.length === 0) return;
+    this.#expiresAtMs = performance.now() + this.#ttlMs;
+    this.#scheduleRenewal();
+    this.#watch(reply.raw);
+  }
+
+  handleException(): void {
+    this.#hasFailed = true;
+  }
+
+  /** Commits, once. It never rejects. */
+  async end(): Promise<void> {
+    clearTimeout(this.#timer);
+    const reservations = this.#reservations.splice(0);
+    if (reservations.length === 0) return;
+    const cost = this.unit === undefined ? undefined : { [this.unit]: Number(this.#isFailure()) };
+    try {
+      for (const settled of await Promise.all(reservations.map((it) => it.commit(cost)))) {
+        if (settled.silence) this.#warn(UNSETTLED, settled.silence);
+        for (const unit of settled.unknownUnits ?? [])
+          this.#warn(`no limit counts the unit \`${unit}\``, "set it as the `unit` of a limit");
+      }
+    } catch (error) {
+      this.#warn(UNSETTLED, String(error));
+    }
+  }
+
+  get #ttlMs(): number {
+    return Math.min(...this.#reservations.map((it) => it.ttlMs ?? Infinity));
+  }
+
+  #watch(response: ServerResponse): void {
+    // Other middleware, such as a time-out, may have responded during the reserve.
+    if (response.writableEnded) return void this.end();
+    afterCall(response, "write", (chunk, encoding) => {
+      const charset = typeof encoding === "string" ? (encoding as BufferEncoding) : undefined;
+      if (typeof chunk === "string" || chunk instanceof Uint8Array)
+        this.#bodyBytes += Buffer.byteLength(chunk, charset);
+    });
+    // After a hang-up, no event tells that the handler is over.
+    afterCall(response, "end", () => {
+      this.#isHandlerOver = true;
+      if (this.#isClosed) void this.end();
+      else if (this.#socket.destroyed) this.#handleClose();
+    });
+    // A failed write, and an aborted stream of HTTP/2, also "finish".
+    response.once("finish", () => {
+      if (this.#isHandlerOver && !this.#socket.errored) void this.end();
+      else this.#handleClose();
+    });
+    response.once("close", () => this.#handleClose());
+    if (this.#socket.destroyed) this.#handleClose();
+  }
+
+  #handleClose(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    const { headersSent, statusCode: status, req: request } = this.#reply.raw;
+    const needsBody = request.method !== "HEAD" && status !== 204 && Math.floor(status / 100) !== 3;
+    const hasBody = this.#bodyBytes >= Number(this.#reply.getHeaders()["content-length"]);
+    this.#hasFailed ||= !headersSent || (needsBody && !hasBody);
+    // A stream usually stops without a call of `end`, and any other handler may.
+    if (headersSent || this.#isHandlerOver) void this.end();
+    else this.#giveUpAtMs = performance.now() + this.#ttlMs;
+  }
+
+  #isFailure(): boolean {
+    const status = this.#reply.raw.statusCode;
+    // In express, this status is all that earlier middleware sees of an exception.
+    if (this.#hasFailed || status === 500 || performance.now() >= this.#expiresAtMs) return true;
+    try {
+      return this.outcomes.some(({ failures }) =>
+        typeof failures === "function"
+          ? failures(status, this.#reply.getHeaders())
+          : failures?.includes(status),
+      );
+    } catch (error) {
+      this.#warn("`failures` threw, so the request counts as a failure", String(error));
+      return true;
+    }
+  }
+
+  /** Waits half of the remaining time, so that an unanswered renewal gets further attempts. */
+  #scheduleRenewal(): void {
+    const waitMs = Math.max((this.#expiresAtMs - performance.now()) / 2, this.#ttlMs / 8);
+    this.#timer = setTimeout(() => void this.#renew(), waitMs).unref();
+  }
+
+  async #renew(): Promise<void> {
+    // A pipelined response that waits for its turn gets no event from its socket.
+    if (this.#socket.destroyed) this.#handleClose();
+    if (performance.now() >= this.#giveUpAtMs) return this.end();
+    try {
+      const renewals = await Promise.all(this.#reservations.map((it) => it.renew()));
+      if (renewals.every((it) => it.accepted)) this.#expiresAtMs = performance.now() + this.#ttlMs;
+    } catch (error) {
+      this.#warn(UNSETTLED, String(error));
+    }
+    if (this.#reservations.length > 0) this.#scheduleRenewal();
+  }
+}
+
+function afterCall(
+  response: ServerResponse,
+  method: "write" | "end",
+  listener: (...args: unknown[]) => void,
+): void {
+  const original = response[method].bind(response) as (...args: unknown[]) => unknown;
+  Object.assign(response, {
+    [method]: (...args: unknown[]) => {
+      const result = original(...args);
+      listener(...args);
+      return result;
+    },
+  });
+}
+
+const DEFAULT_UNIT = "failures";
+const UNSETTLED = "cannot settle a request, so its reservation may expire";

@@ -1,0 +1,180 @@
+// Counting by outcome and the application's own refusal, over HTTP and against a fake node.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { get, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { test, type TestContext } from "node:test";
+import express from "express";
+import Fastify from "fastify";
+import * as forExpress from "../src/express.js";
+import * as forFastify from "../src/fastify.js";
+import { Client } from "../src/index.js";
+import type { LimitOptions } from "../src/middleware.js";
+import { COMMIT, FakeNode, grantOrSettle, RELEASE, RESERVE } from "./fake-node.js";
+import { PATIENT_MS, until } from "./waiting.js";
+
+type Options = LimitOptions<unknown>;
+type Handler = (response: ServerResponse) => unknown;
+
+const LOGIN = { outcome: { failures: [401, 403] } };
+const answering = (status: number) => (it: ServerResponse) => it.writeHead(status).end();
+const crash = () => assert.fail("a crash");
+
+async function onExpress(layers: Options[], handler: Handler): Promise<Server> {
+  const app = express().set("env", "test");
+  for (const options of layers) app.use(forExpress.rateLimit(options));
+  const server = app.use((_, response) => handler(response)).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return server;
+}
+
+async function onFastify(layers: Options[], handler: Handler): Promise<Server> {
+  const app = Fastify();
+  for (const options of layers) await app.register(forFastify.rateLimit, options);
+  app.get("/*", (_, reply) => void handler(reply.raw));
+  await app.listen({ host: "127.0.0.1", port: 0 });
+  return app.server;
+}
+
+for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFastify })) {
+  const setUp = async (t: TestContext, handler: Handler, ...layers: Options[]) => {
+    const node = await FakeNode.start(t, "unix");
+    node.answerWith(grantOrSettle);
+    const client = new Client({ address: node.address, timeoutMs: PATIENT_MS, onSilence: "deny" });
+    const warnings: string[] = [];
+    const shared = { client, warn: (it: string) => warnings.push(it) };
+    const server = await serve(
+      layers.map((it) => ({ ...shared, ...it })),
+      handler,
+    );
+    t.after(() => server.close().closeAllConnections());
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
+    const committed = async () => {
+      await until(() => node.checks.at(-1)?.op === COMMIT);
+      return node.checks.at(-1)?.costs;
+    };
+    return { node, client, url, warnings, committed, ops: () => node.checks.map((it) => it.op) };
+  };
+
+  test(`${name}: commits the outcome`, async (t) => {
+    const cases: [Handler, Options, object][] = [
+      [answering(200), LOGIN, { failures: 0 }],
+      [answering(404), LOGIN, { failures: 0 }],
+      [answering(401), LOGIN, { failures: 1 }],
+      [crash, LOGIN, { failures: 1 }],
+      [answering(401), { outcome: {} }, {}],
+      [answering(200), { outcome: { failures: crash } }, { failures: 1 }],
+      [
+        (it) => it.setHeader("Bad", 1).end(),
+        { outcome: { failures: (_, it) => "bad" in it, unit: "bad" } },
+        { bad: 1 },
+      ],
+    ];
+    for (const [handler, options, cost] of cases) {
+      const { url, committed } = await setUp(t, handler, options);
+      await fetch(url);
+      assert.deepEqual(await committed(), cost);
+    }
+  });
+
+  test(`${name}: a caller that leaves fails, unless it has all that it needs`, async (t) => {
+    const cases = [
+      [200, 4, 1],
+      [200, 2, 0],
+      [302, 4, 0],
+    ] as const;
+    for (const [status, length, failures] of cases) {
+      const handler: Handler = (it) =>
+        it.setHeader("Content-Length", length).writeHead(status).write("ab");
+      const { url, committed } = await setUp(t, handler, LOGIN);
+      const [response] = (await once(get(url), "response")) as [IncomingMessage];
+      response.socket.destroy();
+      assert.deepEqual(await committed(), { failures });
+    }
+  });
+
+  test(`${name}: after a hang-up, the slot stays until the handler is over`, async (t) => {
+    const running: ServerResponse[] = [];
+    const { client, url, committed, ops } = await setUp(t, (it) => running.push(it), LOGIN);
+    const sent = get(url).on("error", () => undefined);
+    await until(() => running.length > 0);
+    sent.destroy();
+    await until(() => running.every((it) => it.destroyed));
+    // An early commit would reach the node before this call.
+    await client.peek("-");
+    assert(!ops().includes(COMMIT));
+    running[0]?.end();
+    assert.deepEqual(await committed(), { failures: 1 });
+  });
+
+  test(`${name}: nested middleware counts each unit once`, async (t) => {
+    const cases: [Options[], number[]][] = [
+      [
+        [{}, LOGIN],
+        [1, RESERVE, COMMIT],
+      ],
+      [
+        [LOGIN, {}],
+        [RESERVE, COMMIT],
+      ],
+      [
+        [{ outcome: { failures: [404] } }, LOGIN],
+        [RESERVE, COMMIT],
+      ],
+      [
+        [{ outcome: {} }, LOGIN],
+        [RESERVE, COMMIT, RESERVE, COMMIT],
+      ],
+    ];
+    for (const [layers, expected] of cases) {
+      const { node, url, committed, ops } = await setUp(t, answering(401), ...layers);
+      await fetch(url);
+      assert.deepEqual([await committed(), ops()], [{ failures: 1 }, expected]);
+      assert.equal(
+        node.checks.filter((it) => it.op !== COMMIT && it.costs.requests !== 0).length,
+        1,
+      );
+    }
+  });
+
+  test(`${name}: a denied reading releases the other`, async (t) => {
+    const { node, url, ops } = await setUp(t, crash, LOGIN);
+    node.answerWith((it) => ({
+      ...(it.endpoint.includes("%") ? { denied: true } : grantOrSettle(it)),
+      details: it.endpoint ? [{ name: it.endpoint, flags: 1 }] : [],
+    }));
+    assert.equal((await fetch(`${url}a%2Fb`)).status, 429);
+    await until(() => ops().includes(RELEASE));
+  });
+
+  test(`${name}: the application's refusal replaces only a 429`, async (t) => {
+    const onDenied = () => ({ status: 418, headers: { "retry-after": "9" }, body: { calm: true } });
+    const { node, url } = await setUp(t, crash, { onDenied });
+    node.answerWith(() => ({ denied: true }));
+    const response = await fetch(url);
+    assert.deepEqual([response.status, await response.json()], [418, { calm: true }]);
+    assert.equal(response.headers.get("retry-after"), "9");
+    assert.equal(response.headers.get("x-ratelimit-limit"), "100");
+    await node.stop();
+    assert.equal((await fetch(url)).status, 503);
+  });
+
+  test(`${name}: a broken refusal still refuses, and headers can be left out`, async (t) => {
+    for (const onDenied of [crash, () => ({ status: 7 }), () => ({ headers: { a: "\n" } })]) {
+      const { node, url, warnings } = await setUp(t, answering(200), { onDenied, headers: false });
+      for (const denied of [false, true, true]) {
+        node.answerWith(() => ({ denied }));
+        const { status, headers } = await fetch(url);
+        assert.deepEqual([status, headers.has("retry-after")], [denied ? 429 : 200, denied]);
+        assert(!headers.has("x-ratelimit-limit"));
+      }
+      assert.equal(warnings.length, 1);
+    }
+  });
+
+  test(`${name}: an invalid outcome fails at the start`, async () => {
+    const invalid = [[401], { failure: [401] }, { failures: ["401"] }, { unit: "" }, { ttlMs: -1 }];
+    for (const outcome of invalid) await assert.rejects(serve([{ outcome } as Options], crash));
+  });
+}
