@@ -30,7 +30,7 @@ func (o *Options) checkOf(r *http.Request) (check, error) {
 	}
 
 	ip := o.clientAddress(r)
-	c.request = rlnode.Request{Details: true, Headers: true}
+	c.request = rlnode.Request{Details: true}
 	if o.Key != nil {
 		c.request.Key = o.Key(r)
 	}
@@ -82,14 +82,17 @@ func (c *check) equal(other *check) bool {
 		slices.Equal(c.request.Costs, other.request.Costs)
 }
 
+// A spendFunc checks or reserves.
+type spendFunc func(context.Context, rlnode.Request) (rlnode.Answer, error)
+
 // ask checks the readings that choose selects. The first denial decides. Otherwise the first answer
 // does, with the longest delay of all.
-func (c *check) ask(ctx context.Context, client *rlnode.Client) (rlnode.Answer, error) {
+func (c *check) ask(ctx context.Context, client *rlnode.Client, spend spendFunc) (rlnode.Answer, error) {
 	var first rlnode.Answer
 	for i, endpoint := range c.choose(ctx, client) {
 		request := c.request
 		request.Endpoint = endpoint
-		answer, err := client.Check(ctx, request)
+		answer, err := spend(ctx, request)
 		if errors.Is(err, rlnode.ErrBusy) {
 			answer, err = client.Fallback(request)
 		}

@@ -105,7 +105,7 @@ func replayPreflight(w http.ResponseWriter, remembered http.Header) {
 func makeReadable(header, remembered http.Header) {
 	for _, name := range []string{allowOrigin, allowCredentials} {
 		if value := remembered.Get(name); value != "" {
-			header.Set(name, value)
+			setDefault(header, name, value)
 		}
 	}
 	header.Add("Vary", "Origin")

@@ -36,6 +36,13 @@ func addLimitHeaders(header http.Header, answer *rlnode.Answer) {
 	}
 }
 
+// setDefault leaves a value that the application has set.
+func setDefault(header http.Header, name, value string) {
+	if header.Get(name) == "" {
+		header.Set(name, value)
+	}
+}
+
 // hasOwnLimit also finds the keys that an application has put into the map in its own spelling.
 func hasOwnLimit(header http.Header) bool {
 	for name := range header {

@@ -38,7 +38,8 @@ type Options struct {
 	Skip func(*http.Request) bool
 
 	// RouterIgnoresCase and RouterIgnoresTrailingSlash make the node match paths like a router that
-	// does so. An [http.ServeMux] needs neither.
+	// does so. An [http.ServeMux] needs neither. chi needs the second, because it serves the root
+	// of a subrouter with and without a final slash.
 	RouterIgnoresCase          bool
 	RouterIgnoresTrailingSlash bool
 
@@ -57,6 +58,11 @@ type Options struct {
 // New returns middleware that asks client. The handlers that it wraps share its memory of CORS
 // preflights. New panics if options has both Key and KeyHeader.
 func New(client *rlnode.Client, options Options) func(http.Handler) http.Handler {
+	return NewWith(client, options)
+}
+
+// NewWith is like [New], with any of the features [ByOutcome], [OnDenied] and [NoHeaders].
+func NewWith(client *rlnode.Client, options Options, features ...Feature) func(http.Handler) http.Handler {
 	if options.Key != nil && options.KeyHeader != "" {
 		panic("httplimit: give `Key` or `KeyHeader`, not both")
 	}
@@ -67,6 +73,9 @@ func New(client *rlnode.Client, options Options) func(http.Handler) http.Handler
 	options.ProxyHeader = cmp.Or(options.ProxyHeader, "X-Forwarded-For")
 	options.Logger = cmp.Or(options.Logger, slog.Default())
 	m := &middleware{client: client, options: options}
+	for _, apply := range features {
+		apply(m)
+	}
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.serve(w, r, next) })
 	}
@@ -82,11 +91,15 @@ func FromContext(ctx context.Context) (rlnode.Answer, bool) {
 }
 
 type middleware struct {
-	client     *rlnode.Client
-	options    Options
-	preflights preflightMemory
-	silences   silenceCounter
-	refusals   silenceCounter
+	client  *rlnode.Client
+	options Options
+	// outcome is nil without [ByOutcome]. Its unit is empty if it only holds slots.
+	outcome      *Outcome
+	onDenied     func(http.ResponseWriter, *http.Request, rlnode.Answer)
+	omitsHeaders bool
+	preflights   preflightMemory
+
+	silences, refusals, lostCommits, unknownUnits warningCounter
 }
 
 func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -99,50 +112,93 @@ func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Han
 		m.refuseError(w, r, err)
 		return
 	}
-	outer := admissionOf(r.Context())
-	if outer.covers(m.client, &check) {
-		next.ServeHTTP(w, r)
-		return
+	check.request.Headers = !m.omitsHeaders
+	a := &admission{client: m.client, check: check, outer: admissionOf(r.Context())}
+	earlier := a.earlier()
+	if earlier != nil {
+		if m.outcome == nil {
+			next.ServeHTTP(w, r)
+			return
+		}
+		if shared := earlier.attemptFor(m.outcome); shared != nil {
+			m.run(w, r, next, shared, func(int) {})
+			return
+		}
+		// The usual costs are paid, but the failure and the slots are not reserved yet.
+		check.request.Costs = []rlnode.Cost{{Unit: unitRequests, Amount: 0}}
+		earlier.isSuperseded.Store(true)
 	}
 
 	// A caller that hangs up must still count, because its handler would still run.
-	answer, err := check.ask(context.WithoutCancel(r.Context()), m.client)
-	if errors.Is(err, rlnode.ErrCredential) {
-		m.reportCredential(r.Context(), err, time.Now())
-		answer, err = check.fallBack(m.client)
-	} else if answer.Silence != "" {
-		m.warn(r.Context(), answer.Silence, time.Now())
+	ctx := context.WithoutCancel(r.Context())
+	spend := m.client.Check
+	if m.outcome != nil {
+		a.attempt = &attempt{middleware: m}
+		defer a.attempt.settle(ctx)
+		spend = a.attempt.reserve
+		check.request.Costs = m.outcome.estimate(check.request.Costs)
 	}
-	if err != nil {
+	switch a.answer, err = m.decide(ctx, &check, spend); {
+	case err != nil:
 		m.refuseError(w, r, err)
-		return
-	}
-	if !answer.Allowed || answer.Delay == rlnode.Never {
-		m.refuse(w, r, denial(&answer))
-		return
-	}
-	if !awaitTurn(r.Context(), answer.Delay) {
+	case !a.answer.Allowed || a.answer.Delay == rlnode.Never:
+		m.refuse(w, r, denial(&a.answer))
+	// After an earlier admission, the request has had its turn in the queue.
+	case earlier == nil && !sleep(r.Context(), a.answer.Delay):
+		a.attempt.fail()
 		m.refuse(w, r, refusal{status: http.StatusServiceUnavailable, detail: "the request ended in the queue"})
-		return
+	default:
+		m.admit(w, r, next, a)
 	}
-	m.admit(w, r, next, &admission{client: m.client, check: check, answer: answer, outer: outer})
+}
+
+// decide returns the node's answer, or else the policy's.
+func (m *middleware) decide(ctx context.Context, c *check, spend spendFunc) (rlnode.Answer, error) {
+	answer, err := c.ask(ctx, m.client, spend)
+	if errors.Is(err, rlnode.ErrCredential) {
+		m.reportCredential(ctx, err, time.Now())
+		return c.fallBack(m.client)
+	}
+	if answer.Silence != "" {
+		m.warn(ctx, answer.Silence, time.Now())
+	}
+	return answer, err
 }
 
 func (m *middleware) admit(w http.ResponseWriter, r *http.Request, next http.Handler, a *admission) {
 	call, isPreflight := crossOriginCallOf(r)
-	wrapped := &responseWriter{ResponseWriter: w, onHeader: func(status int) {
-		addLimitHeaders(w.Header(), &a.answer)
+	served := r.WithContext(context.WithValue(r.Context(), admissionKey{}, a))
+	defer copyBack(r, served)
+	m.run(w, served, next, a.attempt, func(status int) {
+		if !m.omitsHeaders && !a.isSuperseded.Load() {
+			addLimitHeaders(w.Header(), &a.answer)
+		}
 		if isPreflight {
 			m.preflights.remember(call, status, w.Header(), time.Now())
 		}
-	}}
-	next.ServeHTTP(wrapped, r.WithContext(context.WithValue(r.Context(), admissionKey{}, a)))
-	// The server answers 200 for a handler that has written nothing.
-	wrapped.finishHeader(http.StatusOK)
+	})
 }
 
-// awaitTurn reports whether a queued request has reached its turn before ctx ended.
-func awaitTurn(ctx context.Context, delay time.Duration) bool {
+// run calls the handler, and reports a failure to a unless that is nil.
+func (m *middleware) run(w http.ResponseWriter, r *http.Request, next http.Handler, a *attempt, onHeader func(int)) {
+	wrapped := &responseWriter{ResponseWriter: w, onHeader: onHeader}
+	hasReturned := false
+	if a != nil {
+		wrapped.observer = newObserver(r, m.outcome)
+		defer func() {
+			if !hasReturned || !wrapped.observer.hasSucceeded() {
+				a.fail()
+			}
+		}()
+	}
+	next.ServeHTTP(wrapped.withPush(), r)
+	// The server answers 200 for a handler that has written nothing.
+	wrapped.finishHeader(http.StatusOK)
+	hasReturned = true
+}
+
+// sleep reports whether the delay has passed before ctx ended.
+func sleep(ctx context.Context, delay time.Duration) bool {
 	if delay == 0 {
 		return true
 	}
@@ -154,24 +210,4 @@ func awaitTurn(ctx context.Context, delay time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
-}
-
-// An admission records in the context of a request that a middleware has counted it.
-type admission struct {
-	client *rlnode.Client
-	check  check
-	answer rlnode.Answer
-	outer  *admission
-}
-
-type admissionKey struct{}
-
-func admissionOf(ctx context.Context) *admission {
-	a, _ := ctx.Value(admissionKey{}).(*admission)
-	return a
-}
-
-// covers reports whether a or an outer admission has made an equal check. a may be nil.
-func (a *admission) covers(client *rlnode.Client, c *check) bool {
-	return a != nil && (a.client == client && a.check.equal(c) || a.outer.covers(client, c))
 }

@@ -96,7 +96,7 @@ func TestARefusedCredentialIsLoggedCountedAndLeftToThePolicy(t *testing.T) {
 }
 
 func TestWarnsAtOnceAndThenEveryTenSeconds(t *testing.T) {
-	var counter silenceCounter
+	var counter warningCounter
 	var counts []int
 	for _, second := range []time.Duration{0, 1, 9, 10, 19, 60} {
 		counts = append(counts, counter.add(epoch.Add(second*time.Second)))

@@ -48,14 +48,45 @@ type denialFields struct {
 // refuse answers a request without running the application.
 func (m *middleware) refuse(w http.ResponseWriter, r *http.Request, response refusal) {
 	call, isPreflight := crossOriginCallOf(r)
-	if remembered := m.preflights.recall(call, time.Now()); remembered != nil {
-		if isPreflight {
-			replayPreflight(w, remembered)
-			return
-		}
-		makeReadable(w.Header(), remembered)
+	remembered := m.preflights.recall(call, time.Now())
+	if remembered != nil && isPreflight {
+		replayPreflight(w, remembered)
+		return
 	}
-	response.write(w)
+	header := w.Header()
+	status, body := m.compose(header, r, response)
+	if remembered != nil {
+		makeReadable(header, remembered)
+	}
+	setDefault(header, "Cache-Control", "no-store")
+	if answer := response.answer; answer != nil {
+		if !m.omitsHeaders {
+			addLimitHeaders(header, answer)
+		}
+		if wait := answer.RetryAfter; wait != rlnode.Never {
+			setDefault(header, "Retry-After", strconv.FormatInt(max(roundUp(wait, time.Second), 1), 10))
+		}
+	}
+	w.WriteHeader(status)
+	// A caller that has hung up needs no body.
+	_, _ = w.Write(body)
+}
+
+// compose returns the application's own denial or else a problem, and sets the headers of that body.
+func (m *middleware) compose(header http.Header, r *http.Request, response refusal) (status int, body []byte) {
+	// An outer handler has meant these for the application's response.
+	header.Del("Cache-Control")
+	header.Del("Retry-After")
+	if m.onDenied != nil && response.status == http.StatusTooManyRequests {
+		if own := m.ownDenial(header, r, *response.answer); own != nil {
+			return own.status, own.body.Bytes()
+		}
+	}
+	// Marshal cannot fail for these types.
+	body, _ = json.Marshal(response.problem())
+	header.Set("Content-Type", "application/problem+json")
+	header.Set("Content-Length", strconv.Itoa(len(body)))
+	return response.status, body
 }
 
 // refuseError answers a request whose check has no answer.
@@ -81,24 +112,6 @@ func denial(answer *rlnode.Answer) refusal {
 	}
 	detail := fmt.Sprintf("denied%s (%s); %s", by, cmp.Or(answer.Reason, "unknown"), advice)
 	return refusal{http.StatusTooManyRequests, detail, answer}
-}
-
-func (r refusal) write(w http.ResponseWriter) {
-	// Marshal cannot fail for these types.
-	body, _ := json.Marshal(r.problem())
-	header := w.Header()
-	header.Set("Content-Type", "application/problem+json")
-	header.Set("Content-Length", strconv.Itoa(len(body)))
-	header.Set("Cache-Control", "no-store")
-	if r.answer != nil {
-		addLimitHeaders(header, r.answer)
-		if wait := r.answer.RetryAfter; wait != rlnode.Never {
-			header.Set("Retry-After", strconv.FormatInt(max(roundUp(wait, time.Second), 1), 10))
-		}
-	}
-	w.WriteHeader(r.status)
-	// A caller that has hung up needs no body.
-	_, _ = w.Write(body)
 }
 
 func (r refusal) problem() problem {

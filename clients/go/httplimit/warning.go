@@ -34,15 +34,29 @@ func (m *middleware) warn(ctx context.Context, cause rlnode.Silence, now time.Ti
 	}
 }
 
-// A silenceCounter counts the requests that the policy has decided since the last warning.
-type silenceCounter struct {
+func (m *middleware) warnLostCommit(ctx context.Context, err error, now time.Time) {
+	if requests := m.lostCommits.add(now); requests > 0 {
+		m.options.Logger.WarnContext(ctx, "rlnode: a commit failed, so its reservation may expire",
+			"error", err, "requests", requests)
+	}
+}
+
+func (m *middleware) warnUnknownUnit(ctx context.Context, now time.Time) {
+	if requests := m.unknownUnits.add(now); requests > 0 {
+		m.options.Logger.WarnContext(ctx, "rlnode: no limit counts the unit; set `unit` in the limit for failures",
+			"unit", m.outcome.Unit, "requests", requests)
+	}
+}
+
+// A warningCounter counts the requests that have had one problem since the last warning.
+type warningCounter struct {
 	mu       sync.Mutex
 	requests int
 	warnAt   time.Time
 }
 
 // add counts a request. If a warning is due, it returns the count and starts again. Otherwise it returns 0.
-func (c *silenceCounter) add(now time.Time) int {
+func (c *warningCounter) add(now time.Time) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.requests++

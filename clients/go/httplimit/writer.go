@@ -7,6 +7,9 @@ import (
 	"net/http"
 )
 
+// sniffBytes is how much of a body the server reads to detect its type.
+const sniffBytes = 512
+
 // A responseWriter calls onHeader once, just before the final header leaves. Only then is it known
 // which headers the application sets itself.
 //
@@ -15,12 +18,14 @@ import (
 type responseWriter struct {
 	http.ResponseWriter
 	onHeader   func(status int)
+	observer   *observer
 	isFinished bool
 }
 
 func (w *responseWriter) finishHeader(status int) {
 	if !w.isFinished {
 		w.isFinished = true
+		w.observer.handleHeader(status, w.Header())
 		w.onHeader(status)
 	}
 }
@@ -35,21 +40,32 @@ func (w *responseWriter) WriteHeader(status int) {
 
 func (w *responseWriter) Write(b []byte) (int, error) {
 	w.finishHeader(http.StatusOK)
-	return w.ResponseWriter.Write(b)
+	return track(w.observer, func() (int, error) { return w.ResponseWriter.Write(b) })
 }
 
 func (w *responseWriter) WriteString(s string) (int, error) {
 	w.finishHeader(http.StatusOK)
-	return io.WriteString(w.ResponseWriter, s)
+	return track(w.observer, func() (int, error) { return io.WriteString(w.ResponseWriter, s) })
 }
 
 // ReadFrom lets the server send a file without copying it.
 func (w *responseWriter) ReadFrom(r io.Reader) (int64, error) {
-	w.finishHeader(http.StatusOK)
-	if from, ok := w.ResponseWriter.(io.ReaderFrom); ok {
-		return from.ReadFrom(r)
+	var first int64
+	if !w.isFinished {
+		// The handler can still choose a status after a reader that yields nothing.
+		var err error
+		first, err = io.Copy(struct{ io.Writer }{w}, io.LimitReader(r, sniffBytes))
+		if err != nil || first < sniffBytes {
+			return first, err
+		}
 	}
-	return io.Copy(w.ResponseWriter, r)
+	rest, err := track(w.observer, func() (int64, error) {
+		if from, ok := w.ResponseWriter.(io.ReaderFrom); ok {
+			return from.ReadFrom(r)
+		}
+		return io.Copy(w.ResponseWriter, r)
+	})
+	return first + rest, err
 }
 
 func (w *responseWriter) Flush() {
@@ -64,9 +80,38 @@ func (w *responseWriter) FlushError() error {
 
 func (w *responseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, buffers, err := http.NewResponseController(w.ResponseWriter).Hijack()
-	// The application now writes its own response, and may still be reading the header map.
-	w.isFinished = w.isFinished || err == nil
+	if err == nil && !w.isFinished {
+		// The application now writes its own response, and may still be reading the header map.
+		w.isFinished = true
+		w.observer.handleHeader(http.StatusSwitchingProtocols, w.Header())
+	}
 	return conn, buffers, err
+}
+
+// CloseNotify is deprecated in net/http, but gin's streams panic without it. If no wrapped writer has
+// the method, the channel never receives.
+func (w *responseWriter) CloseNotify() <-chan bool {
+	for inner := w.ResponseWriter; ; {
+		switch it := inner.(type) {
+		case http.CloseNotifier:
+			return it.CloseNotify()
+		case interface{ Unwrap() http.ResponseWriter }:
+			inner = it.Unwrap()
+		default:
+			return nil
+		}
+	}
+}
+
+// withPush returns w as an [http.Pusher] if the wrapped writer is one, which is so only in HTTP/2.
+func (w *responseWriter) withPush() http.ResponseWriter {
+	if pusher, ok := w.ResponseWriter.(http.Pusher); ok {
+		return struct {
+			*responseWriter
+			http.Pusher
+		}{w, pusher}
+	}
+	return w
 }
 
 // Unwrap gives an [http.ResponseController] the remaining methods.

@@ -84,3 +84,34 @@ func TestAHandlerCanHijackIfTheServerCan(t *testing.T) {
 	_, _, err := (&responseWriter{ResponseWriter: httptest.NewRecorder()}).Hijack()
 	want(t, errors.Is(err, http.ErrNotSupported), true)
 }
+
+// gin's streams panicked, because the writer lacked CloseNotify.
+func TestAHandlerIsNotifiedOfAClose(t *testing.T) {
+	closed := make(chan bool, 1)
+	fetch(t, context.Background(), func(w http.ResponseWriter, _ *http.Request) {
+		w.(http.Flusher).Flush()
+		closed <- <-w.(http.CloseNotifier).CloseNotify()
+	}).Body.Close()
+	want(t, <-closed, true)
+}
+
+func TestAHandlerCanPushOnlyIfTheServerCan(t *testing.T) {
+	type pushingWriter struct {
+		http.ResponseWriter
+		http.Pusher
+	}
+	for inner, canPush := range map[http.ResponseWriter]bool{httptest.NewRecorder(): false, pushingWriter{}: true} {
+		_, isPusher := (&responseWriter{ResponseWriter: inner}).withPush().(http.Pusher)
+		want(t, isPusher, canPush)
+	}
+}
+
+// The handler parsed a copy of the request, so the server left the temporary files of each upload.
+func TestTheServerSeesAParsedUpload(t *testing.T) {
+	s := start(t, Options{}, always(allowed))
+	s.handler = func(_ http.ResponseWriter, r *http.Request) { want(t, r.ParseMultipartForm(1024), nil) }
+	r := request("POST", "/", "Content-Type", "multipart/form-data; boundary=b")
+	r.Body = io.NopCloser(strings.NewReader("--b\r\nContent-Disposition: form-data; name=a; filename=a\r\n\r\na\r\n--b--"))
+	s.serve(r)
+	want(t, len(r.MultipartForm.File), 1)
+}

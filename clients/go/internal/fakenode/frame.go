@@ -2,6 +2,7 @@ package fakenode
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 )
 
@@ -53,7 +54,9 @@ type Answer struct {
 	// Grant is the id of a reservation, or nil. Granted has its amounts.
 	Grant   []byte
 	Granted []uint64
-	Headers []string
+	// TTLMillis is the time to live of the grant. The default is a minute.
+	TTLMillis uint32
+	Headers   []string
 	// Tail ends the record.
 	Tail []byte
 }
@@ -125,7 +128,7 @@ func (a *Answer) encode() []byte {
 		b = append(appendNumbers(b, a.Limit, a.Remaining, 0, a.RetryAfter, a.Delay), name...)
 	}
 	if a.Grant != nil {
-		b = le.AppendUint32(append(b, a.Grant...), 60_000)
+		b = le.AppendUint32(append(b, a.Grant...), cmp.Or(a.TTLMillis, 60_000))
 		b = appendNumbers(append(b, byte(len(a.Granted))), a.Granted...)
 	}
 	for _, value := range a.Headers {

@@ -1,7 +1,8 @@
 // Command shop is the application for the table of requests that runs against every middleware.
 //
 // It listens on 127.0.0.1:$PORT, asks the node at $RLNODE_ADDR, and serves the folder $FILES. Each
-// handler counts its runs, and GET /runs reports their sum.
+// handler counts its runs, and GET /runs reports their sum. $SHOP_MODE selects the variants of
+// tests/node/clients/outcomes.rs.
 package main
 
 import (
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -25,16 +27,27 @@ const (
 )
 
 func main() {
-	client, err := rlnode.New(rlnode.Options{Timeout: 10 * time.Second, OnSilence: rlnode.Allow()})
+	timeout := 10 * time.Second
+	application := routes
+	var features []httplimit.Feature
+	switch os.Getenv("SHOP_MODE") {
+	case "login":
+		timeout = 5 * time.Second
+		application = loginRoutes
+		features = append(features, httplimit.ByOutcome(httplimit.Outcome{Statuses: []int{401, 403}}))
+	case "own":
+		features = append(features, httplimit.NoHeaders(), httplimit.OnDenied(slowDown))
+	}
+	client, err := rlnode.New(rlnode.Options{Timeout: timeout, OnSilence: rlnode.Allow()})
 	if err != nil {
 		log.Fatal(err)
 	}
-	limit := httplimit.New(client, httplimit.Options{
+	limit := httplimit.NewWith(client, httplimit.Options{
 		KeyHeader:      "X-Api-Key",
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")},
 		Skip:           func(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.Path == "/runs" },
-	})
-	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), delayForgot(limit(routes(limit)))))
+	}, features...)
+	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), delayForgot(limit(application(limit)))))
 }
 
 func routes(limit func(http.Handler) http.Handler) http.Handler {
@@ -72,6 +85,38 @@ func routes(limit func(http.Handler) http.Handler) http.Handler {
 	files.Handle("GET /", http.FileServer(http.Dir(os.Getenv("FILES"))))
 	mux.Handle("/", files)
 	return mux
+}
+
+func loginRoutes(limit func(http.Handler) http.Handler) http.Handler {
+	work := func(r *http.Request) {
+		millis, _ := strconv.Atoi(r.FormValue("ms"))
+		time.Sleep(time.Duration(millis) * time.Millisecond)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /login", func(w http.ResponseWriter, r *http.Request) {
+		work(r)
+		switch r.FormValue("password") {
+		case "right":
+			fmt.Fprint(w, "welcome")
+		case "crash":
+			panic("the login has crashed")
+		default:
+			http.Error(w, "wrong password", http.StatusUnauthorized)
+		}
+	})
+	mux.HandleFunc("GET /stream", func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "first")
+		w.(http.Flusher).Flush()
+		work(r)
+		fmt.Fprint(w, "last")
+	})
+	mux.Handle("/", routes(limit))
+	return mux
+}
+
+func slowDown(w http.ResponseWriter, _ *http.Request, _ rlnode.Answer) {
+	w.WriteHeader(http.StatusTeapot)
+	fmt.Fprint(w, "slow down")
 }
 
 func delayForgot(next http.Handler) http.Handler {

@@ -1,0 +1,118 @@
+package httplimit
+
+import (
+	"cmp"
+	"context"
+	"sync/atomic"
+	"time"
+
+	"rlnode"
+)
+
+const (
+	// commitWait bounds how long the end of a response waits for its commit. A node usually answers
+	// much sooner, and the caller's next request then finds the slot free.
+	commitWait = 5 * time.Millisecond
+	// renewalPauseMin bounds the repeats of a renewal that gets no answer.
+	renewalPauseMin = 5 * time.Millisecond
+)
+
+// An attempt is a request that counts by its outcome.
+type attempt struct {
+	middleware *middleware
+	// reservations has one element for each reading of the path that a node has allowed.
+	reservations []*renewedReservation
+	// hasFailed is also set by inner middleware, which may run in another goroutine.
+	hasFailed atomic.Bool
+}
+
+// reserve stands in for [rlnode.Client.Check].
+func (a *attempt) reserve(ctx context.Context, request rlnode.Request) (rlnode.Answer, error) {
+	m := a.middleware
+	reservation, err := m.client.Reserve(ctx, request, rlnode.ReserveOptions{TTL: m.outcome.TTL})
+	if err != nil {
+		return rlnode.Answer{}, err
+	}
+	if !reservation.ID.IsZero() {
+		a.reservations = append(a.reservations, keepOpen(reservation))
+	}
+	return reservation.Answer, nil
+}
+
+// fail makes the request count as a failure. a may be nil.
+func (a *attempt) fail() {
+	if a != nil {
+		a.hasFailed.Store(true)
+	}
+}
+
+// settle commits the reservations. The commits go on after it returns, and the client's Close waits
+// for them.
+func (a *attempt) settle(ctx context.Context) {
+	if len(a.reservations) == 0 {
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for _, reservation := range a.reservations {
+			a.commit(ctx, reservation)
+		}
+	}()
+	timer := time.NewTimer(commitWait)
+	defer timer.Stop()
+	select {
+	case <-done:
+	case <-timer.C:
+	}
+}
+
+func (a *attempt) commit(ctx context.Context, reservation *renewedReservation) {
+	m := a.middleware
+	reservation.stopRenewals()
+	var costs []rlnode.Cost
+	if m.outcome.Unit != "" {
+		costs = []rlnode.Cost{{Unit: m.outcome.Unit}}
+		if a.hasFailed.Load() || reservation.timeLeft() <= 0 {
+			costs[0].Amount = 1
+		}
+	}
+	settled, err := reservation.Commit(ctx, costs...)
+	if err != nil {
+		m.warnLostCommit(ctx, err, time.Now())
+	} else if len(settled.UnknownUnits) > 0 {
+		m.warnUnknownUnit(ctx, time.Now())
+	}
+}
+
+// A renewedReservation is renewed whenever half of its remaining time has passed.
+type renewedReservation struct {
+	*rlnode.Reservation
+	stopRenewals context.CancelFunc
+	expiry       atomic.Pointer[time.Time]
+}
+
+func keepOpen(reservation *rlnode.Reservation) *renewedReservation {
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &renewedReservation{Reservation: reservation, stopRenewals: cancel}
+	r.extend(r.TTL)
+	go r.renewUntilDone(ctx)
+	return r
+}
+
+func (r *renewedReservation) renewUntilDone(ctx context.Context) {
+	for r.timeLeft() > 0 && sleep(ctx, max(r.timeLeft()/2, renewalPauseMin)) {
+		if settled, err := r.Renew(ctx, 0); err == nil && settled.Accepted {
+			r.extend(cmp.Or(settled.TTL, r.TTL))
+		}
+	}
+}
+
+func (r *renewedReservation) extend(ttl time.Duration) {
+	expiry := time.Now().Add(ttl)
+	r.expiry.Store(&expiry)
+}
+
+func (r *renewedReservation) timeLeft() time.Duration {
+	return time.Until(*r.expiry.Load())
+}

@@ -1,0 +1,219 @@
+package httplimit
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"rlnode"
+	"rlnode/internal/fakenode"
+)
+
+type costs = map[string]uint64
+
+var wrongPassword = ByOutcome(Outcome{Statuses: []int{401}})
+
+func granting(record fakenode.Record) fakenode.Answer {
+	answer := allowed
+	switch record.Op {
+	case fakenode.Reserve:
+		answer.Grant, answer.Granted = bytes.Repeat([]byte{1}, 16), make([]uint64, len(record.Costs))
+	case fakenode.Commit, fakenode.Renew:
+		return fakenode.Settled()
+	}
+	return answer
+}
+
+func (s *site) with(features ...Feature) *site {
+	s.limit = NewWith(s.client, Options{Logger: quiet}, features...)
+	return s
+}
+
+// costsOf waits for a number of records of one operation, and returns the costs of all.
+func (s *site) costsOf(t *testing.T, op byte, count int) []costs {
+	t.Helper()
+	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+		var all []costs
+		for _, record := range s.node.Records() {
+			if record.Op == op {
+				all = append(all, record.Costs)
+			}
+		}
+		if len(all) >= count {
+			return all
+		}
+	}
+	t.Fatalf("the node has fewer than %d records of operation %d", count, op)
+	return nil
+}
+
+func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
+	// Each key has a method and the steps of a handler.
+	for script, failures := range map[string]uint64{
+		"GET":                          0,
+		"GET write":                    0,
+		"GET 103 401":                  1,
+		"GET copy-nothing 401":         1,
+		"GET 404":                      0,
+		"GET 500":                      1,
+		"GET mark write":               1,
+		"GET write panic":              1,
+		"GET leave":                    1,
+		"GET write leave":              1,
+		"GET length write leave write": 1,
+		"GET length write write leave": 0,
+		"GET length copy copy leave":   0,
+		"GET 204 leave":                0,
+		"GET 303 leave":                0,
+		"GET leave 303":                1,
+		"HEAD 200 leave":               0,
+	} {
+		t.Run(script, func(t *testing.T) {
+			isMarked := func(_ int, header http.Header) bool { return header.Get("X-Failed") != "" }
+			s := start(t, Options{}, granting).with(ByOutcome(Outcome{Statuses: []int{401}, IsFailure: isMarked}))
+			ctx, leave := context.WithCancel(context.Background())
+			defer leave()
+			steps := strings.Fields(script)
+			s.handler = func(w http.ResponseWriter, _ *http.Request) {
+				for _, step := range steps[1:] {
+					act(w, step, leave)
+				}
+			}
+			defer func() {
+				want(t, recover() != nil, strings.HasSuffix(script, "panic"))
+				want(t, s.costsOf(t, fakenode.Reserve, 1), []costs{{"failures": 1}})
+				want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": failures}})
+			}()
+			s.serve(request(steps[0], "/").WithContext(ctx))
+		})
+	}
+}
+
+func act(w http.ResponseWriter, step string, leave func()) {
+	half := make([]byte, 1000)
+	switch step {
+	case "length":
+		w.Header().Set("Content-Length", "2000")
+	case "mark":
+		w.Header().Set("X-Failed", "yes")
+	case "write":
+		w.Write(half)
+	case "copy":
+		w.(io.ReaderFrom).ReadFrom(bytes.NewReader(half))
+	case "copy-nothing":
+		w.(io.ReaderFrom).ReadFrom(http.NoBody)
+	case "leave":
+		leave()
+	case "panic":
+		panic("the handler fails")
+	default:
+		status, _ := strconv.Atoi(step)
+		w.WriteHeader(status)
+	}
+}
+
+func startWithTTL(t *testing.T, millis uint32, canRenew bool) *site {
+	return start(t, Options{}, func(record fakenode.Record) fakenode.Answer {
+		answer := granting(record)
+		answer.TTLMillis = millis
+		answer.Allowed = canRenew || record.Op != fakenode.Renew
+		return answer
+	})
+}
+
+func TestASlotIsRenewedUntilTheHandlerReturns(t *testing.T) {
+	s := startWithTTL(t, 500, true).with(ByOutcome(Outcome{}))
+	ctx, leave := context.WithCancel(context.Background())
+	s.handler = func(http.ResponseWriter, *http.Request) {
+		leave()
+		s.costsOf(t, fakenode.Renew, 2)
+		want(t, s.costsOf(t, fakenode.Commit, 0), nil)
+	}
+	s.serve(request("GET", "/").WithContext(ctx))
+	want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{}})
+}
+
+func TestAnExpiryIsAFailure(t *testing.T) {
+	s := startWithTTL(t, 1, false).with(wrongPassword)
+	s.handler = func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Millisecond) }
+	s.serve(request("GET", "/"))
+	want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": 1}})
+}
+
+func TestNestedMiddlewareCountsOnceAndMissesNoFailure(t *testing.T) {
+	forbidden := ByOutcome(Outcome{Statuses: []int{403}})
+	for _, c := range []struct {
+		outer, inner []Feature
+		checks       int
+		reserved     costs
+	}{
+		{nil, []Feature{wrongPassword}, 1, costs{"requests": 0, "failures": 1}},
+		{[]Feature{wrongPassword}, nil, 0, costs{"failures": 1}},
+		{[]Feature{forbidden}, []Feature{wrongPassword}, 0, costs{"failures": 1}},
+	} {
+		s := start(t, Options{}, granting).with(c.outer...)
+		login := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(401) })
+		s.handler = NewWith(s.client, Options{}, c.inner...)(login).ServeHTTP
+		want(t, len(s.serve(request("GET", "/")).Header().Values("RateLimit")), 1)
+		want(t, len(s.checked()), c.checks)
+		want(t, s.costsOf(t, fakenode.Reserve, 1), []costs{c.reserved})
+		want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": 1}})
+	}
+}
+
+func TestADeniedReadingReturnsTheFailureOfAnEarlierOne(t *testing.T) {
+	s := start(t, Options{}, func(record fakenode.Record) fakenode.Answer {
+		if record.Op == fakenode.Peek {
+			return fakenode.Answer{Allowed: true, Details: []string{record.Endpoint}}
+		}
+		if strings.Contains(record.Endpoint, "%") {
+			return denied
+		}
+		return granting(record)
+	}).with(wrongPassword)
+	want(t, s.serve(request("GET", "/a%2Fb")).Code, 429)
+	want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": 0}})
+}
+
+func TestThePolicyDecidesAnAttemptWhileTheNodeIsSilent(t *testing.T) {
+	for policy, status := range map[rlnode.Policy]int{rlnode.Allow(): 200, rlnode.Deny(): 503} {
+		s := startWithPolicy(t, Options{}, policy, always(starting)).with(wrongPassword)
+		want(t, s.serve(request("GET", "/")).Code, status)
+	}
+}
+
+func TestASlowCommitOutlivesTheResponseAndReportsAnUnknownUnit(t *testing.T) {
+	responded := make(chan struct{})
+	s := start(t, Options{}, func(record fakenode.Record) fakenode.Answer {
+		answer := granting(record)
+		if record.Op == fakenode.Commit {
+			<-responded
+			answer.Tail = append(answer.Tail, 1)
+		}
+		return answer
+	})
+	lines, log := io.Pipe()
+	s.limit = NewWith(s.client, Options{Logger: slog.New(slog.NewTextHandler(log, nil))}, wrongPassword)
+	want(t, s.serve(request("GET", "/")).Code, 200)
+	close(responded)
+	line, _ := bufio.NewReader(lines).ReadString('\n')
+	want(t, strings.Contains(line, "no limit counts the unit"), true)
+}
+
+func TestAnInvalidOutcomePanics(t *testing.T) {
+	for _, outcome := range []Outcome{
+		{Statuses: []int{41}}, {TTL: -1}, {Unit: "guesses"}, {Statuses: []int{401}, Unit: "requests"},
+	} {
+		func() {
+			defer func() { want(t, recover() != nil, true) }()
+			ByOutcome(outcome)
+		}()
+	}
+}
