@@ -77,7 +77,9 @@ class Passage(Generic[_H]):
         readings = [replace(it, cost=cost) for it in self.checks]
         # A limit on failures may name the full path, whose other costs are charged already.
         above = self._checks_above_mount()
-        if unit and not any(it.checks == above and it.hold and it.hold.unit == unit for it in self._outer):
+        if unit and not any(
+            it.checks == above and it.hold and it.hold.unit == unit for it in self._outer
+        ):
             readings += [replace(it, cost=by_unit(0) | failure) for it in above]
         return readings
 

@@ -97,7 +97,9 @@ async def play_asgi(script: Script, layers: Any, is_over: Callable[[], bool]) ->
         for options in reversed(layers):
             app = asgi.RateLimitMiddleware(app, client, **options)
         with suppress(ZeroDivisionError):
-            await app(asgi_scope(Sent(script.method)), receive, lambda _: anyio.lowlevel.checkpoint())
+            await app(
+                asgi_scope(Sent(script.method)), receive, lambda _: anyio.lowlevel.checkpoint()
+            )
         await anyio.to_thread.run_sync(wait_until, is_over)
 
 
