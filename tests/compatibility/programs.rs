@@ -20,6 +20,7 @@ mod member_reservations;
 mod member_waits;
 mod tower_layer;
 mod tower_mock;
+mod tower_outcome;
 
 use testkit::Node;
 

@@ -12,7 +12,9 @@ use crate::clock;
 use crate::failover::REFUSED;
 use crate::fallback::Fallback;
 use crate::nodes::AsyncNodes;
-use crate::packing::{CallContent, FrameOutcome, FrameStyle, answer_unsent, request_as};
+use crate::packing::{
+    CallContent, FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as,
+};
 use crate::reservation::{read_reserved, valid_costs};
 use crate::settlement_queue::{QueueHandle, SettlementQueue};
 use crate::{
@@ -161,17 +163,7 @@ impl Client {
         request: &Request<'_>,
     ) -> Result<(Answer, RateLimitFields), Error> {
         let requests = std::slice::from_ref(request);
-        let style = FrameStyle { wants_headers: true, ..self.nodes().style };
-        let (packed, mut outcome) =
-            self.nodes().exchange(CallContent::Checks(requests), style).await;
-        let mut fields = RateLimitFields::default();
-        match &mut outcome {
-            FrameOutcome::Answered(_, received) => std::mem::swap(&mut fields, received),
-            FrameOutcome::Failed(Error::Busy) => {
-                outcome = FrameOutcome::Silent(Silence::Overloaded);
-            }
-            _ => {}
-        }
+        let (packed, outcome, fields) = self.exchange_for_http(CallContent::Checks(requests)).await;
         let mut answers = Vec::with_capacity(1);
         packed.answer(requests, outcome, &self.inner.fallback, &mut answers);
         Ok((answers.pop().expect("a frame consumes at least one request")?, fields))
@@ -236,6 +228,22 @@ impl Client {
         let exchanged = self.nodes().exchange(content, self.nodes().style).await;
         let (answer, state) = read_reserved(request, exchanged, &self.inner.fallback)?;
         Ok((answer, state.map(|state| ReservationGuard::new(self.clone(), state))))
+    }
+
+    /// Like [`Self::reserve`], for an HTTP middleware. It returns the header values and handles
+    /// overload like [`Self::check_with_headers`].
+    ///
+    /// # Errors
+    /// See [`Error`]; nothing was reserved.
+    pub async fn reserve_with_headers(
+        &self,
+        request: &Request<'_>,
+        options: &ReserveOptions<'_>,
+    ) -> Result<(Answer, RateLimitFields, Option<ReservationGuard>), Error> {
+        let content = CallContent::Reserve(request, options);
+        let (packed, outcome, fields) = self.exchange_for_http(content).await;
+        let (answer, state) = read_reserved(request, (packed, outcome), &self.inner.fallback)?;
+        Ok((answer, fields, state.map(|state| ReservationGuard::new(self.clone(), state))))
     }
 
     /// Charges the real `costs` of the reservation `id` by unit, and frees its slots. A unit that
@@ -322,6 +330,24 @@ impl Client {
             // The task returns nothing, and the runtime has already reported any panic.
             let _ = task.await;
         }
+    }
+
+    /// Asks for the header values too, and treats too many frames in flight as a silence.
+    async fn exchange_for_http(
+        &self,
+        content: CallContent<'_>,
+    ) -> (PackedRequests, FrameOutcome, RateLimitFields) {
+        let style = FrameStyle { wants_headers: true, ..self.nodes().style };
+        let (packed, mut outcome) = self.nodes().exchange(content, style).await;
+        if matches!(outcome, FrameOutcome::Failed(Error::Busy)) {
+            outcome = FrameOutcome::Silent(Silence::Overloaded);
+        }
+        let fields = match &mut outcome {
+            FrameOutcome::Answered(_, fields) => std::mem::take(fields),
+            FrameOutcome::Granted(grant) => std::mem::take(&mut grant.2),
+            _ => RateLimitFields::default(),
+        };
+        (packed, outcome, fields)
     }
 
     async fn call(&self, op: Op, request: &Request<'_>) -> Result<Answer, Error> {

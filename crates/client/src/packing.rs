@@ -168,8 +168,8 @@ pub(crate) enum FrameOutcome {
     /// The node replied with an answer or a status for each check, and with the header values of
     /// the first check. Those are empty unless they were requested.
     Answered(Vec<Result<Answer, Status>>, RateLimitFields),
-    /// The node allowed a reserve.
-    Granted(Box<(Answer, Reservation)>),
+    /// The node allowed a reserve. The header values are empty unless they were requested.
+    Granted(Box<(Answer, Reservation, RateLimitFields)>),
     /// The node answered a commit, release or renew.
     Settled(Settled, UnknownCosts),
     /// The node gave no decision, so the fallback applies.
@@ -212,7 +212,8 @@ impl FrameOutcome {
         let Some(reservation) = answer.reservation() else {
             return answer.settled().map(|settled| Self::Settled(settled, answer.unknown_costs()));
         };
-        Some(Self::Granted(Box::new((Answer::from_wire(answer.clone()), reservation))))
+        let fields = answer.header_values().unwrap_or_default();
+        Some(Self::Granted(Box::new((Answer::from_wire(answer.clone()), reservation, fields))))
     }
 
     /// Returns the id of the reservation that the node granted.

@@ -128,7 +128,7 @@ pub(crate) fn read_reserved(
 ) -> Result<(Answer, Option<GuardState>), Error> {
     let outcome = match outcome {
         FrameOutcome::Granted(grant) if grant.1.granted.len() == request.costs.len() => {
-            let (answer, reservation) = *grant;
+            let (answer, reservation, _) = *grant;
             return Ok((answer, Some(GuardState::new(&reservation))));
         }
         FrameOutcome::Answered(list, _) if list.iter().flatten().any(|answer| answer.allowed) => {

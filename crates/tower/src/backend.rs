@@ -1,10 +1,14 @@
-//! Decides checks: in this process, as a cluster member, or at a node.
+//! Decides checks and reservations: in this process, as a cluster member, or at a node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use client::{Answer, Client, RateLimitFields, Source};
-use limiter::{Decision, Limiter, Op, Request, RequestError, ServiceLimit};
+use client::{Answer, Client, RateLimitFields, ReservationGuard, Source};
+use limiter::{
+    Decision, Limiter, Op, Request, RequestError, ReservationId, ReserveOptions, ServiceLimit,
+    Settled, Settlement,
+};
 use wire::WriteError;
 
 use crate::clock;
@@ -19,7 +23,7 @@ const SWEEP_BUCKETS: usize = 8 * 1024;
 const HEADER_BYTES_MAX: usize = 2 * 1024;
 /// The longest wait of a member's deferred check, as on a node.
 #[cfg(feature = "member")]
-pub(crate) const MAX_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+pub(crate) const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// What decides the checks of a layer.
 #[derive(Debug)]
@@ -27,7 +31,7 @@ pub(crate) enum LimitBackend {
     InProcess(Arc<Limiter>, SweepTimer),
     /// The duration bounds the wait of a deferred check.
     #[cfg(feature = "member")]
-    Member(member::Member, std::time::Duration, SweepTimer),
+    Member(member::Member, Duration, SweepTimer),
     Node(Client, NodeWarnings),
 }
 
@@ -44,26 +48,32 @@ pub(crate) enum NoDecision {
     Misconfigured(String),
 }
 
+/// A reservation that a backend has granted.
+#[derive(Debug)]
+pub(crate) struct Grant {
+    pub(crate) id: ReservationId,
+    pub(crate) ttl_ns: u64,
+    /// `None` if the reservation is in this process.
+    pub(crate) guard: Option<ReservationGuard>,
+}
+
 impl LimitBackend {
-    /// Decides a request whose path has two readings. If one meets all limits of the other, only that
-    /// one is checked, so that each limit counts the request once.
-    pub(crate) async fn decide_readings(
+    /// Returns the readings of a path that must be checked. If one meets all limits of the other, it
+    /// is the only one, so that each limit counts the request once.
+    pub(crate) async fn choose_readings<'r>(
         &self,
-        [first, second]: [Request<'_>; 2],
-    ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        let (Some(one), Some(other)) = (self.peek(&first).await?, self.peek(&second).await?) else {
-            return self.decide(&first).await;
-        };
-        if meets_all_of(&one, &other) {
-            return self.decide(&first).await;
-        }
-        if !meets_all_of(&other, &one) {
-            let decided = self.decide(&first).await?;
-            if !decided.0.allowed {
-                return Ok(decided);
+        [first, second]: [Request<'r>; 2],
+    ) -> Result<Vec<Request<'r>>, NoDecision> {
+        Ok(match self.peek(&first).await?.zip(self.peek(&second).await?) {
+            Some((one, other)) if !meets_all_of(&one, &other) => {
+                if meets_all_of(&other, &one) {
+                    vec![second]
+                } else {
+                    vec![first, second]
+                }
             }
-        }
-        self.decide(&second).await
+            _ => vec![first],
+        })
     }
 
     /// Returns `None` without a node's answer. A caller must not shed a reading by its length.
@@ -87,11 +97,7 @@ impl LimitBackend {
         let mut limits = Vec::new();
         match self {
             Self::InProcess(limiter, timer) => {
-                let now_ns = clock::now_ns();
-                if timer.is_due(now_ns) {
-                    limiter.follow_wall(now_ns, clock::to_unix_ns(clock::wall()));
-                    sweep(limiter, now_ns);
-                }
+                let now_ns = maintain_limiter(limiter, timer);
                 match limiter.check_with_limits(now_ns, request, false, &mut limits)? {
                     limiter::Answer::Decided(decision) => Ok(describe(&decision, &limits)),
                     limiter::Answer::Held(_) => unreachable!("the check may not be deferred"),
@@ -101,30 +107,129 @@ impl LimitBackend {
             Self::Member(member, max_wait, timer) => {
                 let max_wait = member.wait_needed().min(*max_wait);
                 let decision = member.acquire_with_limits(request, max_wait, &mut limits).await?;
-                let now_ns = (member.clock().now_ns)();
-                if timer.is_due(now_ns) {
-                    sweep(member.limiter(), now_ns);
-                }
+                maintain_member(member, timer);
                 Ok(describe(&decision, &limits))
             }
             Self::Node(client, warnings) => {
-                let (answer, fields) = match client.check_with_headers(request).await {
-                    Ok(decided) => {
-                        let Source::Fallback(cause) = decided.0.source else { return Ok(decided) };
-                        warnings.handle_silence(clock::now_ns(), cause);
-                        decided
-                    }
-                    Err(error) => {
-                        warnings.handle_refusal(clock::now_ns(), error.refusal().ok_or(error)?);
-                        (client.answer_by_policy(request)?, RateLimitFields::default())
-                    }
-                };
-                // Only `OnSilence::Closed` denies in the node's place without consulting a limit.
-                let is_closed = !answer.allowed && answer.reason.is_none();
-                if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }
+                apply_policy(client, warnings, request, client.check_with_headers(request).await)
             }
         }
     }
+
+    /// Like [`Self::decide`], but reserves. A denial and a policy's answer have no grant.
+    pub(crate) async fn reserve(
+        &self,
+        request: &Request<'_>,
+        ttl: Option<Duration>,
+    ) -> Result<((Answer, RateLimitFields), Option<Grant>), NoDecision> {
+        let options = ReserveOptions { ttl, ..ReserveOptions::default() };
+        let (limiter, now_ns, reserved): (&Limiter, _, _) = match self {
+            Self::InProcess(limiter, timer) => {
+                let now_ns = maintain_limiter(limiter, timer);
+                (limiter, now_ns, limiter.reserve(now_ns, std::slice::from_ref(request), &options)?)
+            }
+            #[cfg(feature = "member")]
+            Self::Member(member, max_wait, timer) => {
+                let max_wait = member.wait_needed().min(*max_wait);
+                let reserved = member.reserve(request, &options, max_wait).await?;
+                (member.limiter(), maintain_member(member, timer), reserved)
+            }
+            Self::Node(client, warnings) => {
+                let (result, guard) = match client.reserve_with_headers(request, &options).await {
+                    Ok((answer, fields, guard)) => (Ok((answer, fields)), guard),
+                    Err(error) => (Err(error), None),
+                };
+                let grant = guard.and_then(|it| {
+                    Some(Grant { id: it.id()?, ttl_ns: clock::to_ns(it.ttl()?), guard: Some(it) })
+                });
+                return Ok((apply_policy(client, warnings, request, result)?, grant));
+            }
+        };
+        let limits = limiter.service_limits(now_ns, request, &reserved.decision);
+        let grant =
+            reserved.reservation.map(|it| Grant { id: it.id, ttl_ns: it.ttl.to_ns(), guard: None });
+        Ok((describe(&reserved.decision, &limits), grant))
+    }
+
+    /// Repeats the time to live of a reservation. Returns `None` without a node's answer.
+    pub(crate) async fn renew(&self, id: ReservationId) -> Option<Settled> {
+        match self {
+            Self::Node(client, _) => client.renew(id, None).await.ok(),
+            _ => Some(self.settle_in_process(id, &Settlement::Renew(None))),
+        }
+    }
+
+    /// Settles a [`Grant`] that has no guard.
+    pub(crate) fn settle_in_process(
+        &self,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Settled {
+        let settled = match self {
+            Self::InProcess(limiter, _) => {
+                limiter.settle_reservation(clock::now_ns(), id, settlement)
+            }
+            #[cfg(feature = "member")]
+            Self::Member(member, ..) => {
+                member.settle_reservation_at((member.clock().now_ns)(), id, settlement)
+            }
+            Self::Node(..) => unreachable!("a node's grant has a guard"),
+        };
+        settled.expect("the reserve has had the same unit")
+    }
+
+    /// Returns the limiter, if it is in this process.
+    pub(crate) fn limiter(&self) -> Option<&Limiter> {
+        match self {
+            Self::InProcess(limiter, _) => Some(limiter),
+            #[cfg(feature = "member")]
+            Self::Member(member, ..) => Some(member.limiter()),
+            Self::Node(..) => None,
+        }
+    }
+}
+
+/// Passes on a node's answer. After a silence or a refused credential, it warns and follows the policy.
+fn apply_policy(
+    client: &Client,
+    warnings: &NodeWarnings,
+    request: &Request<'_>,
+    result: Result<(Answer, RateLimitFields), client::Error>,
+) -> Result<(Answer, RateLimitFields), NoDecision> {
+    let (answer, fields) = match result {
+        Ok(decided) => {
+            let Source::Fallback(cause) = decided.0.source else { return Ok(decided) };
+            warnings.handle_silence(clock::now_ns(), cause);
+            decided
+        }
+        Err(error) => {
+            warnings.handle_refusal(clock::now_ns(), error.refusal().ok_or(error)?);
+            (client.answer_by_policy(request)?, RateLimitFields::default())
+        }
+    };
+    // Only `OnSilence::Closed` denies in the node's place without consulting a limit.
+    let is_closed = !answer.allowed && answer.reason.is_none();
+    if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }
+}
+
+/// Sweeps if that is due, and returns the limiter's time.
+fn maintain_limiter(limiter: &Limiter, timer: &SweepTimer) -> u64 {
+    let now_ns = clock::now_ns();
+    if timer.is_due(now_ns) {
+        limiter.follow_wall(now_ns, clock::to_unix_ns(clock::wall()));
+        sweep(limiter, now_ns);
+    }
+    now_ns
+}
+
+/// Sweeps if that is due, and returns the member's time.
+#[cfg(feature = "member")]
+fn maintain_member(member: &member::Member, timer: &SweepTimer) -> u64 {
+    let now_ns = (member.clock().now_ns)();
+    if timer.is_due(now_ns) {
+        sweep(member.limiter(), now_ns);
+    }
+    now_ns
 }
 
 fn meets_all_of(one: &Answer, other: &Answer) -> bool {

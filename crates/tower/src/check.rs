@@ -51,6 +51,16 @@ impl HttpCheck {
             .then(|| Self { endpoint: endpoint(request, &decoded), ..self.clone() })
     }
 
+    /// Returns this check with one failure among its costs. If an outer layer has paid the usual
+    /// costs, they are left out.
+    pub(crate) fn to_estimate(&self, failure_unit: Option<&str>, is_paid: bool) -> Self {
+        let mut estimate = self.clone();
+        estimate.other_costs.retain(|(unit, _)| !is_paid && Some(&**unit) != failure_unit);
+        estimate.cost = if is_paid { 0 } else { self.cost };
+        estimate.other_costs.extend(failure_unit.map(|unit| (unit.to_owned(), 1)));
+        estimate
+    }
+
     /// Returns `None` if there are too many attributes or costs.
     pub(crate) fn to_request(&self) -> Option<Request<'_>> {
         let key = if self.key.is_empty() { ANONYMOUS } else { &self.key };

@@ -99,10 +99,12 @@ impl PreflightMemory {
         }
         let headers = refusal.headers_mut();
         for name in [ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_ALLOW_CREDENTIALS] {
-            headers.extend(approved.get(&name).map(|value| (name.clone(), value.clone())));
+            if let Some(value) = approved.get(&name) {
+                headers.entry(name).or_insert_with(|| value.clone());
+            }
         }
-        headers.insert(VARY, HeaderValue::from_static("Origin"));
-        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
+        headers.append(VARY, HeaderValue::from_static("Origin"));
+        headers.append(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
         refusal
     }
 }

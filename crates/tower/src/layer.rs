@@ -1,18 +1,23 @@
 //! The layer: what decides, and how a request becomes a check.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Addresses, AddressesError, Answer, Client, Options, RateLimitFields};
-use http::HeaderName;
 use http::request::Parts;
-use limiter::{Limit, Limiter, Network, Plan, Quota, StoreConfig, Unmatched};
+use http::{HeaderName, Response};
+use limiter::{Limit, Limiter, Network, Plan, Quota, Request, StoreConfig, Unmatched};
 use tower_layer::Layer;
 
+use crate::attempt::Attempt;
 use crate::backend::{LimitBackend, NoDecision, SweepTimer};
 use crate::caller::{CallerKey, TrustedProxies, address_key, client_address};
 use crate::check::{HttpCheck, has_dot_segment};
 use crate::cors::PreflightMemory;
+use crate::passage::Passage;
+use crate::response;
 use crate::service::RateLimit;
 use crate::warning::NodeWarnings;
 
@@ -25,14 +30,17 @@ const MEMORY_BYTES: u64 = 64 << 20;
 /// Clones count together, so one layer can cover several routers.
 #[derive(Clone)]
 pub struct RateLimitLayer {
-    backend: Arc<LimitBackend>,
+    pub(crate) backend: Arc<LimitBackend>,
     pub(crate) preflights: Arc<PreflightMemory>,
     key: CallerKey,
     proxies: Option<TrustedProxies>,
     adjust: Option<Arc<AdjustFunction>>,
+    on_denied: Option<Arc<DenialFunction>>,
+    pub(crate) has_headers: bool,
 }
 
 type AdjustFunction = dyn Fn(&Parts, &mut HttpCheck) + Send + Sync;
+type DenialFunction = dyn Fn(&Parts, &Answer) -> Response<String> + Send + Sync;
 
 /// # What decides
 impl RateLimitLayer {
@@ -78,10 +86,7 @@ impl RateLimitLayer {
     /// Like [`Self::from_member`], but no check waits longer than `max_wait` for the peers. Below
     /// one round trip, bursts and large costs are denied although units are left.
     #[cfg(feature = "member")]
-    pub fn from_member_with_max_wait(
-        member: member::Member,
-        max_wait: std::time::Duration,
-    ) -> Self {
+    pub fn from_member_with_max_wait(member: member::Member, max_wait: Duration) -> Self {
         Self::from_backend(LimitBackend::Member(member, max_wait, SweepTimer::default()))
     }
 
@@ -123,6 +128,8 @@ impl RateLimitLayer {
             key: CallerKey::Address,
             proxies: None,
             adjust: None,
+            on_denied: None,
+            has_headers: true,
         }
     }
 }
@@ -174,16 +181,46 @@ impl RateLimitLayer {
         Self { adjust: Some(Arc::new(function)), ..self }
     }
 
-    /// Returns `None` if the request is skipped, or an outer layer has made the same check.
+    /// Checks the request, or reserves for `attempt`. Returns `None` if the request is skipped, or an
+    /// outer layer has done the same.
     pub(crate) async fn decide(
         &self,
         request: &mut Parts,
         is_preflight: bool,
-    ) -> Result<Option<(Answer, RateLimitFields)>, NoDecision> {
+        mut attempt: Option<&mut Attempt>,
+    ) -> Result<Option<(Answer, RateLimitFields, Arc<Passage>)>, NoDecision> {
+        let check = self.check_of(request, is_preflight)?;
+        if check.is_skipped {
+            return Ok(None);
+        }
+        let earlier = Passage::find_equal(request, &self.backend, &check);
+        let is_paid = !earlier.is_empty();
+        let is_covered = match &mut attempt {
+            Some(attempt) => earlier.iter().flat_map(|it| &it.tally).any(|it| attempt.try_join(it)),
+            None => is_paid,
+        };
+        if is_covered {
+            return Ok(None);
+        }
+        earlier.into_iter().for_each(Passage::supersede);
+
+        let tally = attempt.as_ref().map(|it| it.tally.clone());
+        let estimate =
+            attempt.as_ref().map(|it| check.to_estimate(it.outcome().failure_unit(), is_paid));
+        let (mut answer, fields) =
+            self.decide_readings(request, estimate.as_ref().unwrap_or(&check), attempt).await?;
+        if is_paid {
+            // The request has waited for its turn in the outer layer.
+            answer.delay = Some(Duration::ZERO);
+        }
+        let passage = Passage::record(request, Arc::clone(&self.backend), check, tally);
+        Ok(Some((answer, fields, passage)))
+    }
+
+    fn check_of(&self, request: &Parts, is_preflight: bool) -> Result<HttpCheck, NoDecision> {
         if has_dot_segment(request) {
             return Err(NoDecision::DotSegment);
         }
-        let misconfigured = |why: &str| NoDecision::Misconfigured(why.to_owned());
         let address = client_address(request, self.proxies.as_ref());
         let key =
             self.key.key(request, address).filter(|_| address.is_some() || self.proxies.is_none());
@@ -193,28 +230,78 @@ impl RateLimitLayer {
         if let Some(adjust) = &self.adjust {
             adjust(request, &mut check);
         }
-        let is_same =
-            |(backend, made): &(_, _)| Arc::ptr_eq(backend, &self.backend) && *made == check;
-        if check.is_skipped
-            || request.extensions.get().is_some_and(|MadeChecks(all)| all.iter().any(is_same))
-        {
-            return Ok(None);
-        }
+        Ok(check)
+    }
+
+    /// The first denial decides, and otherwise the last reading.
+    async fn decide_readings(
+        &self,
+        request: &Parts,
+        check: &HttpCheck,
+        mut attempt: Option<&mut Attempt>,
+    ) -> Result<(Answer, RateLimitFields), NoDecision> {
         let decoded = check.decoded_reading(request);
         let literal = check.to_request().ok_or_else(|| misconfigured(TOO_MANY))?;
-        let decided = match decoded.as_ref().and_then(HttpCheck::to_request) {
-            Some(decoded) => Box::pin(self.backend.decide_readings([decoded, literal])).await,
-            None => self.backend.decide(&{ literal }).await,
+        let Some(decoded) = decoded.as_ref().and_then(HttpCheck::to_request) else {
+            return self.spend(&literal, attempt).await;
         };
-        let made = request.extensions.get_or_insert_default::<MadeChecks>();
-        made.0.push((Arc::clone(&self.backend), check));
-        decided.map(Some)
+        let readings = Box::pin(self.backend.choose_readings([decoded, literal])).await?;
+        let decided = self.spend(&readings[0], attempt.as_deref_mut()).await?;
+        match readings.get(1) {
+            Some(second) if decided.0.allowed => self.spend(second, attempt).await,
+            _ => Ok(decided),
+        }
+    }
+
+    async fn spend(
+        &self,
+        request: &Request<'_>,
+        attempt: Option<&mut Attempt>,
+    ) -> Result<(Answer, RateLimitFields), NoDecision> {
+        match attempt {
+            Some(attempt) => Box::pin(attempt.reserve(request)).await,
+            None => self.backend.decide(request).await,
+        }
     }
 }
 
-/// The checks of a request so far, each with what has decided it.
-#[derive(Clone, Default)]
-struct MadeChecks(Vec<(Arc<LimitBackend>, HttpCheck)>);
+/// # The response
+impl RateLimitLayer {
+    /// Lets `function` build the response that replaces the layer's 429, including its status. The
+    /// layer adds the headers that it lacks. If `function` panics, the request gets the usual 429.
+    #[must_use]
+    pub fn on_denied(
+        self,
+        function: impl Fn(&Parts, &Answer) -> Response<String> + Send + Sync + 'static,
+    ) -> Self {
+        Self { on_denied: Some(Arc::new(function)), ..self }
+    }
+
+    /// With `false`, responses lack `RateLimit`, `RateLimit-Policy` and `X-RateLimit-*`. A refusal
+    /// keeps `Retry-After`.
+    #[must_use]
+    pub fn headers(self, has_headers: bool) -> Self {
+        Self { has_headers, ..self }
+    }
+
+    pub(crate) fn deny(
+        &self,
+        request: &Parts,
+        answer: &Answer,
+        fields: RateLimitFields,
+    ) -> Response<String> {
+        // The panic hook has reported the cause.
+        let own = self
+            .on_denied
+            .as_ref()
+            .and_then(|function| catch_unwind(AssertUnwindSafe(|| function(request, answer))).ok());
+        let mut denial = response::denial(answer, own);
+        if self.has_headers {
+            response::add_headers(denial.headers_mut(), answer, fields);
+        }
+        denial
+    }
+}
 
 impl<S> Layer<S> for RateLimitLayer {
     type Service = RateLimit<S>;
@@ -231,6 +318,10 @@ impl fmt::Debug for RateLimitLayer {
             .field("proxies", &self.proxies)
             .finish_non_exhaustive()
     }
+}
+
+fn misconfigured(why: &str) -> NoDecision {
+    NoDecision::Misconfigured(why.to_owned())
 }
 
 #[track_caller]

@@ -38,8 +38,12 @@ pub(crate) fn add_headers(headers: &mut HeaderMap, answer: &Answer, fields: Rate
     }
 }
 
-/// The response to a denied request.
-pub(crate) fn denial<B: From<String>>(answer: &Answer, fields: RateLimitFields) -> Response<B> {
+/// The response to a denied request, without the rate limit headers. `own` is the application's.
+pub(crate) fn denial(answer: &Answer, own: Option<Response<String>>) -> Response<String> {
+    refusal(own.unwrap_or_else(|| denial_problem(answer)), to_wait(answer.retry_after).to_secs())
+}
+
+fn denial_problem(answer: &Answer) -> Response<String> {
     let (status, retry_after) = (StatusCode::TOO_MANY_REQUESTS, to_wait(answer.retry_after));
     let text = DenialText::new(&answer.limit_name, answer.reason, retry_after.to_ms());
     let violated = answer.details.iter().filter(|detail| !detail.shadow && !detail.allowed);
@@ -56,13 +60,11 @@ pub(crate) fn denial<B: From<String>>(answer: &Answer, fields: RateLimitFields) 
         "retry_after_ms": retry_after.to_ms(),
         "reason": answer.reason.map_or("unknown", Reason::as_str),
     });
-    let mut response = problem(status, &body, retry_after.to_secs());
-    add_headers(response.headers_mut(), answer, fields);
-    response
+    problem(status, &body)
 }
 
 /// The response to a request without a decision.
-pub(crate) fn failure<B: From<String>>(why: &NoDecision) -> Response<B> {
+pub(crate) fn failure(why: &NoDecision) -> Response<String> {
     let (status, detail, retry_after_s) = match why {
         NoDecision::TooLarge => {
             (StatusCode::BAD_REQUEST, "the key or the path is too long; send a shorter one", None)
@@ -81,21 +83,22 @@ pub(crate) fn failure<B: From<String>>(why: &NoDecision) -> Response<B> {
         "status": status.as_u16(),
         "detail": detail,
     });
-    problem(status, &body, retry_after_s)
+    refusal(problem(status, &body), retry_after_s)
 }
 
-fn problem<B: From<String>>(
-    status: StatusCode,
-    body: &Value,
-    retry_after_s: Option<u64>,
-) -> Response<B> {
-    let mut response = Response::new(B::from(body.to_string()));
+fn problem(status: StatusCode, body: &Value) -> Response<String> {
+    let mut response = Response::new(body.to_string());
     *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+    response
+}
+
+/// Adds the headers of every refusal, unless `response` has them.
+fn refusal(mut response: Response<String>, retry_after_s: Option<u64>) -> Response<String> {
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     if let Some(seconds) = retry_after_s {
-        headers.insert(RETRY_AFTER, seconds.max(1).into());
+        headers.entry(RETRY_AFTER).or_insert(seconds.max(1).into());
     }
     response
 }

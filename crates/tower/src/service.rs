@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use http::{Request, Response};
 use tower_service::Service;
 
+use crate::attempt::Attempt;
 use crate::cors::CrossOriginCall;
 use crate::layer::RateLimitLayer;
 use crate::{clock, response};
@@ -39,37 +40,63 @@ where
     }
 
     fn call(&mut self, request: Request<RequestBody>) -> Self::Future {
-        let (mut inner, layer) = (self.inner.clone(), Arc::clone(&self.layer));
+        let Self { inner, layer } = self.clone();
         Box::pin(async move {
-            let (mut parts, body) = request.into_parts();
-            let call = CrossOriginCall::of(&parts);
-            let is_preflight = call.as_ref().is_some_and(|it| it.is_preflight);
-            let refuse = |refusal| match &call {
-                Some(call) => layer.preflights.adapt(clock::now_ns(), call, refusal),
-                None => refusal,
-            };
-            let admitted = match layer.decide(&mut parts, is_preflight).await {
-                Ok(Some((answer, fields))) if !answer.allowed => {
-                    return Ok(refuse(response::denial(&answer, fields)));
-                }
-                Ok(admitted) => admitted,
-                Err(why) => return Ok(refuse(response::failure(&why))),
-            };
-            if let Some((answer, _)) = &admitted {
-                if let Some(delay) = answer.delay.filter(|delay| !delay.is_zero()) {
-                    tokio::time::sleep(delay).await;
-                }
-                parts.extensions.insert(answer.clone());
-            }
-            poll_fn(|context| inner.poll_ready(context)).await?;
-            let mut response = inner.call(Request::from_parts(parts, body)).await?;
-            if let Some((answer, fields)) = admitted {
-                response::add_headers(response.headers_mut(), &answer, fields);
-                if let Some(call) = call.filter(|it| it.is_preflight) {
-                    layer.preflights.remember(clock::now_ns(), call, &response);
-                }
-            }
+            let (Served::Application(response) | Served::Refusal(response)) =
+                serve(&layer, inner, request, None).await?;
             Ok(response)
         })
     }
+}
+
+/// A response, and where it comes from.
+pub(crate) enum Served<B> {
+    Application(Response<B>),
+    Refusal(Response<B>),
+}
+
+/// Decides `request`, and calls `inner` if it passes.
+pub(crate) async fn serve<S, RequestBody, ResponseBody>(
+    layer: &RateLimitLayer,
+    mut inner: S,
+    request: Request<RequestBody>,
+    attempt: Option<&mut Attempt>,
+) -> Result<Served<ResponseBody>, S::Error>
+where
+    S: Service<Request<RequestBody>, Response = Response<ResponseBody>>,
+    ResponseBody: From<String>,
+{
+    let (mut parts, body) = request.into_parts();
+    let call = CrossOriginCall::of(&parts);
+    let is_preflight = call.as_ref().is_some_and(|it| it.is_preflight);
+    let refuse = |mut refusal: Response<String>| {
+        if let Some(call) = &call {
+            refusal = layer.preflights.adapt(clock::now_ns(), call, refusal);
+        }
+        Served::Refusal(refusal.map(ResponseBody::from))
+    };
+    let admitted = match layer.decide(&mut parts, is_preflight, attempt).await {
+        Ok(Some((answer, fields, _))) if !answer.allowed => {
+            return Ok(refuse(layer.deny(&parts, &answer, fields)));
+        }
+        Ok(admitted) => admitted,
+        Err(why) => return Ok(refuse(response::failure(&why))),
+    };
+    if let Some((answer, ..)) = &admitted {
+        if let Some(delay) = answer.delay.filter(|delay| !delay.is_zero()) {
+            tokio::time::sleep(delay).await;
+        }
+        parts.extensions.insert(answer.clone());
+    }
+    poll_fn(|context| inner.poll_ready(context)).await?;
+    let mut response = inner.call(Request::from_parts(parts, body)).await?;
+    if let Some((answer, fields, passage)) = admitted {
+        if layer.has_headers && !passage.is_superseded() {
+            response::add_headers(response.headers_mut(), &answer, fields);
+        }
+        if let Some(call) = call.filter(|it| it.is_preflight) {
+            layer.preflights.remember(clock::now_ns(), call, &response);
+        }
+    }
+    Ok(Served::Application(response))
 }

@@ -1,15 +1,17 @@
-//! Says at a limited rate that the node does not answer, or that credentials were refused.
+//! Says at a limited rate that the node does not answer, that credentials were refused, or that
+//! failures are not counted as intended.
 
 use std::fmt;
 use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use client::{Refusal, Silence};
+use client::{Refusal, SettleError, Silence};
 use tracing::subscriber::NoSubscriber;
 
 const LOG_TARGET: &str = "rlnode_tower";
 
 const WARN_EVERY_NS: u64 = 10_000_000_000;
+const BY_POLICY: &str = "requests that the policy has decided";
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeWarnings {
@@ -20,12 +22,13 @@ pub(crate) struct NodeWarnings {
 
 impl NodeWarnings {
     pub(crate) fn handle_silence(&self, now_ns: u64, cause: Silence) {
-        self.silence.warn(now_ns, format_args!("the node does not answer ({cause})"));
+        self.silence.warn(now_ns, format_args!("the node does not answer ({cause}); {BY_POLICY}"));
     }
 
     pub(crate) fn handle_refusal(&self, now_ns: u64, refusal: Refusal) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
-        self.refusal.warn(now_ns, format_args!("a credential was refused ({refusal})"));
+        self.refusal
+            .warn(now_ns, format_args!("a credential was refused ({refusal}); {BY_POLICY}"));
     }
 
     pub(crate) fn refusals(&self) -> u64 {
@@ -34,17 +37,36 @@ impl NodeWarnings {
 }
 
 #[derive(Debug, Default)]
+pub(crate) struct CommitWarnings {
+    error: ThrottledWarning,
+    unknown_unit: ThrottledWarning,
+}
+
+impl CommitWarnings {
+    pub(crate) fn handle_error(&self, now_ns: u64, error: SettleError) {
+        self.error.warn(now_ns, format_args!("a commit failed ({error}); requests"));
+    }
+
+    pub(crate) fn handle_unknown_unit(&self, now_ns: u64, unit: &[u8]) {
+        let unit = String::from_utf8_lossy(unit);
+        let advice = "set `unit` in the limit for failures";
+        self.unknown_unit
+            .warn(now_ns, format_args!("no limit counts the unit `{unit}`; {advice}; requests"));
+    }
+}
+
+#[derive(Debug, Default)]
 struct ThrottledWarning {
     due_ns: AtomicU64,
-    unanswered: AtomicU64,
+    requests: AtomicU64,
 }
 
 impl ThrottledWarning {
-    /// Counts a request that the policy has decided. An application without a subscriber gets the
+    /// Counts a request that has had `problem`. An application without a subscriber gets the
     /// warning on its standard error, because failing open must never be silent.
     fn warn(&self, now_ns: u64, problem: fmt::Arguments<'_>) {
         let Some(count) = self.take_due(now_ns) else { return };
-        let message = format!("{problem}; requests that the policy has decided: {count}");
+        let message = format!("{problem}: {count}");
         if tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>()) {
             let _ = writeln!(std::io::stderr(), "rlnode: {message}");
         } else {
@@ -54,10 +76,10 @@ impl ThrottledWarning {
 
     /// Returns the requests since the last warning, if the next one is due.
     fn take_due(&self, now_ns: u64) -> Option<u64> {
-        self.unanswered.fetch_add(1, Ordering::Relaxed);
+        self.requests.fetch_add(1, Ordering::Relaxed);
         let next = |due_ns| (now_ns >= due_ns).then(|| now_ns.saturating_add(WARN_EVERY_NS));
         self.due_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).ok()?;
-        Some(self.unanswered.swap(0, Ordering::Relaxed))
+        Some(self.requests.swap(0, Ordering::Relaxed))
     }
 }
 

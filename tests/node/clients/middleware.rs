@@ -104,14 +104,26 @@ fn limits() -> String {
     format!("{routes}[[limit]]\n{by_address}\n[[limit]]\nname = 'all'\nrate = '1000/1000d'\n")
 }
 
-struct Shop {
+pub(super) struct Shop {
     _process: WebExample,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
 }
 
 impl Shop {
+    /// Starts a shop that asks the node at `node`, and serves the folder `files`.
+    pub(super) fn start(mut command: Command, node: &str, files: &Path) -> Self {
+        let mut chosen = None;
+        let process = WebExample::start(|address| {
+            chosen = Some(address);
+            command.env("RLNODE_ADDR", node).env("FILES", files);
+            command.env("PORT", address.port().to_string());
+            command
+        });
+        Self { _process: process, address: chosen.expect("it has started") }
+    }
+
     /// Sends `request`, a method and a target, on a connection of its own.
-    fn send(&self, request: &str, headers: &[(&str, &str)]) -> Response {
+    pub(super) fn send(&self, request: &str, headers: &[(&str, &str)]) -> Response {
         let (method, target) = request.split_once(' ').expect("a method and a target");
         let mut connection = HttpConnection::tcp(self.address).expect("the shop listens");
         connection.request(method, target, headers, b"")
@@ -145,8 +157,8 @@ fn counted(node: &Node, key: &str) -> u64 {
     1_000 - peeked.remaining.expect("a limit applies")
 }
 
-/// Runs the table against the shop that `prepare` builds for a node, an address and a folder.
-fn verify(prepare: impl Fn(&str, SocketAddr, &Path) -> Command) {
+/// Runs the table against the shop that `prepare` builds.
+fn verify(prepare: impl Fn() -> Command) {
     let node = Node::start(&Config::new(&limits()));
     let folder = tempfile::tempdir().expect("a folder");
     let (files, log) = (folder.path().join("public"), folder.path().join("log"));
@@ -154,16 +166,9 @@ fn verify(prepare: impl Fn(&str, SocketAddr, &Path) -> Command) {
     fs::create_dir(files.join("x")).expect("a folder");
     fs::write(files.join("Files/a:b/map"), "ran").expect("a file");
     let start = |node: &str, variables: &[(&str, PathBuf)]| {
-        let mut chosen = None;
-        let process = WebExample::start(|address| {
-            chosen = Some(address);
-            let mut command = prepare(node, address, &files);
-            command.env("RLNODE_ADDR", node).env("PORT", address.port().to_string());
-            command.env("FILES", &files).stderr(File::create(&log).expect("a file"));
-            command.envs(variables.iter().cloned());
-            command
-        });
-        Shop { _process: process, address: chosen.expect("it has started") }
+        let mut command = prepare();
+        command.envs(variables.iter().cloned()).stderr(File::create(&log).expect("a file"));
+        Shop::start(command, node, &files)
     };
     let shop = start(&node.udp().to_string(), &[]);
 
@@ -315,7 +320,7 @@ fn a_caller_that_hangs_up_is_counted(shop: &Shop) {
 /// With `is_oldest`, the shop runs on the oldest supported release of its framework.
 fn verify_python(framework: &str, server: &str, is_oldest: bool) {
     let Some(python) = downloaded("python/bin/python", "Python's frameworks") else { return };
-    verify(|_, _, _| {
+    verify(|| {
         let mut command = with_package(Command::new(&python), is_oldest);
         command.arg(source("python/tests/shop.py")).args([framework, server]);
         command
@@ -349,7 +354,7 @@ fn wsgi_passes_the_table() {
 fn express_and_fastify_pass_the_table() {
     let packages = ["express4-oldest", "express4", "express", "fastify-oldest", "fastify"];
     for package in packages.into_iter().filter(|_| is_node_client_built()) {
-        verify(|_, _, _| {
+        verify(|| {
             let mut command = Command::new("node");
             command.arg(source("node/test/shop.mjs")).arg(package);
             command
@@ -361,15 +366,11 @@ fn express_and_fastify_pass_the_table() {
 #[ignore = "needs real clients: scripts/clients"]
 fn go_passes_the_table() {
     let Some(program) = downloaded("go-programs/shop", "the Go client") else { return };
-    verify(|_, _, _| Command::new(&program));
+    verify(|| Command::new(&program));
 }
 
 #[test]
 fn tower_passes_the_table() {
     let Some(shop) = example("shop") else { return };
-    verify(|node, address, files| {
-        let mut command = Command::new(shop.get_program());
-        command.args([node, &address.to_string()]).arg(files);
-        command
-    });
+    verify(|| Command::new(shop.get_program()));
 }

@@ -11,6 +11,7 @@ mod haproxy;
 mod languages;
 mod middleware;
 mod nginx_lua;
+mod outcomes;
 mod page;
 mod prometheus;
 mod proxy;

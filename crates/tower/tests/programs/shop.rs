@@ -1,18 +1,23 @@
-//! The application of tests/node/clients/middleware.rs, which describes its routes. It takes the
-//! address of a node, its own address and the folder of its files.
+//! The application of tests/node/clients/middleware.rs, which describes its routes. It listens on
+//! `$PORT`, asks the node at `$RLNODE_ADDR`, and serves the folder `$FILES`. `$SHOP_MODE` selects the
+//! variants of tests/node/clients/outcomes.rs.
 
+use std::collections::HashMap;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Path, Request};
-use axum::http::StatusCode;
+use axum::body::Body;
+use axum::extract::{Path, Query, Request};
+use axum::http::{Response, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::routing::{any, get, post};
-use rlnode_tower::RateLimitLayer;
-use rlnode_tower::client::{Client, Options};
+use futures_util::{StreamExt, stream};
+use rlnode_tower::client::{Addresses, Client, Options};
+use rlnode_tower::{Outcome, RateLimitLayer};
 
 const ALLOW_ORIGIN: &str = "access-control-allow-origin";
 const SHOP: (&str, &str) = (ALLOW_ORIGIN, "https://shop.example");
@@ -53,15 +58,53 @@ fn shop(limit: RateLimitLayer, files: PathBuf) -> Router {
         .route("/runs", get(|| async { RUNS.load(Ordering::SeqCst).to_string() }))
 }
 
+fn login_shop(limit: RateLimitLayer) -> Router {
+    type Parameters = Query<HashMap<String, String>>;
+    let work = |query: &Parameters| {
+        tokio::time::sleep(Duration::from_millis(query["ms"].parse().expect("a number")))
+    };
+    let login = move |query: Parameters| async move {
+        work(&query).await;
+        match query["password"].as_str() {
+            "right" => (StatusCode::OK, "welcome"),
+            "crash" => panic!("the login has crashed"),
+            _ => (StatusCode::UNAUTHORIZED, "wrong password"),
+        }
+    };
+    let chunks = move |query: Parameters| async move {
+        let last = stream::once(work(&query)).map(|()| "last");
+        Body::from_stream(stream::iter(["first"]).chain(last).map(Ok::<_, Infallible>))
+    };
+    Router::new()
+        .route("/login", post(login))
+        .route("/stream", get(chunks))
+        .layer(limit.outcome(Outcome::failures([401, 403])))
+}
+
+fn slow_down() -> Response<String> {
+    Response::builder().status(418).body("slow down".to_owned()).expect("a valid status")
+}
+
+#[expect(clippy::disallowed_methods, reason = "the shop's only read of the environment")]
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let [_, node, address, files] = &std::env::args().collect::<Vec<_>>()[..] else {
-        return Err("usage: shop NODE ADDRESS FOLDER".into());
-    };
-    let options = Options { timeout: Duration::from_secs(10), ..Options::default() };
-    let limit = RateLimitLayer::from_client(Client::with_failover(node.parse()?, options)?)
+    let mode = variable("SHOP_MODE");
+    let timeout = Duration::from_secs(if mode == "login" { 5 } else { 10 });
+    let options = Options { timeout, ..Options::default() };
+    let client = Client::with_failover(Addresses::from_environment()?, options)?;
+    let limit = RateLimitLayer::from_client(client)
         .key_header("x-api-key")
         .trust_proxies("x-forwarded-for", ["127.0.0.1".parse()?]);
-    let app = shop(limit, files.into()).into_make_service_with_connect_info::<SocketAddr>();
-    Ok(axum::serve(tokio::net::TcpListener::bind(address).await?, app).await?)
+    let files = variable("FILES").into();
+    let app = match mode.as_str() {
+        "login" => login_shop(limit),
+        "own" => shop(limit.headers(false).on_denied(|_, _| slow_down()), files),
+        _ => shop(limit, files),
+    };
+    let listener = tokio::net::TcpListener::bind(format!("127.0.0.1:{}", variable("PORT"))).await?;
+    Ok(axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>()).await?)
 }

@@ -1,0 +1,118 @@
+//! Renews one reservation while its request runs, and commits it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use limiter::{Costs, ReservationId, Settlement};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use crate::backend::{Grant, LimitBackend};
+use crate::clock;
+use crate::outcome::Outcome;
+use crate::warning::CommitWarnings;
+
+/// Bounds the repeats of a renewal that gets no answer.
+const RENEWAL_PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// What all reservations of a layer share.
+#[derive(Debug)]
+pub(crate) struct ReservationTerms {
+    pub(crate) backend: Arc<LimitBackend>,
+    pub(crate) outcome: Outcome,
+    pub(crate) warnings: CommitWarnings,
+}
+
+impl ReservationTerms {
+    fn costs(&self, failures: u64) -> Costs<'_> {
+        self.outcome.failure_unit().map(|unit| (unit.as_bytes(), failures)).into_iter().collect()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct OpenReservation {
+    terms: Arc<ReservationTerms>,
+    grant: Grant,
+    expiry_ns: Arc<AtomicU64>,
+    /// Dropping the set ends its task. A server does not poll a body while its caller reads slowly,
+    /// so the body cannot do the renewals.
+    _renewals: JoinSet<()>,
+}
+
+impl OpenReservation {
+    pub(crate) fn new(terms: Arc<ReservationTerms>, grant: Grant) -> Self {
+        let expiry_ns = Arc::new(AtomicU64::new(clock::now_ns().saturating_add(grant.ttl_ns)));
+        let mut renewals = JoinSet::new();
+        let backend = Arc::clone(&terms.backend);
+        renewals.spawn(keep_open(backend, grant.id, grant.ttl_ns, Arc::clone(&expiry_ns)));
+        Self { terms, grant, expiry_ns, _renewals: renewals }
+    }
+
+    /// Commits without waiting for a node's answer, and warns if that shows a problem.
+    pub(crate) fn commit(self, has_failed: bool) {
+        let (LimitBackend::Node(client, _), Ok(runtime)) =
+            (&*self.terms.backend, Handle::try_current())
+        else {
+            return self.commit_from_drop(has_failed);
+        };
+        let client = client.clone();
+        let failures = self.failures(has_failed);
+        let Self { terms, grant: Grant { id, guard, .. }, .. } = self;
+        if let Some(guard) = guard {
+            guard.detach();
+        }
+        let mut commit = Box::pin(async move {
+            match client.commit_with_unknown(id, &terms.costs(failures)).await {
+                Ok((_, unknown)) => {
+                    for unit in unknown {
+                        terms.warnings.handle_unknown_unit(clock::now_ns(), unit);
+                    }
+                }
+                Err(error) => terms.warnings.handle_error(clock::now_ns(), error),
+            }
+        });
+        // The first poll queues the frame before the response ends, so that the caller's next request
+        // cannot overtake it. The task needs no owner, because the client bounds its attempts.
+        if commit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            runtime.spawn(commit);
+        }
+    }
+
+    /// Commits on any thread, even while the runtime shuts down.
+    pub(crate) fn commit_from_drop(self, has_failed: bool) {
+        let costs = self.terms.costs(self.failures(has_failed));
+        if let Some(mut guard) = self.grant.guard {
+            return guard.commit_on_drop(&costs).expect("the reserve has had the same unit");
+        }
+        let ReservationTerms { backend, outcome, warnings } = &*self.terms;
+        backend.settle_in_process(self.grant.id, &Settlement::Commit(costs));
+        if let Some((unit, limiter)) = outcome.failure_unit().zip(backend.limiter())
+            && !limiter.plan().limits().iter().any(|limit| limit.unit == unit)
+        {
+            warnings.handle_unknown_unit(clock::now_ns(), unit.as_bytes());
+        }
+    }
+
+    fn failures(&self, has_failed: bool) -> u64 {
+        u64::from(has_failed || clock::now_ns() >= self.expiry_ns.load(Ordering::Relaxed))
+    }
+}
+
+/// Renews the reservation `id` whenever half of its remaining time has passed, until it expires.
+async fn keep_open(
+    backend: Arc<LimitBackend>,
+    id: ReservationId,
+    ttl_ns: u64,
+    expiry_ns: Arc<AtomicU64>,
+) {
+    while let Some(left_ns) = expiry_ns.load(Ordering::Relaxed).checked_sub(clock::now_ns()) {
+        tokio::time::sleep(Duration::from_nanos(left_ns / 2).max(RENEWAL_PAUSE_MIN)).await;
+        if let Some(settled) = backend.renew(id).await.filter(|it| it.outcome.is_accepted()) {
+            // A node that only passes the renewal on may not know the time.
+            let granted_ns = Some(settled.ttl.to_ns()).filter(|ns| *ns > 0).unwrap_or(ttl_ns);
+            expiry_ns.store(clock::now_ns().saturating_add(granted_ns), Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Tests counting by outcome and the application's own refusal, in process. `tests/node` covers nodes,
+//! and `tests/compatibility` a member.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
+use axum::extract::Path;
+use axum::http::{Request, Response, StatusCode};
+use axum::routing::get;
+use http_body::Frame;
+use rlnode_tower::limiter::{Limit, Plan, Quota, Unmatched};
+use rlnode_tower::{Outcome, Rate, RateLimitLayer};
+use tower::ServiceExt;
+
+/// A body without a known length, which never ends.
+struct Chunks(VecDeque<io::Result<&'static str>>);
+
+impl HttpBody for Chunks {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let Some(chunk) = self.0.pop_front() else { return Poll::Pending };
+        Poll::Ready(Some(chunk.map(|text| Frame::data(text.into()))))
+    }
+}
+
+fn routes() -> Router {
+    let stream = |chunk| Body::new(Chunks([chunk].into()));
+    let status = async |Path(code)| (StatusCode::from_u16(code).expect("a status"), "text");
+    Router::new()
+        .route("/{status}", get(status))
+        .route("/{status}/a:b", get(status))
+        .route("/stream", get(async move || stream(Ok("four"))))
+        .route("/sized", get(async move || ([("content-length", "4")], stream(Ok("four")))))
+        .route("/broken", get(async move || stream(Err(io::ErrorKind::Other.into()))))
+        .route("/panic", get(async || -> () { panic!("the handler fails") }))
+        .route("/slow", get(std::future::pending::<()>))
+}
+
+fn layer_of(limits: Vec<Limit>) -> RateLimitLayer {
+    let plan = Plan::compile(limits, Unmatched::Allow).expect("limits");
+    RateLimitLayer::from_plan(plan).key_header("x-api-key")
+}
+
+/// Allows 100 requests, 10 failures and one request at a time.
+fn layer() -> RateLimitLayer {
+    layer_of(vec![
+        Limit::new("all", Rate::per_day(100).into()),
+        Limit { unit: "failures".to_owned(), ..Limit::new("login", Rate::per_day(10).into()) },
+        Limit::new("slots", Quota::Concurrency { limit: 1, lease_ns: 60_000_000_000 }),
+    ])
+}
+
+fn login(layer: &RateLimitLayer) -> Router {
+    routes().layer(layer.clone().outcome(Outcome::failures([401])))
+}
+
+async fn send(app: &Router, request: &str) -> Response<Body> {
+    let (method, path) = request.split_once(' ').expect("a method and a path");
+    let request = Request::builder().method(method).uri(path).body(Body::empty());
+    let Ok(response) = app.clone().oneshot(request.expect("a valid request")).await;
+    response
+}
+
+async fn text(response: Response<Body>) -> Bytes {
+    to_bytes(response.into_body(), usize::MAX).await.expect("a body")
+}
+
+/// Returns the requests and the failures that [`layer`] has counted. Its slot must be free.
+async fn counted(layer: &RateLimitLayer) -> [u64; 2] {
+    let peek = layer.clone().adjust(|_, check| check.cost = 0);
+    let response = send(&routes().layer(peek), "GET /200").await;
+    let header = response.headers()["ratelimit"].to_str().expect("ASCII");
+    let left = |name: &str| -> u64 {
+        let (_, rest) = header.split_once(&format!("\"{name}\";r=")).expect("the limit");
+        rest.split([';', ',']).next().and_then(|it| it.parse().ok()).expect("a number")
+    };
+    assert_eq!(left("slots"), 1);
+    [100 - left("all"), 10 - left("login")]
+}
+
+#[tokio::test]
+async fn only_failures_use_up_their_limit() {
+    let layer = layer();
+    for request in ["GET /200", "GET /401", "GET /404", "GET /200/a%3Ab", "GET /401/a:b"] {
+        text(send(&login(&layer), request).await).await;
+    }
+    assert_eq!(counted(&layer).await, [5, 2]);
+}
+
+#[tokio::test]
+async fn a_dropped_body_is_a_failure_only_if_the_caller_lacks_some_of_it() {
+    for (request, frames, failures) in [
+        ("GET /200", 0, 1),
+        ("GET /200", 1, 0),
+        ("GET /500", 1, 1),
+        ("GET /stream", 1, 1),
+        ("GET /broken", 1, 1),
+        ("GET /sized", 1, 0),
+        ("HEAD /stream", 0, 0),
+        ("HEAD /401", 0, 1),
+        ("GET /101", 0, 0),
+        ("GET /204", 0, 0),
+        ("GET /303", 0, 0),
+        ("GET /304", 0, 0),
+    ] {
+        let layer = layer();
+        let mut body = send(&login(&layer), request).await.into_body();
+        for _ in 0..frames {
+            std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
+        }
+        drop(body);
+        assert_eq!(counted(&layer).await, [1, failures], "{request} after {frames} frames");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_or_panicking_handler_is_a_failure() {
+    let layer = layer();
+    let app = login(&layer);
+    assert!(tokio::time::timeout(Duration::from_secs(1), send(&app, "GET /slow")).await.is_err());
+    assert!(tokio::spawn(async move { send(&app, "GET /panic").await }).await.is_err());
+    assert_eq!(counted(&layer).await, [2, 2]);
+}
+
+#[tokio::test]
+async fn a_body_that_nobody_polls_keeps_its_slot_beyond_the_time_to_live() {
+    let layer = layer();
+    let ttl = Duration::from_secs(2);
+    let app = routes().layer(layer.clone().outcome(Outcome::slots().ttl(ttl)));
+    let open = send(&app, "GET /stream").await;
+    tokio::time::sleep(ttl + ttl / 10).await;
+    assert_eq!(send(&app, "GET /200").await.status(), 429);
+    drop(open);
+    assert_eq!(counted(&layer).await, [1, 0]);
+}
+
+#[tokio::test]
+async fn an_expired_reservation_is_a_failure() {
+    let layer = layer();
+    let outcome = Outcome::failures([401]).ttl(Duration::from_millis(1));
+    let response = send(&routes().layer(layer.clone().outcome(outcome)), "GET /200").await;
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    text(response).await;
+    assert_eq!(counted(&layer).await, [1, 1]);
+}
+
+#[tokio::test]
+async fn nested_layers_count_a_request_once_and_miss_no_failure() {
+    let nestings: [fn(RateLimitLayer) -> Router; 3] = [
+        |it| login(&it).layer(it),
+        |it| routes().layer(it.clone()).layer(it.outcome(Outcome::failures([401]))),
+        |it| login(&it).layer(it.outcome(Outcome::failures([403]))),
+    ];
+    for (at, nest) in nestings.into_iter().enumerate() {
+        let layer = layer();
+        for request in ["GET /200", "GET /401"] {
+            let response = send(&nest(layer.clone()), request).await;
+            assert_eq!(response.headers().get_all("ratelimit").iter().count(), 1, "{at}");
+            text(response).await;
+        }
+        assert_eq!(counted(&layer).await, [2, 1], "{at}");
+    }
+}
+
+#[tokio::test]
+async fn the_last_unit_passes_both_nested_layers() {
+    let layer = layer_of(vec![Limit::new("all", Rate::per_day(1).into())]);
+    let app = routes().layer(layer.clone().outcome(Outcome::slots())).layer(layer);
+    assert_eq!(send(&app, "GET /200").await.status(), 200);
+    assert_eq!(send(&app, "GET /200").await.status(), 429);
+}
+
+async fn denial(configure: fn(RateLimitLayer) -> RateLimitLayer) -> Response<Body> {
+    let layer = configure(layer_of(vec![Limit::new("all", Rate::per_day(1).into())]));
+    let app = routes().layer(layer);
+    assert_eq!(send(&app, "GET /200").await.status(), 200);
+    assert_eq!(send(&app, "GET /a/../b").await.status(), 400);
+    send(&app, "GET /200").await
+}
+
+#[tokio::test]
+async fn an_own_refusal_gets_the_headers_that_it_lacks() {
+    let response = denial(|layer| {
+        layer.on_denied(|request, answer| {
+            let own = Response::builder().status(418).header("retry-after", "7");
+            own.body(format!("{} {}", request.uri, answer.limit_name)).expect("a response")
+        })
+    })
+    .await;
+    assert_eq!(response.status(), 418);
+    let values = ["retry-after", "x-ratelimit-remaining"].map(|name| &response.headers()[name]);
+    assert_eq!(values, ["7", "0"]);
+    assert_eq!(text(response).await, "/200 all");
+}
+
+#[tokio::test]
+async fn an_own_refusal_that_panics_still_refuses() {
+    assert_eq!(denial(|it| it.on_denied(|_, _| panic!("no template"))).await.status(), 429);
+}

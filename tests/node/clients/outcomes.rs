@@ -1,0 +1,260 @@
+//! Every middleware protects a login as docs/guide/login.md says, with a shop at each of three nodes.
+//!
+//! The variable `SHOP_MODE` selects a variant of the [shop](super::middleware):
+//!
+//! | mode | middleware | routes |
+//! |---|---|---|
+//! | `login` | counts 401 and 403 as failures | `POST /login?password=P&ms=N` sleeps N ms. It answers 200 for `right`, throws for `crash`, and else answers 401. `GET /stream?ms=N` sleeps between the chunks `first` and `last`. |
+//! | `own` | sends no headers, and refuses with 418 and `slow down` | as usual |
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use limiter::{Op, Request};
+use testkit::fleet::Fleet;
+use testkit::http::request_bytes;
+use testkit::time::PATIENCE;
+use testkit::{HttpConnection, Listener, Node, check, wait_until};
+
+use super::downloaded;
+use super::languages::{is_node_client_built, source, with_package};
+use super::middleware::Shop;
+use crate::examples::example;
+
+/// The failures that the guide's limit `login` admits.
+const FAILURES: u64 = 5;
+/// What the limit `all` admits.
+const REQUESTS: u64 = 1_000;
+const OTHER_LIMITS: &str = "
+[[limit]]
+name = 'all'
+rate = '1000/1000d'
+
+[[limit]]
+name = 'streams'
+endpoint = 'GET /stream'
+concurrency = 1
+
+[[limit]]
+name = 'users'
+endpoint = 'GET /users/*'
+rate = '1/30d'
+";
+
+fn limits() -> String {
+    let guide = fs::read_to_string("docs/guide/login.md").expect("the guide");
+    let (_, rest) = guide.split_once("```toml\n").expect("a block of TOML");
+    let (login, _) = rest.split_once("```").expect("its end");
+    format!("{login}{OTHER_LIMITS}")
+}
+
+/// The nodes, and a shop for each. A *caller* is both an address and an API key.
+struct Site {
+    shops: Vec<Shop>,
+    nodes: Vec<Node>,
+}
+
+impl Site {
+    /// Sends a request to the first shop, and leaves the response unread.
+    fn open(&self, method: &str, target: &str, caller: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(self.shops[0].address).expect("the shop listens");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        let request = request_bytes(method, target, &headers(caller), b"");
+        stream.write_all(&request).expect("the shop reads");
+        stream
+    }
+
+    /// Waits until every reservation is settled, and every node has counted this much for `caller`.
+    #[track_caller]
+    fn await_counted(&self, caller: &str, requests: u64, failures: u64) {
+        let what = format!("{requests} requests and {failures} failures of {caller}");
+        for node in &self.nodes {
+            wait_until(&what, PATIENCE, || {
+                open_reservations(node) == 0
+                    && left(node, "POST /login", "all", caller) == REQUESTS - requests
+                    && left(node, "POST /login", "login", caller) == FAILURES - failures
+            });
+        }
+    }
+}
+
+fn headers(caller: &str) -> [(&str, &str); 3] {
+    [("X-Api-Key", caller), ("X-Forwarded-For", caller), ("Connection", "close")]
+}
+
+fn open_reservations(node: &Node) -> u64 {
+    node.status()["reservations"]["open"].as_u64().expect("a number")
+}
+
+fn left(node: &Node, endpoint: &str, limit: &str, caller: &str) -> u64 {
+    let mut peek = Request { details: true, ..check(endpoint, caller).with_op(Op::Peek) };
+    peek.attributes.push((b"ip", caller.as_bytes()));
+    let details = node.client(Listener::Stream).details(&peek);
+    details.into_iter().find(|(name, _)| name == limit).and_then(|it| it.1).expect("the limit")
+}
+
+/// Runs every case against the shop that `prepare` builds.
+fn verify(prepare: impl Fn() -> Command) {
+    let fleet = Fleet::waiting(&["a", "b", "c"], &limits());
+    let nodes = fleet.start();
+    let start = |node: &Node, mode: &str| {
+        let mut command = prepare();
+        let log = File::options().create(true).append(true).open(fleet.folder().join("shops.log"));
+        command.env("SHOP_MODE", mode).stderr(log.expect("a file"));
+        Shop::start(command, &node.stream_path().display().to_string(), fleet.folder())
+    };
+    let site = Site { shops: nodes.iter().map(|node| start(node, "login")).collect(), nodes };
+
+    successful_logins_use_up_only_other_limits(&site, "192.0.2.1");
+    five_of_fifty_overlapping_guesses_are_verified(&site, "192.0.2.2");
+    an_exception_is_a_failure(&site, "192.0.2.3");
+    a_hang_up_is_a_failure(&site, "192.0.2.4");
+    a_stream_holds_its_slot(&site, "192.0.2.5");
+    the_application_refuses_without_headers(&start(&site.nodes[0], "own"), "192.0.2.6");
+}
+
+fn successful_logins_use_up_only_other_limits(site: &Site, caller: &str) {
+    for shop in site.shops.iter().flat_map(|shop| [shop; 7]) {
+        let response = shop.send("POST /login?password=right&ms=0", &headers(caller));
+        assert_eq!(response.status, 200, "{}", response.text());
+        assert!(response.header("RateLimit").is_some_and(|it| it.contains("\"all\"")));
+    }
+    site.await_counted(caller, 21, 0);
+}
+
+fn five_of_fifty_overlapping_guesses_are_verified(site: &Site, caller: &str) {
+    let guess = request_bytes("POST", "/login?password=wrong&ms=200", &headers(caller), b"");
+    let send = |shop: &Shop| {
+        let mut connection = HttpConnection::tcp(shop.address).expect("the shop listens");
+        connection.send(&guess).expect("the shop reads");
+        thread::spawn(move || connection.receive().expect("a response").status)
+    };
+    let guesses: Vec<_> = site.shops.iter().cycle().take(50).map(send).collect();
+    let statuses: Vec<_> = guesses.into_iter().map(|it| it.join().expect("a status")).collect();
+    let count = |status| statuses.iter().filter(|it| **it == status).count();
+    assert_eq!([401, 429].map(count), [5, 45], "{statuses:?}");
+    site.await_counted(caller, FAILURES, FAILURES);
+    for shop in &site.shops {
+        assert_eq!(shop.send("POST /login?password=right&ms=0", &headers(caller)).status, 429);
+    }
+}
+
+fn an_exception_is_a_failure(site: &Site, caller: &str) {
+    // Some servers answer 500, and others close the connection. The caller stays in either case.
+    let _stream = site.open("POST", "/login?password=crash&ms=0", caller);
+    site.await_counted(caller, 1, 1);
+}
+
+/// The caller resets the connection, because some WSGI servers notice only a write that fails.
+fn a_hang_up_is_a_failure(site: &Site, caller: &str) {
+    let stream = site.open("POST", "/login?password=right&ms=1500", caller);
+    wait_until("the reservation", PATIENCE, || open_reservations(&site.nodes[0]) == 1);
+    // The node answers a shop in order, so the handler runs once a later request has been decided.
+    site.shops[0].send("POST /login?password=right&ms=0", &headers(caller));
+    socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("a socket");
+    drop(stream);
+    site.await_counted(caller, 2, 1);
+}
+
+fn a_stream_holds_its_slot(site: &Site, caller: &str) {
+    let status = |shop: &Shop| shop.send("GET /stream?ms=0", &headers(caller)).status;
+    let stream = BufReader::new(site.open("GET", "/stream?ms=1500", caller));
+    let mut lines = stream.lines().map(|line| line.expect("the response"));
+    assert!(lines.any(|line| line == "first"));
+    assert_eq!(site.shops.iter().map(status).collect::<Vec<_>>(), [429; 3]);
+    assert!(lines.any(|line| line == "0"), "an empty chunk ends the body");
+    wait_until("the slot", PATIENCE, || status(&site.shops[1]) == 200);
+}
+
+fn the_application_refuses_without_headers(shop: &Shop, caller: &str) {
+    let [allowed, refused] = [(); 2].map(|()| shop.send("GET /users/7", &headers(caller)));
+    assert_eq!((allowed.status, refused.status, &*refused.text()), (200, 418, "slow down"));
+    assert!(refused.number("Retry-After") > 0);
+    for (name, _) in allowed.headers.iter().chain(&refused.headers) {
+        assert!(!name.to_lowercase().contains("ratelimit"), "{name}");
+    }
+}
+
+fn verify_python(framework: &str, server: &str) {
+    let Some(python) = downloaded("python/bin/python", "Python's frameworks") else { return };
+    verify(|| {
+        let mut command = with_package(Command::new(&python), false);
+        command.arg(source("python/tests/shop.py")).args([framework, server]);
+        command
+    });
+}
+
+fn verify_node(package: &str) {
+    if is_node_client_built() {
+        verify(|| {
+            let mut command = Command::new("node");
+            command.arg(source("node/test/shop.mjs")).arg(package);
+            command
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn fastapi_protects_a_login() {
+    verify_python("fastapi", "uvicorn");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn fastapi_on_trio_protects_a_login() {
+    verify_python("fastapi", "trio");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn django_on_asgi_protects_a_login() {
+    verify_python("django", "uvicorn");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn django_on_wsgi_protects_a_login() {
+    verify_python("django", "gunicorn");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn flask_protects_a_login() {
+    verify_python("flask", "gunicorn");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn express_4_protects_a_login() {
+    verify_node("express4");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn express_5_protects_a_login() {
+    verify_node("express");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn fastify_protects_a_login() {
+    verify_node("fastify");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn go_protects_a_login() {
+    let Some(program) = downloaded("go-programs/shop", "the Go client") else { return };
+    verify(|| Command::new(&program));
+}
+
+#[test]
+fn tower_protects_a_login() {
+    let Some(shop) = example("shop") else { return };
+    verify(|| Command::new(shop.get_program()));
+}
