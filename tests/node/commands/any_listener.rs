@@ -175,7 +175,8 @@ fn a_lost_response_leaves_the_outcome_unknown() {
     let address = format!("http://{}", server.local_addr().expect("its address"));
     let commands = [&["reload"][..], &["key", "refund", "alice"], &["node", "forget", "b"]];
     let server = std::thread::spawn(move || {
-        for connection in server.incoming().take(commands.len() + 1) {
+        // The refund peeks first, and a check follows the commands.
+        for connection in server.incoming().take(commands.len() + 2) {
             connection.expect("a client").read_exact(&mut [0]).expect("a request");
         }
     });

@@ -35,6 +35,9 @@ pub struct TopJson {
     pub untracked_denials: u64,
     /// The limits that had checks. The one with the most denials comes first.
     pub limits: Vec<LimitTopJson>,
+    /// The measure, unless it is the default. A peer of an earlier release ignores the one asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<RankedBy>,
 }
 
 /// The heavy hitters of one limit and its overrides.
@@ -95,7 +98,7 @@ impl TopJson {
             let (mut top, mut nodes) = (own_top(&node, &options), vec![node.name().to_owned()]);
             for (name, reply) in replies {
                 if let Ok(reply) = reply
-                    && reply.is_ranked(options.by)
+                    && reply.by.unwrap_or_default() == options.by
                 {
                     top.add(reply.to_top());
                     nodes.push(name);
@@ -115,11 +118,6 @@ impl TopJson {
         fitted(own_top(node, options), options.by)
     }
 
-    /// A peer of an earlier release replies without units. It must not pass for one that spent none.
-    fn is_ranked(&self, by: RankedBy) -> bool {
-        by == RankedBy::Checks || self.limits.iter().all(|it| it.units.is_some())
-    }
-
     pub(super) fn from_top(top: &Top, by: RankedBy) -> Self {
         let of_limit = |(name, limit): (&String, &LimitTop)| LimitTopJson {
             name: name.clone(),
@@ -137,6 +135,7 @@ impl TopJson {
             untracked_checks: top.untracked_checks,
             untracked_denials: top.untracked_denials,
             limits,
+            by: (by != RankedBy::default()).then_some(by),
             ..Self::default()
         }
     }
