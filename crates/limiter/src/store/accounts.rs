@@ -6,6 +6,7 @@
 //! 4. Shadow limits stay out of the margin, and give way to any bucket that would enter it.
 //! 5. A limit that has run out of room leaves the others what they have recently held, up to its
 //!    own size. A flood would otherwise take the memory of every window that ends.
+//! 6. If that limit evicts, it also does so for any smaller one that has used up its part.
 //!
 //! The accounts count what a limit has added since the shard reached the margin, and not its size.
 //! A large limit thus keeps its part beside a smaller one that is flooded, and a shard with room
@@ -170,6 +171,33 @@ impl ShardAccounts {
     pub(super) fn note_full(&mut self, owner: BucketOwner) {
         let sizes = self.resources.iter_mut().filter_map(|it| it.sizes.get_mut(owner));
         sizes.for_each(|size| size.was_full[0] = true);
+    }
+
+    /// The limit that must evict for `owner`, if any.
+    pub(super) fn donor(&self, owner: BucketOwner) -> Option<BucketOwner> {
+        let [_, bytes] = &self.resources;
+        let least = bytes.sizes.get(owner).map_or(0, |it| it.held) + bytes.part;
+        let donors = bytes.sizes.0.iter().filter(|(other, size)| {
+            let BucketOwner::Limit(rule_number) = *other else { return false };
+            size.held > least
+                && size.was_full.contains(&true)
+                && self.plan.rule(rule_number).is_some_and(|rule| rule.evicts)
+        });
+        donors.max_by_key(|it| it.1.held).map(|it| it.0).filter(|_| owner != BucketOwner::Shadow)
+    }
+
+    pub(super) fn added_by(&self, owner: BucketOwner) -> [i64; 2] {
+        self.resources.each_ref().map(|it| it.added.get(owner).copied().unwrap_or(0))
+    }
+
+    /// Credits `owner` with what `donor` has freed in the margin since it had `added` so much.
+    pub(super) fn pass_on(&mut self, (donor, added): (BucketOwner, [i64; 2]), owner: BucketOwner) {
+        for (resource, before) in self.resources.iter_mut().zip(added) {
+            if let Some(now) = resource.added.get_mut(donor) {
+                let freed = before - std::mem::replace(now, before);
+                *resource.added.or_default(owner) -= freed;
+            }
+        }
     }
 
     /// The free entries and bytes that some limit must leave to the others.

@@ -1,6 +1,6 @@
 //! Finds room for a bucket that grows, within the rules of the [accounts](super::accounts).
 
-use super::accounts::{ROWS_PER_FREE, ShardAccounts, largest_limit};
+use super::accounts::{ROWS_PER_FREE, ShardAccounts, amounts, largest_limit};
 use super::evict::Victims;
 use super::locked::LockedShard;
 use super::shard::{OpenBucket, Shard};
@@ -63,6 +63,10 @@ impl LockedShard<'_> {
         self.admits(owner, growth)
             || sweep::could_evict(&self.shard, self.now.ns, self.plan)
             || (self.evicts(id) && !self.accounts().backoff.contains_key(&owner))
+            || self
+                .accounts()
+                .donor(owner)
+                .is_some_and(|it| !self.accounts().backoff.contains_key(&it))
     }
 
     /// Returns whether the bucket `id` can grow, after dropping other buckets if necessary.
@@ -91,6 +95,15 @@ impl LockedShard<'_> {
         }
         if !self.admits(owner, growth) && self.evicts(id) {
             self.evict(owner, Victims::Light, |it| it.admits(owner, ample));
+        }
+        if !self.admits(owner, growth)
+            && let Some(donor) = self.accounts().donor(owner)
+        {
+            let (used, added) = (amounts(self.shard.used), self.accounts().added_by(donor));
+            self.evict(donor, Victims::Light, |it| {
+                amounts(it.shard.used + ample).iter().zip(used).all(|(now, before)| *now <= before)
+            });
+            self.accounts().pass_on((donor, added), owner);
         }
         let may_shed = self.filling == Filling::Load && self.plan.budget.is_contested;
         if may_shed && owner != BucketOwner::Shadow && !self.admits(owner, growth) {

@@ -96,6 +96,22 @@ fn a_flooded_limit_gets_nearly_all_memory_and_leaves_the_rest() {
     }
 }
 
+/// The other limit used to stop at its part of the margin, beside evictable keys.
+#[test]
+fn a_flooded_limit_that_evicts_gives_another_limit_nearly_half_of_the_memory() {
+    for (name, quota) in each(10, DAY) {
+        let (limiter, tenth) = (start(evicting(&quota)), capacity(&quota) / 10);
+        spend(&limiter, "flooded", ("spent", 1), 10);
+        flood(&limiter, 1);
+        for round in ["a", "b", "c", "d"] {
+            assert_eq!(spend(&limiter, "other", (round, tenth), 1), tenth, "{name}");
+            assert_eq!(spend(&limiter, "flooded", (round, tenth), 1), tenth, "{name}");
+        }
+        assert!(spend(&limiter, "other", ("e", 3 * tenth), 1) < 2 * tenth, "{name}");
+        assert_eq!(left(&limiter, "spent0"), 0, "{name}");
+    }
+}
+
 #[test]
 fn a_large_limit_keeps_room_beside_smaller_floods_and_through_reloads() {
     let quota = bucket(10, 10, DAY);
