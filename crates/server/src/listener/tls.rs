@@ -121,6 +121,10 @@ impl TlsListener {
                 Some(rustls::Error::InvalidMessage(InvalidContentType)) => {
                     self.report(client, "the client does not use TLS");
                 }
+                Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
+                    self.node.record_refusal();
+                    self.report(client, error);
+                }
                 _ => self.report(client, error),
             }
         }

@@ -14,11 +14,14 @@ use crate::node::{Node, NodeReadiness};
 
 /// The pause between two rounds, in which the clients arrive at their new members.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
+const ROUND_PAUSE_MAX: Duration = Duration::from_secs(32);
 /// A member asks for clients until this age, by which DNS should have published it. Clients that
 /// still avoid it cannot reach it, or prefer another entry of their list.
 const NEW_FOR_NS: u64 = 120_000_000_000;
 /// Each moved client costs a handshake, so a member sends away 50 a second at most.
 const GOAWAY_GAP: Duration = Duration::from_millis(20);
+/// With this many from each member, about as many clients try the new one.
+const FIRST_GOAWAYS: u64 = 3;
 /// The counts are outdated after this many.
 const ROUND_GOAWAYS_MAX: u64 = 100;
 /// A difference of so few connections is not worth a handshake.
@@ -41,18 +44,50 @@ impl Vacancy {
 
 /// Runs rounds until it is dropped.
 pub(crate) async fn run(node: &Node) {
+    let mut pace = Pace::START;
     loop {
-        tokio::time::sleep(ROUND_PAUSE).await;
+        tokio::time::sleep(pace.pause).await;
         if connections(node) < DIFFERENCE_MIN {
             continue;
         }
-        let replies = ask::<Vacancy>(node, &Query::Vacancy).await;
-        let counts = replies.into_iter().filter_map(|(_, reply)| Some(reply.ok()?.connections));
-        let Some(fewest) = counts.min() else { continue };
-        for _ in 0..surplus(connections(node), fewest) {
+        let replies = ask::<Vacancy>(node, &Query::Vacancy).await.into_iter();
+        let emptiest = replies.filter_map(|(name, it)| Some((it.ok()?.connections, name))).min();
+        for _ in 0..pace.next_round(connections(node), emptiest) {
             node.goaways().notify_one();
             tokio::time::sleep(GOAWAY_GAP).await;
         }
+    }
+}
+
+/// A slow start. Clients do not stay with a member that is slow, and do not find one that DNS lacks.
+/// So the rounds grow only while the new member does, and otherwise become rare.
+#[derive(Debug)]
+struct Pace {
+    pause: Duration,
+    goaways_max: u64,
+    /// The connections and the name of the last round's peer.
+    served: Option<(u64, String)>,
+}
+
+impl Pace {
+    const START: Self = Self { pause: ROUND_PAUSE, goaways_max: FIRST_GOAWAYS, served: None };
+
+    /// How many of its `own` connections the member ends for the `emptiest` of the new peers.
+    fn next_round(&mut self, own: u64, emptiest: Option<(u64, String)>) -> u64 {
+        let Some((fewest, name)) = emptiest.filter(|(fewest, _)| surplus(own, *fewest) > 0) else {
+            *self = Self::START;
+            return 0;
+        };
+        match self.served.take().filter(|it| it.1 == name) {
+            Some((before, _)) if fewest > before => {
+                self.pause = ROUND_PAUSE;
+                self.goaways_max = ROUND_GOAWAYS_MAX.min(self.goaways_max * 4);
+            }
+            Some(_) => *self = Self { pause: ROUND_PAUSE_MAX.min(self.pause * 2), ..Self::START },
+            None => *self = Self::START,
+        }
+        self.served = Some((fewest, name));
+        surplus(own, fewest).min(self.goaways_max)
     }
 }
 
@@ -60,11 +95,11 @@ fn connections(node: &Node) -> u64 {
     node.counters().connections_open(ListenerKind::Tcp)
 }
 
-/// How many of its `own` connections a member ends if a new peer has only `fewest`.
+/// The connections that a member with `own` has too many, if a new peer has only `fewest`.
 fn surplus(own: u64, fewest: u64) -> u64 {
     let difference = own.saturating_sub(fewest);
     let is_uneven = difference >= DIFFERENCE_MIN.max(own / 8);
-    if is_uneven { (difference / 2).min(ROUND_GOAWAYS_MAX) } else { 0 }
+    if is_uneven { difference / 2 } else { 0 }
 }
 
 #[cfg(test)]
@@ -72,11 +107,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_clear_surplus_moves_and_a_round_is_bounded() {
+    fn only_a_clear_surplus_moves() {
         assert_eq!(surplus(3, 0), 0);
         assert_eq!(surplus(200, 180), 0);
         assert_eq!(surplus(100, 200), 0);
         assert_eq!(surplus(200, 100), 50);
-        assert_eq!(surplus(10_000, 0), ROUND_GOAWAYS_MAX);
+    }
+
+    #[test]
+    fn rounds_grow_only_while_the_new_member_keeps_its_clients() {
+        let rounds = |counts: [u64; 6]| {
+            let mut pace = Pace::START;
+            counts.map(|it| (pace.next_round(1_000, Some((it, "b".into()))), pace.pause.as_secs()))
+        };
+        assert_eq!(rounds([0, 3, 15, 60, 160, 990]), [3, 12, 48, 100, 100, 0].map(|it| (it, 2)));
+        assert_eq!(rounds([0; 6]), [2, 4, 8, 16, 32, 32].map(|it| (3, it)));
     }
 }

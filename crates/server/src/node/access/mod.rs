@@ -237,7 +237,7 @@ impl Node {
     ) {
         static THROTTLES: [Throttle; ListenerKind::ALL.len()] = [const { Throttle::new() }; _];
         self.counters().count_fault(listener, ListenerFault::Forbidden);
-        self.refusals.record(self.clock().now_ns());
+        self.record_refusal();
         if let ClientOrigin::Network { address, names } = origin
             && let Some(held_back) = THROTTLES[listener as usize].pass(self.clock().now_ns())
         {
@@ -250,6 +250,11 @@ impl Node {
                 "a client was refused: {refusal}"
             );
         }
+    }
+
+    /// Notes that a credential or a certificate has kept a client out.
+    pub(crate) fn record_refusal(&self) {
+        self.refusals.record(self.clock().now_ns());
     }
 
     /// Whether it has refused many clients in the last minute.
