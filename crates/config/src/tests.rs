@@ -29,6 +29,7 @@ mod access;
 mod changes;
 mod decisions;
 mod exact;
+mod lockouts;
 mod messages;
 mod regions;
 mod reservations;

@@ -1,6 +1,7 @@
 //! Writes compiled limits as a configuration file again. Parsing it gives the same fingerprint.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use limiter::{
     Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan,
@@ -8,14 +9,22 @@ use limiter::{
 };
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
+use crate::table::customers::BILLING_DAY;
 
 /// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
 /// complete, and already divided by the cluster's `share`. Further tables may follow the text.
+///
+/// Billing days and `deny_in_overrides` are part of the fingerprint, and valid only with a table.
+/// A limit with one of them therefore names `customers.csv`, whatever its real file is.
 pub fn write_limits(plan: &Plan) -> String {
-    write_limits_with_plans(plan, |_| None)
+    write_limits_with_plans(plan, |rule| {
+        let needs_table = rule.denies_in_overrides() || has_billing_day(rule.quota());
+        needs_table.then(|| ("customers.csv".into(), Vec::new()))
+    })
 }
 
 /// Like [`write_limits`]. `table_of` may give a limit a file of customers, and named plans for it.
+/// A limit that gets none loses the settings that need a table.
 pub fn write_limits_with_plans<'p>(
     plan: &Plan,
     table_of: impl Fn(&Rule) -> Option<(String, Vec<&'p CustomerPlan>)>,
@@ -30,7 +39,7 @@ pub fn write_limits_with_plans<'p>(
         let Some(index) = rule.at().override_index else {
             toml.limit(limit, rule);
             if let Some((file, plans)) = table_of(rule) {
-                toml.customers(&file, &plans);
+                toml.customers(rule, &file, &plans);
             }
             continue;
         };
@@ -64,6 +73,13 @@ impl Toml {
         if rule.evicts() {
             self.value("evict", true);
         }
+        if let Some(lockout) = rule.lockout() {
+            let text = |it: &Duration| time(u64::try_from(it.as_nanos()).expect("a year fits"));
+            self.texts("lockout", lockout.steps().iter().map(text));
+            if lockout.steps().len() > 1 {
+                self.text("lockout_forget_after", &text(&lockout.forget_after()));
+            }
+        }
         match limit.when_isolated {
             WhenIsolated::Split => self.text_if(rule.is_exact(), "when_isolated", "split"),
             WhenIsolated::Allow => self.text("when_isolated", "allow"),
@@ -77,8 +93,14 @@ impl Toml {
         }
     }
 
-    fn customers(&mut self, file: &str, plans: &[&CustomerPlan]) {
+    fn customers(&mut self, rule: &Rule, file: &str, plans: &[&CustomerPlan]) {
         self.text("customers", file);
+        if plans.iter().map(|it| &it.quota).chain([rule.quota()]).any(has_billing_day) {
+            self.value("columns", format_args!("{{ {BILLING_DAY} = {} }}", string(BILLING_DAY)));
+        }
+        if rule.denies_in_overrides() {
+            self.value("deny_in_overrides", true);
+        }
         for CustomerPlan { name, quota } in plans {
             self.table("[[limit.plan]]");
             name.iter().for_each(|name| self.text("name", name));
@@ -183,6 +205,10 @@ impl Toml {
     }
 }
 
+fn has_billing_day(quota: &Quota) -> bool {
+    quota.calendar().and_then(Calendar::billing_day).is_some()
+}
+
 /// A basic string of TOML.
 fn string(text: &str) -> String {
     let escaped = text.chars().map(|c| match c {
@@ -256,6 +282,20 @@ mod tests {
           { endpoint = "/c", algorithm = "token-bucket", rate = "9/s", burst = 30 },
           { endpoint = "/d", unlimited = true },
         ]
+        [[limit]]
+        name = "billed"
+        algorithm = "fixed-window"
+        limit = "900 per calendar-year"
+        customers = "a.csv"
+        columns = { billing_day = "started" }
+        [[limit]]
+        name = "suspending"
+        rate = "9/s"
+        lockout = ["90s", "1h"]
+        lockout_forget_after = "2h"
+        customers = "b.csv"
+        deny_in_overrides = true
+        override = [{ endpoint = "/a", unlimited = true }]
     "#;
 
     fn plan_of(text: &str) -> Plan {

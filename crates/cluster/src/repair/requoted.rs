@@ -2,6 +2,7 @@
 //!
 //! A peer counts this node's deltas under its own quota, where a month's usage may be gone after a
 //! second. Once it has the same limit, this node sends it those buckets, and the larger usage wins.
+//! The same goes for the blocks of a lockout that the peer did not have yet.
 
 use limiter::BucketId;
 use limiter::replication::{ChunkScope, Members, QuotaChanges, RequotedBuckets};
@@ -46,6 +47,10 @@ impl QuotaRepair {
                 .iter_mut()
                 .for_each(|(_, owed)| owed.entry(rule_number).or_default().extend(&new));
         }
+        for (peer, owed) in self.0.iter_mut() {
+            let unknown = &limits.rule_map(peer).unknown_block_logs;
+            owed.extend(unknown.iter().map(|it| (*it, RequotedBuckets::ALL)));
+        }
         // Until the peers have this node's latest limits, nobody knows who agrees with them.
         if self.0.iter().all(|(_, it)| it.is_empty())
             || limits.plan_number() != cx.limiter.plan_number()
@@ -55,8 +60,9 @@ impl QuotaRepair {
         let skipped = cx.limiter.usage().entries.min(SHARD_ENTRIES_MAX) as usize;
         let mut work = 0;
         for (peer, owed) in self.0.iter_mut() {
-            let (differing, seen) =
+            let (mut differing, seen) =
                 (limits.rule_map(peer).differing_rules(), vectors.least(Members::only(peer)));
+            differing.extend(&limits.rule_map(peer).unknown_block_logs);
             owed.retain(|rule_number, buckets| {
                 while work < STEP_WORK && !differing.contains(rule_number) {
                     let Some((part, is_listed)) = buckets.pop_part() else { return false };

@@ -1,6 +1,7 @@
 //! Tests of small clusters, with real limiters and real frames on a virtual network.
 
 mod batches;
+mod billing;
 mod bounds;
 mod clocks;
 mod commands;
@@ -12,6 +13,7 @@ mod floods;
 mod gaps;
 mod handshake;
 mod joining;
+mod lockouts;
 mod membership;
 mod merges;
 mod network;

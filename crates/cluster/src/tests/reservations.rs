@@ -20,7 +20,7 @@ fn reserve(net: &mut Network, name: &str, key: &[u8]) -> ReservationId {
     reserved.expect("a valid request").reservation.expect("the key has units").id
 }
 
-fn release(net: &mut Network, name: &str, id: ReservationId) -> SettleOutcome {
+pub(super) fn release(net: &mut Network, name: &str, id: ReservationId) -> SettleOutcome {
     let now_ns = net.now_ns;
     let settled = net.node(name).limiter.settle_reservation(now_ns, id, &Settlement::Release);
     settled.expect("a release has no costs").outcome

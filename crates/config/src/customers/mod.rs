@@ -3,6 +3,7 @@
 //! Keys can be secrets, and in a file with shifted columns any cell may be one. So no message
 //! quotes the file. It gives the line and the column instead.
 
+mod billing;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -12,13 +13,15 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use limiter::{
-    CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder, Limit, Quota,
+    BillingDay, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder,
+    Limit, Quota,
 };
 
+use self::billing::BillingStart;
 use self::rows::{Column, Fault, Rows, key_of, value_of};
 use crate::csv::unmarked;
-use crate::syntax::error::ConfigErrors;
-use crate::table::customers::{CustomerSource, divide, quota_columns};
+use crate::syntax::error::{ConfigErrors, quoted};
+use crate::table::customers::{BILLING_DAY, CustomerSource, divide, quota_columns};
 use crate::table::key_override::OverrideParameters;
 use crate::unmatchable::RowDoubts;
 
@@ -30,6 +33,7 @@ const KEY: usize = 0;
 const PLAN: usize = 1;
 const QUOTA: usize = 2;
 const BURST: usize = 3;
+const BILLING: usize = 4;
 
 /// The most plans that a message lists.
 const PLANS_SHOWN_MAX: usize = 8;
@@ -64,6 +68,7 @@ pub(crate) fn parse_with_warnings(
         builder: CustomerTable::builder(limit).map_err(refuse)?,
         spellings: HashMap::new(),
         spelling: String::new(),
+        billed: HashMap::new(),
         lines: Vec::new(),
         doubts: RowDoubts::new(limit),
     };
@@ -72,7 +77,15 @@ pub(crate) fn parse_with_warnings(
         reader.builder.add_plan(plan.clone()).map_err(|error| refuse(error.to_string()))?;
     }
     rows.read_each(&source.file, |line, cells| reader.add(line, cells))?;
-    Ok((reader.builder.finish(), reader.doubts.warnings()))
+    let mut warnings = reader.doubts.warnings();
+    if rows.has_column(BILLING_DAY) && !source.has_billing_days() {
+        warnings.push(format!(
+            "the limit {} ignores the column `{BILLING_DAY}` of its table; write \
+             `columns = {{ {BILLING_DAY} = \"{BILLING_DAY}\" }}` in the limit, or rename the column",
+            quoted(&limit.name)
+        ));
+    }
+    Ok((reader.builder.finish(), warnings))
 }
 
 /// Parses a list of keys: the column `column` of CSV, or else one key on each line.
@@ -108,7 +121,7 @@ pub fn parse_keys(
 }
 
 /// The columns that the limit of `source` reads.
-fn columns(source: &CustomerSource) -> [Option<Column<'_>>; 4] {
+fn columns(source: &CustomerSource) -> [Option<Column<'_>>; 5] {
     let column = |role: &'static str, is_required: bool| {
         let named = source.columns.iter().find(|(it, _)| it == role).map(|(_, name)| name.as_str());
         Column { role, name: named.unwrap_or(role), is_required: is_required || named.is_some() }
@@ -119,12 +132,13 @@ fn columns(source: &CustomerSource) -> [Option<Column<'_>>; 4] {
         has_plans.then(|| column("plan", true)),
         Some(column(quota[0], !has_plans)),
         quota.get(1).map(|role| column(role, false)),
+        source.has_billing_days().then(|| column(BILLING_DAY, true)),
     ]
 }
 
 /// Refuses a table whose only quotas suit another algorithm. Its rows would silently get less, or
 /// more, than their author means.
-fn refuse_foreign_quota(rows: &Rows<'_, 4>, source: &CustomerSource) -> Result<(), String> {
+fn refuse_foreign_quota(rows: &Rows<'_, 5>, source: &CustomerSource) -> Result<(), String> {
     let own = quota_columns(&source.base)[0];
     let is_settled = rows.has_column(own) || source.columns.iter().any(|(role, _)| role == own);
     let is_unread = |name: &&str| {
@@ -147,13 +161,15 @@ struct TableReader<'s> {
     spellings: HashMap<String, CustomerPlanId>,
     /// The buffer for a key of `spellings`.
     spelling: String,
+    /// The variant of a plan for each billing day seen so far.
+    billed: HashMap<(CustomerPlanId, BillingDay), CustomerPlanId>,
     /// The line of each row in `builder`.
     lines: Vec<u32>,
     doubts: RowDoubts<'s>,
 }
 
 impl TableReader<'_> {
-    fn add(&mut self, line: u32, [key, plan, quota, burst]: [&str; 4]) -> Result<(), Fault> {
+    fn add(&mut self, line: u32, [key, plan, quota, burst, day]: [&str; 5]) -> Result<(), Fault> {
         let key = key_of(key).map_err(|why| Fault::at(KEY, why))?;
         self.doubts.add(line, key);
         let cells = [plan, quota, burst].map(value_of);
@@ -163,6 +179,7 @@ impl TableReader<'_> {
             Some(id) => *id,
             None => self.add_plan(cells)?,
         };
+        let id = self.with_billing_day(id, value_of(day))?;
         match self.builder.add_row(key.as_bytes(), id) {
             Ok(is_new) => self.lines.extend(is_new.then_some(line)),
             Err(CustomerError::Conflict { row }) => {
@@ -175,6 +192,26 @@ impl TableReader<'_> {
             Err(error) => return Err(Fault::at(KEY, error.to_string())),
         }
         Ok(())
+    }
+
+    /// The variant of the plan `id` whose periods begin on the day in `cell`.
+    fn with_billing_day(
+        &mut self,
+        id: CustomerPlanId,
+        cell: &str,
+    ) -> Result<CustomerPlanId, Fault> {
+        let CustomerPlan { name, quota } = self.builder.plan(id);
+        let calendar = quota.calendar().filter(|it| it.billing_day().is_some() && !cell.is_empty());
+        let Some(calendar) = calendar else { return Ok(id) };
+        let day = BillingStart::parse(cell).and_then(|start| start.day_in(calendar));
+        let day = day.map_err(|why| Fault::at(BILLING, why))?;
+        if let Some(known) = self.billed.get(&(id, day)) {
+            return Ok(*known);
+        }
+        let plan = CustomerPlan { name: name.clone(), quota: quota.clone().with_billing_day(day) };
+        let billed = self.builder.add_plan(plan).map_err(|error| Fault::last(error.to_string()))?;
+        self.billed.insert((id, day), billed);
+        Ok(billed)
     }
 
     fn add_plan(&mut self, [name, quota, burst]: [&str; 3]) -> Result<CustomerPlanId, Fault> {
@@ -191,6 +228,9 @@ impl TableReader<'_> {
                 (_, of_limit) => of_limit?,
             };
             plan.quota = divide(&whole, self.source.share).map_err(|why| Fault::at(QUOTA, why))?;
+            if self.source.has_billing_days() {
+                plan.quota = plan.quota.with_billing_day(BillingDay::FIRST);
+            }
             if self.source.is_exact {
                 plan.quota.check_exact().map_err(|why| Fault::at(QUOTA, why))?;
             }

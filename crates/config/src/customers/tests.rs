@@ -41,6 +41,38 @@ fn digest(table: &[u8]) -> Result<u64, String> {
 }
 
 #[test]
+fn a_denied_row_reaches_the_overrides_only_if_the_limit_says_so() {
+    let overrides =
+        "override = [{ endpoint = '/a', rate = '9/h' }, { endpoint = '/b', unlimited = true }]";
+    for (line, passes, warnings) in [
+        ("", true, 1),
+        ("deny_in_overrides = false", true, 0),
+        ("deny_in_overrides = true", false, 0),
+    ] {
+        let file = format!("{LIMIT}{overrides}\n{line}");
+        assert_eq!(config(&file).unwrap().warnings.len(), warnings);
+        let limiter = start(&file, TABLE.as_bytes()).unwrap();
+        for endpoint in [b"GET /a", b"GET /b"] {
+            assert!(limiter.decide(0, &Request::check(endpoint, b"ann")).unwrap().verdict.allowed);
+            let suspended = Request::check(endpoint, b"cy");
+            assert_eq!(limiter.decide(0, &suspended).unwrap().verdict.allowed, passes);
+            let why = limiter.why(0, &suspended).unwrap();
+            assert_eq!(why.limits[0].applied.as_ref().unwrap().verdict.unwrap().allowed, passes);
+        }
+    }
+}
+
+#[test]
+fn a_billing_day_is_read_only_on_request_and_its_fault_has_a_place() {
+    let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\n\
+                limit = '5 per calendar-month'\ncustomers = 'c.csv'\n";
+    let table = b"key,limit,billing_day\nann,,31\nbob,9 per calendar-month,03/04/2026\n";
+    assert!(start(file, table).is_ok());
+    let error = start(&format!("{file}columns.billing_day = 'billing_day'"), table).unwrap_err();
+    assert!(error.contains("line 3, column 3 (`billing_day`): this date is ambiguous"), "{error}");
+}
+
+#[test]
 fn a_row_has_its_plan_its_own_rate_or_the_limits() {
     let limiter = start(LIMIT, TABLE.as_bytes()).unwrap();
     let capacities = ["ann", "bob", "cy", "zoë", "new"].map(|key| capacity(&limiter, key));

@@ -1,5 +1,7 @@
 //! Describes a limit's table. It names no key.
 
+use std::collections::BTreeMap;
+
 use limiter::CustomerTable;
 
 use super::describe_quota;
@@ -17,15 +19,23 @@ pub(super) fn describe_customers(
 ) -> Vec<(&'static str, String)> {
     let file = quoted(&source.file.display().to_string());
     let summary = format!("{} from {file}; the other lines describe any other key", table.len());
-    let mut plans: Vec<_> = table.plans().iter().zip(table.plan_sizes()).collect();
-    plans.sort_by_key(|(_, size)| std::cmp::Reverse(*size));
-    let others: usize = plans.iter().skip(PLANS_SHOWN_MAX).map(|(_, size)| size).sum();
-    let shown = plans.into_iter().take(PLANS_SHOWN_MAX).map(|(plan, size)| {
+    // A plan has a variant for each billing day, and all of them share a line.
+    let mut lines = BTreeMap::new();
+    for (index, (plan, size)) in table.plans().iter().zip(table.plan_sizes()).enumerate() {
         let name =
             plan.name.as_deref().map_or_else(String::new, |it| format!(" in {}", quoted(it)));
-        ("", format!("{size}{name}: {}", describe_quota(&plan.quota)))
-    });
+        let line = format!("{name}: {}", describe_quota(&plan.quota));
+        lines.entry(line).or_insert((0, index)).0 += size;
+    }
+    let mut lines = Vec::from_iter(lines);
+    lines.sort_by_key(|&(_, (size, index))| (std::cmp::Reverse(size), index));
+    let others: usize = lines.iter().skip(PLANS_SHOWN_MAX).map(|(_, (size, _))| size).sum();
+    let shown = lines.into_iter().take(PLANS_SHOWN_MAX);
+    let shown = shown.map(|(line, (size, _))| ("", format!("{size}{line}")));
+    let billing = source
+        .has_billing_days()
+        .then(|| ("", "their months and years begin on their billing days".to_owned()));
     let more =
         (others > 0).then(|| ("", format!("{} with other quotas", count(others, "customer"))));
-    std::iter::once(("customers", summary)).chain(shown).chain(more).collect()
+    std::iter::once(("customers", summary)).chain(shown).chain(more).chain(billing).collect()
 }

@@ -29,6 +29,7 @@ use crate::syntax::section::nearest;
 use crate::syntax::value::{show_rate, show_time};
 use crate::syntax::window::show_calendar;
 use crate::table::cluster::ClusterConfig;
+use crate::table::lockout::describe_lockout;
 use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
 use crate::warnings;
@@ -182,6 +183,7 @@ struct ExplainedRule<'c> {
     on_expiry: OnExpiry,
     is_exact: bool,
     evicts: bool,
+    lockout: Option<String>,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionPart, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
@@ -221,6 +223,7 @@ impl<'c> ExplainedRule<'c> {
             on_expiry,
             is_exact: rule.is_exact(),
             evicts: rule.evicts(),
+            lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
             share,
             deployment,
             customers,
@@ -320,6 +323,8 @@ impl fmt::Display for ExplainedRule<'_> {
         }
         if self.limit.shadow {
             row("shadow", "counted and reported, decides nothing")?;
+        } else if let Some(lockout) = &self.lockout {
+            row("lockout", lockout)?;
         }
         let is_counted = self.quota.algorithm().is_some();
         let mode = describe_mode(&self.deployment, self.limit.accuracy);

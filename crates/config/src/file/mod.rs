@@ -35,13 +35,15 @@ use crate::table::limits::{
 };
 use crate::table::listen::{HostContext, LISTEN, Listen, NODE_LISTEN};
 use crate::table::lists::{ALLOW, BAN, read_lists};
+use crate::table::lockout::unstored_blocks_warning;
 use crate::table::memory::{MEMORY, MemoryConfig, read_memory};
 use crate::table::node::{NODE, check_node_name, read_listen_and_cluster};
 use crate::table::node_advice::host_name_warning;
 use crate::table::paths::{infer_paths, read_paths};
 use crate::table::region::RegionPart;
 use crate::table::storage::{STORAGE, read_storage};
-use crate::{unmatchable, warnings};
+use crate::unmatchable;
+use crate::warnings;
 
 pub(crate) const TOP: Schema<Config> = Schema {
     title: "at the top of the file",
@@ -278,6 +280,9 @@ fn read_document(
     let (paths, path_warnings) = choose_paths(paths, &plan, &envoy);
     let mut warnings = access.warnings(&listen);
     warnings.extend(envoy_warning);
+    warnings.extend(limits.iter().filter_map(ParsedLimit::suspension_warning));
+    warnings
+        .extend(unstored_blocks_warning(&plan).filter(|_| cluster.is_some() && storage.is_none()));
     warnings.extend(standalone_warning(&plan).filter(|_| cluster.is_none()));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
@@ -332,6 +337,14 @@ fn compile(
     let plan = evicting.try_fold(plan, |plan, (read, span)| {
         plan.with_eviction(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
     })?;
+    let mut blocking = limits.iter().filter_map(|read| Some((read, read.lockout.as_ref()?)));
+    let plan = blocking.try_fold(plan, |plan, (read, lockout)| {
+        let plan = plan.with_lockout(&read.limit.name, lockout.get_ref());
+        plan.map_err(|why| problems.add(&lockout.span(), why)).ok()
+    })?;
+    let plan = limits.iter().filter(|read| read.denies_in_overrides()).fold(plan, |plan, read| {
+        plan.with_deny_in_overrides(&read.limit.name).expect("the plan has this limit")
+    });
     let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
     Some(others.fold(plan, |plan, read| {
         plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")

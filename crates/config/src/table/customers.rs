@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use limiter::{CustomerPlan, CustomerTable, Limit, Quota};
+use limiter::{BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Quota};
 use toml::Spanned;
 
 use super::exact::check_exact_quota;
@@ -34,6 +34,9 @@ pub(crate) const PLAN: Schema<()> = Schema {
     refused: &[],
 };
 
+/// A limit reads this column only if `columns` names it, because older releases ignore it.
+pub(crate) const BILLING_DAY: &str = "billing_day";
+
 /// The file with the customers of one limit, and how to read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CustomerSource {
@@ -56,6 +59,11 @@ impl CustomerSource {
     pub fn plans(&self) -> &[CustomerPlan] {
         &self.plans
     }
+
+    /// Whether the rows say on which day their months and years begin.
+    pub fn has_billing_days(&self) -> bool {
+        self.columns.iter().any(|(role, _)| role == BILLING_DAY)
+    }
 }
 
 /// The settings of a limit about its customers, with their positions.
@@ -63,6 +71,7 @@ pub(crate) struct CustomerSettings {
     file: Spanned<PathBuf>,
     columns: Vec<(Spanned<String>, String)>,
     plans: Vec<ParsedPlan>,
+    pub(super) deny_in_overrides: Option<bool>,
 }
 
 /// A plan with the positions of its values.
@@ -98,7 +107,10 @@ impl CustomerSettings {
         let file = section.take_parsed("customers", parse, problems);
         let columns = section.take_string_table("columns", problems).unwrap_or_default();
         let plans = section.take_sections("plan", &PLAN, problems).unwrap_or_default();
-        for name in ["columns", "plan"].into_iter().filter(|_| !section.has("customers")) {
+        let deny_in_overrides =
+            section.take_bool("deny_in_overrides", problems).map(Spanned::into_inner);
+        let dependent = ["columns", "plan", "deny_in_overrides"];
+        for name in dependent.into_iter().filter(|_| !section.has("customers")) {
             if let Some(span) = section.name_span(name) {
                 let remedy = "write `customers = \"customers.csv\"` in the limit, or drop it";
                 problems.add(&span, format!("`{name}` has no effect without a table; {remedy}"));
@@ -108,7 +120,25 @@ impl CustomerSettings {
         let column = |(role, name): (Spanned<&str>, Spanned<&str>)| {
             (Spanned::new(role.span(), role.into_inner().to_owned()), name.into_inner().to_owned())
         };
-        Some(Self { file: file?, columns: columns.into_iter().map(column).collect(), plans })
+        Some(Self {
+            file: file?,
+            columns: columns.into_iter().map(column).collect(),
+            plans,
+            deny_in_overrides,
+        })
+    }
+
+    /// With billing days, `quota` has the first as its own. A key then keeps its running period
+    /// while it has no row, or no day.
+    pub(crate) fn billed(&self, quota: Quota) -> Quota {
+        match self.billing_column() {
+            Some(_) => quota.with_billing_day(BillingDay::FIRST),
+            None => quota,
+        }
+    }
+
+    fn billing_column(&self) -> Option<SourceSpan> {
+        self.columns.iter().find(|it| it.0.get_ref() == BILLING_DAY).map(|it| it.0.span())
     }
 
     /// Checks the settings against their compiled `limit`, whose quota was `base` before `share`
@@ -134,8 +164,8 @@ impl CustomerSettings {
                     "two plans have this name, whose letter case does not count; rename one";
                 problems.add_pair(&plan.span(), &other, message);
             }
-            let divided =
-                divide(quota, share).map(|quota| CustomerPlan { name: name.clone(), quota });
+            let divided = divide(quota, share)
+                .map(|it| CustomerPlan { name: name.clone(), quota: self.billed(it) });
             match divided.and_then(|plan| plan.validate(limit).map(|()| plan)) {
                 Ok(plan) if is_exact => {
                     check_exact_quota(
@@ -156,9 +186,18 @@ impl CustomerSettings {
     }
 
     fn check_columns(&self, base: &Quota, problems: &mut Problems) {
+        let mut quotas = self.plans.iter().map(|it| &it.plan.get_ref().quota).chain([base]);
+        let is_long = |it: &Calendar| matches!(it.span(), CalendarSpan::Month | CalendarSpan::Year);
+        let can_bill = quotas.any(|quota| quota.calendar().is_some_and(is_long));
+        if let Some(span) = self.billing_column().filter(|_| !can_bill) {
+            let message = "a billing day needs a monthly or yearly quota; give the limit or a plan \
+                           `algorithm = \"fixed-window\"` and `limit = \"1000 per calendar-month\"`";
+            return problems.add(&span, message);
+        }
         let mut known = vec!["key"];
         known.extend((!self.plans.is_empty()).then_some("plan"));
         known.extend(quota_columns(base));
+        known.extend(can_bill.then_some(BILLING_DAY));
         for (role, _) in self.columns.iter().filter(|it| !known.contains(&it.0.get_ref().as_str()))
         {
             let (shown, known) = (quoted(role.get_ref()), known.join("`, `"));

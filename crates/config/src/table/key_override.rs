@@ -106,7 +106,14 @@ pub fn describe_override(quota: &Quota) -> String {
         }
         Quota::FixedWindow { limit, window: Window::Period(ns) } => per(*limit, *ns),
         Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => {
-            format!("{limit} per {}", show_calendar(calendar.span()))
+            let from = match calendar.billing_day().filter(|it| *it != limiter::BillingDay::FIRST) {
+                Some(it) if calendar.span() == limiter::CalendarSpan::Year => {
+                    format!(" from day {} of month {}", it.day(), it.month())
+                }
+                Some(it) => format!(" from day {}", it.day()),
+                None => String::new(),
+            };
+            format!("{limit} per {}{from}", show_calendar(calendar.span()))
         }
         Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
             per(*limit, *period_ns)

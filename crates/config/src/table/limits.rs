@@ -6,7 +6,8 @@
 use std::path::Path;
 
 use limiter::{
-    Accuracy, Limit, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, Selector, WhenIsolated,
+    Accuracy, Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, Selector,
+    WhenIsolated,
 };
 use toml::Spanned;
 use toml::de::DeTable;
@@ -14,6 +15,7 @@ use toml::de::DeTable;
 use super::customers::{CustomerSettings, CustomerSource};
 use super::exact::{check_exact_quota, read_exact_flag};
 use super::locate::{RefusedRule, value_span};
+use super::lockout::read_lockout;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
@@ -49,9 +51,12 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
         Setting::plain("shadow", "shadow = true"),
         Setting::plain("evict", "evict = true"),
+        Setting::plain("lockout", r#"lockout = ["1m", "15m", "1h"]"#),
+        Setting::plain("lockout_forget_after", r#"lockout_forget_after = "24h""#),
         Setting::plain("share", r#"share = "all""#),
         Setting::plain("customers", r#"customers = "customers.csv""#),
         Setting::plain("columns", r#"columns = { key = "api_key" }"#),
+        Setting::plain("deny_in_overrides", "deny_in_overrides = true"),
         Setting::plain("plan", "[[limit.plan]]"),
         Setting::plain("override", "[[limit.override]]"),
     ],
@@ -128,6 +133,7 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) exact: Option<SourceSpan>,
     /// The position of `evict = true`.
     pub(crate) evict: Option<SourceSpan>,
+    pub(crate) lockout: Option<Spanned<Lockout>>,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
     /// The tables of the limit and then of its overrides.
@@ -153,6 +159,22 @@ impl ParsedLimit<'_> {
             (share, self.exact.is_some()),
             problems,
         ))
+    }
+
+    pub(crate) fn denies_in_overrides(&self) -> bool {
+        self.customers.as_ref().is_some_and(|it| it.deny_in_overrides == Some(true))
+    }
+
+    /// Warns if an override admits a customer whom the table denies, unless the file says so.
+    pub(crate) fn suspension_warning(&self) -> Option<String> {
+        let is_unsaid = self.customers.as_ref()?.deny_in_overrides.is_none();
+        (is_unsaid && self.limit.overrides.iter().any(|it| it.quota != Quota::Deny)).then(|| {
+            format!(
+                "a customer whom the table of the limit {} suspends with `deny` still passes in its \
+                 overrides; write `deny_in_overrides = true` in the limit, or `false` to keep that",
+                quoted(&self.limit.name)
+            )
+        })
     }
 
     /// Reports the quotas of an exact limit and its overrides that cannot be exact.
@@ -262,6 +284,7 @@ fn read_limit<'v>(
     let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
     let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
+    let lockout = read_lockout(&mut section, problems);
     let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
     let customers = CustomerSettings::read(&mut section, (&options, folder), problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
@@ -273,7 +296,8 @@ fn read_limit<'v>(
         sections.into_iter().map(|section| read_override(section, &options, problems)).collect();
 
     let (name, overrides) = (name?, overrides.into_iter().collect::<Option<_>>()?);
-    let default = Limit::new(*name.get_ref(), quota?);
+    let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
+    let default = Limit::new(*name.get_ref(), quota);
     let bits = ipv6_prefix.map(|bits| u8::try_from(bits.into_inner()).expect("at most 128"));
     let limit = Limit {
         selector,
@@ -293,6 +317,7 @@ fn read_limit<'v>(
         on_expiry: reservations.on_expiry,
         exact,
         evict,
+        lockout,
         span: name.span(),
         override_spans: spans,
         tables,

@@ -14,6 +14,7 @@ pub(crate) mod limits;
 pub(crate) mod listen;
 pub(crate) mod lists;
 mod locate;
+pub(crate) mod lockout;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod node_advice;

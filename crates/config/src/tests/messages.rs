@@ -31,7 +31,8 @@ impl SettingInFile {
             "queue" => (self.name, "algorithm = \"leaky-bucket\""),
             "missing" | "ipv6_prefix" => (self.name, "key = \"{ip}\""),
             "unix_group" => (self.name, "unix_mode = 0o660"),
-            "columns" => (self.name, "customers = \"c.csv\""),
+            "lockout_forget_after" => (self.name, "lockout = [\"1m\", \"1h\"]"),
+            "columns" | "deny_in_overrides" => (self.name, "customers = \"c.csv\""),
             _ => (self.name, ""),
         };
         file_with(self.schema, replaced, &format!("{lines}\n{needed}"))

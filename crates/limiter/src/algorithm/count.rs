@@ -207,7 +207,7 @@ impl Counter {
                         return 0;
                     }
                     When::Window { start_ms, length_ms } => {
-                        window.part_of(count, start_ms, length_ms)
+                        window.join_window(count, (start_ms, length_ms), units > 0, now)
                     }
                     When::Untimed | When::At { .. } => WindowPart::Current,
                 };

@@ -100,6 +100,9 @@ fn load_window(
     if window.when(&count, WindowPart::Current) == saved {
         return window.count_at(Some(count), now);
     }
+    if let Some(continued) = window.continue_period(count, length_ms, now) {
+        return continued;
+    }
     // The limit has other windows now. As in a reload, what still counts moves into the current one.
     let previous = if window.is_sliding() { count.previous } else { 0 };
     let units = count.current.saturating_add(count.next).saturating_add(previous);
@@ -143,7 +146,7 @@ fn larger_window(
     ];
     for (part, units) in parts {
         let When::Window { start_ms, length_ms } = window.when(&other, part) else { continue };
-        let own_units = match window.part_of(&own, start_ms, length_ms) {
+        let own_units = match window.join_window(&mut own, (start_ms, length_ms), units > 0, now) {
             WindowPart::Previous => &mut own.previous,
             WindowPart::Current => &mut own.current,
             WindowPart::Next => &mut own.next,

@@ -25,6 +25,7 @@ mod parameters;
 mod peer_parameters;
 mod peers;
 mod quota_changes;
+mod recent;
 mod record;
 mod remembered;
 mod replicated;

@@ -185,12 +185,20 @@ impl Parameters {
 
     /// How long usage can count. A window has weight in the next one, and a level may be in debt.
     pub(crate) fn lifetime_ns(&self) -> u64 {
-        self.refill_ns(self.capacity).saturating_mul(2)
+        match self.counter() {
+            Some(Counter::Window(it)) if let Some(ns) = it.billing_period_ns_max() => ns,
+            _ => self.refill_ns(self.capacity).saturating_mul(2),
+        }
     }
 
-    /// Whether usage lasts long under these parameters, and longer than under `other`.
+    /// Whether usage lasts long under these parameters, and may last longer than under `other`.
     pub(crate) fn outlasts(&self, other: &Self) -> bool {
-        self.would_last(self.full()) && self.lifetime_ns() > other.lifetime_ns()
+        let day_of = |it: &Self| match it.counter()? {
+            Counter::Window(window) => window.billing_day(),
+            Counter::Log(_) => None,
+        };
+        let has_other_day = day_of(self).is_some_and(|day| Some(day) != day_of(other));
+        self.would_last(self.full()) && (has_other_day || self.lifetime_ns() > other.lifetime_ns())
     }
 
     /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`

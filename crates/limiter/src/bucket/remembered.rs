@@ -8,7 +8,7 @@ use super::local::LocalBucket;
 use super::parameters::Parameters;
 use super::spent::Spent;
 use super::ticks::saturated;
-use crate::algorithm::{Algorithm, Count, Counter, Now};
+use crate::algorithm::{Algorithm, Count, Counter, Now, WindowCount, WindowCounter};
 use crate::model::{Op, SavedUsage, When};
 
 const MS: u64 = 1_000_000;
@@ -32,10 +32,12 @@ pub(crate) struct RememberedUsage {
     /// The time from its beginning to its end.
     span_ms: u64,
     ends_ns: u64,
+    /// The start of its window in Unix time, which a billing period keeps. Other usage has 0.
+    start_ms: u64,
 }
 
 impl RememberedUsage {
-    /// Describes usage that was `saved` some `age_ns` ago, under any quota with the algorithm of
+    /// Describes usage that was `saved` some `age_ns` ago, for a bucket that now has
     /// `parameters`. A log does not know its end, and lasts for `life_ns_max`. So does a level whose
     /// debt is so deep that it would take longer.
     pub(crate) fn of(
@@ -54,8 +56,12 @@ impl RememberedUsage {
                     missing.checked_div(per_ns)?.min(life_ns_max),
                 )
             }
-            SavedUsage::Window { left_ns, units: [_, current, _], .. } if parameters.is_fixed() => {
-                (0, current, left_ns.checked_sub(age_ns)?)
+            SavedUsage::Window { start_ms, length_ms, left_ns, units: [_, current, _] }
+                if let Some(Counter::Window(window)) = parameters.counter()
+                    && !window.is_sliding() =>
+            {
+                let left_ns = left_ns.checked_sub(age_ns).filter(|ns| *ns > 0)?;
+                (0, current, window.continued_end_ns(start_ms, length_ms, left_ns))
             }
             SavedUsage::Window { length_ms, left_ns, units: [previous, current, _], .. } => {
                 let weighted = part(previous, left_ns.saturating_sub(age_ns) / MS, length_ms);
@@ -73,6 +79,7 @@ impl RememberedUsage {
             interim: 0,
             span_ms: life_ns / MS,
             ends_ns: now_ns.saturating_add(life_ns),
+            start_ms: if let SavedUsage::Window { start_ms, .. } = *saved { start_ms } else { 0 },
         };
         (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
     }
@@ -184,6 +191,9 @@ impl RememberedUsage {
                 let saved = SavedUsage::Level { missing: units, per_ns: 0, per_unit: 1 };
                 Spent::load((&saved, 0), parameters, members, now)
             }
+            Algorithm::Count(Counter::Window(it)) if let Some(count) = self.to_period(it, now) => {
+                return Some(Spent::Count(Count::Window(count)));
+            }
             Algorithm::Count(counter) => Spent::Count(self.to_count(counter, units, now)),
         };
         self.suits(&LocalBucket { parameters, spent: &mut spent, now }).then_some(spent)
@@ -202,6 +212,15 @@ impl RememberedUsage {
         let is_owed =
             missing > 0 && self.refilling > parameters.debit_max() && !self.outlasts(parameters);
         is_owed.then(|| Spent::load((&saved, 0), parameters, members, now))
+    }
+
+    /// The billing period that this usage comes from, if `window` continues it.
+    fn to_period(self, window: &WindowCounter, now: Now) -> Option<WindowCount> {
+        let Self { start_ms, ends_ns, .. } = self;
+        let end_ms = now.unix_ns.saturating_add(self.life_ns(now.ns)) / MS;
+        let count =
+            WindowCount { start_ms, ends_ns, previous: 0, current: self.units(now.ns), next: 0 };
+        window.continue_period(count, end_ms.checked_sub(start_ms)?, now)
     }
 
     /// Dates all `units` so that they end about when this usage does.
@@ -227,18 +246,18 @@ impl RememberedUsage {
     /// Describes it for a journal or the voters' table.
     pub(crate) fn save(&self, now_ns: u64) -> SavedUsage {
         let (left_ns, units) = (self.life_ns(now_ns), [self.refilling, self.fixed, self.interim]);
-        SavedUsage::Window { start_ms: 0, length_ms: self.span_ms, left_ns, units }
+        SavedUsage::Window { start_ms: self.start_ms, length_ms: self.span_ms, left_ns, units }
     }
 
     /// The inverse of [`Self::save`], unless the usage has ended.
     pub(crate) fn load((saved, age_ns): (&SavedUsage, u64), now_ns: u64) -> Option<Self> {
-        let SavedUsage::Window { length_ms, left_ns, units: [refilling, fixed, interim], .. } =
+        let SavedUsage::Window { start_ms, length_ms, left_ns, units: [refilling, fixed, interim] } =
             *saved
         else {
             return None;
         };
         let ends_ns = now_ns.saturating_add(left_ns.checked_sub(age_ns)?);
-        Some(Self { refilling, fixed, interim, span_ms: length_ms, ends_ns })
+        Some(Self { refilling, fixed, interim, span_ms: length_ms, ends_ns, start_ms })
     }
 }
 

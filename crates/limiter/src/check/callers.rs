@@ -6,7 +6,7 @@ use super::intent::RuleMatch;
 use super::ticket::{Ticket, TicketMatch};
 use crate::counters::{RuleEvent, Sample};
 use crate::model::{Reason, Request, Terms};
-use crate::plan::{Matched, Plan};
+use crate::plan::{Matched, Plan, Rule};
 use crate::state::LimiterState;
 use crate::top::SampledCheck;
 
@@ -83,8 +83,11 @@ impl<'a, 'r> Callers<'a, 'r> {
     ) -> Option<Cow<'a, [u8]>> {
         let RuleMatch { rule, hash, .. } = *matched;
         let is_caller = |request: &&Request<'_>| {
-            let has_rule =
-                |rules: &[_]| rules.iter().any(|it| std::ptr::eq(plan.rule_at(*it), rule));
+            let decides = |it: &Rule| {
+                let row = plan.denying_row(&state.hasher, it, request);
+                std::ptr::eq(row.map_or(it, |(limit, _)| limit), rule)
+            };
+            let has_rule = |rules: &[_]| rules.iter().any(|it| decides(plan.rule_at(*it)));
             let own = state.hasher.hash(rule.id, &rule.template, request);
             plan.deciding(request, &mut Matched::new()).is_ok_and(has_rule)
                 && hash.is_none_or(|hash| own.is_ok_and(|(own, _)| own == hash))

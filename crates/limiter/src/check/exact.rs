@@ -9,14 +9,15 @@ use super::callers::Callers;
 use super::context::Stages;
 use super::holds::{self, hold_of};
 use super::intent::{Intent, RuleMatch};
+use super::lockout::{block_for_excess, blocked_denial, blocked_reading};
 use super::outcome::Ending;
 use super::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
 use super::ticket::{AskedRule, LeaderQuestion, Ticket, TicketMatch, TicketState, rematch};
 use super::verdicts::verdict;
-use crate::bucket::{BucketDenial, BucketReading};
+use crate::bucket::{BucketDenial, BucketReading, LocalBucket, Spent};
 use crate::counters::RuleEvent;
 use crate::model::{
-    BucketHold, Op, Reason, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
+    BucketHold, BucketId, Op, Reason, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
     TakenBucket, Verdict, Wait, When, WhenIsolated,
 };
 use crate::plan::Rule;
@@ -29,8 +30,12 @@ const UNANSWERED_WAIT: Wait = Wait::from_ns(250_000_000);
 impl<'p> RuleCheck<'p> {
     fn to_take(&self, op: Op) -> TakeBucket {
         let RuleMatch { rule, cost, .. } = self.matched;
-        let cost = if op == Op::Reset { u64::MAX } else { cost };
-        let (hash, least) = (self.bucket.id.hash, self.least.min(cost));
+        let hash = self.bucket.id.hash;
+        // The largest cost resets a bucket, and makes the leader deny a blocked key.
+        let (cost, least) = match op == Op::Reset || self.blocked_for != Wait::ZERO {
+            true => (u64::MAX, u64::MAX),
+            false => (cost, self.least.min(cost)),
+        };
         TakeBucket { rule: rule.id, hash, cost, least, is_shadow: rule.shadow }
     }
 }
@@ -54,7 +59,7 @@ pub(super) fn decide_without_wait(
     for rule_check in rule_checks.iter_mut().filter(|it| it.needs_leader(intent)) {
         rule_check.denial = match unanswered(request.state, rule_check.matched.rule) {
             Some(_) if buckets > TAKE_BUCKETS_MAX => Some((Reason::Full, Wait::NEVER)),
-            denial => denial,
+            denial => blocked_denial(denial, rule_check.blocked_for),
         };
         if rule_check.denial.is_none() {
             let limit =
@@ -112,6 +117,7 @@ pub(super) fn ask<'p>(
     let reply = uplink.send(Take::new(op, buckets), is_owed);
     let rules = rule_checks.iter_mut().map(|it| AskedRule {
         is_asked: it.needs_leader(&intent),
+        blocked_for: it.blocked_for,
         outcome: it.apply(request, false),
         hold: None,
         name_at: it.matched.rule.name_at,
@@ -135,7 +141,9 @@ pub(super) fn ask<'p>(
         let matched = RuleMatch { place: None, ..it.matched };
         callers.to_ticket_match(stages.state, stages.plan, matched, it.terms)
     });
-    let (matches, question) = (matches.collect(), Some(LeaderQuestion { reply, rules }));
+    let matches = matches.collect();
+    let guard = holds::protect(stages, rule_checks.iter().filter(|it| it.committed > 0));
+    let question = Some(LeaderQuestion { reply, rules, _guard: guard });
     Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })))
 }
 
@@ -153,7 +161,7 @@ pub(super) fn conclude<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     plan: &'p PinnedPlan<'_>,
     ticket: &Ticket,
-    LeaderQuestion { reply, rules }: LeaderQuestion,
+    LeaderQuestion { reply, rules, _guard }: LeaderQuestion,
 ) -> Vec<ConcludedRule<'l, 'p>> {
     let (state, intent, taken) = (stages.state, &ticket.0.intent, reply.take());
     if taken.is_none() && intent.can_be_denied() {
@@ -163,11 +171,11 @@ pub(super) fn conclude<'l: 'p, 'p>(
     let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
         let taken = asked.is_asked.then(|| taken.next()).flatten();
         let matched = rematch(plan, matched);
-        match taken {
+        match &taken {
             Some(taken) => {
                 let cut = matched.filter(|it| intent.op == Op::Check && taken.units < it.cost);
                 cuts.extend(cut.map(|it| (it.rule.unit_id, taken.units)));
-                asked.adopt(&taken, intent.can_be_denied());
+                asked.adopt(taken, intent.can_be_denied());
             }
             None if asked.is_asked && intent.can_be_denied() => {
                 asked.outcome.denial = matched
@@ -176,6 +184,9 @@ pub(super) fn conclude<'l: 'p, 'p>(
                     });
             }
             None => {}
+        }
+        if let Some(matched) = matched.filter(|it| it.rule.lockout.is_some()) {
+            asked.apply_lockout(stages, plan, (intent, matched), taken.as_ref());
         }
         (matched, asked)
     });
@@ -230,6 +241,41 @@ impl AskedRule {
         if let Some(hold) = &mut self.hold {
             (hold.when, hold.is_charged) = (taken.when, reason == Reason::Ok);
         }
+    }
+
+    /// Starts or reports a block, after the leader has answered with `taken`.
+    fn apply_lockout(
+        &mut self,
+        stages: Stages<'_, '_>,
+        plan: &PinnedPlan<'_>,
+        (intent, matched): (&Intent, RuleMatch<'_>),
+        taken: Option<&TakenBucket>,
+    ) {
+        let RuleMatch { rule, hash: Some(hash), cost, .. } = matched else { return };
+        let unexplained = stages.state.store.reserved.unexplained();
+        let outcome = &mut self.outcome;
+        if outcome.denial.is_none() && self.blocked_for == Wait::ZERO {
+            // A reservation reaches the ledger only after this.
+            return unexplained.record(hash, stages.now_ns);
+        }
+        let mut shard = plan.lock(stages.now_ns, hash);
+        let mut blocked_for = shard.lockout_standing(rule, hash).blocked_for.max(self.blocked_for);
+        let parameters = shard.parameters_of(BucketId { rule_number: rule.rule_number, hash });
+        match taken.zip(parameters) {
+            Some((taken, parameters)) if self.blocked_for != Wait::ZERO => {
+                // The leader has not seen the real cost.
+                let spent = &mut Spent::from_exact((&taken.usage, 0), parameters, shard.now);
+                outcome.denial = LocalBucket { parameters, spent, now: shard.now }.test(cost);
+            }
+            Some((taken, _)) if blocked_for == Wait::ZERO => {
+                unexplained.record(hash, stages.now_ns.saturating_sub(taken.delay.to_ns()));
+                blocked_for =
+                    block_for_excess(stages.state, &mut shard, (intent, matched), outcome.denial);
+            }
+            _ => {}
+        }
+        outcome.denial = blocked_denial(outcome.denial, blocked_for);
+        outcome.reading = outcome.reading.map(|it| blocked_reading(it, blocked_for));
     }
 
     /// Lowers a check's cost in this rule to `units`. The leader has done that in its buckets.

@@ -2,7 +2,7 @@
 
 use super::context::Stages;
 use super::rule_check::{Counting, RuleCheck};
-use crate::bucket::{LocalBucket, RememberedUsage, saturated};
+use crate::bucket::{LocalBucket, RememberedUsage, ReservedGuard, saturated};
 use crate::model::{BucketHold, BucketId, Spend, SpendKind, Terms, Wait, When};
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -40,6 +40,17 @@ pub(super) fn hold_of(
         overflow_weight: u8::try_from(weight).expect("there are at most 64 members"),
         terms: rule_check.terms.map(Box::new),
     }
+}
+
+/// Keeps eviction and lockouts from buckets whose new units may yet be returned.
+pub(super) fn protect<'r, 'p: 'r>(
+    stages: Stages<'_, '_>,
+    rule_checks: impl Iterator<Item = &'r RuleCheck<'p>>,
+) -> Option<ReservedGuard> {
+    let matches = rule_checks.map(|it| it.matched);
+    let mut needy = matches.filter(|it| it.rule.evicts || it.rule.lockout.is_some()).peekable();
+    needy.peek()?;
+    Some(stages.state.store.reserved.protect(needy.filter_map(|it| it.hash)))
 }
 
 /// Where the leader will count `units` of an exact bucket, for a caller that does not wait to learn it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::lockout::blocked_reading;
 use crate::bucket::Allowance;
 use crate::model::{BucketId, Quota, Request, Wait};
 use crate::plan::{Listing, Plan, Rule};
@@ -94,6 +95,9 @@ impl<'l> UsageReader<'l> {
 
     fn find(&self, request: &Request<'_>) -> (&Rule, u64) {
         let rule = self.plan.rule_of_key(self.rule(), request);
+        if let Some(row) = self.plan.denying_row(&self.state.hasher, rule, request) {
+            return row;
+        }
         let hashed = self.state.hasher.hash(rule.id, &rule.template, request);
         (rule, hashed.expect("the request has the key's only source").0)
     }
@@ -131,6 +135,7 @@ impl<'l> UsageReader<'l> {
             Some(replicated) => replicated.read_after(&replicated.share(), 0, None),
             None => shard.local(&mut bucket).read(),
         };
+        let reading = blocked_reading(reading, shard.lockout_standing(rule, hash).blocked_for);
         let limit = bucket.parameters().expect("the bucket has a state").capacity();
         let used = i128::from(limit) - state.level.div_euclid(state.per_unit.into());
         KeyUsage {

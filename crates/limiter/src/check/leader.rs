@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::marks;
 use super::rule_check::UNKNOWN_WAIT;
-use crate::algorithm::Now;
+use crate::algorithm::{Counter, Now};
 use crate::bucket::{
     Allowance, BucketDenial, LocalBucket, Parameters, REMEMBERED, RememberedUsage, Spent,
 };
@@ -42,6 +42,8 @@ struct LoadedBucket {
     now: Now,
     /// The stored usage belongs to another quota than the bucket has now.
     is_outdated: bool,
+    /// The age of the stored usage if the limit has a lockout, and otherwise zero.
+    unchanged_for: Wait,
     denial: Option<BucketDenial>,
 }
 
@@ -123,9 +125,19 @@ impl LoadedBucket {
             Some(((&ExactUsage(SavedUsage::Level { per_ns, per_unit, .. }), _), level)) => {
                 (per_ns, per_unit) != (level.per_ns(), level.per_unit())
             }
+            // A billing period has another end now.
+            None if let Some((&ExactUsage(SavedUsage::Window { length_ms, .. }), _)) = stored
+                && let Some(counter @ Counter::Window(window)) = parameters.counter()
+                && window.billing_day().is_some() =>
+            {
+                counter.period_at(spent.count(), now).to_ms() != Some(length_ms)
+            }
             _ => false,
         };
-        let of_file = plan.rule_by_id(asked.rule).and_then(|rule| rule.parameters_of(asked.hash));
+        let rule = plan.rule_by_id(asked.rule);
+        let of_file = rule.and_then(|rule| rule.parameters_of(asked.hash));
+        let age_ns =
+            rule.and_then(Rule::lockout).and(stored).map_or(0, |(_, age_ns)| age_ns.max(0));
         Some(Self {
             asked,
             is_raised: of_file.is_some_and(|it| parameters.capacity() > it.capacity()),
@@ -136,6 +148,7 @@ impl LoadedBucket {
             spent,
             now,
             is_outdated,
+            unchanged_for: Wait::from_ns(age_ns.unsigned_abs()),
             denial: None,
         })
     }
@@ -216,8 +229,11 @@ impl LoadedBucket {
         let op = take.op;
         let (TakeBucket { hash, cost, .. }, is_test) =
             (self.asked, matches!(op, TakeOp::Check | TakeOp::Peek));
-        let queues = is_test && self.denial.is_none() && self.is_queue;
-        let delay = if queues { self.local().read().reset_after } else { Wait::ZERO };
+        let delay = match self.denial {
+            Some(_) => self.unchanged_for,
+            None if is_test && self.is_queue => self.local().read().reset_after,
+            None => Wait::ZERO,
+        };
         let changed = match op {
             TakeOp::Check if !is_refused && self.denial.is_none() => {
                 self.commit(Op::Check, cost, table)

@@ -10,7 +10,7 @@ use super::context::Stages;
 use super::deferred::{self, Resumed};
 use super::exact::ConcludedRule;
 use super::gather::{DecidedBy, GatheredRules};
-use super::holds::hold_of;
+use super::holds::{hold_of, protect};
 use super::intent::Intent;
 use super::range::RangeCut;
 use super::rule_check::{RuleCheck, UNKNOWN_WAIT};
@@ -229,10 +229,7 @@ fn decide<'l: 'p, 'p>(
         }
     }
     // The ledger protects the buckets only from the grant on.
-    let mut evicting = rules.matches.iter().filter(|it| it.rule.evicts).peekable();
-    let reserved = &stages.state.store.reserved;
-    let _guard =
-        evicting.peek().is_some().then(|| reserved.protect(evicting.filter_map(|it| it.hash)));
+    let _guard = protect(stages, rule_checks.iter().filter(|it| it.committed > 0));
     stages.unlock(intent.op, &rule_checks, shards);
 
     if let Some(ticket) = ticket {
@@ -251,7 +248,12 @@ fn grant<'l>(
     wanted: &WantedUnits,
 ) -> ReserveAnswer<'l> {
     let now = stages.state.store.now(stages.now_ns);
+    let has_lockout = new.has_lockout;
     let (id, ttl) = stages.state.ledger.lock().open(now, new, wanted.ttl);
+    if let Some(sync) = stages.state.sync.as_ref().filter(|_| has_lockout) {
+        // Without the record, the peers would take its units for spent.
+        sync.request_early();
+    }
     let granted = wanted.granted.iter().map(|(_, units)| *units).collect();
     ReserveAnswer::Decided(Reserved {
         decision,

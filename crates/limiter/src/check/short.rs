@@ -138,7 +138,7 @@ impl<'p> BucketCheck<'p> {
     ) -> Option<Self> {
         let hash = hash.or_else(cold_none)?;
         let parameters = rule.allowance_of(hash).parameters().or_else(cold_none)?;
-        if rule.is_remote || rule.is_queue() || !parameters.can_admit(cost) {
+        if !rule.suits_short_path || !parameters.can_admit(cost) {
             return cold_none();
         }
         let id = BucketId { rule_number: rule.rule_number, hash };

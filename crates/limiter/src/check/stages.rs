@@ -109,8 +109,13 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         faults: &mut KeyFaults,
     ) -> Option<RuleMatch<'p>> {
         let matched = |hash| RuleMatch { rule, hash, cost: rule.cost_of(request), place: None };
-        if matches!(rule.allowance, Allowance::Deny | Allowance::Unlimited) {
-            return Some(matched(None));
+        if !rule.always_counts {
+            cold_path();
+            if let Some((rule, hash)) = self.plan.denying_row(&self.state.hasher, rule, request) {
+                return Some(RuleMatch { rule, ..matched(Some(hash)) });
+            } else if matches!(rule.allowance, Allowance::Deny | Allowance::Unlimited) {
+                return Some(matched(None));
+            }
         }
         match self.state.hasher.hash(rule.id, &rule.template, request) {
             Ok((hash, HasOpaqueAddress(is_opaque))) => {
@@ -368,6 +373,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             rule_check.open(request);
             if intent.can_be_denied() {
                 rule_check.test(request);
+            }
+            if rule_check.matched.rule.lockout.is_some() {
+                rule_check.judge_excess(request);
             }
             is_refused |= rule_check.refuses();
             needs_leader |= rule_check.needs_leader(intent);

@@ -1,8 +1,8 @@
 //! What the caller keeps of a deferred check.
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
-use crate::bucket::PlaceId;
-use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Terms};
+use crate::bucket::{PlaceId, ReservedGuard};
+use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Terms, Wait};
 use crate::plan::Plan;
 use crate::uplink::PendingReply;
 
@@ -55,6 +55,8 @@ pub(super) struct LeaderQuestion {
     pub(super) reply: PendingReply,
     /// For each match of the ticket.
     pub(super) rules: Vec<AskedRule>,
+    /// Covers the units in the other limits, which a denial returns.
+    pub(super) _guard: Option<ReservedGuard>,
 }
 
 /// A rule's result so far.
@@ -62,6 +64,8 @@ pub(super) struct LeaderQuestion {
 pub(super) struct AskedRule {
     /// Whether the rule's bucket is in the take.
     pub(super) is_asked: bool,
+    /// The rest of the key's block when it was asked.
+    pub(super) blocked_for: Wait,
     pub(super) outcome: RuleOutcome,
     /// What a check has in the rule's bucket.
     pub(super) hold: Option<BucketHold>,

@@ -136,7 +136,14 @@ pub(crate) fn explain<'l>(
     // Both lists are in configuration order, but skipped rules have no result.
     let (considerations, others) = consider(&plan, request);
     let mut results = results.into_iter().peekable();
-    let limits = considerations.into_iter().map(|consideration| {
+    let limits = considerations.into_iter().map(|mut consideration| {
+        let row = |index| plan.denying_row(&state.hasher, plan.rule_at(index), request);
+        if consideration.decides().and_then(row).is_some() {
+            // The row denies the key before any override applies.
+            let limit = consideration.rules.pop().expect("the limit comes last");
+            let rules = vec![Considered { fit: Fit::Decides, ..limit }];
+            consideration = Consideration { rules, left_out: 0 };
+        }
         let applied = consideration.decides().map(|index| {
             let rule = plan.rule_at(index);
             let (counted, verdict) =

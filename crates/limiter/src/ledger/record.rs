@@ -18,6 +18,7 @@ pub(crate) struct NewReservation {
     pub(super) buckets: SmallVec<[BucketId; 4]>,
     /// The shortest lease of its slots, if it has any.
     pub(super) lease_ns: Option<u64>,
+    pub(crate) has_lockout: bool,
 }
 
 impl NewReservation {
@@ -26,6 +27,7 @@ impl NewReservation {
             self.lease_ns = self.lease_ns.into_iter().chain(rule.enforced_lease_ns()).min();
             let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
             self.buckets.extend((!rule.is_remote).then_some(id));
+            self.has_lockout |= rule.lockout.is_some();
             self.holds.push(hold);
         }
     }

@@ -49,7 +49,7 @@ pub(crate) struct LedgerEntry {
     pub(crate) is_secondhand: bool,
     /// The entry's time in `open` or `ended`, once it has been there.
     place_ns: Option<u64>,
-    /// Keeps eviction from its buckets while it is open.
+    /// Keeps eviction and lockouts from its buckets while it is open.
     guard: Option<ReservedGuard>,
 }
 
@@ -155,6 +155,9 @@ impl LedgerTable {
         };
         entry.place_ns = Some(place_ns);
         let hashes = entry.record.booking.holds.iter().map(|hold| hold.hash);
+        if let Some(guard) = entry.guard.as_ref().filter(|_| !is_open && self.member.is_some()) {
+            guard.record_end(now_ns);
+        }
         entry.guard = is_open.then(|| self.reserved.protect(hashes));
         if is_open { &mut self.open } else { &mut self.ended }.insert((place_ns, id));
         self.entries.insert(id, entry);

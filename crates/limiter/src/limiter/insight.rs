@@ -2,6 +2,7 @@
 
 use super::Limiter;
 use crate::counters::Counts;
+use crate::model::{BucketId, LockoutStanding};
 use crate::plan::Plan;
 use crate::store::Occupancy;
 use crate::top::Top;
@@ -32,6 +33,13 @@ impl Limiter {
     /// thousand buckets, so do not call it per request.
     pub fn occupancy(&self) -> Occupancy {
         self.state.store.occupancy(&self.state.plan())
+    }
+
+    /// Returns where the key of `bucket` stands, if its limit has a lockout.
+    pub fn lockout_standing(&self, now_ns: u64, bucket: BucketId) -> Option<LockoutStanding> {
+        let plan = self.state.pin();
+        let rule = plan.rule(bucket.rule_number).filter(|it| plan.block_log(it).is_some())?;
+        Some(plan.lock(now_ns, bucket.hash).lockout_standing(rule, bucket.hash))
     }
 
     /// Starts to keep the heavy hitters. Their minutes advance with [`Self::sweep`].

@@ -103,7 +103,7 @@ impl Limiter {
     /// See [`ReplaceError`]. The previous plan stays active.
     pub fn replace(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
         let before: Vec<_> =
-            self.state.plan().rules().iter().map(|rule| (rule.rule_number, rule.id)).collect();
+            self.state.plan().all_rules().map(|rule| (rule.rule_number, rule.id)).collect();
         let replaced = self.state.reload(now_ns, plan)?;
         if self.state.sync.is_some() {
             self.replica().drop_removed_rows(&before);

@@ -12,7 +12,44 @@ use jiff::{Span, Timestamp};
 pub struct Calendar {
     span: CalendarSpan,
     zone: TimeZone,
+    billing_day: Option<BillingDay>,
 }
+
+/// The day on which a customer's months or years begin. A shorter month uses its last day.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct BillingDay {
+    month: i8,
+    day: i8,
+}
+
+impl BillingDay {
+    /// The first of January, on which the calendar's own months and years begin.
+    pub const FIRST: Self = Self { month: 1, day: 1 };
+
+    /// Returns `None` if not even a leap year has that date. Only years depend on the `month`.
+    pub fn new(month: u8, day: u8) -> Option<Self> {
+        Date::new(2000, month.cast_signed(), day.cast_signed()).ok().map(Self::of)
+    }
+
+    #[doc(hidden)]
+    pub fn of(date: Date) -> Self {
+        Self { month: date.month(), day: date.day() }
+    }
+
+    /// Returns the month, from 1 to 12.
+    pub fn month(self) -> u8 {
+        self.month.cast_unsigned()
+    }
+
+    /// Returns the day of the month, from 1 to 31.
+    pub fn day(self) -> u8 {
+        self.day.cast_unsigned()
+    }
+}
+
+/// A move to another time zone may shorten a billing period by this much, but another day may not.
+const ZONE_SHIFT_MS: u64 = 22 * 3_600_000;
+const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The length of a calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +97,47 @@ impl Calendar {
         let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
             format!("there is no time zone `{zone}`; write one such as `Europe/Berlin` or `UTC`")
         })?;
-        Ok(Self { span, zone })
+        Ok(Self { span, zone, billing_day: None })
+    }
+
+    /// Lets months or years begin on `day`. Days and weeks stay as they are.
+    ///
+    /// If a key with usage gets another day, its running period lasts until the first such day
+    /// that is at least a month or year after the period began.
+    #[must_use]
+    pub fn with_billing_day(self, day: BillingDay) -> Self {
+        let billing_day = match self.span {
+            CalendarSpan::Day | CalendarSpan::Week(_) => None,
+            CalendarSpan::Month => Some(BillingDay { month: 1, ..day }),
+            CalendarSpan::Year => Some(day),
+        };
+        Self { billing_day, ..self }
+    }
+
+    /// See [`Self::with_billing_day`].
+    pub fn billing_day(&self) -> Option<BillingDay> {
+        self.billing_day
+    }
+
+    /// Returns the date that the time zone has at `time`.
+    #[doc(hidden)]
+    pub fn date_at(&self, time: Timestamp) -> Date {
+        self.zone.to_datetime(time).date()
+    }
+
+    /// Whether a window of `length_ms` may be a period of this calendar under another billing day.
+    pub(crate) fn continues(&self, length_ms: u64) -> bool {
+        let days = if self.span == CalendarSpan::Year { 364..=732 } else { 27..=62 };
+        self.billing_day.is_some() && days.contains(&(length_ms / DAY_MS))
+    }
+
+    /// The end of a billing period that began at `start_ms`, under another billing day.
+    pub(crate) fn period_end_ms(&self, start_ms: u64) -> Option<u64> {
+        self.billing_day?;
+        let start = Timestamp::from_millisecond(i64::try_from(start_ms).ok()?).ok()?;
+        let whole = self.zone.to_datetime(start).checked_add(self.length()).ok()?;
+        let whole_ms = self.zone.to_timestamp(whole).ok()?.as_millisecond().unsigned_abs();
+        Some(self.window_at(whole_ms - ZONE_SHIFT_MS).1)
     }
 
     /// Returns the length of a window.
@@ -95,26 +172,42 @@ impl Calendar {
     /// The first day and the start time of the window that contains the local date at `unix_ms`.
     fn window_of_date(&self, unix_ms: u64) -> Option<(Date, u64)> {
         let time = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
-        let date = self.zone.to_datetime(time).date();
+        let date = self.date_at(time);
         let first = match self.span {
             CalendarSpan::Day => date,
             CalendarSpan::Week(begins) => {
                 date.checked_sub(days(date.weekday().since(begins))).ok()?
             }
-            CalendarSpan::Month => date.first_of_month(),
-            CalendarSpan::Year => date.first_of_year(),
+            CalendarSpan::Month | CalendarSpan::Year => match self.billed_near(date)? {
+                first if first <= date => first,
+                _ => self.billed_near(date.checked_sub(self.length()).ok()?)?,
+            },
         };
         Some((first, self.begin_ms(first)?))
     }
 
     fn next_first_day(&self, first: Date) -> Option<Date> {
-        let span = match self.span {
+        self.billed_near(first.checked_add(self.length()).ok()?)
+    }
+
+    /// The billing day in the month or year of `date`. For days and weeks, this is `date`.
+    fn billed_near(&self, date: Date) -> Option<Date> {
+        let BillingDay { month, day } = self.billing_day.unwrap_or(BillingDay::FIRST);
+        let month = match self.span {
+            CalendarSpan::Day | CalendarSpan::Week(_) => return Some(date),
+            CalendarSpan::Month => date,
+            CalendarSpan::Year => Date::new(date.year(), month, 1).ok()?,
+        };
+        Date::new(month.year(), month.month(), day.min(month.days_in_month())).ok()
+    }
+
+    fn length(&self) -> Span {
+        match self.span {
             CalendarSpan::Day => days(1),
             CalendarSpan::Week(_) => days(7),
             CalendarSpan::Month => Span::new().months(1),
             CalendarSpan::Year => Span::new().years(1),
-        };
-        first.checked_add(span).ok()
+        }
     }
 
     /// The first instant of `day`, in Unix milliseconds. If midnight occurs twice, the earlier one

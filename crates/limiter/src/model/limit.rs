@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::calendar::Calendar;
+use super::calendar::{BillingDay, Calendar};
 
 /// The maximum total number of limits and overrides. Each has a 16-bit rule number.
 pub const RULES_MAX: usize = 65_535;
@@ -156,6 +156,25 @@ pub enum Window {
 }
 
 impl Quota {
+    /// Returns the calendar of a fixed window that has one.
+    pub fn calendar(&self) -> Option<&Calendar> {
+        match self {
+            Self::FixedWindow { window: Window::Calendar(calendar), .. } => Some(calendar),
+            _ => None,
+        }
+    }
+
+    /// Applies [`Calendar::with_billing_day`]. A quota without a calendar stays as it is.
+    #[must_use]
+    pub fn with_billing_day(self, day: BillingDay) -> Self {
+        match self {
+            Self::FixedWindow { limit, window: Window::Calendar(it) } => {
+                Self::FixedWindow { limit, window: Window::Calendar(it.with_billing_day(day)) }
+            }
+            other => other,
+        }
+    }
+
     /// Returns the algorithm's name in the configuration, or `None` for `Deny` and `Unlimited`.
     pub fn algorithm(&self) -> Option<&'static str> {
         match self {

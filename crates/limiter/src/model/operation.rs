@@ -78,7 +78,8 @@ pub enum Operation<'a> {
 pub struct Operated {
     /// The number of changed buckets, bans or overrides.
     pub changed: usize,
-    /// The units that a reset or grant returned, summed over all buckets.
+    /// The units that a reset or grant returned, summed over all buckets. Each step of a lockout
+    /// that a reset has cleared counts as one.
     pub units: u64,
 }
 

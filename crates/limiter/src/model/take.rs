@@ -94,7 +94,8 @@ pub struct TakenBucket {
     pub reset_after: Wait,
     /// As [`crate::Verdict::retry_after`].
     pub retry_after: Wait,
-    /// As [`crate::Verdict::delay`].
+    /// As [`crate::Verdict::delay`]. If a limit with a lockout denies, this is the time since its
+    /// bucket last changed.
     pub delay: Wait,
     /// As [`crate::Verdict::window`].
     pub window: Wait,

@@ -90,13 +90,13 @@ impl KeyParameters {
             }
             (Self::Calendar { limit, span }, Quota::FixedWindow { .. }) => {
                 let quotas = rule.customer_plan(hash).map(|it| &it.quota).into_iter();
-                let zone = quotas.chain([rule.quota()]).find_map(|it| match it {
-                    Quota::FixedWindow { window: Window::Calendar(it), .. } => Some(it.zone()),
-                    _ => None,
-                });
-                let calendar =
-                    Calendar::new(CalendarSpan::from_number(span)?, zone.unwrap_or("UTC"));
-                Quota::FixedWindow { limit, window: Window::Calendar(calendar.ok()?) }
+                let own = quotas.chain([rule.quota()]).find_map(Quota::calendar);
+                let zone = own.map_or("UTC", Calendar::zone);
+                let mut calendar = Calendar::new(CalendarSpan::from_number(span)?, zone).ok()?;
+                if let Some(day) = own.and_then(Calendar::billing_day) {
+                    calendar = calendar.with_billing_day(day);
+                }
+                Quota::FixedWindow { limit, window: Window::Calendar(calendar) }
             }
             (Self::Count { limit, period_ns }, Quota::FixedWindow { window, .. }) => {
                 let window = period_ns.map_or_else(|| window.clone(), Window::Period);

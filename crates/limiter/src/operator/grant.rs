@@ -7,7 +7,7 @@ use crate::state::LimiterState;
 use crate::store::LockedShard;
 
 /// Returns up to `units` to each bucket of `request`, or only to that of `limit`. `u64::MAX` resets
-/// them. Appends to `granted` the buckets that had usage.
+/// them, and ends their blocks. Appends to `granted` the buckets that had usage.
 pub(super) fn grant(
     state: &LimiterState,
     now_ns: u64,
@@ -20,6 +20,7 @@ pub(super) fn grant(
     let (plan, mut buffer) = (state.pin(), Matched::new());
     let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
     let (mut operated, mut lacks_room) = (Operated::default(), false);
+    let mut ended = Vec::new();
     for rule in rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name))) {
         if rule.has_slots() {
             let Some(name) = limit else { continue };
@@ -29,13 +30,16 @@ pub(super) fn grant(
             )));
         }
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
+        let mut shard = plan.lock(now_ns, hash);
+        if units == u64::MAX {
+            ended.extend(shard.end_blocks(rule, hash).ok_or(OperationError::NoRoom)?);
+        }
         if rule.is_remote {
             // The caller asks the leader for these units.
             operated.changed += 1;
             continue;
         }
-        let (id, mut shard) =
-            (BucketId { rule_number: rule.rule_number, hash }, plan.lock(now_ns, hash));
+        let id = BucketId { rule_number: rule.rule_number, hash };
         let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);
         drop(shard);
         lacks_room |= result == Err(OperationError::NoRoom);
@@ -55,6 +59,9 @@ pub(super) fn grant(
             }
         }
     }
+    operated.units = operated.units.saturating_add(ended.len() as u64);
+    // A peer that ended a block before it had the units back would start the next one.
+    granted.extend(ended);
     // The command succeeds if any bucket changed, even if another could not become hot.
     match operated.changed {
         0 if lacks_room => Err(OperationError::NoRoom),

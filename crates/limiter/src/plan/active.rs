@@ -53,11 +53,12 @@ impl ActivePlan {
         names: &Names,
         hasher: &BucketHasher,
     ) -> Self {
-        for rule in plan.rules_mut() {
+        for rule in plan.all_rules_mut() {
             rule.name_at = names.intern(rule.answer_name()).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
-            activate_customers(rule, hasher);
+            activate(rule, hasher);
         }
+        plan.assign_numbers(&Vec::from_iter((0..=RuleNumber::MAX).take(plan.rules_len())));
         plan.assign_owners();
         Self::unchanged(Arc::new(plan), 0, space)
     }
@@ -88,29 +89,23 @@ impl ActivePlan {
         names: &Names,
         hasher: &BucketHasher,
     ) -> Result<(Self, Replaced), ReplaceError> {
-        let previous = self.rules().iter().zip(self.rule_digests());
-        let mut previous: HashMap<_, _> =
-            previous.map(|(rule, digest)| (rule.id, (rule, digest))).collect();
+        let mut previous: HashMap<_, _> = self.all_rules().map(|rule| (rule.id, rule)).collect();
         // A new rule cannot take a rule number that this reload frees. A shard that still has the
         // old rule's buckets would mistake them for the new rule's.
         let mut free =
             (0..=RuleNumber::MAX).filter(|rule_number| self.rule(*rule_number).is_none());
-        let (mut rule_numbers, mut changes, mut replaced) =
-            (Vec::new(), HashMap::new(), Replaced::default());
-        let (digests, mut moves) = (plan.rule_digests(), CustomerMoves::default());
-        for (rule, digest) in plan.rules_mut().iter_mut().zip(digests) {
+        let (mut rule_numbers, mut changes) = (Vec::new(), HashMap::new());
+        let mut moves = CustomerMoves::default();
+        for rule in plan.all_rules_mut() {
             rule.name_at = names.intern(rule.answer_name()).ok_or(ReplaceError::Names)?;
-            activate_customers(rule, hasher);
-            let Some((old, old_digest)) = previous.remove(&rule.id) else {
-                replaced.added += 1;
+            activate(rule, hasher);
+            let Some(old) = previous.remove(&rule.id) else {
                 rule.counters = Some(Arc::default());
                 rule_numbers.push(free.next().ok_or(ReplaceError::RuleNumbers)?);
                 continue;
             };
             rule_numbers.push(old.rule_number);
             rule.counters.clone_from(&old.counters);
-            let is_kept = digest == old_digest && rule.customers_digest() == old.customers_digest();
-            *(if is_kept { &mut replaced.kept } else { &mut replaced.changed }) += 1;
             let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
             if rule.parameters().is_some() {
                 moves.add(old, rule, has_changed);
@@ -123,8 +118,8 @@ impl ActivePlan {
                 changes.insert(old.rule_number, change);
             }
         }
-        replaced.removed = previous.len();
-        changes.extend(previous.values().map(|(rule, _)| (rule.rule_number, RuleChange::Removed)));
+        let replaced = Replaced::between(self, &plan);
+        changes.extend(previous.values().map(|rule| (rule.rule_number, RuleChange::Removed)));
         plan.assign_numbers(&rule_numbers);
         plan.assign_owners();
         moves.sort();
@@ -139,7 +134,7 @@ impl ActivePlan {
 
     /// The rule with this [`Rule::id`].
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
-        let rule_numbers = || self.rules().iter().map(|rule| (rule.id, rule.rule_number)).collect();
+        let rule_numbers = || self.all_rules().map(|rule| (rule.id, rule.rule_number)).collect();
         self.rule(*self.rule_numbers.get_or_init(rule_numbers).get(&id)?)
     }
 
@@ -182,7 +177,8 @@ impl ActivePlan {
     }
 }
 
-fn activate_customers(rule: &mut Rule, hasher: &BucketHasher) {
+fn activate(rule: &mut Rule, hasher: &BucketHasher) {
+    rule.summarise();
     if let Some(customers) = &mut rule.customers {
         customers.activate(hasher, rule.id, &rule.template);
     }
@@ -207,6 +203,18 @@ pub struct Replaced {
     pub added: usize,
     /// Removed rules, whose usage is discarded.
     pub removed: usize,
+}
+
+impl Replaced {
+    fn between(old: &Plan, new: &Plan) -> Self {
+        let [old, new] = [old, new].map(|plan| -> HashMap<_, _> {
+            let rules = plan.rules().iter().zip(plan.rule_digests());
+            rules.map(|(rule, digest)| (rule.id, (digest, rule.customers_digest()))).collect()
+        });
+        let both = new.keys().filter(|id| old.contains_key(*id)).count();
+        let kept = new.iter().filter(|(id, digests)| old.get(*id) == Some(digests)).count();
+        Self { kept, changed: both - kept, added: new.len() - both, removed: old.len() - both }
+    }
 }
 
 /// Why a running limiter cannot replace its limits. The previous limits stay active.

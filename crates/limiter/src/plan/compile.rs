@@ -50,10 +50,17 @@ pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanErro
 /// The rule of the per-request limit, which follows `limits` configured ones.
 pub(super) fn per_request_rule(limits: usize, rule_number: RuleNumber) -> Rule {
     let limit = Limit::new(CARRIED, Quota::Carried);
+    let mut rule = unmatched_rule(&limit, limits, Allowance::PerRequest);
+    rule.rule_number = rule_number;
+    rule
+}
+
+/// A rule that the matcher does not know, for the limit at `index`.
+pub(super) fn unmatched_rule(limit: &Limit, index: usize, allowance: Allowance) -> Rule {
     let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).expect("the default is valid");
-    let at = RuleAt { limit: limits, override_index: None };
-    let id = rule_id(&limit, "", &limit.quota, false);
-    Rule::new(at, rule_number, (limit.name.clone(), id), &limit, template, Allowance::PerRequest)
+    let at = RuleAt { limit: index, override_index: None };
+    let id = rule_id(limit, "", &limit.quota, false);
+    Rule::new(at, 0, (limit.name.clone(), id), limit, template, allowance)
 }
 
 pub(super) fn rule_id(limit: &Limit, override_name: &str, quota: &Quota, exact: bool) -> u64 {

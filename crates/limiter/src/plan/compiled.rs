@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::compile::{PlanError, compile, per_request_rule};
 use super::customers::{CustomerTable, Customers};
+use super::identity::BucketHasher;
 use super::lists::CompiledLists;
 use super::matching::{Consideration, Matched, Matcher, RuleIndex};
 use super::rule::Rule;
 use crate::algorithm::TokenBucket;
 use crate::bucket::Parameters;
 use crate::model::{
-    BucketId, Limit, Lists, OnExpiry, RULES_MAX, Request, RequestError, RuleNumber, Unmatched,
+    BucketId, Limit, Lists, OnExpiry, Op, Quota, RULES_MAX, Request, RequestError, RuleNumber,
+    Unmatched,
 };
 
 /// An immutable set of compiled limits.
@@ -20,6 +22,9 @@ pub struct Plan {
     limits: Vec<Limit>,
     /// See [`Self::rules`] for the order.
     rules: Vec<Rule>,
+    /// The [block logs](super::lockout), in the order of their limits.
+    pub(super) block_logs: Vec<Rule>,
+    /// Indices into [`Self::all_rules`]. Block logs get their numbers when the plan becomes active.
     by_number: Vec<Option<RuleIndex>>,
     matcher: Matcher,
     unmatched: Unmatched,
@@ -52,6 +57,7 @@ impl Plan {
         Ok(Self {
             limits,
             rules,
+            block_logs: Vec::new(),
             by_number,
             matcher,
             unmatched,
@@ -70,7 +76,7 @@ impl Plan {
     /// rejects requests with terms.
     #[must_use]
     pub fn with_carried(mut self) -> Self {
-        if self.per_request.is_none() && self.rules.len() < RULES_MAX {
+        if self.per_request.is_none() && self.rules_len() < RULES_MAX {
             let index = RuleIndex::try_from(self.rules.len()).expect("`RULES_MAX` fits");
             self.rules.push(per_request_rule(self.limits.len(), index));
             self.by_number.push(Some(index));
@@ -151,6 +157,33 @@ impl Plan {
         Ok(self)
     }
 
+    /// Lets a `deny` in the table of the limit `name` apply in its overrides too.
+    ///
+    /// # Errors
+    /// Fails if there is no such limit.
+    pub fn with_deny_in_overrides(mut self, name: &str) -> Result<Self, String> {
+        let index = self.limits.iter().position(|limit| limit.name == name);
+        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        self.rules_of_mut(index).for_each(|rule| rule.denies_in_overrides = true);
+        Ok(self)
+    }
+
+    /// The limit and its bucket, if they take `request` from the override `rule` because the table
+    /// denies its key.
+    pub(crate) fn denying_row(
+        &self,
+        hasher: &BucketHasher,
+        rule: &Rule,
+        request: &Request<'_>,
+    ) -> Option<(&Rule, u64)> {
+        // A debit or refund belongs to a call that has passed in the override.
+        let is_test = matches!(request.op, Op::Check | Op::Peek);
+        rule.at.override_index.filter(|_| rule.denies_in_overrides && is_test)?;
+        let limit = &self.rules[self.rules.partition_point(|it| it.at.limit < rule.at.limit)];
+        let (hash, _) = hasher.hash(limit.id, &limit.template, request).ok()?;
+        (limit.customer_plan(hash)?.quota == Quota::Deny).then_some((limit, hash))
+    }
+
     /// The override that takes all requests of one key from the limit `rule`, or else `rule`.
     pub(crate) fn rule_of_key<'p>(&'p self, rule: &'p Rule, request: &Request<'_>) -> &'p Rule {
         let listing = self.matcher.listing(request).map(|index| self.rule_at(index));
@@ -181,6 +214,20 @@ impl Plan {
     /// limit, if any, comes last.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
+    }
+
+    /// Returns [`Self::rules`], and then the rules in which lockouts store their blocks.
+    #[doc(hidden)]
+    pub fn all_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().chain(&self.block_logs)
+    }
+
+    pub(super) fn all_rules_mut(&mut self) -> impl Iterator<Item = &mut Rule> {
+        self.rules.iter_mut().chain(&mut self.block_logs)
+    }
+
+    pub(super) fn rules_len(&self) -> usize {
+        self.rules.len() + self.block_logs.len()
     }
 
     /// The limits as they were given.
@@ -248,20 +295,21 @@ impl Plan {
 
     /// Returns the rule at `rule_number`, if it still exists.
     pub fn rule(&self, rule_number: u16) -> Option<&Rule> {
-        let index = self.by_number.get(usize::from(rule_number)).copied().flatten()?;
-        self.rules.get(usize::from(index))
+        let index = usize::from(self.by_number.get(usize::from(rule_number)).copied().flatten()?);
+        self.rules.get(index).or_else(|| self.block_logs.get(index - self.rules.len()))
     }
 
     pub(crate) fn rules_mut(&mut self) -> &mut [Rule] {
         &mut self.rules
     }
 
-    /// Assigns `rule_numbers` to the rules, in configuration order.
+    /// Assigns `rule_numbers` to [`Self::all_rules`].
     pub(crate) fn assign_numbers(&mut self, rule_numbers: &[RuleNumber]) {
         let most =
             rule_numbers.iter().map(|rule_number| usize::from(*rule_number) + 1).max().unwrap_or(0);
         self.by_number = vec![None; most];
-        for (index, (rule, rule_number)) in self.rules.iter_mut().zip(rule_numbers).enumerate() {
+        let rules = self.rules.iter_mut().chain(&mut self.block_logs);
+        for (index, (rule, rule_number)) in rules.zip(rule_numbers).enumerate() {
             rule.rule_number = *rule_number;
             let index = RuleIndex::try_from(index).expect("`RULES_MAX` fits");
             self.by_number[usize::from(*rule_number)] = Some(index);
@@ -281,7 +329,7 @@ impl Plan {
 
     /// The parameters of all rules, and of all plans in their tables.
     pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &Parameters> {
-        self.rules.iter().flat_map(Rule::all_parameters)
+        self.all_rules().flat_map(Rule::all_parameters)
     }
 
     /// Longest time for which a shard may go unswept: see [`TokenBucket::horizon_ns`].

@@ -73,6 +73,14 @@ impl Plan {
             if rule.evicts() {
                 encoder.number(2);
             }
+            if rule.denies_in_overrides() {
+                encoder.number(3);
+            }
+            if let Some(lockout) = rule.lockout() {
+                for time in lockout.steps().iter().chain([&lockout.forget_after()]) {
+                    encoder.bytes(&time.as_nanos().to_le_bytes());
+                }
+            }
             encoder.hash()
         };
         self.rules().iter().map(of_rule).collect()
@@ -156,7 +164,8 @@ impl SettingsEncoder {
                     }
                 };
                 self.bytes(calendar.zone().as_bytes());
-                (6, [*limit, span, 0])
+                let day = calendar.billing_day().map_or([0; 2], |it| [it.month(), it.day()]);
+                (6, [*limit, span, u16::from_le_bytes(day).into()])
             }
             Quota::SlidingWindow { limit, period_ns } => (7, [*limit, *period_ns, 0]),
             Quota::SlidingLog { limit, period_ns } => (8, [*limit, *period_ns, 0]),

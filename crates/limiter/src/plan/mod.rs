@@ -9,6 +9,7 @@ mod exact;
 mod fingerprint;
 mod identity;
 mod lists;
+mod lockout;
 mod long;
 mod matching;
 mod names;

@@ -48,18 +48,21 @@ impl Plan {
                 _ => BucketOwner::Listed,
             };
         }
+        // With a margin of its own, a block log has room while its limit is flooded.
+        self.block_logs.iter_mut().for_each(|log| log.owner = BucketOwner::Limit(log.rule_number));
     }
 
     /// The only keys that `rule` can match, or none if it matches any.
     fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
-        let Some(limit) = self.limits().get(rule.at.limit) else { return &[] };
+        let limit = self.limits().get(rule.at.limit).filter(|it| it.name == rule.limit_name());
+        let Some(limit) = limit else { return &[] };
         let own = rule.at.override_index.map(|index| &limit.overrides[index].selector.keys);
         own.filter(|keys| !keys.is_empty()).unwrap_or(&limit.selector.keys)
     }
 
     /// The rules that may have buckets in this node's store.
     pub(crate) fn stored_rules(&self) -> impl Iterator<Item = &Rule> {
-        self.rules().iter().filter(|rule| match rule.is_carried() {
+        self.all_rules().filter(|rule| match rule.is_carried() {
             true => self.uses_per_request(),
             false => rule.parameters().is_some() && !rule.is_remote,
         })

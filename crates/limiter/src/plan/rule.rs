@@ -9,8 +9,8 @@ use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::model::{
-    Accuracy, BucketOwner, DEFAULT_UNIT, Limit, Missing, OnExpiry, Quota, Request, RuleNumber,
-    TickParameters, WhenIsolated,
+    Accuracy, BucketOwner, DEFAULT_UNIT, Limit, Lockout, Missing, OnExpiry, Quota, Request,
+    RuleNumber, TickParameters, WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -54,6 +54,13 @@ pub struct Rule {
     pub(crate) is_remote: bool,
     /// See [`Self::evicts`].
     pub(crate) evicts: bool,
+    pub(crate) lockout: Option<Box<Lockout>>,
+    /// See [`Self::denies_in_overrides`].
+    pub(crate) denies_in_overrides: bool,
+    /// Every request that the rule matches goes to one of its buckets.
+    pub(crate) always_counts: bool,
+    /// Nothing but the bucket on this node decides a check.
+    pub(crate) suits_short_path: bool,
     /// The owner of the buckets that no table lists. It is set when the plan becomes active.
     pub(crate) owner: BucketOwner,
     /// The [`unit_id`] of `unit`.
@@ -93,6 +100,10 @@ impl Rule {
             is_exact: false,
             is_remote: false,
             evicts: false,
+            lockout: None,
+            denies_in_overrides: false,
+            always_counts: false,
+            suits_short_path: false,
             owner: BucketOwner::Limit(rule_number),
             unit_id: unit_id(limit.unit.as_bytes()),
             default_cost: u64::from(limit.unit == DEFAULT_UNIT),
@@ -106,6 +117,14 @@ impl Rule {
             self.default_cost = 0;
         }
         self
+    }
+
+    /// Sums up the settings that every check asks for, once they are final.
+    pub(super) fn summarise(&mut self) {
+        let yields_to_table = self.denies_in_overrides && self.at.override_index.is_some();
+        self.always_counts =
+            !yields_to_table && !matches!(self.allowance, Allowance::Deny | Allowance::Unlimited);
+        self.suits_short_path = !self.is_remote && !self.is_queue() && self.lockout.is_none();
     }
 
     /// `name` of a limit, `name/override` of an override.
@@ -212,6 +231,16 @@ impl Rule {
     /// Returns whether the rule's limit evicts. See [`crate::Plan::with_eviction`].
     pub fn evicts(&self) -> bool {
         self.evicts
+    }
+
+    /// Returns the lockout of the rule's limit. See [`crate::Plan::with_lockout`].
+    pub fn lockout(&self) -> Option<&Lockout> {
+        self.lockout.as_deref()
+    }
+
+    /// Returns whether the rule's limit has [`crate::Plan::with_deny_in_overrides`].
+    pub fn denies_in_overrides(&self) -> bool {
+        self.denies_in_overrides
     }
 
     /// Returns how many of the rule's buckets were evicted while they had usage.

@@ -112,6 +112,13 @@ impl Replica<'_> {
         sender: Sender,
         publish: &mut Vec<BucketId>,
     ) {
+        if self.plan.has_lockouts() {
+            for Delta { bucket, .. } in deltas.iter().filter(|delta| delta.spent > 0) {
+                if self.plan.rule(bucket.rule_number).is_some_and(|it| it.lockout.is_some()) {
+                    self.reserved.unexplained().record(bucket.hash, now_ns);
+                }
+            }
+        }
         self.visit(
             now_ns,
             deltas,

@@ -4,7 +4,7 @@ use arrayvec::ArrayVec;
 use parking_lot::Mutex;
 
 use super::regroup::Regrouping;
-use crate::bucket::SyncState;
+use crate::bucket::{ReservedBuckets, SyncState};
 use crate::history::SharedHistory;
 use crate::model::BucketId;
 use crate::state::{LimiterState, PinnedPlan};
@@ -20,6 +20,7 @@ const VISIT_MAX: usize = 32;
 pub struct Replica<'l> {
     pub(super) plan: PinnedPlan<'l>,
     pub(super) sync: &'l SyncState,
+    pub(super) reserved: &'l ReservedBuckets,
     pub(super) history: &'l SharedHistory,
     pub(super) regrouping: &'l Mutex<Regrouping>,
     /// See [`LimiterState::has_short_path`].
@@ -35,6 +36,7 @@ impl<'l> Replica<'l> {
     ) -> Self {
         let has_short_path = state.has_short_path();
         Self {
+            reserved: &state.store.reserved,
             plan: state.pin(),
             sync,
             history: &state.history,

@@ -103,7 +103,7 @@ fn to_usize(n: u64) -> usize {
 
 /// Whether `plan` has buckets of different sizes.
 fn is_mixed(plan: &Plan) -> bool {
-    let parameters = || plan.rules().iter().filter_map(Rule::parameters);
+    let parameters = || plan.all_rules().filter_map(Rule::parameters);
     plan.uses_per_request()
         || (parameters().any(|it| it.level().is_some())
             && parameters().any(|it| it.level().is_none()))

@@ -11,6 +11,7 @@ mod accounts;
 mod addresses;
 mod adopt;
 mod bare;
+mod blocks;
 mod by_owner;
 mod changes;
 mod entry;

@@ -37,7 +37,7 @@ impl Shard {
         if from.level() != to.level() {
             self.impose_debt((id, usage), to, now);
         }
-        let before = RememberedUsage::of((&saved, 0), life_ns_max, from, now.ns);
+        let before = RememberedUsage::of((&saved, 0), life_ns_max, to, now.ns);
         self.reconcile((id, usage), (before, to), (plan, now));
     }
 

@@ -54,12 +54,16 @@ impl Mirror {
         let mut shard = self.shard(hash).lock();
         let Some(known) = shard.find(hash) else { return Spent::Nothing };
         let age_ns = now.ns.saturating_sub(known.at_ns);
-        known.last_return.take_if(|it| it.has_ended());
-        if is_any_age || (known.is_of_leader && age_ns < FRESH_NS && known.last_return.is_none()) {
+        if known.is_fresh(now.ns) || is_any_age {
             Spent::from_exact((&known.usage, saturated(age_ns.into())), parameters, now)
         } else {
             Spent::Nothing
         }
+    }
+
+    /// Whether the copy of `hash` may deny.
+    pub(crate) fn is_fresh(&self, hash: u64, now_ns: u64) -> bool {
+        self.shard(hash).lock().find(hash).is_some_and(|known| known.is_fresh(now_ns))
     }
 
     pub(crate) fn write(&self, hash: u64, usage: ExactUsage, at_ns: u64, is_of_leader: bool) {
@@ -100,6 +104,15 @@ impl Mirror {
 
     fn shard(&self, hash: u64) -> &Mutex<Generations> {
         &self.0[usize::from(hash.to_le_bytes()[3]) % SHARDS]
+    }
+}
+
+impl MirroredBucket {
+    fn is_fresh(&mut self, now_ns: u64) -> bool {
+        self.last_return.take_if(|it| it.has_ended());
+        self.is_of_leader
+            && now_ns.saturating_sub(self.at_ns) < FRESH_NS
+            && self.last_return.is_none()
     }
 }
 

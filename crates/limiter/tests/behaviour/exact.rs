@@ -14,10 +14,10 @@ use proptest::prelude::*;
 
 use crate::support::{DAY, MS, SECOND, START, bucket};
 
-const UNIX_NS: u64 = 20_000 * DAY;
+pub(crate) const UNIX_NS: u64 = 20_000 * DAY;
 
 #[derive(Default)]
-struct Leader {
+pub(crate) struct Leader {
     now_ns: u64,
     rows: BTreeMap<u64, (ExactUsage, u64)>,
     ends_ns: BTreeMap<u64, u64>,
@@ -67,7 +67,7 @@ impl Leader {
         }
     }
 
-    fn decide<'l>(
+    pub(crate) fn decide<'l>(
         &mut self,
         member: &'l Limiter,
         now_ns: u64,
@@ -89,10 +89,14 @@ fn plan(limits: &[Limit]) -> Plan {
 }
 
 fn member(limits: &[Limit]) -> Limiter {
+    member_with(plan(limits))
+}
+
+pub(crate) fn member_with(plan: Plan) -> Limiter {
     let members = vec![ViewMember { index: 0, id: None }];
     let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
     let share = ShareConfig { sync_interval_ns: 200 * MS, view };
-    let member = Limiter::new_member(plan(limits), StoreConfig::new(16 << 20, [7; 16]), share);
+    let member = Limiter::new_member(plan, StoreConfig::new(16 << 20, [7; 16]), share);
     member.set_wall(0, UNIX_NS);
     member.sync_state().set_alive_until(u64::MAX);
     member.uplink().set_isolated(false);

@@ -4,7 +4,8 @@ use std::fmt::{Display, Write};
 
 use config::display;
 use server::report::why::{
-    AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, NextWhy, RuleWhy, WhyJson,
+    AppliedWhy, BucketWhy, ClusterWhy, CustomerWhy, LimitOfWhy, LockoutWhy, NextWhy, RuleWhy,
+    WhyJson,
 };
 
 use super::cluster_text::format_peer;
@@ -66,7 +67,11 @@ fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     let mut rules = limits.iter().filter_map(|limit| limit.applied.as_ref());
     let rule = rules.find(|it| it.limit_name == next.limit_name);
     let has_slots = rule.is_some_and(|it| it.lease_ms.is_some());
+    let lockout = rule.and_then(|it| it.lockout.as_ref());
     let because = match next.reason.as_str() {
+        "limit" if lockout.is_some_and(|it| it.blocked_for_ms > 0) => {
+            "the lockout blocks the key".to_owned()
+        }
         "limit" if has_slots => "no slot is free".to_owned(),
         "share" if has_slots => "slots are free, but not within this node's share".to_owned(),
         "limit" => "too few units are left".to_owned(),
@@ -112,6 +117,9 @@ fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
         if let Some(customer) = &applied.customer {
             write_row(&mut text, "customer", &format_customer(customer));
         }
+        if let Some(lockout) = &applied.lockout {
+            write_row(&mut text, "lockout", &format_lockout(lockout));
+        }
         if let Some(ms) = applied.lease_ms {
             write_row(
                 &mut text,
@@ -156,6 +164,21 @@ fn format_customer(CustomerWhy { is_listed, plan, quota }: &CustomerWhy) -> Stri
         (false, _) => format!("not in the table, so the limit's own quota applies: {quota}"),
         (true, Some(plan)) => format!("in the table with the plan `{plan}`: {quota}"),
         (true, None) => format!("in the table: {quota}"),
+    }
+}
+
+fn format_lockout(lockout: &LockoutWhy) -> String {
+    let [left, forgotten, next] =
+        [lockout.blocked_for_ms, lockout.forgotten_after_ms, lockout.next_block_ms]
+            .map(display::duration_ms);
+    match (lockout.step, lockout.blocked_for_ms) {
+        (0, _) => format!("not blocked; exceeding the limit blocks it for {next}"),
+        (_, 0) => {
+            format!("not blocked; exceeding the limit within {forgotten} blocks it for {next}")
+        }
+        (step, _) => {
+            format!("blocked for {left} more, at step {step}; `rlnode key reset` ends that")
+        }
     }
 }
 
@@ -316,6 +339,7 @@ mod tests {
                 algorithm: Some("token-bucket".into()),
                 lease_ms: None,
                 returns_on_expiry: false,
+                lockout: None,
                 shadow: false,
                 allowed: Some(false),
                 reason: Some("share".into()),

@@ -139,6 +139,22 @@ pub struct AppliedWhy {
     /// The state of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketWhy>,
+    /// Where the key stands, if the limit has a lockout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lockout: Option<LockoutWhy>,
+}
+
+/// Where a key stands in a lockout.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockoutWhy {
+    /// The step of its latest block, from 1. It is 0 if there was none, or if that is forgotten.
+    pub step: u64,
+    /// The rest of that block in milliseconds, or 0 once it is over.
+    pub blocked_for_ms: u64,
+    /// Milliseconds until its steps are forgotten.
+    pub forgotten_after_ms: u64,
+    /// The length of its next block, in milliseconds.
+    pub next_block_ms: u64,
 }
 
 /// What a limit's table says about a key.
@@ -383,7 +399,19 @@ fn applied_of(
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
         customer: hash.map(|hash| customer_of(rule, hash)),
         bucket: state.map(|state| bucket_of(&state, deferred)),
+        lockout: bucket.and_then(|bucket| lockout_of(node, rule, bucket)),
     }
+}
+
+fn lockout_of(node: &Node, rule: &limiter::Rule, bucket: limiter::BucketId) -> Option<LockoutWhy> {
+    let standing = node.limiter().lockout_standing(node.clock().now_ns(), bucket)?;
+    let steps = rule.lockout()?.steps();
+    Some(LockoutWhy {
+        step: standing.step as u64,
+        blocked_for_ms: standing.blocked_for.to_ms()?,
+        forgotten_after_ms: standing.forgotten_after.to_ms()?,
+        next_block_ms: steps.get(standing.step).or(steps.last())?.as_millis().try_into().ok()?,
+    })
 }
 
 fn customer_of(rule: &limiter::Rule, hash: u64) -> CustomerWhy {

@@ -3,7 +3,7 @@
 use limiter::replication::{
     ExactUsage, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, When,
 };
-use limiter::{Calendar, CalendarSpan, Quota, Rate, Reason, Wait, Window};
+use limiter::{BillingDay, Calendar, CalendarSpan, Quota, Rate, Reason, Wait, Window};
 
 use super::Takes;
 use super::codec::{Codec, codec_enum, codec_struct};
@@ -76,10 +76,16 @@ impl Codec for Calendar {
     fn write(&self, out: &mut Vec<u8>) {
         out.push(self.span().to_number());
         self.zone().to_owned().write(out);
+        out.extend(self.billing_day().map_or([0; 2], |it| [it.month(), it.day()]));
     }
 
     fn read(cursor: &mut ByteReader<'_>) -> Option<Self> {
-        Self::new(CalendarSpan::from_number(cursor.u8()?)?, &String::read(cursor)?).ok()
+        let span = CalendarSpan::from_number(cursor.u8()?)?;
+        let calendar = Self::new(span, &String::read(cursor)?).ok()?;
+        match (cursor.u8()?, cursor.u8()?) {
+            (0, 0) => Some(calendar),
+            (month, day) => Some(calendar.with_billing_day(BillingDay::new(month, day)?)),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Exact limits on real processes and real disks.
 
 mod features;
+mod guessers;
 mod hosts;
 mod logins;
 mod model;

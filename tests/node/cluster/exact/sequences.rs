@@ -1,9 +1,11 @@
 //! Seeded sequences of ordinary operations, against a cluster and against a standalone node.
 //!
-//! Each seed is a customer, who checks, refunds, reserves, changes plan and gets overrides in four
-//! limits. Several customers share a run, whose first seed decides the reloads and restarts.
+//! Each seed is a customer, who checks, refunds, reserves, changes plan and billing day, and gets
+//! overrides in six limits. It is also a [guesser](super::guessers) in two limits with a lockout.
+//! Several customers share a run, whose first seed decides the reloads and restarts.
 
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rng::Rng;
@@ -14,11 +16,13 @@ use testkit::time::PATIENCE;
 use testkit::{Fleet, Node, Stopwatch, pause, process};
 
 use super::features::command;
+use super::guessers::{self, Guesser};
 use super::model::{PAID, UsageModel};
 use super::{CLUSTER, VOTERS, await_voters, hosts};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-const LIMITS: [&str; 4] = ["bucket", "window", "exact-bucket", "exact-window"];
+const LIMITS: [&str; 6] =
+    ["bucket", "window", "month", "exact-bucket", "exact-window", "exact-month"];
 const STORAGE: &str = "[storage]\ndir = \"{node}.data\"\n";
 const STANDALONE: &str =
     "[listen]\nudp = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nunix = \"a.sock\"\n";
@@ -158,7 +162,7 @@ impl Customer {
     }
 }
 
-fn post(node: &Node, route: &str, body: &Value) -> Value {
+pub(super) fn post(node: &Node, route: &str, body: &Value) -> Value {
     let mut connection = HttpConnection::unix(&node.http_path()).expect("the node listens");
     let answer = connection
         .request("POST", &format!("/v1/{route}"), &[], body.to_string().as_bytes())
@@ -169,33 +173,45 @@ fn post(node: &Node, route: &str, body: &Value) -> Value {
 
 /// The setting and the value of a quota that does not refill during the test.
 fn lasting(limit: &str, units: u64) -> (&'static str, String) {
-    match limit.ends_with("bucket") {
-        true => ("rate", format!("{units}/365d")),
-        false => ("limit", format!("{units} per 365d")),
+    match limit.trim_start_matches("exact-") {
+        "bucket" => ("rate", format!("{units}/365d")),
+        "month" => ("limit", format!("{units} per calendar-month")),
+        _ => ("limit", format!("{units} per 365d")),
     }
 }
 
 fn limits_of(host: &str) -> String {
     let texts = LIMITS.map(|name| {
         let own = if name.ends_with("bucket") { "rate = '10/s'" } else { "algorithm = 'fixed-window'\nlimit = '10 per 1s'" };
+        let (columns, zone) = match name.ends_with("month") {
+            true => ("columns = { billing_day = 'since' }\n", "time_zone = 'Europe/Berlin'\n"),
+            false => ("", ""),
+        };
         let plans = [("Paid", PAID), ("Small", SMALL)].map(|(plan, units)| {
             let (setting, quota) = lasting(name, units);
-            format!("[[limit.plan]]\nname = '{plan}'\n{setting} = '{quota}'\n")
+            format!("[[limit.plan]]\nname = '{plan}'\n{setting} = '{quota}'\n{zone}")
         });
         let (is_exact, plans) = (name.starts_with("exact"), plans.concat());
-        format!("[[limit]]\nname = '{name}'\nendpoint = '{name}'\n{own}\nexact = {is_exact}\ncustomers = '{host}.csv'\n{plans}")
+        format!("[[limit]]\nname = '{name}'\nendpoint = '{name}'\n{own}\nexact = {is_exact}\ncustomers = '{host}.csv'\n{columns}{plans}")
     });
     texts.concat()
 }
 
-/// Gives `host` the latest export. A seed has the same row in all limits.
-fn export(fleet: &Fleet, host: usize, customers: &mut [Customer]) {
+/// Gives `host` the latest export and lockouts, which depend on their `version`. A seed has the same
+/// row in all limits.
+fn export(fleet: &Fleet, host: usize, version: usize, customers: &mut [Customer]) {
+    // All hosts get the same day, and none falls into the test.
+    static BEGAN_S: LazyLock<u64> = LazyLock::new(|| testkit::time::unix_ms() / 1_000);
+    let limits = limits_of(NAMES[host]) + &guessers::limits(1 + version % 2);
+    hosts::configure(fleet, NAMES[host], &limits);
+    let since = |seed| *BEGAN_S - 86_400 * (1 + Rng::new(seed).fork(version as u64).below(24));
     customers.iter_mut().for_each(|it| it.rows[host] = it.exported);
     let listed = customers.iter().filter(|it| it.limit == LIMITS[0] && it.exported != Row::Missing);
-    let rows: Vec<_> = listed.map(|it| format!("{},{:?}\n", it.seed, it.exported)).collect();
+    let rows: Vec<_> =
+        listed.map(|it| format!("{},{:?},{}\n", it.seed, it.exported, since(it.seed))).collect();
     hosts::put(
         &fleet.folder().join(format!("{}.csv", NAMES[host])),
-        &format!("key,plan\nidle,Paid\n{}", rows.concat()),
+        &format!("key,plan,since\nidle,Paid,\n{}", rows.concat()),
     );
 }
 
@@ -229,12 +245,11 @@ fn play(seeds: Range<u64>, size: usize) {
     if size == 1 {
         hosts::put(&fleet.folder().join("cluster.toml"), &format!("{STANDALONE}{STORAGE}"));
     }
+    let mut guessers: Vec<_> =
+        seeds.clone().flat_map(|seed| guessers::LIMITS.map(|it| Guesser::new(seed, it))).collect();
     let mut customers: Vec<_> =
         seeds.flat_map(|seed| LIMITS.map(|it| Customer::new(seed, it, size))).collect();
-    for (host, name) in NAMES[..size].iter().enumerate() {
-        hosts::configure(&fleet, name, &limits_of(name));
-        export(&fleet, host, &mut customers);
-    }
+    (0..size).for_each(|host| export(&fleet, host, EXPORTS, &mut customers));
     let mut nodes = hosts::start(&fleet, &NAMES[..size]);
     await_whole(&nodes);
     for left in (0..EXPORTS).rev() {
@@ -242,6 +257,7 @@ fn play(seeds: Range<u64>, size: usize) {
         let first = rng.index(NAMES.len());
         for round in 0..=NAMES.len() {
             customers.iter_mut().for_each(|it| it.act(&nodes));
+            guessers.iter_mut().for_each(|it| it.act(&nodes));
             pause(ROUND_GAP);
             let mishap = disturb(&fleet, &mut nodes, &mut rng);
             customers
@@ -252,7 +268,7 @@ fn play(seeds: Range<u64>, size: usize) {
                 customers.iter_mut().for_each(|it| it.exported = it.rng.one_of(rows));
             } else if round <= size {
                 let host = (first + round) % size;
-                export(&fleet, host, &mut customers);
+                export(&fleet, host, left, &mut customers);
                 command(&nodes[host], "reload");
             }
             // Two hosts compare their usage once they have the same table.
@@ -269,6 +285,8 @@ fn play(seeds: Range<u64>, size: usize) {
         .filter(|it| it.has_override)
         .for_each(|it| drop(it.switch_override(&nodes[0])));
     customers.iter().for_each(|it| it.await_usage(&nodes));
+    guessers.iter().for_each(|it| it.await_standing(&nodes));
+    assert!(guessers.iter().map(|it| it.blocks).sum::<u64>() > guessers.len() as u64);
     let certain: u64 = customers.iter().map(|it| it.usage.least).sum();
     assert!(certain > 100 * customers.len() as u64, "the seeds test too little");
 }

@@ -31,14 +31,16 @@ pub(super) struct OwnLimits {
     pub(super) parameters: Vec<LimitParameters>,
     names: Vec<String>,
     by_id: BTreeMap<u64, u16>,
+    block_logs: Vec<u16>,
     /// See [`customer_digests`].
     digests: BTreeMap<u64, u64>,
 }
 
 impl OwnLimits {
     pub(super) fn of(plan: &Plan) -> Self {
-        let mut own = Self::default();
-        for rule in plan.rules() {
+        let block_logs = plan.block_logs().iter().map(limiter::Rule::rule_number).collect();
+        let mut own = Self { block_logs, ..Self::default() };
+        for rule in plan.all_rules() {
             let rule_number = usize::from(rule.rule_number());
             if own.parameters.len() <= rule_number {
                 own.parameters.resize(rule_number + 1, VACANT);
@@ -80,6 +82,8 @@ pub(crate) struct RuleMap {
     pub(crate) unknown_there: Vec<String>,
     /// The number of the peer's limits that this node lacks.
     pub(crate) unknown_here: usize,
+    /// The local rules with the blocks of lockouts that the peer lacks.
+    pub(crate) unknown_block_logs: Vec<u16>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,6 +121,8 @@ impl RuleMap {
             }
             *local = Some(LocalRule { rule_number, scale });
         }
+        map.unknown_block_logs
+            .extend(own.block_logs.iter().filter(|it| is_missing[usize::from(**it)]));
         let missing = own.names.iter().zip(is_missing).filter(|(_, is_missing)| *is_missing);
         map.unknown_there = missing.map(|(name, _)| name.clone()).collect();
         map

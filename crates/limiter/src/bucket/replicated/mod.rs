@@ -15,10 +15,12 @@
 //! - [`level`] has the type, and changes the level.
 //! - [`request`] serves a request: `test`, `record_demand`, `commit`, `read`.
 //! - [`earmarking`] sets units aside for a check that the share cannot cover.
+//! - [`excess`] serves lockouts.
 //! - [`sync`] serves the sync thread: `publish`, `acknowledge`, `receive`.
 //! - [`published`] reads and replaces the usage for a merge.
 
 mod earmarking;
+mod excess;
 mod level;
 mod published;
 mod request;

@@ -1,12 +1,14 @@
 //! One rule's part in a request: it finds out what counts the request, and passes each stage on to
 //! that bucket.
 
+mod blocked;
 mod crowded;
 mod mirrored;
 
 use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
+use super::lockout::blocked_reading;
 use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, RememberedUsage,
     Share,
@@ -43,6 +45,8 @@ pub(super) struct RuleCheck<'p> {
     pub(super) counting: Counting,
     /// The result of the test.
     pub(super) denial: Option<BucketDenial>,
+    /// The rest of the key's block in a lockout, as the test has found it.
+    pub(super) blocked_for: Wait,
     /// The units that the commit took or returned.
     pub(super) committed: u64,
     /// The request's own parameters, if the intent covers several requests.
@@ -103,6 +107,7 @@ impl<'p> RuleCheck<'p> {
             is_open: false,
             counting,
             denial,
+            blocked_for: Wait::ZERO,
             committed: 0,
             terms,
             least: u64::MAX,
@@ -197,6 +202,9 @@ impl<'p> RuleCheck<'p> {
         {
             self.denial = None;
         }
+        if self.matched.rule.lockout.is_some() {
+            self.test_block(request);
+        }
     }
 
     /// Applies the decided request to the bucket, reads the bucket and closes it.
@@ -210,6 +218,8 @@ impl<'p> RuleCheck<'p> {
         let delay = self.queue_delay(request);
         if intent.op == Op::Check {
             self.record_demand(request, is_refused);
+        } else if let (Op::Reset, Some(hash)) = (intent.op, self.matched.hash) {
+            request.shards[self.shard].end_blocks(self.matched.rule, hash);
         }
         let awaits_leader = self.needs_leader(intent) && intent.can_be_denied();
         // A shadow limit can deny a request that passes. It then spends nothing.
@@ -222,14 +232,15 @@ impl<'p> RuleCheck<'p> {
         RuleOutcome { denial: self.denial, reading, delay, is_blocked }
     }
 
-    /// Records the demand of a decided check in a replicated bucket, unless the cost can never fit.
+    /// Records the demand of a decided check in a replicated bucket, unless no share could admit it.
     /// If the check `is_refused`, only the buckets that deny it count it.
     #[inline(always)]
     fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>, is_refused: bool) {
         let Counting::Replicated(share) = &self.counting else { return self.refresh_copy(request) };
         let (cost, is_denied) = (self.matched.cost, self.denial.is_some());
         let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
-        if (is_denied || !is_refused) && bucket.parameters.can_admit(cost) {
+        let can_pass = bucket.parameters.can_admit(cost) && self.blocked_for == Wait::ZERO;
+        if (is_denied || !is_refused) && can_pass {
             bucket.record_demand(share, cost, is_denied);
         }
     }
@@ -283,7 +294,7 @@ impl<'p> RuleCheck<'p> {
             reset_after,
             window: Wait::ZERO,
         };
-        Some(match &self.counting {
+        let reading = match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).read(),
             Counting::Replicated(share) => {
                 let bucket = request.shards[self.shard].replicated(&mut self.bucket);
@@ -296,7 +307,8 @@ impl<'p> RuleCheck<'p> {
             Counting::Uncounted { limit } => fixed(*limit, *limit, Wait::ZERO),
             Counting::Blocked { limit, .. } => fixed(*limit, 0, Wait::NEVER),
             Counting::Unlimited => return None,
-        })
+        };
+        Some(blocked_reading(reading, self.blocked_for))
     }
 
     /// The time until [`Self::read`] reports `units` as remaining, if no request spends.
@@ -316,7 +328,7 @@ impl<'p> RuleCheck<'p> {
             Counting::Uncounted { .. } | Counting::Unlimited => None,
             Counting::Blocked { denial, .. } => Some(*denial),
         };
-        denial.map_or(Wait::ZERO, |(_, wait)| wait)
+        denial.map_or(Wait::ZERO, |(_, wait)| wait).max(self.blocked_for)
     }
 
     /// The time until the calls ahead in a queue have drained. Call this before the commit.

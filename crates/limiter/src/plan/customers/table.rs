@@ -64,7 +64,7 @@ impl CustomerPlan {
 }
 
 /// Refers to a plan of one [`CustomerTableBuilder`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CustomerPlanId(NonZeroU16);
 
 impl CustomerPlanId {
@@ -219,6 +219,14 @@ impl CustomerTableBuilder<'_> {
         self.table.plans.push(plan);
         self.plan_ids.insert(digest, id);
         Ok(id)
+    }
+
+    /// Returns a plan that was added.
+    ///
+    /// # Panics
+    /// May panic if `id` comes from another builder.
+    pub fn plan(&self, id: CustomerPlanId) -> &CustomerPlan {
+        &self.table.plans[id.index()]
     }
 
     /// Adds a customer. Returns `false` if an earlier row gives its bucket the same plan.

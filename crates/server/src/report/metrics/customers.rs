@@ -1,4 +1,4 @@
-//! The metrics of the tables of customers, and of keys near their limit. No row has a series.
+//! The metrics of the tables of customers, and of keys near or over their limit. No row has a series.
 
 use limiter::Plan;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -12,6 +12,12 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, plan: &Plan) -> Encode
         "rlnode_near_limit",
         "Checks that passed and left their key above 80 % of its capacity, by limit",
         plan.rules().iter().map(|rule| ([("limit", rule.label())], rule.near_limit_count())),
+    )?;
+    counter_family(
+        encoder,
+        "rlnode_lockouts",
+        "Blocks that this node has started, by limit",
+        plan.blocks_started().map(|(name, blocks)| ([("limit", name)], blocks)),
     )?;
     let tables = CustomersStatus::of(plan);
     gauge_family(

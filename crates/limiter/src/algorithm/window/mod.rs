@@ -8,6 +8,8 @@
 //! A window's end is fixed on the monotonic clock when it begins. The wall clock only positions the
 //! next window, so a clock step never erases usage.
 
+mod billing;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::now::Now;
@@ -192,6 +194,9 @@ impl WindowCounter {
         if self.grid.is_same(&from.grid) {
             return count;
         }
+        if let Some(continued) = self.continue_period(count, from.window(&count, now).1, now) {
+            return continued;
+        }
         let units = from.missing(&count, now.ns).div_ceil(from.per_unit);
         WindowCount { current: units.saturating_add(count.next), ..self.count_at(None, now) }
     }
@@ -299,7 +304,7 @@ impl WindowCounter {
     /// The start and length of the window at `now`, in Unix milliseconds.
     #[inline(always)]
     pub(crate) fn window(&self, count: &WindowCount, now: Now) -> (u64, u64) {
-        let window = self.window_at(self.count_at(Some(*count), now).start_ms);
+        let window = self.window_from(self.count_at(Some(*count), now).start_ms);
         (window.start_ms, window.length_ms())
     }
 
@@ -375,17 +380,24 @@ impl WindowCounter {
 
     fn part(&self, count: &WindowCount, part: WindowPart) -> WindowSpan {
         match part {
-            WindowPart::Previous => match count.start_ms.checked_sub(1) {
+            WindowPart::Previous => match self.window_at(count.start_ms).start_ms.checked_sub(1) {
                 Some(before_ms) => self.window_at(before_ms),
                 None => WindowSpan { start_ms: 0, end_ms: 0 },
             },
-            WindowPart::Current => self.window_at(count.start_ms),
+            WindowPart::Current => self.window_from(count.start_ms),
             WindowPart::Next => self.window_after(count.start_ms),
         }
     }
 
-    fn window_after(&self, unix_ms: u64) -> WindowSpan {
-        self.window_at(self.window_at(unix_ms).end_ms)
+    fn window_after(&self, start_ms: u64) -> WindowSpan {
+        self.window_at(self.window_from(start_ms).end_ms)
+    }
+
+    /// The window of a count with this `start_ms`.
+    #[inline(always)]
+    fn window_from(&self, start_ms: u64) -> WindowSpan {
+        let window = self.window_at(start_ms);
+        if window.start_ms == start_ms { window } else { self.continued_from(start_ms) }
     }
 
     /// Like [`Self::window_at`] for the present time, and caches the result.

@@ -1,0 +1,94 @@
+//! A billing day that the members change one by one, around the midnight that begins a leap day.
+
+use limiter::{
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Plan, Quota,
+    Request, Unmatched, Window,
+};
+
+use super::network::{Network, START_UNIX_MS, config};
+use crate::config::{MS, SECOND};
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+/// The start of 29 February 2028 in Berlin. Daylight saving begins on 26 March.
+const LEAP_DAY_MS: u64 = 1_835_391_600_000;
+const HOUR_MS: u64 = 3_600_000;
+
+fn plan(day: u8) -> Plan {
+    let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "Europe/Berlin").unwrap());
+    let limit = Limit::new("l", Quota::FixedWindow { limit: 300, window });
+    let quota = limit.quota.clone().with_billing_day(BillingDay::new(1, day).unwrap());
+    let mut table = CustomerTable::builder(&limit).unwrap();
+    let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
+    table.add_row(b"alice", id).unwrap();
+    let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+    plan.with_customers("l", table.finish()).unwrap()
+}
+
+/// Starts 20 seconds before the leap day, and spends 100 units.
+fn formed(day: u8) -> Network {
+    let mut net = Network::new();
+    for name in ALL {
+        net.walls.insert(name, (LEAP_DAY_MS - 20_000 - START_UNIX_MS).cast_signed());
+        net.start_within(name, config(name, 3), (plan(day), 1 << 22));
+    }
+    net.run(1_500 * MS);
+    net.spend_all("a", 100);
+    net.run(SECOND);
+    net
+}
+
+/// Reloads `name`. Then each member spends 10 units.
+fn reload(net: &mut Network, name: &str, day: u8) {
+    let now_ns = net.now_ns;
+    net.node(name).limiter.replace(now_ns, plan(day)).unwrap();
+    for name in ALL {
+        net.spend_all(name, 10);
+    }
+    net.run(SECOND);
+}
+
+/// The units left, and the end of the period in hours after the start of the leap day.
+fn periods(net: &mut Network) -> [(u64, u64); 3] {
+    let peek = Request::check(b"", b"alice").with_op(Op::Peek);
+    ALL.map(|name| {
+        let (now_ns, unix_ms) = (net.now_ns, net.unix_ms(name));
+        let verdict = net.node(name).limiter.decide(now_ns, &peek).unwrap().verdict;
+        let end_ms = unix_ms + verdict.reset_after.to_ms().unwrap();
+        (verdict.remaining.unwrap(), (end_ms + 1_000 - LEAP_DAY_MS) / HOUR_MS)
+    })
+}
+
+#[test]
+fn the_new_day_grants_nothing_within_the_running_period_even_on_a_new_member() {
+    let mut net = formed(10);
+    for name in ALL {
+        reload(&mut net, name, 31);
+    }
+    net.crash("c");
+    net.start_within("c", config("c", 3), (plan(31), 1 << 22));
+    for wait_ns in [5 * SECOND, 15 * SECOND] {
+        net.run(wait_ns);
+        assert_eq!(periods(&mut net), [(110, 31 * 24 - 1); 3]);
+    }
+    for name in ALL {
+        reload(&mut net, name, 10);
+    }
+    assert_eq!(periods(&mut net), [(20, 10 * 24); 3]);
+}
+
+#[test]
+fn members_agree_if_the_former_day_comes_between_their_reloads() {
+    let mut net = formed(31);
+    reload(&mut net, "a", 29);
+    reload(&mut net, "b", 10);
+    net.run(20 * SECOND);
+    for name in ALL {
+        reload(&mut net, name, 10);
+    }
+    net.run(10 * SECOND);
+    let [a, b, c] = periods(&mut net);
+    assert!(
+        a == b && b == c && a.1 == 41 * 24 - 1 && (200..=220).contains(&a.0),
+        "{a:?} {b:?} {c:?}"
+    );
+}

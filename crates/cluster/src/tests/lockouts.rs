@@ -1,0 +1,138 @@
+//! Blocks reach every member, and only the excess of the whole limit starts one.
+
+use std::time::Duration;
+
+use limiter::{Limit, Lockout, Op, Plan, Quota, Rate, Request, ReserveOptions, Unmatched};
+
+use super::network::{Network, config};
+use super::reservations::release;
+use crate::config::{MS, SECOND};
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+
+fn quotas(units: u64, period_ns: u64) -> [Quota; 3] {
+    [
+        Quota::TokenBucket { rate: Rate { count: units, period_ns }, burst: units },
+        Quota::SlidingWindow { limit: units, period_ns },
+        Quota::SlidingLog { limit: units, period_ns },
+    ]
+}
+
+fn plan(quota: &Quota) -> Plan {
+    let lockout = Lockout::new([5, 3_600, 7_200].map(Duration::from_secs).into()).unwrap();
+    let plan = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap();
+    plan.with_lockout("l", &lockout).unwrap()
+}
+
+fn formed(quota: &Quota) -> Network {
+    let mut net = Network::new();
+    for name in ALL {
+        net.start_within(name, config(name, 3), (plan(quota), 1 << 22));
+    }
+    net.run(1_500 * MS);
+    net
+}
+
+fn steps(net: &mut Network) -> [usize; 3] {
+    let now_ns = net.now_ns;
+    ALL.map(|name| {
+        let limiter = &net.node(name).limiter;
+        let bucket = limiter.usage_reader("l").unwrap().bucket(b"alice");
+        limiter.lockout_standing(now_ns, bucket).unwrap().step
+    })
+}
+
+/// Sends 100 checks a second to each of `names`, and returns how many pass.
+fn hammer(net: &mut Network, names: &[&str], ns: u64) -> usize {
+    let round = |_| {
+        net.run(10 * MS);
+        names.iter().map(|name| net.spend(name, 1)).sum::<usize>()
+    };
+    (0..ns / (10 * MS)).map(round).sum()
+}
+
+#[test]
+fn a_key_that_exceeds_on_all_members_climbs_one_step_at_a_time() {
+    for quota in [5, 100].into_iter().flat_map(|units| quotas(units, SECOND)) {
+        let mut net = formed(&quota);
+        hammer(&mut net, &ALL, 2 * SECOND);
+        assert_eq!(hammer(&mut net, &ALL, 2 * SECOND), 0, "{quota:?}");
+        assert_eq!(steps(&mut net), [1; 3], "{quota:?}");
+        assert!(hammer(&mut net, &ALL, 6 * SECOND) >= 5, "{quota:?}");
+
+        net.crash("c");
+        net.start_within("c", config("c", 3), (plan(&quota), 1 << 22));
+        net.run(5 * SECOND);
+        assert_eq!(steps(&mut net), [2; 3], "{quota:?}");
+        net.reset("c", b"alice");
+        net.run(100 * MS);
+        assert_eq!(steps(&mut net), [0; 3], "{quota:?}");
+    }
+}
+
+#[test]
+fn a_key_that_stays_just_within_its_limit_is_never_blocked() {
+    for quota in [quotas(105, SECOND), quotas(1_050, 10 * SECOND)].concat() {
+        let mut net = formed(&quota);
+        for name in ALL.repeat(5) {
+            hammer(&mut net, &[name], 1_300 * MS);
+        }
+        assert_eq!(steps(&mut net), [0; 3], "{quota:?}");
+    }
+}
+
+#[test]
+fn a_partition_quota_starts_no_block() {
+    for quota in [3, 30].into_iter().flat_map(|units| quotas(units, SECOND)) {
+        let mut net = formed(&quota);
+        net.partition("a", "c");
+        net.partition("b", "c");
+        net.run(5 * SECOND);
+        assert!(hammer(&mut net, &["c"], 3 * SECOND) < 50);
+        assert_eq!(steps(&mut net), [0; 3], "{quota:?}");
+    }
+}
+
+#[test]
+fn a_block_reaches_a_member_that_was_cut_off_or_reloads_late() {
+    let [.., quota] = quotas(5, 600 * SECOND);
+    let mut net = formed(&quota);
+    let now_ns = net.now_ns;
+    let plain = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap();
+    net.node("b").limiter.replace(now_ns, plain).unwrap();
+    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(5);
+    net.node("a").limiter.decide(now_ns, &debit).unwrap();
+    net.run(SECOND);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    hammer(&mut net, &["a"], 6 * SECOND);
+    net.reconnect();
+    net.run(15 * SECOND);
+    let now_ns = net.now_ns;
+    net.node("b").limiter.replace(now_ns, plan(&quota)).unwrap();
+    net.run(5 * SECOND);
+    assert_eq!(steps(&mut net), [2; 3]);
+}
+
+#[test]
+fn reservations_that_are_released_start_no_block_on_any_member() {
+    for quota in quotas(5, 600 * SECOND) {
+        let mut net = formed(&quota);
+        let mut open = Vec::new();
+        let mut granted = 0;
+        for turn in 0..6_000 {
+            let now_ns = net.now_ns;
+            let limiter = &net.node(ALL[turn % 3]).limiter;
+            let requests = [Request::check(b"", b"alice")];
+            let reserved = limiter.reserve(now_ns, &requests, &ReserveOptions::default());
+            open.extend(reserved.unwrap().reservation.map(|it| it.id));
+            if turn % 1_000 == 0 {
+                granted += open.len();
+                open.drain(..).for_each(|id| _ = release(&mut net, "b", id));
+            }
+            net.run(MS);
+        }
+        assert!(granted >= 20, "{granted} in {quota:?}");
+        assert_eq!(steps(&mut net), [0; 3], "{quota:?}");
+    }
+}

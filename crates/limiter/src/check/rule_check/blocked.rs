@@ -1,0 +1,65 @@
+//! The rule check of a limit with a lockout.
+
+use super::{Counting, LockedRequest, RuleCheck};
+use crate::check::lockout::{block_for_excess, blocked_denial};
+use crate::model::{Op, Reason, Wait};
+
+impl<'p> RuleCheck<'p> {
+    /// Lets a running block deny the tested request.
+    #[cold]
+    pub(super) fn test_block(&mut self, request: &LockedRequest<'_, 'p>) {
+        if let Counting::Unlimited | Counting::Blocked { denial: (Reason::Deny, _), .. } =
+            self.counting
+        {
+            return;
+        }
+        let shard = &request.shards[self.shard];
+        self.blocked_for =
+            shard.lockout_standing(self.matched.rule, self.bucket.id.hash).blocked_for;
+        self.denial = blocked_denial(self.denial, self.blocked_for);
+        if self.leaves_denial_to_leader(request) {
+            self.denial = None;
+        }
+    }
+
+    /// The mirror may show units that were returned since, so only the leader can confirm an excess.
+    /// And without a copy, only the leader knows whether the usage outlasts a block.
+    fn leaves_denial_to_leader(&self, request: &LockedRequest<'_, 'p>) -> bool {
+        let uplink = &request.state.uplink;
+        let can_ask = matches!(self.counting, Counting::Mirrored { is_part: false, .. })
+            && !self.matched.rule.shadow
+            && request.intent.may_defer;
+        can_ask
+            && match self.blocked_for {
+                Wait::ZERO => request.intent.op == Op::Check,
+                _ => {
+                    !uplink.mirror.is_fresh(self.bucket.id.hash, request.shards[self.shard].now.ns)
+                }
+            }
+    }
+
+    /// Starts a block if the tested request exceeds the limit.
+    #[cold]
+    pub(in crate::check) fn judge_excess(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let is_denied = matches!(self.denial, Some((Reason::Limit, wait)) if wait != Wait::NEVER);
+        let is_whole_limit = match &self.counting {
+            _ if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check => false,
+            Counting::Local => true,
+            Counting::Replicated(share) => {
+                let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                bucket.review_overload(share);
+                let cost = self.matched.cost;
+                // A denied reservation might have returned its units.
+                let would_spend = is_denied && !request.intent.is_reservation;
+                bucket.is_exceeded_by(cost) || (would_spend && bucket.add_overload(share, cost))
+            }
+            _ => false,
+        };
+        if is_whole_limit {
+            let shard = &mut request.shards[self.shard];
+            self.blocked_for =
+                block_for_excess(request.state, shard, (request.intent, self.matched), self.denial);
+            self.denial = blocked_denial(self.denial, self.blocked_for);
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The settings of a lockout, and where a key stands in it.
+
+use std::time::Duration;
+
+use super::decision::Wait;
+
+/// The most steps of a lockout. A check looks each of them up.
+pub const LOCKOUT_STEPS_MAX: usize = 8;
+
+/// A shorter block could be over before the peers have heard of it.
+const BLOCK_MIN: Duration = Duration::from_secs(1);
+const TIME_MAX: Duration = Duration::from_hours(365 * 24);
+const DEFAULT_QUIET: Duration = Duration::from_hours(24);
+/// The start of each block is stored for the quiet period. This bounds how many a key can collect.
+const QUIET_BLOCKS_MAX: u32 = 1_000;
+
+/// For how long a limit blocks a key that exceeds it. See [`crate::Plan::with_lockout`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lockout {
+    steps: Vec<Duration>,
+    forget_after: Duration,
+}
+
+impl Lockout {
+    /// The first block of a key lasts for the first of `steps`, the next one for the second, and so
+    /// on. The last step repeats.
+    ///
+    /// # Errors
+    /// Fails unless there are 1 to [`LOCKOUT_STEPS_MAX`] steps of a second to a year, none of them
+    /// shorter than the one before.
+    pub fn new(steps: Vec<Duration>) -> Result<Self, String> {
+        let Some(longest) = steps.last().filter(|_| steps.len() <= LOCKOUT_STEPS_MAX) else {
+            return Err(format!("a lockout has 1 to {LOCKOUT_STEPS_MAX} steps; the last repeats"));
+        };
+        if !steps.iter().all(|it| (BLOCK_MIN..=TIME_MAX).contains(it)) {
+            return Err("a block lasts from `1s` to `365d`; write a time in between".into());
+        } else if !steps.is_sorted() {
+            return Err("a block is shorter than the one before it; put the shortest first".into());
+        }
+        let forget_after = match steps.len() {
+            1 => Duration::ZERO,
+            _ => DEFAULT_QUIET.min(*longest * QUIET_BLOCKS_MAX),
+        };
+        Ok(Self { steps, forget_after })
+    }
+
+    /// Lets a key begin with the first step again once its last block has been over for `quiet`. The
+    /// default is a day, or 1,000 times the last step if that is less.
+    ///
+    /// # Errors
+    /// Fails if there is only one step, or if `quiet` is below a second, or above a year or 1,000
+    /// times the last step.
+    pub fn with_forget_after(self, quiet: Duration) -> Result<Self, String> {
+        let most = TIME_MAX.min(self.longest() * QUIET_BLOCKS_MAX);
+        if self.steps.len() == 1 {
+            Err("a lockout with one step has nothing to forget; add a step, or drop this".into())
+        } else if !(BLOCK_MIN..=most).contains(&quiet) {
+            Err(format!(
+                "the quiet period is at most a year, and {QUIET_BLOCKS_MAX} times the last step; \
+                 write `1s` to `{}s`",
+                most.as_secs()
+            ))
+        } else {
+            Ok(Self { forget_after: quiet, ..self })
+        }
+    }
+
+    /// Returns the length of each block.
+    pub fn steps(&self) -> &[Duration] {
+        &self.steps
+    }
+
+    /// See [`Self::with_forget_after`]. With a single step, it is zero.
+    pub fn forget_after(&self) -> Duration {
+        self.forget_after
+    }
+
+    /// How long the start of a block can matter.
+    pub(crate) fn memory(&self) -> Duration {
+        self.longest() + self.forget_after
+    }
+
+    fn longest(&self) -> Duration {
+        *self.steps.last().expect("a lockout has a step")
+    }
+
+    /// Where a key stands whose latest block of each step began `age_of` that step ago.
+    pub(crate) fn standing(
+        &self,
+        mut age_of: impl FnMut(usize) -> Option<Duration>,
+    ) -> LockoutStanding {
+        let wait =
+            |time: Duration| Wait::from_ns(time.as_nanos().try_into().expect("two years fit"));
+        let mut standing = LockoutStanding::CLEAN;
+        for (index, length) in self.steps.iter().enumerate() {
+            let counts_for = *length + self.forget_after;
+            if let Some(age) = age_of(index).filter(|age| *age < counts_for) {
+                standing = LockoutStanding {
+                    step: index + 1,
+                    blocked_for: standing.blocked_for.max(wait(length.saturating_sub(age))),
+                    forgotten_after: standing
+                        .forgotten_after
+                        .max(wait(counts_for.saturating_sub(age))),
+                };
+            }
+        }
+        standing
+    }
+}
+
+/// Where a key stands in a [`Lockout`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockoutStanding {
+    /// The step of its latest block, from 1. It is 0 if there was none, or if that is forgotten.
+    pub step: usize,
+    /// The rest of that block, which is zero once it is over.
+    pub blocked_for: Wait,
+    /// The time until the steps are forgotten, unless another block begins.
+    pub forgotten_after: Wait,
+}
+
+impl LockoutStanding {
+    pub(crate) const CLEAN: Self =
+        Self { step: 0, blocked_for: Wait::ZERO, forgotten_after: Wait::ZERO };
+}

@@ -1,0 +1,73 @@
+//! Reads, starts and ends the blocks of a key. `plan/lockout.rs` explains how they are stored.
+
+use std::time::Duration;
+
+use super::locked::LockedShard;
+use crate::algorithm::Count;
+use crate::bucket::Unreplicated;
+use crate::counters::RuleEvent;
+use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op};
+use crate::plan::Rule;
+
+/// In all of these, `hash` is the key's bucket in `rule`. That bucket may be open.
+impl LockedShard<'_> {
+    pub(crate) fn lockout_standing(&self, rule: &Rule, hash: u64) -> LockoutStanding {
+        let Some(lockout) = rule.lockout() else { return LockoutStanding::CLEAN };
+        lockout.standing(|step| {
+            let (_, record) = self.shard.table.find(step_hash(hash, step))?;
+            let counts =
+                [record.count.as_deref(), record.unreplicated.and_then(Unreplicated::count)];
+            let starts = counts.into_iter().filter_map(|count| match count? {
+                Count::Log(log) => log.newest(1).next(),
+                Count::Window(_) => None,
+            });
+            Some(Duration::from_nanos(self.now.ns.saturating_sub(starts.max()?)))
+        })
+    }
+
+    /// Starts the key's next block, if the shard has room for it.
+    pub(crate) fn start_block(&mut self, rule: &Rule, hash: u64) {
+        let Some((lockout, log)) = rule.lockout().zip(self.plan.block_log(rule)) else { return };
+        let step = self.lockout_standing(rule, hash).step.min(lockout.steps().len() - 1);
+        let id = BucketId { rule_number: log.rule_number, hash: step_hash(hash, step) };
+        let started = self.with(id, |shard, bucket| {
+            let growth = bucket.record.usage.growth(bucket.parameters()?, 1);
+            if !shard.book(bucket, growth) {
+                None
+            } else if shard.replicates() {
+                shard.review_rows();
+                shard.advance(bucket)?.debit_early(1)
+            } else {
+                Some(shard.local(bucket).commit(Op::Debit, 1).units)
+            }
+        });
+        log.counters().add(RuleEvent::Units, started.unwrap_or(0));
+    }
+
+    /// Ends the key's block, and forgets its steps. Returns the buckets that have changed, or `None`
+    /// if the shard has too many hot buckets.
+    pub(crate) fn end_blocks(&mut self, rule: &Rule, hash: u64) -> Option<Vec<BucketId>> {
+        let mut changed = Vec::new();
+        let Some(log) = self.plan.block_log(rule) else { return Some(changed) };
+        // A reload may bring back steps that the lockout lacks now.
+        for step in 0..LOCKOUT_STEPS_MAX {
+            let id = BucketId { rule_number: log.rule_number, hash: step_hash(hash, step) };
+            self.add_remembered(id, i64::MIN);
+            let ended = if self.shard.table.find(id.hash).is_none() {
+                0
+            } else if self.replicates() {
+                self.with_room(id, 0, |bucket| bucket.grant(u64::MAX))??
+            } else {
+                self.with(id, |shard, bucket| shard.local(bucket).commit(Op::Reset, 0).units)
+            };
+            changed.extend((ended > 0).then_some(id));
+        }
+        Some(changed)
+    }
+}
+
+/// The hash of a step's bucket, which all releases must agree on. These four bits weigh least in the
+/// choice of a shard, so one lock covers a key's bucket and its steps.
+fn step_hash(hash: u64, step: usize) -> u64 {
+    hash ^ ((step as u64 + 1) << 32)
+}

@@ -1,0 +1,148 @@
+//! Lockouts on one node: against a model, and beside reservations, shadows and full memory.
+
+use std::time::Duration;
+
+use limiter::replication::{LoadMode, StorePart};
+use limiter::{
+    Limit, Limiter, Lockout, Op, Plan, Quota, Reason, Request, ReserveOptions, Settlement,
+    StoreConfig, Unmatched, Wait, WhenFull,
+};
+use rng::Rng;
+
+use crate::algorithms::each;
+use crate::exact::{Leader, UNIX_NS, member_with};
+use crate::support::{DAY, HOUR, SECOND, START, bucket, check, passes, per_key, submit};
+
+const STEPS_NS: [u64; 3] = [60 * SECOND, 900 * SECOND, HOUR];
+const QUIET_NS: u64 = 2 * HOUR;
+
+fn plan(limit: Limit) -> Plan {
+    let lockout = Lockout::new(STEPS_NS.map(Duration::from_nanos).into()).unwrap();
+    let lockout = lockout.with_forget_after(Duration::from_nanos(QUIET_NS)).unwrap();
+    Plan::compile(vec![limit], Unmatched::Allow).unwrap().with_lockout("l", &lockout).unwrap()
+}
+
+fn start(plan: Plan, when_full: WhenFull) -> Limiter {
+    let limiter =
+        Limiter::new(plan, StoreConfig { when_full, ..StoreConfig::new(1 << 20, [7; 16]) });
+    limiter.set_wall(0, UNIX_NS);
+    limiter
+}
+
+fn blocks(limiter: &Limiter) -> u64 {
+    limiter.plan().blocks_started().map(|(_, blocks)| blocks).sum()
+}
+
+/// The model is the same limit without a lockout, a step, and the end of its block.
+fn play(seed: u64, quota: &Quota, is_exact: bool) -> usize {
+    let plan = || plan(Limit::new("l", quota.clone()));
+    let start = || match is_exact {
+        true => member_with(plan().with_exact("l").unwrap()),
+        false => start(plan(), WhenFull::Deny),
+    };
+    let plain = per_key(quota.clone());
+    plain.set_wall(0, UNIX_NS);
+    let mut limiter = start();
+    let mut leader = Leader::default();
+    let mut rng = Rng::new(seed);
+    let [mut now_ns, mut ends_ns] = [START, 0];
+    let [mut step, mut highest] = [0; 2];
+    for turn in 0..200 {
+        let jumps = [ends_ns.saturating_sub(SECOND), ends_ns, ends_ns, ends_ns + QUIET_NS];
+        let jump_ns = jumps.get(rng.index(24)).copied().unwrap_or(0);
+        now_ns = jump_ns.max(now_ns + rng.below(20) * SECOND);
+        if rng.below(20) == 0 {
+            let mut saved = Vec::new();
+            limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+            limiter = start();
+            limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+        }
+        let op = [Op::Reset, Op::Peek, Op::Peek].get(rng.index(40)).copied().unwrap_or(Op::Check);
+        if op == Op::Reset || now_ns >= ends_ns + QUIET_NS {
+            (step, ends_ns) = (0, 0);
+        }
+        let request = Request::check(b"", b"ann").with_cost(rng.one_of(&[1, 2, 2, 3, 9]));
+        let plain_op = if now_ns < ends_ns { Op::Peek } else { op };
+        let wait = submit(&plain, now_ns, &request.clone().with_op(plain_op)).retry_after;
+        if plain_op == Op::Check && wait != Wait::ZERO && wait != Wait::NEVER {
+            step = STEPS_NS.len().min(step + 1);
+            ends_ns = now_ns + STEPS_NS[step - 1];
+        }
+        let wait = wait.max(Wait::from_ns(ends_ns.saturating_sub(now_ns)));
+        let reason = if wait == Wait::ZERO { Reason::Ok } else { Reason::Limit };
+        let verdict = leader.decide(&limiter, now_ns, &request.with_op(op));
+        let case = format!("seed {seed}, turn {turn}, exact {is_exact}: {op:?} in {quota:?}");
+        assert_eq!((verdict.reason, verdict.retry_after), (reason, wait), "{case}");
+        assert!(now_ns >= ends_ns || verdict.remaining == Some(0), "{case}");
+        highest = highest.max(step);
+    }
+    highest
+}
+
+#[test]
+fn every_algorithm_follows_the_model() {
+    for (_, quota) in each(5, 300 * SECOND) {
+        for is_exact in [false, true] {
+            assert_eq!((0..25).map(|seed| play(seed, &quota, is_exact)).max(), Some(3));
+        }
+    }
+}
+
+#[test]
+fn reserved_units_start_a_block_only_once_they_are_committed() {
+    let limiter = start(plan(Limit::new("l", bucket(5, 1, DAY))), WhenFull::Deny);
+    for (settlement, expected) in
+        [(Settlement::Release, 0), (Settlement::Commit(limiter::Costs::new()), 1)]
+    {
+        let all = [Request::check(b"", b"ann").with_cost(5)];
+        let reserve =
+            || limiter.reserve(START, &all, &ReserveOptions::default()).unwrap().reservation;
+        let id = reserve().unwrap().id;
+        assert!(reserve().is_none() && !check(&limiter, START, "ann").allowed);
+        assert_eq!(blocks(&limiter), 0);
+        limiter.settle_reservation(START, id, &settlement).unwrap();
+        check(&limiter, START, "ann");
+        assert_eq!(blocks(&limiter), expected);
+        submit(&limiter, START, &Request::check(b"", b"ann").with_op(Op::Refund));
+    }
+    assert_eq!(check(&limiter, START, "ann").retry_after.to_ns(), STEPS_NS[0]);
+}
+
+#[test]
+fn a_shadow_limit_leaves_no_block_for_when_it_is_enforced() {
+    let limit = Limit::new("l", bucket(1, 1, SECOND));
+    let limiter = start(plan(Limit { shadow: true, ..limit.clone() }), WhenFull::Deny);
+    assert_eq!(passes(&limiter, START, "ann", 5), 5);
+    assert_eq!(limiter.replace(START, plan(limit)).unwrap().added, 0);
+    assert_eq!(passes(&limiter, START + SECOND, "ann", 5), 1);
+    assert_eq!(passes(&limiter, START + 3 * SECOND, "ann", 5), 0);
+}
+
+#[test]
+fn a_flood_neither_starts_nor_drops_a_block() {
+    for when_full in [WhenFull::Deny, WhenFull::Overflow, WhenFull::Allow] {
+        for evicts in [false, true] {
+            let plan = plan(Limit::new("l", bucket(4, 4, SECOND)));
+            let limiter =
+                start(if evicts { plan.with_eviction("l").unwrap() } else { plan }, when_full);
+            passes(&limiter, START, "ann", 5);
+            let now_ns = START + 10 * SECOND;
+            passes(&limiter, now_ns, "bob", 4);
+            (0..60_000).for_each(|n| _ = check(&limiter, now_ns, &n.to_string()));
+            assert_eq!(blocks(&limiter), 1);
+            let waits = ["ann", "bob"].map(|key| check(&limiter, now_ns, key).retry_after.to_ns());
+            assert_eq!(waits, [50 * SECOND, 60 * SECOND], "{when_full:?}, {evicts}");
+        }
+    }
+}
+
+#[test]
+fn without_room_for_a_block_the_limit_still_denies() {
+    let limiter = start(plan(Limit::new("l", bucket(1, 1, DAY))), WhenFull::Deny);
+    let keys = || (0..60_000).map(|n| n.to_string());
+    let stored: Vec<_> = keys().filter(|key| check(&limiter, START, key).allowed).collect();
+    let full_before = limiter.counts().full;
+    assert!(stored.iter().all(|key| check(&limiter, START, key).reason == Reason::Limit));
+    let missed = limiter.counts().full - full_before;
+    assert!(missed > 0 && blocks(&limiter) + missed == stored.len() as u64);
+}
