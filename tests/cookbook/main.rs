@@ -1,4 +1,4 @@
-//! Runs the examples in docs/guide/cookbook.md, docs/guide/algorithms.md and docs/guide/pacing.md.
+//! Runs the examples of the cookbook, and of other pages in docs/guide.
 //!
 //! Each example has a configuration and a table of calls. The real limiter decides the calls, on a
 //! virtual clock that the table sets.
@@ -62,7 +62,13 @@ fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
     };
     let host = config::HostContext { name: "edge-1".into(), environment };
     let parsed = config::parse(recipe.file.as_bytes(), Path::new("cluster.toml"), &host);
-    let plan = parsed.map_err(|errors| errors.to_string())?.plan;
+    let config::Config { mut plan, limit_settings, .. } =
+        parsed.map_err(|errors| errors.to_string())?;
+    for (limit, settings) in plan.limits().to_vec().iter().zip(limit_settings) {
+        let Some(source) = settings.customers else { continue };
+        let table = config::parse_customers(recipe.customers.as_bytes(), &source, limit);
+        plan = plan.with_customers(&limit.name, table.map_err(|errors| errors.to_string())?)?;
+    }
     let store = StoreConfig {
         memory_bytes: 1 << 20,
         entries_max: None,
@@ -107,6 +113,20 @@ fn every_algorithm_behaves_as_documented() {
     for algorithm in ["leaky-bucket", "fixed-window", "sliding-window", "sliding-log"] {
         let line = format!("algorithm = \"{algorithm}\"");
         assert!(ALGORITHMS.contains(&line), "{algorithm}");
+    }
+}
+
+#[test]
+fn the_guides_behave_as_documented() {
+    for guide in [
+        include_str!("../../docs/guide/login.md"),
+        include_str!("../../docs/guide/lockouts.md"),
+        include_str!("../../docs/guide/plans.md"),
+    ] {
+        // All sections of a guide make one recipe, under its title.
+        let whole = format!("#{}", guide.replace("\n## ", "\n"));
+        assert_eq!(run_document(&whole), [""; 0]);
+        assert_eq!(recipes(&whole).map(|recipes| recipes.len()), Ok(1));
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct Recipe<'d> {
     pub(crate) title: &'d str,
     /// The configuration file.
     pub(crate) file: String,
+    /// The table of customers, if the configuration names one.
+    pub(crate) customers: String,
     /// The wall-clock time at which the recipe starts.
     pub(crate) start_unix_ns: u64,
     pub(crate) rows: Vec<Row<'d>>,
@@ -39,16 +41,18 @@ pub(crate) fn recipes(document: &str) -> Result<Vec<Recipe<'_>>, String> {
             recipes.push(Recipe {
                 title,
                 file: String::new(),
+                customers: String::new(),
                 start_unix_ns: 0,
                 rows: Vec::new(),
                 has_dates: false,
             });
-        } else if line == "```toml" {
+        } else if line == "```toml" || line == "```csv" {
             let Some(recipe) = recipes.last_mut() else {
                 return Err(format!("line {number}: TOML before the first recipe"));
             };
             let inside = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != "```");
-            inside.for_each(|line| recipe.file.extend([line, "\n"]));
+            let text = if line == "```csv" { &mut recipe.customers } else { &mut recipe.file };
+            inside.for_each(|line| text.extend([line, "\n"]));
         } else if line == TABLE_HEADER {
             let Some(recipe) = recipes.last_mut() else {
                 return Err(format!("line {number}: calls before the first recipe"));
