@@ -15,7 +15,7 @@ use testkit::{Fixture, HttpConnection, Node, Response, Stopwatch, free_port, run
 /// A running web application that allows each API key 100 requests a minute.
 pub(crate) struct WebExample {
     pub(crate) process: Background,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
 }
 
 impl WebExample {

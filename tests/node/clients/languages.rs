@@ -20,6 +20,7 @@ use testkit::{
 };
 
 use super::downloaded;
+use super::outcomes::verify_login_example;
 use crate::client_contract::tls::{Secrets, a_name_stands_for_all_its_addresses};
 use crate::client_contract::{Adapter, Contract, assert_has, one};
 use crate::examples::{WebExample, node};
@@ -277,6 +278,20 @@ fn the_express_and_fastify_examples_limit() {
         verify_examples(["express-rlnode.mjs", "express-rate-limit.mjs"], node_server);
         verify_examples(["fastify-rlnode.mjs", "fastify-rate-limit.mjs"], node_server);
     }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_examples_of_the_guide_protect_a_login() {
+    if is_node_client_built() {
+        verify_login_example(|address| node_server("express-login.mjs", address));
+    }
+    let Some(uvicorn) = downloaded("python/bin/uvicorn", "uvicorn") else { return };
+    verify_login_example(|address| {
+        let mut command = python_server(&uvicorn, false);
+        command.args(["fastapi_login:app", "--port", &address.port().to_string()]);
+        command
+    });
 }
 
 const GATEWAY_PAGE: &str = include_str!("../../../docs/guide/llm-gateway.md");

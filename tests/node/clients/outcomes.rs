@@ -9,7 +9,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use limiter::{Op, Request};
 use testkit::fleet::Fleet;
 use testkit::http::request_bytes;
 use testkit::time::PATIENCE;
-use testkit::{HttpConnection, Listener, Node, check, wait_until};
+use testkit::{Config, HttpConnection, Listener, Node, check, wait_until};
 
 use super::downloaded;
 use super::languages::{is_node_client_built, source, with_package};
 use super::middleware::Shop;
-use crate::examples::example;
+use crate::examples::{WebExample, example};
 
 /// The failures that the guide's limit `login` admits.
 const FAILURES: u64 = 5;
@@ -257,4 +257,24 @@ fn go_protects_a_login() {
 fn tower_protects_a_login() {
     let Some(shop) = example("shop") else { return };
     verify(|| Command::new(shop.get_program()));
+}
+
+/// An example has the default time-out, so a busy machine may let further guesses pass unchecked.
+pub(super) fn verify_login_example(prepare: impl FnOnce(SocketAddr) -> Command) {
+    let node = Node::start(&Config::new(&limits()));
+    let example = WebExample::start(|address| {
+        let mut command = prepare(address);
+        command.env("RLNODE_ADDR", node.stream_path());
+        command
+    });
+    let log_in = |password: &str| {
+        let mut connection = HttpConnection::tcp(example.address).expect("the example listens");
+        let body = format!(r#"{{"password": "{password}"}}"#);
+        let headers = [("Content-Type", "application/json")];
+        connection.request("POST", "/login", &headers, body.as_bytes()).status
+    };
+    assert_eq!(["right"; 6].map(log_in), [200; 6]);
+    wait_until("the commits", PATIENCE, || open_reservations(&node) == 0);
+    assert_eq!(["guess"; 5].map(log_in), [401; 5]);
+    wait_until("a denial", PATIENCE, || log_in("guess") == 429);
 }
