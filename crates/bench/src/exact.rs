@@ -138,6 +138,20 @@ impl<'q> ExactQuota<'q> {
         denied.map(|check| check.from_ns)
     }
 
+    /// Whether a bucket has `units` at `at_ns`, which is after all that it has `admitted`.
+    pub(crate) fn has_units_at(
+        &self,
+        admitted: &[DecisionInterval],
+        at_ns: u64,
+        units: u64,
+    ) -> bool {
+        let Some(mut exact) = self.model() else { return true };
+        let mut admitted = admitted.to_vec();
+        admitted.sort_unstable_by_key(|it| it.to_ns);
+        admitted.iter().for_each(|it| exact.charge(it.to_ns, it.units));
+        exact.level_at(at_ns).div_euclid(exact.per_unit().into()) >= i128::from(units)
+    }
+
     /// `None` for slots, which keep nothing after their end.
     fn model(&self) -> Option<Exact> {
         Some(match (self.quota, self.window) {

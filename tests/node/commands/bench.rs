@@ -395,3 +395,88 @@ fn an_exact_limit_has_a_threshold_of_zero_under_faults() {
     let limit = &report["limits"][0];
     assert_eq!([&limit["overshoot"], &limit["thresholds"]["overshoot"]].map(number), [0.0; 2]);
 }
+
+const WITH_LOCKOUTS: &str = r#"
+[[limit]]
+name = "login"
+endpoint = "POST /login"
+key = "{ip}"
+unit = "failures"
+algorithm = "sliding-log"
+limit = "5 per 15m"
+lockout = ["1h", "12h"]
+"#;
+
+#[test]
+fn a_lockout_holds_on_a_local_cluster() {
+    let folder = folder();
+    fs::write(folder.path().join("cluster.toml"), WITH_LOCKOUTS).expect("a writable folder");
+    let report = report(folder.path(), LIGHT, 0);
+    assert!(number(&report["limits"][0]["lockout"]["checks"]) > 0.0, "{report:#}");
+}
+
+#[test]
+fn a_node_that_ignores_a_lockout_fails() {
+    let exceeded = exceeded_by(&WITH_LOCKOUTS.replace("lockout", "# lockout"));
+    assert_eq!(exceeded, serde_json::json!(["missed_blocks"]));
+}
+
+#[test]
+fn a_node_that_blocks_honest_keys_fails() {
+    let exceeded = exceeded_by(&WITH_LOCKOUTS.replace("5 per", "2 per"));
+    assert_eq!(exceeded, serde_json::json!(["denied", "needless_blocks"]));
+}
+
+/// Records a node with the limits `enforced`, and judges it as if it had [`WITH_LOCKOUTS`].
+fn exceeded_by(enforced: &str) -> Value {
+    let folder = folder();
+    let fixture = testkit::Fixture::new(&Config::new(enforced));
+    let nodes = [fixture.start()];
+    let start = unix_ms() / 1_000 + 5;
+    let arguments =
+        format!("{LIGHT} --yes --start {start} --save a.json --nodes {}", sockets(&nodes));
+    // The start would pass while `bench` waits for its turn.
+    let arguments: Vec<_> = ["bench"].into_iter().chain(arguments.split(' ')).collect();
+    let ended = finish_within(rlnode_in(folder.path(), &arguments), 4 * PATIENCE);
+    let file = folder.path().join("a.json");
+    let saved = fs::read(&file).expect(&ended.stderr);
+    let mut recording: Value = serde_json::from_slice(&saved).expect("a recording");
+    recording["limits"] = WITH_LOCKOUTS.into();
+    fs::write(file, recording.to_string()).expect("a writable folder");
+    report(folder.path(), "--merge a.json", 1)["limits"][0]["exceeded"].take()
+}
+
+const WITH_BILLING_DAYS: &str = r#"
+[[limit]]
+name = "api"
+algorithm = "fixed-window"
+limit = "10 per calendar-month"
+customers = "billed.csv"
+columns = { billing_day = "started" }
+deny_in_overrides = true
+plan = [{ name = "pro", limit = "40 per calendar-year" }]
+"#;
+
+#[test]
+fn billing_days_are_tested_on_local_and_running_nodes() {
+    let rows = "key,plan,started\nann,pro,2026-03-09\nbob,pro,2024-02-29\ncy,,31\n";
+    let trace = "1798761600,ann,GET /\n".repeat(20);
+    let folder = folder();
+    for (name, text) in
+        [("cluster.toml", WITH_BILLING_DAYS), ("billed.csv", rows), ("calls.csv", &trace)]
+    {
+        fs::write(folder.path().join(name), text).expect("a writable folder");
+    }
+    let fixture = testkit::Fixture::new(&Config::new(WITH_BILLING_DAYS));
+    fs::write(fixture.folder().join("billed.csv"), rows).expect("a writable folder");
+
+    let local = report(folder.path(), &format!("{LIGHT} --members 1"), 0);
+    assert_eq!(names(&local), ["api", "api/plan:pro"]);
+    assert_eq!(local["left_out"], serde_json::json!([]));
+    assert_eq!(names(&report(folder.path(), "--members 1 --trace calls.csv", 0)), ["api"]);
+    let nodes = [fixture.start()];
+    for file in ["", " --config cluster.toml"] {
+        let arguments = format!("{LIGHT} --yes --nodes {}{file}", sockets(&nodes));
+        assert_eq!(names(&report(folder.path(), &arguments, 0)), ["api"]);
+    }
+}

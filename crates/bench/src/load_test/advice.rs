@@ -14,6 +14,10 @@ const BURST_ROUND_TRIPS: u64 = 4;
 pub(super) const ON_STALLS: &str = "lower --rate, or use a machine with more idle CPUs";
 pub(super) const ON_LATENCY: &str = "checks near the limit wait for the peers; raise the burst, \
                                      shorten --max-wait, or set `accuracy = \"fast\"`";
+pub(super) const ON_MISSED_BLOCKS: &str =
+    "blocks did not start or spread; look for full memory and for lag in `rlnode status`";
+pub(super) const ON_NEEDLESS_BLOCKS: &str = "keys within the limit were blocked; look for lag in \
+                                             `rlnode status`, and raise the burst or drop `lockout`";
 
 pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'static str {
     let (limit, was_split) = (rule.limit, was_split(recording));

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use config::Config;
 use config::display::count;
-use limiter::{CustomerPlan, Plan, Quota, Rule};
+use limiter::{BillingDay, Calendar, CustomerPlan, Plan, Quota, Rule};
 
 use crate::error::BenchError;
 
@@ -20,6 +20,9 @@ const PLANS_MAX: usize = 32;
 /// apart under any `ipv6_prefix`.
 const NETWORK: u32 = Ipv4Addr::new(198, 18, 0, 0).to_bits();
 const KEY_PREFIX: &str = "rlnode-bench-customer-";
+/// The month and the day on which every subscription began. The first would not differ from a
+/// table without billing days.
+const BILLED_FROM: (u8, u8) = (1, 15);
 
 /// A plan with made-up customers. The test treats it as a rule of its own.
 #[derive(Debug)]
@@ -34,6 +37,8 @@ pub(super) struct TestedPlan {
     /// What its limit counts by, such as `key` or `ip`.
     pub(super) source: String,
     name: String,
+    /// Whether its table has the column of billing days.
+    is_billed: bool,
     /// Its customers have the [`ROWS`] numbers from `block * ROWS` on.
     block: u64,
 }
@@ -41,11 +46,13 @@ pub(super) struct TestedPlan {
 impl TestedPlan {
     /// The plans of a file whose tables have not been read.
     pub(super) fn all(config: &Config) -> Result<Vec<Self>, BenchError> {
+        let day = BillingDay::new(BILLED_FROM.0, BILLED_FROM.1).expect("every year has it");
         let mut plans = Vec::<Self>::new();
         for rule in config.plan.rules().iter().filter(|it| it.at().override_index.is_none()) {
             let index = rule.at().limit;
             let settings = config.limit_settings.get(index);
             let Some(source) = settings.and_then(|it| it.customers.as_ref()) else { continue };
+            let is_billed = source.has_billing_days();
             for CustomerPlan { name, quota } in source.plans() {
                 let name = name.clone().expect("a plan in a file has a name");
                 let number = u16::try_from(config.plan.rules().len() + plans.len()).ok();
@@ -56,9 +63,14 @@ impl TestedPlan {
                     number: number.ok_or(BenchError::new("the limits have too many plans"))?,
                     limit_number: rule.rule_number(),
                     label: label(rule, &name),
-                    quota: quota.clone(),
+                    quota: if is_billed {
+                        quota.clone().with_billing_day(day)
+                    } else {
+                        quota.clone()
+                    },
                     source: config.plan.limits()[index].key.trim_matches(['{', '}']).into(),
                     name,
+                    is_billed,
                     block: namesake.unwrap_or(plans.len()) as u64,
                 });
             }
@@ -93,10 +105,14 @@ pub(super) fn file_name(rule: &Rule) -> String {
 /// The content of that file, if one of `plans` belongs to `rule`.
 pub(super) fn to_csv(plans: &[TestedPlan], rule: &Rule) -> Option<String> {
     let own = plans.iter().filter(|plan| plan.limit_number == rule.rule_number());
-    let rows =
-        own.flat_map(|it| (0..ROWS).map(move |row| format!("{},\"{}\"\n", it.key(row), it.name)));
-    let rows: String = rows.collect();
-    (!rows.is_empty()).then(|| format!("key,plan\n{rows}"))
+    let (month, day) = BILLED_FROM;
+    let (column, cell) = match own.clone().next()?.is_billed {
+        true => (",billing_day", format!(",2024-{month:02}-{day:02}")),
+        false => ("", String::new()),
+    };
+    let rows = own.flat_map(|plan| (0..ROWS).map(move |row| (plan.key(row), &plan.name)));
+    let rows: String = rows.map(|(key, plan)| format!("{key},\"{plan}\"{cell}\n")).collect();
+    Some(format!("key,plan{column}\n{rows}"))
 }
 
 /// Writes `limits` with tables of made-up customers, and says what that leaves out. If there are
@@ -110,7 +126,7 @@ pub(super) fn write_limits(limits: &Plan, named: &[String]) -> (String, Vec<Stri
         let mut names = BTreeSet::new();
         let mut own_quotas = 0_usize;
         // A table begins with the plans of the file. The others come from rows with a quota.
-        for plan in table.plans() {
+        for plan in table.plans().iter().filter(|it| !is_billing_variant(it)) {
             match plan.name.as_deref().filter(|name| names.insert(*name)) {
                 // A table trims its cells, and takes `NULL` for an empty one.
                 Some(name) if name != name.trim() || name.eq_ignore_ascii_case("null") => {
@@ -161,6 +177,11 @@ pub(super) fn untested(limit: &str, file: Option<&Plan>) -> String {
         "the plans{names} and customers of `{limit}`: every caller has the limit's own quota here; \
          a run without --nodes and --trace tests the plans"
     )
+}
+
+/// Whether `plan` only repeats another plan of its table, with the billing day of some row.
+fn is_billing_variant(plan: &CustomerPlan) -> bool {
+    plan.quota.calendar().and_then(Calendar::billing_day).is_some_and(|it| it != BillingDay::FIRST)
 }
 
 fn label(limit: &Rule, plan: &str) -> String {

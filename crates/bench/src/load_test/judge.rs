@@ -10,6 +10,7 @@ use lab::worst_window::DecisionInterval;
 use limiter::{AppliedRule, Limiter, Request, ReserveOptions};
 use serde::Serialize;
 
+use super::blocks::{Attempt, BlockJudge, LockoutFigures};
 use super::limits::{Limits, TestedRule};
 use super::recording::{Answer, Check, Recording};
 use super::stalls::StalledTimes;
@@ -46,6 +47,8 @@ pub(super) struct RuleFigures {
     pub(super) honest_denied_by_reason: BTreeMap<String, u64>,
     /// The keys that an exact limiter denies at least once.
     pub(super) keys_above: KeysAbove,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lockout: Option<LockoutFigures>,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) timeline: Vec<Slice>,
@@ -270,7 +273,25 @@ impl<'r> Judge<'r> {
             [slice.p99_ms] = quantiles_ms(latencies, [99]);
         }
         [figures.p50_ms, figures.p99_ms] = quantiles_ms(&mut latencies.concat(), [50, 99]);
+        figures.lockout = self.lockout_figures(rule, excused);
         figures
+    }
+
+    fn lockout_figures(
+        &self,
+        rule: TestedRule<'_>,
+        excused: &StalledTimes,
+    ) -> Option<LockoutFigures> {
+        let mut blocks = BlockJudge::new(rule, self.recording)?;
+        let attempt = |&(index, units): &(usize, u64)| {
+            let sent = &self.sent[index];
+            let is_honest = self.honesty(sent, rule) == (true, true);
+            Attempt { check: sent.check, sent_ns: sent.sent_ns, units, is_honest }
+        };
+        for (_, checks) in self.buckets_of(rule) {
+            blocks.count_key(&Vec::from_iter(checks.iter().map(attempt)), excused);
+        }
+        Some(blocks.figures)
     }
 }
 
@@ -311,12 +332,12 @@ impl RuleFigures {
 }
 
 impl Answer {
-    fn admits(&self, rule: TestedRule<'_>) -> bool {
+    pub(super) fn admits(&self, rule: TestedRule<'_>) -> bool {
         self.denial.is_none() && self.blames(rule).is_none()
     }
 
     /// The reason, if `rule` denied the check. A denial by no rule, such as a ban, counts for all.
-    fn blames(&self, rule: TestedRule<'_>) -> Option<&str> {
+    pub(super) fn blames(&self, rule: TestedRule<'_>) -> Option<&str> {
         let own = self.denied_by.iter().find(|(number, _)| *number == rule.rule.rule_number());
         own.map(|(_, reason)| reason.as_str())
             .or(self.denial.as_deref().filter(|_| self.denied_by.is_empty()))

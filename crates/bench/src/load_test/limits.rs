@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::{Config, HostContext};
-use limiter::{AppliedRule, Limit, Limiter, Plan, Quota, Request, Rule, Selector};
+use limiter::{AppliedRule, Limit, Limiter, Lockout, Plan, Quota, Request, Rule, Selector};
 use serde::{Deserialize, Serialize};
 
 use super::customers::{self, TestedPlan};
+use crate::convert::to_ns;
 use crate::error::BenchError;
 use crate::exact::{capacity, standalone};
 
@@ -139,13 +140,22 @@ impl Limits {
         &self.text
     }
 
+    /// The limits for local nodes. [`Self::text`] may name a table only to get the hash of running
+    /// nodes, and nobody has that file.
+    pub(super) fn local_text(&self) -> String {
+        match self.customer_plans[..] {
+            [] => config::write_limits_with_plans(&self.plan, |_| None),
+            _ => self.text.clone(),
+        }
+    }
+
     /// A fresh standalone limiter, whose time 0 is the Unix time `unix_ns`.
     pub(super) fn exact(&self, unix_ns: u64) -> Limiter {
         let plan = self.to_config().and_then(|it| with_customers(it, &self.customer_plans));
         standalone(plan.expect("it has compiled before"), unix_ns)
     }
 
-    /// The files that [`Self::text`] names, each with its content.
+    /// The files that [`Self::local_text`] names, each with its content.
     pub(super) fn tables(&self) -> impl Iterator<Item = (String, String)> {
         self.plan.rules().iter().filter_map(|rule| {
             let rows = customers::to_csv(&self.customer_plans, rule)?;
@@ -187,10 +197,17 @@ impl Limits {
         rules
     }
 
-    /// The entries of a node that a bucket takes when its key has asked for `units`.
+    /// The entries of a node that a key takes when it has asked for `units`, with any blocks.
     pub(super) fn entries_for(&self, number: u16, units: u64) -> u64 {
         let rule = self.rule(number);
-        self.matcher.entries_for(rule.rule.rule_number(), units.min(capacity(rule.quota())))
+        let capacity = capacity(rule.quota());
+        let blocks = rule.lockout().filter(|_| units > capacity).map_or(0, |lockout| {
+            let mut logs = self.plan.all_rules().skip(self.plan.rules().len());
+            let log = logs.find(|it| it.at().limit == rule.rule.at().limit);
+            let log = log.expect("a limit that blocks keys has a log for that");
+            self.matcher.entries_for(log.rule_number(), 1) * lockout.steps().len() as u64
+        });
+        self.matcher.entries_for(rule.rule.rule_number(), units.min(capacity)) + blocks
     }
 
     /// Whether `met` denies its call whatever came before.
@@ -218,6 +235,15 @@ impl<'l> TestedRule<'l> {
         self.plan.map_or(self.rule.quota(), |it| &it.quota)
     }
 
+    /// The lockout, if it can block a key here.
+    pub(super) fn lockout(self) -> Option<&'l Lockout> {
+        self.rule.lockout().filter(|_| !self.limit.shadow && capacity(self.quota()) > 0)
+    }
+
+    pub(super) fn first_block_ns(self) -> Option<u64> {
+        self.lockout().map(|it| to_ns(it.steps()[0]))
+    }
+
     /// The selector of the override, if it is one, and then that of the limit.
     pub(super) fn selectors(self) -> impl Iterator<Item = &'l Selector> + Clone {
         let exception = self.rule.at().override_index.map(|it| &self.limit.overrides[it].selector);
@@ -229,9 +255,13 @@ impl<'l> TestedRule<'l> {
         self.selectors().map(|it| &it.keys[..]).find(|it| !it.is_empty()).unwrap_or_default()
     }
 
-    /// The quota in a few words.
+    /// The quota and any lockout, in a few words.
     pub(super) fn describe(self) -> String {
-        let quota = config::describe_override(self.quota());
+        let mut quota = config::describe_override(self.quota());
+        if let Some(lockout) = self.lockout() {
+            let steps = lockout.steps().iter().map(|it| config::display::duration(*it));
+            quota = format!("{quota}, lockout {}", Vec::from_iter(steps).join(" / "));
+        }
         match self.quota().algorithm() {
             None | Some("token-bucket" | "concurrency") => quota,
             Some(algorithm) => format!("{algorithm} {quota}"),

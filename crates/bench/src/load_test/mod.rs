@@ -9,11 +9,12 @@
 //! | schedule the checks | `plan.rs`, from `traffic.rs` and `caps.rs`, or from `trace.rs` |
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
 //! | notice when the machine does not keep up | `watch.rs`, `stalls.rs` |
-//! | compare the answers with an exact limiter | `judge.rs` |
+//! | compare the answers with an exact limiter | `judge.rs`, `blocks.rs` |
 //! | apply the thresholds, and advise | `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
 mod advice;
+mod blocks;
 mod caps;
 mod customers;
 mod html;

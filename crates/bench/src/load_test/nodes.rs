@@ -71,7 +71,7 @@ impl TestedNodes {
             memory_mib: config.memory.max_bytes.div_ceil(1 << 20),
             optional: &[],
             cluster: &(cluster_timing(config) + &voters(config, limits, members)?),
-            limits: limits.text(),
+            limits: &limits.local_text(),
         };
         let cluster =
             LocalCluster::start_in(folder_with_tables(limits)?, &settings, tether::command)?;

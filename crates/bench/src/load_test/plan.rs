@@ -376,8 +376,12 @@ impl fmt::Display for TestPlan<'_> {
         write!(f, "  memory    {entries} entries and {reservations} reservations on each member")?;
         left_out.iter().try_for_each(|it| write!(f, "\n  left out  {it}"))?;
         self.shared.iter().try_for_each(|it| {
-            let harm = match self.limits.rule(*it).limit.shadow {
+            let rule = self.limits.rule(*it);
+            let harm = match rule.limit.shadow {
                 true => "its metrics will count real callers as denied",
+                false if rule.lockout().is_some() => {
+                    "REAL CALLERS WILL BE DENIED until the block ends, or until `rlnode key reset`"
+                }
                 false => "REAL CALLERS WILL BE DENIED",
             };
             write!(f, "\n  WARNING   it uses up {}, so {harm}", name(it))

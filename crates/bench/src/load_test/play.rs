@@ -294,6 +294,7 @@ impl<'p> Player<'p> {
             denied_by: deniers
                 .filter_map(|(name, reason)| Some((*self.rule_numbers.get(name)?, word(reason))))
                 .collect(),
+            retry_after_ns: (!answer.allowed).then(|| answer.retry_after.to_ns()),
             is_split: answer.freshness == Some(Freshness::Split),
         });
         if let (Some(reservation), Some(hold_ns), Some(sent_ns)) =

@@ -162,6 +162,9 @@ pub(super) struct Answer {
     pub(super) denial: Option<String>,
     /// The rule that denied, and the shadow rules that would have, each with its reason.
     pub(super) denied_by: Vec<(u16, String)>,
+    /// The wait that a denial names. Release 0.3.0 records none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) retry_after_ns: Option<u64>,
     /// Whether the node was missing members.
     pub(super) is_split: bool,
 }

@@ -117,6 +117,7 @@ fn answered(mut recording: Recording, enforced: &str, count: usize) -> Recording
             denied_by: denying
                 .map(|it| (number(it.limit_name), it.reason.as_str().into()))
                 .collect(),
+            retry_after_ns: (!verdict.allowed).then(|| verdict.retry_after.to_ns()),
             is_split: false,
         });
         check.sent_ns = Some(now_ns);
@@ -645,4 +646,52 @@ fn running_nodes_have_their_plans_listed_as_left_out() {
             TestPlan::draw(&limits, &nodes, &options(&[])).unwrap().recording;
         assert!(rules == [0] && left_out.len() == 1 && left_out[0].contains(words), "{left_out:?}");
     }
+}
+
+const LOGIN: &str = "unit = 'failures'\nalgorithm = 'sliding-log'\nlimit = '5 per 15m'";
+
+fn with_lockout(quota: &str, step: &str) -> String {
+    format!("[[limit]]\nname = 'a'\n{quota}\nlockout = ['{step}', '1h']")
+}
+
+#[test]
+fn a_lockout_holds_only_if_its_blocks_last() {
+    for quota in [LOGIN, "rate = '100/s'", "algorithm = 'fixed-window'\nlimit = '50 per 2s'"] {
+        let limit = with_lockout(quota, "15m");
+        let verdict = judged(&answered(local_test(&limit), &limit, 1));
+        assert!(verdict.to_string().starts_with("HOLDS: 1 of 1 limit held\n"), "{verdict}");
+        assert_eq!(verdict.limits[0].figures.honest_denied, 0);
+        for lax in [limit.replace("lockout", "# lockout"), with_lockout(quota, "1m")] {
+            let verdict = judged(&answered(local_test(&limit), &lax, 1));
+            assert_eq!(verdict.limits[0].exceeded, [Measure::MissedBlocks], "{verdict}");
+        }
+    }
+}
+
+#[test]
+fn a_block_must_reach_the_other_nodes_unless_there_is_an_outage() {
+    let limit = with_lockout("rate = '100/s'", "1m");
+    let mut recording = answered(local_test(&limit), &limit, 3);
+    let misses = |it: &Recording| judged(it).limits[0].exceeded.contains(&Measure::MissedBlocks);
+    assert!(misses(&recording));
+    let fault = Fault { kind: FaultKind::Partition, node: "a".into(), from_ms: 0, to_ms: 6_000 };
+    recording.cluster.faults.push(fault);
+    assert!(!misses(&recording));
+}
+
+#[test]
+fn a_lockout_that_the_limit_outlasts_is_reported_as_untested() {
+    let limit = with_lockout(LOGIN, "1m");
+    let verdict = judged(&answered(local_test(&limit), &limit, 1));
+    assert_eq!(verdict.summary(), "1 of 1 limit held, but 1 lockout went untested");
+}
+
+#[test]
+fn one_block_of_an_honest_key_fails_a_limit() {
+    let limit = with_lockout("rate = '100/s'", "1m");
+    let mut recording = answered(local_test(&limit), &limit, 1);
+    let answer = recording.checks[0].answer.as_mut().unwrap();
+    answer.denial = Some("limit".into());
+    answer.retry_after_ns = Some(60 * NS_PER_S);
+    assert_eq!(judged(&recording).limits[0].exceeded, [Measure::NeedlessBlocks]);
 }

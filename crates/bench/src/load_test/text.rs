@@ -5,6 +5,7 @@ use std::fmt;
 use config::display::count;
 use lab::number::grouped;
 
+use super::blocks::LockoutFigures;
 use super::judge::KeysAbove;
 use super::recording::{Fault, FaultKind, TestedCluster};
 use super::verdict::{Measure, Outcome, Promise, RuleVerdict, Verdict};
@@ -35,8 +36,13 @@ impl Verdict {
         let (all, reached) =
             (self.limits.len(), self.limits.iter().filter(|it| !it.is_unreached()).count());
         let limits = count(all, "limit");
+        let lockouts = self.limits.iter().filter_map(|it| it.figures.lockout);
+        let untested = lockouts.filter(|it| it.checks == 0).count();
         match (self.outcome, &failed[..]) {
             (Outcome::Inconclusive, _) => "this run cannot tell whether the limits hold".into(),
+            (Outcome::Holds, _) if reached == all && untested > 0 => {
+                format!("{all} of {limits} held, but {} went untested", count(untested, "lockout"))
+            }
             (Outcome::Holds, _) if reached == all => format!("{all} of {limits} held"),
             (Outcome::Holds, _) => {
                 format!("{all} of {limits} held, but no key reached {} of them", all - reached)
@@ -91,11 +97,6 @@ impl RuleVerdict {
 
     pub(super) fn findings(&self) -> Vec<Finding> {
         let (figures, bounds) = (&self.figures, &self.thresholds);
-        let finding = |label, is_bad: bool, text: String, bound: Option<String>| {
-            let word = if is_bad { "ABOVE the threshold of" } else { "threshold" };
-            let bound = bound.map(|bound| format!("; {word} {bound}"));
-            Finding { label, text: text + &bound.unwrap_or_default(), is_bad }
-        };
         let denials = |label, is_bad, denied, honest: u64, bound: Option<f64>| {
             let part = figure(percent(denied, honest.max(1)));
             let text =
@@ -133,6 +134,20 @@ impl RuleVerdict {
         if self.burst > 0 {
             findings.push(finding("flooded", false, self.keys_above(), None));
             findings.push(finding("promised", false, self.promise(), None));
+        }
+        if let Some(lockout) = figures.lockout {
+            findings.push(finding(
+                "lockout",
+                self.exceeded.contains(&Measure::MissedBlocks),
+                missed_blocks(lockout),
+                bounds.lockout.filter(|_| lockout.checks > 0).map(|it| grouped(it.missed)),
+            ));
+            findings.push(finding(
+                "blocked",
+                self.exceeded.contains(&Measure::NeedlessBlocks),
+                count(grouped(lockout.honest_keys_blocked), "honest key"),
+                bounds.lockout.map(|it| grouped(it.honest_keys_blocked)),
+            ));
         }
         findings.push(finding(
             "latency",
@@ -221,6 +236,24 @@ impl fmt::Display for Verdict {
         lines.extend(self.left_out.first().map(|_| String::new()));
         lines.extend(self.left_out.iter().map(|it| format!("left out: {it}")));
         f.write_str(&lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n"))
+    }
+}
+
+/// A line with the threshold `bound`, if its figure has one.
+fn finding(label: &'static str, is_bad: bool, text: String, bound: Option<String>) -> Finding {
+    let word = if is_bad { "ABOVE the threshold of" } else { "threshold" };
+    let bound = bound.map(|bound| format!("; {word} {bound}"));
+    Finding { label, text: text + &bound.unwrap_or_default(), is_bad }
+}
+
+fn missed_blocks(LockoutFigures { checks, missed, .. }: LockoutFigures) -> String {
+    match checks {
+        0 => "untested: no check came during a block that outlasts the key's usage".into(),
+        _ => format!(
+            "{} of {} checks during blocks were not blocked",
+            grouped(missed),
+            grouped(checks)
+        ),
     }
 }
 

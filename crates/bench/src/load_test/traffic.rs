@@ -3,6 +3,7 @@
 //! Honest callers come throughout the run: many keys by Zipf's law, a stream of new keys, steady
 //! keys near their limit, and keys that spend half their burst on all nodes at once. After a third
 //! of the run, a few keys flood the limit, and others ask for twice their burst on all nodes at once.
+//! Under a lockout, one more key gets blocked at one node, and then tries all of them.
 
 use limiter::{DEFAULT_UNIT, Quota, Rate};
 use rng::Rng;
@@ -38,6 +39,11 @@ const BURSTS_PER_S: u64 = 4;
 const AT_ONCE_MAX: u64 = 200;
 /// How long a call keeps its slot, unless the lease is shorter.
 const HOLD_NS: u64 = 200 * NS_PER_MS;
+/// The key that tests a lockout asks for this many bursts, within at most [`OFFENCE_NS_MAX`].
+const OFFENCE_BURSTS: u64 = 3;
+const OFFENCE_NS_MAX: u64 = 500 * NS_PER_MS;
+/// It then returns this often to each node.
+const RETURNS_PER_NODE: u64 = 10;
 
 /// What the loads of all rules have in common.
 #[derive(Clone, Copy, Debug)]
@@ -117,6 +123,9 @@ pub(super) fn draw(
             if probe.shared_rules(limits).is_empty() { length_ns } else { length_ns / 3 };
         load.steady(steady_ns, Some(node));
         load.steady(steady_ns, None);
+        if let Some(block_ns) = target.first_block_ns() {
+            load.offender(burst, block_ns);
+        }
     }
     load.checks
 }
@@ -211,6 +220,29 @@ impl RuleLoad<'_> {
                 let (due_ns, node) = (self.time_from(from_ns), self.rng.index(self.shape.nodes));
                 self.push(due_ns, node, caller, self.cost);
             }
+        }
+    }
+
+    /// A new key exceeds its `burst` of checks at one node, and visits all nodes during its block.
+    /// A flood could not show that blocks spread, because it would start one at each node.
+    fn offender(&mut self, burst: u64, block_ns: u64) {
+        let TrafficShape { nodes, length_ns, .. } = self.shape;
+        let quota = self.probe.target.quota();
+        let refill_ns = refill_rate(quota)
+            .map_or(u64::MAX, |it| scaled(capacity(quota), it.period_ns, it.count));
+        let offence_ns = refill_ns.min(OFFENCE_NS_MAX).min(length_ns / 6);
+        let from_ns = self.rng.between(length_ns / 3, length_ns / 2);
+        let caller = self.patterned_caller();
+        let node = self.rng.index(nodes);
+        let count = OFFENCE_BURSTS * burst.min(AT_ONCE_MAX);
+        for index in 0..count {
+            self.push(from_ns + scaled(index, offence_ns, count), node, caller, self.cost);
+        }
+        let from_ns = from_ns + offence_ns;
+        let returns_ns = block_ns.min(length_ns - from_ns);
+        let count = RETURNS_PER_NODE * nodes as u64;
+        for (index, node) in (0..count).zip((0..nodes).cycle()) {
+            self.push(from_ns + scaled(index, returns_ns, count), node, caller, self.cost);
         }
     }
 

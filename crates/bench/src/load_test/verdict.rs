@@ -7,6 +7,7 @@ use limiter::WhenIsolated;
 use serde::Serialize;
 
 use super::advice::{self, ON_STALLS};
+use super::blocks::{LOCKOUT_THRESHOLDS, LockoutThresholds};
 use super::judge::{Judge, RuleFigures};
 use super::limits::{Limits, TestedRule};
 use super::recording::{Check, Recording, TestedCluster};
@@ -126,6 +127,8 @@ pub(super) enum Measure {
     Overshoot,
     Denied,
     Latency,
+    MissedBlocks,
+    NeedlessBlocks,
 }
 
 /// The overshoot that `rlnode explain` gives for this cluster, in units.
@@ -143,6 +146,8 @@ pub(super) struct AppliedThresholds {
     pub(super) denied_percent: Option<f64>,
     pub(super) key_denied_percent: Option<f64>,
     pub(super) p99_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lockout: Option<LockoutThresholds>,
 }
 
 impl Verdict {
@@ -296,10 +301,15 @@ fn is_spoiled(figures: &RuleFigures) -> bool {
 
 impl AppliedThresholds {
     fn is_exceeded(&self, measure: Measure, figures: &RuleFigures) -> bool {
+        let lockout = figures.lockout.zip(self.lockout);
         match measure {
             Measure::Overshoot => self.overshoot.is_some_and(|most| figures.overshoot > most),
             Measure::Denied => self.denies_too_many(figures) || self.starves_a_key(figures),
             Measure::Latency => self.p99_ms.is_some_and(|most| figures.p99_ms > most),
+            Measure::MissedBlocks => lockout.is_some_and(|(it, most)| it.missed > most.missed),
+            Measure::NeedlessBlocks => {
+                lockout.is_some_and(|(it, most)| it.honest_keys_blocked > most.honest_keys_blocked)
+            }
         }
     }
 
@@ -341,8 +351,10 @@ impl Context<'_> {
             denied_percent,
             key_denied_percent: denied_percent.map(|it| (it * KEY_DENIED_FACTOR).min(100.0)),
             p99_ms: self.thresholds.latency.map(|it| ms(to_ns(it))),
+            lockout: figures.lockout.and(stays_whole.then_some(LOCKOUT_THRESHOLDS)),
         };
         let mut exceeded = vec![Measure::Overshoot, Measure::Denied, Measure::Latency];
+        exceeded.extend([Measure::MissedBlocks, Measure::NeedlessBlocks]);
         exceeded.retain(|it| thresholds.is_exceeded(*it, &figures));
         // A figure counts against the cluster only if no stall of the machine can explain it.
         let is_certain = |measure: &Measure| {
@@ -359,6 +371,8 @@ impl Context<'_> {
             Measure::Overshoot => advice::on_overshoot(self.recording, rule).into(),
             Measure::Denied => advice::on_denials(self.recording, rule, &figures),
             Measure::Latency => advice::ON_LATENCY.into(),
+            Measure::MissedBlocks => advice::ON_MISSED_BLOCKS.into(),
+            Measure::NeedlessBlocks => advice::ON_NEEDLESS_BLOCKS.into(),
         };
         RuleVerdict {
             name: rule.name().into(),

@@ -1,0 +1,147 @@
+//! Judges whether a lockout blocks the keys that exceed its limit, and no others.
+//!
+//! A cluster may admit a little more than an exact limiter, and then blocks a key later or never.
+//! So a block is due only once the cluster itself has called the limit spent. Only the first block
+//! of a key is judged, because the answers do not say at which step it stands later.
+
+use lab::worst_window::DecisionInterval;
+use limiter::Reason;
+use serde::Serialize;
+
+use super::limits::TestedRule;
+use super::recording::{Answer, Check, Recording};
+use super::stalls::StalledTimes;
+use crate::clock::NS_PER_MS;
+use crate::exact::{ExactQuota, capacity};
+
+/// A block must reach all members within this many sync intervals, plus a round trip.
+const SPREAD_INTERVALS: u64 = 2;
+/// How far the members may disagree about the end of a block, apart from their clocks.
+const END_ERROR_NS: u64 = 100 * NS_PER_MS;
+/// A node that is in doubt leaves a block to the key's next attempt, so a few checks may miss it.
+pub(super) const LOCKOUT_THRESHOLDS: LockoutThresholds =
+    LockoutThresholds { missed: 2, honest_keys_blocked: 0 };
+
+/// The figures of a lockout.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct LockoutFigures {
+    /// The checks during blocks that outlast the usage of their keys.
+    pub(super) checks: u64,
+    /// Those of them that were admitted, or told to return before the end of the block.
+    pub(super) missed: u64,
+    /// The keys that got a block for an honest check.
+    pub(super) honest_keys_blocked: u64,
+}
+
+/// The highest [`LockoutFigures`] with which a limit holds.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct LockoutThresholds {
+    pub(super) missed: u64,
+    pub(super) honest_keys_blocked: u64,
+}
+
+/// One check of a key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt<'r> {
+    pub(super) check: &'r Check,
+    pub(super) sent_ns: u64,
+    pub(super) units: u64,
+    pub(super) is_honest: bool,
+}
+
+/// Measures the lockout of one rule, key by key.
+pub(super) struct BlockJudge<'r> {
+    rule: TestedRule<'r>,
+    recording: &'r Recording,
+    quota: ExactQuota<'r>,
+    /// For how long a first block certainly lasts.
+    length_ns: u64,
+    pub(super) figures: LockoutFigures,
+}
+
+impl<'r> BlockJudge<'r> {
+    /// Returns `None` if `rule` blocks nobody.
+    pub(super) fn new(rule: TestedRule<'r>, recording: &'r Recording) -> Option<Self> {
+        let error_ns = END_ERROR_NS + 2 * recording.clock_error_ns;
+        let length_ns = rule.first_block_ns()?.saturating_sub(error_ns);
+        let quota = ExactQuota::new(rule.quota(), recording.unix_ns);
+        Some(Self { rule, recording, quota, length_ns, figures: LockoutFigures::default() })
+    }
+
+    /// Adds the `attempts` of one key, in the order of sending. It skips those in `excused` times.
+    pub(super) fn count_key(&mut self, attempts: &[Attempt<'_>], excused: &StalledTimes) {
+        let judged = answered(attempts).filter(|(it, answer)| {
+            !answer.is_split && !excused.touch(it.sent_ns, answer.received_ns)
+        });
+        let is_wronged = judged.clone().any(|(it, answer)| {
+            it.is_honest && self.is_spent(answer) && answer.retry_after_ns >= Some(self.length_ns)
+        });
+        self.figures.honest_keys_blocked += u64::from(is_wronged);
+
+        let Some(block) = self.first_block(attempts) else { return };
+        for (attempt, answer) in judged {
+            let is_own = answer.admits(self.rule) || answer.blames(self.rule).is_some();
+            if is_own && block.from_ns <= attempt.sent_ns && answer.received_ns < block.to_ns {
+                let is_kept = answer.retry_after_ns >= Some(block.to_ns - answer.received_ns);
+                self.figures.checks += 1;
+                self.figures.missed += u64::from(!is_kept);
+            }
+        }
+    }
+
+    /// The time in which every member must block the key. There is none to judge if the limit alone
+    /// would deny for as long, or if the key reserves, which can keep a block from starting.
+    fn first_block(&self, attempts: &[Attempt<'_>]) -> Option<DecisionInterval> {
+        if attempts.iter().any(|it| it.check.hold_ns.is_some()) {
+            return None;
+        }
+        let (excess, admitted) = self.first_excess(attempts)?;
+        // An answer names only one of the limits that deny, so any denial may have started the block.
+        let is_refused =
+            |it: &&Attempt<'_>| it.check.answer.as_ref().is_none_or(|it| it.denial.is_some());
+        let to_ns = attempts.iter().find(is_refused)?.sent_ns + self.length_ns;
+        let from_ns = excess.to_ns.saturating_add(self.spread_ns());
+        (from_ns < to_ns && self.quota.has_units_at(&admitted, to_ns, excess.units))
+            .then_some(DecisionInterval { from_ns, to_ns, ..excess })
+    }
+
+    /// The first denial that must start a block, and the checks that were admitted before it. Units
+    /// of a check that is still under way may come back, so they need not start one.
+    fn first_excess(
+        &self,
+        attempts: &[Attempt<'_>],
+    ) -> Option<(DecisionInterval, Vec<DecisionInterval>)> {
+        let mut admitted = Vec::new();
+        let mut settled_ns = None;
+        for (&Attempt { sent_ns, units, .. }, answer) in answered(attempts) {
+            let decision = DecisionInterval { from_ns: sent_ns, to_ns: answer.received_ns, units };
+            if !self.is_spent(answer) {
+                admitted.extend(answer.admits(self.rule).then_some(decision));
+                settled_ns = settled_ns.max(Some(answer.received_ns));
+            } else if settled_ns.is_some_and(|ns| ns < sent_ns)
+                && (1..=capacity(self.rule.quota())).contains(&units)
+            {
+                return Some((decision, admitted));
+            }
+        }
+        None
+    }
+
+    /// Whether the whole limit has denied, and not a share or a partition quota.
+    fn is_spent(&self, answer: &Answer) -> bool {
+        !answer.is_split && answer.blames(self.rule) == Some(Reason::Limit.as_str())
+    }
+
+    fn spread_ns(&self) -> u64 {
+        let Recording { cluster, clock_error_ns, .. } = self.recording;
+        let sync_ns = cluster.sync_interval_ms.saturating_mul(SPREAD_INTERVALS * NS_PER_MS);
+        let round_trip_ns = cluster.round_trip_us.unwrap_or_default().saturating_mul(1_000);
+        sync_ns.saturating_add(round_trip_ns).saturating_add(2 * clock_error_ns)
+    }
+}
+
+fn answered<'a>(
+    attempts: &'a [Attempt<'a>],
+) -> impl Iterator<Item = (&'a Attempt<'a>, &'a Answer)> + Clone {
+    attempts.iter().filter_map(|it| Some((it, it.check.answer.as_ref()?)))
+}
