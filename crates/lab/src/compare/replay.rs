@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use config::Config;
-use limiter::{ATTRIBUTE_VALUE_BYTES_MAX, Counts, Plan, Reason, Request, Rule, StoreConfig};
+use limiter::{
+    ATTRIBUTE_VALUE_BYTES_MAX, Counts, DEFAULT_UNIT, Plan, Reason, Request, Rule, StoreConfig,
+};
 use sim::compare::{ExactNode, Series};
 
 use super::trace::{SortedCalls, TraceCall};
@@ -34,6 +36,9 @@ pub struct Replay {
     /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
     /// are plain checks, which take no slot.
     pub concurrency_rules: BTreeSet<String>,
+    /// The name and the unit of each limit that counts something other than requests. The calls of
+    /// a trace cost nothing there.
+    pub(super) other_units: Vec<(String, String)>,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
     /// All calls and allowed calls, by hour.
@@ -86,6 +91,7 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
         counts: Counts::default(),
         rules: Vec::new(),
         concurrency_rules: BTreeSet::new(),
+        other_units: Vec::new(),
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
@@ -103,6 +109,8 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     replay.rules = rules.map(|rule| (rule.answer_name().to_owned(), is_shadow(rule))).collect();
     let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
     replay.concurrency_rules = with_slots.map(|rule| rule.name().to_owned()).collect();
+    let others = plan.limits().iter().filter(|limit| limit.unit != DEFAULT_UNIT);
+    replay.other_units = others.map(|limit| (limit.name.clone(), limit.unit.clone())).collect();
     let counts = plan.rules().iter().zip(&replay.counts.rules);
     let counts = counts.filter(|(rule, _)| names_endpoint(&plan, rule));
     let calls_max = counts.map(|(_, it)| it.allowed + it.denied + it.shadow_denied).max();
@@ -190,11 +198,15 @@ mod tests {
     "#;
 
     fn run(trace: &str) -> Replay {
+        run_under(FILE, trace)
+    }
+
+    fn run_under(file: &str, trace: &str) -> Replay {
         let node = config::HostContext {
             name: "compare".to_owned(),
             environment: server::host::environment::of_process(),
         };
-        let config = config::parse(FILE.as_bytes(), Path::new("t.toml"), &node).expect("a file");
+        let config = config::parse(file.as_bytes(), Path::new("t.toml"), &node).expect("a file");
         replay(&mut calls_of(trace), config).expect("calls")
     }
 
@@ -221,6 +233,15 @@ mod tests {
         let by_hour: Vec<_> =
             replay.hours.bins().iter().map(|it| (it.requested, it.admitted)).collect();
         assert_eq!(by_hour, [(7, 3), (2, 1)]);
+    }
+
+    #[test]
+    fn a_lockout_applies_unless_the_trace_lacks_its_unit() {
+        let file = "[[limit]]\nname = 'a'\nrate = '1/s'\nlockout = ['1m']\n";
+        let trace = "0,a,GET /a\n0,a,GET /a\n30,a,GET /a\n61,a,GET /a\n";
+        assert_eq!(run_under(file, trace).denied, 2);
+        let replay = run_under(&format!("{file}unit = 'failures'"), trace);
+        assert_eq!((replay.denied, replay.other_units), (0, vec![("a".into(), "failures".into())]));
     }
 
     #[test]

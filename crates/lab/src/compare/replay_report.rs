@@ -109,6 +109,12 @@ impl ReplayReport {
                  its calls last"
             )
         }));
+        trace.notes.extend(replay.other_units.first().map(|(name, unit)| {
+            format!(
+                "limits of other units, such as `{name}`, count nothing here: a trace has no \
+                 `{unit}`; drop `unit` in a copy of the file to count every call"
+            )
+        }));
         let limits = replay.rules.iter().zip(&replay.counts.rules);
         // Even a concurrency limit denies a call that lacks an attribute, if `missing` says so.
         let limits = limits.filter(|((name, _), _)| {
