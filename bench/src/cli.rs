@@ -99,6 +99,7 @@ impl Command {
             Self::Idle(it) => it.by(idle::run),
             Self::Storage(it) => it.by(storage::run),
             Self::Reservations(it) => it.by(reservations::run),
+            Self::Customers(it) if it.options.settings => it.by(customers::settings::run),
             Self::Customers(it) => it.by(customers::run),
             Self::Top(it) => it.by(top::run),
             Self::Exact(it) => it.by(exact::run),

@@ -9,6 +9,7 @@ IDLE = "rlbench idle"
 STORAGE = "rlbench storage --rate 20000 --pin 0:1"
 RESERVATIONS = "rlbench reservations --pin 0:1"
 CUSTOMERS = "rlbench customers"
+SETTINGS = "rlbench customers --settings --rows 1000000"
 TOP = "rlbench top"
 EXACT = "rlbench exact"
 
@@ -56,6 +57,16 @@ SECTIONS = [
         same random keys. During a reload, another thread checks without a pause.
         [bench/README.md](../../bench/README.md#customers) has the method.""",
         [CUSTOMERS],
+        programs=["rlbench"],
+    ),
+    Section(
+        "Lockouts and billing days",
+        """Two limiters take turns in one process, and only one has the setting. The
+        blocked keys have exceeded a sliding log of 5, so both limiters deny them. In
+        the other cases both admit: a token bucket, and a table with three monthly
+        plans. Memory covers the table, the buckets and the blocks.
+        [bench/README.md](../../bench/README.md#customers) has the method.""",
+        [SETTINGS],
         programs=["rlbench"],
     ),
     Section(

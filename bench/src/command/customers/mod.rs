@@ -2,6 +2,8 @@
 //!
 //! It loads and reloads a real file as a node does, but without the wait for a quiet file.
 
+pub(crate) mod settings;
+
 use std::fmt::Write;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
@@ -24,6 +26,8 @@ use crate::report::{Page, Report, Table, median};
 
 const KEY_BYTES: usize = 20;
 const CHECKS_PER_ROUND: usize = 1 << 19;
+/// A small table gets shorter rounds.
+const ROUND_CHECKS_PER_KEY_MAX: usize = 8;
 const ROUNDS: usize = 15;
 /// The allocator has returned freed memory after this time.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -41,6 +45,9 @@ pub(crate) struct CustomersOptions {
     #[arg(long, value_delimiter = ',', default_value = "100000,1000000", value_name = "N,...",
           value_parser = clap::value_parser!(u64).range(1..=CUSTOMERS_MAX as u64))]
     rows: Vec<u64>,
+    /// Instead, compare limits with and without a lockout, and tables with and without billing days
+    #[arg(long)]
+    pub(crate) settings: bool,
 }
 
 /// The report of `rlbench customers`.
@@ -169,16 +176,17 @@ fn settled_bytes() -> Result<u64, BenchError> {
     procfs::rss_bytes(rustix::process::getpid())
 }
 
-/// Checks random keys on the plain limiter and on that with the table, in turns.
+/// Checks random keys on the plain limiter and on the other one, in turns.
 fn compare(limiters: [&Limiter; 2], keys: &[[u8; KEY_BYTES]], batch: usize) -> CheckCost {
     let mut rng = Rng::new(1);
+    let checks = CHECKS_PER_ROUND.min(ROUND_CHECKS_PER_KEY_MAX * keys.len());
     let round = |_| {
         // A copy in sequence keeps the cache misses of the keys themselves out of the time.
-        let chosen: Vec<_> = (0..CHECKS_PER_ROUND).map(|_| keys[rng.index(keys.len())]).collect();
+        let chosen: Vec<_> = (0..checks).map(|_| keys[rng.index(keys.len())]).collect();
         limiters.map(|limiter| {
             let started_ns = clock::thread_cpu_ns();
             check_each(limiter, &chosen, batch);
-            (clock::thread_cpu_ns() - started_ns) as f64 / CHECKS_PER_ROUND as f64
+            (clock::thread_cpu_ns() - started_ns) as f64 / checks as f64
         })
     };
     let rounds: Vec<_> = (0..ROUNDS).map(round).collect();
