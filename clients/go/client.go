@@ -52,11 +52,12 @@ type Client struct {
 	// maxWaitMicros goes into each record, and boundMicros into the trailer.
 	maxWaitMicros, boundMicros uint32
 
-	policy policyKind
-	local  *localLimit
-	logger *slog.Logger
-	names  nameTable
-	lastID atomic.Uint64
+	policy   policyKind
+	local    *localLimit
+	logger   *slog.Logger
+	names    nameTable
+	lastID   atomic.Uint64
+	liveness liveness
 	// settling has an element for each settlement in progress.
 	settling chan struct{}
 

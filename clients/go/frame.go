@@ -19,6 +19,8 @@ type frame struct {
 	costCount int
 	// left is the rest of the time-out, which all addresses share.
 	left time.Duration
+	// patience extends the wait for the reply, but not the tests of addresses.
+	patience time.Duration
 	// skipsGrace says that the frame waits for a round only within its time-out.
 	skipsGrace bool
 
@@ -44,7 +46,7 @@ var frames = sync.Pool{New: func() any {
 func newFrame(timeout time.Duration) *frame {
 	f := frames.Get().(*frame)
 	f.request, f.count, f.replyBytes = f.request[:headerBytes], 0, headerBytes
-	f.op, f.left, f.skipsGrace = 0, timeout, false
+	f.op, f.left, f.patience, f.skipsGrace = 0, timeout, 0, false
 	return f
 }
 

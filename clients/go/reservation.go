@@ -3,6 +3,7 @@ package rlnode
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"sync"
 	"time"
 )
@@ -46,39 +47,86 @@ type Reservation struct {
 //
 // If a grant arrives after ctx has ended or the time-out has expired, the client releases it.
 func (c *Client) Reserve(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
-	if err := validateReserve(&request, &options); err != nil {
-		return nil, err
+	r, silence, err := c.tryReserve(ctx, &request, &options, 0)
+	if silence != "" {
+		return c.newReservation(&request, c.fallBack(OpCheck, &request, silence)), nil
+	}
+	return r, err
+}
+
+// reserveAttemptsMax lets a second attempt find a free place, a restarted node or the next address.
+const reserveAttemptsMax = 2
+
+// ReserveStrictly is like [Client.Reserve], but nobody can reach the [Policy] by overloading the
+// client. The policy answers only once no node has answered anything for a second. Otherwise an
+// unanswered reserve is repeated once, and then denied as by [Deny].
+//
+// Except in such an outage, it adds a second to the default time-out. It never returns [ErrBusy].
+func (c *Client) ReserveStrictly(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
+	for attempt := 1; ; attempt++ {
+		var patience time.Duration
+		if hasDefaultTimeout := c.boundMicros == waitDefault; hasDefaultTimeout {
+			patience = c.liveness.patience()
+		}
+		r, silence, err := c.tryReserve(ctx, &request, &options, patience)
+		if errors.Is(err, ErrBusy) {
+			silence = SilenceOverloaded
+		}
+		if silence == "" {
+			return r, err
+		}
+		switch isDown, err := c.isDown(ctx); {
+		case err != nil:
+			return nil, err
+		case isDown:
+			return c.newReservation(&request, c.fallBack(OpCheck, &request, silence)), nil
+		case attempt == reserveAttemptsMax:
+			denial := Verdict{Limit: Unlimited, Remaining: Unlimited, RetryAfter: time.Second}
+			return c.newReservation(&request, Answer{Verdict: denial, Silence: silence}), nil
+		}
+	}
+}
+
+// tryReserve returns one of a node's decision, a silence and an error.
+func (c *Client) tryReserve(ctx context.Context, request *Request, options *ReserveOptions, patience time.Duration) (*Reservation, Silence, error) {
+	if err := validateReserve(request, options); err != nil {
+		return nil, "", err
 	}
 	if err := c.beginCall(); err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	defer c.endCall()
 
 	f := newFrame(c.timeout)
 	defer f.free()
-	f.setReserve(&request, &options, c.maxWaitMicros)
-	silence, err := c.deliver(ctx, f)
-	if err != nil {
-		return nil, err
+	f.setReserve(request, options, c.maxWaitMicros)
+	f.patience = patience
+	if silence, err := c.deliver(ctx, f); silence != "" || err != nil {
+		return nil, silence, err
 	}
-	answer, err := c.answer(OpCheck, &request, f, 0, silence)
+	answer, err := c.answer(OpCheck, request, f, 0, "")
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 
-	r := &Reservation{Answer: answer, client: c}
-	if answer.Allowed {
-		r.Granted = append(r.Granted, request.Costs...)
-	}
+	r := c.newReservation(request, answer)
 	if answer.Allowed && answer.Silence == "" {
 		grant := &f.records[0]
-		r.ID, r.TTL = grant.id, grant.ttl
+		r.ID, r.ending.id, r.TTL = grant.id, grant.id, grant.ttl
 		for i, amount := range grant.granted {
 			r.Granted[i].Amount = amount
 		}
 	}
-	r.ending = settlement{op: wireRelease, id: r.ID}
-	return r, nil
+	return r, "", nil
+}
+
+// newReservation returns a reservation without an id.
+func (c *Client) newReservation(request *Request, answer Answer) *Reservation {
+	r := &Reservation{Answer: answer, client: c, ending: settlement{op: wireRelease}}
+	if answer.Allowed {
+		r.Granted = append(r.Granted, request.Costs...)
+	}
+	return r
 }
 
 // Amount returns the amount of a unit in Granted, or 0.

@@ -29,7 +29,7 @@ type attempt struct {
 // reserve stands in for [rlnode.Client.Check].
 func (a *attempt) reserve(ctx context.Context, request rlnode.Request) (rlnode.Answer, error) {
 	m := a.middleware
-	reservation, err := m.client.Reserve(ctx, request, rlnode.ReserveOptions{TTL: m.outcome.TTL})
+	reservation, err := m.client.ReserveStrictly(ctx, request, rlnode.ReserveOptions{TTL: m.outcome.TTL})
 	if err != nil {
 		return rlnode.Answer{}, err
 	}

@@ -87,9 +87,9 @@ type spendFunc func(context.Context, rlnode.Request) (rlnode.Answer, error)
 
 // ask checks the readings that choose selects. The first denial decides. Otherwise the first answer
 // does, with the longest delay of all.
-func (c *check) ask(ctx context.Context, client *rlnode.Client, spend spendFunc) (rlnode.Answer, error) {
+func (c *check) ask(ctx context.Context, client *rlnode.Client, spend spendFunc, isStrict bool) (rlnode.Answer, error) {
 	var first rlnode.Answer
-	for i, endpoint := range c.choose(ctx, client) {
+	for i, endpoint := range c.choose(ctx, client, isStrict) {
 		request := c.request
 		request.Endpoint = endpoint
 		answer, err := spend(ctx, request)
@@ -116,8 +116,8 @@ func (c *check) fallBack(client *rlnode.Client) (rlnode.Answer, error) {
 }
 
 // choose returns the first reading that meets the limits of all, so that each limit counts the
-// request once. If there is none, it returns all.
-func (c *check) choose(ctx context.Context, client *rlnode.Client) []string {
+// request once. If there is none, it returns all. With isStrict, an unanswered peek sheds no reading.
+func (c *check) choose(ctx context.Context, client *rlnode.Client, isStrict bool) []string {
 	if len(c.endpoints) == 1 {
 		return c.endpoints
 	}
@@ -136,7 +136,10 @@ func (c *check) choose(ctx context.Context, client *rlnode.Client) []string {
 			// A caller must not shed a reading by making it too long. Its check fails alike.
 			return c.endpoints[i : i+1]
 		case peek.Err != nil || peek.Answer.Silence != "":
-			return c.endpoints[:1]
+			if !isStrict {
+				return c.endpoints[:1]
+			}
+			isCut = true
 		}
 		isCut = isCut || peek.Answer.DetailsCut
 		for _, detail := range peek.Answer.Details {

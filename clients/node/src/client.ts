@@ -7,6 +7,7 @@ import { parseAddresses } from "./address.js";
 import { Keyring } from "./credentials.js";
 import { Dialer } from "./dialer.js";
 import { Failover, type Outcome } from "./failover.js";
+import { Liveness, ROUND_MS } from "./liveness.js";
 import { LocalLimit } from "./local-limit.js";
 import { frameError, type ReplyRecord, STATUS_STARTING, statusError } from "./reply.js";
 import {
@@ -61,7 +62,9 @@ export interface ClientOptions extends Credentials {
 export class Client {
   readonly #dialers: (Dialer | TcpDialer)[];
   readonly #failover: Failover;
+  readonly #liveness = new Liveness();
   readonly #timeoutMs: number;
+  readonly #isTimeoutFixed: boolean;
   readonly #maxWaitUs: number | null;
   readonly #onSilence: "allow" | "deny" | LocalLimit;
   #framesInFlight = 0;
@@ -89,6 +92,7 @@ export class Client {
     });
     this.#failover = new Failover(this.#dialers, nowMs, Math.random);
     this.#timeoutMs = timeoutMs;
+    this.#isTimeoutFixed = options.timeoutMs !== undefined;
     this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
     this.#onSilence = onSilence;
   }
@@ -133,19 +137,42 @@ export class Client {
 
   /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
   reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
-    return this.#reserve(key, options);
+    return this.#reserve(key, options, async (it) => soleRecord(await this.#send([it])));
   }
 
   /**
-   * Like {@link reserve}, but the policy also answers if too many frames are in flight.
+   * Like {@link reserve}, but the policy answers only in an outage, which no caller can bring about.
    *
    * @internal
    */
-  reserveOrFallBack(key: Bytes, options: ReserveOptions): Promise<Reservation> {
-    return this.#reserve(key, options, "overloaded");
+  reserveStrictly(key: Bytes, options: ReserveOptions): Promise<Reservation> {
+    return this.#reserve(key, options, async (encoded) => {
+      for (let attempt = 1; ; attempt++) {
+        const patienceMs = this.#isTimeoutFixed ? 0 : this.#liveness.patienceMs;
+        const record = soleRecord(
+          await this.#send([encoded], "overloaded", this.#timeoutMs, patienceMs),
+        );
+        if (typeof record !== "string" || (await this.#isDown())) return record;
+        if (attempt === RESERVE_ATTEMPTS_MAX) return this.#fallBack(encoded, record, "deny");
+      }
+    });
   }
 
-  async #reserve(key: Bytes, options: ReserveOptions, whenBusy?: Silence): Promise<Reservation> {
+  /** Waits until a node answers any frame, or counts as down. */
+  async #isDown(): Promise<boolean> {
+    const mark = this.#liveness.handleSilence(nowMs());
+    for (;;) {
+      const step = this.#liveness.poll(mark, nowMs());
+      if (step === "alive" || step === "down") return step === "down";
+      await (step === "probe" ? this.#send(PROBE, "overloaded", ROUND_MS) : sleep(Math.ceil(step)));
+    }
+  }
+
+  async #reserve(
+    key: Bytes,
+    options: ReserveOptions,
+    ask: (reserve: EncodedCheck) => Promise<ReplyRecord | Silence>,
+  ): Promise<Reservation> {
     const { cost = 1 } = options;
     const encoded = encodeReserve(key, { ...options, cost }, this.#maxWaitUs);
     const estimate = byUnit(cost);
@@ -155,7 +182,7 @@ export class Client {
       return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
     };
 
-    const record = soleRecord(await this.#send([encoded], whenBusy));
+    const record = await ask(encoded);
     if (typeof record === "string") return withoutId(this.#fallBack(encoded, record));
     const { grant, ...answer } = record;
     if (!answer.allowed) return withoutId(answer);
@@ -240,14 +267,22 @@ export class Client {
     }
   }
 
-  async #send(checks: EncodedCheck[], whenBusy?: Silence): Promise<Outcome | CheckError> {
+  async #send(
+    checks: EncodedCheck[],
+    whenBusy?: Silence,
+    timeoutMs = this.#timeoutMs,
+    patienceMs = 0,
+  ): Promise<Outcome | CheckError> {
     if (this.#framesInFlight === FRAMES_IN_FLIGHT_MAX) {
       const message = `\`${FRAMES_IN_FLIGHT_MAX}\` frames are in flight; await some first`;
       return whenBusy ?? new CheckError("busy", message);
     }
     this.#framesInFlight++;
     try {
-      return await this.#failover.send(checks, this.#timeoutMs);
+      const outcome = await this.#failover.send(checks, timeoutMs, patienceMs);
+      if (typeof outcome !== "string" && !(outcome instanceof CheckError))
+        this.#liveness.handleAnswer();
+      return outcome;
     } finally {
       this.#framesInFlight--;
     }
@@ -266,8 +301,7 @@ export class Client {
     return typeof answer === "number" ? statusError(answer) : answer;
   }
 
-  #fallBack(check: EncodedCheck, silence: Silence): Answer {
-    const policy = this.#onSilence;
+  #fallBack(check: EncodedCheck, silence: Silence, policy = this.#onSilence): Answer {
     const answer: Answer = {
       allowed: policy === "allow",
       silence,
@@ -322,11 +356,15 @@ function defaultAddress(): string {
   return address === "" ? "127.0.0.1:7400" : address;
 }
 
+/** It spends nothing, and the node may not defer it. */
+const PROBE = [encodeCheck({ op: "peek", key: "-" }, 0)];
 const TIMEOUT_MS_MAX = 60_000;
 /** The wait of a node that ignores the request for the needed wait. */
 const OLD_NODE_WAIT_MS = 5;
 /** It bounds the memory of waiting calls while a node is slow. */
 const FRAMES_IN_FLIGHT_MAX = 1024;
+/** The second attempt finds a free place, a restarted node or the next address. */
+const RESERVE_ATTEMPTS_MAX = 2;
 /** The longest backoff, after which the client tries the node again. */
 const DENIED_RETRY_MS = 1000;
 /**

@@ -47,8 +47,15 @@ export class Failover {
     this.#random = random;
   }
 
-  /** Sends a frame to the first address that is up. At most one node can spend its cost. */
-  async send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome | CheckError> {
+  /**
+   * Sends a frame to the first address that is up. At most one node can spend its cost.
+   * `patienceMs` extends the wait for its reply, but not the tests of addresses.
+   */
+  async send(
+    checks: readonly EncodedCheck[],
+    timeoutMs: number,
+    patienceMs = 0,
+  ): Promise<Outcome | CheckError> {
     const budget = { leftMs: timeoutMs, waitedMs: 0 };
     let cause: Silence = "unreachable";
     for (const route of this.#routes) {
@@ -66,7 +73,7 @@ export class Failover {
           continue;
         }
       }
-      const outcome = await this.#attempt(route, checks, budget);
+      const outcome = await this.#attempt(route, checks, budget, patienceMs);
       if (typeof outcome !== "string" || mayHaveSpent(outcome)) return outcome;
       cause = outcome;
     }
@@ -82,6 +89,7 @@ export class Failover {
     route: Route,
     checks: readonly EncodedCheck[],
     budget: Grace & { leftMs: number },
+    patienceMs = 0,
   ): Promise<Outcome> {
     const isTest = checks === TEST;
     const wasUp = route.isUp;
@@ -89,7 +97,7 @@ export class Failover {
     const startMs = this.#nowMs();
     const grace = isTest && this.#hasRouteUpAfter(route) ? undefined : budget;
     budget.waitedMs = 0;
-    const outcome = await route.channel.send(checks, allottedMs, grace);
+    const outcome = await route.channel.send(checks, allottedMs + patienceMs, grace);
     // Any time beyond the allotted one went to a blocked event loop, which says nothing of a node.
     budget.leftMs -= Math.min(this.#nowMs() - startMs - budget.waitedMs, allottedMs);
 

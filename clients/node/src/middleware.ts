@@ -222,7 +222,7 @@ export class Gate<Request extends HttpRequest> {
     const held: Reservation[] = [];
     try {
       const answer = await this.#decide(readings, async ({ key, ...check }) => {
-        const reserved = await this.#client.reserveOrFallBack(key, {
+        const reserved = await this.#client.reserveStrictly(key, {
           ...check,
           ttlMs: outcome.ttlMs,
         });
@@ -271,13 +271,14 @@ export class Gate<Request extends HttpRequest> {
 
   async #ask(readings: Check[], spend: Spend): Promise<Answer> {
     const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
+    const isStrict = Boolean(this.#options.outcome);
     const checks =
       readings.length > 1
-        ? choose(readings, await this.#client.batch(readings.map(peek)))
+        ? choose(readings, await this.#client.batch(readings.map(peek)), isStrict)
         : readings;
     for (const check of checks.slice(0, -1)) {
       const answer = await spend(check);
-      if (!answer.allowed) return answer;
+      if (!answer.allowed || (isStrict && answer.silence)) return answer;
     }
     return spend(checks.at(-1) ?? assert.fail("a path has a reading"));
   }
@@ -298,12 +299,19 @@ export class Gate<Request extends HttpRequest> {
   }
 }
 
-/** Returns the first reading that meets the limits of all, or else all. */
-export function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[] {
+/**
+ * Returns the first reading that meets the limits of all, or else all. With `isStrict`, an
+ * unanswered peek sheds no reading.
+ */
+export function choose(
+  readings: Check[],
+  peeked: (Answer | CheckError)[],
+  isStrict = false,
+): Check[] {
   // A caller must not shed a reading by its length.
   for (const it of peeked) if (it instanceof UnfitRequestError) throw it;
   const answers = peeked.filter((it): it is Answer => !(it instanceof CheckError || it.silence));
-  if (answers.length < readings.length) return readings.slice(0, 1);
+  if (answers.length < readings.length) return isStrict ? readings : readings.slice(0, 1);
   const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
   const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
   return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);

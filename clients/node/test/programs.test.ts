@@ -74,17 +74,17 @@ test(`${LOGIN} counts only wrong passwords`, async (t) => {
     ["right", 200, 0],
     ["guess", 401, 1],
   ] as const) {
-    // On a busy host, some reserves exceed the default time-out and have nothing to commit.
     await until(async () => {
       const response = await fetch(`http://127.0.0.1:${env.PORT}/login`, {
         method: "POST",
         headers: { "Content-Type": "application/json" },
-        body: JSON.stringify({ password }),
+        body: JSON.stringify({ account: " ANN", password }),
       }).catch(() => undefined);
       if (response) assert.equal(response.status, status, await response.text());
       return node.checks.some(({ op, costs }) => op === COMMIT && costs.failures === failures);
     });
   }
+  assert.equal(node.checks.find((it) => it.endpoint === "account")?.key, "ann");
 });
 
 for (const file of readdirSync(join(PACKAGE, "examples")).filter((it) => it !== LOGIN)) {

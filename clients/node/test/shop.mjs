@@ -16,7 +16,7 @@ const [, , name = ""] = process.argv;
 const [port, files] = [Number(process.env.PORT), process.env.FILES ?? ""];
 const mode = process.env.SHOP_MODE;
 const options = {
-  client: new Client({ timeoutMs: mode === "login" ? 5000 : 10_000 }),
+  client: new Client({ timeoutMs: mode === "login" ? undefined : 10_000 }),
   key: { header: "X-Api-Key" },
   skip: (/** @type {{ url: string }} */ request) => request.url === "/runs",
   ...(mode === "login" && { outcome: { failures: [401, 403] } }),

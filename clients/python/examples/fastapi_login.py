@@ -1,23 +1,34 @@
-"""A login that counts only wrong passwords. The node needs a limit with `unit = "failures"`.
+"""A login that counts only wrong passwords, by address and by account.
+
+docs/guide/login.md has the limits.
 
 uvicorn fastapi_login:app
-curl -i localhost:8000/login --json '{"password": "guess"}'
+curl -i localhost:8000/login --json '{"account": "ann", "password": "guess"}'
 """
 
 from secrets import compare_digest
+from unicodedata import normalize
 
 from fastapi import Body, FastAPI, HTTPException
 
-from rlnode import Outcome
+from rlnode import AsyncClient, Outcome
 from rlnode.asgi import RateLimitMiddleware
 
+client = AsyncClient(on_silence="deny", timeout_s=1)
 app = FastAPI()
-app.add_middleware(RateLimitMiddleware, outcome=Outcome(failures=[401, 403]))
+app.add_middleware(RateLimitMiddleware, client=client, outcome=Outcome(failures=[401, 403]))
 
 
 @app.post("/login")
-def login(password: str = Body(embed=True)) -> dict[str, bool]:
-    # A real application verifies a stored hash here.
-    if not compare_digest(password.encode(), b"right"):
+async def login(account: str = Body(max_length=254), password: str = Body()) -> dict[str, bool]:
+    # Use the spelling by which you look the account up.
+    account = normalize("NFKC", account).strip().casefold()
+    attempt = await client.reserve(account or "-", "account", cost={"requests": 0, "failures": 1})
+    if not attempt:
+        raise HTTPException(503 if attempt.answer.silence else 429, "try again later")
+    # A real application verifies a stored hash here. After an exception, the failure stays charged.
+    is_right = compare_digest(password.encode(), b"right")
+    await attempt.commit({"failures": 0 if is_right else 1})
+    if not is_right:
         raise HTTPException(401, "wrong password")
     return {"ok": True}

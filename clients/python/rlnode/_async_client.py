@@ -15,6 +15,7 @@ from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
 from ._session import Dialer
+from ._strict import follow_async, reserve_strictly
 from ._tasks import running_loop
 
 if TYPE_CHECKING:
@@ -144,6 +145,10 @@ class AsyncClient:
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
+
+    async def _reserve_strictly(self, check: Check, ttl_s: float | None) -> AsyncReservation:
+        plan = reserve_strictly(self._core, check, ttl_s)
+        return AsyncReservation(await follow_async(plan, self._driver().run), self._settle)
 
     async def _settle(self, record: bytes) -> Settled:
         return await self._driver().settle(record)

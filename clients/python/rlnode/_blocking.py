@@ -16,6 +16,7 @@ from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
 from ._reservation import Reservation
 from ._session import Dialer
+from ._strict import follow, reserve_strictly
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -166,6 +167,11 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _reserve_strictly(self, check: Check, ttl_s: float | None) -> Reservation:
+        pool = self._own_pool()
+        plan = reserve_strictly(pool.core, check, ttl_s)
+        return Reservation(follow(plan, pool.run), self._settle)
 
     def _settle(self, record: bytes) -> Settled:
         return self._own_pool().settle(record)

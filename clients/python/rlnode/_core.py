@@ -15,6 +15,7 @@ from typing import Generic, TypeVar
 
 from . import _codec as codec
 from ._address import Address
+from ._liveness import ROUND_NS, Liveness
 from ._local import Fallback, OnSilence
 from ._model import (
     NS_PER_S,
@@ -146,6 +147,8 @@ class _Frame(Generic[_T]):
     # The room that the reply needs beyond the answers to `checks`.
     extra_bytes: int = 0
     undo: _Undo | None = None
+    # It extends the wait for the reply, but not the tests of addresses.
+    patience_ns: int = 0
 
 
 class Core:
@@ -159,7 +162,7 @@ class Core:
         clock_ns: Callable[[], int] = time.monotonic_ns,
         seed: int | None = None,
     ) -> None:
-        is_fixed = timeout_s is not None
+        self._is_fixed = is_fixed = timeout_s is not None
         if timeout_s is None:
             timeout_s = DEFAULT_TIMEOUT_S
         if not 0 < timeout_s <= _TIMEOUT_S_MAX:
@@ -175,8 +178,9 @@ class Core:
         self._trailer = codec.encode_trailer(half_ns // 1000 if is_fixed else None)
         self._notice_bytes = 0 if is_fixed else codec.NOTICE_BYTES
         self._fallback = Fallback(on_silence)
+        self.liveness = Liveness()
         self.credential_fallbacks = 0
-        self._clock_ns = clock_ns
+        self.clock_ns = clock_ns
         # A random start keeps a reused UDP port from matching the replies to another client.
         self._ids = itertools.count(rng.getrandbits(63) + 1)
 
@@ -209,15 +213,29 @@ class Core:
 
     def reserve(self, check: Check, min_cost: Cost | None, ttl_s: float | None) -> Steps[Reserved]:
         """Reserves the cost of `check`. It fails over and falls back like a check."""
+        result = yield from self.try_reserve(check, min_cost, ttl_s)
+        return result if isinstance(result, Reserved) else self.reserve_by_policy(check, result)
+
+    def try_reserve(
+        self, check: Check, min_cost: Cost | None, ttl_s: float | None, *, is_patient: bool = False
+    ) -> Steps[Reserved | Silence]:
         record = codec.encode_reserve(check, min_cost, ttl_s, self._max_wait_us)
         decode = partial(codec.decode_reserved, check.cost)
         frame = _Frame([check], [record], self._timeout_ns, decode, codec.GRANT_BYTES_MAX)
         frame.undo = partial(self._release, decode)
-        result = yield from self._route_one(frame)
-        if isinstance(result, Reserved):
-            return result
-        answer = self.fall_back(check, result)
+        if is_patient and not self._is_fixed:
+            frame.patience_ns = self.liveness.patience_ns
+        return (yield from self._route_one(frame))
+
+    def reserve_by_policy(self, check: Check, silence: Silence) -> Reserved:
+        # A full client has not validated the check.
+        codec.encode_check(check)
+        answer = self.fall_back(check, silence)
         return Reserved(answer, None, codec.by_unit(check.cost) if answer else {}, None)
+
+    def probe(self) -> Steps[object]:
+        """Asks for a sign of life."""
+        return self._route(_Frame([_PROBE], [_PROBE_RECORD], ROUND_NS, codec.decode_answer))
 
     def settle(self, record: bytes) -> Steps[Settled]:
         """Makes one attempt. A silence marks the address down, so the next attempt fails over."""
@@ -232,7 +250,7 @@ class Core:
 
     def fall_back(self, check: Check, silence: Silence) -> Answer:
         """Answers a valid check by the policy."""
-        return self._fallback.answer(check, silence, self._clock_ns())
+        return self._fallback.answer(check, silence, self.clock_ns())
 
     def fall_back_after(self, check: Check, error: Error | None) -> Answer:
         """Answers a check by the policy, after its call has raised `error`."""
@@ -307,7 +325,7 @@ class Core:
         return None
 
     def _skips(self, route: Route) -> bool:
-        now_ns = self._clock_ns()
+        now_ns = self.clock_ns()
         if now_ns < route.retry_at_ns:
             return True
         # An earlier route cannot take the frame, even if a late reply has marked it up.
@@ -318,7 +336,7 @@ class Core:
         """Peeks at a down address, with half of the frame's remaining time."""
         probe = _Frame([_PROBE], [_PROBE_RECORD], frame.left_ns // 2, codec.decode_answer)
         frame.left_ns -= probe.left_ns
-        route.tested_until_ns = self._clock_ns() + probe.left_ns
+        route.tested_until_ns = self.clock_ns() + probe.left_ns
         outcome = yield from self._send(route, probe)
         route.tested_until_ns = 0
         frame.left_ns += probe.left_ns
@@ -330,10 +348,11 @@ class Core:
         extra_bytes = frame.extra_bytes + self._notice_bytes
         size_min = codec.padded_size(frame.checks, extra_bytes) if is_padded else 0
         request = codec.encode_request(frame_id, frame.records, size_min, self._trailer)
-        started_ns = self._clock_ns()
-        exchange = Exchange(route, frame_id, request, frame.left_ns / NS_PER_S, frame.undo)
+        started_ns = self.clock_ns()
+        wait_s = (frame.left_ns + frame.patience_ns) / NS_PER_S
+        exchange = Exchange(route, frame_id, request, wait_s, frame.undo)
         reply = yield exchange
-        now_ns = self._clock_ns()
+        now_ns = self.clock_ns()
         # If this process stalls during a test, the frame still keeps its own half of the time.
         frame.left_ns = max(frame.left_ns - (now_ns - started_ns - exchange.grace_ns), 0)
 
@@ -345,6 +364,7 @@ class Core:
             route.handle_silence(outcome, epoch, now_ns, backs_off=backs_off)
             return outcome
         route.handle_answer()
+        self.liveness.handle_answer()
         is_too_short = (
             isinstance(outcome, codec.Rejection) and outcome.code == codec.ERROR_TOO_SHORT
         )

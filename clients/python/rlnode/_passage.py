@@ -13,6 +13,8 @@ from ._model import Answer, Check, Error
 from ._outcome import Hold, Outcome, unit_of
 
 _PASSED = "rlnode.passed"
+# More than any limit admits.
+_EXCESS = 2**63 - 1
 
 _H = TypeVar("_H", bound=Hold)
 
@@ -35,6 +37,7 @@ class Passage(Generic[_H]):
         self._state = state
         self._client = client
         self._is_routed = is_routed
+        self._is_paid = False
         self._outer: list[Passage[_H]] = [
             it for it in state.get(_PASSED, ()) if it._client is client
         ]
@@ -42,15 +45,27 @@ class Passage(Generic[_H]):
     def mount_peeks(self) -> list[Check]:
         """The peeks that compare this path with the one that outer middleware has counted."""
         counted = self._checks_above_mount()
-        return to_peeks(counted + self.checks) if counted else []
+        if not counted:
+            return []
+        # An answer does not name the unit of a limit. Only those that count these units deny this.
+        usual = by_unit(1) | by_unit(self.checks[0].cost)
+        excess = {unit: _EXCESS if amount else 0 for unit, amount in usual.items()}
+        return to_peeks(counted + [replace(it, cost=excess) for it in self.checks])
 
-    def handle_mount_peeks(self, peeked: Sequence[Answer | Error]) -> None:
-        """Adopts the outer path, unless that would skip a limit which only this one meets."""
+    def handle_mount_peeks(self, peeked: Sequence[Answer | Error], *, is_strict: bool) -> None:
+        """Adopts the outer path, unless that would skip a limit which only this one meets.
+
+        The usual costs are charged again only if such a limit counts them. With `is_strict`, an
+        unanswered peek does not shed this path.
+        """
         counted = self._checks_above_mount()
         answers = [it for it in peeked if isinstance(it, Answer) and not it.details_cut]
-        limits = [{detail.limit_name for detail in it.details} for it in answers]
-        met = set().union(*limits[: len(counted)])
-        if len(answers) == len(peeked) and all(it <= met for it in limits):
+        if len(answers) < len(peeked):
+            return
+        met = {detail.limit_name for it in answers[: len(counted)] for detail in it.details}
+        own = [detail for it in answers for detail in it.details if detail.limit_name not in met]
+        self._is_paid = all(it.allowed for it in own)
+        if not own and not (is_strict and any(it.silence for it in answers)):
             self.checks = counted
 
     def join(self, outcome: Outcome | None) -> bool:
@@ -69,11 +84,11 @@ class Passage(Generic[_H]):
 
     def to_readings(self, outcome: Outcome | None) -> list[Check]:
         """The checks, with the costs that remain to be charged."""
-        if outcome is None:
+        if outcome is None and not self._is_paid:
             return self.checks
-        unit = unit_of(outcome)
+        unit = unit_of(outcome) if outcome else None
         failure = {unit: 1} if unit else {}
-        cost = by_unit(0 if self._equals() else self.checks[0].cost) | failure
+        cost = by_unit(0 if self._is_paid or self._equals() else self.checks[0].cost) | failure
         readings = [replace(it, cost=cost) for it in self.checks]
         # A limit on failures may name the full path, whose other costs are charged already.
         above = self._checks_above_mount()

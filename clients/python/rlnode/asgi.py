@@ -173,19 +173,20 @@ class RateLimitMiddleware:
                     await reservation.release()
 
     async def _ask(self, passage: Passage[AsgiHold], held: list[AsyncReservation]) -> Answer | None:
-        checks = passage.checks
+        checks, is_strict = passage.checks, self._outcome is not None
         try:
             if peeks := passage.mount_peeks():
-                passage.handle_mount_peeks(await self.client.batch(peeks))
+                passage.handle_mount_peeks(await self._peek(peeks), is_strict=is_strict)
             if passage.join(self._outcome):
                 return None
             for hold in passage.replaced_holds():
                 await hold.end(wait_s=None)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
-                checks = choose(checks, await self.client.batch(to_peeks(checks)))
+                checks = choose(checks, await self._peek(to_peeks(checks)), is_strict=is_strict)
             for check in checks:
-                if not (answer := await self._spend(check, held)):
+                answer = await self._spend(check, held)
+                if not answer or (is_strict and answer.silence):
                     break
         except BusyError:
             return self.client.fall_back(checks[0])
@@ -194,18 +195,18 @@ class RateLimitMiddleware:
             return self.client.fall_back(checks[0], error)
         return answer
 
+    async def _peek(self, peeks: list[Check]) -> list[Answer | Error]:
+        try:
+            return await self.client.batch(peeks)
+        except BusyError:
+            if self._outcome is None:
+                raise
+            return [self.client.fall_back(it) for it in peeks]
+
     async def _spend(self, check: Check, held: list[AsyncReservation]) -> Answer:
         if self._outcome is None:
             return await self.client.send(check)
-        reservation = await self.client.reserve(
-            check.key,
-            check.endpoint,
-            ttl_s=self._outcome.ttl_s,
-            cost=check.cost,
-            attributes=check.attributes,
-            details=check.details,
-            headers=check.headers,
-        )
+        reservation = await self.client._reserve_strictly(check, self._outcome.ttl_s)
         if reservation.id:
             held.append(reservation)
         return reservation.answer

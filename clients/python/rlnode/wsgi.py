@@ -157,19 +157,20 @@ class RateLimitMiddleware:
                     reservation.release()
 
     def _ask(self, passage: Passage[WsgiHold], held: list[Reservation]) -> Answer | None:
-        checks = passage.checks
+        checks, is_strict = passage.checks, self._outcome is not None
         try:
             if peeks := passage.mount_peeks():
-                passage.handle_mount_peeks(self.client.batch(peeks))
+                passage.handle_mount_peeks(self.client.batch(peeks), is_strict=is_strict)
             if passage.join(self._outcome):
                 return None
             for hold in passage.replaced_holds():
                 hold.end(wait_s=None)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
-                checks = choose(checks, self.client.batch(to_peeks(checks)))
+                checks = choose(checks, self.client.batch(to_peeks(checks)), is_strict=is_strict)
             for check in checks:
-                if not (answer := self._spend(check, held)):
+                answer = self._spend(check, held)
+                if not answer or (is_strict and answer.silence):
                     break
         except CredentialError as error:
             self._responder.handle_credential_error(error)
@@ -179,15 +180,7 @@ class RateLimitMiddleware:
     def _spend(self, check: Check, held: list[Reservation]) -> Answer:
         if self._outcome is None:
             return self.client.send(check)
-        reservation = self.client.reserve(
-            check.key,
-            check.endpoint,
-            ttl_s=self._outcome.ttl_s,
-            cost=check.cost,
-            attributes=check.attributes,
-            details=check.details,
-            headers=check.headers,
-        )
+        reservation = self.client._reserve_strictly(check, self._outcome.ttl_s)
         if reservation.id:
             held.append(reservation)
         return reservation.answer

@@ -26,7 +26,7 @@ MODES: dict[str, dict[str, Any]] = {
     "own": {"headers": False, "on_denied": lambda *_: (418, {}, "slow down")},
 }
 OPTIONS = {"key_header": "X-Api-Key", **MODES[MODE]}
-TIMEOUT_S = 5 if MODE == "login" else 10
+TIMEOUT_S = None if MODE == "login" else 10
 SHOP = {"Access-Control-Allow-Origin": "https://shop.example"}
 EVERY_METHOD = ["GET", "POST", "OPTIONS", "PUT"]
 ROUTES = {

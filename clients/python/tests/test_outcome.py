@@ -12,12 +12,22 @@ import anyio
 import anyio.lowlevel
 import flask
 import pytest
-from fake_node import COMMIT, PATIENCE_S, RELEASE, RENEW, RESERVE, FakeNode, decision, settled
+from fake_node import (
+    COMMIT,
+    PATIENCE_S,
+    RELEASE,
+    RENEW,
+    RESERVE,
+    FakeNode,
+    Record,
+    decision,
+    settled,
+)
 from fastapi import FastAPI
 from fastapi.responses import PlainTextResponse
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
-from rlnode import AsyncClient, Check, Client, Outcome, asgi, wsgi
+from rlnode import Answer, AsyncClient, Check, Client, Outcome, asgi, wsgi
 from rlnode._asgi_hold import READ_AHEAD_BYTES_MAX
 from rlnode._outcome import Hold
 from rlnode._passage import Passage
@@ -208,6 +218,35 @@ def test_mounted_application_checks_again_only_for_a_limit_of_its_own(
     assert [it.endpoint for it in node.records if it.op == CHECK] == checked
 
 
+@pytest.mark.parametrize("layers", [({}, {}), ({}, LOGIN), (LOGIN, LOGIN)])
+@pytest.mark.parametrize(("unit", "requests"), [(b"failures", 0), (b"requests", 1)])
+def test_mounted_application_charges_again_only_what_its_own_limit_counts(
+    node: FakeNode, layers: Any, unit: bytes, requests: int
+) -> None:
+    def decide(it: Record) -> bytes:
+        name = b"own" if it.endpoint == b"GET /a" else b"all"
+        granted = it.minimums if it.op == RESERVE else None
+        fits = it.costs.get(unit, 0) <= 2
+        return settled() if it.op > RESERVE else decision(name=name, allowed=fits, granted=granted)
+
+    node.respond = lambda request: [request.reply(*map(decide, request.records))]
+    client, outer, inner = AsyncClient(timeout_s=PATIENCE_S), FastAPI(), FastAPI()
+    for app, options in zip((outer, inner), layers, strict=True):
+        app.add_middleware(asgi.RateLimitMiddleware, client=client, **options)
+    outer.mount("/v1", inner)
+    call_asgi(outer, client, Sent(target="/v1/a"))
+    (spent,) = (it for it in node.records if it.op in (CHECK, RESERVE) and it.endpoint == b"GET /a")
+    assert spent.costs.get(b"requests", 1) == requests
+
+
+def test_mounted_application_keeps_its_path_after_unanswered_peeks() -> None:
+    state: dict[str, Any] = {}
+    with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True).admitted():
+        inner = Passage[Hold](state, None, [Check("ann", "POST /login")], True)
+    inner.handle_mount_peeks([Answer(True, silence="timed_out")] * 2, is_strict=True)
+    assert "POST /login" in [it.endpoint for it in inner.to_readings(Outcome([401]))]
+
+
 def test_mounted_application_reserves_the_failure_under_both_paths() -> None:
     state: dict[str, Any] = {}
     with Passage[Hold](state, None, [Check("ann", "POST /v1/login")], True).admitted():
@@ -244,20 +283,22 @@ def test_reads_ahead_within_a_bound_and_a_cancelled_request_fails(node: FakeNode
 
 def test_login_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
-    monkeypatch.setattr(asgi, "AsyncClient", lambda: client)
+    monkeypatch.setattr("rlnode.AsyncClient", lambda **_: client)
     app = importlib.import_module("fastapi_login").app
 
     async def log_in(password: bytes, commits: int) -> None:
         scope, inbox = asgi_scope(Sent("POST", "/login")), asyncio.Queue[asgi.Message]()
         scope["headers"].append((b"content-type", b"application/json"))
-        inbox.put_nowait({"type": "http.request", "body": b'{"password": "%b"}' % password})
+        body = b'{"account": " ANN", "password": "%b"}' % password
+        inbox.put_nowait({"type": "http.request", "body": body})
         async with client:
             await app(scope, inbox.get, lambda _: asyncio.sleep(0))
             await asyncio.to_thread(wait_until, lambda: len(costs(node, COMMIT)) == commits)
 
-    asyncio.run(log_in(b"right", 1))
-    asyncio.run(log_in(b"guess", 2))
-    assert costs(node, COMMIT) == [{b"failures": 0}, {b"failures": 1}]
+    asyncio.run(log_in(b"right", 2))
+    asyncio.run(log_in(b"guess", 4))
+    assert costs(node, COMMIT) == [{b"failures": it} for it in (0, 0, 1, 1)]
+    assert [it.key for it in node.records if it.endpoint == b"account"] == [b"ann"] * 2
 
 
 @pytest.mark.parametrize(

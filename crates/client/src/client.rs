@@ -22,6 +22,9 @@ use crate::{
     ReservationGuard, SettleError, SetupError,
 };
 
+/// The second attempt finds a free place, a restarted node or the next address.
+const RESERVE_ATTEMPTS_MAX: u32 = 2;
+
 /// A client for tokio. Clones share one socket per node, and any number of tasks may call it
 /// concurrently, with up to 1,024 frames in flight.
 ///
@@ -163,7 +166,8 @@ impl Client {
         request: &Request<'_>,
     ) -> Result<(Answer, RateLimitFields), Error> {
         let requests = std::slice::from_ref(request);
-        let (packed, outcome, fields) = self.exchange_for_http(CallContent::Checks(requests)).await;
+        let (packed, outcome, fields) =
+            for_http(self.nodes().exchange(CallContent::Checks(requests), self.http_style()).await);
         let mut answers = Vec::with_capacity(1);
         packed.answer(requests, outcome, &self.inner.fallback, &mut answers);
         Ok((answers.pop().expect("a frame consumes at least one request")?, fields))
@@ -230,8 +234,12 @@ impl Client {
         Ok((answer, state.map(|state| ReservationGuard::new(self.clone(), state))))
     }
 
-    /// Like [`Self::reserve`], for an HTTP middleware. It returns the header values and handles
-    /// overload like [`Self::check_with_headers`].
+    /// Like [`Self::reserve`], for an HTTP middleware. It returns the header values like
+    /// [`Self::check_with_headers`].
+    ///
+    /// Nobody can reach [`Options::on_silence`] by overloading the client: it answers only once no
+    /// node has answered anything for a second. Otherwise an unanswered reserve is repeated once, and
+    /// then denied. Except in such an outage, the default time-out is a second longer.
     ///
     /// # Errors
     /// See [`Error`]; nothing was reserved.
@@ -241,7 +249,19 @@ impl Client {
         options: &ReserveOptions<'_>,
     ) -> Result<(Answer, RateLimitFields, Option<ReservationGuard>), Error> {
         let content = CallContent::Reserve(request, options);
-        let (packed, outcome, fields) = self.exchange_for_http(content).await;
+        let mut attempts = 0;
+        let (packed, outcome, fields) = loop {
+            let (packed, outcome, fields) =
+                for_http(self.nodes().exchange_patiently(content, self.http_style()).await);
+            attempts += 1;
+            let Some(silence) = outcome.silence() else { break (packed, outcome, fields) };
+            if !packed.has_checks() || Box::pin(self.nodes().are_down()).await {
+                break (packed, outcome, fields);
+            }
+            if attempts == RESERVE_ATTEMPTS_MAX {
+                return Ok((self.inner.fallback.deny(silence), fields, None));
+            }
+        };
         let (answer, state) = read_reserved(request, (packed, outcome), &self.inner.fallback)?;
         Ok((answer, fields, state.map(|state| ReservationGuard::new(self.clone(), state))))
     }
@@ -332,22 +352,8 @@ impl Client {
         }
     }
 
-    /// Asks for the header values too, and treats too many frames in flight as a silence.
-    async fn exchange_for_http(
-        &self,
-        content: CallContent<'_>,
-    ) -> (PackedRequests, FrameOutcome, RateLimitFields) {
-        let style = FrameStyle { wants_headers: true, ..self.nodes().style };
-        let (packed, mut outcome) = self.nodes().exchange(content, style).await;
-        if matches!(outcome, FrameOutcome::Failed(Error::Busy)) {
-            outcome = FrameOutcome::Silent(Silence::Overloaded);
-        }
-        let fields = match &mut outcome {
-            FrameOutcome::Answered(_, fields) => std::mem::take(fields),
-            FrameOutcome::Granted(grant) => std::mem::take(&mut grant.2),
-            _ => RateLimitFields::default(),
-        };
-        (packed, outcome, fields)
+    fn http_style(&self) -> FrameStyle {
+        FrameStyle { wants_headers: true, ..self.nodes().style }
     }
 
     async fn call(&self, op: Op, request: &Request<'_>) -> Result<Answer, Error> {
@@ -355,6 +361,21 @@ impl Client {
         let mut answers = self.check_batch(std::slice::from_ref(&*request)).await;
         answers.pop().expect("a batch has an answer for each request")
     }
+}
+
+/// Takes out the header values, and treats too many frames in flight as a silence.
+fn for_http(
+    (packed, mut outcome): (PackedRequests, FrameOutcome),
+) -> (PackedRequests, FrameOutcome, RateLimitFields) {
+    if matches!(outcome, FrameOutcome::Failed(Error::Busy)) {
+        outcome = FrameOutcome::Silent(Silence::Overloaded);
+    }
+    let fields = match &mut outcome {
+        FrameOutcome::Answered(_, fields) => std::mem::take(fields),
+        FrameOutcome::Granted(grant) => std::mem::take(&mut grant.2),
+        _ => RateLimitFields::default(),
+    };
+    (packed, outcome, fields)
 }
 
 /// Returns the wait before retrying a check, or `None` if it must not be retried.

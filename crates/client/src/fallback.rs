@@ -31,13 +31,17 @@ impl Fallback {
         self.answers.load(Ordering::Relaxed)
     }
 
+    /// Answers like the closed policy.
+    pub(crate) fn deny(&self, silence: Silence) -> Answer {
+        self.answers.fetch_add(1, Ordering::Relaxed);
+        Answer::without_limit(silence, false, Some(self.closed_retry_after))
+    }
+
     /// Answers a request that the caller has validated.
     pub(crate) fn answer(&self, request: &Request<'_>, silence: Silence) -> Result<Answer, Error> {
         let answer = match &self.on_silence {
             OnSilence::Open => Answer::without_limit(silence, true, Some(Duration::ZERO)),
-            OnSilence::Closed => {
-                Answer::without_limit(silence, false, Some(self.closed_retry_after))
-            }
+            OnSilence::Closed => return Ok(self.deny(silence)),
             OnSilence::Local(limiter) => decide(limiter, request, silence)?,
         };
         self.answers.fetch_add(1, Ordering::Relaxed);

@@ -24,6 +24,7 @@ mod guard;
 mod host;
 mod inbound;
 mod link;
+mod liveness;
 mod nodes;
 mod options;
 mod pacer;

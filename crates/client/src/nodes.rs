@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::link::AsyncLink;
+use crate::liveness::{LivenessStep, NodeLiveness, PROBE_ROUND};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::reservation::{OwnedSettlement, pause_after, read_settled};
 use crate::settlement_queue::SettlementQueue;
@@ -22,6 +23,7 @@ use crate::{
 pub(crate) struct AsyncNodes {
     links: Vec<AsyncLink>,
     failover: Option<Mutex<Failover>>,
+    liveness: NodeLiveness,
     timeout: Duration,
     reconnect: Backoff,
     pub(crate) style: FrameStyle,
@@ -42,7 +44,8 @@ impl AsyncNodes {
         let link = |it| AsyncLink::new(it, credentials, reconnect, queue.clone(), &mut drivers);
         let links: Vec<_> = addresses.entries().iter().map(link).collect();
         let failover = Failover::new(links.len(), reconnect).map(Mutex::new);
-        let nodes = Arc::new(Self { links, failover, timeout, reconnect, style });
+        let liveness = NodeLiveness::default();
+        let nodes = Arc::new(Self { links, failover, liveness, timeout, reconnect, style });
         let own = Arc::clone(&nodes);
         let task = tokio::spawn(async move {
             worker.run(move |id, due| Arc::clone(&own).settle_unawaited(id, due)).await;
@@ -61,12 +64,54 @@ impl AsyncNodes {
         content: CallContent<'_>,
         style: FrameStyle,
     ) -> (PackedRequests, FrameOutcome) {
-        let Self { links, failover, timeout, .. } = self;
-        let Some(failover) = failover else {
-            return links[0].exchange(content, style, *timeout, &mut RoundWait::new(true)).await;
+        self.exchange_within(content, style, self.timeout, Duration::ZERO).await
+    }
+
+    /// Like [`Self::exchange`], but extends the default time-out unless the nodes are down.
+    pub(crate) async fn exchange_patiently(
+        &self,
+        content: CallContent<'_>,
+        style: FrameStyle,
+    ) -> (PackedRequests, FrameOutcome) {
+        let is_default = matches!(style.needed_wait, Some(wire::NeededWait::Announced));
+        let patience = if is_default { self.liveness.patience() } else { Duration::ZERO };
+        self.exchange_within(content, style, self.timeout, patience).await
+    }
+
+    /// Waits until a node answers any frame, or all count as down.
+    pub(crate) async fn are_down(&self) -> bool {
+        let mark = self.liveness.handle_silence(clock::now_ns());
+        loop {
+            match self.liveness.poll(mark, clock::now_ns()) {
+                LivenessStep::Alive => return false,
+                LivenessStep::Down => return true,
+                LivenessStep::Pause(pause) => tokio::time::sleep(pause).await,
+                LivenessStep::Probe => {
+                    let (test, style) = ([test_request()], FrameStyle::new(Some(0)));
+                    let content = CallContent::Checks(&test);
+                    self.exchange_within(content, style, PROBE_ROUND, Duration::ZERO).await;
+                }
+            }
+        }
+    }
+
+    /// `patience` extends the wait for the reply, but not the tests of addresses.
+    async fn exchange_within(
+        &self,
+        content: CallContent<'_>,
+        style: FrameStyle,
+        timeout: Duration,
+        patience: Duration,
+    ) -> (PackedRequests, FrameOutcome) {
+        let Some(failover) = &self.failover else {
+            let mut wait = RoundWait::new(true);
+            let (packed, outcome) =
+                self.links[0].exchange(content, style, timeout + patience, &mut wait).await;
+            self.note_answer(&packed, &outcome);
+            return (packed, outcome);
         };
         let mut now_ns = clock::now_ns();
-        let mut route = FrameRoute::new(now_ns, *timeout);
+        let mut route = FrameRoute::new(now_ns, timeout);
         loop {
             let attempt = failover.lock().poll_attempt(&mut route, now_ns);
             let attempt = match attempt {
@@ -79,8 +124,10 @@ impl AsyncNodes {
             let test = attempt.is_test.then(|| [test_request()]);
             let sent = test.as_ref().map_or(content, |test| CallContent::Checks(test));
             let mut wait = RoundWait::new(attempt.awaits_round);
+            let timeout = attempt.timeout + if attempt.is_test { Duration::ZERO } else { patience };
             let (packed, outcome) =
-                links[attempt.node].exchange(sent, style, attempt.timeout, &mut wait).await;
+                self.links[attempt.node].exchange(sent, style, timeout, &mut wait).await;
+            self.note_answer(&packed, &outcome);
             route.handle_wait(&wait);
             if matches!(outcome, FrameOutcome::Failed(Error::Busy | Error::Closed)) {
                 // The frame never left, so this says nothing about the node.
@@ -90,6 +137,13 @@ impl AsyncNodes {
             if failover.lock().handle_outcome(&mut route, attempt, &outcome, now_ns) {
                 return (packed, outcome);
             }
+        }
+    }
+
+    fn note_answer(&self, packed: &PackedRequests, outcome: &FrameOutcome) {
+        let is_failed = matches!(outcome, FrameOutcome::Failed(_));
+        if packed.has_checks() && !is_failed && outcome.silence().is_none() {
+            self.liveness.handle_answer();
         }
     }
 

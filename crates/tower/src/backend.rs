@@ -59,10 +59,12 @@ pub(crate) struct Grant {
 
 impl LimitBackend {
     /// Returns the readings of a path that must be checked. If one meets all limits of the other, it
-    /// is the only one, so that each limit counts the request once.
+    /// is the only one, so that each limit counts the request once. With `is_strict`, an unanswered
+    /// peek sheds no reading.
     pub(crate) async fn choose_readings<'r>(
         &self,
         [first, second]: [Request<'r>; 2],
+        is_strict: bool,
     ) -> Result<Vec<Request<'r>>, NoDecision> {
         Ok(match self.peek(&first).await?.zip(self.peek(&second).await?) {
             Some((one, other)) if !meets_all_of(&one, &other) => {
@@ -72,6 +74,7 @@ impl LimitBackend {
                     vec![first, second]
                 }
             }
+            None if is_strict => vec![first, second],
             _ => vec![first],
         })
     }

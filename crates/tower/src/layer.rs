@@ -245,10 +245,13 @@ impl RateLimitLayer {
         let Some(decoded) = decoded.as_ref().and_then(HttpCheck::to_request) else {
             return self.spend(&literal, attempt).await;
         };
-        let readings = Box::pin(self.backend.choose_readings([decoded, literal])).await?;
+        let is_strict = attempt.is_some();
+        let readings =
+            Box::pin(self.backend.choose_readings([decoded, literal], is_strict)).await?;
         let decided = self.spend(&readings[0], attempt.as_deref_mut()).await?;
+        let is_outage = is_strict && decided.0.source != client::Source::Node;
         match readings.get(1) {
-            Some(second) if decided.0.allowed => self.spend(second, attempt).await,
+            Some(second) if decided.0.allowed && !is_outage => self.spend(second, attempt).await,
             _ => Ok(decided),
         }
     }

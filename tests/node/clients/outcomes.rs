@@ -4,7 +4,7 @@
 //!
 //! | mode | middleware | routes |
 //! |---|---|---|
-//! | `login` | counts 401 and 403 as failures | `POST /login?password=P&ms=N` sleeps N ms. It answers 200 for `right`, throws for `crash`, and else answers 401. `GET /stream?ms=N` sleeps between the chunks `first` and `last`. |
+//! | `login` | counts 401 and 403 as failures, with the default time-out and policy | `POST /login?password=P&ms=N` sleeps N ms. It answers 200 for `right`, throws for `crash`, and else answers 401. `GET /stream?ms=N` sleeps between the chunks `first` and `last`. |
 //! | `own` | sends no headers, and refuses with 418 and `slow down` | as usual |
 
 use std::fs::{self, File};
@@ -15,9 +15,10 @@ use std::thread;
 use std::time::Duration;
 
 use limiter::{Op, Request};
+use rustix::process::Signal;
 use testkit::fleet::Fleet;
 use testkit::http::request_bytes;
-use testkit::time::PATIENCE;
+use testkit::time::{PATIENCE, pause};
 use testkit::{Config, HttpConnection, Listener, Node, check, wait_until};
 
 use super::downloaded;
@@ -115,6 +116,27 @@ fn verify(prepare: impl Fn() -> Command) {
     a_hang_up_is_a_failure(&site, "192.0.2.4");
     a_stream_holds_its_slot(&site, "192.0.2.5");
     the_application_refuses_without_headers(&start(&site.nodes[0], "own"), "192.0.2.6");
+    only_an_outage_lets_a_blocked_caller_pass(&site, "192.0.2.2");
+}
+
+fn only_an_outage_lets_a_blocked_caller_pass(site: &Site, caller: &str) {
+    let node = &site.nodes[0];
+    let guess = || site.open("POST", "/login?password=wrong&ms=0", caller);
+    let status = |stream: TcpStream| {
+        let line = BufReader::new(stream).lines().next().expect("a line").expect("a response");
+        line.split(' ').nth(1).expect("a status").to_owned()
+    };
+    node.signal(Signal::STOP);
+    let delayed = guess();
+    pause(Duration::from_millis(200));
+    node.signal(Signal::CONT);
+    assert_eq!(status(delayed), "429");
+
+    node.signal(Signal::STOP);
+    // The node may answer until the signal has reached all its threads.
+    wait_until("the policy", PATIENCE, || status(guess()) == "401");
+    node.signal(Signal::CONT);
+    wait_until("the node", PATIENCE, || status(guess()) == "429");
 }
 
 fn successful_logins_use_up_only_other_limits(site: &Site, caller: &str) {
@@ -259,22 +281,26 @@ fn tower_protects_a_login() {
     verify(|| Command::new(shop.get_program()));
 }
 
-/// An example has the default time-out, so a busy machine may let further guesses pass unchecked.
 pub(super) fn verify_login_example(prepare: impl FnOnce(SocketAddr) -> Command) {
-    let node = Node::start(&Config::new(&limits()));
+    let node = Node::start(&Config::new(&limits().replace("20 per 1h", "3 per 1h")));
     let example = WebExample::start(|address| {
         let mut command = prepare(address);
         command.env("RLNODE_ADDR", node.stream_path());
         command
     });
-    let log_in = |password: &str| {
+    let log_in = |account: &str, password: &str| {
         let mut connection = HttpConnection::tcp(example.address).expect("the example listens");
-        let body = format!(r#"{{"password": "{password}"}}"#);
+        let body = format!(r#"{{"account": "{account}", "password": "{password}"}}"#);
         let headers = [("Content-Type", "application/json")];
         connection.request("POST", "/login", &headers, body.as_bytes()).status
     };
-    assert_eq!(["right"; 6].map(log_in), [200; 6]);
-    wait_until("the commits", PATIENCE, || open_reservations(&node) == 0);
-    assert_eq!(["guess"; 5].map(log_in), [401; 5]);
-    wait_until("a denial", PATIENCE, || log_in("guess") == 429);
+    let in_turn = |account, password| {
+        wait_until("the commits", PATIENCE, || open_reservations(&node) == 0);
+        log_in(account, password)
+    };
+    assert_eq!(["ann"; 6].map(|it| in_turn(it, "right")), [200; 6]);
+    assert_eq!(["ann", "Ann", " ANN", "aNN"].map(|it| in_turn(it, "guess")), [401, 401, 401, 429]);
+    assert_eq!(["bob", "cy", "dee"].map(|it| in_turn(it, "guess")), [401, 401, 429]);
+    node.end(Signal::KILL);
+    assert_eq!(log_in("eve", "right"), 503);
 }

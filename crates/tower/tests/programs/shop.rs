@@ -93,7 +93,8 @@ fn variable(name: &str) -> String {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mode = variable("SHOP_MODE");
-    let timeout = Duration::from_secs(if mode == "login" { 5 } else { 10 });
+    let timeout =
+        if mode == "login" { Options::default().timeout } else { Duration::from_secs(10) };
     let options = Options { timeout, ..Options::default() };
     let client = Client::with_failover(Addresses::from_environment()?, options)?;
     let limit = RateLimitLayer::from_client(client)

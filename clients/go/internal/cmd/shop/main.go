@@ -32,7 +32,7 @@ func main() {
 	var features []httplimit.Feature
 	switch os.Getenv("SHOP_MODE") {
 	case "login":
-		timeout = 5 * time.Second
+		timeout = 0
 		application = loginRoutes
 		features = append(features, httplimit.ByOutcome(httplimit.Outcome{Statuses: []int{401, 403}}))
 	case "own":

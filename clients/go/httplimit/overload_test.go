@@ -1,0 +1,78 @@
+package httplimit
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"rlnode"
+	"rlnode/internal/fakenode"
+)
+
+// A guesser sends requests at once, and counts their statuses.
+type guesser func(target string, count int) map[int]int
+
+// startLogin counts by outcome with the default client.
+func startLogin(t *testing.T, handle func(*fakenode.Frame)) guesser {
+	node := fakenode.Start(t, "unix", handle)
+	client, err := rlnode.New(rlnode.Options{Addresses: []string{node.Address}, Logger: quiet})
+	want(t, err, nil)
+	t.Cleanup(func() { client.Close() })
+	login := NewWith(client, Options{Logger: quiet}, wrongPassword)(
+		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
+	return func(target string, count int) map[int]int {
+		statuses, counts := make(chan int), make(map[int]int)
+		for range count {
+			go func() {
+				w := httptest.NewRecorder()
+				login.ServeHTTP(w, request("POST", target))
+				statuses <- w.Code
+			}()
+		}
+		for range count {
+			counts[<-statuses]++
+		}
+		return counts
+	}
+}
+
+func TestNoGuessPassesASlowNodeOrAFullClient(t *testing.T) {
+	guess := startLogin(t, func(f *fakenode.Frame) {
+		time.AfterFunc(200*time.Millisecond, func() { f.ReplyEach(always(denied)) })
+	})
+	want(t, guess("/", 1), map[int]int{429: 1})
+	want(t, guess("/", 3000)[401], 0)
+}
+
+func TestUnansweredReservesAtALivingNodeGive503(t *testing.T) {
+	guess := startLogin(t, func(f *fakenode.Frame) {
+		if f.Records[0].Op == fakenode.Reserve {
+			f.ReplyEach(always(starting))
+		} else {
+			f.ReplyEach(always(allowed))
+		}
+	})
+	want(t, guess("/", 1), map[int]int{503: 1})
+}
+
+func TestUnansweredPeeksShedNoReadingOfAnAttempt(t *testing.T) {
+	guess := startLogin(t, func(f *fakenode.Frame) {
+		if first := f.Records[0]; first.Endpoint == "POST /a%2Fb" {
+			f.ReplyEach(always(denied))
+		} else if first.Op >= fakenode.Reserve {
+			f.ReplyEach(granting)
+		}
+	})
+	want(t, guess("/a%2Fb", 1), map[int]int{429: 1})
+}
+
+func TestOnlyTheFirstAttemptsWaitForAHungNode(t *testing.T) {
+	guess := startLogin(t, func(*fakenode.Frame) {})
+	want(t, guess("/", 1500), map[int]int{401: 1500})
+	started := time.Now()
+	for range 10 {
+		want(t, guess("/", 1), map[int]int{401: 1})
+	}
+	want(t, time.Since(started) < 5*time.Second, true)
+}
