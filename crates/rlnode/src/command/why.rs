@@ -7,12 +7,14 @@ use server::report::why::WhyJson;
 
 use super::Console;
 use super::check::parse_attribute;
+use super::costs::CostArgs;
 use super::http_client::{READ_TIMEOUT, TargetArgs, percent_encoded};
 use super::why_text::format_why;
 use crate::exit::Exit;
 
 /// Show why the node would allow or deny a request; changes nothing
 #[derive(Debug, Args)]
+#[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
 pub(crate) struct WhyArgs {
     /// Endpoint of the request, such as `POST /login`
     endpoint: String,
@@ -21,6 +23,8 @@ pub(crate) struct WhyArgs {
     /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
+    #[command(flatten)]
+    costs: CostArgs,
     #[command(flatten)]
     target: TargetArgs,
     /// Print the node's JSON response
@@ -46,11 +50,11 @@ impl WhyArgs {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
         }
-        self.target.operator()?.get(&self.path(), READ_TIMEOUT)
+        self.target.operator()?.get(&self.path()?, READ_TIMEOUT)
     }
 
     /// Builds the path and query of the HTTP request.
-    fn path(&self) -> String {
+    fn path(&self) -> Result<String, String> {
         let mut path = format!(
             "/v1/why?endpoint={}&key={}",
             percent_encoded(&self.endpoint),
@@ -60,24 +64,26 @@ impl WhyArgs {
             let (name, value) = (percent_encoded(name), percent_encoded(value));
             path.push_str(&format!("&attr.{name}={value}"));
         }
-        path
+        for (unit, cost) in self.costs.to_costs()? {
+            let unit = percent_encoded(&String::from_utf8_lossy(unit));
+            path.push_str(&format!("&cost.{unit}={cost}"));
+        }
+        Ok(path)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches};
+
     use super::*;
 
     #[test]
     fn arguments_are_percent_encoded() {
-        let why = WhyArgs {
-            endpoint: "GET /a?b&c=d".into(),
-            key: "ä+%".into(),
-            attributes: vec![("plan".into(), "p=q".into())],
-            target: TargetArgs::default(),
-            json: false,
-        };
+        let line = ["why", "GET /a?b&c=d", "ä+%", "--attribute", "plan=p=q", "--cost", "a&b=2"];
+        let matches = WhyArgs::augment_args(Command::new("why")).get_matches_from(line);
+        let why = WhyArgs::from_arg_matches(&matches).unwrap();
         let want = "/v1/why?endpoint=GET%20%2Fa%3Fb%26c%3Dd&key=%C3%A4%2B%25&attr.plan=p%3Dq";
-        assert_eq!(why.path(), want);
+        assert_eq!(why.path().unwrap(), format!("{want}&cost.a%26b=2"));
     }
 }
