@@ -126,7 +126,14 @@ pub(super) fn write_limits(limits: &Plan, named: &[String]) -> (String, Vec<Stri
         let mut names = BTreeSet::new();
         let mut own_quotas = 0_usize;
         // A table begins with the plans of the file. The others come from rows with a quota.
+        let mut uncounted = BTreeSet::new();
         for plan in table.plans().iter().filter(|it| !is_billing_variant(it)) {
+            // A plan that counts nothing has an equal copy for each billing day.
+            if matches!(plan.quota, Quota::Deny | Quota::Unlimited)
+                && !uncounted.insert((&plan.name, plan.quota == Quota::Deny))
+            {
+                continue;
+            }
             match plan.name.as_deref().filter(|name| names.insert(*name)) {
                 // A table trims its cells, and takes `NULL` for an empty one.
                 Some(name) if name != name.trim() || name.eq_ignore_ascii_case("null") => {

@@ -13,8 +13,8 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use limiter::{
-    BillingDay, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable, CustomerTableBuilder,
-    Limit, Quota,
+    BillingDay, Calendar, CalendarSpan, CustomerError, CustomerPlan, CustomerPlanId, CustomerTable,
+    CustomerTableBuilder, Limit, Quota,
 };
 
 use self::billing::BillingStart;
@@ -200,18 +200,41 @@ impl TableReader<'_> {
         id: CustomerPlanId,
         cell: &str,
     ) -> Result<CustomerPlanId, Fault> {
-        let CustomerPlan { name, quota } = self.builder.plan(id);
-        let calendar = quota.calendar().filter(|it| it.billing_day().is_some() && !cell.is_empty());
-        let Some(calendar) = calendar else { return Ok(id) };
+        if cell.is_empty() {
+            return Ok(id);
+        }
+        let own = self.builder.plan(id);
+        let is_paused = matches!(own.quota, Quota::Deny | Quota::Unlimited);
+        let (name, quota) =
+            if is_paused { self.resumed(own) } else { (own.name.as_ref(), &own.quota) };
+        let Some(calendar) = billing_calendar(quota) else { return Ok(id) };
         let day = BillingStart::parse(cell).and_then(|start| start.day_in(calendar));
         let day = day.map_err(|why| Fault::at(BILLING, why))?;
         if let Some(known) = self.billed.get(&(id, day)) {
             return Ok(*known);
         }
-        let plan = CustomerPlan { name: name.clone(), quota: quota.clone().with_billing_day(day) };
-        let billed = self.builder.add_plan(plan).map_err(|error| Fault::last(error.to_string()))?;
+        let plan = CustomerPlan { name: name.cloned(), quota: quota.clone().with_billing_day(day) };
+        let mut billed = self.builder.add_plan(plan);
+        if is_paused {
+            billed = billed.and_then(|it| self.builder.add_paused_plan(id, it));
+        }
+        let billed = billed.map_err(|error| Fault::last(error.to_string()))?;
         self.billed.insert((id, day), billed);
         Ok(billed)
+    }
+
+    /// The plan that a customer who is now `paused` may return to: the named one, or else one with
+    /// billing days. A month comes first, because a year would carry usage into the next month.
+    fn resumed(&self, paused: &CustomerPlan) -> (Option<&String>, &Quota) {
+        let own = (None, &self.limit.quota);
+        let plans = self.source.plans.iter().map(|it| (it.name.as_ref(), &it.quota));
+        let counting = plans.filter(|(_, it)| !matches!(it, Quota::Deny | Quota::Unlimited));
+        let named = counting.clone().find(|(name, _)| *name == paused.name.as_ref());
+        let billed = |span| {
+            let mut all = counting.clone().chain([own]);
+            all.find(|(_, quota)| billing_calendar(quota).is_some_and(|it| it.span() == span))
+        };
+        named.or(billed(CalendarSpan::Month)).or(billed(CalendarSpan::Year)).unwrap_or(own)
     }
 
     fn add_plan(&mut self, [name, quota, burst]: [&str; 3]) -> Result<CustomerPlanId, Fault> {
@@ -264,6 +287,10 @@ impl TableReader<'_> {
             Fault::at(PLAN, format!("the limit has no such plan, only `{names}`{more}; {remedy}"))
         })
     }
+}
+
+fn billing_calendar(quota: &Quota) -> Option<&Calendar> {
+    quota.calendar().filter(|it| it.billing_day().is_some())
 }
 
 /// Parses the quota of a row for the algorithm of `base`.

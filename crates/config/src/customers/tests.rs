@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use limiter::{Limiter, Request, StoreConfig};
+use limiter::{Limiter, Operation, Plan, Request, StoreConfig};
 use proptest::prelude::*;
 
 use super::*;
@@ -16,6 +16,7 @@ customers = "c.csv"
 plan = [{ name = "pro", rate = "100/h" }, { name = "off", deny = true }]
 "#;
 const TABLE: &str = "key,plan,rate,burst\nann,pro,,\nbob,,5/s,7\ncy,off,,\nzoë,,,\n";
+const DAY_NS: u64 = 86_400_000_000_000;
 /// Stands for a key in a faulty row.
 const SECRET: &str = "sk_live_51";
 
@@ -24,12 +25,16 @@ fn config(text: &str) -> Result<Config, ConfigErrors> {
     crate::parse(text.as_bytes(), Path::new("cluster.toml"), &host)
 }
 
-fn start(file: &str, table: &[u8]) -> Result<Limiter, String> {
+fn plan(file: &str, table: &[u8]) -> Result<Plan, String> {
     let config = config(file).map_err(|it| it.to_string())?;
     let (_, source) = config.customer_sources().next().expect("a table");
     let table =
         parse_customers(table, source, &config.plan.limits()[0]).map_err(|it| it.to_string())?;
-    Ok(Limiter::new(config.plan.with_customers("api", table)?, StoreConfig::new(0, [1; 16])))
+    config.plan.with_customers("api", table)
+}
+
+fn start(file: &str, table: &[u8]) -> Result<Limiter, String> {
+    Ok(Limiter::new(plan(file, table)?, StoreConfig::new(0, [1; 16])))
 }
 
 fn capacity(limiter: &Limiter, key: &str) -> Option<u64> {
@@ -58,6 +63,48 @@ fn a_denied_row_reaches_the_overrides_only_if_the_limit_says_so() {
             assert_eq!(limiter.decide(0, &suspended).unwrap().verdict.allowed, passes);
             let why = limiter.why(0, &suspended).unwrap();
             assert_eq!(why.limits[0].applied.as_ref().unwrap().verdict.unwrap().allowed, passes);
+        }
+    }
+}
+
+#[test]
+fn an_operators_quota_lifts_a_suspension_but_not_the_overrides() {
+    let overrides =
+        "override = [{ endpoint = '/a', rate = '9/h' }, { endpoint = '/b', deny = true }]";
+    let file = format!("{LIMIT}{overrides}\ndeny_in_overrides = true");
+    let limiter = start(&file, TABLE.as_bytes()).unwrap();
+    for (quota, expected) in [(Quota::Unlimited, [20, 9, 0]), (Quota::Deny, [0; 3])] {
+        let request = Request::check(b"", b"cy");
+        let operation = Operation::Override { request, limit: "api", quota, for_ns: None };
+        limiter.operate(0, &operation).unwrap();
+        let passed = [b"GET /x", b"GET /a", b"GET /b"].map(|endpoint| {
+            let check = Request::check(endpoint, b"cy");
+            (0..20).filter(|_| limiter.decide(0, &check).unwrap().verdict.allowed).count()
+        });
+        assert_eq!(passed, expected);
+    }
+}
+
+#[test]
+fn a_row_that_counts_nothing_keeps_its_billing_period() {
+    let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\nlimit = '5 per 1s'\n\
+                customers = 'c.csv'\ncolumns.billing_day = 'day'\nplan = [\
+                { name = 'year', limit = '900 per calendar-year' }, \
+                { name = 'month', limit = '90 per calendar-month' }, { name = 'off', deny = true }]";
+    let table = |row| format!("key,day,plan,limit\nann,15,{row}\n");
+    let plan = |row| plan(file, table(row).as_bytes()).unwrap();
+    let check = Request::check(b"", b"ann").with_cost(10);
+    for paused in ["month,deny", "month,unlimited", ",deny", "off,"] {
+        // The days count from 1 January 1970, so periods begin on 14, 45 and 73.
+        for (day, left, end) in [(35, 70, 45), (50, 80, 73), (65, 80, 73)] {
+            let limiter = Limiter::new(plan("month,"), StoreConfig::new(1 << 20, [1; 16]));
+            limiter.set_wall(20 * DAY_NS, 20 * DAY_NS);
+            limiter.decide(20 * DAY_NS, &check).unwrap();
+            limiter.replace(20 * DAY_NS, plan(paused)).unwrap();
+            limiter.replace(day * DAY_NS, plan("month,")).unwrap();
+            let verdict = limiter.decide(day * DAY_NS, &check).unwrap().verdict;
+            let period = (verdict.remaining, day + verdict.reset_after.to_ns() / DAY_NS);
+            assert_eq!(period, (Some(left), end), "{paused} until day {day}");
         }
     }
 }

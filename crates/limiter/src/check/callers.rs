@@ -85,7 +85,7 @@ impl<'a, 'r> Callers<'a, 'r> {
         let is_caller = |request: &&Request<'_>| {
             let decides = |it: &Rule| {
                 let row = plan.denying_row(&state.hasher, it, request);
-                std::ptr::eq(row.map_or(it, |(limit, _)| limit), rule)
+                std::ptr::eq(it, rule) || row.is_some_and(|(limit, _)| std::ptr::eq(limit, rule))
             };
             let has_rule = |rules: &[_]| rules.iter().any(|it| decides(plan.rule_at(*it)));
             let own = state.hasher.hash(rule.id, &rule.template, request);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::context::Stages;
 use super::lockout::blocked_reading;
 use crate::bucket::Allowance;
 use crate::model::{BucketId, Quota, Request, Wait};
@@ -95,7 +96,8 @@ impl<'l> UsageReader<'l> {
 
     fn find(&self, request: &Request<'_>) -> (&Rule, u64) {
         let rule = self.plan.rule_of_key(self.rule(), request);
-        if let Some(row) = self.plan.denying_row(&self.state.hasher, rule, request) {
+        let stages = Stages { state: self.state, plan: &self.plan, now_ns: 0 };
+        if let Some(row) = stages.suspension(rule, request) {
             return row;
         }
         let hashed = self.state.hasher.hash(rule.id, &rule.template, request);

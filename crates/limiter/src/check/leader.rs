@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::marks;
 use super::rule_check::UNKNOWN_WAIT;
-use crate::algorithm::{Counter, Now};
+use crate::algorithm::{Count, Counter, Now};
 use crate::bucket::{
     Allowance, BucketDenial, LocalBucket, Parameters, REMEMBERED, RememberedUsage, Spent,
 };
@@ -258,7 +258,7 @@ impl LoadedBucket {
         };
         let (reading, usage) =
             (self.local().read(), self.spent.to_exact(&self.parameters, self.now));
-        let life_ns = reading.reset_after.to_ns();
+        let life_ns = reading.reset_after.to_ns().max(self.anchor_life_ns());
         if changed > 0 || self.is_outdated || table.is_misdated(hash, life_ns) {
             table.write(hash, usage.clone(), life_ns);
         }
@@ -279,6 +279,15 @@ impl LoadedBucket {
             window: reading.window,
             when,
             usage,
+        }
+    }
+
+    fn anchor_life_ns(&self) -> u64 {
+        match self.parameters.counter().zip(self.spent.count()) {
+            Some((Counter::Window(it), Count::Window(count))) => {
+                it.anchor_life_ns(*count, self.now)
+            }
+            _ => 0,
         }
     }
 

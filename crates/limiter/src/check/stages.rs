@@ -111,7 +111,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let matched = |hash| RuleMatch { rule, hash, cost: rule.cost_of(request), place: None };
         if !rule.always_counts {
             cold_path();
-            if let Some((rule, hash)) = self.plan.denying_row(&self.state.hasher, rule, request) {
+            if let Some((rule, hash)) = self.suspension(rule, request) {
                 return Some(RuleMatch { rule, ..matched(Some(hash)) });
             } else if matches!(rule.allowance, Allowance::Deny | Allowance::Unlimited) {
                 return Some(matched(None));

@@ -137,7 +137,7 @@ pub(crate) fn explain<'l>(
     let (considerations, others) = consider(&plan, request);
     let mut results = results.into_iter().peekable();
     let limits = considerations.into_iter().map(|mut consideration| {
-        let row = |index| plan.denying_row(&state.hasher, plan.rule_at(index), request);
+        let row = |index| stages.suspension(plan.rule_at(index), request);
         if consideration.decides().and_then(row).is_some() {
             // The row denies the key before any override applies.
             let limit = consideration.rules.pop().expect("the limit comes last");

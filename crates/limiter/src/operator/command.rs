@@ -89,8 +89,11 @@ impl KeyParameters {
                 Quota::LeakyBucket { rate: Rate { count, period_ns }, burst, queue: *queue }
             }
             (Self::Calendar { limit, span }, Quota::FixedWindow { .. }) => {
+                let billed = rule.customers.as_ref().and_then(|it| it.counting_quota(hash));
+                let billed =
+                    billed.and_then(Quota::calendar).filter(|it| it.billing_day().is_some());
                 let quotas = rule.customer_plan(hash).map(|it| &it.quota).into_iter();
-                let own = quotas.chain([rule.quota()]).find_map(Quota::calendar);
+                let own = billed.or(quotas.chain([rule.quota()]).find_map(Quota::calendar));
                 let zone = own.map_or("UTC", Calendar::zone);
                 let mut calendar = Calendar::new(CalendarSpan::from_number(span)?, zone).ok()?;
                 if let Some(day) = own.and_then(Calendar::billing_day) {

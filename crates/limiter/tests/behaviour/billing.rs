@@ -5,8 +5,8 @@ use jiff::tz::TimeZoneDatabase;
 use jiff::{Timestamp, ToSpan};
 use limiter::replication::{LoadMode, StorePart};
 use limiter::{
-    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Plan,
-    Quota, Request, StoreConfig, Unmatched, Window,
+    BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Plan, Quota,
+    Request, StoreConfig, Unmatched, Window,
 };
 use rng::Rng;
 
@@ -27,6 +27,8 @@ struct Model {
     is_exact: bool,
     began: Date,
     used: u64,
+    /// Whether the period before had usage.
+    was_used: bool,
 }
 
 impl Model {
@@ -49,10 +51,12 @@ impl Model {
     }
 
     fn advance(&mut self, now_ns: u64) {
-        if self.used == 0 || now_ns >= self.midnight_ns(self.end()) {
+        let end = self.end();
+        if (self.used == 0 && !self.was_used) || now_ns >= self.midnight_ns(end) {
             let now = Timestamp::from_nanosecond((UNIX_NS + now_ns).into()).unwrap();
             let today = TimeZoneDatabase::bundled().get(self.zone).unwrap().to_datetime(now).date();
             self.began = today.series(-1.day()).find(|it| self.is_billed(*it)).unwrap();
+            self.was_used = self.used > 0 && self.began == end;
             self.used = 0;
         }
     }
@@ -85,8 +89,15 @@ fn play(seed: u64, is_exact: bool) {
     let mut rng = Rng::new(seed);
     let span = rng.one_of(&[CalendarSpan::Month, CalendarSpan::Month, CalendarSpan::Year]);
     let began = date(2027, 11, 1);
-    let mut model =
-        Model { zone: rng.one_of(&ZONES), span, day: rng.one_of(&DAYS), is_exact, began, used: 0 };
+    let mut model = Model {
+        zone: rng.one_of(&ZONES),
+        span,
+        day: rng.one_of(&DAYS),
+        is_exact,
+        began,
+        used: 0,
+        was_used: false,
+    };
     let mut limiter = model.start();
     let mut leader = Leader::default();
     let mut now_ns = model.midnight_ns(began);
@@ -99,8 +110,11 @@ fn play(seed: u64, is_exact: bool) {
         model.advance(now_ns);
         if rng.below(6) == 0 {
             limiter.replace(now_ns, model.plan(false)).unwrap();
-            leader.decide(&limiter, now_ns, &check.clone().with_op(Op::Peek));
+            let cost = u64::from(model.used == 0);
+            leader.decide(&limiter, now_ns, &check.clone().with_cost(cost));
             now_ns += 2 * SECOND;
+            // Under the short quota, only usage that still counts is remembered.
+            model.was_used = false;
         }
         if rng.below(4) == 0 {
             model.day = rng.one_of(&DAYS);
@@ -123,6 +137,24 @@ fn play(seed: u64, is_exact: bool) {
             (passes, Some(UNITS - model.used), model.midnight_ns(model.end()) - now_ns),
             "seed {seed}, step {step}: {model:?}"
         );
+    }
+}
+
+#[test]
+fn moving_the_day_to_tomorrow_every_morning_gains_no_quota() {
+    for is_exact in [false, true] {
+        let (span, began) = (CalendarSpan::Month, date(2028, 1, 31));
+        let mut model =
+            Model { zone: "UTC", span, day: (1, 1), is_exact, began, used: 0, was_used: false };
+        let (limiter, mut leader) = (model.start(), Leader::default());
+        let all = Request::check(b"", b"ann").with_cost(UNITS);
+        let granted = began.series(1.day()).take(25).filter(|today| {
+            let now_ns = model.midnight_ns(*today) + DAY / 3;
+            model.day = (1, today.tomorrow().unwrap().day().cast_unsigned());
+            limiter.replace(now_ns, model.plan(true)).unwrap();
+            leader.decide(&limiter, now_ns, &all).allowed
+        });
+        assert_eq!(Vec::from_iter(granted), [began, date(2028, 2, 1)], "exact {is_exact}");
     }
 }
 

@@ -3,6 +3,9 @@
 //! The period keeps its start, and ends on the first new billing day that leaves it a whole month
 //! or year. Its end thus depends on nothing but its start and the present day. A change that is
 //! undone leaves no trace, and nodes agree in whichever order they learn of it.
+//!
+//! An unused period keeps its start too, if the one before it was used. Otherwise the new day would
+//! reach back into that one. A count is therefore kept for one period beyond its usage.
 
 use super::{MS, WindowCount, WindowCounter, WindowGrid, WindowPart, WindowSpan, until_end_ns};
 use crate::algorithm::Now;
@@ -51,12 +54,40 @@ impl WindowCounter {
         length_ms: u64,
         now: Now,
     ) -> Option<WindowCount> {
-        if !self.continues(length_ms) || count.current == 0 || count.ends_ns <= now.ns {
+        if !self.continues(length_ms) {
             return None;
         }
-        let ends_ns = self.continued_end_ns(count.start_ms, length_ms, count.ends_ns);
-        let running = (now.ns < ends_ns).then_some(WindowCount { ends_ns, previous: 0, ..count });
-        Some(self.count_at(running, now))
+        let continued = if now.ns < count.ends_ns {
+            let ends_ns = self.continued_end_ns(count.start_ms, length_ms, count.ends_ns);
+            WindowCount { ends_ns, ..count }
+        } else {
+            // The count was stored, and the next period has begun on the former day.
+            let start_ms = count.start_ms.saturating_add(length_ms);
+            let ends_ns = count.ends_ns.saturating_add(self.window_from(start_ms).length_ns());
+            let previous = self.to_previous(count.current);
+            WindowCount { start_ms, ends_ns, previous, current: count.next, next: 0 }
+        };
+        let is_anchored = continued.current > 0 || continued.previous > 0;
+        is_anchored.then(|| self.count_at(Some(continued), now))
+    }
+
+    /// What is kept of the `units` of a window that has ended. A billing period only tells whether
+    /// it had any, because a peer with other windows might take them for current.
+    pub(super) fn to_previous(&self, units: u64) -> u64 {
+        if self.billing_day().is_some() { units.min(1) } else { units }
+    }
+
+    /// For how much longer `count` says when a billing period began.
+    pub(crate) fn anchor_life_ns(&self, count: WindowCount, now: Now) -> u64 {
+        let count = self.billing_day().map(|_| self.count_at(Some(count), now));
+        let end_ns = match count {
+            Some(WindowCount { current: 1.., ends_ns, .. }) => {
+                ends_ns.saturating_add(self.length_max_ns())
+            }
+            Some(WindowCount { previous: 1.., ends_ns, .. }) => ends_ns,
+            _ => 0,
+        };
+        end_ns.saturating_sub(now.ns)
     }
 
     /// Like [`Self::part_of`], for a peer whose billing day may differ. If its period lasts longer
@@ -75,9 +106,10 @@ impl WindowCounter {
         let own = self.window_from(count.start_ms);
         let theirs = self.window_from(start_ms);
         let now_ms = now.unix_ns / MS;
-        if !own.overlaps(theirs) {
+        if theirs.start_ms >= own.end_ms {
             return self.part_of(count, start_ms, theirs.length_ms());
-        } else if theirs.end_ms.min(start_ms.saturating_add(length_ms)) <= now_ms
+        } else if theirs.end_ms <= own.start_ms
+            || theirs.end_ms.min(start_ms.saturating_add(length_ms)) <= now_ms
             || self.is_overtaken(theirs, own)
         {
             return WindowPart::Previous;

@@ -230,6 +230,7 @@ impl WindowCounter {
         } else {
             (0, 0)
         };
+        let previous = self.to_previous(previous);
         WindowCount { start_ms: window.start_ms, ends_ns, previous, current, next: 0 }
     }
 
@@ -356,13 +357,16 @@ impl WindowCounter {
     /// Whether all usage in the stored `count` has expired at `now_ns`, whatever the wall clock
     /// says.
     pub(crate) fn is_idle(&self, count: &WindowCount, now_ns: u64) -> bool {
+        let needs_previous = self.sliding || self.billing_day().is_some();
         let Some(since_ns) = now_ns.checked_sub(count.ends_ns) else {
-            return count.current == 0 && count.next == 0 && (count.previous == 0 || !self.sliding);
+            return count.current == 0
+                && count.next == 0
+                && (count.previous == 0 || !needs_previous);
         };
         let length_ns = self.length_max_ns();
         let counts_ns = |windows: u64| length_ns.saturating_mul(windows);
         let (current_ns, next_ns) =
-            if self.sliding { (counts_ns(1), counts_ns(2)) } else { (0, counts_ns(1)) };
+            if needs_previous { (counts_ns(1), counts_ns(2)) } else { (0, counts_ns(1)) };
         (count.current == 0 || since_ns >= current_ns) && (count.next == 0 || since_ns >= next_ns)
     }
 

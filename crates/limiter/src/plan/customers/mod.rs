@@ -19,7 +19,7 @@ use super::fingerprint::customer_plan_digest;
 use super::identity::BucketHasher;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
-use crate::model::Accuracy;
+use crate::model::{Accuracy, Quota};
 
 /// A limit's table, compiled for checks.
 #[derive(Debug)]
@@ -49,7 +49,8 @@ impl Customers {
         let capacities = allowances.iter().map(|it| it.parameters().map(Parameters::capacity));
         let widest = (0..).zip(capacities).filter_map(|(at, units)| Some((units?, at))).max();
         let widest = widest.map(|(_, at)| at);
-        let ages_by = ageing::choose(table.plans(), &allowances, own);
+        let mut ages_by = ageing::choose(table.plans(), &allowances, own);
+        table.paused.iter().for_each(|(plan, by)| ages_by[plan.index()] = Some(by.index()));
         Ok(Self { table, allowances, ages_by, widest, index: CustomerIndex::new(0), digest: None })
     }
 
@@ -90,6 +91,11 @@ impl Customers {
     /// The plan of the bucket `hash`, if the table lists its key.
     pub(super) fn plan(&self, hash: u64) -> Option<&CustomerPlan> {
         self.index.find(hash).map(|plan| &self.table.plans()[plan.index()])
+    }
+
+    /// The quota behind [`Self::parameters_of`].
+    pub(crate) fn counting_quota(&self, hash: u64) -> Option<&Quota> {
+        Some(&self.table.plans()[self.ageing_plan(hash)?].quota)
     }
 
     /// The hashes of all listed buckets.

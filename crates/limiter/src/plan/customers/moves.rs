@@ -86,9 +86,7 @@ impl CustomerMoves {
 
 /// The quota by which the usage of the bucket `hash` ages.
 fn counted_by(rule: &Rule, hash: u64) -> &Quota {
-    let listed =
-        rule.customers.as_ref().and_then(|it| Some(&it.table.plans()[it.ageing_plan(hash)?]));
-    listed.map_or(&rule.quota, |plan| &plan.quota)
+    rule.customers.as_ref().and_then(|it| it.counting_quota(hash)).unwrap_or(&rule.quota)
 }
 
 /// The store chooses a shard by the middle bits of the hash.

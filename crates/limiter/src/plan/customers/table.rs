@@ -82,6 +82,8 @@ impl CustomerPlanId {
 #[derive(Default)]
 pub struct CustomerTable {
     plans: Vec<CustomerPlan>,
+    /// See [`CustomerTableBuilder::add_paused_plan`].
+    pub(super) paused: Vec<(CustomerPlanId, CustomerPlanId)>,
     /// All keys, one after the other.
     keys: Vec<u8>,
     /// For each row, the end of its key in `keys`.
@@ -221,6 +223,24 @@ impl CustomerTableBuilder<'_> {
         Ok(id)
     }
 
+    /// Adds a copy of the plan `id`, which counts nothing. The usage of its customers ages as under
+    /// the plan `ages_by`, so they keep their billing periods.
+    ///
+    /// # Errors
+    /// [`CustomerError::TooManyPlans`]. Nothing has changed.
+    #[doc(hidden)]
+    pub fn add_paused_plan(
+        &mut self,
+        id: CustomerPlanId,
+        ages_by: CustomerPlanId,
+    ) -> Result<CustomerPlanId, CustomerError> {
+        let copy =
+            CustomerPlanId::new(self.table.plans.len()).ok_or(CustomerError::TooManyPlans)?;
+        self.table.plans.push(self.plan(id).clone());
+        self.table.paused.push((copy, ages_by));
+        Ok(copy)
+    }
+
     /// Returns a plan that was added.
     ///
     /// # Panics
@@ -269,6 +289,7 @@ impl CustomerTableBuilder<'_> {
         drop(seen);
         let mut sorted = CustomerTable {
             plans: std::mem::take(&mut rows.plans),
+            paused: std::mem::take(&mut rows.paused),
             keys: Vec::with_capacity(rows.keys.len()),
             ends: Vec::with_capacity(rows.len()),
             row_plans: Vec::with_capacity(rows.len()),
