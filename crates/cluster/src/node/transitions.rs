@@ -179,7 +179,7 @@ impl ClusterNode {
     }
 
     fn drop_link_state(&mut self, peers: Members) {
-        self.limits.remove_links(peers);
+        self.limits.remove_links(&self.cx, peers);
         self.requoted.remove_links(peers);
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::{Limit, Lockout, Op, Plan, Quota, Rate, Request, ReserveOptions, Unmatched};
+use limiter::{Limit, Lockout, Op, Plan, Quota, Rate, Reason, Request, ReserveOptions, Unmatched};
 
 use super::network::{Network, config};
 use super::reservations::release;
@@ -40,6 +40,11 @@ fn steps(net: &mut Network) -> [usize; 3] {
         let bucket = limiter.usage_reader("l").unwrap().bucket(b"alice");
         limiter.lockout_standing(now_ns, bucket).unwrap().step
     })
+}
+
+fn submit(net: &mut Network, name: &str, op: Op, cost: u64) -> Reason {
+    let (now_ns, request) = (net.now_ns, Request::check(b"", b"alice").with_op(op).with_cost(cost));
+    net.node(name).limiter.decide(now_ns, &request).unwrap().verdict.reason
 }
 
 /// Sends 100 checks a second to each of `names`, and returns how many pass.
@@ -100,8 +105,7 @@ fn a_block_reaches_a_member_that_was_cut_off_or_reloads_late() {
     let now_ns = net.now_ns;
     let plain = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow).unwrap();
     net.node("b").limiter.replace(now_ns, plain).unwrap();
-    let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(5);
-    net.node("a").limiter.decide(now_ns, &debit).unwrap();
+    submit(&mut net, "a", Op::Debit, 5);
     net.run(SECOND);
     net.partition("a", "c");
     net.partition("b", "c");
@@ -135,4 +139,65 @@ fn reservations_that_are_released_start_no_block_on_any_member() {
         assert!(granted >= 20, "{granted} in {quota:?}");
         assert_eq!(steps(&mut net), [0; 3], "{quota:?}");
     }
+}
+
+#[test]
+fn a_peer_whose_refill_lags_starts_no_block() {
+    let [quota, ..] = quotas(1_000, 10 * SECOND);
+    let mut net = formed(&quota);
+    let mut denied = 0;
+    for _ in 0..10 {
+        submit(&mut net, "a", Op::Debit, 50);
+        net.run(500 * MS);
+        denied += usize::from(submit(&mut net, "b", Op::Check, 1_000) == Reason::Limit);
+        net.run(11_030 * MS);
+    }
+    assert!(denied > 0);
+    assert_eq!(steps(&mut net), [0; 3]);
+}
+
+#[test]
+fn returned_units_reach_the_peers_early_and_revoke_a_block_that_overtook_them() {
+    for quota in quotas(50, 3_600 * SECOND) {
+        for op in [Op::Refund, Op::Reset] {
+            let mut net = formed(&quota);
+            submit(&mut net, "a", Op::Debit, 50);
+            net.run(SECOND);
+            submit(&mut net, "a", op, 50);
+            assert_eq!(submit(&mut net, "b", Op::Check, 1), Reason::Limit);
+            net.run(30 * MS);
+            assert_eq!(steps(&mut net), [0; 3], "{op:?} in {quota:?}");
+            assert_eq!(submit(&mut net, "b", Op::Check, 1), Reason::Ok);
+        }
+    }
+}
+
+#[test]
+fn a_member_that_cannot_hear_of_a_reset_starts_no_block() {
+    let [quota, ..] = quotas(5, 3_600 * SECOND);
+    let mut net = formed(&quota);
+    submit(&mut net, "a", Op::Debit, 5);
+    net.run(SECOND);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    net.run(2 * SECOND);
+    assert_eq!(hammer(&mut net, &["c"], SECOND), 0);
+    assert_eq!(steps(&mut net), [0; 3]);
+}
+
+#[test]
+fn no_block_starts_while_a_linked_member_has_another_quota() {
+    let [[small, ..], [large, ..]] = [5, 1_000].map(|units| quotas(units, 3_600 * SECOND));
+    let mut net = formed(&small);
+    let now_ns = net.now_ns;
+    net.node("a").limiter.replace(now_ns, plan(&large)).unwrap();
+    net.spend_all("a", 10);
+    net.run(SECOND);
+    assert_eq!(hammer(&mut net, &["c"], SECOND), 0);
+    assert_eq!(steps(&mut net), [0; 3]);
+
+    net.partition("a", "b");
+    net.partition("a", "c");
+    hammer(&mut net, &["c"], 3 * SECOND);
+    assert_eq!(steps(&mut net), [0, 1, 1]);
 }

@@ -58,6 +58,8 @@ pub struct SyncState {
     debts: Mutex<HashMap<RuleNumber, u64>>,
     /// See [`Self::take_cut_parts`].
     cut_parts: Mutex<BTreeSet<u16>>,
+    /// See [`Self::set_differing_rules`].
+    differing_rules: Mutex<BTreeSet<RuleNumber>>,
     pub(crate) quota_log: QuotaLog,
     pub(crate) larger: LargerParameters,
 }
@@ -106,6 +108,7 @@ impl SyncState {
             debt_permille: AtomicU64::new(0),
             debts: Mutex::default(),
             cut_parts: Mutex::default(),
+            differing_rules: Mutex::default(),
             quota_log: QuotaLog::default(),
             larger: LargerParameters::default(),
         }
@@ -187,6 +190,11 @@ impl SyncState {
 
     fn plus_round_trip(&self, wait_ns: u64) -> Wait {
         Wait::from_ns(wait_ns.saturating_add(self.round_trip().with_margin_ns()))
+    }
+
+    /// The time within which a reachable peer's change arrives, even if it misses a sync round.
+    pub(crate) fn lag_ns(&self) -> u64 {
+        2 * self.sync_interval_ns + self.round_trip().smoothed_ns
     }
 
     /// Returns the round trip to the slowest reachable peer.
@@ -337,6 +345,15 @@ impl SyncState {
     /// Takes the buckets that are due for a comparison, because their quota has changed.
     pub fn take_quota_changes(&self, now_ns: u64) -> QuotaChanges {
         self.quota_log.take(now_ns)
+    }
+
+    pub(crate) fn differs_at_peers(&self, rule_number: RuleNumber) -> bool {
+        self.differing_rules.lock().contains(&rule_number)
+    }
+
+    /// Sets the rules for which a linked peer has other parameters or customers.
+    pub fn set_differing_rules(&self, rule_numbers: BTreeSet<u16>) {
+        *self.differing_rules.lock() = rule_numbers;
     }
 
     /// Updates the deepest debts with a bucket's `level`, in ticks.

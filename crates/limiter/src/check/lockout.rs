@@ -10,10 +10,6 @@ use crate::model::{Op, Reason, Wait};
 use crate::state::LimiterState;
 use crate::store::LockedShard;
 
-/// The record of a reservation and its usage reach a peer within this many sync intervals of each
-/// other, plus a round trip.
-const LEDGER_LAG_INTERVALS: u64 = 2;
-
 /// Starts a block after the whole limit has denied a request, unless that is no real excess. Returns
 /// the length of the block.
 pub(super) fn block_for_excess(
@@ -29,6 +25,8 @@ pub(super) fn block_for_excess(
         || intent.op != Op::Check
         || rule.shadow
         || may_be_reserved(state, intent, hash, shard.now.ns)
+        // The key's real quota may be the peer's.
+        || state.sync.as_ref().is_some_and(|it| it.differs_at_peers(rule.rule_number))
     {
         return Wait::ZERO;
     }
@@ -44,9 +42,7 @@ fn may_be_reserved(state: &LimiterState, intent: &Intent, hash: u64, now_ns: u64
     let reserved = &state.store.reserved;
     reserved.contains(hash)
         || state.sync.as_ref().is_some_and(|sync| {
-            let lag_ns =
-                LEDGER_LAG_INTERVALS * sync.sync_interval_ns + sync.round_trip().smoothed_ns;
-            let known_ns = now_ns.saturating_sub(lag_ns);
+            let known_ns = now_ns.saturating_sub(sync.lag_ns());
             reserved.ended().has_any_after(hash, known_ns)
                 || (intent.is_reservation && reserved.unexplained().has_any_after(hash, known_ns))
         })

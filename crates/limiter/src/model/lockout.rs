@@ -10,6 +10,8 @@ pub const LOCKOUT_STEPS_MAX: usize = 8;
 /// A shorter block could be over before the peers have heard of it.
 const BLOCK_MIN: Duration = Duration::from_secs(1);
 const TIME_MAX: Duration = Duration::from_hours(365 * 24);
+/// Storage skips usage that lasts for a minute or less.
+const MEMORY_MIN: Duration = Duration::from_secs(61);
 const DEFAULT_QUIET: Duration = Duration::from_hours(24);
 /// The start of each block is stored for the quiet period. This bounds how many a key can collect.
 const QUIET_BLOCKS_MAX: u32 = 1_000;
@@ -75,9 +77,9 @@ impl Lockout {
         self.forget_after
     }
 
-    /// How long the start of a block can matter.
+    /// How long the start of a block is kept.
     pub(crate) fn memory(&self) -> Duration {
-        self.longest() + self.forget_after
+        MEMORY_MIN.max(self.longest() + self.forget_after)
     }
 
     fn longest(&self) -> Duration {
@@ -92,9 +94,12 @@ impl Lockout {
         let wait =
             |time: Duration| Wait::from_ns(time.as_nanos().try_into().expect("two years fit"));
         let mut standing = LockoutStanding::CLEAN;
-        for (index, length) in self.steps.iter().enumerate() {
-            let counts_for = *length + self.forget_after;
-            if let Some(age) = age_of(index).filter(|age| *age < counts_for) {
+        for (stored, age) in (0..LOCKOUT_STEPS_MAX).filter_map(|it| Some((it, age_of(it)?))) {
+            // A step that a reload has dropped counts as the last one.
+            let index = stored.min(self.steps.len() - 1);
+            let length = self.steps[index];
+            let counts_for = length + self.forget_after;
+            if age < counts_for {
                 standing = LockoutStanding {
                     step: index + 1,
                     blocked_for: standing.blocked_for.max(wait(length.saturating_sub(age))),

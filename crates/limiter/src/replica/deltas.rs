@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Delta, Sender, StorePart};
+use crate::plan::Rule;
 use crate::store::{LockedShard, Visit};
 
 /// A sync round starts loading the shard that comes this much later.
@@ -112,12 +113,9 @@ impl Replica<'_> {
         sender: Sender,
         publish: &mut Vec<BucketId>,
     ) {
-        if self.plan.has_lockouts() {
-            for Delta { bucket, .. } in deltas.iter().filter(|delta| delta.spent > 0) {
-                if self.plan.rule(bucket.rule_number).is_some_and(|it| it.lockout.is_some()) {
-                    self.reserved.unexplained().record(bucket.hash, now_ns);
-                }
-            }
+        // Before the usage arrives, so that no check takes it for spent.
+        for (_, delta) in self.with_lockouts(deltas).filter(|(_, delta)| delta.spent > 0) {
+            self.reserved.unexplained().record(delta.bucket.hash, now_ns);
         }
         self.visit(
             now_ns,
@@ -139,6 +137,18 @@ impl Replica<'_> {
                 }
             },
         );
+        for (rule, delta) in self.with_lockouts(deltas).filter(|(_, delta)| delta.spent < 0) {
+            let hash = delta.bucket.hash;
+            self.plan.lock(now_ns, hash).revoke_block(rule, hash, self.sync.lag_ns());
+        }
+    }
+
+    /// Those of `deltas` whose rule has a lockout.
+    fn with_lockouts<'d>(&self, deltas: &'d [Delta]) -> impl Iterator<Item = (&Rule, &'d Delta)> {
+        let deltas = if self.plan.has_lockouts() { deltas } else { &[] };
+        let rules =
+            deltas.iter().filter_map(|it| Some((self.plan.rule(it.bucket.rule_number)?, it)));
+        rules.filter(|(rule, _)| rule.lockout.is_some())
     }
 
     /// Clamps a peer's `delta` to the most that one node can admit between two deltas. Only a

@@ -13,16 +13,18 @@ use crate::plan::Rule;
 impl LockedShard<'_> {
     pub(crate) fn lockout_standing(&self, rule: &Rule, hash: u64) -> LockoutStanding {
         let Some(lockout) = rule.lockout() else { return LockoutStanding::CLEAN };
-        lockout.standing(|step| {
-            let (_, record) = self.shard.table.find(step_hash(hash, step))?;
-            let counts =
-                [record.count.as_deref(), record.unreplicated.and_then(Unreplicated::count)];
-            let starts = counts.into_iter().filter_map(|count| match count? {
-                Count::Log(log) => log.newest(1).next(),
-                Count::Window(_) => None,
-            });
-            Some(Duration::from_nanos(self.now.ns.saturating_sub(starts.max()?)))
-        })
+        lockout.standing(|step| self.block_age_ns(hash, step).map(Duration::from_nanos))
+    }
+
+    /// The time since the key's latest block of `step` began.
+    fn block_age_ns(&self, hash: u64, step: usize) -> Option<u64> {
+        let (_, record) = self.shard.table.find(step_hash(hash, step))?;
+        let counts = [record.count.as_deref(), record.unreplicated.and_then(Unreplicated::count)];
+        let starts = counts.into_iter().filter_map(|count| match count? {
+            Count::Log(log) => log.newest(1).next(),
+            Count::Window(_) => None,
+        });
+        Some(self.now.ns.saturating_sub(starts.max()?))
     }
 
     /// Starts the key's next block, if the shard has room for it.
@@ -42,6 +44,18 @@ impl LockedShard<'_> {
             }
         });
         log.counters().add(RuleEvent::Units, started.unwrap_or(0));
+    }
+
+    /// Takes back a block that began within the last `lag_ns`. Call this when a peer returns units
+    /// of the key: it may have done so before the block.
+    pub(crate) fn revoke_block(&mut self, rule: &Rule, hash: u64, lag_ns: u64) {
+        let Some(log) = self.plan.block_log(rule) else { return };
+        for step in 0..LOCKOUT_STEPS_MAX {
+            if self.block_age_ns(hash, step).is_some_and(|age_ns| age_ns <= lag_ns) {
+                let id = BucketId { rule_number: log.rule_number, hash: step_hash(hash, step) };
+                self.with_room(id, 0, |bucket| bucket.grant(1));
+            }
+        }
     }
 
     /// Ends the key's block, and forgets its steps. Returns the buckets that have changed, or `None`

@@ -119,6 +119,25 @@ fn a_shadow_limit_leaves_no_block_for_when_it_is_enforced() {
 }
 
 #[test]
+fn a_dropped_step_counts_as_the_last_and_a_short_block_is_stored() {
+    let limit = Limit::new("l", bucket(1, 1, SECOND));
+    let limiter = start(plan(limit.clone()), WhenFull::Deny);
+    let now_ns = START + STEPS_NS[0];
+    passes(&limiter, START, "ann", 2);
+    passes(&limiter, now_ns, "ann", 2);
+    let short = || {
+        let lockout = Lockout::new(vec![Duration::from_secs(30)]).unwrap();
+        let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+        plan.with_lockout("l", &lockout).unwrap()
+    };
+    limiter.replace(now_ns, short()).unwrap();
+    let (restarted, mut saved) = (start(short(), WhenFull::Deny), Vec::new());
+    limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+    restarted.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+    assert_eq!(check(&restarted, now_ns, "ann").retry_after.to_ns(), 30 * SECOND);
+}
+
+#[test]
 fn a_flood_neither_starts_nor_drops_a_block() {
     for when_full in [WhenFull::Deny, WhenFull::Overflow, WhenFull::Allow] {
         for evicts in [false, true] {

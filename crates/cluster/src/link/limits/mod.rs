@@ -57,8 +57,9 @@ impl LimitTables {
         self.report_differences(cx, members, peer);
     }
 
-    pub(crate) fn remove_links(&mut self, peers: Members) {
+    pub(crate) fn remove_links(&mut self, cx: &NodeContext, peers: Members) {
         self.peers.remove(peers);
+        self.update_differing_rules(cx);
     }
 
     /// Sends this node's limits to every linked peer if they were reloaded. This must precede all
@@ -142,6 +143,12 @@ impl LimitTables {
         cx.limiter
             .replica()
             .set_peer_parameters(cx.now_ns, &differing.copied().collect::<Vec<_>>());
+        self.update_differing_rules(cx);
+    }
+
+    fn update_differing_rules(&self, cx: &NodeContext) {
+        let rules = self.peers.iter().flat_map(|(_, limits)| limits.rule_map.differing_rules());
+        cx.limiter.sync_state().set_differing_rules(rules.collect());
     }
 }
 

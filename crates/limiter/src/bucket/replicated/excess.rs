@@ -15,10 +15,10 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Whether the whole limit lacks `cost` units, and not just a share or a partition quota.
-    pub(crate) fn is_exceeded_by(&self, cost: u64) -> bool {
+    pub(crate) fn is_exceeded_by(&self, share: &Share, cost: u64) -> bool {
         let left = match self.parameters.level() {
             // Unreplicated usage refills only at this group's part of the rate.
-            Some(_) => self.level().max(self.common_level()),
+            Some(_) => self.level().max(self.common_level()) + share.refill_lag(self.parameters),
             None => self.level(),
         };
         left < self.parameters.ticks(cost)
@@ -34,7 +34,7 @@ impl ReplicatedBucket<'_> {
         let is_overload = share.is_whole() && share.is_drained(self.parameters);
         let Some(hot) = self.usage.hot.as_mut().filter(|_| is_overload) else { return false };
         let denied = hot.add_excess(cost, span_ns);
-        self.is_exceeded_by(denied)
+        self.is_exceeded_by(share, denied)
     }
 
     /// Forgets those checks once the overload is over.

@@ -430,6 +430,15 @@ impl ReplicatedBucket<'_> {
         }
     }
 
+    /// Call this before units come back. If less than half is left, the peers may be denying checks
+    /// that need them, so they go in an early flush.
+    #[cold]
+    pub(super) fn flush_return(&mut self) {
+        if 2 * self.level() < self.parameters.full() {
+            self.flush_early();
+        }
+    }
+
     /// Requests an early flush for which a deferred check waits.
     pub(super) fn flush_awaited(&mut self) {
         self.queue_early();

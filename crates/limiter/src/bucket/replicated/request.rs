@@ -86,6 +86,8 @@ impl ReplicatedBucket<'_> {
         let (parameters, wanted) = (self.parameters, saturated(cost.into()));
         if op == Op::Check && (place.is_some() || share.has_kept_units()) {
             self.use_earmark(share, cost, place);
+        } else if matches!(op, Op::Refund | Op::Reset) {
+            self.flush_return();
         }
         let units = match (op, parameters.counter()) {
             (Op::Peek, _) => 0,
@@ -174,6 +176,7 @@ impl ReplicatedBucket<'_> {
             self.peers.sync.count(SyncEvent::RowsFull);
             return 0;
         }
+        self.flush_return();
         let returned = if let Some(counter) = self.parameters.counter() {
             self.give_back_count(counter, units, when)
         } else {

@@ -51,7 +51,10 @@ impl<'p> RuleCheck<'p> {
                 let cost = self.matched.cost;
                 // A denied reservation might have returned its units.
                 let would_spend = is_denied && !request.intent.is_reservation;
-                bucket.is_exceeded_by(cost) || (would_spend && bucket.add_overload(share, cost))
+                // An isolated or stalled node may have missed a reset.
+                bucket.peers.sync.is_connected(bucket.now.ns)
+                    && (bucket.is_exceeded_by(share, cost)
+                        || (would_spend && bucket.add_overload(share, cost)))
             }
             _ => false,
         };
