@@ -169,7 +169,8 @@ impl ListenerTest<'_> {
         let rss_before = node.rss_bytes()?;
         let count = if self.listener.has_connections() { self.options.idle } else { 0 };
         let idle = IdleConnections::open(&address, count)?;
-        self.wait_for(node, |counts| counts.open >= before.open + count)?;
+        // `before` is no floor: it may count an earlier metrics request that was still closing.
+        self.wait_for(node, |counts| counts.open >= count)?;
         let idle_bytes = node.rss_bytes()?.saturating_sub(rss_before);
         let stop = AtomicBool::new(false);
         let (phase, sent, after) = thread::scope(|scope| {
