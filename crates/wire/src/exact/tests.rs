@@ -120,6 +120,6 @@ fn notes_follow_the_bytes_that_release_0_3_reads() {
     let quota = Quota::FixedWindow { limit: 5, window: Window::Calendar(week) };
     let notes =
         vec![TakeNote::Quotas(vec![(quota, 6)]), TakeNote::FirstKeeper, TakeNote::Undoes(4)];
-    let added = vec![1, 0, 3, 0, 1, 1, 5, 1, 7, 3, b'U', b'T', b'C', 6, 1, 2, 4];
+    let added = vec![1, 0, 3, 0, 1, 1, 5, 1, 7, 3, b'U', b'T', b'C', 0, 0, 6, 1, 2, 4];
     assert_eq!(message(notes), [message(Vec::new()), added].concat());
 }
