@@ -209,7 +209,12 @@ impl TableReader<'_> {
             if is_paused { self.resumed(own) } else { (own.name.as_ref(), &own.quota) };
         let Some(calendar) = billing_calendar(quota) else { return Ok(id) };
         let day = BillingStart::parse(cell).and_then(|start| start.day_in(calendar));
-        let day = day.map_err(|why| Fault::at(BILLING, why))?;
+        let day = match day {
+            Ok(day) => day,
+            // Such a row needs no day, and exports write `cancelled` or `n/a` there.
+            Err(_) if is_paused => return Ok(id),
+            Err(why) => return Err(Fault::at(BILLING, why)),
+        };
         if let Some(known) = self.billed.get(&(id, day)) {
             return Ok(*known);
         }

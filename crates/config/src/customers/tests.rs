@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use limiter::{Limiter, Operation, Plan, Request, StoreConfig};
+use limiter::{Limiter, Operation, Plan, Request, StoreConfig, WhenFull};
 use proptest::prelude::*;
 
 use super::*;
@@ -91,7 +91,7 @@ fn a_row_that_counts_nothing_keeps_its_billing_period() {
                 customers = 'c.csv'\ncolumns.billing_day = 'day'\nplan = [\
                 { name = 'year', limit = '900 per calendar-year' }, \
                 { name = 'month', limit = '90 per calendar-month' }, { name = 'off', deny = true }]";
-    let table = |row| format!("key,day,plan,limit\nann,15,{row}\n");
+    let table = |row| format!("key,day,plan,limit\nann,15,{row}\nbob,cancelled,off,\n");
     let plan = |row| plan(file, table(row).as_bytes()).unwrap();
     let check = Request::check(b"", b"ann").with_cost(10);
     for paused in ["month,deny", "month,unlimited", ",deny", "off,"] {
@@ -107,6 +107,24 @@ fn a_row_that_counts_nothing_keeps_its_billing_period() {
             assert_eq!(period, (Some(left), end), "{paused} until day {day}");
         }
     }
+}
+
+#[test]
+fn only_customers_stay_in_memory_after_their_period() {
+    let file = "[[limit]]\nname = 'api'\nalgorithm = 'fixed-window'\n\
+                limit = '5 per calendar-month'\ncustomers = 'c.csv'\ncolumns.billing_day = 'day'";
+    let store = StoreConfig { when_full: WhenFull::Deny, ..StoreConfig::new(1 << 20, [1; 16]) };
+    let limiter = Limiter::new(plan(file, b"key,day,limit\nann,1,\n").unwrap(), store);
+    limiter.set_wall(0, 0);
+    let [january, february] = [20, 40].map(|day| {
+        let passes = |n: &u32| {
+            let key = format!("{day}-{n}");
+            let check = Request::check(b"", key.as_bytes());
+            limiter.decide(day * DAY_NS, &check).unwrap().verdict.allowed
+        };
+        (0..60_000).filter(passes).count()
+    });
+    assert!(january < 60_000 && 10 * february > 9 * january, "{january}, then {february}");
 }
 
 #[test]

@@ -284,7 +284,9 @@ impl LoadedBucket {
 
     fn anchor_life_ns(&self) -> u64 {
         match self.parameters.counter().zip(self.spent.count()) {
-            Some((Counter::Window(it), Count::Window(count))) => {
+            Some((Counter::Window(it), Count::Window(count)))
+                if self.owner == BucketOwner::Listed =>
+            {
                 it.anchor_life_ns(*count, self.now)
             }
             _ => 0,

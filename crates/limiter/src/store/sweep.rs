@@ -2,9 +2,9 @@
 
 use super::pools::RecordPeek;
 use super::shard::Shard;
-use crate::algorithm::{Algorithm, Now, TokenBucket};
+use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::bucket::{Allowance, Spent};
-use crate::model::BucketId;
+use crate::model::{BucketId, BucketOwner};
 use crate::plan::Plan;
 
 const MS_NS: u64 = 1_000_000;
@@ -77,6 +77,12 @@ fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<B
             let is_full = |at_ns| TokenBucket::missing(full_at, level.tick(at_ns)) == 0;
             let has_grace = has_terms && shard.peers.is_some();
             is_full(now_ns) && (!has_grace || is_full(now_ns.wrapping_sub(TERMS_GRACE_NS)))
+        }
+        // Only a listed customer has a billing day that can change, and room to remember it.
+        (_, Some(Count::Window(count)), Some(Algorithm::Count(Counter::Window(window))))
+            if window.is_only_anchor(count, now_ns) && plan.owner_of(id) != BucketOwner::Listed =>
+        {
+            true
         }
         (_, Some(count), Some(Algorithm::Count(counter))) => counter.is_idle(count, now_ns),
         _ => true,

@@ -5,7 +5,7 @@
 //! undone leaves no trace, and nodes agree in whichever order they learn of it.
 //!
 //! An unused period keeps its start too, if the one before it was used. Otherwise the new day would
-//! reach back into that one. A count is therefore kept for one period beyond its usage.
+//! reach back into that one. A customer's count therefore outlasts its usage by one period.
 
 use super::{MS, WindowCount, WindowCounter, WindowGrid, WindowPart, WindowSpan, until_end_ns};
 use crate::algorithm::Now;
@@ -75,6 +75,13 @@ impl WindowCounter {
     /// it had any, because a peer with other windows might take them for current.
     pub(super) fn to_previous(&self, units: u64) -> u64 {
         if self.billing_day().is_some() { units.min(1) } else { units }
+    }
+
+    /// Whether `count` has no usage left, and at most says when a billing period began.
+    pub(crate) fn is_only_anchor(&self, count: &WindowCount, now_ns: u64) -> bool {
+        self.billing_day().is_some()
+            && count.next == 0
+            && (count.current == 0 || count.ends_ns <= now_ns)
     }
 
     /// For how much longer `count` says when a billing period began.

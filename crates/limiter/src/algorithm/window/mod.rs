@@ -344,6 +344,8 @@ impl WindowCounter {
     /// and `u64::MAX`. Returns the actual change.
     pub(crate) fn add(&self, count: &mut WindowCount, part: WindowPart, units: i64) -> i64 {
         let units_there = match part {
+            // A late return does not make a billing period unused.
+            WindowPart::Previous if units < 0 && self.billing_day().is_some() => return 0,
             WindowPart::Previous => &mut count.previous,
             WindowPart::Current => &mut count.current,
             WindowPart::Next => &mut count.next,
