@@ -201,3 +201,16 @@ fn no_block_starts_while_a_linked_member_has_another_quota() {
     hammer(&mut net, &["c"], 3 * SECOND);
     assert_eq!(steps(&mut net), [0, 1, 1]);
 }
+
+#[test]
+fn at_a_single_member_slight_excess_starts_a_block_that_outlasts_a_refund() {
+    let [quota, ..] = quotas(3, SECOND);
+    let mut net = formed(&quota);
+    submit(&mut net, "a", Op::Debit, 3);
+    net.run(300 * MS);
+    for op in [Op::Check, Op::Refund] {
+        submit(&mut net, "a", op, 1);
+        net.run(100 * MS);
+        assert_eq!(steps(&mut net), [1; 3], "{op:?}");
+    }
+}

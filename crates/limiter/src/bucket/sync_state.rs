@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::parameters::Parameters;
 use super::peer_parameters::LargerParameters;
 use super::quota_changes::{QuotaChanges, QuotaLog};
+use super::recent::RecentEvents;
 use crate::algorithm::Now;
 use crate::model::{BucketId, Freshness, RoundTrip, RuleNumber, ShareCounts, Wait, part_of};
 
@@ -60,6 +61,8 @@ pub struct SyncState {
     cut_parts: Mutex<BTreeSet<u16>>,
     /// See [`Self::set_differing_rules`].
     differing_rules: Mutex<BTreeSet<RuleNumber>>,
+    /// When this node has started a block, by the hash of the key's bucket.
+    pub(crate) own_blocks: RecentEvents,
     pub(crate) quota_log: QuotaLog,
     pub(crate) larger: LargerParameters,
 }
@@ -109,6 +112,7 @@ impl SyncState {
             debts: Mutex::default(),
             cut_parts: Mutex::default(),
             differing_rules: Mutex::default(),
+            own_blocks: RecentEvents::default(),
             quota_log: QuotaLog::default(),
             larger: LargerParameters::default(),
         }

@@ -31,6 +31,7 @@ pub(super) fn block_for_excess(
         return Wait::ZERO;
     }
     shard.start_block(rule, hash);
+    state.sync.iter().for_each(|it| it.own_blocks.record(hash, shard.now.ns));
     let length = shard.lockout_standing(rule, hash).blocked_for;
     state.counters.add(LimiterEvent::Full, (length == Wait::ZERO).into());
     length

@@ -14,11 +14,12 @@ impl ReplicatedBucket<'_> {
         Some(debited)
     }
 
-    /// Whether the whole limit lacks `cost` units, and not just a share or a partition quota.
-    pub(crate) fn is_exceeded_by(&self, share: &Share, cost: u64) -> bool {
+    /// Whether the whole limit lacks `cost` units, and not just a share or a partition quota. A level
+    /// may be too low by `lag` ticks.
+    pub(crate) fn is_exceeded_by(&self, cost: u64, lag: i128) -> bool {
         let left = match self.parameters.level() {
             // Unreplicated usage refills only at this group's part of the rate.
-            Some(_) => self.level().max(self.common_level()) + share.refill_lag(self.parameters),
+            Some(_) => self.level().max(self.common_level()) + lag,
             None => self.level(),
         };
         left < self.parameters.ticks(cost)
@@ -29,12 +30,12 @@ impl ReplicatedBucket<'_> {
     ///
     /// A limit that refills quickly never runs empty under overload, because its last units are
     /// spread over the shares.
-    pub(crate) fn add_overload(&mut self, share: &Share, cost: u64) -> bool {
+    pub(crate) fn add_overload(&mut self, share: &Share, cost: u64, lag: i128) -> bool {
         let span_ns = self.parameters.counter().map_or(u64::MAX, |it| it.period().to_ns());
         let is_overload = share.is_whole() && share.is_drained(self.parameters);
         let Some(hot) = self.usage.hot.as_mut().filter(|_| is_overload) else { return false };
         let denied = hot.add_excess(cost, span_ns);
-        self.is_exceeded_by(share, denied)
+        self.is_exceeded_by(denied, lag)
     }
 
     /// Forgets those checks once the overload is over.

@@ -51,10 +51,16 @@ impl<'p> RuleCheck<'p> {
                 let cost = self.matched.cost;
                 // A denied reservation might have returned its units.
                 let would_spend = is_denied && !request.intent.is_reservation;
+                let since_ns = bucket.now.ns.saturating_sub(bucket.parameters.lifetime_ns());
+                let from_peers = request.state.store.reserved.unexplained();
+                let lag = match from_peers.has_any_after(bucket.id.hash, since_ns) {
+                    true => share.refill_lag(bucket.parameters),
+                    false => 0,
+                };
                 // An isolated or stalled node may have missed a reset.
                 bucket.peers.sync.is_connected(bucket.now.ns)
-                    && (bucket.is_exceeded_by(share, cost)
-                        || (would_spend && bucket.add_overload(share, cost)))
+                    && (bucket.is_exceeded_by(cost, lag)
+                        || (would_spend && bucket.add_overload(share, cost, lag)))
             }
             _ => false,
         };
