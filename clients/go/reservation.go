@@ -34,6 +34,8 @@ type Reservation struct {
 	TTL time.Duration
 
 	client *Client
+	// isStrict says that it comes from ReserveStrictly.
+	isStrict bool
 
 	mu sync.Mutex
 	// ending is what Release sends. From the first Commit on, it is a commit.
@@ -62,6 +64,7 @@ const reserveAttemptsMax = 2
 // unanswered reserve is repeated once, and then denied as by [Deny].
 //
 // Except in such an outage, it adds a second to the default time-out. It never returns [ErrBusy].
+// While a node is alive, [Reservation.Commit] repeats an unanswered commit for 30 seconds.
 func (c *Client) ReserveStrictly(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
 	for attempt := 1; ; attempt++ {
 		var patience time.Duration
@@ -71,6 +74,9 @@ func (c *Client) ReserveStrictly(ctx context.Context, request Request, options R
 		r, silence, err := c.tryReserve(ctx, &request, &options, patience)
 		if errors.Is(err, ErrBusy) {
 			silence = SilenceOverloaded
+		}
+		if r != nil {
+			r.isStrict = true
 		}
 		if silence == "" {
 			return r, err
@@ -150,6 +156,9 @@ func (r *Reservation) Commit(ctx context.Context, costs ...Cost) (Settled, error
 	r.mu.Unlock()
 	if err != nil {
 		return Settled{}, err
+	}
+	if r.isStrict {
+		return r.client.commitStrictly(ctx, commit)
 	}
 	return r.client.settle(ctx, commit)
 }

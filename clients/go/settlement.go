@@ -2,6 +2,7 @@ package rlnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +12,9 @@ import (
 // settlementsMax bounds the goroutines of settlements. At the bound, a caller waits for its turn.
 // A late grant has no caller, and is left to expire.
 const settlementsMax = 1024
+
+// commitTimeMax is half of the default time to live.
+const commitTimeMax = 30 * time.Second
 
 // retryPauses are the least pauses before the repeats of a settlement. Each outlasts the backoff that
 // the attempts before it can have caused.
@@ -110,6 +114,20 @@ func (c *Client) settle(ctx context.Context, s settlement) (Settled, error) {
 		return settled, err
 	case <-ctx.Done():
 		return Settled{}, fmt.Errorf("rlnode: the settlement goes on without its caller: %w", ctx.Err())
+	}
+}
+
+// commitStrictly repeats a commit while a node is alive, because a lost one would count as a failure.
+func (c *Client) commitStrictly(ctx context.Context, commit settlement) (Settled, error) {
+	started := time.Now()
+	for {
+		settled, err := c.settle(ctx, commit)
+		if !errors.Is(err, ErrUnanswered) || time.Since(started) >= commitTimeMax {
+			return settled, err
+		}
+		if isDown, ctxErr := c.isDown(ctx); isDown || ctxErr != nil {
+			return settled, errors.Join(err, ctxErr)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package httplimit
 import (
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,4 +76,21 @@ func TestOnlyTheFirstAttemptsWaitForAHungNode(t *testing.T) {
 		want(t, guess("/", 1), map[int]int{401: 1})
 	}
 	want(t, time.Since(started) < 5*time.Second, true)
+}
+
+func TestACommitOutlastsThreeAttemptsAtALivingNode(t *testing.T) {
+	var commits atomic.Int32
+	guess := startLogin(t, func(f *fakenode.Frame) {
+		if f.Records[0].Op == fakenode.Commit && commits.Add(1) <= 7 {
+			f.Reject(7)
+		} else {
+			f.ReplyEach(granting)
+		}
+	})
+	want(t, guess("/", 1), map[int]int{401: 1})
+	for started := time.Now(); commits.Load() <= 7; time.Sleep(10 * time.Millisecond) {
+		if time.Since(started) > 10*time.Second {
+			t.Fatal("the commit was given up")
+		}
+	}
 }

@@ -18,6 +18,7 @@ import {
   encodeSettlement,
   keyOf,
   pack,
+  type Settlement,
 } from "./request.js";
 import { Reservation } from "./reservation.js";
 import { TcpDialer } from "./tcp-dialer.js";
@@ -33,6 +34,8 @@ import {
   type Settled,
   type Silence,
 } from "./types.js";
+
+type Places = "shared" | "strict";
 
 /** The settings of a client. The defaults suit a node on the same host. */
 export interface ClientOptions extends Credentials {
@@ -67,7 +70,8 @@ export class Client {
   readonly #isTimeoutFixed: boolean;
   readonly #maxWaitUs: number | null;
   readonly #onSilence: "allow" | "deny" | LocalLimit;
-  #framesInFlight = 0;
+  /** Middleware settles in places of its own, which a flood of checks and reserves cannot take. */
+  readonly #framesInFlight = { shared: 0, strict: 0 };
 
   /** @throws {TypeError | RangeError} if an option is invalid, or a file is unusable. */
   constructor(options: ClientOptions = {}) {
@@ -137,7 +141,7 @@ export class Client {
 
   /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
   reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
-    return this.#reserve(key, options, async (it) => soleRecord(await this.#send([it])));
+    return this.#reserve(key, options, "shared", async (it) => soleRecord(await this.#send([it])));
   }
 
   /**
@@ -146,7 +150,7 @@ export class Client {
    * @internal
    */
   reserveStrictly(key: Bytes, options: ReserveOptions): Promise<Reservation> {
-    return this.#reserve(key, options, async (encoded) => {
+    return this.#reserve(key, options, "strict", async (encoded) => {
       for (let attempt = 1; ; attempt++) {
         const patienceMs = this.#isTimeoutFixed ? 0 : this.#liveness.patienceMs;
         const record = soleRecord(
@@ -171,12 +175,16 @@ export class Client {
   async #reserve(
     key: Bytes,
     options: ReserveOptions,
+    places: Places,
     ask: (reserve: EncodedCheck) => Promise<ReplyRecord | Silence>,
   ): Promise<Reservation> {
     const { cost = 1 } = options;
     const encoded = encodeReserve(key, { ...options, cost }, this.#maxWaitUs);
     const estimate = byUnit(cost);
-    const send = (settlement: EncodedCheck) => this.#settle(settlement);
+    const send = (settlement: EncodedCheck, op: Settlement["op"]) =>
+      places === "strict" && op === "commit"
+        ? this.#commitStrictly(settlement)
+        : this.#settle(settlement, places);
     const withoutId = (answer: Answer) => {
       const granted = answer.allowed ? Object.fromEntries(estimate) : {};
       return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
@@ -245,10 +253,21 @@ export class Client {
     return result;
   }
 
+  /** A lost commit would count as a failure, so it is repeated while a node is alive. */
+  async #commitStrictly(commit: EncodedCheck): Promise<Settled> {
+    const giveUpAtMs = nowMs() + COMMIT_MS_MAX;
+    for (;;) {
+      const settled = await this.#settle(commit, "strict");
+      if (!settled.silence || nowMs() >= giveUpAtMs || (await this.#isDown())) return settled;
+    }
+  }
+
   /** A silence marks the address down, so the next attempt fails over. */
-  async #settle(settlement: EncodedCheck): Promise<Settled> {
+  async #settle(settlement: EncodedCheck, places: Places = "shared"): Promise<Settled> {
     for (let attempt = 0; ; attempt++) {
-      const record = soleRecord(await this.#send([settlement], "overloaded"));
+      const record = soleRecord(
+        await this.#send([settlement], "overloaded", this.#timeoutMs, 0, places),
+      );
       const result = typeof record === "string" ? record : settledOf(settlement, record);
       if (typeof result !== "string") return result;
       const pauseMs = RETRY_PAUSES_MS[attempt];
@@ -272,19 +291,20 @@ export class Client {
     whenBusy?: Silence,
     timeoutMs = this.#timeoutMs,
     patienceMs = 0,
+    places: Places = "shared",
   ): Promise<Outcome | CheckError> {
-    if (this.#framesInFlight === FRAMES_IN_FLIGHT_MAX) {
+    if (this.#framesInFlight[places] === FRAMES_IN_FLIGHT_MAX) {
       const message = `\`${FRAMES_IN_FLIGHT_MAX}\` frames are in flight; await some first`;
       return whenBusy ?? new CheckError("busy", message);
     }
-    this.#framesInFlight++;
+    this.#framesInFlight[places]++;
     try {
       const outcome = await this.#failover.send(checks, timeoutMs, patienceMs);
       if (typeof outcome !== "string" && !(outcome instanceof CheckError))
         this.#liveness.handleAnswer();
       return outcome;
     } finally {
-      this.#framesInFlight--;
+      this.#framesInFlight[places]--;
     }
   }
 
@@ -365,6 +385,8 @@ const OLD_NODE_WAIT_MS = 5;
 const FRAMES_IN_FLIGHT_MAX = 1024;
 /** The second attempt finds a free place, a restarted node or the next address. */
 const RESERVE_ATTEMPTS_MAX = 2;
+/** Half of the default time to live. */
+const COMMIT_MS_MAX = 30_000;
 /** The longest backoff, after which the client tries the node again. */
 const DENIED_RETRY_MS = 1000;
 /**

@@ -215,7 +215,9 @@ export class Gate<Request extends HttpRequest> {
       return { client, checks, answer };
     }
     // An earlier hold that only has slots must end, or the request would take two.
-    for (const { hold } of equals) if (hold && hold.unit === undefined) await hold.end();
+    for (const { hold } of equals)
+      if (hold && hold.unit === undefined)
+        await Promise.race([hold.end(), sleep(HANDOVER_MS_MAX, null, { ref: false })]);
     const [cost, unit] = [byUnit(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1)), unitOf(outcome)];
     if (unit !== undefined) cost.set(unit, 1);
     const readings = checks.map((it) => ({ ...it, cost: Object.fromEntries(cost) }));
@@ -333,6 +335,8 @@ function keyOf<Request extends HttpRequest>(
   return Buffer.from(first, "latin1");
 }
 
+/** How long a request waits for the commit that frees its earlier slots. */
+const HANDOVER_MS_MAX = 1000;
 const WARN_EVERY_MS = 10_000;
 /** A longer timer fires at once. */
 const TIMER_MS_MAX = 2 ** 31 - 1;

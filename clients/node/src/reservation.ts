@@ -13,7 +13,7 @@ import type { Answer, Cost, Settled } from "./types.js";
  * {@link id}, its calls send nothing and have the outcome `unknown`.
  */
 export class Reservation implements AsyncDisposable {
-  readonly #send: (settlement: EncodedCheck) => Promise<Settled>;
+  readonly #send: (settlement: EncodedCheck, op: Settlement["op"]) => Promise<Settled>;
   #ttlMs: number | null;
   #isSettled = false;
   #wasUsed = false;
@@ -28,7 +28,7 @@ export class Reservation implements AsyncDisposable {
   /** @internal */
   constructor(
     fields: Pick<Reservation, "answer" | "id" | "granted" | "ttlMs">,
-    send: (settlement: EncodedCheck) => Promise<Settled>,
+    send: (settlement: EncodedCheck, op: Settlement["op"]) => Promise<Settled>,
   ) {
     this.answer = fields.answer;
     this.id = fields.id;
@@ -78,7 +78,7 @@ export class Reservation implements AsyncDisposable {
     this.#isSettled ||= settlement.op !== "renew";
     if (this.id === null)
       return { accepted: false, outcome: "unknown", ttlMs: null, silence: null };
-    const settled = await this.#send(encoded);
+    const settled = await this.#send(encoded, settlement.op);
     this.#ttlMs = settled.ttlMs ?? this.#ttlMs;
     return settled;
   }

@@ -7,7 +7,7 @@ import { test, type TestContext } from "node:test";
 import { Client } from "../src/index.js";
 import { Liveness, ROUND_MS } from "../src/liveness.js";
 import { Gate } from "../src/middleware.js";
-import { FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
+import { COMMIT, FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
 import { until } from "./waiting.js";
 
 async function setUp(t: TestContext) {
@@ -78,4 +78,22 @@ test("an idle client confirms an outage", () => {
   assert.deepEqual([0, 1000, 9000].map(probes), [20, 0, 2]);
   liveness.handleAnswer();
   assert.equal(probes(9500), 20);
+});
+
+test("a commit passes a full client, and outlasts three attempts", async (t) => {
+  const node = await FakeNode.start(t, "unix");
+  const client = new Client({ address: node.address, timeoutMs: 10_000 });
+  t.after(() => client.close());
+  node.answerWith(grantOrSettle);
+  const reserve = () => client.reserveStrictly("a", {});
+  const [first, second] = [await reserve(), await reserve()];
+  const answer = node.handleFrame;
+  let refusals = 7;
+  node.handleFrame = (it) =>
+    it.checks[0]?.op === COMMIT && refusals-- > 0 ? it.send(it.error(7)) : answer(it);
+  assert.ok((await first.commit()).accepted);
+
+  node.handleFrame = (it) => (it.checks[0]?.op === COMMIT ? answer(it) : undefined);
+  for (let count = 0; count < 1024; count++) void client.check("b");
+  assert.ok((await second.commit()).accepted);
 });

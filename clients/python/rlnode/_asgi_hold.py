@@ -63,7 +63,7 @@ class AsgiHold(Hold):
         if self.is_complete:
             await self.end()
 
-    async def end(self, wait_s: float | None = COMMIT_WAIT_S) -> None:
+    async def end(self, wait_s: float = COMMIT_WAIT_S) -> None:
         """Starts the commit, once, and waits that long for it."""
         if self._is_open:
             self._is_open = False

@@ -15,7 +15,7 @@ from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
 from ._session import Dialer
-from ._strict import follow_async, reserve_strictly
+from ._strict import follow_async, reserve_strictly, should_repeat
 from ._tasks import running_loop
 
 if TYPE_CHECKING:
@@ -148,7 +148,23 @@ class AsyncClient:
 
     async def _reserve_strictly(self, check: Check, ttl_s: float | None) -> AsyncReservation:
         plan = reserve_strictly(self._core, check, ttl_s)
-        return AsyncReservation(await follow_async(plan, self._driver().run), self._settle)
+        reserved = await follow_async(plan, self._driver().run)
+        return AsyncReservation(reserved, self._settle_strictly, self._commit_strictly)
+
+    async def _commit_strictly(self, record: bytes) -> Settled:
+        started_ns = self._core.clock_ns()
+        while True:
+            settled = await self._settle_strictly(record)
+            plan = should_repeat(self._core, settled, started_ns)
+            if not await follow_async(plan, self._driver().run):
+                return settled
+
+    async def _settle_strictly(self, record: bytes) -> Settled:
+        driver = self._driver()
+        if isinstance(driver, AsyncioDriver):
+            return await driver.settle(record, "strict")
+        # On trio, every settlement waits for its turn.
+        return await driver.settle(record)
 
     async def _settle(self, record: bytes) -> Settled:
         return await self._driver().settle(record)

@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import TypeVar
+from typing import Literal, TypeVar
 from weakref import WeakSet
 
 from ._channel import Channel
@@ -20,6 +20,7 @@ from ._model import BusyError, Settled, Silence
 from ._session import Dialer
 
 _T = TypeVar("_T")
+_Places = Literal["shared", "strict"]
 
 
 class AsyncioDriver:
@@ -40,11 +41,12 @@ class AsyncioDriver:
         # A link that has been replaced may still wait for a late grant.
         self._open_links: WeakSet[Link] = WeakSet()
         self._lookups: dict[Route, asyncio.Future[str | None]] = {}
-        self._in_flight = 0
+        # Middleware settles in places of its own, which a flood of checks and reserves cannot take.
+        self._in_flight = {"shared": 0, "strict": 0}
 
-    async def run(self, steps: Steps[_T]) -> _T:
-        refuse_if_busy(self._in_flight)
-        self._in_flight += 1
+    async def run(self, steps: Steps[_T], places: _Places = "shared") -> _T:
+        refuse_if_busy(self._in_flight[places])
+        self._in_flight[places] += 1
         try:
             exchange = next(steps)
             while True:
@@ -53,11 +55,11 @@ class AsyncioDriver:
             result: _T = end.value
             return result
         finally:
-            self._in_flight -= 1
+            self._in_flight[places] -= 1
 
-    async def settle(self, record: bytes) -> Settled:
+    async def settle(self, record: bytes, places: _Places = "shared") -> Settled:
         """Goes on if the caller is cancelled."""
-        return await asyncio.shield(self._start(self._settle_with_retries(record)))
+        return await asyncio.shield(self._start(self._settle_with_retries(record, places)))
 
     async def aclose(self) -> None:
         try:
@@ -79,11 +81,11 @@ class AsyncioDriver:
         task.add_done_callback(self._settlements.discard)
         return task
 
-    async def _settle_with_retries(self, record: bytes) -> Settled:
+    async def _settle_with_retries(self, record: bytes, places: _Places) -> Settled:
         pauses_s = self._core.retry_pauses_s()
         while True:
             try:
-                settled = await self.run(self._core.settle(record))
+                settled = await self.run(self._core.settle(record), places)
             except BusyError:
                 settled = Settled(False, silence="overloaded")
             if not settled.silence or (pause_s := next(pauses_s, None)) is None:

@@ -16,7 +16,7 @@ from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
 from ._reservation import Reservation
 from ._session import Dialer
-from ._strict import follow, reserve_strictly
+from ._strict import follow, reserve_strictly, should_repeat
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -171,7 +171,15 @@ class Client:
     def _reserve_strictly(self, check: Check, ttl_s: float | None) -> Reservation:
         pool = self._own_pool()
         plan = reserve_strictly(pool.core, check, ttl_s)
-        return Reservation(follow(plan, pool.run), self._settle)
+        return Reservation(follow(plan, pool.run), self._settle, self._commit_strictly)
+
+    def _commit_strictly(self, record: bytes) -> Settled:
+        pool = self._own_pool()
+        started_ns = pool.core.clock_ns()
+        while True:
+            settled = pool.settle(record)
+            if not follow(should_repeat(pool.core, settled, started_ns), pool.run):
+                return settled
 
     def _settle(self, record: bytes) -> Settled:
         return self._own_pool().settle(record)

@@ -13,6 +13,8 @@ from ._responses import Headers
 # The end of a response waits this long at most for its commit. Without the wait, the caller's next
 # request could overtake the commit, and find its unit or slot still reserved.
 COMMIT_WAIT_S = 0.02
+# How long a request waits for the commit that frees its earlier slots.
+HANDOVER_WAIT_S = 1
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,9 +45,15 @@ class Reservation(_Handle):
     nothing and have the outcome `unknown`.
     """
 
-    def __init__(self, reserved: Reserved, send: Callable[[bytes], Settled]) -> None:
+    def __init__(
+        self,
+        reserved: Reserved,
+        send: Callable[[bytes], Settled],
+        send_commit: Callable[[bytes], Settled] | None = None,
+    ) -> None:
         super().__init__(reserved)
         self._send = send
+        self._send_commit = send_commit or send
 
     def commit(self, cost: Cost | None = None) -> Settled:
         """Charges the real cost and frees the slots, like `Client.commit`."""
@@ -70,15 +76,22 @@ class Reservation(_Handle):
 
     def _settle(self, op: SettleOp, cost: Cost | None, ttl_s: float | None) -> Settled:
         record = self._begin(op, cost, ttl_s)
-        return self._end(self._send(record)) if record else Settled(False, "unknown")
+        send = self._send_commit if op == "commit" else self._send
+        return self._end(send(record)) if record else Settled(False, "unknown")
 
 
 class AsyncReservation(_Handle):
     """The result of `AsyncClient.reserve`. It works like `Reservation`, with `async with`."""
 
-    def __init__(self, reserved: Reserved, send: Callable[[bytes], Awaitable[Settled]]) -> None:
+    def __init__(
+        self,
+        reserved: Reserved,
+        send: Callable[[bytes], Awaitable[Settled]],
+        send_commit: Callable[[bytes], Awaitable[Settled]] | None = None,
+    ) -> None:
         super().__init__(reserved)
         self._send = send
+        self._send_commit = send_commit or send
 
     async def commit(self, cost: Cost | None = None) -> Settled:
         """Charges the real cost and frees the slots, like `Client.commit`."""
@@ -101,4 +114,5 @@ class AsyncReservation(_Handle):
 
     async def _settle(self, op: SettleOp, cost: Cost | None, ttl_s: float | None) -> Settled:
         record = self._begin(op, cost, ttl_s)
-        return self._end(await self._send(record)) if record else Settled(False, "unknown")
+        send = self._send_commit if op == "commit" else self._send
+        return self._end(await send(record)) if record else Settled(False, "unknown")

@@ -50,7 +50,7 @@ class WsgiHold(Hold):
         if self.is_complete:
             self.end()
 
-    def end(self, wait_s: float | None = COMMIT_WAIT_S) -> None:
+    def end(self, wait_s: float = COMMIT_WAIT_S) -> None:
         """Starts the commit, once, and waits that long for it."""
         if self._is_open:
             self._is_open = False

@@ -12,7 +12,7 @@ from ._asgi_hold import AsgiHold
 from ._async_client import AsyncClient
 from ._http import HttpRequest, Responder, choose, to_peeks
 from ._model import Answer, Attributes, BusyError, Check, Cost, CredentialError, Error
-from ._outcome import Outcome
+from ._outcome import HANDOVER_WAIT_S, Outcome
 from ._passage import Passage
 from ._paths import readings, without_prefix
 from ._reservation import AsyncReservation
@@ -180,7 +180,7 @@ class RateLimitMiddleware:
             if passage.join(self._outcome):
                 return None
             for hold in passage.replaced_holds():
-                await hold.end(wait_s=None)
+                await hold.end(HANDOVER_WAIT_S)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
                 checks = choose(checks, await self._peek(to_peeks(checks)), is_strict=is_strict)

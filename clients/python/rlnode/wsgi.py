@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from ._blocking import Client
 from ._http import HttpRequest, Responder, choose, to_peeks
 from ._model import Answer, Attributes, Check, Cost, CredentialError, Error
-from ._outcome import Outcome
+from ._outcome import HANDOVER_WAIT_S, Outcome
 from ._passage import Passage
 from ._paths import readings
 from ._reservation import Reservation
@@ -164,7 +164,7 @@ class RateLimitMiddleware:
             if passage.join(self._outcome):
                 return None
             for hold in passage.replaced_holds():
-                hold.end(wait_s=None)
+                hold.end(HANDOVER_WAIT_S)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
                 checks = choose(checks, self.client.batch(to_peeks(checks)), is_strict=is_strict)

@@ -5,10 +5,10 @@ import time
 from collections.abc import Callable
 
 import pytest
-from fake_node import RESERVE, FakeNode, Request, decision
+from fake_node import COMMIT, RESERVE, FakeNode, Request, decision
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
-from rlnode import Outcome, asgi, wsgi
+from rlnode import AsyncClient, Check, Client, Outcome, asgi, wsgi
 
 Guess = Callable[[str], int]
 
@@ -78,3 +78,32 @@ def test_only_the_first_request_waits_for_a_hung_node(node: FakeNode, guess: Gue
     started_s = time.monotonic()
     assert all(guess("/") < 300 for _ in range(10))
     assert time.monotonic() - started_s < 5
+
+
+def test_a_commit_outlasts_three_attempts(node: FakeNode) -> None:
+    refusals = iter(range(1, 8))
+    node.respond = lambda it: (
+        [it.error(7)] if it.records[0].op == COMMIT and next(refusals, 0) else node.count(it)
+    )
+
+    async def main() -> None:
+        async with AsyncClient(timeout_s=5) as client:
+            assert await (await client._reserve_strictly(Check("a"), None)).commit()
+
+    asyncio.run(main())
+    refusals = iter(range(1, 8))
+    with Client(timeout_s=5) as client:
+        assert client._reserve_strictly(Check("b"), None).commit()
+
+
+def test_a_commit_passes_a_full_client(node: FakeNode) -> None:
+    async def main() -> None:
+        async with AsyncClient(timeout_s=5) as client:
+            reservation = await client._reserve_strictly(Check("a"), None)
+            node.respond = lambda it: node.count(it) if it.records[0].op == COMMIT else []
+            flood = [asyncio.create_task(client.check("b")) for _ in range(1024)]
+            assert await reservation.commit()
+            for task in flood:
+                task.cancel()
+
+    asyncio.run(main())
