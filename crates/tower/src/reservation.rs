@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use client::{Error, SettleError};
 use limiter::{Costs, ReservationId, Settlement};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -16,6 +17,9 @@ use crate::warning::CommitWarnings;
 
 /// Bounds the repeats of a renewal that gets no answer.
 const RENEWAL_PAUSE_MIN: Duration = Duration::from_millis(5);
+/// How often a commit is repeated while a flood fills the client or the node is silent.
+const COMMIT_REPEATS_MAX: u32 = 200;
+const COMMIT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What all reservations of a layer share.
 #[derive(Debug)]
@@ -64,7 +68,8 @@ impl OpenReservation {
             guard.detach();
         }
         let mut commit = Box::pin(async move {
-            match client.commit_with_unknown(id, &terms.costs(failures)).await {
+            let costs = terms.costs(failures);
+            match repeat_unanswered(|| client.commit_with_unknown(id, &costs)).await {
                 Ok((_, unknown)) => {
                     for unit in unknown {
                         terms.warnings.handle_unknown_unit(clock::now_ns(), unit);
@@ -74,7 +79,7 @@ impl OpenReservation {
             }
         });
         // The first poll queues the frame before the response ends, so that the caller's next request
-        // cannot overtake it. The task needs no owner, because the client bounds its attempts.
+        // cannot overtake it. The task needs no owner, because its attempts are bounded.
         if commit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             runtime.spawn(commit);
         }
@@ -100,6 +105,21 @@ impl OpenReservation {
     }
 }
 
+/// Repeats `commit` until it gets through. A success whose commit is lost would count as a failure.
+async fn repeat_unanswered<T, F>(commit: impl Fn() -> F) -> Result<T, SettleError>
+where
+    F: Future<Output = Result<T, SettleError>>,
+{
+    for _ in 0..COMMIT_REPEATS_MAX {
+        match commit().await {
+            Err(SettleError::Unanswered(_) | SettleError::Client(Error::Busy)) => {}
+            result => return result,
+        }
+        tokio::time::sleep(COMMIT_PAUSE).await;
+    }
+    commit().await
+}
+
 /// Renews the reservation `id` whenever half of its remaining time has passed, until it expires.
 async fn keep_open(
     backend: Arc<LimitBackend>,
@@ -113,6 +133,28 @@ async fn keep_open(
             // A node that only passes the renewal on may not know the time.
             let granted_ns = Some(settled.ttl.to_ns()).filter(|ns| *ns > 0).unwrap_or(ttl_ns);
             expiry_ns.store(clock::now_ns().saturating_add(granted_ns), Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_is_repeated_while_the_client_is_full_but_not_forever() {
+        for (error, failures, expected) in [
+            (Error::Busy, 50, (true, 51)),
+            (Error::Busy, 999, (false, 201)),
+            (Error::Closed, 50, (false, 1)),
+        ] {
+            let calls = AtomicU64::new(0);
+            let commit = || {
+                let is_over = calls.fetch_add(1, Ordering::Relaxed) >= failures;
+                std::future::ready(is_over.then_some(()).ok_or(SettleError::Client(error)))
+            };
+            let is_committed = repeat_unanswered(commit).await.is_ok();
+            assert_eq!((is_committed, calls.into_inner()), expected);
         }
     }
 }
