@@ -12,6 +12,7 @@ from .page import Json, Reader, Section, table
 from .runner import ROOT, Output, execute
 
 COMMAND = "scripts/figures build"
+TIMEOUT_SECONDS = 1_800
 
 
 def cpu_seconds_of_children() -> float:
@@ -26,7 +27,9 @@ def measure(_binaries: Path) -> Output:
     execute(["cargo", "fetch", *manifest])
     build = ["cargo", "build", "--release", "--message-format", "json", *manifest]
     started, cpu_before = time.monotonic(), cpu_seconds_of_children()
-    status, stdout, stderr = execute([*build, "--target-dir", str(target)])
+    status, stdout, stderr = execute(
+        [*build, "--target-dir", str(target)], TIMEOUT_SECONDS
+    )
     if status != 0:
         return None, "", stderr
     messages = map(json.loads, stdout.splitlines())

@@ -127,7 +127,7 @@ class Runner:
             log(f"         {result.problem}: {stderr.strip()}")
 
 
-def execute(arguments: list[str]) -> Output:
+def execute(arguments: list[str], timeout_seconds: int = TIMEOUT_SECONDS) -> Output:
     """Returns the exit status, output and error output of a program."""
     try:
         process = subprocess.Popen(
@@ -141,9 +141,9 @@ def execute(arguments: list[str]) -> Output:
         return None, "", str(error)
     with process:
         try:
-            stdout, stderr = process.communicate(timeout=TIMEOUT_SECONDS)
+            stdout, stderr = process.communicate(timeout=timeout_seconds)
         except subprocess.TimeoutExpired:
-            return None, "", f"no result within {TIMEOUT_SECONDS} s"
+            return None, "", f"no result within {timeout_seconds} s"
         finally:
             # After a timeout or Ctrl-C, leftover servers would disturb later runs.
             if process.returncode is None:
