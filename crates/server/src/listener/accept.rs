@@ -127,7 +127,8 @@ pub(super) async fn serve_connections<L, F>(
             warn_of_limit(kind, &node, &throttle);
             return;
         }
-        let served = serve(connection, state, Arc::clone(&node), own_shutdown.clone());
+        // An async block that awaits a captured future has room for it twice.
+        let served = Box::pin(serve(connection, state, Arc::clone(&node), own_shutdown.clone()));
         let (node, transfers) = (Arc::clone(&node), Arc::clone(&transfers));
         connections.spawn(async move {
             let _open = node.counters().open_connection(kind);
