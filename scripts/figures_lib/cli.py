@@ -1,7 +1,7 @@
 """Measures rlnode and writes docs/internals/figures.md.
 
 Needs release binaries, Redis, Valkey, nginx, valgrind, npm and a quiet Linux machine.
-All sections take about 40 minutes. A section without stored results keeps its text.
+All sections take about an hour. A section without stored results keeps its text.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
 with 1 and leaves the page as it is.
 """
@@ -92,7 +92,7 @@ def measure(section: Section, runner: Runner, *, resume: bool) -> None:
 def machines(store: Store, existing: ExistingPage) -> str:
     """Names the machines that measured, which need not be the one that renders."""
     titles: dict[str, list[str]] = {}
-    for section in SECTIONS:
+    for section in (it for it in SECTIONS if it.commands):
         results = map(store.load, section.commands)
         measured = sorted({result.machine for result in results if result})
         for machine in measured or existing.machines(section.title):
