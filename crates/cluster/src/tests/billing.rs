@@ -1,4 +1,4 @@
-//! A billing day that the members change one by one, around the midnight that begins a leap day.
+//! A billing day that the members change one by one, around a leap day.
 
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Plan, Quota,
@@ -24,11 +24,11 @@ fn plan(day: u8) -> Plan {
     plan.with_customers("l", table.finish()).unwrap()
 }
 
-/// Starts 20 seconds before the leap day, and spends 100 units.
-fn formed(day: u8) -> Network {
+/// Starts 20 seconds before `midnight_ms`, and spends 100 units.
+fn formed(day: u8, midnight_ms: u64) -> Network {
     let mut net = Network::new();
     for name in ALL {
-        net.walls.insert(name, (LEAP_DAY_MS - 20_000 - START_UNIX_MS).cast_signed());
+        net.walls.insert(name, (midnight_ms - 20_000 - START_UNIX_MS).cast_signed());
         net.start_within(name, config(name, 3), (plan(day), 1 << 22));
     }
     net.run(1_500 * MS);
@@ -60,7 +60,7 @@ fn periods(net: &mut Network) -> [(u64, u64); 3] {
 
 #[test]
 fn the_new_day_grants_nothing_within_the_running_period_even_on_a_new_member() {
-    let mut net = formed(10);
+    let mut net = formed(10, LEAP_DAY_MS);
     for name in ALL {
         reload(&mut net, name, 31);
     }
@@ -78,7 +78,7 @@ fn the_new_day_grants_nothing_within_the_running_period_even_on_a_new_member() {
 
 #[test]
 fn members_agree_if_the_former_day_comes_between_their_reloads() {
-    let mut net = formed(31);
+    let mut net = formed(31, LEAP_DAY_MS);
     reload(&mut net, "a", 29);
     reload(&mut net, "b", 10);
     net.run(20 * SECOND);
@@ -91,4 +91,18 @@ fn members_agree_if_the_former_day_comes_between_their_reloads() {
         a == b && b == c && a.1 == 41 * 24 - 1 && (200..=220).contains(&a.0),
         "{a:?} {b:?} {c:?}"
     );
+}
+
+/// The period of the 31st has begun on 29 February, so the 29th ends it two days earlier.
+#[test]
+fn a_period_that_has_ended_at_one_member_is_not_charged_to_the_next() {
+    let mut net = formed(31, LEAP_DAY_MS + (29 * 24 - 1) * HOUR_MS);
+    net.run(20 * SECOND);
+    for day in [29, 31] {
+        let now_ns = net.now_ns;
+        net.node("a").limiter.replace(now_ns, plan(day)).unwrap();
+        net.spend_all("a", 10);
+        net.run(10 * SECOND);
+    }
+    assert_eq!(periods(&mut net), [(280, 61 * 24 - 1); 3]);
 }

@@ -133,11 +133,16 @@ impl Calendar {
 
     /// The end of a billing period that began at `start_ms`, under another billing day.
     pub(crate) fn period_end_ms(&self, start_ms: u64) -> Option<u64> {
+        Some(self.window_at(self.whole_period_ms(start_ms)?).1)
+    }
+
+    /// The time after which a billing period that began at `start_ms` may end.
+    pub(crate) fn whole_period_ms(&self, start_ms: u64) -> Option<u64> {
         self.billing_day?;
         let start = Timestamp::from_millisecond(i64::try_from(start_ms).ok()?).ok()?;
         let whole = self.zone.to_datetime(start).checked_add(self.length()).ok()?;
         let whole_ms = self.zone.to_timestamp(whole).ok()?.as_millisecond().unsigned_abs();
-        Some(self.window_at(whole_ms - ZONE_SHIFT_MS).1)
+        Some(whole_ms - ZONE_SHIFT_MS)
     }
 
     /// Returns the length of a window.

@@ -133,11 +133,11 @@ impl WindowCounter {
         WindowPart::Current
     }
 
-    /// Whether some node has begun the period `next` during the `continued` one, because the former
-    /// day came before its reload.
+    /// Whether some node has begun the period `next` during the `continued` one, because that one
+    /// had ended by the day in its table.
     fn is_overtaken(&self, continued: WindowSpan, next: WindowSpan) -> bool {
+        let WindowGrid::Calendar(calendar, _) = &self.grid else { return false };
         next.end_ms > continued.end_ms
-            && self.continues(next.start_ms.saturating_sub(continued.start_ms))
-            && continued != self.window_at(continued.start_ms)
+            && calendar.whole_period_ms(continued.start_ms).is_some_and(|ms| next.start_ms > ms)
     }
 }
