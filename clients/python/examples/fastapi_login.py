@@ -11,19 +11,24 @@ from unicodedata import normalize
 
 from fastapi import Body, FastAPI, HTTPException
 
-from rlnode import AsyncClient, Outcome
+from rlnode import AsyncClient, BusyError, Outcome
 from rlnode.asgi import RateLimitMiddleware
 
 client = AsyncClient(on_silence="deny", timeout_s=1)
 app = FastAPI()
 app.add_middleware(RateLimitMiddleware, client=client, outcome=Outcome(failures=[401, 403]))
+# A flood can fill the middleware's client, so the handler has its own.
+accounts = AsyncClient(on_silence="deny", timeout_s=1)
 
 
 @app.post("/login")
 async def login(account: str = Body(max_length=254), password: str = Body()) -> dict[str, bool]:
     # Use the spelling by which you look the account up.
-    account = normalize("NFKC", account).strip().casefold()
-    attempt = await client.reserve(account or "-", "account", cost={"requests": 0, "failures": 1})
+    account = normalize("NFKC", account).strip().casefold() or "-"
+    try:
+        attempt = await accounts.reserve(account, "account", cost={"requests": 0, "failures": 1})
+    except BusyError:
+        raise HTTPException(503, "try again later") from None
     if not attempt:
         raise HTTPException(503 if attempt.answer.silence else 429, "try again later")
     # A real application verifies a stored hash here. After an exception, the failure stays charged.

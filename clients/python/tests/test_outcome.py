@@ -2,11 +2,13 @@
 
 import asyncio
 import importlib
+import runpy
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
+from unittest.mock import Mock
 
 import anyio
 import anyio.lowlevel
@@ -27,7 +29,7 @@ from fastapi import FastAPI
 from fastapi.responses import PlainTextResponse
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
-from rlnode import Answer, AsyncClient, Check, Client, Outcome, asgi, wsgi
+from rlnode import Answer, AsyncClient, BusyError, Check, Client, Outcome, asgi, wsgi
 from rlnode._asgi_hold import READ_AHEAD_BYTES_MAX
 from rlnode._outcome import Hold
 from rlnode._passage import Passage
@@ -299,6 +301,28 @@ def test_login_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     asyncio.run(log_in(b"guess", 4))
     assert costs(node, COMMIT) == [{b"failures": it} for it in (0, 0, 1, 1)]
     assert [it.key for it in node.records if it.endpoint == b"account"] == [b"ann"] * 2
+
+
+def test_login_example_charges_nobody_for_a_full_client(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("rlnode.AsyncClient", lambda **_: AsyncClient(timeout_s=PATIENCE_S))
+    example = runpy.run_module("fastapi_login")
+    monkeypatch.setattr(example["accounts"], "reserve", Mock(side_effect=BusyError("full")))
+    assert example["accounts"] is not example["client"]
+
+    async def log_in() -> None:
+        scope = asgi_scope(Sent("POST", "/login"))
+        scope["headers"].append((b"content-type", b"application/json"))
+        inbox, outbox = asyncio.Queue[asgi.Message](), asyncio.Queue[asgi.Message]()
+        inbox.put_nowait({"type": "http.request", "body": b'{"account": "a", "password": "right"}'})
+        async with example["client"]:
+            await example["app"](scope, inbox.get, outbox.put)
+            await asyncio.to_thread(wait_until, lambda: costs(node, COMMIT))
+        assert outbox.get_nowait()["status"] == 503
+
+    asyncio.run(log_in())
+    assert costs(node, COMMIT) == [{b"failures": 0}]
 
 
 @pytest.mark.parametrize(
