@@ -127,7 +127,7 @@ pub(super) async fn serve_connections<L, F>(
             warn_of_limit(kind, &node, &throttle);
             return;
         }
-        // An async block that awaits a captured future has room for it twice.
+        // Without the box, the task would store this future twice: captured, and awaited.
         let served = Box::pin(serve(connection, state, Arc::clone(&node), own_shutdown.clone()));
         let (node, transfers) = (Arc::clone(&node), Arc::clone(&transfers));
         connections.spawn(async move {

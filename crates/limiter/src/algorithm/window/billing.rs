@@ -133,8 +133,8 @@ impl WindowCounter {
         WindowPart::Current
     }
 
-    /// Whether some node has begun the period `next` during the `continued` one, because that one
-    /// had ended by the day in its table.
+    /// Whether some node has begun the period `next` during the `continued` one, because its
+    /// table had a billing day that ended `continued` earlier.
     fn is_overtaken(&self, continued: WindowSpan, next: WindowSpan) -> bool {
         let WindowGrid::Calendar(calendar, _) = &self.grid else { return false };
         next.end_ms > continued.end_ms
