@@ -3,8 +3,10 @@ package rlnode
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
+	"syscall"
 	"time"
 )
 
@@ -116,7 +118,11 @@ func (d *dialer) reachTCP(ips []netip.Addr) (net.Conn, error) {
 		if i == len(ips)-1 {
 			timeout = lastAddressTimeMax
 		}
-		s, err := openSession(d.lifetime, netip.AddrPortFrom(ip, d.address.port), token, config, timeout)
+		node := netip.AddrPortFrom(ip, d.address.port)
+		s, err := openSession(d.lifetime, node, token, config, timeout)
+		if isCutShort(err) {
+			s, err = openSession(d.lifetime, node, token, config, timeout)
+		}
 		if err == nil {
 			d.lastIP = ip
 			d.spawn(s.flush)
@@ -127,4 +133,11 @@ func (d *dialer) reachTCP(ips []netip.Addr) (net.Conn, error) {
 		}
 	}
 	return nil, failure
+}
+
+// isCutShort reports whether the node has ended a connection that it had accepted. The old process
+// of a restart does that, and a second attempt reaches the new one.
+func isCutShort(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

@@ -120,6 +120,7 @@ func TestARoundOutlastsItsCallersAndOnlyTheFirstHasAGrace(t *testing.T) {
 	want(t, time.Since(started) >= roundGrace, true)
 
 	receive(t, hellos).HangUp()
+	receive(t, hellos).HangUp() // The round's second attempt.
 	eventually(t, "another round runs", func() bool { return check(t, client, alice).Silence != "" && len(hellos) > 0 })
 	_, second := client.routes[0].dialer.open()
 	want(t, second.graceEnd.IsZero(), true)

@@ -18,8 +18,11 @@ export interface Session {
   handleGreeting: (result: Greeting) => void;
 }
 
-/** An error means that either side has refused the other. */
-export type Greeting = "welcomed" | "failed" | CheckError;
+/**
+ * An error means that either side has refused the other, and `cut_short` that the node has ended a
+ * connection that it had accepted.
+ */
+export type Greeting = "welcomed" | "cut_short" | "failed" | CheckError;
 
 export function openSession(session: Session, events: TransportEvents): Transport {
   const { address, ip, keys, handleGreeting } = session;
@@ -31,7 +34,13 @@ export function openSession(session: Session, events: TransportEvents): Transpor
   // The token must not leave before the node's certificate is verified.
   const ready = address.kind === "tls" ? "secureConnect" : "connect";
   socket.once(ready, () => socket.write(encodeHello(keys.token)));
-  socket.on("error", (error) => fail(tlsRefusal(socket, error)));
+  socket.on("error", (error: NodeJS.ErrnoException) => {
+    const refusal = tlsRefusal(socket, error);
+    const isReset = error.code === "ECONNRESET" || error.code === "EPIPE";
+    if (isReset && !refusal) handleGreeting("cut_short");
+    else fail(refusal);
+  });
+  socket.on("end", () => handleGreeting("cut_short"));
   socket.on("close", () => handleGreeting("failed"));
 
   let isWelcomed = false;

@@ -132,10 +132,13 @@ export class TcpDialer implements Channel {
     const ips = inTurn(await this.#resolver.resolve(), this.#current?.ip);
     let failure: Greeting = "failed";
     for (const ip of ips) {
-      if (signal.aborted) break;
-      const greeting = await this.#tryIp(ip, ip === ips.at(-1) ? LAST_IP_MS_MAX : IP_MS_MAX);
+      const timeoutMs = ip === ips.at(-1) ? LAST_IP_MS_MAX : IP_MS_MAX;
+      const attempt = async () => (signal.aborted ? "failed" : await this.#tryIp(ip, timeoutMs));
+      let greeting = await attempt();
+      // A restart ends the handshakes of the old process, and a second attempt reaches the new one.
+      if (greeting === "cut_short") greeting = await attempt();
       if (greeting === "welcomed") return greeting;
-      if (failure === "failed") failure = greeting;
+      if (!(failure instanceof CheckError)) failure = greeting;
     }
     return failure;
   }

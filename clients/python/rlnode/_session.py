@@ -40,7 +40,7 @@ class Dialer:
         ips = self.resolver.order()
         for ip in ips:
             try:
-                return Session(self, ip, _LAST_ADDRESS_S if ip == ips[-1] else _ADDRESS_S)
+                return self._open(ip, _LAST_ADDRESS_S if ip == ips[-1] else _ADDRESS_S)
             except CredentialError as error:
                 refusal = error
             except OSError as error:
@@ -49,6 +49,12 @@ class Dialer:
                 failure = OSError("the reply is not a welcome; check the port and the scheme")
             self.resolver.avoid(ip)
         return refusal or failure
+
+    def _open(self, ip: str, wait_s: float) -> "Session":
+        """A restart ends the handshakes of the old process, so a second attempt follows that."""
+        with suppress(BrokenPipeError, ConnectionAbortedError, ConnectionResetError):
+            return Session(self, ip, wait_s)
+        return Session(self, ip, wait_s)
 
 
 class Session(Channel):
@@ -133,8 +139,10 @@ class Session(Channel):
             raise CredentialError(_REFUSALS[code])
         if code not in (None, codec.ERROR_OVERLOADED):
             raise ConnectionError(f"the node rejected the hello with error {code}")
-        if code or self.is_leaving:
+        if code:
             raise ConnectionError("the node is starting or stopping")
+        if self.is_leaving:
+            raise ConnectionAbortedError("the node sent a goaway with its welcome")
 
     def _raise_tls_refusal(self, error: BaseException) -> None:
         if self._tls and isinstance(error, OSError) and (refusal := self._tls.to_refusal(error)):

@@ -160,13 +160,19 @@ def test_cancelled_call_leaves_the_round_to_the_others(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize(
-    "reply",
-    [Request(1, 0, []).error(7), Request(1, 0, []).welcome() + GOAWAY, b"HTTP/1.1 400" * 2],
+    ("reply", "attempts"),
+    [
+        (Request(1, 0, []).error(7), 1),
+        (Request(1, 0, []).welcome() + GOAWAY, 2),
+        (b"HTTP/1.1 400" * 2, 1),
+    ],
     ids=["stopping", "leaving", "garbled"],
 )
-def test_no_welcome_is_a_silence(node: FakeNode, connect: Connect, reply: bytes) -> None:
+def test_no_welcome_is_a_silence(
+    node: FakeNode, connect: Connect, reply: bytes, attempts: int
+) -> None:
     node.greet = lambda hello: reply
-    assert (connect().check("a").silence, node.connection_count) == ("unreachable", 1)
+    assert (connect().check("a").silence, node.connection_count) == ("unreachable", attempts)
 
 
 def test_one_time_out_keeps_the_connection(

@@ -12,6 +12,7 @@
 //! | result | `error`, or `allowed`, `silence`, `limit_name`, `limit`, `remaining`, `retry_after_ms`, `reason`, `details` |
 //! | result of a refusal | `error`: `"credential"`, and `message` |
 
+mod interruption;
 mod rust;
 pub(crate) mod tls;
 

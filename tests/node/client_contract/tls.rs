@@ -15,7 +15,8 @@ use testkit::time::PATIENCE;
 use testkit::tls::{TestAuthority, write_private};
 use testkit::{Config, Node, pause, wait_until};
 
-use super::{Adapter, Contract, LONG_MS, SHORT_MS, assert_has, await_limit, one};
+use super::interruption::Interruption;
+use super::{Adapter, Contract, LONG_MS, SHORT_MS, assert_has, await_limit, batch, one};
 use crate::hosts;
 
 pub(crate) const TOKEN: &str = "the-secret-of-the-shop-0123456789abcdef";
@@ -101,6 +102,7 @@ impl Contract<'_> {
         self.other_credentials_are_errors(secrets, &node);
         self.a_renewed_certificate_ends_the_errors(secrets, &node);
         self.the_default_time_out_outlasts_a_slow_handshake(secrets, &node);
+        self.an_interrupted_handshake_costs_no_check(secrets, &node);
         self.a_restart_leaves_no_request_unchecked(secrets, &mut node);
         self.a_stop_leaves_no_request_unchecked(secrets, &node);
         self.a_token_rotates(secrets, &node);
@@ -182,20 +184,39 @@ impl Contract<'_> {
         });
     }
 
+    fn an_interrupted_handshake_costs_no_check(&self, secrets: &Secrets, node: &Node) {
+        let plain = &secrets.start_at("", on_loopback(1)[0].ip(), &plenty("first"));
+        for (scheme, node, interruption) in [
+            ("tls", node, Interruption::Close),
+            ("tls", node, Interruption::Reset),
+            ("tcp", plain, Interruption::Close),
+            ("tcp", plain, Interruption::Reset),
+            ("tcp", plain, Interruption::Goaway),
+        ] {
+            let addresses = [format!("{scheme}://{}", interruption.before(node.tcp()))];
+            let client = &mut *(self.open)(&secrets.settings(&[], json!({"addresses": addresses})));
+            let key = format!("{scheme}-{interruption:?}");
+            let result = one(client, json!({"key": key}));
+            assert_eq!(result["remaining"], PLENTY - 1, "{key}: {result}");
+        }
+    }
+
     fn a_restart_leaves_no_request_unchecked(&self, secrets: &Secrets, node: &mut Node) {
         let [mut busy, mut idle] =
             [(); 2].map(|()| (self.open)(&secrets.settings(&[node], json!({}))));
         await_limit(&mut *idle, "first");
-        let checks = check_during(&mut *busy, "restart", || node.restart());
-        let peek = one(&mut *idle, json!({"key": "restart", "op": "peek"}));
-        assert_has(&peek, json!({"remaining": PLENTY - checks}));
+        let keys = check_during(&mut *busy, || node.restart());
+        let peeks = keys.iter().map(|key| json!({"key": key, "op": "peek"}));
+        for peek in batch(&mut *idle, peeks.collect()) {
+            assert_has(&peek, json!({"remaining": PLENTY - 1}));
+        }
     }
 
     fn a_stop_leaves_no_request_unchecked(&self, secrets: &Secrets, node: &Node) {
         let preferred = secrets.start(&plenty("preferred"));
         let client = &mut *(self.open)(&secrets.settings(&[&preferred, node], json!({})));
         await_limit(client, "preferred");
-        check_during(client, "stop", || preferred.stop());
+        check_during(client, || preferred.stop());
     }
 
     fn a_token_rotates(&self, secrets: &Secrets, node: &Node) {
@@ -256,7 +277,7 @@ pub(crate) fn a_name_stands_for_all_its_addresses(
     let client = &mut *open("tls", LONG_MS);
     for _ in 0..2 {
         let used = nodes[await_node(client)].take().expect("it runs");
-        check_during(client, "stop", || used.stop());
+        check_during(client, || used.stop());
     }
 }
 
@@ -264,15 +285,19 @@ fn plenty(name: &str) -> String {
     format!("[[limit]]\nname = '{name}'\nrate = '1/h'\nburst = {PLENTY}\n")
 }
 
-/// Checks `key` before, during and after `event`. A node must allow each. Returns their number.
-fn check_during(client: &mut dyn Adapter, key: &str, event: impl FnOnce() + Send) -> u64 {
-    let mut checks = 0;
+/// Checks before, during and after `event`, and returns the keys. A node must allow each check.
+///
+/// Each has its own key, because a standalone node does not add up what both processes of a restart
+/// have charged to one key (docs/operate/restart.md#limits).
+fn check_during(client: &mut dyn Adapter, event: impl FnOnce() + Send) -> Vec<String> {
+    let mut keys = Vec::new();
     let mut check = || {
-        let call = json!({"checks": vec![json!({"key": key}); 4], "concurrent": true});
-        for result in client.call(&call) {
+        let new_keys = [0, 1, 2, 3].map(|index| format!("during-{}", keys.len() + index));
+        let checks = new_keys.each_ref().map(|key| json!({"key": key}));
+        for result in client.call(&json!({"checks": checks, "concurrent": true})) {
             assert_has(&result, json!({"allowed": true, "silence": null}));
-            checks += 1;
         }
+        keys.extend(new_keys);
     };
     check();
     thread::scope(|scope| {
@@ -282,5 +307,5 @@ fn check_during(client: &mut dyn Adapter, key: &str, event: impl FnOnce() + Send
         }
     });
     check();
-    checks
+    keys
 }

@@ -59,7 +59,8 @@ impl RoundTarget {
         let mut failure = RoundFailure::PENDING;
         for (count, &peer) in (1..).zip(&peers) {
             let timeout = if count == peers.len() { LAST_ADDRESS_TIMEOUT } else { ADDRESS_TIMEOUT };
-            match greet(peer, &keyring, timeout) {
+            let attempt = || greet(peer, &keyring, timeout);
+            match attempt().or_else(|it| if it.is_cut_short() { attempt() } else { Err(it) }) {
                 Ok(connection) => return Ok(connection),
                 Err(_) if matches!(failure, RoundFailure::Refused(_)) => {}
                 Err(latest) => failure = latest,
@@ -110,7 +111,7 @@ fn greet(
             is_welcome = true;
         }
         if connection.has_goaway() {
-            return Err(RoundFailure::BUSY);
+            return Err(RoundFailure::SENT_AWAY);
         }
     }
     Ok(connection)
@@ -142,6 +143,16 @@ impl RoundFailure {
     /// The node is starting or stopping.
     const BUSY: Self = Self::Silent(Silence::Unreachable(io::ErrorKind::ResourceBusy));
     const GARBLED: Self = Self::Silent(Silence::Unreachable(io::ErrorKind::InvalidData));
+    /// A goaway has come with the welcome.
+    const SENT_AWAY: Self = Self::Silent(Silence::Unreachable(io::ErrorKind::ConnectionAborted));
+
+    /// Whether the node has ended a connection that it had accepted. The old process of a restart
+    /// does that, and a second attempt reaches the new one.
+    fn is_cut_short(self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        let Self::Silent(Silence::Unreachable(kind)) = self else { return false };
+        matches!(kind, BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
+    }
 }
 
 impl From<io::Error> for RoundFailure {
