@@ -231,3 +231,31 @@ fn deferred_checks_pass_between_the_steps_of_a_large_round() {
         net.run(MS);
     }
 }
+
+/// Full members sent each other their keys of a flood at full speed, and evicted for each.
+#[test]
+fn members_with_a_gap_compare_their_buckets_in_small_steps() {
+    let (evicts, is_at_all, has_dead_member) = (true, false, false);
+    let quota = quotas(100)[0].clone();
+    let flood = Flood { members: 2, quota, burst: 100, evicts, is_at_all, has_dead_member };
+    let mut net = Network::new();
+    for name in &NAMES[..2] {
+        net.start_within(name, config(name, 2), (flood.plan(), MEMORY_BYTES));
+    }
+    net.run(1_500 * MS);
+    for _ in 0..200 {
+        send_new_keys(&mut net, 20);
+        net.run(25 * MS);
+    }
+    net.crash("b");
+    net.start_within("b", config("b", 2), (flood.plan(), MEMORY_BYTES));
+    net.run(1_500 * MS);
+    let mut given = vec![net.counts("a").buckets_given];
+    for _ in 0..250 {
+        net.run(40 * MS);
+        given.push(net.counts("a").buckets_given);
+    }
+    assert!(given[250] - given[0] > 1_000, "{given:?}");
+    // A chunk ends with the parts that take it past 256 entries.
+    assert!(given.windows(2).all(|it| it[1] - it[0] < 2 * 256), "{given:?}");
+}

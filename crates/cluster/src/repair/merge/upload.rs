@@ -14,6 +14,9 @@ const CHUNK_ENTRIES: usize = 2_048;
 const PAUSE_NS: u64 = MS;
 /// The pause in a comparison, which makes 40,000 buckets a second.
 const COMPARISON_PAUSE_NS: u64 = 50 * MS;
+/// A node with a gap compares in chunks of this size, at 5,000 buckets a second. Full tables keep
+/// different keys of a flood, so its peer must evict for most of them while deferred checks wait.
+const SMALL_CHUNK_ENTRIES: usize = 256;
 /// The chunks that a peer may have yet to merge. Batches wait behind them on the stream.
 const OPEN_CHUNKS_MAX: usize = 16;
 /// The same for a reachable peer, whose acknowledgements free this node's shares.
@@ -79,7 +82,10 @@ impl MergeUploads {
         let mut entries = 0;
         while let Some((_, peer)) = self.next(members).filter(|(due_ns, _)| *due_ns <= cx.now_ns) {
             let (upload, link) = (&mut self.uploads[peer], members.link(peer).id);
-            let step = (upload.next_part..PARTS, CHUNK_ENTRIES);
+            let is_comparison = upload.scope == ChunkScope::Lasting;
+            let is_small = is_comparison && cx.limiter.replica().has_gap(cx.now_ns);
+            let chunk_entries = if is_small { SMALL_CHUNK_ENTRIES } else { CHUNK_ENTRIES };
+            let step = (upload.next_part..PARTS, chunk_entries);
             let chunk = cx.limiter.replica().read_chunk(
                 cx.now_ns,
                 step,
@@ -91,8 +97,8 @@ impl MergeUploads {
             // A single part of a large store can have several chunks' worth of entries.
             let size = chunk.states.len() + chunk.rows.len();
             let pause_ns =
-                COMPARISON_PAUSE_NS * size.max(CHUNK_ENTRIES) as u64 / CHUNK_ENTRIES as u64;
-            let pause_ns = if upload.scope == ChunkScope::Lasting { pause_ns } else { 0 };
+                COMPARISON_PAUSE_NS * size.max(chunk_entries) as u64 / chunk_entries as u64;
+            let pause_ns = if is_comparison { pause_ns } else { 0 };
             (upload.next_part, upload.due_ns) = (chunk.parts.end, cx.now_ns + pause_ns);
             upload.open_chunks += 1;
             if upload.next_part == PARTS {
