@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use client::{Client, Credentials, OnSilence, Options, Source};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-use testkit::fleet::await_connected;
 use testkit::process::{finish_within, report};
 use testkit::time::PATIENCE;
 use testkit::tls::{TLS_TABLE, TestAuthority, write_private};
@@ -127,13 +126,6 @@ fn verify(scale: &Scale, hosts_folder: &Path) {
         report(&format!("{name}: {unchecked} of {checks} unchecked; {:?}", connections(&nodes)));
         assert_eq!(unchecked, 0);
     };
-    // Otherwise the handshakes of several members' clients would pile up on this one machine.
-    let await_clients = |nodes: &[Node]| {
-        await_connected(nodes);
-        wait_until("every client to have moved", PATIENCE, || {
-            connections(nodes).iter().sum::<u64>() >= scale.clients as u64
-        });
-    };
     let await_even_spread = |nodes: &[Node]| {
         wait_until("an even spread", PATIENCE * 6, || is_even(&connections(nodes)));
     };
@@ -142,15 +134,11 @@ fn verify(scale: &Scale, hosts_folder: &Path) {
         for _ in scale.members {
             let next = fleet.spawn_after(nodes.remove(0), Node::stop);
             nodes.push(next.await_ready());
-            await_clients(nodes);
         }
         await_even_spread(nodes);
     });
     phase("rolling handover", &|nodes| {
-        for index in 0..nodes.len() {
-            nodes[index].restart();
-            await_clients(nodes);
-        }
+        nodes.iter_mut().for_each(Node::restart);
         await_even_spread(nodes);
     });
 

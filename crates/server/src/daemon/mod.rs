@@ -39,11 +39,12 @@ use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::Transfers;
 use crate::node::reloads::ReloadReply;
 use crate::node::{Node, NodeReadiness};
+use crate::report::balance;
 
 const LOG_TARGET: &str = "rlnode::server";
 
 /// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
-/// than five seconds.
+/// than five seconds, unless many clients on TCP must move.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Time for the audit to flush, which covers one second of usage at most.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
@@ -235,7 +236,7 @@ impl RunningServer {
         self.node.set_readiness(NodeReadiness::Stopping);
         upkeep.stop.advance(ShutdownPhase::Draining);
         self.listeners.stop.advance(ShutdownPhase::Draining);
-        tokio::time::sleep(DRAIN).await;
+        tokio::join!(tokio::time::sleep(DRAIN), balance::send_all_away(&self.node));
         // The listeners have the only copies now, so each socket closes with its listener.
         self.bound.sockets.clear();
         self.listeners.stop.advance(ShutdownPhase::Closing);

@@ -18,6 +18,7 @@ use crate::host::clock;
 use crate::host::shutdown::ShutdownPhase;
 use crate::listener::bind::ListenError;
 use crate::node::restarts::RestartReply;
+use crate::report::balance;
 
 /// How long the switch waits for requests in progress. Later ones still get their answer from this
 /// process. All clients wait meanwhile, so this is far below their timeouts.
@@ -44,7 +45,13 @@ impl RunningServer {
         let prepare = async {
             supervisor::check_supervisor(self.launcher.is_service)?;
             node.storage().map_or(Ok(()), Storage::check_loaded)?;
-            Successor::prepare(&node, &self.bound.sockets, self.identity, &self.launcher).await
+            let mut successor =
+                Successor::start(&node, &self.bound.sockets, self.identity, &self.launcher).await?;
+            // Without a peer to go to, the clients would only return to this process.
+            if node.member().is_some_and(|it| it.status().cluster.reached > 1) {
+                balance::send_all_away(&node).await;
+            }
+            successor.copy_usage().await.map(|()| successor)
         };
         let prepared = tokio::select! {
             prepared = prepare => prepared.map_err(|error| error.to_string()),

@@ -1,8 +1,8 @@
-//! Gives a member that has just started its part of the clients on TCP.
+//! Moves the clients on TCP between members, a few at a time, because each move costs a handshake.
 //!
-//! Clients keep their connections, so the member that a rollout restarts last would have none. The
-//! others therefore ask some of theirs to reconnect. A client chooses its next member by itself, so
-//! this takes several rounds.
+//! A node that stops or restarts sends all its clients away. Clients keep their connections, so the
+//! member that a rollout restarts last would have none. The others therefore ask some of theirs to
+//! reconnect. A client chooses its next member by itself, so this takes several rounds.
 
 use std::time::Duration;
 
@@ -18,8 +18,11 @@ const ROUND_PAUSE_MAX: Duration = Duration::from_secs(32);
 /// A member asks for clients until this age, by which DNS should have published it. Clients that
 /// still avoid it cannot reach it, or prefer another entry of their list.
 const NEW_FOR_NS: u64 = 120_000_000_000;
-/// Each moved client costs a handshake, so a member sends away 50 a second at most.
+/// A member sends away 50 clients a second, unless that would exceed [`MOVE_TIME_MAX`].
 const GOAWAY_GAP: Duration = Duration::from_millis(20);
+/// How long a stop or restart waits for its clients to be sent away. If they all reconnected at once,
+/// their handshakes could outlast the second that a call waits.
+const MOVE_TIME_MAX: Duration = Duration::from_secs(3);
 /// With this many from each member, about as many clients try the new one.
 const FIRST_GOAWAYS: u64 = 3;
 /// The counts are outdated after this many.
@@ -37,6 +40,7 @@ impl Vacancy {
     pub(super) fn of(node: &Node) -> Option<Self> {
         let wants_clients = node.uptime_ns() < NEW_FOR_NS
             && node.readiness() == NodeReadiness::Ready
+            && !node.restarts().status().restarting
             && node.addresses().iter().any(|it| it.listener == ListenerKind::Tcp);
         wants_clients.then(|| Self { connections: connections(node) })
     }
@@ -52,10 +56,24 @@ pub(crate) async fn run(node: &Node) {
         }
         let replies = ask::<Vacancy>(node, &Query::Vacancy).await.into_iter();
         let emptiest = replies.filter_map(|(name, it)| Some((it.ok()?.connections, name))).min();
-        for _ in 0..pace.next_round(connections(node), emptiest) {
-            node.goaways().notify_one();
-            tokio::time::sleep(GOAWAY_GAP).await;
-        }
+        send_away(node, pace.next_round(connections(node), emptiest), GOAWAY_GAP).await;
+    }
+}
+
+/// Asks each of the present clients to reconnect.
+pub(crate) async fn send_all_away(node: &Node) {
+    let count = connections(node);
+    let parts = u32::try_from(count.max(1)).expect("the listeners bound their connections");
+    send_away(node, count, GOAWAY_GAP.min(MOVE_TIME_MAX / parts)).await;
+}
+
+/// The oldest clients go first, so one that returns at once is not asked twice.
+async fn send_away(node: &Node, count: u64, gap: Duration) {
+    // Unlike a sleep, an interval keeps its pace if the gap is below the timer's resolution.
+    let mut turns = tokio::time::interval(gap);
+    for _ in 0..count {
+        turns.tick().await;
+        node.goaways().notify_one();
     }
 }
 
@@ -104,7 +122,26 @@ fn surplus(own: u64, fewest: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::join_all;
+
     use super::*;
+    use crate::node::scripted::virtual_now;
+
+    #[tokio::test(start_paused = true)]
+    async fn all_clients_leave_in_time_and_at_an_even_pace() {
+        for (count, gap_us) in [(0, 0), (5, 20_000), (200, 15_000), (4_000, 750)] {
+            let (node, began) = (&Node::with_burst(1), virtual_now());
+            let open = (0..count).map(|_| node.counters().open_connection(ListenerKind::Tcp));
+            let clients = join_all(open.map(async |_open| {
+                node.goaways().notified().await;
+                virtual_now() - began
+            }));
+            let (left, ()) = tokio::join!(clients, send_all_away(node));
+            for (index, after) in (0..).zip(left) {
+                assert!(after.as_micros().abs_diff(index * gap_us) <= 1_000, "{index}: {after:?}");
+            }
+        }
+    }
 
     #[test]
     fn only_a_clear_surplus_moves() {

@@ -41,9 +41,9 @@ pub(crate) struct Successor<'n> {
 }
 
 impl<'n> Successor<'n> {
-    /// Runs this process's command line again, and copies the sockets and the usage to the new
-    /// process. The node serves meanwhile.
-    pub(crate) async fn prepare(
+    /// Runs this process's command line again, and gives the sockets to the new process. The node
+    /// serves meanwhile.
+    pub(crate) async fn start(
         node: &'n Node,
         sockets: &Sockets,
         UsageIdentity { folder, fingerprint, secret }: UsageIdentity,
@@ -79,19 +79,23 @@ impl<'n> Successor<'n> {
         // If sending fails, the process has ended, and its last message says why.
         let _ = successor.offer(sockets, offer).await;
         successor.expect(HandoverStep::CaughtUp, START_TIMEOUT).await?;
+        Ok(successor)
+    }
 
+    /// Copies the usage, until few changes are left. The node serves meanwhile.
+    pub(crate) async fn copy_usage(&mut self) -> io::Result<()> {
         let mut lists = Vec::new();
-        successor.usage = UsageSender::begin(node.limiter(), clock::boot_ns(), &mut lists);
-        successor.channel.send_usage(&mut lists).await?;
+        self.usage = UsageSender::begin(self.limiter, clock::boot_ns(), &mut lists);
+        self.channel.send_usage(&mut lists).await?;
         for _ in 0..PASSES_MAX {
-            let buckets = successor.send_changes().await?;
-            successor.channel.send(&HandoverStep::CatchUp, None).await?;
-            successor.expect(HandoverStep::CaughtUp, START_TIMEOUT).await?;
+            let buckets = self.send_changes().await?;
+            self.channel.send(&HandoverStep::CatchUp, None).await?;
+            self.expect(HandoverStep::CaughtUp, START_TIMEOUT).await?;
             if buckets <= FEW_BUCKETS {
                 break;
             }
         }
-        Ok(successor)
+        Ok(())
     }
 
     async fn offer(&mut self, sockets: &Sockets, offer: Inheritance) -> io::Result<()> {

@@ -177,7 +177,7 @@ impl<'n> StreamConnection<'n> {
             && !self.is_closing
     }
 
-    /// Reads for some more `time`, and answers all that has come by then.
+    /// Reads for some more `time`, and answers all that has come by then. This is cancel safe.
     pub(super) async fn finish(
         &mut self,
         stream: &mut impl FrameStream,

@@ -140,8 +140,11 @@ impl<'n> Session<'n> {
         }
         wire::write_goaway(&mut connection.output);
         // Frames may be on their way. A client that reads the goaway closes earlier.
-        let time = if shutdown.phase() >= ShutdownPhase::Closing { LINGER } else { DRAIN };
-        connection.finish(stream, time).await
+        tokio::select! {
+            biased;
+            () = shutdown.reached(ShutdownPhase::Closing) => connection.finish(stream, LINGER).await,
+            ended = connection.finish(stream, DRAIN) => ended,
+        }
     }
 
     /// Waits until the client should move to a new connection.
@@ -155,7 +158,7 @@ impl<'n> Session<'n> {
             () = sleep(AGE_MIN + AGE_MIN * u32::from(lot) / (1 << u16::BITS)) => {}
             () = self.node.goaways().notified() => {}
             () = changes.wait_for(has_other_rights).map(drop) => {}
-            () = shutdown.reached(ShutdownPhase::Draining) => {}
+            () = shutdown.reached(ShutdownPhase::Closing) => {}
         }
     }
 }
@@ -192,6 +195,20 @@ mod tests {
         let frames: Vec<_> = received.chunks(HEADER_BYTES).map(decode_session).collect();
         assert_eq!(frames, [Some(SessionFrame::Welcome), Some(SessionFrame::Goaway)]);
         assert!(AGE_MIN < age && age.as_secs() < 600, "{age:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_ignores_its_goaway_does_not_hold_up_a_restart() {
+        let (node, (stop, shutdown), began) = (Node::with_burst(1), Stop::new(), virtual_now());
+        node.set_readiness(NodeReadiness::Ready);
+        node.goaways().notify_one();
+        let (io, mut client) = duplex(1_024);
+        client.write_all(&hello()).await.unwrap();
+        tokio::join!(
+            serve_connection(WriteTimeout::new(io), ClientOrigin::Local, node, shutdown),
+            sleep(DRAIN / 10).map(|()| stop.advance(ShutdownPhase::HandingOver)),
+        );
+        assert_eq!(virtual_now() - began, DRAIN / 10 + LINGER);
     }
 
     #[tokio::test(start_paused = true)]
