@@ -1,18 +1,21 @@
 //! Judges whether a lockout blocks the keys that exceed its limit, and no others.
 //!
 //! A cluster may admit a little more than an exact limiter, and then blocks a key later or never.
-//! So a block is due only once the cluster itself has called the limit spent. Only the first block
+//! So a block is due only once the cluster itself has shown a clear excess. Only the first block
 //! of a key is judged, because the answers do not say at which step it stands later.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use lab::worst_window::DecisionInterval;
-use limiter::Reason;
+use limiter::{Quota, Reason};
 use serde::Serialize;
 
 use super::limits::TestedRule;
 use super::recording::{Answer, Check, Recording};
 use super::stalls::StalledTimes;
+use super::traffic::scaled;
 use crate::clock::NS_PER_MS;
-use crate::exact::{ExactQuota, capacity};
+use crate::exact::{ExactQuota, capacity, refill_rate};
 
 /// A block must reach all members within this many sync intervals, plus a round trip.
 const SPREAD_INTERVALS: u64 = 2;
@@ -113,7 +116,8 @@ impl<'r> BlockJudge<'r> {
     ) -> Option<(DecisionInterval, Vec<DecisionInterval>)> {
         let mut admitted = Vec::new();
         let mut settled_ns = None;
-        for (&Attempt { sent_ns, units, .. }, answer) in answered(attempts) {
+        let mut denied = BTreeMap::<usize, RecentDenials>::new();
+        for (&Attempt { check, sent_ns, units, .. }, answer) in answered(attempts) {
             let decision = DecisionInterval { from_ns: sent_ns, to_ns: answer.received_ns, units };
             if !self.is_spent(answer) {
                 admitted.extend(answer.admits(self.rule).then_some(decision));
@@ -121,10 +125,30 @@ impl<'r> BlockJudge<'r> {
             } else if settled_ns.is_some_and(|ns| ns < sent_ns)
                 && (1..=capacity(self.rule.quota())).contains(&units)
             {
-                return Some((decision, admitted));
+                let denied_units =
+                    denied.entry(check.node).or_default().add(decision, self.spread_ns());
+                if self.is_clear_excess(answer, denied_units) {
+                    return Some((decision, admitted));
+                }
             }
         }
         None
+    }
+
+    /// Whether a node must take its denial for excess, if it has denied the key `denied_units` in
+    /// the time that a block needs to spread.
+    ///
+    /// A member's level lags behind the refill, and under overload the member denies while a cushion
+    /// of units is left. It blocks no key for either.
+    fn is_clear_excess(&self, answer: &Answer, denied_units: u64) -> bool {
+        let quota = self.rule.quota();
+        let may_lag = self.recording.cluster.members.len() > 1
+            && !self.rule.rule.is_exact()
+            && !matches!(quota, Quota::FixedWindow { .. });
+        let Some(rate) = refill_rate(quota).filter(|_| may_lag) else { return true };
+        let cushion = scaled(rate.count, self.spread_ns(), rate.period_ns).min(capacity(quota) / 2);
+        answer.retry_after_ns >= Some(self.spread_ns().min(self.length_ns))
+            || (cushion > 1 && denied_units > 2 * cushion)
     }
 
     /// Whether the whole limit has denied, and not a share or a partition quota.
@@ -137,6 +161,26 @@ impl<'r> BlockJudge<'r> {
         let sync_ns = cluster.sync_interval_ms.saturating_mul(SPREAD_INTERVALS * NS_PER_MS);
         let round_trip_ns = cluster.round_trip_us.unwrap_or_default().saturating_mul(1_000);
         sync_ns.saturating_add(round_trip_ns).saturating_add(2 * clock_error_ns)
+    }
+}
+
+/// What one node has lately denied one key.
+#[derive(Debug, Default)]
+struct RecentDenials {
+    denials: VecDeque<DecisionInterval>,
+    units: u64,
+}
+
+impl RecentDenials {
+    /// Adds the latest `denial`, and returns the units of the last `span_ns`.
+    fn add(&mut self, denial: DecisionInterval, span_ns: u64) -> u64 {
+        let since_ns = denial.from_ns.saturating_sub(span_ns);
+        while let Some(old) = self.denials.pop_front_if(|it| it.from_ns < since_ns) {
+            self.units = self.units.saturating_sub(old.units);
+        }
+        self.denials.push_back(denial);
+        self.units = self.units.saturating_add(denial.units);
+        self.units
     }
 }
 

@@ -654,17 +654,47 @@ fn with_lockout(quota: &str, step: &str) -> String {
     format!("[[limit]]\nname = 'a'\n{quota}\nlockout = ['{step}', '1h']")
 }
 
+/// The sync interval decides which denials must start a block.
+fn lockout_test(limit: &str) -> Recording {
+    let mut recording = local_test(limit);
+    recording.cluster.sync_interval_ms = 200;
+    recording
+}
+
 #[test]
 fn a_lockout_holds_only_if_its_blocks_last() {
-    for quota in [LOGIN, "rate = '100/s'", "algorithm = 'fixed-window'\nlimit = '50 per 2s'"] {
+    let fixed = "algorithm = 'fixed-window'\nlimit = '50 per 2s'";
+    for quota in [LOGIN, "rate = '100/s'", "rate = '5/s'", "rate = '10/min'", fixed] {
         let limit = with_lockout(quota, "15m");
         let verdict = judged(&answered(local_test(&limit), &limit, 1));
         assert!(verdict.to_string().starts_with("HOLDS: 1 of 1 limit held\n"), "{verdict}");
         assert_eq!(verdict.limits[0].figures.honest_denied, 0);
         for lax in [limit.replace("lockout", "# lockout"), with_lockout(quota, "1m")] {
-            let verdict = judged(&answered(local_test(&limit), &lax, 1));
+            let verdict = judged(&answered(lockout_test(&limit), &lax, 1));
             assert_eq!(verdict.limits[0].exceeded, [Measure::MissedBlocks], "{verdict}");
         }
+    }
+}
+
+/// A member cannot tell a key that lacks a moment's refill from its own lag, and does not block it.
+#[test]
+fn a_narrow_denial_needs_a_block_only_on_a_single_node() {
+    for quota in ["rate = '20/s'", "rate = '2/s'", "rate = '10/min'"] {
+        let limit = with_lockout(quota, "1m");
+        let mut recording = lockout_test(&limit);
+        recording.checks.truncate(6);
+        let call = recording.checks[0].call.clone();
+        for (index, check) in (0..).zip(&mut recording.checks) {
+            (check.call, check.due_ns) = (call.clone(), index * NS_PER_S);
+        }
+        let mut recording = answered(recording, &limit, 1);
+        let answer = recording.checks[1].answer.as_mut().unwrap();
+        answer.denial = Some("limit".into());
+        answer.retry_after_ns = Some(30 * NS_PER_MS);
+        let missed = |it: &Recording| judged(it).limits[0].figures.lockout.unwrap().missed;
+        assert_eq!(missed(&recording), 0, "{quota}");
+        recording.cluster.members.truncate(1);
+        assert_eq!(missed(&recording), 4, "{quota}");
     }
 }
 
