@@ -30,6 +30,9 @@ const TCP: ListenerKind = ListenerKind::Tcp;
 /// A connection lives for one to two times this long. Its client then resolves the name again,
 /// and shows its certificate again.
 const AGE_MIN: Duration = Duration::from_secs(295);
+/// A younger connection is not moved to another member. A client that is turned away again and again
+/// leaves its waiting calls unchecked.
+const MOVE_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// Serves connections until the shutdown closes them and all received frames are answered.
 pub(in crate::listener) async fn serve<L>(socket: L, context: ListenerContext)
@@ -156,7 +159,7 @@ impl<'n> Session<'n> {
             |(): &()| self.node.access().grant(&self.origin, self.token).rights != self.rights;
         tokio::select! {
             () = sleep(AGE_MIN + AGE_MIN * u32::from(lot) / (1 << u16::BITS)) => {}
-            () = self.node.goaways().notified() => {}
+            () = sleep(MOVE_AGE_MIN).then(|()| self.node.goaways().notified()) => {}
             () = changes.wait_for(has_other_rights).map(drop) => {}
             () = shutdown.reached(ShutdownPhase::Closing) => {}
         }
@@ -198,17 +201,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_ignores_its_goaway_does_not_hold_up_a_restart() {
+    async fn a_new_client_is_moved_only_later_and_then_holds_up_no_restart() {
         let (node, (stop, shutdown), began) = (Node::with_burst(1), Stop::new(), virtual_now());
         node.set_readiness(NodeReadiness::Ready);
         node.goaways().notify_one();
         let (io, mut client) = duplex(1_024);
         client.write_all(&hello()).await.unwrap();
-        tokio::join!(
-            serve_connection(WriteTimeout::new(io), ClientOrigin::Local, node, shutdown),
-            sleep(DRAIN / 10).map(|()| stop.advance(ShutdownPhase::HandingOver)),
-        );
-        assert_eq!(virtual_now() - began, DRAIN / 10 + LINGER);
+        let restart_after_goaway = async {
+            client.read_exact(&mut [0; 2 * HEADER_BYTES]).await.unwrap();
+            assert_eq!(virtual_now() - began, MOVE_AGE_MIN);
+            stop.advance(ShutdownPhase::HandingOver);
+        };
+        let served = serve_connection(WriteTimeout::new(io), ClientOrigin::Local, node, shutdown);
+        tokio::join!(served, restart_after_goaway);
+        assert_eq!(virtual_now() - began, MOVE_AGE_MIN + LINGER);
     }
 
     #[tokio::test(start_paused = true)]
