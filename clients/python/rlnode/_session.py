@@ -51,7 +51,7 @@ class Dialer:
         return refusal or failure
 
     def _open(self, ip: str, wait_s: float) -> "Session":
-        """A restart ends the handshakes of the old process, so a second attempt follows that."""
+        """Tries again if the node ends the handshake, as the old process of a restart does."""
         with suppress(BrokenPipeError, ConnectionAbortedError, ConnectionResetError):
             return Session(self, ip, wait_s)
         return Session(self, ip, wait_s)
