@@ -6,9 +6,12 @@ use limiter::{Limit, Lockout, Op, Plan, Quota, Rate, Reason, Request, ReserveOpt
 
 use super::network::{Network, config};
 use super::reservations::release;
+use crate::NodeSettings;
 use crate::config::{MS, SECOND};
 
 const ALL: [&str; 3] = ["a", "b", "c"];
+const NEAR: [&str; 3] = ["here"; 3];
+const FAR: [&str; 3] = ["east", "west", "south"];
 
 fn quotas(units: u64, period_ns: u64) -> [Quota; 3] {
     [
@@ -24,12 +27,21 @@ fn plan(quota: &Quota) -> Plan {
     plan.with_lockout("l", &lockout).unwrap()
 }
 
+fn bucket(per_second: u64, burst: u64) -> Quota {
+    Quota::TokenBucket { rate: Rate { count: per_second, period_ns: SECOND }, burst }
+}
+
 fn formed(quota: &Quota) -> Network {
+    formed_in(NEAR, quota)
+}
+
+fn formed_in(regions: [&str; 3], quota: &Quota) -> Network {
     let mut net = Network::new();
-    for name in ALL {
-        net.start_within(name, config(name, 3), (plan(quota), 1 << 22));
+    for (name, region) in ALL.into_iter().zip(regions) {
+        let settings = NodeSettings { region: region.into(), ..config(name, 3) };
+        net.start_within(name, settings, (plan(quota), 1 << 22));
     }
-    net.run(1_500 * MS);
+    net.run(if regions == NEAR { 1_500 * MS } else { 3 * SECOND });
     net
 }
 
@@ -54,6 +66,70 @@ fn hammer(net: &mut Network, names: &[&str], ns: u64) -> usize {
         names.iter().map(|name| net.spend(name, 1)).sum::<usize>()
     };
     (0..ns / (10 * MS)).map(round).sum()
+}
+
+/// Sends a check that may wait every `gap_ns`, to `names` in turn.
+fn pace(net: &mut Network, names: &[&str], gap_ns: u64, ns: u64) {
+    for (_, name) in (0..ns / gap_ns).zip(names.iter().cycle()) {
+        net.check_deferring(name, 1);
+        net.run(gap_ns);
+    }
+}
+
+/// Quotas with little room for late usage, and their units per second.
+fn tight_quotas() -> Vec<(Quota, u64)> {
+    let buckets = [(2, 2), (5, 1), (10, 1), (20, 3), (100, 5)];
+    let mut all = Vec::from(buckets.map(|(rate, burst)| (bucket(rate, burst), rate)));
+    all.extend(quotas(20, SECOND).map(|quota| (quota, 20)));
+    all.push((Quota::SlidingLog { limit: 1, period_ns: 200 * MS }, 5));
+    all
+}
+
+#[test]
+fn usage_that_counts_late_blocks_no_honest_key() {
+    for (quota, rate) in tight_quotas() {
+        for (regions, names) in [(NEAR, &ALL[..]), (FAR, &ALL), (FAR, &["a"]), (FAR, &["b"])] {
+            let mut net = formed_in(regions, &quota);
+            pace(&mut net, names, 1_110 * MS / rate, 10 * SECOND);
+            assert_eq!(steps(&mut net), [0; 3], "{quota:?} at {names:?} in {regions:?}");
+        }
+    }
+}
+
+#[test]
+fn a_member_that_catches_up_after_a_pause_blocks_no_honest_key() {
+    for (quota, rate) in tight_quotas() {
+        for pause_ms in [300, 480, 700, 3_000] {
+            let (mut net, gap_ns) = (formed(&quota), 1_110 * MS / rate);
+            pace(&mut net, &ALL, gap_ns, SECOND);
+            net.node("c").paused = true;
+            pace(&mut net, &["a", "b"], gap_ns, pause_ms * MS);
+            net.node("c").paused = false;
+            pace(&mut net, &["c"], gap_ns, 2 * SECOND);
+            assert_eq!(steps(&mut net), [0; 3], "{quota:?} after {pause_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn lasting_excess_is_blocked_however_tight_the_quota_is() {
+    for (quota, rate) in tight_quotas() {
+        for (regions, names) in [(NEAR, &ALL[..]), (NEAR, &["a"]), (FAR, &ALL), (FAR, &["a"])] {
+            let mut net = formed_in(regions, &quota);
+            pace(&mut net, names, SECOND / (3 * rate * names.len() as u64), 4 * SECOND);
+            assert_eq!(steps(&mut net), [1; 3], "{quota:?} at {names:?} in {regions:?}");
+        }
+    }
+}
+
+#[test]
+fn slight_excess_adds_up_to_a_block() {
+    let at_one = [2, 3, 20, 100].map(|rate| (rate, &ALL[..1]));
+    for (rate, names) in at_one.into_iter().chain([5, 20, 100].map(|rate| (rate, &ALL[..]))) {
+        let mut net = formed(&bucket(rate, rate));
+        pace(&mut net, names, 660 * MS / rate, 10 * SECOND);
+        assert!(!steps(&mut net).contains(&0), "{rate}/s at {names:?}");
+    }
 }
 
 #[test]
@@ -203,8 +279,8 @@ fn no_block_starts_while_a_linked_member_has_another_quota() {
 }
 
 #[test]
-fn at_a_single_member_slight_excess_starts_a_block_that_outlasts_a_refund() {
-    let [quota, ..] = quotas(3, SECOND);
+fn one_check_too_many_starts_a_block_that_outlasts_a_refund() {
+    let [quota, ..] = quotas(3, 3 * SECOND);
     let mut net = formed(&quota);
     submit(&mut net, "a", Op::Debit, 3);
     net.run(300 * MS);

@@ -21,8 +21,6 @@ pub(super) const CLAIMS_PART: u64 = 16;
 /// A bucket remembers a denial for this many steps: two seconds, like the units kept for a client.
 const DENIAL_STEPS: u8 = 128;
 const _: () = assert!(DENIAL_STEPS as u64 == 2 * STEPS_PER_SECOND);
-/// Half the time after which 16 bits of steps repeat.
-const EXCESS_SPAN_NS_MAX: u64 = 512_000_000_000;
 /// The most distinct times of unpublished usage: twice as many as can still count.
 const TIMES_MAX: usize = 2_048;
 
@@ -88,9 +86,6 @@ struct RareState {
     lower_peer: Option<LowerPeer>,
     /// An early flush waits for the open deltas to be acknowledged.
     is_flush_postponed: bool,
-    /// In a lockout: the units that overload has denied, and the low bits of the step of the first.
-    excess: u32,
-    excess_since: u16,
 }
 
 impl RareState {
@@ -100,7 +95,6 @@ impl RareState {
             && self.earmarks.is_none()
             && self.lower_peer.is_none()
             && !self.is_flush_postponed
-            && self.excess == 0
     }
 }
 
@@ -205,24 +199,6 @@ impl HotState {
 
     pub(super) fn has_recent_denial(&self) -> bool {
         self.denial_steps > 0
-    }
-
-    /// Records that overload has denied `units`. Returns their sum since [`Self::forget_excess`],
-    /// over at most the last `span_ns`.
-    pub(super) fn add_excess(&mut self, units: u64, span_ns: u64) -> u64 {
-        let step = (self.faded_at & 0xffff) as u16;
-        let rare = self.rare.get_or_insert_default();
-        let age_ns =
-            u64::from(step.wrapping_sub(rare.excess_since)) * 1_000_000_000 / STEPS_PER_SECOND;
-        if rare.excess == 0 || age_ns >= span_ns.min(EXCESS_SPAN_NS_MAX) {
-            (rare.excess, rare.excess_since) = (0, step);
-        }
-        rare.excess = rare.excess.saturating_add(units.try_into().unwrap_or(u32::MAX));
-        rare.excess.into()
-    }
-
-    pub(super) fn forget_excess(&mut self) {
-        self.rare.iter_mut().for_each(|rare| rare.excess = 0);
     }
 
     /// Records local usage, or a refund if `units` is negative.

@@ -15,6 +15,7 @@ mod bare;
 pub mod bound;
 mod correction;
 mod demand;
+mod denials;
 mod earmark;
 mod footprint;
 mod group;

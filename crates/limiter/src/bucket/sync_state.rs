@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
+use super::denials::DeniedUsage;
 use super::parameters::Parameters;
 use super::peer_parameters::LargerParameters;
 use super::quota_changes::{QuotaChanges, QuotaLog};
@@ -63,6 +64,8 @@ pub struct SyncState {
     differing_rules: Mutex<BTreeSet<RuleNumber>>,
     /// When this node has started a block, by the hash of the key's bucket.
     pub(crate) own_blocks: RecentEvents,
+    /// What the limits with a lockout have denied without a block.
+    pub(crate) denied: DeniedUsage,
     pub(crate) quota_log: QuotaLog,
     pub(crate) larger: LargerParameters,
 }
@@ -113,6 +116,7 @@ impl SyncState {
             cut_parts: Mutex::default(),
             differing_rules: Mutex::default(),
             own_blocks: RecentEvents::default(),
+            denied: DeniedUsage::default(),
             quota_log: QuotaLog::default(),
             larger: LargerParameters::default(),
         }

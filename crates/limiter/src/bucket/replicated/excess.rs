@@ -1,8 +1,11 @@
 //! Tells a lockout whether a single limiter would have denied a key too.
+//!
+//! A member counts usage late, so its units also come back late. A key that keeps to its limit can
+//! thus find the bucket empty, but it never lacks more than comes back within that lag.
 
 use super::level::ReplicatedBucket;
-use crate::bucket::hot::HotState;
-use crate::bucket::share::Share;
+use crate::algorithm::{Counter, Now};
+use crate::bucket::denials::TestedCheck;
 use crate::model::Op;
 
 impl ReplicatedBucket<'_> {
@@ -14,34 +17,46 @@ impl ReplicatedBucket<'_> {
         Some(debited)
     }
 
-    /// Whether the whole limit lacks `cost` units, and not just a share or a partition quota. A level
-    /// may be too low by `lag` ticks.
-    pub(crate) fn is_exceeded_by(&self, cost: u64, lag: i128) -> bool {
-        let left = match self.parameters.level() {
+    /// Whether the whole limit lacks `cost` units, and not just a share or a partition quota.
+    pub(crate) fn is_exceeded_by(&self, cost: u64) -> bool {
+        self.level_after_lag() < self.parameters.ticks(cost)
+    }
+
+    /// Counts a denied check of `cost` that is no excess by itself. Returns whether the limit would
+    /// be exceeded if all such checks had passed. The denials of a partition quota do not count.
+    pub(crate) fn add_denial(&self, cost: u64) -> bool {
+        let denied = || self.peers.sync.denied.add(self.parameters, self.tested(cost));
+        self.peers.group.is_whole() && self.level_after_lag() < denied()
+    }
+
+    /// Lets those checks count for longer, because the limit has room for one of `cost`.
+    pub(crate) fn prolong_denials(&self, cost: u64) {
+        self.peers.sync.denied.prolong(self.parameters, self.tested(cost));
+    }
+
+    fn tested(&self, cost: u64) -> TestedCheck {
+        TestedCheck { hash: self.id.hash, at_ns: self.now.ns, cost, missing: self.missing() }
+    }
+
+    /// How late a check may count here: it waits for the peers, and then its usage travels. The
+    /// usage of a window names that window, so its travel does not matter.
+    fn lag_ns(&self) -> u64 {
+        let sync = &self.peers.sync;
+        let is_window = matches!(self.parameters.counter(), Some(Counter::Window(_)));
+        sync.round_trip().wait_needed_ns().saturating_add(if is_window { 0 } else { sync.lag_ns() })
+    }
+
+    /// The level, plus the ticks that come back within the lag. A small burst does not cap them.
+    fn level_after_lag(&self) -> i128 {
+        let lag_ns = self.lag_ns();
+        let Some(counter) = self.parameters.counter() else {
             // Unreplicated usage refills only at this group's part of the rate.
-            Some(_) => self.level().max(self.common_level()) + lag,
-            None => self.level(),
+            return self.level().max(self.common_level()) + self.parameters.flow(lag_ns);
         };
-        left < self.parameters.ticks(cost)
-    }
-
-    /// Counts a check of `cost` that was denied although units are left. Returns whether such checks
-    /// would have used up the rest, if they had passed.
-    ///
-    /// A limit that refills quickly never runs empty under overload, because its last units are
-    /// spread over the shares.
-    pub(crate) fn add_overload(&mut self, share: &Share, cost: u64, lag: i128) -> bool {
-        let span_ns = self.parameters.counter().map_or(u64::MAX, |it| it.period().to_ns());
-        let is_overload = share.is_whole() && share.is_drained(self.parameters);
-        let Some(hot) = self.usage.hot.as_mut().filter(|_| is_overload) else { return false };
-        let denied = hot.add_excess(cost, span_ns);
-        self.is_exceeded_by(denied, lag)
-    }
-
-    /// Forgets those checks once the overload is over.
-    pub(crate) fn review_overload(&mut self, share: &Share) {
-        if !share.is_drained(self.parameters) {
-            self.usage.hot.iter_mut().for_each(HotState::forget_excess);
-        }
+        let [ns, unix_ns] = [self.now.ns, self.now.unix_ns].map(|it| it.saturating_add(lag_ns));
+        let missing = |count| i128::from(counter.missing(count, Now { ns, unix_ns }));
+        self.parameters.full()
+            - missing(self.usage.spent.count())
+            - missing(self.unreplicated_count())
     }
 }

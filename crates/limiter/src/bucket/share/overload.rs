@@ -82,12 +82,6 @@ impl Share {
         if mark < unit { mark } else { mark - mark % unit }
     }
 
-    /// The ticks by which a level may be too low here, because a peer's usage begins to refill only
-    /// when it arrives. Unless the limit [can overload](Self::can_overload), that is below a unit.
-    pub(crate) fn refill_lag(&self, parameters: &Parameters) -> i128 {
-        self.low_mark(parameters) / i128::from(LOW_INTERVALS)
-    }
-
     /// Whether a message is justified. It is not if denials show that the last units find takers
     /// anyway, unless the bucket would overflow before the next sync round.
     pub(crate) fn is_worth_flushing(&self, parameters: &Parameters) -> bool {

@@ -41,27 +41,12 @@ impl<'p> RuleCheck<'p> {
     /// Starts a block if the tested request exceeds the limit.
     #[cold]
     pub(in crate::check) fn judge_excess(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let is_denied = matches!(self.denial, Some((Reason::Limit, wait)) if wait != Wait::NEVER);
+        if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check {
+            return;
+        }
         let is_whole_limit = match &self.counting {
-            _ if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check => false,
             Counting::Local => true,
-            Counting::Replicated(share) => {
-                let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
-                bucket.review_overload(share);
-                let cost = self.matched.cost;
-                // A denied reservation might have returned its units.
-                let would_spend = is_denied && !request.intent.is_reservation;
-                let since_ns = bucket.now.ns.saturating_sub(bucket.parameters.lifetime_ns());
-                let from_peers = request.state.store.reserved.unexplained();
-                let lag = match from_peers.has_any_after(bucket.id.hash, since_ns) {
-                    true => share.refill_lag(bucket.parameters),
-                    false => 0,
-                };
-                // An isolated or stalled node may have missed a reset.
-                bucket.peers.sync.is_connected(bucket.now.ns)
-                    && (bucket.is_exceeded_by(cost, lag)
-                        || (would_spend && bucket.add_overload(share, cost, lag)))
-            }
+            Counting::Replicated(_) => self.exceeds_replicated(request),
             _ => false,
         };
         if is_whole_limit {
@@ -69,6 +54,26 @@ impl<'p> RuleCheck<'p> {
             self.blocked_for =
                 block_for_excess(request.state, shard, (request.intent, self.matched), self.denial);
             self.denial = blocked_denial(self.denial, self.blocked_for);
+        }
+    }
+
+    /// Whether the tested check shows that a single limiter would have denied its key.
+    fn exceeds_replicated(&mut self, request: &mut LockedRequest<'_, 'p>) -> bool {
+        let bucket = request.shards[self.shard].replicated(&mut self.bucket);
+        let cost = self.matched.cost;
+        match self.denial {
+            None => {
+                bucket.prolong_denials(cost);
+                false
+            }
+            Some((Reason::Limit, wait)) if wait != Wait::NEVER => {
+                // A denied reservation might have returned its units.
+                let would_spend = !request.intent.is_reservation;
+                // An isolated or stalled node may have missed a reset.
+                bucket.peers.sync.is_connected(bucket.now.ns)
+                    && (bucket.is_exceeded_by(cost) || (would_spend && bucket.add_denial(cost)))
+            }
+            Some(_) => false,
         }
     }
 }
