@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use lab::worst_window::DecisionInterval;
-use limiter::{Quota, Reason};
+use limiter::Reason;
+use limiter::replication::RoundTrip;
 use serde::Serialize;
 
 use super::limits::TestedRule;
@@ -126,7 +127,7 @@ impl<'r> BlockJudge<'r> {
                 && (1..=capacity(self.rule.quota())).contains(&units)
             {
                 let denied_units =
-                    denied.entry(check.node).or_default().add(decision, self.spread_ns());
+                    denied.entry(check.node).or_default().add(decision, self.lag_ns());
                 if self.is_clear_excess(answer, denied_units) {
                     return Some((decision, admitted));
                 }
@@ -135,20 +136,15 @@ impl<'r> BlockJudge<'r> {
         None
     }
 
-    /// Whether a node must take its denial for excess, if it has denied the key `denied_units` in
-    /// the time that a block needs to spread.
-    ///
-    /// A member's level lags behind the refill, and under overload the member denies while a cushion
-    /// of units is left. It blocks no key for either.
+    /// Whether a node must take its denial for excess, if it has denied the key `denied_units`
+    /// within the lag. Both bounds are at least twice what a member tolerates.
     fn is_clear_excess(&self, answer: &Answer, denied_units: u64) -> bool {
         let quota = self.rule.quota();
-        let may_lag = self.recording.cluster.members.len() > 1
-            && !self.rule.rule.is_exact()
-            && !matches!(quota, Quota::FixedWindow { .. });
+        let may_lag = self.recording.cluster.members.len() > 1 && !self.rule.rule.is_exact();
         let Some(rate) = refill_rate(quota).filter(|_| may_lag) else { return true };
-        let cushion = scaled(rate.count, self.spread_ns(), rate.period_ns).min(capacity(quota) / 2);
-        answer.retry_after_ns >= Some(self.spread_ns().min(self.length_ns))
-            || (cushion > 1 && denied_units > 2 * cushion)
+        let refill = scaled(rate.count, self.lag_ns(), rate.period_ns);
+        answer.retry_after_ns >= Some(self.lag_ns().saturating_mul(2).min(self.length_ns))
+            || denied_units / 2 > capacity(quota).saturating_add(refill)
     }
 
     /// Whether the whole limit has denied, and not a share or a partition quota.
@@ -156,11 +152,20 @@ impl<'r> BlockJudge<'r> {
         !answer.is_split && answer.blames(self.rule) == Some(Reason::Limit.as_str())
     }
 
+    /// How late a member may count a check: it waits for the peers, and then its usage spreads.
+    fn lag_ns(&self) -> u64 {
+        let round_trip = RoundTrip { least_ns: 0, smoothed_ns: self.round_trip_ns() };
+        round_trip.wait_needed_ns().saturating_add(self.spread_ns())
+    }
+
     fn spread_ns(&self) -> u64 {
         let Recording { cluster, clock_error_ns, .. } = self.recording;
         let sync_ns = cluster.sync_interval_ms.saturating_mul(SPREAD_INTERVALS * NS_PER_MS);
-        let round_trip_ns = cluster.round_trip_us.unwrap_or_default().saturating_mul(1_000);
-        sync_ns.saturating_add(round_trip_ns).saturating_add(2 * clock_error_ns)
+        sync_ns.saturating_add(self.round_trip_ns()).saturating_add(2 * clock_error_ns)
+    }
+
+    fn round_trip_ns(&self) -> u64 {
+        self.recording.cluster.round_trip_us.unwrap_or_default().saturating_mul(1_000)
     }
 }
 

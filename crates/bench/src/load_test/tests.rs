@@ -664,7 +664,8 @@ fn lockout_test(limit: &str) -> Recording {
 #[test]
 fn a_lockout_holds_only_if_its_blocks_last() {
     let fixed = "algorithm = 'fixed-window'\nlimit = '50 per 2s'";
-    for quota in [LOGIN, "rate = '100/s'", "rate = '5/s'", "rate = '10/min'", fixed] {
+    let tight = "rate = '10/s'\nburst = 1";
+    for quota in [LOGIN, "rate = '100/s'", "rate = '5/s'", "rate = '10/min'", fixed, tight] {
         let limit = with_lockout(quota, "15m");
         let verdict = judged(&answered(local_test(&limit), &limit, 1));
         assert!(verdict.to_string().starts_with("HOLDS: 1 of 1 limit held\n"), "{verdict}");

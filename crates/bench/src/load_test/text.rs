@@ -248,7 +248,7 @@ fn finding(label: &'static str, is_bad: bool, text: String, bound: Option<String
 
 fn missed_blocks(LockoutFigures { checks, missed, .. }: LockoutFigures) -> String {
     match checks {
-        0 => "untested: no check came during a block that outlasts the key's usage".into(),
+        0 => "untested: no block was due, or the limit alone denied for as long".into(),
         _ => format!(
             "{} of {} checks during blocks were not blocked",
             grouped(missed),

@@ -39,9 +39,12 @@ const BURSTS_PER_S: u64 = 4;
 const AT_ONCE_MAX: u64 = 200;
 /// How long a call keeps its slot, unless the lease is shorter.
 const HOLD_NS: u64 = 200 * NS_PER_MS;
-/// The key that tests a lockout asks for this many bursts, within at most [`OFFENCE_NS_MAX`].
-const OFFENCE_BURSTS: u64 = 3;
+/// The key that tests a lockout asks for this many bursts and for [`OFFENCE_REFILL_NS`] of refill,
+/// within at most [`OFFENCE_NS_MAX`]. That is far more than members put down to their lag.
+const OFFENCE_BURSTS: u64 = 4;
+const OFFENCE_REFILL_NS: u64 = 4 * NS_PER_S;
 const OFFENCE_NS_MAX: u64 = 500 * NS_PER_MS;
+const OFFENCE_CHECKS_MAX: u64 = 1_000;
 /// It then returns this often to each node.
 const RETURNS_PER_NODE: u64 = 10;
 
@@ -227,14 +230,14 @@ impl RuleLoad<'_> {
     /// A flood could not show that blocks spread, because it would start one at each node.
     fn offender(&mut self, burst: u64, block_ns: u64) {
         let TrafficShape { nodes, length_ns, .. } = self.shape;
-        let quota = self.probe.target.quota();
-        let refill_ns = refill_rate(quota)
-            .map_or(u64::MAX, |it| scaled(capacity(quota), it.period_ns, it.count));
-        let offence_ns = refill_ns.min(OFFENCE_NS_MAX).min(length_ns / 6);
         let from_ns = self.rng.between(length_ns / 3, length_ns / 2);
         let caller = self.patterned_caller();
         let node = self.rng.index(nodes);
-        let count = OFFENCE_BURSTS * burst.min(AT_ONCE_MAX);
+        let refill = self.refill(OFFENCE_REFILL_NS) / self.cost;
+        let wanted = refill.saturating_add(OFFENCE_BURSTS * burst.min(AT_ONCE_MAX));
+        let count = wanted.min(OFFENCE_CHECKS_MAX);
+        // A limit that refills very quickly needs these checks in less time.
+        let offence_ns = scaled(count, OFFENCE_NS_MAX.min(length_ns / 6), wanted);
         for index in 0..count {
             self.push(from_ns + scaled(index, offence_ns, count), node, caller, self.cost);
         }
