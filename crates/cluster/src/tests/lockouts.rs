@@ -133,6 +133,21 @@ fn slight_excess_adds_up_to_a_block() {
 }
 
 #[test]
+fn denials_before_a_reset_do_not_count_after_it() {
+    for (resets_at, denials) in [("a", 4), ("a", 10), ("b", 4), ("b", 10)] {
+        let mut net = formed(&bucket(10, 50));
+        submit(&mut net, "a", Op::Debit, 50);
+        assert_eq!(net.spend("a", denials), 0);
+        net.run(300 * MS);
+        net.reset(resets_at, b"alice");
+        net.run(300 * MS);
+        submit(&mut net, "a", Op::Debit, 50);
+        assert_eq!(net.spend("a", 2), 0);
+        assert_eq!(steps(&mut net), [0; 3], "{denials} denials, reset at {resets_at}");
+    }
+}
+
+#[test]
 fn a_key_that_exceeds_on_all_members_climbs_one_step_at_a_time() {
     for quota in [5, 100].into_iter().flat_map(|units| quotas(units, SECOND)) {
         let mut net = formed(&quota);

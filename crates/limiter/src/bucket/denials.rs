@@ -61,6 +61,15 @@ impl DeniedUsage {
             }
         }
     }
+
+    /// Ends the sum of the bucket `hash`. Call this when its level stops following from its checks,
+    /// as in a reset, a block or a partition.
+    pub(crate) fn forget(&self, hash: u64) {
+        let sum = self.0.get().map(|slots| slots[slot_of(hash)].lock());
+        if let Some(mut sum) = sum.filter(|it| it.hash == hash) {
+            *sum = DeniedSum::default();
+        }
+    }
 }
 
 impl DeniedSum {

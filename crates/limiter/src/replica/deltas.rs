@@ -139,6 +139,7 @@ impl Replica<'_> {
         );
         for (rule, delta) in self.with_lockouts(deltas).filter(|(_, delta)| delta.spent < 0) {
             let (hash, lag_ns) = (delta.bucket.hash, self.sync.lag_ns());
+            self.sync.denied.forget(hash);
             // Each member takes back only its own unit, or earlier blocks would go too.
             if self.sync.own_blocks.has_any_after(hash, now_ns.saturating_sub(lag_ns)) {
                 self.plan.lock(now_ns, hash).revoke_block(rule, hash, lag_ns);

@@ -23,13 +23,16 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Counts a denied check of `cost` that is no excess by itself. Returns whether the limit would
-    /// be exceeded if all such checks had passed. The denials of a partition quota do not count.
+    /// be exceeded if all such checks had passed.
     pub(crate) fn add_denial(&self, cost: u64) -> bool {
-        let denied = || self.peers.sync.denied.add(self.parameters, self.tested(cost));
-        self.peers.group.is_whole() && self.level_after_lag() < denied()
+        self.level_after_lag() < self.peers.sync.denied.add(self.parameters, self.tested(cost))
     }
 
-    /// Lets those checks count for longer, because the limit has room for one of `cost`.
+    pub(crate) fn forget_denials(&self) {
+        self.peers.sync.denied.forget(self.id.hash);
+    }
+
+    /// Lets the denied checks count for longer, because the limit has room for one of `cost`.
     pub(crate) fn prolong_denials(&self, cost: u64) {
         self.peers.sync.denied.prolong(self.parameters, self.tested(cost));
     }

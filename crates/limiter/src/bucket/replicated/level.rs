@@ -434,6 +434,7 @@ impl ReplicatedBucket<'_> {
     /// that need them, so they go in an early flush.
     #[cold]
     pub(super) fn flush_return(&mut self) {
+        self.forget_denials();
         if 2 * self.level() < self.parameters.full() {
             self.flush_early();
         }

@@ -149,6 +149,7 @@ impl ReplicatedBucket<'_> {
     /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the
     /// shard has too many hot buckets.
     pub(crate) fn grant(&mut self, units: u64) -> Option<u64> {
+        self.forget_denials();
         let granted = if let Some(counter) = self.parameters.counter() {
             self.heat()?;
             self.refund_count(counter, units)

@@ -41,10 +41,8 @@ impl<'p> RuleCheck<'p> {
     /// Starts a block if the tested request exceeds the limit.
     #[cold]
     pub(in crate::check) fn judge_excess(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check {
-            return;
-        }
         let is_whole_limit = match &self.counting {
+            _ if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check => false,
             Counting::Local => true,
             Counting::Replicated(_) => self.exceeds_replicated(request),
             _ => false,
@@ -55,12 +53,18 @@ impl<'p> RuleCheck<'p> {
                 block_for_excess(request.state, shard, (request.intent, self.matched), self.denial);
             self.denial = blocked_denial(self.denial, self.blocked_for);
         }
+        if let Some(sync) = request.state.sync.as_ref().filter(|_| self.blocked_for != Wait::ZERO) {
+            sync.denied.forget(self.bucket.id.hash);
+        }
     }
 
     /// Whether the tested check shows that a single limiter would have denied its key.
     fn exceeds_replicated(&mut self, request: &mut LockedRequest<'_, 'p>) -> bool {
         let bucket = request.shards[self.shard].replicated(&mut self.bucket);
-        let cost = self.matched.cost;
+        let (cost, is_whole) = (self.matched.cost, bucket.peers.group.is_whole());
+        if !is_whole {
+            bucket.forget_denials();
+        }
         match self.denial {
             None => {
                 bucket.prolong_denials(cost);
@@ -68,10 +72,10 @@ impl<'p> RuleCheck<'p> {
             }
             Some((Reason::Limit, wait)) if wait != Wait::NEVER => {
                 // A denied reservation might have returned its units.
-                let would_spend = !request.intent.is_reservation;
+                let adds_up = is_whole && !request.intent.is_reservation;
                 // An isolated or stalled node may have missed a reset.
                 bucket.peers.sync.is_connected(bucket.now.ns)
-                    && (bucket.is_exceeded_by(cost) || (would_spend && bucket.add_denial(cost)))
+                    && (bucket.is_exceeded_by(cost) || (adds_up && bucket.add_denial(cost)))
             }
             Some(_) => false,
         }
