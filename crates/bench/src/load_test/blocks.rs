@@ -35,6 +35,9 @@ pub(super) struct LockoutFigures {
     pub(super) missed: u64,
     /// The keys that got a block for an honest check.
     pub(super) honest_keys_blocked: u64,
+    /// Whether any key had to be blocked. It tells why there are no `checks`.
+    #[serde(skip)]
+    pub(super) was_due: bool,
 }
 
 /// The highest [`LockoutFigures`] with which a limit holds.
@@ -60,16 +63,29 @@ pub(super) struct BlockJudge<'r> {
     quota: ExactQuota<'r>,
     /// For how long a first block certainly lasts.
     length_ns: u64,
+    /// Whether a check can wait for the leader of an exact limit. Its units may then come back.
+    has_leader: bool,
     pub(super) figures: LockoutFigures,
 }
 
 impl<'r> BlockJudge<'r> {
     /// Returns `None` if `rule` blocks nobody.
-    pub(super) fn new(rule: TestedRule<'r>, recording: &'r Recording) -> Option<Self> {
+    pub(super) fn new(
+        rule: TestedRule<'r>,
+        recording: &'r Recording,
+        has_leader: bool,
+    ) -> Option<Self> {
         let error_ns = END_ERROR_NS + 2 * recording.clock_error_ns;
         let length_ns = rule.first_block_ns()?.saturating_sub(error_ns);
         let quota = ExactQuota::new(rule.quota(), recording.unix_ns);
-        Some(Self { rule, recording, quota, length_ns, figures: LockoutFigures::default() })
+        Some(Self {
+            rule,
+            recording,
+            quota,
+            length_ns,
+            has_leader,
+            figures: LockoutFigures::default(),
+        })
     }
 
     /// Adds the `attempts` of one key, in the order of sending. It skips those in `excused` times.
@@ -95,11 +111,12 @@ impl<'r> BlockJudge<'r> {
 
     /// The time in which every member must block the key. There is none to judge if the limit alone
     /// would deny for as long, or if the key reserves, which can keep a block from starting.
-    fn first_block(&self, attempts: &[Attempt<'_>]) -> Option<DecisionInterval> {
+    fn first_block(&mut self, attempts: &[Attempt<'_>]) -> Option<DecisionInterval> {
         if attempts.iter().any(|it| it.check.hold_ns.is_some()) {
             return None;
         }
         let (excess, admitted) = self.first_excess(attempts)?;
+        self.figures.was_due = true;
         // An answer names only one of the limits that deny, so any denial may have started the block.
         let is_refused =
             |it: &&Attempt<'_>| it.check.answer.as_ref().is_none_or(|it| it.denial.is_some());
@@ -109,8 +126,7 @@ impl<'r> BlockJudge<'r> {
             .then_some(DecisionInterval { from_ns, to_ns, ..excess })
     }
 
-    /// The first denial that must start a block, and the checks that were admitted before it. Units
-    /// of a check that is still under way may come back, so they need not start one.
+    /// The first denial that must start a block, and the checks that were admitted before it.
     fn first_excess(
         &self,
         attempts: &[Attempt<'_>],
@@ -123,12 +139,16 @@ impl<'r> BlockJudge<'r> {
             if !self.is_spent(answer) {
                 admitted.extend(answer.admits(self.rule).then_some(decision));
                 settled_ns = settled_ns.max(Some(answer.received_ns));
-            } else if settled_ns.is_some_and(|ns| ns < sent_ns)
+            } else if let Some(settled_ns) = settled_ns
                 && (1..=capacity(self.rule.quota())).contains(&units)
             {
                 let denied_units =
                     denied.entry(check.node).or_default().add(decision, self.lag_ns());
-                if self.is_clear_excess(answer, denied_units) {
+                // Checks that are still under way lengthen a `retry_after`.
+                let is_settled = settled_ns < sent_ns;
+                if (is_settled && self.is_clear_excess(answer))
+                    || ((is_settled || !self.has_leader) && self.is_flood(denied_units))
+                {
                     return Some((decision, admitted));
                 }
             }
@@ -136,15 +156,19 @@ impl<'r> BlockJudge<'r> {
         None
     }
 
-    /// Whether a node must take its denial for excess, if it has denied the key `denied_units`
-    /// within the lag. Both bounds are at least twice what a member tolerates.
-    fn is_clear_excess(&self, answer: &Answer, denied_units: u64) -> bool {
-        let quota = self.rule.quota();
+    /// Whether a node cannot put this denial down to its lag, even if that is twice as long.
+    fn is_clear_excess(&self, answer: &Answer) -> bool {
         let may_lag = self.recording.cluster.members.len() > 1 && !self.rule.rule.is_exact();
-        let Some(rate) = refill_rate(quota).filter(|_| may_lag) else { return true };
-        let refill = scaled(rate.count, self.lag_ns(), rate.period_ns);
-        answer.retry_after_ns >= Some(self.lag_ns().saturating_mul(2).min(self.length_ns))
-            || denied_units / 2 > capacity(quota).saturating_add(refill)
+        !may_lag
+            || answer.retry_after_ns >= Some(self.lag_ns().saturating_mul(2).min(self.length_ns))
+    }
+
+    /// Whether the `denied_units` of one lag are twice what the limit allows in that time.
+    fn is_flood(&self, denied_units: u64) -> bool {
+        let quota = self.rule.quota();
+        let refill =
+            refill_rate(quota).map_or(0, |it| scaled(it.count, self.lag_ns(), it.period_ns));
+        denied_units / 2 > capacity(quota).saturating_add(refill)
     }
 
     /// Whether the whole limit has denied, and not a share or a partition quota.

@@ -282,7 +282,8 @@ impl<'r> Judge<'r> {
         rule: TestedRule<'_>,
         excused: &StalledTimes,
     ) -> Option<LockoutFigures> {
-        let mut blocks = BlockJudge::new(rule, self.recording)?;
+        let has_leader = self.limits.rules().any(|it| it.rule.is_exact());
+        let mut blocks = BlockJudge::new(rule, self.recording, has_leader)?;
         let attempt = |&(index, units): &(usize, u64)| {
             let sent = &self.sent[index];
             let is_honest = self.honesty(sent, rule) == (true, true);

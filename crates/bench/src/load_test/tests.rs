@@ -677,6 +677,20 @@ fn a_lockout_holds_only_if_its_blocks_last() {
     }
 }
 
+#[test]
+fn an_ignored_lockout_fails_while_admitted_checks_wait_for_distant_members() {
+    for quota in ["rate = '10/s'", "rate = '100/s'", "rate = '10000/s'\nburst = 100"] {
+        let limit = with_lockout(quota, "1m");
+        let mut recording =
+            answered(lockout_test(&limit), &limit.replace("lockout", "# lockout"), 1);
+        recording.cluster.round_trip_us = Some(100_000);
+        let answers = recording.checks.iter_mut().filter_map(|it| it.answer.as_mut());
+        answers.filter(|it| it.denial.is_none()).for_each(|it| it.received_ns += 200 * NS_PER_MS);
+        let verdict = judged(&recording);
+        assert!(verdict.limits[0].exceeded.contains(&Measure::MissedBlocks), "{verdict}");
+    }
+}
+
 /// A member cannot tell a key that lacks a moment's refill from its own lag, and does not block it.
 #[test]
 fn a_narrow_denial_needs_a_block_only_on_a_single_node() {

@@ -246,9 +246,12 @@ fn finding(label: &'static str, is_bad: bool, text: String, bound: Option<String
     Finding { label, text: text + &bound.unwrap_or_default(), is_bad }
 }
 
-fn missed_blocks(LockoutFigures { checks, missed, .. }: LockoutFigures) -> String {
+fn missed_blocks(LockoutFigures { checks, missed, was_due, .. }: LockoutFigures) -> String {
     match checks {
-        0 => "untested: no block was due, or the limit alone denied for as long".into(),
+        0 if was_due => {
+            "untested: no check came during a block that outlasts the key's usage".into()
+        }
+        0 => "untested: no key exceeded the limit so clearly that a block was due".into(),
         _ => format!(
             "{} of {} checks during blocks were not blocked",
             grouped(missed),

@@ -40,9 +40,9 @@ const AT_ONCE_MAX: u64 = 200;
 /// How long a call keeps its slot, unless the lease is shorter.
 const HOLD_NS: u64 = 200 * NS_PER_MS;
 /// The key that tests a lockout asks for this many bursts and for [`OFFENCE_REFILL_NS`] of refill,
-/// within at most [`OFFENCE_NS_MAX`]. That is far more than members put down to their lag.
+/// within at most [`OFFENCE_NS_MAX`]. That makes a block due even between continents.
 const OFFENCE_BURSTS: u64 = 4;
-const OFFENCE_REFILL_NS: u64 = 4 * NS_PER_S;
+const OFFENCE_REFILL_NS: u64 = 6 * NS_PER_S;
 const OFFENCE_NS_MAX: u64 = 500 * NS_PER_MS;
 const OFFENCE_CHECKS_MAX: u64 = 1_000;
 /// It then returns this often to each node.
@@ -127,7 +127,7 @@ pub(super) fn draw(
         load.steady(steady_ns, Some(node));
         load.steady(steady_ns, None);
         if let Some(block_ns) = target.first_block_ns() {
-            load.offender(burst, block_ns);
+            load.offender(block_ns);
         }
     }
     load.checks
@@ -170,9 +170,7 @@ impl RuleLoad<'_> {
         let budget = (scaled(STEADY_CHECKS_PER_S, length_ns, NS_PER_S) / self.shape.rules).max(1);
         let cost = match self.hold_ns {
             Some(_) => self.cost,
-            None => {
-                units.div_ceil(budget).min(capacity / STEADY_CHECKS_PER_BURST_MIN).max(self.cost)
-            }
+            None => self.raised_cost(units, budget),
         };
         let count = (units / cost).min(budget);
         let times = (0..count).map(|index| scaled(index, length_ns, count));
@@ -226,20 +224,23 @@ impl RuleLoad<'_> {
         }
     }
 
-    /// A new key exceeds its `burst` of checks at one node, and visits all nodes during its block.
+    /// A new key exceeds its limit at one node, and visits all nodes during its block.
     /// A flood could not show that blocks spread, because it would start one at each node.
-    fn offender(&mut self, burst: u64, block_ns: u64) {
+    fn offender(&mut self, block_ns: u64) {
         let TrafficShape { nodes, length_ns, .. } = self.shape;
         let from_ns = self.rng.between(length_ns / 3, length_ns / 2);
         let caller = self.patterned_caller();
         let node = self.rng.index(nodes);
-        let refill = self.refill(OFFENCE_REFILL_NS) / self.cost;
-        let wanted = refill.saturating_add(OFFENCE_BURSTS * burst.min(AT_ONCE_MAX));
+        let capacity = capacity(self.probe.target.quota());
+        let units =
+            self.refill(OFFENCE_REFILL_NS).saturating_add(capacity.saturating_mul(OFFENCE_BURSTS));
+        let cost = self.raised_cost(units, OFFENCE_CHECKS_MAX);
+        let wanted = units.div_ceil(cost).max(1);
         let count = wanted.min(OFFENCE_CHECKS_MAX);
         // A limit that refills very quickly needs these checks in less time.
         let offence_ns = scaled(count, OFFENCE_NS_MAX.min(length_ns / 6), wanted);
         for index in 0..count {
-            self.push(from_ns + scaled(index, offence_ns, count), node, caller, self.cost);
+            self.push(from_ns + scaled(index, offence_ns, count), node, caller, cost);
         }
         let from_ns = from_ns + offence_ns;
         let returns_ns = block_ns.min(length_ns - from_ns);
@@ -247,6 +248,12 @@ impl RuleLoad<'_> {
         for (index, node) in (0..count).zip((0..nodes).cycle()) {
             self.push(from_ns + scaled(index, returns_ns, count), node, caller, self.cost);
         }
+    }
+
+    /// The cost at which `checks` ask for `units`, as far as the burst has room for it.
+    fn raised_cost(&self, units: u64, checks: u64) -> u64 {
+        let cost_max = capacity(self.probe.target.quota()) / STEADY_CHECKS_PER_BURST_MIN;
+        units.div_ceil(checks).min(cost_max).max(self.cost)
     }
 
     /// About how many units or slots one key regains in `length_ns`.
