@@ -54,6 +54,14 @@ pub(super) struct Attempt<'r> {
     pub(super) sent_ns: u64,
     pub(super) units: u64,
     pub(super) is_honest: bool,
+    /// Whether its units are only reserved until the leader of another, exact limit has answered.
+    pub(super) is_provisional: bool,
+}
+
+impl Attempt<'_> {
+    fn decision(&self, answer: &Answer) -> DecisionInterval {
+        DecisionInterval { from_ns: self.sent_ns, to_ns: answer.received_ns, units: self.units }
+    }
 }
 
 /// Measures the lockout of one rule, key by key.
@@ -63,29 +71,16 @@ pub(super) struct BlockJudge<'r> {
     quota: ExactQuota<'r>,
     /// For how long a first block certainly lasts.
     length_ns: u64,
-    /// Whether a check can wait for the leader of an exact limit. Its units may then come back.
-    has_leader: bool,
     pub(super) figures: LockoutFigures,
 }
 
 impl<'r> BlockJudge<'r> {
     /// Returns `None` if `rule` blocks nobody.
-    pub(super) fn new(
-        rule: TestedRule<'r>,
-        recording: &'r Recording,
-        has_leader: bool,
-    ) -> Option<Self> {
+    pub(super) fn new(rule: TestedRule<'r>, recording: &'r Recording) -> Option<Self> {
         let error_ns = END_ERROR_NS + 2 * recording.clock_error_ns;
         let length_ns = rule.first_block_ns()?.saturating_sub(error_ns);
         let quota = ExactQuota::new(rule.quota(), recording.unix_ns);
-        Some(Self {
-            rule,
-            recording,
-            quota,
-            length_ns,
-            has_leader,
-            figures: LockoutFigures::default(),
-        })
+        Some(Self { rule, recording, quota, length_ns, figures: LockoutFigures::default() })
     }
 
     /// Adds the `attempts` of one key, in the order of sending. It skips those in `excused` times.
@@ -115,41 +110,41 @@ impl<'r> BlockJudge<'r> {
         if attempts.iter().any(|it| it.check.hold_ns.is_some()) {
             return None;
         }
-        let (excess, admitted) = self.first_excess(attempts)?;
+        let excess = self.first_excess(attempts)?;
         self.figures.was_due = true;
         // An answer names only one of the limits that deny, so any denial may have started the block.
         let is_refused =
             |it: &&Attempt<'_>| it.check.answer.as_ref().is_none_or(|it| it.denial.is_some());
         let to_ns = attempts.iter().find(is_refused)?.sent_ns + self.length_ns;
         let from_ns = excess.to_ns.saturating_add(self.spread_ns());
+        // A later check may have overtaken the denied one.
+        let admitted: Vec<_> = answered(attempts)
+            .filter(|(it, answer)| it.sent_ns <= excess.to_ns && answer.admits(self.rule))
+            .map(|(it, answer)| it.decision(answer))
+            .collect();
         (from_ns < to_ns && self.quota.has_units_at(&admitted, to_ns, excess.units))
             .then_some(DecisionInterval { from_ns, to_ns, ..excess })
     }
 
-    /// The first denial that must start a block, and the checks that were admitted before it.
-    fn first_excess(
-        &self,
-        attempts: &[Attempt<'_>],
-    ) -> Option<(DecisionInterval, Vec<DecisionInterval>)> {
-        let mut admitted = Vec::new();
-        let mut settled_ns = None;
+    /// The first denial that must start a block.
+    fn first_excess(&self, attempts: &[Attempt<'_>]) -> Option<DecisionInterval> {
+        let (mut settled_ns, mut reserved_until_ns) = (None, None);
         let mut denied = BTreeMap::<usize, RecentDenials>::new();
-        for (&Attempt { check, sent_ns, units, .. }, answer) in answered(attempts) {
-            let decision = DecisionInterval { from_ns: sent_ns, to_ns: answer.received_ns, units };
+        for (attempt, answer) in answered(attempts) {
+            let Attempt { check, sent_ns, units, is_provisional, .. } = *attempt;
             if !self.is_spent(answer) {
-                admitted.extend(answer.admits(self.rule).then_some(decision));
                 settled_ns = settled_ns.max(Some(answer.received_ns));
-            } else if let Some(settled_ns) = settled_ns
-                && (1..=capacity(self.rule.quota())).contains(&units)
-            {
+                reserved_until_ns =
+                    reserved_until_ns.max(is_provisional.then_some(answer.received_ns));
+            } else if settled_ns.is_some() && (1..=capacity(self.rule.quota())).contains(&units) {
+                let decision = attempt.decision(answer);
                 let denied_units =
                     denied.entry(check.node).or_default().add(decision, self.lag_ns());
-                // Checks that are still under way lengthen a `retry_after`.
-                let is_settled = settled_ns < sent_ns;
-                if (is_settled && self.is_clear_excess(answer))
-                    || ((is_settled || !self.has_leader) && self.is_flood(denied_units))
+                // Checks that are still under way can cause a single denial, but no flood.
+                if (settled_ns < Some(sent_ns) && self.is_clear_excess(answer))
+                    || (reserved_until_ns < Some(sent_ns) && self.is_flood(denied_units))
                 {
-                    return Some((decision, admitted));
+                    return Some(decision);
                 }
             }
         }

@@ -282,12 +282,13 @@ impl<'r> Judge<'r> {
         rule: TestedRule<'_>,
         excused: &StalledTimes,
     ) -> Option<LockoutFigures> {
-        let has_leader = self.limits.rules().any(|it| it.rule.is_exact());
-        let mut blocks = BlockJudge::new(rule, self.recording, has_leader)?;
+        let mut blocks = BlockJudge::new(rule, self.recording)?;
         let attempt = |&(index, units): &(usize, u64)| {
             let sent = &self.sent[index];
             let is_honest = self.honesty(sent, rule) == (true, true);
-            Attempt { check: sent.check, sent_ns: sent.sent_ns, units, is_honest }
+            let is_provisional = !rule.rule.is_exact()
+                && sent.met.iter().any(|it| self.limits.rule(it.rule_number).rule.is_exact());
+            Attempt { check: sent.check, sent_ns: sent.sent_ns, units, is_honest, is_provisional }
         };
         for (_, checks) in self.buckets_of(rule) {
             blocks.count_key(&Vec::from_iter(checks.iter().map(attempt)), excused);

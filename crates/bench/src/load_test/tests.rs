@@ -679,7 +679,8 @@ fn a_lockout_holds_only_if_its_blocks_last() {
 
 #[test]
 fn an_ignored_lockout_fails_while_admitted_checks_wait_for_distant_members() {
-    for quota in ["rate = '10/s'", "rate = '100/s'", "rate = '10000/s'\nburst = 100"] {
+    let exact = "rate = '100/s'\nexact = true";
+    for quota in ["rate = '10/s'", "rate = '100/s'", "rate = '10000/s'\nburst = 100", exact] {
         let limit = with_lockout(quota, "1m");
         let mut recording =
             answered(lockout_test(&limit), &limit.replace("lockout", "# lockout"), 1);
