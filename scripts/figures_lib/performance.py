@@ -38,7 +38,7 @@ MEMORY = "rlbench memory --keys 1000000"
 GROWTH = "rlbench growth --from 1000000 --to 4000000 --pin 0"
 FLOOD = "rlbench flood --keys 20000000 --memory-mib 256"
 NGINX = "rlbench added --pairs 5"
-ENVOY = "rlbench added --front envoy --rate 1500 --stage whole,one-paused --pairs 5"
+ENVOY = "rlbench added --front envoy --rate 750 --stage whole,one-paused --pairs 5"
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
 SYNC = "rlbench sync --peers 2,9 --keys 10000 --interval 200ms --duration 4s"
 
