@@ -14,7 +14,8 @@ pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
 /// The longest failure timeout. An earmark of a peer lasts only a little longer.
 pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
 
-/// The longest time between two pings of the transport.
+/// The time between two pings of the transport. A frame and its acknowledgement replace the next ping
+/// of both sides.
 const PING_EVERY_NS: u64 = 100 * MS;
 
 /// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.

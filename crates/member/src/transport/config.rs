@@ -61,7 +61,7 @@ pub(super) fn transport(failure_timeout: Duration) -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     config
         .max_idle_timeout(Some(idle.expect("a failure timeout is a few seconds")))
-        // Each link sends its own ping every 100 ms.
+        // Each link sends its own pings.
         .keep_alive_interval(None)
         .max_concurrent_bidi_streams(VarInt::from_u32(BIDI_STREAMS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS_MAX))

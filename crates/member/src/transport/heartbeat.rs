@@ -1,4 +1,5 @@
-//! One heartbeat for all links of an endpoint. Every link sends a ping at each beat.
+//! One heartbeat for all links of an endpoint. At each beat, a link sends a ping, unless it has just
+//! sent another frame.
 //!
 //! Wake-ups are the main cost of an idle member. A ping from a nearby peer therefore triggers the
 //! next beat early, so that the cluster falls into step and each node handles all pings together.
@@ -24,6 +25,12 @@ const INTERVAL_MIN_NS: u64 = INTERVAL_NS / 2;
 /// A more distant peer triggers no beat. Its answer to one beat could arrive late enough to trigger
 /// the next, which would speed up the pings on all links.
 const NEARBY_RTT_MAX: Duration = Duration::from_nanos(INTERVAL_MIN_NS / 2);
+
+/// Whether a link that last sent a frame at `sent_ns` needs a ping at the beat of `beat_ns`. The next
+/// beat comes within [`INTERVAL_NS`], so no link is silent for more than one and a half of those.
+pub(super) fn needs_ping(beat_ns: u64, sent_ns: u64) -> bool {
+    beat_ns.saturating_sub(sent_ns) >= INTERVAL_MIN_NS
+}
 
 /// Publishes the time of the last beat.
 #[derive(Clone, Debug)]
@@ -77,6 +84,12 @@ mod tests {
             *heartbeat.subscribe().borrow()
         });
         assert_eq!(last_beats, [0, INTERVAL_MIN_NS, INTERVAL_MIN_NS]);
+    }
+
+    #[test]
+    fn only_a_frame_in_the_last_half_interval_replaces_a_ping() {
+        let sent_ns = [0, INTERVAL_MIN_NS, INTERVAL_MIN_NS + 1, INTERVAL_NS + 1];
+        assert_eq!(sent_ns.map(|it| needs_ping(INTERVAL_NS, it)), [true, true, false, false]);
     }
 
     #[test]

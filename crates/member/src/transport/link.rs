@@ -18,7 +18,7 @@ use super::counts::Counts;
 use super::event::EventSender;
 use super::failure::Failure;
 use super::frames::FrameReader;
-use super::heartbeat::Heartbeat;
+use super::heartbeat::{Heartbeat, needs_ping};
 
 /// The maximum number of frames queued on one stream. A healthy peer keeps up, so an overflow
 /// closes the link and the peer counts as lost.
@@ -98,6 +98,9 @@ struct LinkInner {
     dialed: Option<SocketAddr>,
     connection: Connection,
     heard_ns: AtomicU64,
+    /// When the ordered stream last took a frame. A frame that waits for the peer's reader does not
+    /// count, so pings continue beside a blocked stream.
+    sent_ns: AtomicU64,
     heartbeat: Heartbeat,
     is_full: std::sync::atomic::AtomicBool,
     ordered: StreamQueue,
@@ -119,6 +122,7 @@ impl Link {
             dialed,
             connection,
             heard_ns: AtomicU64::new(now_ns),
+            sent_ns: AtomicU64::new(0),
             heartbeat,
             is_full: false.into(),
             ordered,
@@ -245,7 +249,7 @@ pub(super) async fn run(
     readers.spawn(read_frames(link.clone(), receive, events.clone(), now));
     readers.spawn(read_uni_streams(link.clone(), events.clone(), now));
     let mut others = JoinSet::new();
-    others.spawn(write_ordered(send, receivers.ordered, connection.clone()));
+    others.spawn(write_ordered(send, receivers.ordered, link.clone(), now));
     others.spawn(write_bulk(connection.clone(), receivers.bulk));
     others.spawn(ping(link.clone()));
     others.spawn(read_datagrams(link.clone(), events, counts, now));
@@ -281,15 +285,17 @@ pub(super) async fn run(
 async fn write_ordered(
     mut stream: SendStream,
     (mut queue, waiting_bytes): (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>),
-    connection: Connection,
+    link: Link,
+    now: fn() -> u64,
 ) -> Failure {
-    match write(&mut stream, &mut queue, &waiting_bytes).await {
+    let note_sent = || link.0.sent_ns.store(now(), Ordering::Relaxed);
+    match write(&mut stream, &mut queue, &waiting_bytes, note_sent).await {
         Ok(code) => {
             if stream.finish().is_ok() {
                 // Close whether the data arrived or the wait timed out.
                 let _ = timeout(CLOSE_FLUSH_MAX, stream.stopped()).await;
             }
-            connection.close(VarInt::from_u32(code.number), code.word.as_bytes());
+            link.close_now(code);
             Failure::ByUs
         }
         Err(error) => failure_of(error),
@@ -305,7 +311,7 @@ async fn write_bulk(
         Err(error) => return error.into(),
     };
     let _ = stream.set_priority(PRIORITY_BULK);
-    match write(&mut stream, &mut queue, &waiting_bytes).await {
+    match write(&mut stream, &mut queue, &waiting_bytes, || {}).await {
         Ok(_) => Failure::ByUs,
         Err(error) => failure_of(error),
     }
@@ -316,6 +322,7 @@ async fn write(
     stream: &mut SendStream,
     queue: &mut mpsc::Receiver<Outgoing>,
     waiting_bytes: &AtomicUsize,
+    note_sent: impl Fn(),
 ) -> Result<CloseCode, WriteError> {
     let mut taken = Vec::with_capacity(WRITE_FRAMES_MAX);
     let mut chunks = Vec::with_capacity(WRITE_FRAMES_MAX);
@@ -333,6 +340,7 @@ async fn write(
         }
         let size: usize = chunks.iter().map(Bytes::len).sum();
         stream.write_all_chunks(&mut chunks).await?;
+        note_sent();
         chunks.clear();
         waiting_bytes.fetch_sub(size, Ordering::Relaxed);
         if let Some(code) = closing {
@@ -355,7 +363,12 @@ async fn ping(link: Link) -> Failure {
         if let Err(error) = stream.write_chunk(frame.clone()).await {
             return failure_of(error);
         }
-        beats.changed().await.expect("the link owns a sender");
+        loop {
+            beats.changed().await.expect("the link owns a sender");
+            if needs_ping(*beats.borrow(), link.0.sent_ns.load(Ordering::Relaxed)) {
+                break;
+            }
+        }
     }
 }
 
