@@ -7,33 +7,29 @@
 //! |---|---|
 //! | most peers have a queue | waits for them |
 //! | one peer is slow | follows after a fixed gap, so a sick host cannot stop the others |
-//! | the tables overflow | is small, and spreads the round evenly over the interval |
-//! | checks have lately waited for peers | is small, and leaves them a short gap |
-//! | otherwise | follows at once, so that the steps share their wake-ups |
+//! | the round is behind its schedule | follows at once |
+//! | otherwise | is small, and leaves a gap in which this node and its peers answer checks |
 
 use super::replication::Replication;
-use crate::config::{MS, SECOND};
+use crate::config::MS;
 use crate::context::NodeContext;
 use crate::link::membership::Membership;
 use crate::timeouts::budget_gap_ns;
 
 /// A step ends after this many deltas, which take about 25 kB, and a peer about a millisecond.
 const STEP_DELTAS: usize = 1_024;
-/// A deferred check hardly notices a step of this size ahead of it.
+/// A check hardly notices a step of this size ahead of it, whether it needs the CPU or the link.
 const SMALL_STEP_DELTAS: usize = 256;
 /// Any large round makes a brief queue. Only one that lasts this long shows that a peer is slow.
 const LASTING_NS: u64 = 50 * MS;
 /// A slow peer gets one step in this time from all members together: 100,000 deltas a second.
 const SLOW_GAP_NS: u64 = 10 * MS;
-/// For this long after a deferred check, further ones are likely. Small steps cost a busy member
-/// about a tenth more CPU time, so they end soon.
-const LATELY_NS: u64 = 2 * SECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct FlowControl {
     round_ns: u64,
     /// Whether the node has dropped usage since the round before, and the counter that shows it. New
-    /// keys then take the peers longest.
+    /// keys then take the peers longest, so even a short round spreads over the interval.
     overflows: bool,
     gaps: u64,
     last_step_ns: u64,
@@ -72,7 +68,6 @@ impl FlowControl {
         let is_congested = |for_ns| replication.sender().is_congested(cx.now_ns, members, for_ns);
         let has_slow_peer = replication.sender().has_slow_peer(cx, members, LASTING_NS);
         cx.limiter.sync_state().set_congested(has_slow_peer || is_congested(LASTING_NS));
-        let is_awaited = replication.awaited_ns.is_some_and(|ns| cx.elapsed_ns(ns) < LATELY_NS);
         // The last quarter of the interval lets a large round end in time.
         let span_ns = cx.config.sync_interval_ns / 4 * 3;
         let has_time = cx.elapsed_ns(self.round_ns) < span_ns;
@@ -80,13 +75,12 @@ impl FlowControl {
             (u64::MAX, 0)
         } else if has_slow_peer {
             (SLOW_GAP_NS * members.reachable().len() as u64, STEP_DELTAS)
-        } else if self.overflows && has_time {
+        } else if has_time {
             let round_len = self.last_round_len.max(self.round_len).max(1);
             let even_ns = span_ns * self.last_step_len as u64 / round_len as u64;
             let left_ns = (self.round_ns + span_ns).saturating_sub(self.last_step_ns);
-            (even_ns.min(left_ns), SMALL_STEP_DELTAS)
-        } else if is_awaited && has_time {
-            (budget_gap_ns(members.size()) / 4, SMALL_STEP_DELTAS)
+            let most_ns = if self.overflows { u64::MAX } else { budget_gap_ns(members.size()) / 4 };
+            (even_ns.min(left_ns).min(most_ns), SMALL_STEP_DELTAS)
         } else {
             (0, STEP_DELTAS)
         };

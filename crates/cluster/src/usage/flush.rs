@@ -74,9 +74,6 @@ impl FlushSchedule {
             self.flow.note_step(now_ns, self.last_step_len);
         }
         let is_awaited = self.plan_early(cx, replication);
-        if is_awaited {
-            replication.awaited_ns = Some(now_ns);
-        }
         if self.pace.take_early(now_ns, is_awaited) {
             if flush_early(cx, members, replication) {
                 self.pace.spend_early(now_ns);

@@ -39,8 +39,6 @@ pub(crate) struct Replication {
     pub(crate) acks: PendingAcks,
     /// The members that have missed usage of this node.
     missed_by: Members,
-    /// When a check last waited for its peers, here or at one of them.
-    pub(super) awaited_ns: Option<u64>,
 }
 
 /// A peer's new batch, translated to local buckets.
@@ -193,9 +191,6 @@ impl Replication {
         // A deferred check may be waiting for the end of a peer's earmark.
         let earmarked = deltas.iter().filter(|delta| delta.earmarked.is_some());
         let earmarked: Vec<_> = earmarked.map(|delta| delta.bucket).collect();
-        if !earmarked.is_empty() {
-            self.awaited_ns = Some(cx.now_ns);
-        }
         cx.outbox.wake(earmarked);
 
         let (replica, mut urgent) = (cx.limiter.replica(), Vec::new());
