@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use limiter::bound::{Circumstances, ceiling};
+use limiter::bound::{Circumstances, ceiling_with};
 use limiter::replication::RoundTrip;
-use limiter::{Accuracy, Quota};
+use limiter::{Accuracy, Leeway, Quota};
 
 use crate::wait::wait_needed;
 
@@ -50,12 +50,12 @@ impl ClusterProfile {
     ///
     /// The bound applies while all members reach each other and acknowledge within
     /// [`Self::acknowledged_within_ms`], and no check waits longer than [`Self::wait_needed`].
-    pub fn ceiling(&self, accuracy: Accuracy, quota: &Quota) -> Option<u64> {
+    pub fn ceiling(&self, accuracy: Accuracy, leeway: Leeway, quota: &Quota) -> Option<u64> {
         let (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }) = *quota
         else {
             return None;
         };
-        Some(ceiling(&Circumstances {
+        let circumstances = Circumstances {
             members: self.members,
             accuracy,
             rate,
@@ -64,7 +64,8 @@ impl ClusterProfile {
             acknowledged_within_ns: self.acknowledged_within_ms().saturating_mul(1_000_000),
             held_ns: u64::try_from(self.wait_needed().as_nanos())
                 .expect("a wait is a second at most"),
-        }))
+        };
+        Some(ceiling_with(&circumstances, leeway))
     }
 }
 
@@ -104,10 +105,11 @@ mod tests {
             acknowledged_within_ns: 80_000_000,
             held_ns: 130_000_000,
         };
-        let actual = of(3, Some(20_000)).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR);
-        assert_eq!(actual, Some(ceiling(&circumstances)));
-        assert_eq!(of(1, None).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR), Some(0));
-        assert_eq!(of(3, None).ceiling(Accuracy::Fast, &Quota::Unlimited), None);
+        let leeway = Leeway { overdraft: 90, ..Leeway::default() };
+        let actual = of(3, Some(20_000)).ceiling(Accuracy::Balanced, leeway, &HUNDRED_PER_HOUR);
+        assert_eq!(actual, Some(ceiling_with(&circumstances, leeway)));
+        assert_eq!(of(1, None).ceiling(Accuracy::Balanced, leeway, &HUNDRED_PER_HOUR), Some(0));
+        assert_eq!(of(3, None).ceiling(Accuracy::Fast, leeway, &Quota::Unlimited), None);
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod decisions;
 mod exact;
 mod lockouts;
 mod messages;
+mod overdrafts;
 mod regions;
 mod reservations;
 mod saved;

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use limiter::{Accuracy, Plan, Quota, Selector, WhenIsolated, Window, endpoint_elsewhere};
+use limiter::{Accuracy, Leeway, Plan, Quota, Selector, WhenIsolated, Window, endpoint_elsewhere};
 use wire::path::{Paths, normal_pattern};
 
 use crate::ceiling::ClusterProfile;
@@ -15,6 +15,8 @@ use crate::display;
 use crate::syntax::error::{WARNINGS_MAX, proposed, quoted};
 use crate::syntax::value::{show_rate, show_time};
 use crate::table::cluster::ClusterConfig;
+use crate::table::limits::LimitSettings;
+use crate::table::overdraft::overdraft_warnings;
 use crate::wait::DEFAULT_MAX_WAIT;
 
 /// A link between regions is rarely repaired sooner.
@@ -29,9 +31,23 @@ pub(crate) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
         let accuracy = accuracy.unwrap_or(Accuracy::Balanced);
-        let across =
-            for_rule_across_regions(rule.label(), rule.quota(), accuracy, cluster, members);
+        let mode = (accuracy, rule.leeway());
+        let across = for_rule_across_regions(rule.label(), rule.quota(), mode, cluster, members);
         for_rule(rule.label(), rule.quota(), accuracy, &profile).into_iter().chain(across)
+    });
+    truncate(all.collect())
+}
+
+/// Warns about the overdrafts of windows and logs. `members` is `None` unless the file gives it.
+pub(crate) fn for_overdrafts(
+    plan: &Plan,
+    settings: &[LimitSettings],
+    members: Option<usize>,
+) -> Vec<String> {
+    let all = plan.rules().iter().filter(|rule| rule.overdraft().is_some()).flat_map(|rule| {
+        let table = settings[rule.at().limit].customers.as_ref();
+        let table = table.filter(|_| rule.at().override_index.is_none());
+        overdraft_warnings(rule, table.map_or(&[], |it| it.plans()), members)
     });
     truncate(all.collect())
 }
@@ -132,13 +148,14 @@ pub(crate) fn for_rule(
 pub(crate) fn for_rule_across_regions(
     name: &str,
     quota: &Quota,
-    accuracy: Accuracy,
+    (accuracy, leeway): (Accuracy, Leeway),
     cluster: &ClusterConfig,
     members: usize,
 ) -> Option<String> {
     let Capacity { word, units, .. } = Capacity::of(quota)?;
     let twice = 2 * members as u64;
-    (cluster.spans_regions && accuracy == Accuracy::Balanced && units < twice).then(|| {
+    let asks_peers = accuracy == Accuracy::Balanced && leeway.overdraft == 0;
+    (cluster.spans_regions && asks_peers && units < twice).then(|| {
         format!(
             "the limit {} has a {word} of {units}, below {twice}, twice the {members} members: \
              many of its checks wait for the farthest region, and are denied for `share` if their \

@@ -4,8 +4,8 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use limiter::{
-    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry, Plan,
-    Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, Window,
+    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry,
+    Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
 };
 
 use crate::syntax::window::{CalendarUnit, WEEKDAYS};
@@ -34,11 +34,17 @@ pub fn write_limits_with_plans<'p>(
     let lists = plan.lists();
     toml.list("[allow]", &lists.allow);
     toml.list("[ban]", &lists.ban);
-    for rule in plan.rules().iter().filter(|rule| !rule.is_carried()) {
+    for (at, rule) in plan.rules().iter().enumerate().filter(|(_, rule)| !rule.is_carried()) {
         let limit = &plan.limits()[rule.at().limit];
         let Some(index) = rule.at().override_index else {
             toml.limit(limit, rule);
-            if let Some((file, plans)) = table_of(rule) {
+            let table = table_of(rule);
+            // The file refuses `when_late` unless a quota that it has can pass late.
+            let of_rules = plan.rules()[at..=at + limit.overrides.len()].iter().map(Rule::leeway);
+            let plans = table.iter().flat_map(|(_, plans)| plans);
+            let mut leeways = of_rules.chain(plans.map(|it| rule.leeway_of_plan(it)));
+            toml.text_if(leeways.any(|it| it.when_late == WhenLate::Allow), "when_late", "allow");
+            if let Some((file, plans)) = table {
                 toml.customers(rule, &file, &plans);
             }
             continue;
@@ -48,6 +54,7 @@ pub fn write_limits_with_plans<'p>(
         exception.name.iter().for_each(|name| toml.text("name", name));
         toml.selector(&exception.selector);
         toml.quota(&exception.quota);
+        toml.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
     }
     toml.0
 }
@@ -67,6 +74,7 @@ impl Toml {
         self.text_if(limit.missing == Missing::Deny, "missing", "deny");
         self.text_if(limit.accuracy == Accuracy::Fast, "accuracy", "fast");
         self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
+        self.overdraft(rule.overdraft().map(Overdraft::units).filter(|units| *units > 0));
         if rule.is_exact() {
             self.value("exact", true);
         }
@@ -101,11 +109,18 @@ impl Toml {
         if rule.denies_in_overrides() {
             self.value("deny_in_overrides", true);
         }
-        for CustomerPlan { name, quota } in plans {
+        for plan @ CustomerPlan { name, quota } in plans {
             self.table("[[limit.plan]]");
             name.iter().for_each(|name| self.text("name", name));
             self.quota(quota);
+            let own = rule.leeway_of_plan(plan).overdraft;
+            let may_differ = rule.overdraft().is_some() && quota.algorithm().is_some();
+            self.overdraft(may_differ.then_some(own));
         }
+    }
+
+    fn overdraft(&mut self, units: Option<u32>) {
+        units.into_iter().for_each(|units| self.value("overdraft", units));
     }
 
     fn selector(&mut self, Selector { endpoint, attributes, keys }: &Selector) {

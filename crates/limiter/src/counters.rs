@@ -85,6 +85,8 @@ pub(crate) struct RuleCounters {
     allowed: Sampler,
     denied: Sampler,
     debited: Sampler,
+    /// The time of the last denial for `share`, or 0 without one.
+    share_denied_ns: AtomicU64,
 }
 
 impl RuleCounters {
@@ -134,6 +136,16 @@ impl RuleCounters {
         self.allowed.bound.store(u64::MAX, Ordering::Relaxed);
         self.denied.bound.store(u64::MAX, Ordering::Relaxed);
         self.debited.bound.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Counts a check that was denied at `now_ns` although its bucket had the units.
+    pub(crate) fn add_share_denial(&self, now_ns: u64) {
+        self.add(RuleEvent::ShareDenied, 1);
+        self.share_denied_ns.store(now_ns.max(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn share_denied_ns(&self) -> Option<u64> {
+        Some(self.share_denied_ns.load(Ordering::Relaxed)).filter(|ns| *ns > 0)
     }
 
     pub(crate) fn evicted(&self) -> u64 {

@@ -67,13 +67,13 @@ pub use model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, Accuracy, Attributes,
     BillingDay, BucketId, BucketState, CARRIED, COSTS_MAX, Calendar, CalendarSpan, Costs,
     DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, DEFAULT_UNIT, Decision, ENDPOINT_BYTES_MAX, Freshness,
-    InvalidReservationId, KEY_BYTES_MAX, LOCKOUT_STEPS_MAX, LOG_MAX, Limit, Lists, Lockout,
+    InvalidReservationId, KEY_BYTES_MAX, LOCKOUT_STEPS_MAX, LOG_MAX, Leeway, Limit, Lists, Lockout,
     LockoutStanding, Missing, NAME_BYTES_MAX, Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX,
-    OPERATIONS_MAX, OnExpiry, Op, Operated, Operation, OperationError, Override, Quota,
+    OPERATIONS_MAX, OnExpiry, Op, Operated, Operation, OperationError, Overdraft, Override, Quota,
     REMEMBERED_FOR, RULES_MAX, Rate, Reason, Request, RequestError, Reservation, ReservationCounts,
     ReservationId, ReserveOptions, Reserved, Selector, SettleOutcome, Settled, Settlement, Spend,
     SpendKind, Subject, TTL_MAX, Terms, UNIT_BYTES_MAX, Unmatched, VALUE_BYTES_MAX, Verdict, Wait,
-    WhenFull, WhenIsolated, Window, Witness, caller_network, forwarded_addresses,
+    WhenFull, WhenIsolated, WhenLate, Window, Witness, caller_network, forwarded_addresses,
 };
 pub use operator::{Banned, Overridden};
 pub use plan::{

@@ -474,7 +474,7 @@ impl Context<'_> {
         let sync_interval_ns = cluster.sync_interval_ms.saturating_mul(NS_PER_MS);
         let profile =
             ClusterProfile { members, sync_interval_ns, round_trip_us: cluster.round_trip_us };
-        let proven = profile.ceiling(accuracy, rule.quota());
+        let proven = profile.ceiling(accuracy, rule.rule.leeway(), rule.quota());
         // One find stands for all small bursts, and the ceiling of the smallest is lower.
         Some(Promise { proven, worst_found: undisturbed.min(proven.unwrap_or(u64::MAX)) })
     }

@@ -1,7 +1,7 @@
 //! Describes the accuracy of a limit for `rlnode explain`. Proven bounds and the worst results of
 //! simulation always have separate labels.
 
-use limiter::{Accuracy, Limit, Quota, Rate, WhenIsolated, Window};
+use limiter::{Accuracy, Leeway, Limit, Quota, Rate, WhenIsolated, Window};
 
 use super::worst_found::{self, OvershootUnit};
 use crate::ceiling::ClusterProfile;
@@ -85,6 +85,14 @@ impl<'c> Deployment<'c> {
         }
     }
 
+    /// The size of the cluster, if there is one and its size is known.
+    pub(super) fn members(&self) -> Option<usize> {
+        match self {
+            Self::Cluster(_, profile) => Some(profile.members),
+            Self::Standalone | Self::UnknownSize(_) => None,
+        }
+    }
+
     /// States the assumptions behind the bounds. Empty unless this is a cluster of known size.
     pub(super) fn describe_assumptions(
         &self,
@@ -144,7 +152,7 @@ pub(super) fn describe_mode(deployment: &Deployment<'_>, accuracy: Accuracy) -> 
 pub(super) fn describe_accuracy(
     deployment: &Deployment<'_>,
     limit: &Limit,
-    quota: &Quota,
+    (quota, leeway): (&Quota, Leeway),
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
     let (rate, burst) = match quota {
@@ -171,9 +179,13 @@ pub(super) fn describe_accuracy(
         }
         Deployment::Cluster(cluster, profile) => (cluster, profile),
     };
-    let ceiling = profile.ceiling(limit.accuracy, quota).expect("a bucket has a ceiling");
+    let ceiling = profile.ceiling(limit.accuracy, leeway, quota).expect("a bucket has a ceiling");
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
-    let found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
+    let mut found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
+    let price = leeway.price(profile.members, burst);
+    if price > 0 {
+        found.push(("", format!("the price of {} comes on top", count(price, "unit"))));
+    }
     if is_short {
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
         return std::iter::once(proven).chain(found).collect();
@@ -183,7 +195,7 @@ pub(super) fn describe_accuracy(
         ("proven:", format!("{at_most}, while every member reaches all others")),
         ("", format!("and acknowledges within {within_ms} ms, and none is skipped")),
     ];
-    lines.extend(describe_partition(cluster, limit.when_isolated));
+    lines.extend(describe_partition(cluster, limit.when_isolated, price));
     lines.extend([
         (
             "not proven:",
@@ -198,11 +210,13 @@ pub(super) fn describe_accuracy(
 fn describe_partition(
     cluster: &ClusterConfig,
     when_isolated: WhenIsolated,
+    price: u64,
 ) -> Vec<(&'static str, String)> {
     let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
+    let sum = if price == 0 { "the limit" } else { "at most the limit and the price" };
     match when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => vec![
-            ("proven:", "during a partition, the quotas of all groups sum to the limit,".into()),
+            ("proven:", format!("during a partition, the quotas of all groups sum to {sum},")),
             ("", format!("until one forgets the other ({forgotten}), for the keys that it tracks")),
         ],
         WhenIsolated::Allow => {
@@ -228,7 +242,7 @@ fn describe_slots(
         Deployment::Cluster(cluster, profile) => {
             let mut lines = match is_short {
                 true => Vec::new(),
-                false => describe_partition(cluster, limit.when_isolated),
+                false => describe_partition(cluster, limit.when_isolated, 0),
             };
             lines.push(("not proven:", "a ceiling for the slots of a cluster".into()));
             let counted = OvershootUnit::Slots;
@@ -308,12 +322,17 @@ mod tests {
 
     fn render(deployment: &Deployment<'_>, limit: &Limit, is_short: bool) -> String {
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_accuracy(deployment, limit, &limit.quota, is_short).into_iter().map(line).collect()
+        describe_accuracy(deployment, limit, (&limit.quota, Leeway::default()), is_short)
+            .into_iter()
+            .map(line)
+            .collect()
     }
 
     fn ceiling(deployment: &Deployment<'_>, accuracy: Accuracy) -> u64 {
         let Deployment::Cluster(_, profile) = deployment else { panic!("no cluster") };
-        profile.ceiling(accuracy, &HUNDRED_PER_HOUR).expect("something is counted")
+        profile
+            .ceiling(accuracy, Leeway::default(), &HUNDRED_PER_HOUR)
+            .expect("something is counted")
     }
 
     #[test]
@@ -413,7 +432,12 @@ mod tests {
         let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let labels = |accuracy, is_short| {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
-            let lines = describe_accuracy(&deployment, &limit, &HUNDRED_PER_HOUR, is_short);
+            let lines = describe_accuracy(
+                &deployment,
+                &limit,
+                (&HUNDRED_PER_HOUR, Leeway::default()),
+                is_short,
+            );
             for (label, words) in &lines {
                 assert!(*label != "proven:" || !words.contains("found"), "{words}");
                 assert!(*label != "worst found:" || !words.contains("proven"), "{words}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::{Accuracy, Quota, Rate};
+use limiter::{Accuracy, Leeway, Quota, Rate, WhenLate};
 
 use crate::ceiling::ClusterProfile;
 use crate::display::{self, count};
@@ -17,7 +17,7 @@ const US_PER_SECOND: u128 = 1_000_000;
 /// the form for a list of limits. A single member, and a quota that counts nothing, have no lines.
 pub(super) fn describe_cost(
     profile: &ClusterProfile,
-    accuracy: Accuracy,
+    (accuracy, leeway): (Accuracy, Leeway),
     quota: &Quota,
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
@@ -25,19 +25,23 @@ pub(super) fn describe_cost(
     let Some(Capacity { word, units, .. }) = Capacity::of(quota).filter(|_| members > 1) else {
         return Vec::new();
     };
-    let mut lines = vec![("at once", describe_idle(accuracy, units, members))];
+    let mut lines = vec![("at once", describe_idle((accuracy, leeway), units, members))];
+    let denied = match leeway.when_late {
+        WhenLate::Deny => "denied for `share`",
+        WhenLate::Allow => "late",
+    };
     if accuracy == Accuracy::Fast {
-        let words = "checks are denied for `share` until the peers acknowledge";
+        let words = format!("checks are {denied} until the peers acknowledge");
         lines.push(("beyond that", format!("{words}, {}", describe_round_trip(profile))));
         return lines;
     }
     if Duration::from_nanos(profile.round_trip().least_ns) >= profile.wait_needed() {
         let longest = display::duration(profile.wait_needed());
-        let words = format!("checks are denied for `share`: none may wait longer than {longest}");
+        let words = format!("checks are {denied}: none may wait longer than {longest}");
         lines.push(("beyond that", words));
         return lines;
     }
-    if units < members && !is_short {
+    if units < members && leeway.overdraft == 0 && !is_short {
         let words = "on the others, a first check asks every peer: one message to each";
         lines.push(("", words.into()));
     }
@@ -46,27 +50,31 @@ pub(super) fn describe_cost(
     lines.push(("beyond that", format!("a check waits {round_trip}, and at most {needed}")));
     if exceeds_fixed_wait(profile.round_trip()) {
         let fixed = display::duration(DEFAULT_MAX_WAIT);
-        let words = format!("callers that do not opt in get {fixed}, and are denied for `share`");
+        let words = format!("callers that do not opt in get {fixed}, and are {denied}");
         lines.push(("", words));
     }
     if !is_short {
         lines.push(("per node", describe_throughput(profile, quota, units)));
-        let advice = format!("raise `{word}`, or write `accuracy = \"fast\"`, which never waits");
+        let advice = match (quota.check_overdraft(), leeway.overdraft) {
+            (Err(_), _) => format!("raise `{word}`"),
+            (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
+            (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
+        };
         lines.push(("to wait less", advice));
     }
     lines
 }
 
 /// Describes the share of a node while no member has demand.
-fn describe_idle(accuracy: Accuracy, units: u64, members: u64) -> String {
+fn describe_idle((accuracy, leeway): (Accuracy, Leeway), units: u64, members: u64) -> String {
     let share = match accuracy {
         Accuracy::Balanced => units / members,
         Accuracy::Fast => (units / members).max(FAST_UNITS_MAX.min(units / 2)).max(1),
     };
-    let admitted = match share {
+    let admitted = match share.max(leeway.overdraft.into()) {
         0 => format!("{units} of the {members} members can admit 1 unit"),
         1 => "a member admits 1 unit".into(),
-        _ => format!("a member admits about {share} units"),
+        share => format!("a member admits about {share} units"),
     };
     format!("{admitted} of an idle key without asking its peers")
 }
@@ -115,7 +123,10 @@ mod tests {
     fn render(members: usize, us: Option<u64>, accuracy: Accuracy, quota: &Quota) -> String {
         let profile = ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us: us };
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        describe_cost(&profile, accuracy, quota, false).into_iter().map(line).collect()
+        describe_cost(&profile, (accuracy, Leeway::default()), quota, false)
+            .into_iter()
+            .map(line)
+            .collect()
     }
 
     #[test]
@@ -132,7 +143,7 @@ mod tests {
              beyond that   a check waits about one round trip (150 ms), and at most 650 ms\n              \
              callers that do not opt in get {} ms, and are denied for `share`\n\
              per node      at most 2 units of one key per round trip without waiting\n\
-             to wait less  raise `burst`, or write `accuracy = \"fast\"`, which never waits\n",
+             to wait less  raise `burst`, or give the limit an `overdraft`\n",
             DEFAULT_MAX_WAIT.as_millis()
         );
         assert_eq!(render(6, Some(150_000), Accuracy::Balanced, &bucket(5, 1)), want);
@@ -184,7 +195,10 @@ mod tests {
             (Accuracy::Fast, 5, 2),
         ] {
             assert_eq!(admitted_at_once(accuracy, burst, 6), [units; 6], "{accuracy:?} {burst}");
-            assert!(describe_idle(accuracy, burst, 6).contains(&format!(" {units} unit")));
+            assert!(
+                describe_idle((accuracy, Leeway::default()), burst, 6)
+                    .contains(&format!(" {units} unit"))
+            );
         }
         assert_eq!(admitted_at_once(Accuracy::Balanced, 5, 6).iter().sum::<usize>(), 5);
     }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use limiter::CustomerTable;
+use limiter::{CustomerTable, Rule};
 
 use super::describe_quota;
+use super::overdraft::describe_plan_overdraft;
 use crate::display::count;
 use crate::syntax::error::quoted;
 use crate::table::customers::CustomerSource;
@@ -15,7 +16,8 @@ const PLANS_SHOWN_MAX: usize = 10;
 /// Returns the labelled lines about `table`, with its largest plans first.
 pub(super) fn describe_customers(
     source: &CustomerSource,
-    table: &CustomerTable,
+    (rule, table): (&Rule, &CustomerTable),
+    members: Option<usize>,
 ) -> Vec<(&'static str, String)> {
     let file = quoted(&source.file.display().to_string());
     let summary = format!("{} from {file}; the other lines describe any other key", table.len());
@@ -24,7 +26,8 @@ pub(super) fn describe_customers(
     for (index, (plan, size)) in table.plans().iter().zip(table.plan_sizes()).enumerate() {
         let name =
             plan.name.as_deref().map_or_else(String::new, |it| format!(" in {}", quoted(it)));
-        let line = format!("{name}: {}", describe_quota(&plan.quota));
+        let overdraft = describe_plan_overdraft(rule.leeway_of_plan(plan), &plan.quota, members);
+        let line = format!("{name}: {}{overdraft}", describe_quota(&plan.quota));
         lines.entry(line).or_insert((0, index)).0 += size;
     }
     let mut lines = Vec::from_iter(lines);

@@ -6,13 +6,14 @@ mod accuracy;
 mod cost;
 mod customers;
 mod exact;
+mod overdraft;
 mod worst_found;
 
 use std::fmt;
 
 use limiter::{
-    CARRIED, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject, Unmatched,
-    WhenIsolated, Window,
+    CARRIED, Leeway, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject,
+    Unmatched, WhenIsolated, Window,
 };
 use wire::path::Paths;
 
@@ -21,6 +22,7 @@ use self::accuracy::{Deployment, default_cluster, describe_mode};
 use self::cost::describe_cost;
 use self::customers::describe_customers;
 use self::exact::{describe_exact_limit, describe_voters};
+use self::overdraft::describe_overdraft;
 pub use self::worst_found::worst_overshoot;
 use crate::display::count;
 use crate::file::Config;
@@ -30,6 +32,7 @@ use crate::syntax::value::{show_rate, show_time};
 use crate::syntax::window::show_calendar;
 use crate::table::cluster::ClusterConfig;
 use crate::table::lockout::describe_lockout;
+use crate::table::overdraft::overdraft_warning;
 use crate::table::region::RegionPart;
 use crate::table::reservations::counts_units;
 use crate::warnings;
@@ -183,6 +186,7 @@ struct ExplainedRule<'c> {
     on_expiry: OnExpiry,
     is_exact: bool,
     evicts: bool,
+    leeway: Leeway,
     lockout: Option<String>,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionPart, Option<&'c Quota>)>,
@@ -213,7 +217,8 @@ impl<'c> ExplainedRule<'c> {
         let share = config.share().map(|share| (share, whole));
         let paths = config.live.paths;
         let table = settings.customers.as_ref().zip(rule.customers());
-        let customers = table.map_or_else(Vec::new, |(source, it)| describe_customers(source, it));
+        let describe = |(source, it)| describe_customers(source, (rule, it), deployment.members());
+        let customers = table.map_or_else(Vec::new, describe);
         Some(Self {
             name,
             limit,
@@ -223,6 +228,7 @@ impl<'c> ExplainedRule<'c> {
             on_expiry,
             is_exact: rule.is_exact(),
             evicts: rule.evicts(),
+            leeway: rule.leeway(),
             lockout: rule.lockout().filter(|_| counts_units(quota)).map(describe_lockout),
             share,
             deployment,
@@ -234,10 +240,12 @@ impl<'c> ExplainedRule<'c> {
 
     /// Returns the labelled lines about cost and accuracy, and the warnings.
     fn consequences(&self) -> Vec<(&'static str, String)> {
-        let Self { name, limit, quota, is_short, .. } = *self;
+        let Self { name, limit, quota, leeway, is_short, .. } = *self;
         let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
         let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
-        let mut lines = Vec::new();
+        let members = self.deployment.members();
+        warned.extend(overdraft_warning(&quoted(name), leeway, quota, members));
+        let mut lines = describe_overdraft(leeway, quota, members);
         if self.is_exact {
             let counts = quota.algorithm().map(|_| self.deployment.cluster().is_some());
             lines.extend(
@@ -246,19 +254,24 @@ impl<'c> ExplainedRule<'c> {
         } else if let Deployment::Cluster(cluster, profile) = &self.deployment {
             // No check waits for a shadow limit.
             if !limit.shadow {
-                lines = describe_cost(profile, limit.accuracy, quota, is_short);
+                lines.extend(describe_cost(profile, (limit.accuracy, leeway), quota, is_short));
             }
             warned.extend(warnings::for_rule(name, quota, limit.accuracy, profile));
             warned.extend(warnings::for_rule_across_regions(
                 name,
                 quota,
-                limit.accuracy,
+                (limit.accuracy, leeway),
                 cluster,
                 profile.members,
             ));
         }
         if !self.is_exact {
-            lines.extend(accuracy::describe_accuracy(&self.deployment, limit, quota, is_short));
+            lines.extend(accuracy::describe_accuracy(
+                &self.deployment,
+                limit,
+                (quota, leeway),
+                is_short,
+            ));
         }
         lines.extend(warned.into_iter().map(|words| ("warning:", words)));
         lines

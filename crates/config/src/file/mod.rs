@@ -286,6 +286,10 @@ fn read_document(
     warnings.extend(standalone_warning(&plan).filter(|_| cluster.is_none()));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
+    let limit_settings: Vec<_> =
+        limits.iter().map(|read| settings(read, share, lines, problems)).collect();
+    let members = cluster.as_ref().and_then(ClusterConfig::expected_members);
+    warnings.extend(warnings::for_overdrafts(&plan, &limit_settings, members));
     warnings.extend(unmatchable::for_file(&plan, &lists));
     warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
     Some(Config {
@@ -303,7 +307,7 @@ fn read_document(
         live: LiveSettings { show_keys, has_page, headers, paths, envoy },
         plan,
         lists,
-        limit_settings: limits.iter().map(|read| settings(read, share, lines, problems)).collect(),
+        limit_settings,
     })
 }
 
@@ -342,6 +346,9 @@ fn compile(
         let plan = plan.with_lockout(&read.limit.name, lockout.get_ref());
         plan.map_err(|why| problems.add(&lockout.span(), why)).ok()
     })?;
+    let plan = limits
+        .iter()
+        .try_fold(plan, |plan, read| read.overdraft.apply(plan, &read.limit.name, problems))?;
     let plan = limits.iter().filter(|read| read.denies_in_overrides()).fold(plan, |plan, read| {
         plan.with_deny_in_overrides(&read.limit.name).expect("the plan has this limit")
     });

@@ -9,6 +9,7 @@ use toml::Spanned;
 
 use super::exact::check_exact_quota;
 use super::locate::{value_span, with_smallest_burst};
+use super::overdraft::OverdraftSettings;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use crate::syntax::error::{Problems, SourceSpan, quoted};
@@ -30,6 +31,7 @@ pub(crate) const PLAN: Schema<()> = Schema {
         Setting::plain("lease", r#"lease = "2m""#),
         Setting::plain("deny", "deny = true"),
         Setting::plain("unlimited", "unlimited = true"),
+        Setting::plain("overdraft", "overdraft = 8"),
     ],
     refused: &[],
 };
@@ -98,6 +100,7 @@ impl CustomerSettings {
     pub(crate) fn read<'v>(
         section: &mut ConfigSection<'v, '_>,
         (options, folder): (&AlgorithmOptions<'v>, &Path),
+        overdraft: &mut OverdraftSettings,
         problems: &mut Problems,
     ) -> Option<Self> {
         let parse = |text: &str| match text {
@@ -116,7 +119,10 @@ impl CustomerSettings {
                 problems.add(&span, format!("`{name}` has no effect without a table; {remedy}"));
             }
         }
-        let plans = plans.into_iter().filter_map(|it| read_plan(it, options, problems)).collect();
+        let plans = plans
+            .into_iter()
+            .filter_map(|it| read_plan(it, options, overdraft, problems))
+            .collect();
         let column = |(role, name): (Spanned<&str>, Spanned<&str>)| {
             (Spanned::new(role.span(), role.into_inner().to_owned()), name.into_inner().to_owned())
         };
@@ -235,6 +241,7 @@ pub(crate) fn divide(quota: &Quota, share: Option<RegionPart>) -> Result<Quota, 
 fn read_plan<'v>(
     mut section: ConfigSection<'v, '_>,
     inherited: &AlgorithmOptions<'v>,
+    overdraft: &mut OverdraftSettings,
     problems: &mut Problems,
 ) -> Option<ParsedPlan> {
     let name = section.take_string("name", problems);
@@ -242,6 +249,11 @@ fn read_plan<'v>(
         problems.add(section.span(), "this plan has no name; write `name = \"pro\"`");
     }
     let (_, quota) = read_quota(&mut section, inherited, problems);
+    overdraft.read_plan(
+        &mut section,
+        (name.as_ref().map(|it| *it.get_ref()), quota.as_ref()),
+        problems,
+    );
     let quota_span = value_span(section.table(), &["rate", "limit", "concurrency"]);
     let burst_span = value_span(section.table(), &["burst"]);
     section.finish(problems);

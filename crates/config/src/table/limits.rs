@@ -16,6 +16,7 @@ use super::customers::{CustomerSettings, CustomerSource};
 use super::exact::{check_exact_quota, read_exact_flag};
 use super::locate::{RefusedRule, value_span};
 use super::lockout::read_lockout;
+use super::overdraft::OverdraftSettings;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
@@ -45,6 +46,8 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("unlimited", "unlimited = true"),
         Setting::plain("on_expiry", r#"on_expiry = "charge""#),
         Setting::plain("accuracy", r#"accuracy = "balanced""#),
+        Setting::plain("overdraft", "overdraft = 8"),
+        Setting::plain("when_late", r#"when_late = "allow""#),
         Setting::plain("exact", "exact = true"),
         Setting::plain("when_isolated", r#"when_isolated = "split""#),
         Setting::plain("missing", r#"missing = "skip""#),
@@ -81,6 +84,7 @@ pub(crate) const OVERRIDE: Schema<()> = Schema {
         Setting::plain("lease", r#"lease = "2m""#),
         Setting::plain("deny", "deny = true"),
         Setting::plain("unlimited", "unlimited = true"),
+        Setting::plain("overdraft", "overdraft = 8"),
     ],
     refused: QUOTA_REFUSED,
 };
@@ -134,6 +138,7 @@ pub(crate) struct ParsedLimit<'v> {
     /// The position of `evict = true`.
     pub(crate) evict: Option<SourceSpan>,
     pub(crate) lockout: Option<Spanned<Lockout>>,
+    pub(crate) overdraft: OverdraftSettings,
     pub(crate) span: SourceSpan,
     pub(crate) override_spans: Vec<SourceSpan>,
     /// The tables of the limit and then of its overrides.
@@ -285,15 +290,17 @@ fn read_limit<'v>(
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
     let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
     let lockout = read_lockout(&mut section, problems);
+    let mut overdraft = OverdraftSettings::read(&mut section, problems);
     let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
-    let customers = CustomerSettings::read(&mut section, (&options, folder), problems);
+    let customers =
+        CustomerSettings::read(&mut section, (&options, folder), &mut overdraft, problems);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
     check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), problems);
     let tables = std::iter::once(&section).chain(&sections).map(ConfigSection::table).collect();
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
-    let overrides: Vec<_> =
-        sections.into_iter().map(|section| read_override(section, &options, problems)).collect();
+    let read = |it| read_override(it, &options, &mut overdraft, problems);
+    let overrides: Vec<_> = sections.into_iter().enumerate().map(read).collect();
 
     let (name, overrides) = (name?, overrides.into_iter().collect::<Option<_>>()?);
     let quota = customers.iter().fold(quota?, |quota, it| it.billed(quota));
@@ -318,6 +325,7 @@ fn read_limit<'v>(
         exact,
         evict,
         lockout,
+        overdraft,
         span: name.span(),
         override_spans: spans,
         tables,
@@ -328,13 +336,15 @@ fn read_limit<'v>(
 }
 
 fn read_override<'v>(
-    mut section: ConfigSection<'v, '_>,
+    (index, mut section): (usize, ConfigSection<'v, '_>),
     inherited: &AlgorithmOptions<'v>,
+    overdraft: &mut OverdraftSettings,
     problems: &mut Problems,
 ) -> Option<Override> {
     let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
     let selector = read_selector(&mut section, problems);
     let (_, quota) = read_quota(&mut section, inherited, problems);
+    overdraft.read_override(&mut section, (index, quota.as_ref()), problems);
     section.finish(problems);
     Some(Override { name, selector, quota: quota? })
 }

@@ -18,6 +18,7 @@ pub(crate) mod lockout;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod node_advice;
+pub(crate) mod overdraft;
 pub(crate) mod paths;
 mod quota;
 pub(crate) mod region;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use config::wait::MAX_WAIT_MAX;
-use limiter::bound::{Circumstances, ceiling};
+use limiter::bound::{Circumstances, ceiling_with};
 use limiter::{Accuracy, Rate};
 use serde::Serialize;
 
@@ -280,7 +280,7 @@ impl AuditLimitReport {
         let parameters = &limit.limit;
         let accuracy = if parameters.fast { Accuracy::Fast } else { Accuracy::Balanced };
         let intervals = found.incarnations.iter().map(|it| it.begin.sync_interval_ns);
-        let ceiling = ceiling(&Circumstances {
+        let circumstances = Circumstances {
             members: found.members,
             accuracy,
             rate: Rate { count: parameters.count, period_ns: parameters.period_ns },
@@ -288,7 +288,8 @@ impl AuditLimitReport {
             sync_interval_ns: intervals.max().expect("a cluster has a node"),
             acknowledged_within_ns: ACKNOWLEDGED_WITHIN_NS,
             held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
-        });
+        };
+        let ceiling = ceiling_with(&circumstances, parameters.leeway);
         let totals = limit.totals();
         let bound = limit.bound();
         let judged = limit.judged(found.members);

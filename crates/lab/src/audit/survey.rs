@@ -250,6 +250,9 @@ impl Survey {
 
     fn handle_limit(&mut self, limit: &LimitRecord) {
         let known = self.limits.entry(limit.id).or_insert_with(|| limit.clone());
+        // Nodes with different overdrafts stay within the ceiling of the largest.
+        known.leeway.overdraft = known.leeway.overdraft.max(limit.leeway.overdraft);
+        known.leeway.when_late = known.leeway.when_late.max(limit.leeway.when_late);
         let rate = |limit: &LimitRecord| (limit.count, limit.period_ns);
         let (known_rate, new_rate) = (rate(known), rate(limit));
         if (known_rate, known.burst, known.fast) != (new_rate, limit.burst, limit.fast) {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use config::{AUDIT_BYTES_MIN, AuditSettings, KeySample};
 use limiter::{
-    Limit, Limiter, Op, Plan, Quota, Rate, Request, Spend, SpendKind, StoreConfig, Unmatched,
-    WhenFull, Witness,
+    Leeway, Limit, Limiter, Op, Plan, Quota, Rate, Request, Spend, SpendKind, StoreConfig,
+    Unmatched, WhenFull, WhenLate, Witness,
 };
 use proptest::prelude::*;
 use server::disk::audit::block::append_block;
@@ -611,13 +611,17 @@ fn any_record() -> impl Strategy<Value = AuditRecord> {
         },
     );
     let limit = (
-        any::<(u16, u64, bool, bool)>(),
+        any::<(u16, u64, bool, bool, Option<(u32, bool)>)>(),
         1..=u64::MAX,
         1..=u64::MAX,
         any::<u64>(),
         "[a-zä/]{0,80}",
     )
-        .prop_map(|((rule_number, id, shadow, fast), count, period_ns, burst, name)| {
+        .prop_map(|((rule_number, id, shadow, fast, late), count, period_ns, burst, name)| {
+            let leeway = late.map_or_else(Leeway::default, |(overdraft, allows)| Leeway {
+                overdraft,
+                when_late: if allows { WhenLate::Allow } else { WhenLate::Deny },
+            });
             AuditRecord::Limit(LimitRecord {
                 rule_number,
                 id,
@@ -627,6 +631,7 @@ fn any_record() -> impl Strategy<Value = AuditRecord> {
                 shadow,
                 fast,
                 name,
+                leeway,
             })
         });
     let other = (any::<(u16, u64, bool, bool)>(), "[a-z-]{0,20}", "[a-zä/]{0,80}").prop_map(

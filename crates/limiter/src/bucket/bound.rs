@@ -6,7 +6,7 @@
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::hot::CLAIMS_PART;
 use super::parameters::extra_units;
-use crate::model::{Accuracy, Rate};
+use crate::model::{Accuracy, Leeway, Rate};
 
 /// The ceiling's assumptions about a cluster and a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +67,12 @@ const FADED: u128 = 20 * ONE;
 /// assert_eq!(ceiling(&Circumstances { members: 1, ..three }), 0);
 /// ```
 pub fn ceiling(circumstances: &Circumstances) -> u64 {
+    ceiling_with(circumstances, Leeway::default())
+}
+
+/// Like [`ceiling`], for a limit with an [overdraft](crate::Overdraft). The result is higher by at
+/// most [`Leeway::price`].
+pub fn ceiling_with(circumstances: &Circumstances, leeway: Leeway) -> u64 {
     let Circumstances { members, accuracy, rate, burst, .. } = *circumstances;
     if members < 2 {
         return 0;
@@ -74,7 +80,7 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
     let interval = u128::from(circumstances.sync_interval_ns);
     let acknowledged = u128::from(circumstances.acknowledged_within_ns);
     let peers = members as u128 - 1;
-    let extra = u128::from(extra_units(accuracy, burst));
+    let extra = u128::from(extra_units(accuracy, burst).max(leeway.unseen_max(burst)));
     let by_each = peers * largest_share(members, burst).max(extra);
     // The maximum age of a peer's usage that this node has not received.
     let unknown_ns = interval + 2 * acknowledged;

@@ -192,7 +192,7 @@ impl HotState {
         self.flags.replace(HotFlags::HAS_UNMET_DEMAND, false);
     }
 
-    /// Records that this node or a peer has denied a check at a low level.
+    /// Records that this node or a peer has denied a check, if the bucket remembers that.
     pub(super) fn record_denial(&mut self) {
         self.denial_steps = DENIAL_STEPS;
     }

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::demand::Scale;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
-use crate::model::{Accuracy, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When};
+use crate::model::{
+    Accuracy, Leeway, MEMBERS_MAX, Quota, Rate, SaveScope, Terms, TickParameters, When,
+};
 
 /// The units that a bucket's first-ranked node may have in flight, however small its share is.
 pub(super) const SLACK: u64 = 1;
@@ -49,6 +51,12 @@ impl Allowance {
         }
     }
 
+    pub(crate) fn set_leeway(&mut self, leeway: Leeway) {
+        if let Self::Counted(parameters) = self {
+            parameters.leeway = leeway;
+        }
+    }
+
     pub(crate) fn terms(&self) -> Option<Terms> {
         self.parameters()?.terms
     }
@@ -60,6 +68,8 @@ pub(crate) struct Parameters {
     pub(crate) algorithm: Algorithm,
     pub(crate) scale: Scale,
     pub(crate) accuracy: Accuracy,
+    /// Its overdraft is at most the capacity.
+    pub(crate) leeway: Leeway,
     /// Capacity, in units.
     capacity: u64,
     /// Ticks in a unit.
@@ -81,7 +91,17 @@ impl Parameters {
         // Renewals keep a slot taken for longer than its lease.
         let is_lasting = matches!(&algorithm, Algorithm::Count(counter) if counter.has_slots())
             || u128::from(capacity) * u128::from(period_ns) > u128::from(count) * LASTING_NS;
-        Self { algorithm, scale, accuracy, capacity, per_unit, is_lasting, larger, terms: None }
+        Self {
+            algorithm,
+            scale,
+            accuracy,
+            leeway: Leeway::default(),
+            capacity,
+            per_unit,
+            is_lasting,
+            larger,
+            terms: None,
+        }
     }
 
     /// Whether `scope` saves a bucket with these parameters.

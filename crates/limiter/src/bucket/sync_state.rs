@@ -78,13 +78,14 @@ pub(crate) enum SyncEvent {
     Dropped,
     Clipped,
     ShareDenied,
+    PassedLate,
     Deferred,
     Earmarked,
     Released,
     LevelCorrection,
 }
 
-const EVENTS: usize = 9;
+const EVENTS: usize = 10;
 
 impl SyncState {
     pub(crate) fn new(sync_interval_ns: u64) -> Self {
@@ -405,6 +406,7 @@ impl SyncState {
             dropped: read(SyncEvent::Dropped),
             clipped: read(SyncEvent::Clipped),
             share_denied: read(SyncEvent::ShareDenied),
+            passed_late: read(SyncEvent::PassedLate),
             deferred: read(SyncEvent::Deferred),
             earmarked: read(SyncEvent::Earmarked),
             released: read(SyncEvent::Released),

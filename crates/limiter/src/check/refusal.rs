@@ -8,7 +8,6 @@ use super::intent::RuleMatch;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Ticket, TicketState};
 use crate::bucket::{CheckTurn, RefusedCheck, ReplicatedBucket, Share, SyncEvent, SyncState};
-use crate::counters::RuleEvent;
 use crate::model::{BucketId, Reason, WhenIsolated};
 
 /// Handles a refused check on a member. It defers the check if the client can wait and an
@@ -101,8 +100,10 @@ fn deny<'p>(
     }
     let short =
         || rule_checks.iter().filter(|rule_check| rule_check.refuses() && rule_check.is_short());
-    short()
-        .for_each(|rule_check| rule_check.matched.rule.counters().add(RuleEvent::ShareDenied, 1));
+    for rule_check in short() {
+        let now_ns = request.shards[rule_check.shard].now.ns;
+        rule_check.matched.rule.counters().add_share_denial(now_ns);
+    }
     if short().next().is_some() {
         sync.count(SyncEvent::ShareDenied);
     }

@@ -248,9 +248,9 @@ fn grant<'l>(
     wanted: &WantedUnits,
 ) -> ReserveAnswer<'l> {
     let now = stages.state.store.now(stages.now_ns);
-    let has_lockout = new.has_lockout;
+    let is_urgent = new.is_urgent;
     let (id, ttl) = stages.state.ledger.lock().open(now, new, wanted.ttl);
-    if let Some(sync) = stages.state.sync.as_ref().filter(|_| has_lockout) {
+    if let Some(sync) = stages.state.sync.as_ref().filter(|_| is_urgent) {
         // Without the record, the peers would take its units for spent.
         sync.request_early();
     }

@@ -18,7 +18,8 @@ pub(crate) struct NewReservation {
     pub(super) buckets: SmallVec<[BucketId; 4]>,
     /// The shortest lease of its slots, if it has any.
     pub(super) lease_ns: Option<u64>,
-    pub(crate) has_lockout: bool,
+    /// Its usage may reach the peers at once, and they could start a block for it.
+    pub(crate) is_urgent: bool,
 }
 
 impl NewReservation {
@@ -27,7 +28,10 @@ impl NewReservation {
             self.lease_ns = self.lease_ns.into_iter().chain(rule.enforced_lease_ns()).min();
             let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
             self.buckets.extend((!rule.is_remote).then_some(id));
-            self.has_lockout |= rule.lockout.is_some();
+            // Usage within an overdraft waits for the sync round, and any flush takes the record along.
+            let has_overdraft =
+                || rule.parameters_of(id.hash).is_some_and(|it| it.leeway.overdraft > 0);
+            self.is_urgent |= rule.lockout.is_some() && !has_overdraft();
             self.holds.push(hold);
         }
     }

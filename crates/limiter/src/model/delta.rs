@@ -151,6 +151,8 @@ pub struct ShareCounts {
     pub clipped: u64,
     /// Checks denied because this node's share was exhausted, although units were left.
     pub share_denied: u64,
+    /// Checks that only `when_late` has admitted, once for each such limit.
+    pub passed_late: u64,
     /// Deferred checks.
     pub deferred: u64,
     /// Earmarks made.

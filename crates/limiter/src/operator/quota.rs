@@ -52,5 +52,8 @@ pub(super) fn compile(
         ));
     }
     quota.filter(|_| rule.is_exact).map_or(Ok(()), Quota::check_exact)?;
-    quota.map(|quota| Allowance::new(quota, rule.accuracy)).transpose()
+    let Some(quota) = quota else { return Ok(None) };
+    let mut allowance = Allowance::new(quota, rule.accuracy)?;
+    allowance.set_leeway(rule.inherited_leeway(quota));
+    Ok(Some(allowance))
 }

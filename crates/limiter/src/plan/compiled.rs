@@ -124,10 +124,14 @@ impl Plan {
     /// # Errors
     /// Fails if there is no such limit.
     pub fn with_on_expiry(mut self, name: &str, on_expiry: OnExpiry) -> Result<Self, String> {
-        let index = self.limits.iter().position(|limit| limit.name == name);
-        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let index = self.limit_index(name)?;
         self.rules_of_mut(index).for_each(|rule| rule.on_expiry = on_expiry);
         Ok(self)
+    }
+
+    pub(super) fn limit_index(&self, name: &str) -> Result<usize, String> {
+        let index = self.limits.iter().position(|limit| limit.name == name);
+        index.ok_or_else(|| format!("there is no limit `{name}`"))
     }
 
     /// The rules of the limit at `index`, for a change of their settings.
@@ -143,8 +147,7 @@ impl Plan {
     /// # Errors
     /// Fails if there is no such limit, or if the table does not suit it.
     pub fn with_customers(mut self, name: &str, table: CustomerTable) -> Result<Self, String> {
-        let index = self.limits.iter().position(|limit| limit.name == name);
-        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let index = self.limit_index(name)?;
         let limit = &self.limits[index];
         CustomerTable::builder(limit)?;
         table.plans().iter().try_for_each(|plan| plan.validate(limit))?;
@@ -154,6 +157,7 @@ impl Plan {
         }
         let own = self.rules[first].parameters().expect("a limit with a table counts");
         self.rules[first].customers = Some(Box::new(Customers::new(table, own, limit.accuracy)?));
+        self.rules[first].pass_overdraft_to_plans();
         Ok(self)
     }
 
@@ -162,8 +166,7 @@ impl Plan {
     /// # Errors
     /// Fails if there is no such limit.
     pub fn with_deny_in_overrides(mut self, name: &str) -> Result<Self, String> {
-        let index = self.limits.iter().position(|limit| limit.name == name);
-        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let index = self.limit_index(name)?;
         self.rules_of_mut(index).for_each(|rule| rule.denies_in_overrides = true);
         Ok(self)
     }

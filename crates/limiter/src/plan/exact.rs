@@ -2,6 +2,7 @@
 
 use super::compile::{PlanError, rule_id};
 use super::compiled::Plan;
+use super::overdraft::EXACT_OVERDRAFT;
 use super::owners::EXACT_EVICTION;
 use super::rule::RuleAt;
 use crate::model::{EXACT_LOG_MAX, Quota};
@@ -13,8 +14,8 @@ impl Plan {
     /// which only the program `rlnode` runs. Without one, the limit's `when_isolated` applies.
     ///
     /// # Errors
-    /// Fails if there is no such limit, if it evicts, or if one of its quotas fails
-    /// [`Quota::check_exact`].
+    /// Fails if there is no such limit, if it evicts or has an overdraft, or if one of its quotas
+    /// fails [`Quota::check_exact`].
     pub fn with_exact(mut self, name: &str) -> Result<Self, PlanError> {
         let Some(index) = self.limits().iter().position(|limit| limit.name == name) else {
             let at = RuleAt { limit: self.limits().len(), override_index: None };
@@ -26,8 +27,9 @@ impl Plan {
         };
         let limit = self.limits()[index].clone();
         for rule in self.rules_of_mut(index) {
-            if rule.evicts {
-                return Err(PlanError { at: rule.at, with: None, message: EXACT_EVICTION.into() });
+            let evicts = rule.evicts.then_some(EXACT_EVICTION);
+            if let Some(why) = evicts.or(rule.overdraft().map(|_| EXACT_OVERDRAFT)) {
+                return Err(PlanError { at: rule.at, with: None, message: why.into() });
             }
             let plans = rule.customers().into_iter().flat_map(|table| table.plans());
             let checked =

@@ -5,8 +5,8 @@ use super::customers::CustomerPlan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    Accuracy, CalendarSpan, Limit, Missing, OnExpiry, Override, Quota, Selector, Subject,
-    Unmatched, WhenIsolated, Window,
+    Accuracy, CalendarSpan, Leeway, Limit, Missing, OnExpiry, Override, Quota, Selector, Subject,
+    Unmatched, WhenIsolated, WhenLate, Window,
 };
 
 impl Plan {
@@ -81,17 +81,19 @@ impl Plan {
                     encoder.bytes(&time.as_nanos().to_le_bytes());
                 }
             }
+            encoder.leeway(rule.leeway());
             encoder.hash()
         };
         self.rules().iter().map(of_rule).collect()
     }
 }
 
-/// A hash of the name and the quota of `plan`, which is equal on all nodes.
-pub(super) fn customer_plan_digest(plan: &CustomerPlan) -> u64 {
+/// A hash of the name, the quota and the `leeway` of `plan`, which is equal on all nodes.
+pub(super) fn customer_plan_digest(plan: &CustomerPlan, leeway: Leeway) -> u64 {
     let mut encoder = SettingsEncoder::default();
     encoder.bytes(plan.name.as_deref().unwrap_or_default().as_bytes());
     encoder.quota(&plan.quota);
+    encoder.leeway(leeway);
     encoder.hash()
 }
 
@@ -174,6 +176,14 @@ impl SettingsEncoder {
         };
         self.number(kind);
         numbers.into_iter().for_each(|number| self.number(number));
+    }
+
+    /// The default adds nothing, like that of a rule's other settings.
+    fn leeway(&mut self, leeway: Leeway) {
+        if leeway != Leeway::default() {
+            self.number(if leeway.when_late == WhenLate::Allow { 5 } else { 4 });
+            self.number(leeway.overdraft.into());
+        }
     }
 
     fn subject(&mut self, subject: &Subject) {

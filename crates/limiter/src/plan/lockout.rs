@@ -7,25 +7,30 @@
 
 use super::compile::unmatched_rule;
 use super::compiled::Plan;
+use super::overdraft::LATE_LOCKOUT;
 use super::rule::Rule;
 use crate::bucket::Allowance;
-use crate::model::{LOG_MAX, Limit, Lockout, Quota, RULES_MAX};
+use crate::model::{LOG_MAX, Limit, Lockout, Quota, RULES_MAX, WhenLate};
 
 impl Plan {
     /// Lets the limit `name` and its overrides block a key that exceeds them. A blocked key is denied
     /// with [`crate::Reason::Limit`]. A shadow limit blocks nobody.
     ///
     /// # Errors
-    /// Fails if there is no such limit, if it counts nothing, or if it has slots.
+    /// Fails if there is no such limit, if it counts nothing, or if it has slots or
+    /// [`WhenLate::Allow`].
     pub fn with_lockout(mut self, name: &str, lockout: &Lockout) -> Result<Self, String> {
-        let index = self.limits().iter().position(|limit| limit.name == name);
-        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let index = self.limit_index(name)?;
+        let allows_late =
+            |rule: &Rule| rule.overdraft().is_some_and(|it| it.when_late() == WhenLate::Allow);
         if self.rules_of_mut(index).any(|rule| rule.has_slots()) {
             return Err("a slot is only reserved, so a concurrency limit is never exceeded; move \
                         `lockout` to a limit that counts calls per time"
                 .into());
         } else if self.rules_of_mut(index).all(|rule| rule.parameters().is_none()) {
             return Err("a limit that counts nothing is never exceeded; drop `lockout`".into());
+        } else if self.rules_of_mut(index).any(|rule| allows_late(rule)) {
+            return Err(LATE_LOCKOUT.into());
         } else if self.rules_len() >= RULES_MAX {
             return Err(format!("there are more than {RULES_MAX} limits, overrides and lockouts"));
         }

@@ -15,6 +15,7 @@ mod matching;
 mod names;
 mod naming;
 mod other_buckets;
+mod overdraft;
 mod owners;
 mod rule;
 mod template;

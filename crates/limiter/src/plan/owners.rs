@@ -16,8 +16,7 @@ impl Plan {
     /// # Errors
     /// Fails if there is no such limit, or if it is exact.
     pub fn with_eviction(mut self, name: &str) -> Result<Self, String> {
-        let index = self.limits().iter().position(|limit| limit.name == name);
-        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let index = self.limit_index(name)?;
         for rule in self.rules_of_mut(index) {
             if rule.is_exact {
                 return Err(EXACT_EVICTION.into());

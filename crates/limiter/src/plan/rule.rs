@@ -9,8 +9,8 @@ use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::model::{
-    Accuracy, BucketOwner, DEFAULT_UNIT, Limit, Lockout, Missing, OnExpiry, Quota, Request,
-    RuleNumber, TickParameters, WhenIsolated,
+    Accuracy, BucketOwner, DEFAULT_UNIT, Limit, Lockout, Missing, OnExpiry, Overdraft, Quota,
+    Request, RuleNumber, TickParameters, WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -55,6 +55,8 @@ pub struct Rule {
     /// See [`Self::evicts`].
     pub(crate) evicts: bool,
     pub(crate) lockout: Option<Box<Lockout>>,
+    /// See [`Self::overdraft`].
+    pub(super) overdraft: Option<Arc<Overdraft>>,
     /// See [`Self::denies_in_overrides`].
     pub(crate) denies_in_overrides: bool,
     /// Every request that the rule matches goes to one of its buckets.
@@ -101,6 +103,7 @@ impl Rule {
             is_remote: false,
             evicts: false,
             lockout: None,
+            overdraft: None,
             denies_in_overrides: false,
             always_counts: false,
             suits_short_path: false,
@@ -246,6 +249,11 @@ impl Rule {
     /// Returns how many of the rule's buckets were evicted while they had usage.
     pub fn evicted_count(&self) -> u64 {
         self.counters.as_ref().map_or(0, |it| it.evicted())
+    }
+
+    /// Returns when the rule last denied a check with [`crate::Reason::Share`], if it ever has.
+    pub fn share_denied_at_ns(&self) -> Option<u64> {
+        self.counters.as_ref()?.share_denied_ns()
     }
 
     /// Whether the limit evicts, and no list protects the bucket `hash`.

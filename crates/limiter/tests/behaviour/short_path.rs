@@ -11,8 +11,8 @@ use limiter::replication::{
     Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
 };
 use limiter::{
-    Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation, Plan, Quota,
-    Request, StoreConfig, Ticket, Unmatched, Window,
+    Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation, Overdraft, Plan,
+    Quota, Request, StoreConfig, Ticket, Unmatched, WhenLate, Window,
 };
 use rng::Rng;
 
@@ -26,13 +26,13 @@ const MEMORY_BYTES: u64 = 16 << 20;
 
 #[test]
 fn the_short_path_equals_the_full_stages() {
-    (0..80).for_each(compare);
+    (0..120).for_each(compare);
 }
 
 #[test]
 #[ignore = "slow; run `scripts/long variants`"]
 fn the_short_path_equals_the_full_stages_with_many_seeds() {
-    (80..2_000).for_each(compare);
+    (120..2_000).for_each(compare);
 }
 
 fn compare(seed: u64) {
@@ -299,7 +299,17 @@ fn plan(seed: u64, factor: u64) -> Plan {
     }
     let table = table.finish();
     let plan = Plan::compile(limits, rng.one_of(&[Unmatched::Allow, Unmatched::Deny])).unwrap();
-    plan.with_customers("0", table).unwrap()
+    let mut plan = plan.with_customers("0", table).unwrap();
+    for index in (0..plan.limits().len()).filter(|_| seed % 3 == 2) {
+        let is_late =
+            matches!(plan.limits()[index].quota, Quota::TokenBucket { .. }) && rng.chance(500_000);
+        let when_late = if is_late { WhenLate::Allow } else { WhenLate::Deny };
+        // A reload changes the overdraft too.
+        let units = rng.one_of(&[1, 8, 30]) * u32::try_from(factor).unwrap();
+        let overdraft = Overdraft::new(units).with_when_late(when_late);
+        plan = plan.with_overdraft(&index.to_string(), &overdraft).unwrap();
+    }
+    plan
 }
 
 fn saved<T>(save: impl FnOnce(&mut Vec<SavedBucket>) -> T) -> Vec<SavedBucket> {

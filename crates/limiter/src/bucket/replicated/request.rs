@@ -66,7 +66,7 @@ impl ReplicatedBucket<'_> {
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, is_denied: bool) {
         if let Some(hot) = &mut self.usage.hot {
             hot.attempt(cost, is_denied);
-            if is_denied && !share.has_recovered(self.parameters) {
+            if is_denied && share.remembers_denial(self.parameters) {
                 hot.record_denial();
             }
         }

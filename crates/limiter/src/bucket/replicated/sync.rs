@@ -182,7 +182,7 @@ impl ReplicatedBucket<'_> {
             self.peers.sync.count(SyncEvent::RowsFull);
         }
         let is_denial = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs())
-            && !self.share_in_group().has_recovered(parameters);
+            && self.share_in_group().remembers_denial(parameters);
         let Some(hot) = &mut self.usage.hot else { return false };
         if is_denial {
             hot.record_denial();

@@ -56,7 +56,7 @@ impl Share {
     }
 
     /// Whether the group has `units` that no peer has earmarked.
-    fn peers_leave(&self, parameters: &Parameters, units: u64) -> bool {
+    pub(super) fn peers_leave(&self, parameters: &Parameters, units: u64) -> bool {
         self.has_free(parameters.ticks(units) - parameters.ticks(self.own.units))
     }
 

@@ -1,6 +1,7 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
 mod earmarked;
+mod overdraft;
 mod overload;
 mod waits;
 
@@ -42,6 +43,8 @@ pub(crate) struct Share {
     unseen: i128,
     /// The most that may be unseen.
     allowance: i128,
+    /// The part of it that needs neither a claim nor an early flush, because the key is quiet.
+    overdraft: i128,
     own: OwnEarmarks,
     /// The acknowledged demand of this node, and that of its peers.
     demand: (u32, u32),
@@ -85,6 +88,7 @@ impl Share {
             capacity,
             unseen,
             allowance: available + unseen,
+            overdraft: 0,
             own: earmarks.map(Earmarks::own).unwrap_or_default(),
             demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
@@ -98,6 +102,9 @@ impl Share {
                 share.set_aside(parameters, sync.skipped_peers());
             }
             share.allowance = share.divide(parameters, &group.view, hash);
+            if parameters.leeway.overdraft > 0 {
+                share.add_overdraft(parameters, group, hash);
+            }
             debug_assert!(
                 share.allowance + announced <= capacity.min(available + unseen),
                 "a share and the earmarks fit into what the group has: {share:?}"
@@ -201,6 +208,7 @@ impl Share {
     /// would otherwise always flush before it has enough to claim, and keep the least share.
     pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
         self.has_only_ranks(parameters)
+            || parameters.ticks(units) <= self.overdraft
             || (parameters.ticks(units) <= self.guaranteed()
                 && !self.is_running_out(parameters, saturated(units.into())))
     }
@@ -214,7 +222,8 @@ impl Share {
     /// the earned share count only in a small bucket, where no peer can have earned those too.
     pub(super) fn covers_unseen(&self, parameters: &Parameters) -> bool {
         let has_ranks = self.has_only_ranks(parameters);
-        self.unseen <= if has_ranks { self.allowance } else { self.earned(parameters) }
+        self.unseen
+            <= if has_ranks { self.allowance } else { self.earned(parameters).max(self.overdraft) }
     }
 
     /// Whether demand earns no share in this bucket.
@@ -226,7 +235,8 @@ impl Share {
     /// next sync round.
     #[inline]
     pub(super) fn is_running_out(&self, parameters: &Parameters, unpublished: i64) -> bool {
-        unpublished > 0 && parameters.signed_ticks(unpublished) * FLUSH_PART >= self.allowance
+        let ticks = parameters.signed_ticks(unpublished);
+        ticks > self.overdraft && ticks * FLUSH_PART >= self.allowance
     }
 
     /// Whether even one unit needs an earmark, because an acknowledgement may not earn it.
@@ -265,12 +275,13 @@ impl Share {
     }
 }
 
-/// Whether `unseen` units are within the guaranteed share of what is left, in a bucket that is
-/// `missing` ticks below full. Unless one of the `nodes` has claimed demand, they then pass, and
-/// stay [`Share::is_plenty`] until the level falls again.
+/// Whether `unseen` units are within the overdraft, or the guaranteed share of what is left, in a
+/// bucket that is `missing` ticks below full. Unless one of the `nodes` has claimed demand, they then
+/// pass, and stay [`Share::is_plenty`] until the level falls again.
 #[inline(always)]
 pub(crate) fn has_plenty(parameters: &Parameters, missing: u64, unseen: u32, nodes: usize) -> bool {
-    let needed = u64::from(unseen) * GUARANTEED_PART * nodes as u64;
+    let beyond_overdraft = if unseen > parameters.leeway.overdraft { unseen } else { 0 };
+    let needed = u64::from(beyond_overdraft) * GUARANTEED_PART * nodes as u64;
     parameters
         .capacity()
         .checked_sub(needed)

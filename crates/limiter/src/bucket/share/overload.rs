@@ -60,10 +60,11 @@ impl Share {
         }
     }
 
-    /// Whether the level is so high that a denial is no sign of overload.
-    pub(crate) fn has_recovered(&self, parameters: &Parameters) -> bool {
+    /// Whether the bucket must remember a denial: as a sign of overload if the level is low, and at
+    /// any level because it suspends an overdraft.
+    pub(crate) fn remembers_denial(&self, parameters: &Parameters) -> bool {
         let mark = self.low_mark(parameters);
-        mark > 0 && self.divided() >= mark
+        mark == 0 || self.divided() < mark || parameters.leeway.overdraft > 0
     }
 
     /// The free ticks from which a bucket is no longer overloaded.

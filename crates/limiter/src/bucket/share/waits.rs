@@ -1,6 +1,7 @@
 //! The times until a level has refilled enough, for `retry_after` and `reset_after`.
 
 use super::{CUSHION_PART, Share};
+use crate::bucket::group::units_for_quota;
 use crate::bucket::parameters::Parameters;
 use crate::model::{View, Wait};
 
@@ -75,11 +76,12 @@ impl Share {
         let needed = (wanted + self.deduction.ticks).max(0);
         let units =
             u64::try_from(parameters.units(needed + unit - 1)).expect("both are below 2^63");
-        let ticks = match view.units_for_quota(units, hash).cast_signed().checked_mul(unit) {
-            Some(level) if level <= full => level - self.level,
-            // A full level is not enough. From then on, its refill repays the usage.
-            _ => full - self.level + self.to_repay(needed - self.capacity),
-        };
+        let ticks =
+            match units_for_quota(parameters, view, units, hash).cast_signed().checked_mul(unit) {
+                Some(level) if level <= full => level - self.level,
+                // A full level is not enough. From then on, its refill repays the usage.
+                _ => full - self.level + self.to_repay(needed - self.capacity),
+            };
         refill_time(parameters, ticks)
     }
 

@@ -11,7 +11,7 @@ use super::intent::{Intent, RuleMatch, RuleOutcome};
 use super::lockout::blocked_reading;
 use crate::bucket::{
     Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, RememberedUsage,
-    Share,
+    Share, SyncEvent,
 };
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
@@ -45,6 +45,8 @@ pub(super) struct RuleCheck<'p> {
     pub(super) counting: Counting,
     /// The result of the test.
     pub(super) denial: Option<BucketDenial>,
+    /// Only `when_late` has let the check pass the test.
+    is_late: bool,
     /// The rest of the key's block in a lockout, as the test has found it.
     pub(super) blocked_for: Wait,
     /// The units that the commit took or returned.
@@ -107,6 +109,7 @@ impl<'p> RuleCheck<'p> {
             is_open: false,
             counting,
             denial,
+            is_late: false,
             blocked_for: Wait::ZERO,
             committed: 0,
             terms,
@@ -196,6 +199,9 @@ impl<'p> RuleCheck<'p> {
             Counting::Uncounted { .. } | Counting::Unlimited => None,
             Counting::Blocked { denial, .. } => Some(*denial),
         };
+        if self.is_short() {
+            self.pass_late(request.intent);
+        }
         if request.intent.has_no_place
             && self.is_short()
             && self.stays_evictable(&mut request.shards[self.shard], request.intent)
@@ -204,6 +210,19 @@ impl<'p> RuleCheck<'p> {
         }
         if self.matched.rule.lockout.is_some() {
             self.test_block(request);
+        }
+    }
+
+    /// Applies `when_late` to a check that the share does not cover, unless it can still wait.
+    #[cold]
+    fn pass_late(&mut self, intent: &Intent) {
+        if let (Counting::Replicated(share), Some(parameters)) =
+            (&self.counting, self.bucket.parameters())
+            && !(intent.may_defer && parameters.may_wait())
+            && share.passes_late(parameters, self.matched.cost)
+        {
+            self.denial = None;
+            self.is_late = true;
         }
     }
 
@@ -256,6 +275,9 @@ impl<'p> RuleCheck<'p> {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).commit(op, cost),
             Counting::Replicated(share) => {
                 let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                if self.is_late && op == Op::Check {
+                    bucket.peers.sync.count(SyncEvent::PassedLate);
+                }
                 bucket.commit(share, op, cost, self.matched.place)
             }
             &mut (Counting::Overflow { weight } | Counting::Mirrored { weight, .. }) => {

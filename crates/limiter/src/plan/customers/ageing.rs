@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 
 use super::table::CustomerPlan;
 use crate::bucket::{Allowance, Parameters};
+use crate::model::Leeway;
 use crate::plan::fingerprint::customer_plan_digest;
 
 /// A plan with a shorter period forgets its usage during a usual suspension.
@@ -31,7 +32,7 @@ pub(super) fn choose(
     // The digest breaks a tie, because the order of the rows may differ between nodes.
     let largest = counting()
         .filter(|(_, it)| *it > size(own))
-        .max_by_key(|&(at, size)| (size, customer_plan_digest(&plans[at])))
+        .max_by_key(|&(at, size)| (size, customer_plan_digest(&plans[at], Leeway::default())))
         .map(|(at, _)| at);
     let mut first_named = HashMap::new();
     for (at, plan) in plans.iter().enumerate() {

@@ -19,7 +19,7 @@ use super::fingerprint::customer_plan_digest;
 use super::identity::BucketHasher;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
-use crate::model::{Accuracy, Quota};
+use crate::model::{Accuracy, Leeway, Quota};
 
 /// A limit's table, compiled for checks.
 #[derive(Debug)]
@@ -54,9 +54,17 @@ impl Customers {
         Ok(Self { table, allowances, ages_by, widest, index: CustomerIndex::new(0), digest: None })
     }
 
+    /// Gives each plan of the table its leeway.
+    pub(super) fn set_leeways(&mut self, leeways: &[Leeway]) {
+        self.allowances.iter_mut().zip(leeways).for_each(|(it, leeway)| it.set_leeway(*leeway));
+    }
+
     /// Hashes every key as a check of the rule `id` would.
     pub(super) fn activate(&mut self, hasher: &BucketHasher, id: u64, template: &KeyTemplate) {
-        let digest_of = |at: usize| customer_plan_digest(&self.table.plans()[at]);
+        let digest_of = |at: usize| {
+            let leeway = self.allowances[at].parameters().map(|it| it.leeway);
+            customer_plan_digest(&self.table.plans()[at], leeway.unwrap_or_default())
+        };
         let with_ageing = |(at, ages_by): (usize, &Option<usize>)| {
             digest_of(at) ^ ages_by.filter(|it| *it != at).map_or(0, digest_of)
         };

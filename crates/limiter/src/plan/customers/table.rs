@@ -9,7 +9,7 @@ use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use crate::bucket::Allowance;
-use crate::model::{Limit, Quota};
+use crate::model::{Leeway, Limit, Quota};
 use crate::plan::fingerprint::customer_plan_digest;
 use crate::plan::naming::check_name;
 use crate::plan::template::{KeyTemplate, Value};
@@ -211,7 +211,7 @@ impl CustomerTableBuilder<'_> {
     /// # Errors
     /// [`CustomerError::Plan`] or [`CustomerError::TooManyPlans`]. Nothing has changed.
     pub fn add_plan(&mut self, plan: CustomerPlan) -> Result<CustomerPlanId, CustomerError> {
-        let digest = customer_plan_digest(&plan);
+        let digest = customer_plan_digest(&plan, Leeway::default());
         let known = self.plan_ids.get(&digest).filter(|id| self.table.plans[id.index()] == plan);
         if let Some(id) = known {
             return Ok(*id);

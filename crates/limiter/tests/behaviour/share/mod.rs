@@ -2,6 +2,7 @@
 
 mod deferred;
 mod merges;
+mod overdrafts;
 mod partitions;
 mod quotas;
 mod replication;
@@ -41,9 +42,16 @@ impl Group {
     }
 
     fn with_memory(n: u8, limits: &[Limit], memory_bytes: u64) -> Self {
+        Self::with_plan(
+            n,
+            || Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap(),
+            memory_bytes,
+        )
+    }
+
+    fn with_plan(n: u8, plan: impl Fn() -> Plan, memory_bytes: u64) -> Self {
         let everyone: Members = (0..n).collect();
         let node = |me| {
-            let plan = Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap();
             let store = StoreConfig {
                 memory_bytes,
                 entries_max: None,
@@ -51,7 +59,7 @@ impl Group {
                 secret: [5; 16],
             };
             let view = view(n, me, everyone);
-            Limiter::new_member(plan, store, ShareConfig { sync_interval_ns: INTERVAL, view })
+            Limiter::new_member(plan(), store, ShareConfig { sync_interval_ns: INTERVAL, view })
         };
         Self { nodes: (0..n).map(node).collect() }
     }

@@ -3,7 +3,7 @@
 //! A record has the length of its fields (u16, little-endian), its kind (u8), and the fields. The
 //! length lets a reader skip fields and kinds that a later version adds.
 
-use limiter::{Spend, SpendKind};
+use limiter::{Leeway, Spend, SpendKind, WhenLate};
 
 /// Maximum length of a string in a record, in bytes. The encoder truncates longer ones.
 pub const TEXT_BYTES_MAX: usize = 255;
@@ -86,6 +86,8 @@ pub struct LimitRecord {
     pub fast: bool,
     /// `name`, or `name/override`.
     pub name: String,
+    /// Its overdraft. Releases before 0.5.0 write none.
+    pub leeway: Leeway,
 }
 
 /// A limit or an override that counts by windows or a log. The node records its spends, but
@@ -174,6 +176,7 @@ const OTHER: u8 = 11;
 
 const IS_SHADOW: u8 = 1;
 const IS_FAST: u8 = 2;
+const PASSES_LATE: u8 = 4;
 const IS_COUNTED: u8 = 1;
 const HAS_SKEW: u8 = 2;
 const HAS_RTT: u8 = 4;
@@ -251,8 +254,12 @@ fn append_begin(begin: &Begin, out: &mut Vec<u8>) {
 fn append_limit(limit: &LimitRecord, out: &mut Vec<u8>) {
     out.extend_from_slice(&limit.rule_number.to_le_bytes());
     append_numbers(out, &[limit.id, limit.count, limit.period_ns, limit.burst]);
-    out.push(flags(limit.shadow, limit.fast));
+    let passes_late = u8::from(limit.leeway.when_late == WhenLate::Allow) * PASSES_LATE;
+    out.push(flags(limit.shadow, limit.fast) | passes_late);
     append_text(out, &limit.name);
+    if limit.leeway.overdraft > 0 {
+        out.extend_from_slice(&limit.leeway.overdraft.to_le_bytes());
+    }
 }
 
 fn append_other(other: &OtherRecord, out: &mut Vec<u8>) {
@@ -369,7 +376,12 @@ fn read_limit(fields: &mut Fields<'_>) -> Result<LimitRecord, Malformed> {
     if count == 0 || period_ns == 0 {
         return Err(Malformed);
     }
-    Ok(LimitRecord { rule_number, id, count, period_ns, burst, shadow, fast, name: fields.text()? })
+    let name = fields.text()?;
+    let leeway = Leeway {
+        overdraft: if fields.0.is_empty() { 0 } else { fields.u32()? },
+        when_late: if flags & PASSES_LATE == 0 { WhenLate::Deny } else { WhenLate::Allow },
+    };
+    Ok(LimitRecord { rule_number, id, count, period_ns, burst, shadow, fast, name, leeway })
 }
 
 fn read_other(fields: &mut Fields<'_>) -> Result<OtherRecord, Malformed> {

@@ -412,6 +412,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
                 shadow,
                 fast,
                 name,
+                leeway: rule.leeway(),
             })
         }
         Quota::FixedWindow { .. }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cluster::PeerState;
 use serde::{Deserialize, Serialize};
 
+use super::share_denials;
 use crate::host::clock;
 use crate::node::Node;
 use crate::node::labels::ListenerKind;
@@ -69,7 +70,8 @@ pub struct Health {
     pub certificate_ends_s: Option<i64>,
     /// When the certificate of its listeners expires, if it has `[tls]`.
     pub listener_certificate_ends_s: Option<i64>,
-    /// What its listeners allow to other hosts without a credential.
+    /// What its listeners allow to other hosts without a credential, and which limits have lately
+    /// denied for `share`.
     pub notices: Vec<String>,
     /// Whether it has refused the credentials or rights of clients 20 times in the last minute.
     pub is_refusing_clients: bool,
@@ -136,6 +138,8 @@ impl Health {
         let usual_ms = |it: &MemberReport| {
             2 * (it.times.sync_interval_ns + it.round_trip.smoothed_ns) / 1_000_000
         };
+        let mut notices: Vec<_> = node.access().notices().iter().map(|it| first_line(it)).collect();
+        notices.extend(share_denials::notices(plan.rules(), node.clock().now_ns()));
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             region: member.map(|it| it.status.cluster.region.clone()).unwrap_or_default(),
@@ -174,7 +178,7 @@ impl Health {
             }),
             certificate_ends_s: member.map(|it| it.status.certificate_expiry.unix_s),
             listener_certificate_ends_s: node.access().certificate_ends_s(),
-            notices: node.access().notices().iter().map(|it| first_line(it)).collect(),
+            notices,
             is_refusing_clients: node.is_refusing_clients(),
             entries: usage.entries,
             entries_max: usage.entries_max,

@@ -6,6 +6,7 @@
 pub mod attention;
 mod health;
 mod links;
+mod share_denials;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,12 +60,12 @@ pub struct FleetJson {
     pub traffic: Vec<TrafficStep>,
 }
 
-/// A listener that is open to other hosts.
+/// A listener that is open to other hosts, or a limit that denies for `share`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetNotice {
     /// The members that it concerns.
     pub subjects: Vec<String>,
-    /// What the listener allows, and which setting closes it.
+    /// What happens, and which setting changes it.
     pub text: String,
 }
 

@@ -303,6 +303,11 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, member: &MemberReport) -> 
     let counters = [
         ("rlnode_cluster_held", "Checks deferred until an acknowledgement", shares.deferred),
         (
+            "rlnode_cluster_passed_late",
+            "Checks that only `when_late` has admitted",
+            shares.passed_late,
+        ),
+        (
             "rlnode_cluster_holds_refused",
             "Checks not deferred because too many were already waiting",
             member.deferrals_refused(),
@@ -347,8 +352,10 @@ fn encode_limits(
     let ceiling_of = |rule: &Rule| {
         let accuracy = plan.limits().get(rule.at().limit)?.accuracy;
         let plans = rule.customers().into_iter().flat_map(|table| table.plans());
-        let quotas = plans.map(|plan| &plan.quota).chain([rule.quota()]);
-        let ceiling = quotas.filter_map(|quota| profile.ceiling(accuracy, quota)).max();
+        let quotas = plans.map(|plan| (rule.leeway_of_plan(plan), &plan.quota));
+        let quotas = quotas.chain([(rule.leeway(), rule.quota())]);
+        let ceiling =
+            quotas.filter_map(|(leeway, quota)| profile.ceiling(accuracy, leeway, quota)).max();
         if rule.is_exact() { rule.quota().algorithm().map(|_| 0) } else { ceiling }
     };
     let counted: Vec<_> = plan

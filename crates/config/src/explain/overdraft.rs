@@ -1,0 +1,67 @@
+//! Describes an overdraft and its price.
+
+use limiter::{Leeway, Quota, WhenLate};
+
+use crate::display::count;
+use crate::syntax::value::show_time;
+use crate::warnings::Capacity;
+
+/// Returns the labelled lines about the `leeway` of `quota`. `members` is `None` if the size of the
+/// cluster is unknown.
+pub(super) fn describe_overdraft(
+    leeway: Leeway,
+    quota: &Quota,
+    members: Option<usize>,
+) -> Vec<(&'static str, String)> {
+    let Some(Capacity { units: burst, .. }) = Capacity::of(quota).filter(|_| leeway.overdraft > 0)
+    else {
+        return Vec::new();
+    };
+    let units = count(leeway.overdraft, "unit");
+    let alone = Leeway { when_late: WhenLate::Deny, ..leeway };
+    let mut lines = vec![
+        ("overdraft", format!("each member of a cluster admits {units} of a key without asking")),
+        (
+            "price",
+            format!("a key that calls all members at once {}", gain(alone, quota, burst, members)),
+        ),
+    ];
+    if leeway.when_late == WhenLate::Allow {
+        lines.extend([
+            ("when late", format!("a check of up to {units} passes if the peers are too slow")),
+            (
+                "price",
+                format!("while they are, such a key {}", gain(leeway, quota, burst, members)),
+            ),
+        ]);
+    }
+    lines
+}
+
+/// The end of a plan's line in the description of a table.
+pub(super) fn describe_plan_overdraft(
+    leeway: Leeway,
+    quota: &Quota,
+    members: Option<usize>,
+) -> String {
+    let Some(Capacity { units: burst, .. }) = Capacity::of(quota).filter(|_| leeway.overdraft > 0)
+    else {
+        return String::new();
+    };
+    format!("; overdraft {}, so a key {}", leeway.overdraft, gain(leeway, quota, burst, members))
+}
+
+/// What a key can get above the limit, and whether it pays for that.
+fn gain(leeway: Leeway, quota: &Quota, burst: u64, members: Option<usize>) -> String {
+    let members = members.filter(|members| *members > 1);
+    let price = leeway.price(members.unwrap_or(2), burst);
+    let each = if members.is_some() { "" } else { " for each member but the first" };
+    let repayment = match quota {
+        Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
+            let ns = u128::from(price) * u128::from(rate.period_ns);
+            format!("and then waits {} longer to repay that", show_time(ns, rate.count.into()))
+        }
+        _ => "and can do so again in every period".to_owned(),
+    };
+    format!("can get {} more than the limit{each}, {repayment}", count(price, "unit"))
+}

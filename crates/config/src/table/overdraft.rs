@@ -1,0 +1,139 @@
+//! `overdraft` and `when_late`: what a member admits before its peers know.
+
+use limiter::{CustomerPlan, Leeway, Overdraft, Plan, Quota, Rule, WhenLate};
+
+use crate::syntax::error::{Problems, SourceSpan, quoted};
+use crate::syntax::section::ConfigSection;
+
+/// An overdraft that is never repaid is large if its price exceeds this fraction of the limit.
+const LARGE_PRICE_PART: u64 = 10;
+/// The size of a cluster that the file does not give.
+const ASSUMED_MEMBERS: usize = 3;
+
+/// The settings of a limit, its overrides and its plans, with their positions.
+#[derive(Default)]
+pub(crate) struct OverdraftSettings {
+    overdraft: Overdraft,
+    /// The position of the first `overdraft` above 0.
+    units_span: Option<SourceSpan>,
+    /// The position of `when_late = "allow"`.
+    late_span: Option<SourceSpan>,
+}
+
+impl OverdraftSettings {
+    /// Reads the limit `section`.
+    pub(crate) fn read(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Self {
+        let mut settings = Self::default();
+        let units = settings.read_units(section, None, problems).unwrap_or(0);
+        let words = [("deny", Ok(WhenLate::Deny)), ("allow", Ok(WhenLate::Allow))];
+        let when_late = section.take_word("when_late", &words, problems).unwrap_or_default();
+        settings.overdraft = Overdraft::new(units).with_when_late(when_late);
+        settings.late_span =
+            section.value_span("when_late").filter(|_| when_late == WhenLate::Allow);
+        settings
+    }
+
+    /// Reads the override `section`, which is at `index` and has `quota`.
+    pub(crate) fn read_override(
+        &mut self,
+        section: &mut ConfigSection<'_, '_>,
+        (index, quota): (usize, Option<&Quota>),
+        problems: &mut Problems,
+    ) {
+        if let Some(units) = self.read_units(section, quota, problems) {
+            self.overdraft = std::mem::take(&mut self.overdraft).with_override(index, units);
+        }
+    }
+
+    /// Reads the plan `section`, which has `name` and `quota`.
+    pub(crate) fn read_plan(
+        &mut self,
+        section: &mut ConfigSection<'_, '_>,
+        (name, quota): (Option<&str>, Option<&Quota>),
+        problems: &mut Problems,
+    ) {
+        if let Some((units, name)) = self.read_units(section, quota, problems).zip(name) {
+            self.overdraft = std::mem::take(&mut self.overdraft).with_plan(name, units);
+        }
+    }
+
+    /// Applies the settings to the limit `name`, which has all its other settings already.
+    pub(crate) fn apply(&self, plan: Plan, name: &str, problems: &mut Problems) -> Option<Plan> {
+        // Two steps show which of the settings the limit refuses.
+        let without_late = self.overdraft.clone().with_when_late(WhenLate::Deny);
+        let steps = [(&self.units_span, &without_late), (&self.late_span, &self.overdraft)];
+        steps.into_iter().try_fold(plan, |plan, (span, overdraft)| match span {
+            Some(span) => {
+                plan.with_overdraft(name, overdraft).map_err(|why| problems.add(span, why)).ok()
+            }
+            None => Some(plan),
+        })
+    }
+
+    fn read_units(
+        &mut self,
+        section: &mut ConfigSection<'_, '_>,
+        quota: Option<&Quota>,
+        problems: &mut Problems,
+    ) -> Option<u32> {
+        let units = section.take_integer("overdraft", 0..=u32::MAX.into(), problems)?;
+        let span = units.span();
+        let units = u32::try_from(units.into_inner()).expect("the range fits");
+        let why = match quota {
+            Some(Quota::Deny | Quota::Unlimited) => {
+                Some("`overdraft` has no effect where nothing is counted; drop it".to_owned())
+            }
+            quota => quota.and_then(|it| it.check_overdraft().err()),
+        };
+        if let Some(why) = why {
+            problems.add(&span, why);
+        } else if units > 0 {
+            self.units_span.get_or_insert(span);
+        }
+        Some(units)
+    }
+}
+
+/// The [`overdraft_warning`] of `rule`, and those of the `plans` of its table.
+pub(crate) fn overdraft_warnings(
+    rule: &Rule,
+    plans: &[CustomerPlan],
+    members: Option<usize>,
+) -> impl Iterator<Item = String> {
+    let name = quoted(rule.label());
+    let own = overdraft_warning(&name, rule.leeway(), rule.quota(), members);
+    own.into_iter().chain(plans.iter().filter_map(move |plan| {
+        let name = format!("{name} in its plan {}", quoted(plan.name.as_deref()?));
+        overdraft_warning(&name, rule.leeway_of_plan(plan), &plan.quota, members)
+    }))
+}
+
+/// Warns if a window or log, which never repays its overdraft, has a large one.
+pub(crate) fn overdraft_warning(
+    name: &str,
+    leeway: Leeway,
+    quota: &Quota,
+    members: Option<usize>,
+) -> Option<String> {
+    let (Quota::FixedWindow { limit, .. }
+    | Quota::SlidingWindow { limit, .. }
+    | Quota::SlidingLog { limit, .. }) = *quota
+    else {
+        return None;
+    };
+    let members = members.unwrap_or(ASSUMED_MEMBERS);
+    let price = leeway.price(members, limit);
+    (price > limit / LARGE_PRICE_PART).then(|| {
+        let remedy = match limit / LARGE_PRICE_PART / (members as u64 - 1) {
+            0 => "write `overdraft = 0`".to_owned(),
+            most => format!("lower `overdraft` to {most}"),
+        };
+        format!(
+            "the limit {name} has an overdraft of {}, which a window or log never repays: on \
+             {members} members, a key can get {} instead of {limit} in every period; use a token \
+             bucket, or {remedy}",
+            leeway.overdraft,
+            limit.saturating_add(price),
+        )
+    })
+}

@@ -1,0 +1,64 @@
+//! Names the remedy for limits that deny checks although their keys have units left.
+
+use limiter::{Quota, Rule, WhenLate};
+
+/// A denial counts as recent for this long.
+const RECENT_NS: u64 = 5 * 60_000_000_000;
+/// The most limits to name, so that a report fits in a reply.
+const NOTICES_MAX: usize = 5;
+
+/// A notice for each of `rules` that has denied for `share` shortly before `now_ns`.
+pub(super) fn notices(rules: &[Rule], now_ns: u64) -> impl Iterator<Item = String> {
+    let is_recent = move |at_ns| now_ns.saturating_sub(at_ns) < RECENT_NS;
+    let denying = rules.iter().filter(move |it| it.share_denied_at_ns().is_some_and(is_recent));
+    denying.take(NOTICES_MAX).map(|rule| {
+        format!(
+            "in the last 5 minutes, the limit `{}` has denied checks for `share`: their keys had \
+             units left, but the peers did not agree in time; {}",
+            rule.label(),
+            remedy(rule)
+        )
+    })
+}
+
+fn remedy(rule: &Rule) -> String {
+    if rule.has_slots() || rule.is_carried() {
+        return "let its callers wait longer, with `max_wait`".to_owned();
+    }
+    let is_bucket = matches!(rule.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. });
+    let may_pass_late = is_bucket && rule.lockout().is_none();
+    let change = match rule.leeway() {
+        it if it.overdraft == 0 => "give it an `overdraft`, such as 8, or 1 for logins",
+        it if it.when_late == WhenLate::Deny && may_pass_late => {
+            "raise its `overdraft`, or write `when_late = \"allow\"` unless it guards logins"
+        }
+        _ => "raise its `overdraft`",
+    };
+    format!("if those keys are honest, {change}; `rlnode explain` then states the price")
+}
+
+#[cfg(test)]
+mod tests {
+    use limiter::replication::{ShareConfig, View, ViewMember};
+    use limiter::{Limit, Limiter, Plan, Rate, Reason, Request, StoreConfig, Unmatched};
+
+    use super::*;
+
+    #[test]
+    fn a_notice_begins_with_a_denial_and_ends_by_itself() {
+        let quota = Quota::TokenBucket { rate: Rate { count: 1, period_ns: RECENT_NS }, burst: 10 };
+        let plan = Plan::compile(vec![Limit::new("api", quota)], Unmatched::Allow).unwrap();
+        let members = (0..3).map(|index| ViewMember { index, id: Some(index.into()) }).collect();
+        let view = View { members, me: 0, reachable: (0..3).collect(), isolated: false };
+        let share = ShareConfig { sync_interval_ns: 200_000_000, view };
+        let limiter = Limiter::new_member(plan, StoreConfig::new(1 << 20, [7; 16]), share);
+        let at = |now_ns| notices(limiter.plan().rules(), now_ns).collect::<Vec<_>>();
+        assert!(at(5).is_empty());
+
+        let denied = limiter.decide(5, &Request::check(b"", b"k").with_cost(9)).unwrap();
+        assert_eq!(denied.verdict.reason, Reason::Share);
+        let [notice] = at(RECENT_NS).try_into().unwrap();
+        assert!(notice.contains("`api`") && notice.contains("give it an `overdraft`"), "{notice}");
+        assert!(at(RECENT_NS + 5).is_empty());
+    }
+}
