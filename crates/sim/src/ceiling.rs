@@ -1,7 +1,8 @@
 //! Checks a run against the proven ceiling, which bounds the overshoot while all peers are
 //! reachable.
 
-use limiter::bound::{Circumstances, ceiling};
+use limiter::Leeway;
+use limiter::bound::{Circumstances, ceiling_with};
 
 use crate::record::{KeyOvershoot, RunRecord};
 use crate::scenario::{LimitSpec, Scenario};
@@ -9,14 +10,14 @@ use crate::scenario::{LimitSpec, Scenario};
 /// Describes each key whose overshoot exceeds the ceiling. Returns nothing if the run does not meet
 /// the assumptions of the proof.
 pub(crate) fn violations(scenario: &Scenario, record: &RunRecord) -> Vec<String> {
-    above(scenario, record, ceiling)
+    above(scenario, record, ceiling_with)
 }
 
 /// Takes the `ceiling` as an argument, so that tests can pass a wrong one.
 fn above(
     scenario: &Scenario,
     record: &RunRecord,
-    ceiling: impl Fn(&Circumstances) -> u64,
+    ceiling: impl Fn(&Circumstances, Leeway) -> u64,
 ) -> Vec<String> {
     let is_undisturbed = scenario.script.is_empty()
         && scenario.links.partitions.is_empty()
@@ -32,7 +33,7 @@ fn above(
         if !spec.algorithm.is_bucket() {
             return None;
         }
-        let most = ceiling(&circumstances(scenario, record, &spec));
+        let most = ceiling(&circumstances(scenario, record, &spec), spec.leeway);
         // The proof assumes clocks without drift.
         let most = most.saturating_add(drift_units(scenario, &spec));
         (overshoot.units() > most).then(|| {
@@ -88,11 +89,12 @@ mod tests {
         let record = Simulation::run(scenario.clone()).unwrap();
         let units = record.overshoot[0].units();
         assert!(units > 0, "the attack causes no overshoot: replace it with another find");
-        assert_eq!(above(&scenario, &record, |_| units), Vec::<String>::new());
-        assert_eq!(above(&scenario, &record, |_| units - 1).len(), 1);
+        assert_eq!(above(&scenario, &record, |_, _| units), Vec::<String>::new());
+        assert_eq!(above(&scenario, &record, |_, _| units - 1).len(), 1);
         assert_eq!(record.violations, []);
         // The ceiling of a single node is too low for this cluster.
-        let of_one = |it: &Circumstances| ceiling(&Circumstances { members: 1, ..*it });
+        let of_one =
+            |it: &Circumstances, leeway| ceiling_with(&Circumstances { members: 1, ..*it }, leeway);
         assert_eq!(above(&scenario, &record, of_one).len(), 1);
     }
 
@@ -100,7 +102,7 @@ mod tests {
     fn the_ceiling_does_not_cover_windows_and_logs() {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
         let record = Simulation::run(scenario.clone()).unwrap();
-        assert!(above(&scenario.by(SimAlgorithm::SlidingLog), &record, |_| 0).is_empty());
+        assert!(above(&scenario.by(SimAlgorithm::SlidingLog), &record, |_, _| 0).is_empty());
     }
 
     #[test]
@@ -108,7 +110,7 @@ mod tests {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
         let mut record = Simulation::run(scenario.clone()).unwrap();
         record.changes = 1;
-        assert!(above(&scenario, &record, |_| 0).is_empty());
+        assert!(above(&scenario, &record, |_, _| 0).is_empty());
     }
 
     #[test]

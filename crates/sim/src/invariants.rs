@@ -5,7 +5,7 @@
 
 mod agreement;
 
-use limiter::{BucketId, BucketState};
+use limiter::{BucketId, BucketState, WhenLate};
 
 use crate::clock::{MS, SECOND, Wall};
 use crate::exact::Exact;
@@ -419,7 +419,9 @@ impl Simulation {
         let process = self.nodes[node].process.as_ref().expect("only running nodes admit");
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let reading = ObservedBucket::of(process, self.inspector.keys[key].bucket, local_ns);
-        if let Some(what) = reading.beyond_allowance() {
+        let spec = &self.scenario.truth[self.scenario.keys[key]];
+        let late = (spec.leeway.when_late == WhenLate::Allow).then_some(spec.burst);
+        if let Some(what) = reading.beyond_allowance(late) {
             self.inspector.violated(self.now_ns, format!("node {node}: key {key} {what}"));
         }
     }

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use limiter::{Accuracy, BucketState};
+use limiter::{Accuracy, BucketState, Leeway, WhenLate};
 use sim::attack::finds::{AttackFinds, SIZES};
 use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family, mode_of};
 use sim::clock::{MS, SECOND};
@@ -48,6 +48,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
         large, small                only this size of burst
         draws=K steps=K             random attacks and mutations per climb
         burst=K                     the largest burst to attack
+        overdraft=K, late           attack a limit with these settings; the figures then leave out
+                                    their price, and must not exceed the committed finds
         known                       also start from the committed finds
         --as-data date=D commit=C   print a new crates/sim/src/attack/finds.txt
   rlnode-sim found
@@ -206,7 +208,7 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
         accuracies: Vec::new(),
         scales: Vec::new(),
         seeds: (0, 0),
-        effort: Effort { draws: 60, steps: 240, burst_max: u64::MAX },
+        effort: Effort { draws: 60, steps: 240, burst_max: u64::MAX, leeway: Leeway::default() },
         is_from_known: false,
     };
     let (mut numbers, mut is_data) = (Vec::new(), false);
@@ -217,6 +219,12 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
             "draws" => session.effort.draws = number()?,
             "steps" => session.effort.steps = number()?,
             "burst" => session.effort.burst_max = number()?,
+            "overdraft" => {
+                let units = u32::try_from(number()?);
+                session.effort.leeway.overdraft =
+                    units.map_err(|_| format!("`{word}` is too large"))?;
+            }
+            "late" => session.effort.leeway.when_late = WhenLate::Allow,
             "date" => finds.searched.date = value.into(),
             "commit" => finds.searched.commit = value.into(),
             "known" => session.is_from_known = true,

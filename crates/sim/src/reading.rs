@@ -47,10 +47,11 @@ impl ObservedBucket {
         }
     }
 
-    /// Describes the violation if the units in flight exceed the share.
-    pub(crate) fn beyond_allowance(&self) -> Option<String> {
+    /// Describes the violation if the units in flight exceed the share. A limit with `when_late` may
+    /// have the `late` units in flight instead.
+    pub(crate) fn beyond_allowance(&self, late: Option<u64>) -> Option<String> {
         let flying = self.flying;
-        (flying > self.allowance && !self.has_spent_earmarked)
+        (flying > late.map_or(self.allowance, u64::cast_signed) && !self.has_spent_earmarked)
             .then(|| format!("has {flying} units in flight, but its share is {}", self.allowance))
     }
 }

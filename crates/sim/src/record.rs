@@ -70,6 +70,13 @@ impl KeyOvershoot {
         rounded_up(self.ticks, i128::from(self.per_unit))
     }
 
+    /// What remains if the first `units` of overshoot are allowed.
+    #[must_use]
+    pub(crate) fn beyond(self, units: u64) -> Self {
+        let allowed = i128::from(units) * i128::from(self.per_unit);
+        Self { ticks: (self.ticks - allowed).max(0), least: self.least + allowed, ..self }
+    }
+
     /// The overshoot in thousandths of the capacity, rounded up.
     pub fn permille(&self) -> u64 {
         rounded_up(self.ticks * 1_000, i128::from(self.per_unit) * i128::from(self.burst))

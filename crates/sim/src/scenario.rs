@@ -1,6 +1,9 @@
 //! The description of a run: nodes, limits, requests and faults.
 
-use limiter::{Accuracy, Limit, Plan, PlanError, Quota, Rate, Selector, Unmatched, Window};
+use limiter::{
+    Accuracy, Leeway, Limit, Overdraft, Plan, PlanError, Quota, Rate, RuleAt, Selector, Unmatched,
+    WhenLate, Window,
+};
 
 use crate::client::RetryingClient;
 use crate::clock::{DriftingClock, MS, SECOND, Wall};
@@ -82,6 +85,8 @@ pub struct LimitSpec {
     pub accuracy: Accuracy,
     /// The longest wait of a deferred check, in ns.
     pub max_wait_ns: u64,
+    /// The limit's `overdraft` and `when_late`.
+    pub leeway: Leeway,
 }
 
 impl LimitSpec {
@@ -90,7 +95,7 @@ impl LimitSpec {
     pub fn balanced(burst: u64, count: u64, period_ns: u64) -> Self {
         let rate = Rate { count, period_ns };
         let (algorithm, accuracy) = (SimAlgorithm::TokenBucket, Accuracy::Balanced);
-        Self { algorithm, burst, rate, accuracy, max_wait_ns: 5 * MS }
+        Self { algorithm, burst, rate, accuracy, max_wait_ns: 5 * MS, leeway: Leeway::default() }
     }
 
     /// A `fast` token bucket, which never defers a check.
@@ -103,6 +108,18 @@ impl LimitSpec {
     #[must_use]
     pub fn with_max_wait(self, max_wait_ns: u64) -> Self {
         Self { max_wait_ns, ..self }
+    }
+
+    /// Sets `overdraft`, up to the burst, and `when_late`.
+    #[must_use]
+    pub fn with_overdraft(self, units: u32, when_late: WhenLate) -> Self {
+        let overdraft = u32::try_from(self.burst).map_or(units, |burst| units.min(burst));
+        Self { leeway: Leeway { overdraft, when_late }, ..self }
+    }
+
+    /// The overshoot that the overdraft may add on `nodes` members, in units.
+    pub fn price(&self, nodes: usize) -> u64 {
+        self.leeway.price(nodes, self.burst)
     }
 
     /// Replaces the algorithm and keeps the parameters.
@@ -291,6 +308,14 @@ impl Scenario {
         self
     }
 
+    /// Gives every limit an overdraft, as [`LimitSpec::with_overdraft`] does.
+    #[must_use]
+    pub fn with_overdraft(mut self, units: u32, when_late: WhenLate) -> Self {
+        let limits = self.versions.iter_mut().flatten().chain(&mut self.truth);
+        limits.for_each(|spec| *spec = spec.with_overdraft(units, when_late));
+        self
+    }
+
     /// The time of the last scheduled event, at which the final quiet time starts.
     pub fn last_ns(&self) -> u64 {
         let last_arrival_ns = self.arrivals.last().map_or(0, |arrival| arrival.at_ns);
@@ -318,13 +343,25 @@ impl Scenario {
             }
         };
         let mut limits: Vec<_> = self.versions[version].iter().enumerate().map(limit).collect();
-        let Some(GatewayLoad { slots, lease_ns, on_expiry, .. }) = self.gateways else {
-            return Plan::compile(limits, Unmatched::Deny);
-        };
-        let name = limits[0].name.clone();
-        limits.push(Limit::new("slots", Quota::Concurrency { limit: slots, lease_ns }));
-        let plan = Plan::compile(limits, Unmatched::Deny)?;
-        Ok(plan.with_on_expiry(&name, on_expiry).expect("the plan has the limit"))
+        if let Some(GatewayLoad { slots, lease_ns, .. }) = self.gateways {
+            limits.push(Limit::new("slots", Quota::Concurrency { limit: slots, lease_ns }));
+        }
+        let mut plan = Plan::compile(limits, Unmatched::Deny)?;
+        if let Some(GatewayLoad { on_expiry, .. }) = self.gateways {
+            plan = plan.with_on_expiry("limit-0", on_expiry).expect("the plan has the limit");
+        }
+        for (index, LimitSpec { leeway, .. }) in self.versions[version].iter().enumerate() {
+            let overdraft = Overdraft::new(leeway.overdraft).with_when_late(leeway.when_late);
+            plan =
+                plan.with_overdraft(&format!("limit-{index}"), &overdraft).map_err(|message| {
+                    PlanError {
+                        at: RuleAt { limit: index, override_index: None },
+                        with: None,
+                        message,
+                    }
+                })?;
+        }
+        Ok(plan)
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The target, the seed and the effort determine a climb completely.
 
+use limiter::Leeway;
 use rng::Rng;
 
 use super::mutate::{bound_burst, draw, mutate};
@@ -19,6 +20,8 @@ pub struct Effort {
     pub steps: u64,
     /// The largest burst to attack.
     pub burst_max: u64,
+    /// The `overdraft` and `when_late` of the attacked limit.
+    pub leeway: Leeway,
 }
 
 /// The result of a climb.
@@ -46,9 +49,8 @@ pub fn climb(
         [target.nodes as u64, target.accuracy as u64, target.family as u64, target.scale as u64];
     let part = cell.into_iter().fold(0, |part, number| part * 64 + number);
     let mut rng = Rng::new(seed).fork(part);
-    let burst_max = effort.burst_max;
     let mut climb =
-        Climb { target: *target, burst_max, kept: Vec::new(), runs: 0, violations: Vec::new() };
+        Climb { target: *target, effort, kept: Vec::new(), runs: 0, violations: Vec::new() };
     for attack in known {
         climb.evaluate(attack.clone())?;
     }
@@ -70,7 +72,7 @@ pub fn climb(
 
 struct Climb {
     target: AttackTarget,
-    burst_max: u64,
+    effort: Effort,
     /// The worst attacks so far, worst first.
     kept: Vec<(Attack, AttackDamage)>,
     runs: u64,
@@ -106,7 +108,8 @@ impl Climb {
 
     /// Runs an attack, and keeps it if it is among the worst.
     fn evaluate(&mut self, mut attack: Attack) -> Result<(), String> {
-        bound_burst(&mut attack, self.burst_max);
+        bound_burst(&mut attack, self.effort.burst_max);
+        attack.leeway = self.effort.leeway;
         let damage = attack.run()?;
         self.runs += 1;
         if let Some(what) = damage.violations.first() {

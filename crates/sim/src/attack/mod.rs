@@ -106,7 +106,7 @@ pub struct AttackTarget {
     pub scale: BurstScale,
 }
 
-/// The result of an attack.
+/// The result of an attack. Its overshoot leaves out the price of the limit's overdraft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttackDamage {
     /// The overshoot in thousandths of the burst, rounded up.
@@ -131,7 +131,8 @@ impl AttackDamage {
         let overshoot = of_first
             .map(|(overshoot, _)| *overshoot)
             .max_by_key(score)
-            .expect("the first limit has a key");
+            .expect("the first limit has a key")
+            .beyond(scenario.truth[0].price(scenario.nodes));
         let violations =
             record.violations.iter().map(|(at_ns, what)| format!("{at_ns} ns: {what}"));
         Self {

@@ -1,6 +1,6 @@
 //! Generates random attacks from patterns that are known to cause overshoot, and mutates them.
 
-use limiter::Accuracy;
+use limiter::{Accuracy, Leeway};
 use rng::Rng;
 
 use super::plan::{
@@ -31,6 +31,7 @@ pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
         nodes: target.nodes,
         seed: rng.below(1 << 20),
         accuracy: target.accuracy,
+        leeway: Leeway::default(),
         burst: draw_burst(target.scale, rng),
         window_ms: rng.one_of(&WINDOWS_MS),
         wait_ms: if target.accuracy == Accuracy::Fast { 0 } else { rng.one_of(&WAITS_MS) },

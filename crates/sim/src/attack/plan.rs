@@ -1,6 +1,6 @@
 //! The description of an attack: one limit, a schedule of requests, and faults.
 
-use limiter::Accuracy;
+use limiter::{Accuracy, Leeway};
 
 use crate::clock::{MS, SECOND};
 use crate::network::Partition;
@@ -108,6 +108,8 @@ pub struct Attack {
     pub seed: u64,
     /// The accuracy mode of the limit.
     pub accuracy: Accuracy,
+    /// Its `overdraft` and `when_late`.
+    pub leeway: Leeway,
     /// Capacity, in units.
     pub burst: u64,
     /// Time in which an empty bucket fills, in ms.
@@ -154,12 +156,13 @@ impl Attack {
     /// The limit that is attacked.
     pub fn spec(&self) -> LimitSpec {
         let (burst, period_ns) = (self.burst, self.window_ms * MS);
-        match self.accuracy {
+        let spec = match self.accuracy {
             Accuracy::Balanced => {
                 LimitSpec::balanced(burst, burst, period_ns).with_max_wait(self.wait_ms * MS)
             }
             Accuracy::Fast => LimitSpec::fast(burst, burst, period_ns),
-        }
+        };
+        spec.with_overdraft(self.leeway.overdraft, self.leeway.when_late)
     }
 
     /// Builds the scenario. Drops the requests beyond `REQUESTS_MAX`.
@@ -264,6 +267,7 @@ mod tests {
             nodes: 3,
             seed: 1,
             accuracy: Accuracy::Balanced,
+            leeway: Leeway::default(),
             burst: 100,
             window_ms: 1_000,
             wait_ms: 5,

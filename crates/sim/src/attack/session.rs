@@ -38,7 +38,7 @@ impl AttackTarget {
 
 impl AttackSearch {
     /// Runs one climb per seed, adds each new worst case to `finds`, and reports to `emit`. Returns
-    /// the number of attacks that violated an invariant.
+    /// the number of attacks that violated an invariant, or exceeded the price of an overdraft.
     ///
     /// # Errors
     /// Fails if the limiter rejects the parameters.
@@ -83,7 +83,15 @@ impl AttackSearch {
         };
         let find = AttackFind { figure: damage.figure(scale), origin: Origin::Climb(seed, attack) };
         emit(&format!("# {what}: score {}\n{find}", damage.score));
-        if finds.worst(target).is_none_or(|worst| worst.figure < find.figure) {
+        if self.effort.leeway.overdraft > 0 {
+            // The stated price comes on top of the published figures, so no such find is kept.
+            let smaller =
+                (2..=nodes).filter_map(|nodes| finds.worst(&AttackTarget { nodes, ..*target }));
+            if smaller.map(|it| it.figure).max().is_some_and(|stated| find.figure > stated) {
+                emit(&format!("# BROKEN: {what}: above the price plus the worst find without it"));
+                return Ok(best.violations.len() as u64 + 1);
+            }
+        } else if finds.worst(target).is_none_or(|worst| worst.figure < find.figure) {
             finds.finds.push(find);
         }
         Ok(best.violations.len() as u64)
@@ -111,7 +119,12 @@ mod tests {
             accuracies: vec![Accuracy::Balanced],
             scales: vec![BurstScale::Small],
             seeds: (0, 4),
-            effort: Effort { draws: 8, steps: 8, burst_max: u64::MAX },
+            effort: Effort {
+                draws: 8,
+                steps: 8,
+                burst_max: u64::MAX,
+                leeway: limiter::Leeway::default(),
+            },
             is_from_known: false,
         };
         let run = || {

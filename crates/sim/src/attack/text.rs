@@ -4,8 +4,9 @@
 //! bit masks.
 
 use std::fmt::{self, Display};
+use std::num::NonZeroU32;
 
-use limiter::Accuracy;
+use limiter::{Accuracy, Leeway, WhenLate};
 
 use super::plan::{
     Attack, AttackFault, END_US_MAX, FAULTS_MAX, KEYS_MAX, LINK_DELAYS_MAX, LinkDelay, MOVES_MAX,
@@ -37,6 +38,10 @@ pub fn mode_of(word: &str) -> Option<Accuracy> {
 impl Display for Attack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "N={} seed={} mode={}", self.nodes, self.seed, mode_name(self.accuracy))?;
+        if self.leeway.overdraft > 0 {
+            let is_late = self.leeway.when_late == WhenLate::Allow;
+            write!(f, " overdraft={}:{}", self.leeway.overdraft, u8::from(is_late))?;
+        }
         write!(f, " burst={} window={} wait={}", self.burst, self.window_ms, self.wait_ms)?;
         write!(f, " delay={} jitter={} loss={}", self.delay_us, self.jitter_us, self.loss_ppm)?;
         for LinkDelay { from, to, delay_us } in &self.links {
@@ -76,6 +81,7 @@ impl Attack {
             nodes: 0,
             seed: 0,
             accuracy: Accuracy::Balanced,
+            leeway: Leeway::default(),
             burst: 0,
             window_ms: 0,
             wait_ms: 0,
@@ -103,6 +109,12 @@ impl Attack {
             "N" => self.nodes = number(next())?,
             "seed" => self.seed = number(next())?,
             "mode" => self.accuracy = mode_of(next()?)?,
+            "overdraft" => {
+                self.leeway.overdraft = number::<NonZeroU32>(next())?.get();
+                if number::<u8>(next())? == 1 {
+                    self.leeway.when_late = WhenLate::Allow;
+                }
+            }
             "burst" => self.burst = number(next())?,
             "window" => self.window_ms = number(next())?,
             "wait" => self.wait_ms = number(next())?,
@@ -199,9 +211,9 @@ fn set(text: Option<&str>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "N=3 seed=7 mode=fast burst=100 window=1000 wait=5 delay=1000 jitter=0 \
-                        loss=0 line=4:3:15000 ask=250:7:0:24:1:2000:-10 cut=9:700000:1:1 \
-                        crash=5:6:2 pause=5:7:1 restart=1:2:0";
+    const TEXT: &str = "N=3 seed=7 mode=fast overdraft=8:1 burst=100 window=1000 wait=5 \
+                        delay=1000 jitter=0 loss=0 line=4:3:15000 ask=250:7:0:24:1:2000:-10 \
+                        cut=9:700000:1:1 crash=5:6:2 pause=5:7:1 restart=1:2:0";
 
     #[test]
     fn an_attack_round_trips_through_text() {
@@ -215,6 +227,7 @@ mod tests {
         let violations = [
             ("N=3", "N=64"),
             ("mode=fast", "mode=exact"),
+            ("overdraft=8:1", "overdraft=0:1"),
             ("burst=100", "burst=0"),
             ("line=4:3:15000", "line=4:f:15000"),
             ("ask=250:7:0:24", "ask=250:0:0:24"),

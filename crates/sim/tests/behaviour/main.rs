@@ -13,6 +13,7 @@ mod lives;
 mod loads;
 mod operations;
 mod outages;
+mod overdrafts;
 mod partition_quotas;
 mod partitions;
 mod replay;
