@@ -4,10 +4,14 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use config::{DEFAULT_HTTP, DEFAULT_UDP};
+use limiter::Rate;
 
 /// The rate of a configuration that names none.
 pub(super) const DEFAULT_RATE: &str = "100/min";
 const DEFAULT_PEER_PORT: u16 = 7401;
+/// It covers the calls of a page load.
+const OVERDRAFT: u64 = 8;
+const LATE_REFILL_NS_MAX: u128 = 60_000_000_000;
 
 /// One limit for each key, and the node's ports.
 #[derive(Debug, Default, Args)]
@@ -60,6 +64,7 @@ impl StarterFlags {
             Some(burst) => format!("burst = {burst}  # the requests that a key may send at once"),
             None => "# burst = 20  # the requests at once; the default is the rate's count".into(),
         };
+        let overdraft = overdraft_lines(rate, self.burst);
         format!(
             r#"# A running node reloads its limits when you save this file. `rlnode validate` checks it.
 
@@ -71,16 +76,36 @@ name = "per-key"
 rate = {rate:?}
 {burst}
 evict = {evicts}  # if memory is full, forget the keys that have used the least; not for logins
-
+{overdraft}
 # A request must pass every limit that matches it. This one counts by the client's address.
 # [[limit]]
 # name = "login"
 # endpoint = "POST /login"
 # key = "{{ip}}"
 # rate = "5/15m"
+# overdraft = 1  # a first login never waits; a guesser gets at most one more try for each node
 "#
         )
     }
+}
+
+/// Renders `overdraft` and `when_late`. The latter can cost a burst for each node, so it is only a
+/// comment unless the burst refills within a minute.
+fn overdraft_lines(rate: &str, burst: Option<u64>) -> String {
+    let Rate { count, period_ns } = config::parse_rate(rate).expect("the rate was checked");
+    let burst = burst.unwrap_or(count);
+    let refill_ns = u128::from(burst) * u128::from(period_ns) / u128::from(count);
+    let comment = if refill_ns <= LATE_REFILL_NS_MAX { "" } else { "# " };
+    let overdraft = OVERDRAFT.min(burst);
+    format!(
+        r#"# In a cluster, each node admits this many requests of a key without asking the others. A key that
+# calls all nodes at once can get that many extra from each, and then waits until it has repaid them.
+overdraft = {overdraft}
+# This admits further requests while the other nodes are too slow to answer. Such a key can then get
+# {burst} extra from each node, and repays them too. Never use it for logins.
+{comment}when_late = "allow"
+"#
+    )
 }
 
 /// Renders `[cluster]`. Every node listens on the port of the first peer.
