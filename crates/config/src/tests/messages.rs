@@ -30,6 +30,7 @@ impl SettingInFile {
             "algorithm" if !lines.contains("bucket") => ("rate", "limit = \"5 per 15m\""),
             "queue" => (self.name, "algorithm = \"leaky-bucket\""),
             "missing" | "ipv6_prefix" => (self.name, "key = \"{ip}\""),
+            "when_late" => (self.name, "overdraft = 8"),
             "unix_group" => (self.name, "unix_mode = 0o660"),
             "lockout_forget_after" => (self.name, "lockout = [\"1m\", \"1h\"]"),
             "columns" | "deny_in_overrides" => (self.name, "customers = \"c.csv\""),

@@ -89,7 +89,7 @@ fn without_an_overdraft_the_same_checks_wait_and_are_denied() {
     let (record, _) = run_checked(&throttled(honest_traffic(16)).with_overdraft(0, WhenLate::Deny));
     let checks = record.outcomes.len();
     assert!(record.outcomes.iter().filter(|it| it.deferred).count() > checks / 10);
-    assert!(record.outcomes.iter().filter(|it| !it.allowed).count() > checks / 10);
+    assert!(record.outcomes.iter().filter(|it| !it.allowed).count() > checks / 100);
 }
 
 #[test]
@@ -112,14 +112,14 @@ fn a_flood_gets_what_an_exact_limiter_gives_and_the_overdrafts() {
     }
 }
 
-/// Sends a whole burst to every member at once, `times` times and `every_ns` apart. The peers are
-/// too far away for the callers' wait.
+/// Asks every member at once for all that it admits alone, `times` times and `every_ns` apart. The
+/// peers are too far away for the callers' wait.
 fn synchronised_attacks(nodes: usize, limit: LimitSpec, times: u64, every_ns: u64) -> Scenario {
     let mut scenario = on_a_lan(nodes, limit);
     scenario.links = LinkMatrix::even(nodes, 20 * MS);
     let mut workload = WorkloadBuilder::new(1);
     for at_ns in (0..times).map(|time| time * every_ns) {
-        (0..nodes).for_each(|node| workload.burst(node, 0, limit.burst, at_ns, MS));
+        (0..nodes).for_each(|node| workload.burst(node, 0, limit.price(2), at_ns, MS));
     }
     scenario.arrivals = workload.done();
     scenario

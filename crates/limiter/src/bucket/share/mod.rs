@@ -102,13 +102,13 @@ impl Share {
                 share.set_aside(parameters, sync.skipped_peers());
             }
             share.allowance = share.divide(parameters, &group.view, hash);
-            if parameters.leeway.overdraft > 0 {
-                share.add_overdraft(parameters, group, hash);
-            }
             debug_assert!(
                 share.allowance + announced <= capacity.min(available + unseen),
                 "a share and the earmarks fit into what the group has: {share:?}"
             );
+        }
+        if parameters.leeway.overdraft > 0 {
+            share.add_overdraft(parameters, group, hash);
         }
         share
     }

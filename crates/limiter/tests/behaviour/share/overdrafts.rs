@@ -79,6 +79,7 @@ fn the_refill_repays_what_passed_above_the_limit() {
 fn a_denial_suspends_both_settings_on_every_member_for_two_seconds() {
     let group = five(&hourly(20), &late(8));
     assert_eq!(reason(&group, 0, START, 8), Reason::Ok);
+    group.sync_round(START);
     assert_eq!(reason(&group, 0, START, 13), Reason::Limit);
     group.sync_round(START);
     assert!(group.passes(1, START + MS, "alice", 8) < 4);
