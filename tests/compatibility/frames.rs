@@ -1,8 +1,8 @@
-//! Clients that speak the local frame: what they send, byte by byte, over UDP and both unix sockets, and
+//! Clients that speak the local frame: what they send, byte by byte, over UDP, TCP and both unix sockets, and
 //! what they read. The reader here is one of release 0.2.0: it skips what it does not know.
 
 use std::io::{Read, Write};
-use std::net::UdpSocket;
+use std::net::{TcpStream, UdpSocket};
 use std::os::unix::net::UnixStream;
 
 use serde::Deserialize;
@@ -66,10 +66,7 @@ impl Listener {
                 let mut stream = UnixStream::connect(node.path("sock"))?;
                 stream.set_read_timeout(Some(PATIENCE))?;
                 stream.write_all(frame)?;
-                stream.read_exact(&mut answer[..HEADER_BYTES])?;
-                let length = usize::try_from(number(&answer, 4, 4)).expect("64 bits");
-                stream.read_exact(&mut answer[HEADER_BYTES..length])?;
-                length
+                return receive(&mut stream);
             }
             Self::Seqpacket => {
                 let socket = Socket::new(Domain::UNIX, Type::SEQPACKET, None)?;
@@ -82,6 +79,33 @@ impl Listener {
         answer.truncate(length);
         Ok(answer)
     }
+}
+
+fn receive(stream: &mut impl Read) -> std::io::Result<Vec<u8>> {
+    let mut frame = vec![0; HEADER_BYTES];
+    stream.read_exact(&mut frame)?;
+    frame.resize(usize::try_from(number(&frame, 4, 4)).expect("64 bits"), 0);
+    stream.read_exact(&mut frame[HEADER_BYTES..])?;
+    Ok(frame)
+}
+
+fn connect(node: &Node) -> TcpStream {
+    let stream = TcpStream::connect(node.tcp()).expect("the node listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a time");
+    stream
+}
+
+/// Connects over TCP without a token, and waits for the welcome.
+pub(crate) fn open_session(node: &Node) -> TcpStream {
+    let mut stream = connect(node);
+    let hello = bytes_of("524c 01 05 14000000 0700000000000000 0000 0000");
+    stream.write_all(&hello).expect("the node listens");
+    assert_eq!(read(&receive(&mut stream).expect("a welcome")), json!({ "welcome": 7 }));
+    stream
+}
+
+pub(crate) fn assert_goaway(session: &mut TcpStream) {
+    assert_eq!(read(&receive(session).expect("a goaway")), "goaway");
 }
 
 pub(crate) fn bytes_of(hex: &str) -> Vec<u8> {
@@ -120,6 +144,12 @@ fn read(frame: &[u8]) -> Value {
     }
     if kind == 4 {
         return json!({ "id": id, "wait_us": number(frame, 20, 4) });
+    }
+    if kind == 6 {
+        return json!({ "welcome": id });
+    }
+    if kind == 7 {
+        return "goaway".into();
     }
     assert_eq!(kind, 2, "kind of {frame:x?}");
     let mut at = HEADER_BYTES;

@@ -42,6 +42,8 @@ pub(crate) const LOSS: &str =
 const STEP: u8 = 0;
 /// The kind of a message with a part of a member's history.
 const HISTORY: u8 = 4;
+/// The kind of a message with takes that the old process owes to the leader.
+const TAKES: u8 = 5;
 /// Where the process that a restart runs finds the test.
 const MEETING_SOCKET: &str = "meeting.sock";
 
@@ -280,6 +282,7 @@ fn the_new_process_passes_its_input_to_the_test() {
 pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded> {
     let mut messages = Vec::new();
     let mut phase = "sockets";
+    let mut owed_lists = 0;
     while phase != "ended" {
         let (kind, payload, socket) = channel.receive();
         if kind != STEP {
@@ -295,6 +298,7 @@ pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded>
         let step: Value = serde_json::from_slice(&payload).expect("JSON");
         let name = step.as_str().or_else(|| Some(step.as_object()?.keys().next()?));
         let mut reply = None;
+        owed_lists += step["end"]["owed_lists"].as_u64().unwrap_or(0);
         match (phase, name.expect("a step has a name"), socket.is_some()) {
             ("sockets", "socket", true) | ("serving", "connection", true) => {}
             ("sockets", "offer", _) => phase = "copying",
@@ -315,6 +319,11 @@ pub(crate) fn take_over(channel: &Channel, reads_history: bool) -> Vec<Recorded>
             messages.push(Recorded::Reply(reply));
         }
     }
+    for _ in 0..owed_lists {
+        let (kind, payload, _) = channel.receive();
+        assert_eq!(kind, TAKES, "only the owed takes follow the history");
+        messages.push(Recorded::Usage(kind, payload[size_of::<u64>()..].to_vec()));
+    }
     messages
 }
 
@@ -333,6 +342,7 @@ impl Sent {
             match message {
                 Recorded::Step(step) => sent.steps.push(step.clone()),
                 Recorded::Usage(HISTORY, list) => sent.history.read(list),
+                Recorded::Usage(TAKES, list) => sent.records.read_takes(list),
                 Recorded::Usage(kind, list) => sent.records.read(*kind, list),
                 Recorded::Reply(_) => {}
             }

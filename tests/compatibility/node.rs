@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 pub(crate) use testkit::run_in as run;
+use testkit::tls::TestAuthority;
 use testkit::{Fixture, Node};
 
 /// The name of a node that is alone.
@@ -18,11 +19,20 @@ const NAME: &str = "n1";
 const LISTEN: &str =
     "[listen]\nudp = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nunix = \"{node}.sock\"\n";
 
-/// A new folder with a configuration file: see [`write_file`].
+/// The content of `shop.token`.
+pub(crate) const SHOP_TOKEN: &str = "shop-0123456789abcdef";
+
+/// A new folder with a configuration file: see [`write_file`]. If that has callers, the folder also has
+/// `shop.token`, `monitor.token`, and the certificates `access-ca`, `server` and `billing`.
 #[track_caller]
 pub(crate) fn folder_with(file: &str) -> Arc<TempDir> {
     let folder = tempfile::tempdir().expect("a folder for temporary files");
     write_file(folder.path(), file);
+    if file.contains("[[caller]]") {
+        TestAuthority::install(folder.path()).issue_caller("billing", "billing");
+        write_private(&folder.path().join("shop.token"), SHOP_TOKEN);
+        write_private(&folder.path().join("monitor.token"), "monitor-0123456789abcdef");
+    }
     Arc::new(folder)
 }
 

@@ -14,8 +14,8 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use testkit::Node;
 use testkit::process::finish;
+use testkit::{Node, pause};
 
 use crate::node::spawn_by;
 use crate::recordings::Release;
@@ -65,6 +65,10 @@ fn spawn_released(site: &Site, name: &str) -> Node {
 fn make_calls(calls: &[Call], node: &Node) -> Vec<String> {
     let mut ids = Vec::new();
     for call in calls {
+        if let Some(time) = call.pause() {
+            pause(time);
+            continue;
+        }
         let response = call.ask(node, ids.last().map_or("", String::as_str));
         assert!(call.faults(&response).is_empty(), "{call:?} gets {response}");
         ids.extend(response["reservation"]["id"].as_str().map(str::to_owned));

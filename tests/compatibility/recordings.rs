@@ -3,6 +3,7 @@
 //! [`crate::recorder`] writes the recordings. No test here depends on their age.
 
 mod bench;
+mod gaps;
 mod links;
 mod played_peer;
 mod restarts;
@@ -40,6 +41,12 @@ impl Release {
         let all: Vec<_> = recorded.map(|it| Self { version: it.to_owned() }).collect();
         assert!(!all.is_empty(), "`releases/commits.txt` lists no recorded release");
         all
+    }
+
+    /// The releases from `version` on, which has added a recording.
+    fn since(version: &str) -> Vec<Self> {
+        let mut all = Self::all();
+        all.split_off(all.iter().position(|it| it.version == version).expect("a listed release"))
     }
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {

@@ -1,10 +1,11 @@
 //! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame, and the history
-//! that release 0.3.0 added to a handover.
+//! that release 0.3.0 added to a handover. Release 0.4.0 added calendars to overrides, gaps and owed takes.
 //!
 //! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
 //! panics where that release refuses the bytes.
 
 use std::collections::BTreeMap;
+use std::iter::from_fn;
 
 use crate::peers::reader::Fields;
 
@@ -21,6 +22,15 @@ impl Records {
             3 => self.read_reservations(body(payload, 0x0a)),
             _ => panic!("release 0.2.0 refuses the kind {kind}"),
         }
+    }
+
+    /// Reads the message with the takes that a member owes to the leader.
+    pub(crate) fn read_takes(&mut self, payload: &[u8]) {
+        let mut list = Fields::of(payload, 0);
+        let (version_and_variant, _id_and_time) = (list.fixed(2), list.varints(2));
+        assert_eq!(version_and_variant, 0x0101, "release 0.4.0 refuses other messages");
+        let takes: Vec<_> = from_fn(|| (!list.is_empty()).then(|| list.fixed(1))).collect();
+        self.0.insert("the owed takes".to_owned(), format!("{takes:02x?}"));
     }
 
     /// The records that `found` lacks or has changed.
@@ -74,6 +84,9 @@ impl Records {
                     let (key, tag) = (entry.part(key_bytes), entry.fixed(1));
                     let count = [0, 0, 3, 2][usize::try_from(tag).expect("a byte")];
                     record += &format!(", {key:02x?}, tag {tag} {:?}", entry.varints(count));
+                    if tag == 3 && !entry.is_empty() {
+                        record += &format!(", calendar {}", entry.fixed(1));
+                    }
                 }
             }
             self.0.insert(name, record);
@@ -113,6 +126,8 @@ pub(crate) struct History {
     units: BTreeMap<String, i64>,
     /// The position up to which all parts have the batches of an origin.
     seen: BTreeMap<u64, u64>,
+    /// The second position of the origin that stands for a gap. It says when the gap ends.
+    gap: Option<u64>,
 }
 
 impl History {
@@ -123,7 +138,11 @@ impl History {
             match list.fixed(1) {
                 0 => {
                     let origin = list.fixed(8);
-                    let seen = (0..list.varint()).map(|_| list.varints(4)[1]).min();
+                    let versions: Vec<_> = (0..list.varint()).map(|_| list.varints(4)).collect();
+                    if origin.to_le_bytes() == *b"gap mark" {
+                        self.gap = versions.iter().map(|it| it[2]).max();
+                    }
+                    let seen = versions.iter().map(|it| it[1]).min();
                     self.seen.extend(seen.map(|seen| (origin, seen)));
                 }
                 1 => {
@@ -155,7 +174,9 @@ impl History {
             let is_behind = found.is_none_or(|it| it < seen);
             is_behind.then(|| format!("the origin {origin:x} is at {found:?}, not {seen}"))
         });
-        rows.chain(origins).collect()
+        let gap = (found.gap != self.gap)
+            .then(|| format!("the gap is {:?}, not {:?}", found.gap, self.gap));
+        rows.chain(origins).chain(gap).collect()
     }
 }
 

@@ -11,10 +11,11 @@ use testkit::{Node, pause, wait_until};
 
 use super::tap::Tap;
 use super::{Recorder, make_calls, spawn_released};
-use crate::frames::hex_of;
+use crate::frames::{hex_of, open_session};
 use crate::handover::{Recorded, begin_restart, take_over};
+use crate::node::SHOP_TOKEN;
 use crate::recordings::site::{NAMES, Site, copy_folder};
-use crate::recordings::transcript::LEAVE;
+use crate::recordings::transcript::{LEAVE, QUERY, RECEIPTS};
 
 /// In this time, a node sends and stores its usage, and the scenario's short reservation expires.
 const SETTLING: Duration = Duration::from_secs(2);
@@ -26,15 +27,15 @@ fn standalone() {
     let site = Site::standalone(&recorder.release);
     let node = spawn_released(&site, "n1").await_ready();
     // `handover::check_connections` completes these requests. The restart adds an HTTP connection.
-    let begun: [(_, &[u8]); 2] = [
-        ("sock", b"RL\x01\x01"),
-        ("redis", b"HELLO 3\r\nCLIENT SETNAME app\r\nMULTI\r\nPING\r\nEX"),
-    ];
+    let redis =
+        format!("AUTH {SHOP_TOKEN}\r\nHELLO 3\r\nCLIENT SETNAME app\r\nMULTI\r\nPING\r\nEX");
+    let begun = [("sock", "RL\x01\x01"), ("redis", &redis)];
     let _clients = begun.map(|(extension, bytes)| {
         let mut client = UnixStream::connect(node.path(extension)).expect("the node listens");
-        client.write_all(bytes).expect("the node listens");
+        client.write_all(bytes.as_bytes()).expect("the node listens");
         client
     });
+    make_calls(&recorder.release.scenario().standalone, &node);
     spend_all(&recorder, &node);
     record_handover(&recorder, node, &[]);
     record_journal(&recorder, &site, "n1");
@@ -49,6 +50,15 @@ fn batches() {
     let nodes = ["b", "a"].map(|name| spawn_released(&site, name).await_ready());
     await_connected(&nodes);
     spend_all(&recorder, &nodes[0]);
+    // With four clients, a member asks its peers for a vacancy.
+    let _clients = nodes.each_ref().map(|node| [(); 4].map(|()| open_session(node)));
+    for name in ["a", "b"] {
+        wait_until("a vacancy", PATIENCE, || {
+            let lines = tap.lines();
+            let mut reports = lines.iter().filter(|it| it.from == name && it.frame.kind() == QUERY);
+            reports.any(|it| it.frame.payload().ends_with(br#"{"connections":4}"#))
+        });
+    }
     record_link(&recorder, &tap, nodes);
 }
 
@@ -72,9 +82,16 @@ fn partition() {
     let tap = Tap::start(&site);
     let nodes = NAMES.map(|name| spawn_released(&site, name)).map(Node::await_ready);
     await_connected(&nodes);
-    let [a, b, _c] = nodes;
+    let [a, b, c] = nodes;
+    // Receipts are about the batches of a third member, which the recorded links lack.
+    spend_one(&c);
     make_calls(&recorder.release.scenario().common, &a);
     pause(SETTLING);
+    let mut receipts = tap.lines();
+    receipts
+        .retain(|it| it.frame.kind() == RECEIPTS && it.frame.payload().len() > size_of::<u64>());
+    assert!(!receipts.is_empty(), "some acknowledgement has more than its number");
+    recorder.write("receipts.txt", receipts);
     tap.cut("a", "b");
     tap.cut("a", "c");
     await_reachable(&a, 1);
@@ -91,6 +108,33 @@ fn partition() {
         spawn_released(&reunion, name).await_ready()
     });
     record_link(&recorder, &tap, nodes);
+}
+
+/// The member `b` starts from a damaged journal, and the newcomer `a` inherits its gap.
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn gap() {
+    let recorder = Recorder::new("gap");
+    let site = Site::behind_fronts(&recorder.release, "gap.toml", &["b"]);
+    let tap = Tap::start(&site);
+    let b = spawn_released(&site, "b").await_ready();
+    spend_one(&b);
+    b.stop();
+    let damage = |file: &[u8]| [b"damage", file].concat();
+    copy_folder(&site.path("b.usage"), &site.path("b.usage"), damage);
+
+    let [b, a] = ["b", "a"].map(|name| spawn_released(&site, name).await_ready());
+    pause(SETTLING);
+    b.stop();
+    wait_until("`b` leaves", PATIENCE, || tap.lines().iter().any(|it| it.frame.kind() == LEAVE));
+    recorder.write("link.txt", tap.link(["a", "b"]));
+    record_handover(&recorder, a, &site.placeholders("a"));
+    record_journal(&recorder, &site, "a");
+}
+
+fn spend_one(node: &Node) {
+    let body = br#"{"key": "other", "endpoint": "token"}"#;
+    assert_eq!(node.connection().request("POST", "/v1/check", &[], body).json()["allowed"], true);
 }
 
 fn spend_all(recorder: &Recorder, node: &Node) {
@@ -115,7 +159,11 @@ fn record_journal(recorder: &Recorder, site: &Site, name: &str) {
 }
 
 /// Writes the lines that `handover/messages.txt` explains.
-fn record_handover(recorder: &Recorder, mut node: Node, placeholders: &[(&str, String)]) {
+pub(super) fn record_handover(
+    recorder: &Recorder,
+    mut node: Node,
+    placeholders: &[(&str, String)],
+) {
     let mut operator = node.connection();
     let (channel, _process) = begin_restart(&node, &mut operator);
     let lines = take_over(&channel, true).into_iter().map(|message| match message {
@@ -135,7 +183,7 @@ fn record_handover(recorder: &Recorder, mut node: Node, placeholders: &[(&str, S
 fn record_link(recorder: &Recorder, tap: &Tap, nodes: [Node; 2]) {
     await_connected(&nodes);
     for node in &nodes {
-        for target in ["/v1/fleet", "/v1/top"] {
+        for target in ["/v1/fleet", "/v1/top", "/v1/top?by=units"] {
             assert_eq!(node.connection().get(target).status, 200);
         }
     }

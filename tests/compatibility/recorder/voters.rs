@@ -10,7 +10,8 @@ use testkit::{Listener, Node, check, pause, wait_until};
 use wire::{RequestWriter, ServerFrame};
 
 use super::tap::Tap;
-use super::{Recorder, make_calls, spawn_released};
+use super::usage::record_handover;
+use super::{Recorder, make_calls, released, spawn_released};
 use crate::recordings::site::{NAMES, Site, copy_folder};
 use crate::recordings::transcript::EXACT;
 use crate::recordings::voter_files::trimmed;
@@ -52,7 +53,7 @@ fn voters() {
 
     // The replay has only one link, so `a` must get everything from the leader.
     tap.cut("a", if leader == "b" { "c" } else { "b" });
-    let a = spawn_released(&site, "a").await_ready();
+    let a = site.spawn_with_added(&recorder.release, released(&[])).await_ready();
     wait_until("`a` gets the snapshot", PATIENCE, || has_snapshot("a"));
     await_leader(&a, &[&leader]);
     make_calls(&scenario.exact_late, &a);
@@ -66,6 +67,17 @@ fn voters() {
     for folder in NAMES.map(|name| format!("{name}.exact")) {
         record_folder(&folder, &folder);
     }
+}
+
+/// A single voter has no leader, so it still owes its takes when it restarts.
+#[test]
+#[ignore = "records a release: see tests/compatibility/README.md"]
+fn owed() {
+    let recorder = Recorder::new("owed");
+    let site = Site::cluster(&recorder.release, "voter.toml", &["a"]);
+    let a = spawn_released(&site, "a").await_ready();
+    make_calls(&recorder.release.scenario().owed, &a);
+    record_handover(&recorder, a, &site.placeholders("a"));
 }
 
 fn await_leader(node: &Node, candidates: &[&str]) -> String {

@@ -34,6 +34,8 @@ fn counts(report: &Value) -> Value {
     let of_limit = |limit: &Value| {
         let mut counts = pick(limit, &["name", "unit", "burst", "shadow", "checks", "overshoot"]);
         counts["keys_above"] = pick(&limit["keys_above"], &["keys", "asked", "admitted"]);
+        // The judge finds a block only by the recorded waits of the denials.
+        counts["has_blocks"] = (limit["lockout"]["checks"].as_u64() > Some(0)).into();
         for field in ["admitted", "denied"] {
             let steps = list(&limit["timeline"]).map(|it| it[field].as_u64().expect("a count"));
             counts[field] = steps.sum::<u64>().into();
@@ -43,6 +45,7 @@ fn counts(report: &Value) -> Value {
     json!({
         "cluster": report["cluster"],
         "run": pick(&report["run"], &["started_unix_ms", "length_ms", "checks", "unanswered", "split"]),
+        "stall_ms_max": report["run"]["stall_ms_max"].as_u64().unwrap_or(0),
         "limits": list(&report["limits"]).map(of_limit).collect::<Value>(),
     })
 }

@@ -9,8 +9,8 @@ use wire::peer::{self, BatchWriter, PeerDecoded, PeerFrame, decode_peer};
 use super::Release;
 use super::played_peer::{PlayedPeer, Query};
 use super::site::Site;
-use super::transcript::{self, LEAVE, Line};
-use crate::frames::hex_of;
+use super::transcript::{self, ACK, LEAVE, Line, RECEIPTS};
+use crate::frames::{assert_goaway, hex_of, open_session};
 use crate::node::spawn;
 use crate::pattern;
 use crate::promise::Promises;
@@ -32,6 +32,29 @@ fn a_member_merges_with_a_released_one_after_a_partition() {
     assert_follows("partition");
 }
 
+/// The recorded reply says that `b` has only four clients.
+#[test]
+fn a_member_sends_clients_to_a_released_one_with_a_vacancy() {
+    for release in Release::since("0.4.0") {
+        let _promises = release.promises("rolling upgrades: the last member stays without clients");
+        let site = Site::cluster(&release, "node.toml", &["b"]);
+        let (_peer, node) = play_until_leave(&site, &release.text("batches/link.txt"));
+        let mut clients = [(); 8].map(|()| open_session(&node));
+        assert_goaway(&mut clients[0]);
+    }
+}
+
+/// Starts `a`, and plays the part of `b` in `link` to it.
+pub(super) fn play_until_leave(site: &Site, link: &str) -> (PlayedPeer, Node) {
+    let lines = transcript::read(link);
+    let peer = PlayedPeer::start(site, &lines);
+    let node = spawn(&site.folder, "a");
+    peer.play(lines.iter().take_while(|it| it.frame.kind() != LEAVE));
+    let node = node.await_ready();
+    await_reachable(&node, 2);
+    (peer, node)
+}
+
 fn assert_follows(recording: &str) {
     for release in Release::all() {
         let mut promises = release.promises(LOSS);
@@ -39,15 +62,17 @@ fn assert_follows(recording: &str) {
         if release.path(recording).join("a.usage").exists() {
             site.restore_journal(&release.path(recording), "a");
         }
-        let lines = transcript::read(&release.text(&format!("{recording}/link.txt")));
+        let link = release.text(&format!("{recording}/link.txt"));
+        let lines = transcript::read(&link);
         let leave = lines.iter().position(|it| it.frame.kind() == LEAVE).expect("`b` leaves");
-        let peer = PlayedPeer::start(&site, &lines);
-        let node = spawn(&site.folder, "a");
-        peer.play(&lines[..leave]);
-        let node = node.await_ready();
-        await_reachable(&node, 2);
+        let (peer, node) = play_until_leave(&site, &link);
         check_reports(&release, &node, &mut promises);
         check_replies(&lines, &peer, &mut promises);
+        // The node acknowledges with the type of frame that the release has used.
+        let mut sent = lines.iter().filter(|it| it.from == "a").map(|it| it.frame.kind());
+        if let Some(kind) = sent.find(|it| [ACK, RECEIPTS].contains(it)) {
+            peer.receive(kind, &[]);
+        }
 
         peer.send(&lines[leave].frame);
         await_cluster(&node, "`b` has left", |it| it["members"] == 1);
@@ -75,8 +100,12 @@ fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
     promises.check("`GET /v1/top` has the released member's report", &faults);
 
     let top = node.connection().get("/v1/top?by=units").json();
-    let faults = pattern::faults(&json!({ "nodes": ["a"], "lacking": ["b"] }), &top);
-    promises.check("a ranking by units names the member whose report has none", &faults);
+    let expected = match &*release.version {
+        "0.3.0" => json!({ "nodes": ["a"], "lacking": ["b"] }),
+        _ => json!({ "nodes": ["a", "b"], "lacking": [] }),
+    };
+    let faults = pattern::faults(&expected, &top);
+    promises.check("a ranking by units has the member's report, or says that it has none", &faults);
 }
 
 fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {
@@ -96,7 +125,9 @@ fn every_recorded_frame_is_written_as_it_was_read() {
         let mut promises = release.promises(LOSS);
         let links =
             ["batches", "snapshot", "partition", "voters"].map(|it| format!("{it}/link.txt"));
-        for file in links.iter().map(String::as_str).chain(["voters/founding.txt"]) {
+        let receipts = (release.version != "0.3.0").then_some("partition/receipts.txt");
+        for file in links.iter().map(String::as_str).chain(["voters/founding.txt"]).chain(receipts)
+        {
             for (number, line) in (1..).zip(transcript::read(&release.text(file))) {
                 let fault = match decode_peer(&line.frame.0) {
                     Ok(PeerDecoded::Frame(frame)) => {
@@ -112,7 +143,7 @@ fn every_recorded_frame_is_written_as_it_was_read() {
     }
 }
 
-/// Encodes a frame with usage or with a message of the voters. The vectors pin the other frames.
+/// Encodes a frame with usage, receipts or a message of the voters. The vectors pin the other frames.
 fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
     /// No recorded age reaches back to the start of this clock.
     const NOW_NS: u64 = 1_000_000_000_000_000_000;
@@ -134,6 +165,7 @@ fn rewritten(frame: PeerFrame<'_>) -> Option<Vec<u8>> {
         PeerFrame::Commands(commands) => {
             peer::write_commands(&mut out, &commands);
         }
+        PeerFrame::Receipts(frame) => peer::write_receipts(&mut out, frame.next, frame.receipts()),
         PeerFrame::Exact(bytes) => {
             let mut message = Vec::new();
             write_message(&mut message, &read_message(bytes).expect("a message of the voters"));

@@ -12,7 +12,9 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::site::{Site, runtime};
-use super::transcript::{ACK, BATCH, DONE, Frame, HELLO, Line, MERGE, QUERY, RESYNC, RESYNC_ACK};
+use super::transcript::{
+    ACK, BATCH, DONE, Frame, HELLO, Line, MERGE, QUERY, RECEIPTS, RESYNC, RESYNC_ACK,
+};
 use crate::peers::reader::Fields;
 
 /// Steps of a merge.
@@ -45,17 +47,18 @@ impl PlayedPeer {
         let runtime = runtime();
         let (endpoint, events) = site.bind(name, &runtime);
         let talk = Arc::default();
-        runtime.spawn(listen(events, Arc::clone(&talk), Query::all_of(dialler, transcript)));
+        let has_receipts = transcript.iter().any(|it| it.frame.kind() == RECEIPTS);
+        let ack = if has_receipts { RECEIPTS } else { ACK };
+        runtime.spawn(listen(events, Arc::clone(&talk), ack, Query::all_of(dialler, transcript)));
         Self { name: name.clone(), talk, _endpoint: endpoint, _runtime: runtime }
     }
 
     /// Sends the acceptor's frames, each after those frames of the new node that it depends on.
+    /// Its queries wait for [`Self::reply_to`].
     pub(super) fn play<'l>(&self, lines: impl IntoIterator<Item = &'l Line>) {
         for Line { from, frame, .. } in lines {
             match (*from == self.name, frame.kind(), frame.payload()) {
-                (true, ACK | RESYNC_ACK, _)
-                | (true, MERGE, [TAKEN])
-                | (true, QUERY, [REPLY, ..]) => {}
+                (true, ACK | RECEIPTS | RESYNC_ACK | QUERY, _) | (true, MERGE, [TAKEN]) => {}
                 (true, ..) => self.send(frame),
                 (false, kind @ (HELLO | DONE), _) => drop(self.receive(kind, &[])),
                 (false, MERGE, [step @ (REQUEST | END), ..]) => drop(self.receive(MERGE, &[*step])),
@@ -82,8 +85,9 @@ impl PlayedPeer {
         found.expect("the wait succeeded")
     }
 
-    /// The body of the new node's reply to a query that was played.
+    /// Sends a recorded query, and returns the body of the new node's reply.
     pub(super) fn reply_to(&self, query: &Query) -> Vec<u8> {
+        self.send(&Frame::new(QUERY, &[&[ASK][..], &query.id, &query.body].concat()));
         let prefix = [&[REPLY][..], &query.id].concat();
         self.receive(QUERY, &prefix).payload()[prefix.len()..].to_vec()
     }
@@ -115,14 +119,19 @@ fn query_in(frame: &Frame, step: u8) -> Option<([u8; 8], &[u8])> {
     (frame.kind() == QUERY).then_some((*id, body))
 }
 
-async fn listen(mut events: mpsc::Receiver<Event>, talk: Arc<Mutex<Talk>>, queries: Vec<Query>) {
+async fn listen(
+    mut events: mpsc::Receiver<Event>,
+    talk: Arc<Mutex<Talk>>,
+    ack: u8,
+    queries: Vec<Query>,
+) {
     while let Some(event) = events.recv().await {
         let mut talk = talk.lock();
         match event {
             Event::Connected { link, .. } => talk.link = Some(link),
             Event::Frame { bytes, .. } => {
                 let frame = Frame(bytes);
-                if let Some((reply, link)) = answer(&frame, &queries).zip(talk.link.as_ref()) {
+                if let Some((reply, link)) = answer(&frame, ack, &queries).zip(talk.link.as_ref()) {
                     // If the link has ended, the test fails at its next step.
                     let _ = link.send(reply.channel(), reply.0);
                 }
@@ -133,10 +142,10 @@ async fn listen(mut events: mpsc::Receiver<Event>, talk: Arc<Mutex<Talk>>, queri
     }
 }
 
-fn answer(frame: &Frame, queries: &[Query]) -> Option<Frame> {
+fn answer(frame: &Frame, ack: u8, queries: &[Query]) -> Option<Frame> {
     let number = || Fields::of(frame.payload(), 0).fixed(8);
     match (frame.kind(), frame.payload()) {
-        (BATCH, _) => Some(Frame::new(ACK, &(number() + 1).to_le_bytes())),
+        (BATCH, _) => Some(Frame::new(ack, &(number() + 1).to_le_bytes())),
         (RESYNC, _) => Some(Frame::new(RESYNC_ACK, &number().to_le_bytes())),
         (MERGE, [CHUNK, _scope, 1, ..]) => Some(Frame::new(MERGE, &[TAKEN])),
         _ => {

@@ -1,5 +1,5 @@
 //! Recorded journals and handovers: those of a standalone node, and those of the members `a` and `b`
-//! on the two sides of a partition.
+//! on the two sides of a partition. Another handover has the takes that a voter owes to the leader.
 //!
 //! The member `c` was on the side of `b`. It starts empty here, so that it cannot supply lost usage.
 
@@ -8,10 +8,12 @@ use testkit::Node;
 use testkit::fleet::await_reachable;
 
 use super::Release;
+use super::scenario::await_answers;
 use super::site::{NAMES, Site};
 use crate::handover::{self, Recorded, hand_back, hand_over, recording};
 use crate::node::spawn;
 use crate::pattern;
+use crate::promise::Promises;
 
 const JOURNAL_LOSS: &str = "stored quotas, bans, key overrides and open reservations";
 
@@ -21,7 +23,7 @@ fn a_standalone_node_loads_a_released_journal() {
         let mut promises = release.promises(JOURNAL_LOSS);
         let site = Site::standalone(&release);
         site.restore_journal(&release.path("standalone"), "n1");
-        release.check_usage("standalone", &spawn(&site.folder, "n1").await_ready(), &mut promises);
+        check_standalone(&release, &spawn(&site.folder, "n1").await_ready(), &mut promises);
         promises.assert_kept();
     }
 }
@@ -51,7 +53,7 @@ fn a_standalone_node_takes_over_from_a_released_one() {
         let messages = recording(&release.text("standalone/handover.txt"));
         let (node, clients) = hand_over(&Site::standalone(&release).folder, "n1", &messages);
         handover::check_connections(clients, &mut promises);
-        release.check_usage("standalone", &node, &mut promises);
+        check_standalone(&release, &node, &mut promises);
         promises.assert_kept();
     }
 }
@@ -75,7 +77,8 @@ fn a_member_takes_over_the_history_of_a_released_one() {
         let site = Site::cluster(&release, "node.toml", &NAMES);
         site.restore_journal(&release.path("partition"), "a");
         let _others = ["a", "c"].map(|name| spawn(&site.folder, name));
-        let (b, _) = hand_over(&site.folder, "b", &messages_of_member(&release, &site));
+        let (b, _) =
+            hand_over(&site.folder, "b", &messages_of_member(&release, &site, "partition", "b"));
         await_reachable(&b, 3);
         release.check_usage("partition", &b, &mut promises);
         promises.assert_kept();
@@ -88,7 +91,7 @@ fn a_member_hands_its_history_over_to_a_released_one() {
     for release in Release::all() {
         let mut promises = release.promises(handover::LOSS);
         let site = Site::cluster(&release, "node.toml", &NAMES);
-        let messages = messages_of_member(&release, &site);
+        let messages = messages_of_member(&release, &site, "partition", "b");
         let _c = spawn(&site.folder, "c");
         let (mut b, _) = hand_over(&site.folder, "b", &messages);
         await_reachable(&b, 2);
@@ -97,9 +100,45 @@ fn a_member_hands_its_history_over_to_a_released_one() {
     }
 }
 
-fn messages_of_member(release: &Release, site: &Site) -> Vec<Recorded> {
-    let mut text = release.text("partition/handover.txt");
-    for (placeholder, value) in site.placeholders("b") {
+#[test]
+fn a_voter_tells_the_leader_what_a_released_one_owed() {
+    for release in Release::since("0.4.0") {
+        let mut promises = release.promises(handover::LOSS);
+        let site = Site::cluster(&release, "voter.toml", &NAMES);
+        let (a, _) =
+            hand_over(&site.folder, "a", &messages_of_member(&release, &site, "owed", "a"));
+        let _others = ["b", "c"].map(|name| spawn(&site.folder, name));
+        await_answers(&release.scenario().owed_checks, "", &a, &mut promises);
+        promises.assert_kept();
+    }
+}
+
+#[test]
+fn a_voter_hands_what_it_owes_over_to_a_released_one() {
+    for release in Release::since("0.4.0") {
+        let mut promises = release.promises(handover::LOSS);
+        let site = Site::cluster(&release, "voter.toml", &["a"]);
+        let messages = messages_of_member(&release, &site, "owed", "a");
+        let (mut a, _) = hand_over(&site.folder, "a", &messages);
+        hand_back(&mut a, &messages, &mut promises);
+        promises.assert_kept();
+    }
+}
+
+fn check_standalone(release: &Release, node: &Node, promises: &mut Promises) {
+    release.check_usage("standalone", node, promises);
+    await_answers(&release.scenario().standalone_checks, "", node, promises);
+}
+
+/// The handover of the member `name` in the recording `folder`.
+pub(super) fn messages_of_member(
+    release: &Release,
+    site: &Site,
+    folder: &str,
+    name: &str,
+) -> Vec<Recorded> {
+    let mut text = release.text(&format!("{folder}/handover.txt"));
+    for (placeholder, value) in site.placeholders(name) {
         text = text.replace(placeholder, &value);
     }
     recording(&text)

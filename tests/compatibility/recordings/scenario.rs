@@ -18,6 +18,14 @@ pub(crate) struct Scenario {
     pub(crate) usage: Vec<Call>,
     pub(crate) apart: Vec<Call>,
     pub(super) checks: Vec<Call>,
+    #[serde(default)]
+    pub(crate) standalone: Vec<Call>,
+    #[serde(default)]
+    pub(super) standalone_checks: Vec<Call>,
+    #[serde(default)]
+    pub(crate) owed: Vec<Call>,
+    #[serde(default)]
+    pub(super) owed_checks: Vec<Call>,
     pub(crate) exact_early: Vec<Call>,
     pub(crate) exact_late: Vec<Call>,
     pub(super) exact_checks: Vec<Call>,
@@ -31,6 +39,12 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// How long the recorder waits, if this is no request.
+    pub(crate) fn pause(&self) -> Option<Duration> {
+        let time = || Duration::from_millis(self.body.parse().expect("milliseconds"));
+        (self.route == "pause").then(time)
+    }
+
     /// Sends the request with `id` in place of `{id}`. A check gets the longest wait.
     pub(super) fn send(&self, node: &Node, id: &str) -> HttpConnection {
         let mut body: Value = serde_json::from_str(&self.body.replace("{id}", id)).expect("JSON");

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -12,7 +13,7 @@ use member::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, E
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::address::on_loopback;
-use testkit::run_in;
+use testkit::{Fixture, Node, run_in};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 
@@ -44,7 +45,11 @@ impl Site {
     /// Prepares a node that is no member.
     pub(crate) fn standalone(release: &Release) -> Self {
         let folder = folder_with(&release.text("node.toml"));
-        write_private(&folder.path().join("customers.csv"), &release.text("customers.csv"));
+        for table in ["customers.csv", "billing.csv"] {
+            if release.path(table).exists() {
+                write_private(&folder.path().join(table), &release.text(table));
+            }
+        }
         Self { folder, listen: Vec::new(), fronts: Vec::new() }
     }
 
@@ -80,6 +85,17 @@ impl Site {
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.folder.path().join(file)
+    }
+
+    /// Starts the voter `a` by `command`, from a file that also has the limits of `added.toml`.
+    pub(crate) fn spawn_with_added(&self, release: &Release, mut command: Command) -> Node {
+        let mut file = fs::read_to_string(self.path("cluster.toml")).expect("our own file");
+        if release.path("added.toml").exists() {
+            file += &release.text("added.toml");
+        }
+        write_private(&self.path("a.toml"), &file);
+        command.args(["--config", "a.toml", "--node", "a"]).current_dir(self.folder.path());
+        Node::spawn_unready(Fixture::shared(&self.folder, "a"), command)
     }
 
     pub(crate) fn listen(&self, name: &str) -> SocketAddr {

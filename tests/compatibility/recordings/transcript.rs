@@ -8,7 +8,7 @@ use member::transport::Channel;
 use crate::frames::{bytes_of, hex_of};
 
 /// Types of frames.
-pub(super) const QUERY: u8 = 0x0b;
+pub(crate) const QUERY: u8 = 0x0b;
 pub(crate) const EXACT: u8 = 0x0c;
 pub(crate) const HELLO: u8 = 0x80;
 pub(super) const DONE: u8 = 0x82;
@@ -18,6 +18,7 @@ pub(super) const RESYNC: u8 = 0x86;
 pub(super) const RESYNC_ACK: u8 = 0x87;
 pub(crate) const LEAVE: u8 = 0x8a;
 pub(super) const MERGE: u8 = 0x8c;
+pub(crate) const RECEIPTS: u8 = 0x8d;
 
 const HEADER_BYTES: usize = 8;
 
@@ -35,7 +36,7 @@ impl Frame {
         self.0[0]
     }
 
-    pub(super) fn payload(&self) -> &[u8] {
+    pub(crate) fn payload(&self) -> &[u8] {
         &self.0[HEADER_BYTES..]
     }
 

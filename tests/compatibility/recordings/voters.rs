@@ -1,8 +1,11 @@
 //! The recorded files of three voters, and the link on which their leader brought `a` up to date.
 
+use testkit::process::rlnode;
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Node, wait_until};
-use wire::exact::{Beacon, ExactMessage, RaftReply, RaftRequest, read_message, write_message};
+use wire::exact::{
+    Beacon, ExactMessage, RaftReply, RaftRequest, TakesOutcome, read_message, write_message,
+};
 
 use super::Release;
 use super::played_peer::PlayedPeer;
@@ -34,10 +37,10 @@ fn voters_continue_from_released_logs_and_snapshots() {
         }
         let nodes = NAMES.map(|name| spawn(&site.folder, name)).map(Node::await_ready);
         wait_until("a leader", 3 * PATIENCE, || nodes[0].status()["exact"]["leader"].is_string());
-        await_answers(&release.scenario().exact_checks, "", &nodes[0], &mut promises);
         wait_until(&format!("the status {}", end["exact"]), PATIENCE, || {
             pattern::faults(&end["exact"], &nodes[0].status()["exact"]).is_empty()
         });
+        await_answers(&release.scenario().exact_checks, "", &nodes[0], &mut promises);
         // The other two would hide a voter that has given up its files.
         let damaged =
             NAMES.iter().filter(|it| site.path(&format!("{it}.exact/log.damaged")).exists());
@@ -56,7 +59,7 @@ fn a_voter_follows_a_released_leader_and_asks_it() {
         let site = Site::cluster(&release, "voter.toml", &[name]);
         copy_folder(&release.path("voters/a.behind"), &site.path("a.exact"), <[u8]>::to_vec);
         let peer = PlayedPeer::start(&site, &lines);
-        let node = spawn(&site.folder, "a");
+        let node = site.spawn_with_added(&release, rlnode(&[]));
         peer.play(lines.iter().filter(|it| it.frame.kind() != EXACT));
         let node = node.await_ready();
 
@@ -117,26 +120,34 @@ impl PlayedLeader {
         assert!(has_snapshot, "the recorded leader sends its snapshot");
     }
 
-    /// Each of `calls` must cause the recorded take, and then gets the recorded outcome.
+    /// Each of `calls` must cause the recorded take, and then gets the recorded outcome. If the leader
+    /// lacks a limit, the take follows once more, with its quotas.
     fn check_takes(&self, calls: &[Call], node: &Node, promises: &mut Promises) {
         let is_take =
             |it: &&ExactMessage| matches!(it, ExactMessage::Takes(_) | ExactMessage::Taken(..));
         let recorded: Vec<_> = self.messages.iter().filter(is_take).collect();
-        assert_eq!(recorded.len(), 2 * calls.len(), "each call has asked the leader once");
-        for (call, pair) in calls.iter().zip(recorded.chunks(2)) {
-            let [ExactMessage::Takes(expected), ExactMessage::Taken(_, outcome)] = pair else {
-                panic!("{pair:?} is not a take and its outcome");
-            };
+        let mut pairs = recorded.chunks(2);
+        for call in calls {
             self.announce();
             let mut connection = call.send(node, "");
-            let ExactMessage::Takes(found) = self.receive(TAKES) else { panic!("no takes") };
-            self.send(&ExactMessage::Taken(found.id, outcome.clone()));
-            let mut faults = call.faults(&connection.receive().expect("a response").json());
-            if found.takes != expected.takes {
-                faults.push(format!("it sends {:?}, not {:?}", found.takes, expected.takes));
+            let mut faults = Vec::new();
+            for pair in pairs.by_ref() {
+                let [ExactMessage::Takes(expected), ExactMessage::Taken(_, outcome)] = pair else {
+                    panic!("{pair:?} is not a take and its outcome");
+                };
+                let ExactMessage::Takes(found) = self.receive(TAKES) else { panic!("no takes") };
+                self.send(&ExactMessage::Taken(found.id, outcome.clone()));
+                if found.takes != expected.takes {
+                    faults.push(format!("it sends {:?}, not {:?}", found.takes, expected.takes));
+                }
+                if *outcome != TakesOutcome::Committed(vec![None]) {
+                    break;
+                }
             }
+            faults.extend(call.faults(&connection.receive().expect("a response").json()));
             promises.check(&call.body, &faults);
         }
+        assert_eq!(pairs.len(), 0, "each recorded take belongs to a call");
     }
 
     fn send(&self, message: &ExactMessage) {
