@@ -1,9 +1,13 @@
 //! Two nodes of one cluster: what they tell of each other, and how they name the bucket of a key.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use serde_json::Value;
+use tempfile::TempDir;
 use testkit::address::on_loopback;
 use testkit::time::PATIENCE;
-use testkit::{run_in, wait_until};
+use testkit::{pause, run_in, wait_until};
 
 use crate::frames;
 use crate::metrics;
@@ -35,9 +39,7 @@ fn check(promises: &mut Promises, promise: &str, file: &str, found: &Value) {
     promises.check(promise, &pattern::faults(&expected, found));
 }
 
-#[test]
-fn members_tell_of_each_other_as_they_did() {
-    let mut promises = Promises::new(LOSS);
+fn start_pair() -> (Arc<TempDir>, [testkit::Node; 2]) {
     let folder = folder_with(&file_of(&[free_address(), free_address()]));
     write_private(&folder.path().join("secret.pem"), SECRET);
     for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a", "--node", "b"]] {
@@ -46,6 +48,32 @@ fn members_tell_of_each_other_as_they_did() {
     let [a, b] = ["a", "b"].map(|name| spawn(&folder, name)).map(testkit::Node::await_ready);
     let are_linked = || [&a, &b].iter().all(|node| node.status()["cluster"]["reached"] == 2);
     wait_until("the nodes reach each other", PATIENCE, are_linked);
+    (folder, [a, b])
+}
+
+/// A link is measured once it is ten seconds old and has carried twenty batches.
+#[test]
+fn members_measure_their_links_as_they_did() {
+    let (_folder, [a, _b]) = start_pair();
+    let mut key = 0;
+    wait_until("`a` measures the link", 3 * PATIENCE, || {
+        key += 1;
+        a.connection().request(
+            "POST",
+            "/v1/check",
+            &[],
+            format!("{{\"key\":\"{key}\"}}").as_bytes(),
+        );
+        pause(Duration::from_millis(200));
+        a.cluster()["peers"][0]["late_percent"].is_number()
+    });
+    metrics::assert_kept("metrics/links.txt", a.metrics().text());
+}
+
+#[test]
+fn members_tell_of_each_other_as_they_did() {
+    let mut promises = Promises::new(LOSS);
+    let (folder, [a, b]) = start_pair();
     let body = b"{\"key\":\"alice\",\"cost\":10}";
     assert_eq!(a.connection().request("POST", "/v1/check", &[], body).json()["allowed"], true);
     let why = || b.connection().get("/v1/why?key=alice").json();
@@ -101,6 +129,9 @@ fn voters_start_from_their_settings_and_report_as_they_did() {
     });
     let mut promises = Promises::new(LOSS);
     check(&mut promises, "`GET /v1/status` tells of the voters", "cluster/exact.json", &exact);
+    wait_until("`/voterz` says that `a` votes", PATIENCE, || {
+        a.connection().get("/voterz").status == 200
+    });
     metrics::assert_kept("metrics/exact.txt", a.metrics().text());
     promises.assert_kept();
 }

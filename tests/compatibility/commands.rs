@@ -31,7 +31,7 @@ struct Lines {
 #[serde(deny_unknown_fields)]
 struct Line {
     promise: String,
-    /// Its words, in which `{udp}`, `{http}`, `{sock}` and `{seq}` stand for addresses of the node.
+    /// Its words, in which `{udp}`, `{tcp}`, `{http}`, `{sock}` and `{seq}` stand for addresses of the node.
     line: Vec<String>,
     #[serde(default)]
     environment: BTreeMap<String, String>,
@@ -56,7 +56,11 @@ fn assert_run(file: &str) {
     for (name, text) in &beside {
         write_private(&folder.join(name), text);
     }
-    let fill_in = |text: &String| node.as_ref().map_or(text.clone(), |node| node.fill_in(text));
+    let fill_in = |text: &String| match &node {
+        Some(node) if text.contains("{tcp}") => text.replace("{tcp}", &node.tcp().to_string()),
+        Some(node) => node.fill_in(text),
+        None => text.clone(),
+    };
     let mut issued = Issued::default();
     for line in commands {
         let words: Vec<_> = line.line.iter().map(|word| issued.fill_in(&fill_in(word))).collect();
@@ -119,6 +123,16 @@ fn saved_load_tests_are_judged_as_they_were() {
 #[test]
 fn the_commands_that_watch_a_fleet_work() {
     assert_run("commands/fleet.toml");
+}
+
+#[test]
+fn a_protected_node_is_asked_as_it_was() {
+    assert_run("commands/access.toml");
+}
+
+#[test]
+fn billing_days_are_read_as_they_were() {
+    assert_run("commands/billing.toml");
 }
 
 /// Every option stands in the help of its command, every command in the manual and the completions.

@@ -27,6 +27,8 @@ struct Calls {
 #[serde(deny_unknown_fields)]
 struct Call {
     promise: String,
+    /// A caller's token, for the metadata.
+    token: Option<String>,
     #[serde(default)]
     domain: String,
     #[serde(default)]
@@ -196,9 +198,12 @@ impl Call {
             (None, Some(method)) => (format!("{KUADRANT}/{method}"), self.kuadrant_message(method)),
             (None, None) => (ASK.to_owned(), self.message().encode_to_vec()),
         };
-        let request = http::Request::post(format!("http://node{path}"))
+        let mut request = http::Request::post(format!("http://node{path}"))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
+        if let Some(token) = &self.token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
         let mut client = client.ready().await?;
         let (answer, mut body) =
             client.send_request(request.body(()).expect("a request"), false)?;
@@ -304,6 +309,11 @@ fn kuadrant_and_limits_in_descriptors_are_answered_as_they_were() {
 #[test]
 fn multipliers_and_merged_descriptors_are_answered_as_they_were() {
     assert_answered("envoy/descriptors.toml");
+}
+
+#[test]
+fn callers_have_the_rights_that_they_had() {
+    assert_answered("envoy/access.toml");
 }
 
 #[track_caller]

@@ -269,3 +269,20 @@ fn frames_over_a_unix_stream_are_answered_as_they_were() {
 fn frames_over_a_seqpacket_socket_are_answered_as_they_were() {
     assert_answered_over(Listener::Seqpacket);
 }
+
+#[test]
+fn sessions_over_tcp_begin_as_they_did() {
+    let Frames { loss, file, frames } = data("frames/tcp.toml");
+    let node = start(&file);
+    let mut promises = Promises::new(&loss);
+    let mut stream = connect(&node);
+    for Frame { promise, ask, answer } in frames {
+        stream.write_all(&bytes_of(&ask)).expect("the node listens");
+        let found = read(&receive(&mut stream).expect("an answer"));
+        promises.check(&promise, &pattern::faults_of_text(&answer, &found.to_string()));
+        if found.get("error").is_some() {
+            stream = connect(&node);
+        }
+    }
+    promises.assert_kept();
+}

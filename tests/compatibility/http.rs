@@ -159,6 +159,16 @@ fn paths_and_addresses_are_read_as_they_were() {
     assert_answered("http/spellings.toml");
 }
 
+#[test]
+fn callers_have_the_rights_that_they_had() {
+    assert_answered("http/access.toml");
+}
+
+#[test]
+fn lockouts_and_suspensions_work_as_they_did() {
+    assert_answered("http/limits.toml");
+}
+
 /// Clients that were made from the description find all that it had.
 #[test]
 fn the_description_has_all_that_it_had() {

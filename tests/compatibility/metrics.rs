@@ -112,6 +112,14 @@ fn every_metric_of_a_table_of_customers_is_there() {
 }
 
 #[test]
+fn every_metric_of_a_lockout_and_of_the_tcp_listener_is_there() {
+    let limit = "[[limit]]\nname = \"codes\"\nrate = \"1/s\"\nlockout = \"1m\"\n";
+    let metrics = start(&format!("{{listen}}\ntcp = \"127.0.0.1:0\"\n{limit}")).metrics();
+    assert_kept("metrics/lockouts.txt", metrics.text());
+    assert_kept("metrics/tcp.txt", metrics.text());
+}
+
+#[test]
 fn every_alert_keeps_its_name() {
     let mut promises = Promises::new("routes and silences that select an alert by its name");
     let rules = text("../../contrib/prometheus/rlnode.rules.yml");

@@ -13,6 +13,7 @@ mod client_words;
 mod limiter_algorithms;
 mod limiter_customers;
 mod limiter_in_process;
+mod limiter_lockouts;
 mod limiter_reservations;
 mod member_in_process;
 mod member_paused;

@@ -142,6 +142,11 @@ fn the_needed_wait_is_asked_for_as_it_was() {
     assert_answered("redis/wait.toml");
 }
 
+#[test]
+fn callers_have_the_rights_that_they_had() {
+    assert_answered("redis/access.toml");
+}
+
 #[track_caller]
 fn assert_answered(file: &str) {
     let Connections { loss, file, connections } = data(file);

@@ -133,6 +133,7 @@ fn the_settings_of_0_3_0_have_the_defaults_that_they_had() {
 #[test]
 fn the_settings_of_0_4_0_have_the_defaults_that_they_had() {
     assert_defaults("settings/defaults-0.4.0.toml");
+    assert_defaults("settings/defaults-0.4.0-limits.toml");
 }
 
 #[track_caller]

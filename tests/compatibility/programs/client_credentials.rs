@@ -93,3 +93,10 @@ async fn the_layer_counts_a_refusal_and_applies_the_policy() -> Result<(), Box<d
     server.abort();
     Ok(())
 }
+
+#[test]
+fn refusals_have_their_error_codes() {
+    use client::ErrorCode;
+    let codes = [ErrorCode::NO_CREDENTIAL, ErrorCode::WRONG_CREDENTIAL, ErrorCode::NO_RIGHT];
+    assert_eq!(codes, [8, 9, 10].map(ErrorCode::from_u16));
+}

@@ -95,3 +95,10 @@ fn deferred_checks_pass_once_the_peer_agrees() {
         work(&members[0]).await;
     });
 }
+
+/// Release 0.4.0 added this option.
+#[test]
+fn members_skip_late_peers_by_default() {
+    let wait_for_late_peers: bool = StartOptions::default().wait_for_late_peers;
+    assert!(!wait_for_late_peers);
+}
