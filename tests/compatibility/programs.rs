@@ -14,6 +14,7 @@ mod limiter_algorithms;
 mod limiter_customers;
 mod limiter_in_process;
 mod limiter_lockouts;
+mod limiter_overdrafts;
 mod limiter_reservations;
 mod member_in_process;
 mod member_paused;

@@ -12,6 +12,7 @@ mod fault_injection_network;
 pub(crate) mod fleet_views;
 mod lives;
 mod missing_members;
+mod overdrafts;
 mod peers;
 mod quota;
 mod regions;

@@ -122,6 +122,22 @@ fn init_writes_a_short_file_whose_commented_settings_are_valid_too() {
 }
 
 #[test]
+fn init_fits_the_overdraft_to_the_burst_and_passes_late_only_with_a_quick_refill() {
+    for (flags, overdraft, is_late) in [
+        (&["100/min"][..], 8, true),
+        (&["3/s"], 3, true),
+        (&["100/min", "--burst", "101"], 8, false),
+        (&["100/h"], 8, false),
+        (&["5/15m"], 1, false),
+    ] {
+        let text =
+            run_in(folder().path(), &[&["init", "-o", "-", "--limit"], flags].concat()).stdout;
+        assert!(text.contains(&format!("\noverdraft = {overdraft}\n")), "{text}");
+        assert_eq!(text.contains("\nwhen_late = \"allow\"\n"), is_late, "{text}");
+    }
+}
+
+#[test]
 fn init_replaces_a_file_only_with_force_and_writes_nothing_invalid() {
     let folder = folder();
     let init = |flags: &[&str]| run_in(folder.path(), &[&["init"], flags].concat()).code;

@@ -106,6 +106,24 @@ async fn frames_arrive_whole_and_in_order_in_both_directions() {
 }
 
 #[tokio::test]
+async fn a_link_that_pauses_its_pings_resumes_them_when_its_frames_stop() {
+    let authority = Authority::default();
+    let ((_a, from_a), (mut b, from_b)) = pair(&authority).await;
+    for number in 1..30 {
+        from_a.send(Channel::Ordered, frame(12, number)).unwrap();
+        b.frame().await;
+        sleep(Duration::from_millis(10)).await;
+    }
+    let last_frame_ns = from_b.heard_ns();
+    let pinged = async {
+        while from_b.heard_ns() == last_frame_ns {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LONG, pinged).await.unwrap();
+}
+
+#[tokio::test]
 async fn frames_sent_before_a_close_arrive() {
     let authority = Authority::default();
     let ((mut a, from_a), (mut b, _)) = pair(&authority).await;

@@ -11,7 +11,8 @@ pub(super) const DEFAULT_RATE: &str = "100/min";
 const DEFAULT_PEER_PORT: u16 = 7401;
 /// It covers the calls of a page load.
 const OVERDRAFT: u64 = 8;
-const LATE_REFILL_NS_MAX: u128 = 60_000_000_000;
+const SLOW_OVERDRAFT_PART: u64 = 12;
+const QUICK_REFILL_NS_MAX: u128 = 60_000_000_000;
 
 /// One limit for each key, and the node's ports.
 #[derive(Debug, Default, Args)]
@@ -89,20 +90,19 @@ evict = {evicts}  # if memory is full, forget the keys that have used the least;
     }
 }
 
-/// Renders `overdraft` and `when_late`. The latter can cost a burst for each node, so it is only a
-/// comment unless the burst refills within a minute.
+/// Renders `overdraft` and `when_late`. If the burst takes long to refill, so does their price. The
+/// overdraft is then a small part of the burst, and `when_late` only a comment.
 fn overdraft_lines(rate: &str, burst: Option<u64>) -> String {
     let Rate { count, period_ns } = config::parse_rate(rate).expect("the rate was checked");
     let burst = burst.unwrap_or(count);
     let refill_ns = u128::from(burst) * u128::from(period_ns) / u128::from(count);
-    let comment = if refill_ns <= LATE_REFILL_NS_MAX { "" } else { "# " };
-    let overdraft = OVERDRAFT.min(burst);
+    let is_quick = refill_ns <= QUICK_REFILL_NS_MAX;
+    let overdraft = if is_quick { burst } else { burst / SLOW_OVERDRAFT_PART }.clamp(1, OVERDRAFT);
+    let comment = if is_quick { "" } else { "# " };
     format!(
-        r#"# In a cluster, each node admits this many requests of a key without asking the others. A key that
-# calls all nodes at once can get that many extra from each, and then waits until it has repaid them.
+        r#"# In a cluster, each node admits this many of a key without asking the others. The key repays any excess.
 overdraft = {overdraft}
-# This admits further requests while the other nodes are too slow to answer. Such a key can then get
-# {burst} extra from each node, and repays them too. Never use it for logins.
+# This admits more while they are slow. A key can then get {burst} extra from each node; not for logins.
 {comment}when_late = "allow"
 "#
     )
