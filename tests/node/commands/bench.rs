@@ -169,6 +169,37 @@ fn a_slow_member_fails_a_cluster_that_waits_for_late_peers() {
 }
 
 #[test]
+fn throttled_members_deny_first_logins_unless_the_limit_has_an_overdraft() {
+    let folder = folder();
+    let login = |at: usize| format!("1767571200.{:03},user{at},POST /login,1\n", at * 3);
+    // A test in which no key reaches the limit has no verdict.
+    let guesses = "1767571200.999,guesser,POST /login,1\n".repeat(8);
+    let trace = (0..300).map(login).collect::<String>() + &guesses;
+    fs::write(folder.path().join("log.csv"), trace).expect("a writable folder");
+    let run = |settings: &str, code| {
+        let limit = format!("[[limit]]\nname = 'login'\nrate = '2/15m'\n{settings}");
+        fs::write(folder.path().join("cluster.toml"), limit).expect("a writable folder");
+        report(folder.path(), "--throttle --members 8 --trace log.csv", code)
+    };
+    let balanced = run("", 1);
+    assert_eq!(balanced["cluster"]["is_throttled"], true);
+    assert!(number(&balanced["run"]["waited_percent"]) > 5.0, "{balanced:#}");
+    assert!(balanced["limits"][0]["exceeded"].to_string().contains("denied"), "{balanced:#}");
+    let local = run("overdraft = 1", 0);
+    assert!(number(&local["run"]["waited_percent"]) < 5.0, "{local:#}");
+}
+
+#[test]
+fn the_promise_is_for_all_members_of_the_file() {
+    let fleet = Fleet::new(&["a", "b", "c"], "[[limit]]\nname = 'a'\nrate = '20/h'\noverdraft = 2");
+    let report = report(fleet.folder(), &format!("{LIGHT} --members 1"), 0);
+    assert_eq!(report["cluster"]["file_members"], 3);
+    let limit = &report["limits"][0];
+    let figures = [&limit["promised"]["price"], &limit["thresholds"]["overshoot"]];
+    assert_eq!(figures.map(number), [4.0, 0.0]);
+}
+
+#[test]
 fn standalone_nodes_that_pretend_to_be_a_cluster_fail() {
     let nodes = [(); 3].map(|()| Node::start(&Config::of_rate("20/h")));
     let report = report(folder().path(), &format!("{LIGHT} --yes --nodes {}", sockets(&nodes)), 1);
@@ -300,6 +331,7 @@ fn each_host_tests_its_own_node_and_the_parts_merge() {
         "{limit}"
     );
     assert_eq!(report["cluster"]["is_one_cluster"], true);
+    assert!(number(&report["run"]["waited_percent"]) > 0.0, "{report}");
     assert!(merge(&["0.json"]).stderr.contains("no file has the checks of `b`"));
 }
 
@@ -326,6 +358,7 @@ fn mistakes_are_named_before_any_node_starts() {
         ("--crash d@1s..2s", "`d`"),
         ("--slow d@1s..2s", "`d`"),
         ("--members 1 --slow a@1s..2s", "no healthy node"),
+        ("--throttle --pause a@1s..2s", "cannot be used with"),
         ("--nodes 127.0.0.1:1 --crash a@1s..2s", "cannot be used with"),
         ("--max-overshoot much", "write whole units"),
         ("--merge missing.json", "cannot be read"),

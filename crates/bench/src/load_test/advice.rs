@@ -1,19 +1,20 @@
 //! Says what to change when a figure exceeds its threshold. The likeliest cause comes first.
 
-use limiter::{Accuracy, WhenIsolated};
+use limiter::{Accuracy, Quota, WhenIsolated, WhenLate};
 
 use super::judge::RuleFigures;
 use super::limits::TestedRule;
 use super::recording::{Recording, TestedCluster};
 use super::traffic::scaled;
+use crate::clock::NS_PER_S;
 use crate::exact::{capacity, refill_rate};
 
 /// A burst should outlast this many round trips, which is as long as a deferred check may wait.
 const BURST_ROUND_TRIPS: u64 = 4;
+/// `when_late` can cost a burst on each member, so it suits only a burst that refills in this time.
+const LATE_REFILL_NS_MAX: u64 = 60 * NS_PER_S;
 
 pub(super) const ON_STALLS: &str = "lower --rate, or use a machine with more idle CPUs";
-pub(super) const ON_LATENCY: &str = "checks near the limit wait for the peers; raise the burst, \
-                                     shorten --max-wait, or set `accuracy = \"fast\"`";
 pub(super) const ON_MISSED_BLOCKS: &str =
     "blocks did not start or spread; look for full memory and for lag in `rlnode status`";
 pub(super) const ON_NEEDLESS_BLOCKS: &str = "keys within the limit were blocked; look for lag in \
@@ -37,9 +38,18 @@ pub(super) fn on_overshoot(recording: &Recording, rule: TestedRule<'_>) -> &'sta
         "a node that fails takes its latest usage with it; lower the burst or `sync_interval`"
     } else if recording.cluster.slow_members() > 0 {
         "a skipped member can spend its share again; lower the burst, or set `wait_for_late_peers`"
+    } else if rule.leeway().when_late == WhenLate::Allow {
+        "each node may admit a burst while its peers are late; drop `when_late`, or lower `overdraft`"
+    } else if rule.leeway().overdraft > 0 {
+        "each node admits its overdraft before the peers know; lower `overdraft` or `sync_interval`"
     } else {
         "usage reaches the peers late; look for lag in `rlnode status`, or lower `sync_interval`"
     }
+}
+
+pub(super) fn on_latency(rule: TestedRule<'_>) -> String {
+    let cause = "checks near the limit wait for the peers";
+    with_overdraft(rule, cause, "raise the burst, or shorten --max-wait")
 }
 
 pub(super) fn on_denials(
@@ -67,11 +77,13 @@ pub(super) fn on_denials(
         }
         ("share", None) => "these nodes cannot wait as long as a check needs; upgrade them",
         ("share", _) if recording.cluster.slow_members() > 0 => {
-            "checks may have waited for a slow member; nodes skip it only if the rest are a \
-             majority and `wait_for_late_peers` is off, and if the callers wait long enough"
+            let remedy = "let nodes skip it, for which the rest must be a majority, \
+                          `wait_for_late_peers` must be off, and the callers must wait long enough";
+            return with_overdraft(rule, "checks may have waited for a slow member", remedy);
         }
         ("share", Some(needed_ms)) if wait_ms.is_some_and(|ms| ms < needed_ms) => {
-            return format!("a check needs up to {needed_ms} ms for the peers; let callers wait");
+            let cause = format!("a check needs up to {needed_ms} ms for the peers");
+            return with_overdraft(rule, &cause, "let callers wait");
         }
         _ if capacity(rule.quota()) < refilled => {
             return format!(
@@ -87,12 +99,39 @@ pub(super) fn on_denials(
              `rlnode status`"
         }
         _ if capacity(rule.quota()) < members.len() as u64 => {
-            "the burst is below the number of members, so most checks must ask the peers; raise \
-             it, let the callers wait longer, or set `accuracy = \"fast\"`"
+            let cause = "the burst is below the number of members, so checks must ask the peers";
+            return with_overdraft(rule, cause, "raise the burst, or let the callers wait longer");
         }
-        _ => "the peers answered too late; give the nodes more CPU, or let the callers wait longer",
+        _ => {
+            let remedy = "give the nodes more CPU, or let the callers wait longer";
+            return with_overdraft(rule, "the peers answered too late", remedy);
+        }
     };
     advice.into()
+}
+
+/// Advises on checks that depend on the peers: first an overdraft, if `rule` can have one or a
+/// larger one, and then the other `remedy`.
+fn with_overdraft(rule: TestedRule<'_>, cause: &str, remedy: &str) -> String {
+    let leeway = rule.leeway();
+    let burst = capacity(rule.quota());
+    let refills_soon = match rule.quota() {
+        Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
+            scaled(rate.count, LATE_REFILL_NS_MAX, rate.period_ns) >= burst
+        }
+        _ => false,
+    };
+    let may_allow = refills_soon && rule.rule.lockout().is_none();
+    let first = match u64::from(leeway.overdraft) {
+        _ if rule.rule.is_exact() || rule.rule.has_slots() => "",
+        0 => "set an `overdraft`, such as 8, or 1 for logins; or else ",
+        units if units >= burst => "",
+        _ if may_allow && leeway.when_late == WhenLate::Deny => {
+            "raise `overdraft`, or set `when_late = \"allow\"` unless it guards logins; or else "
+        }
+        _ => "raise `overdraft`; or else ",
+    };
+    format!("{cause}; {first}{remedy}")
 }
 
 fn was_split(recording: &Recording) -> bool {

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use config::Config;
 use config::display::count;
-use limiter::{BillingDay, Calendar, CustomerPlan, Plan, Quota, Rule};
+use limiter::{BillingDay, Calendar, CustomerPlan, Leeway, Plan, Quota, Rule};
 
 use crate::error::BenchError;
 
@@ -34,6 +34,7 @@ pub(super) struct TestedPlan {
     /// The name for reports and for `--limit`.
     pub(super) label: String,
     pub(super) quota: Quota,
+    pub(super) leeway: Leeway,
     /// What its limit counts by, such as `key` or `ip`.
     pub(super) source: String,
     name: String,
@@ -53,7 +54,7 @@ impl TestedPlan {
             let settings = config.limit_settings.get(index);
             let Some(source) = settings.and_then(|it| it.customers.as_ref()) else { continue };
             let is_billed = source.has_billing_days();
-            for CustomerPlan { name, quota } in source.plans() {
+            for plan @ CustomerPlan { name, quota } in source.plans() {
                 let name = name.clone().expect("a plan in a file has a name");
                 let number = u16::try_from(config.plan.rules().len() + plans.len()).ok();
                 let number = number.filter(|_| plans.len() < PLANS_MAX);
@@ -68,6 +69,7 @@ impl TestedPlan {
                     } else {
                         quota.clone()
                     },
+                    leeway: rule.leeway_of_plan(plan),
                     source: config.plan.limits()[index].key.trim_matches(['{', '}']).into(),
                     name,
                     is_billed,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::{Config, HostContext};
-use limiter::{AppliedRule, Limit, Limiter, Lockout, Plan, Quota, Request, Rule, Selector};
+use limiter::{AppliedRule, Leeway, Limit, Limiter, Lockout, Plan, Quota, Request, Rule, Selector};
 use serde::{Deserialize, Serialize};
 
 use super::customers::{self, TestedPlan};
@@ -233,6 +233,10 @@ impl<'l> TestedRule<'l> {
 
     pub(super) fn quota(self) -> &'l Quota {
         self.plan.map_or(self.rule.quota(), |it| &it.quota)
+    }
+
+    pub(super) fn leeway(self) -> Leeway {
+        self.plan.map_or(self.rule.leeway(), |it| it.leeway)
     }
 
     /// The lockout, if it can block a key here.

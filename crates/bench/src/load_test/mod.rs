@@ -10,7 +10,7 @@
 //! | send them, and record the answers | `play.rs`, `recording.rs` |
 //! | notice when the machine does not keep up | `watch.rs`, `stalls.rs` |
 //! | compare the answers with an exact limiter | `judge.rs`, `blocks.rs` |
-//! | apply the thresholds, and advise | `verdict.rs`, `advice.rs` |
+//! | apply the thresholds, and advise | `promise.rs`, `verdict.rs`, `advice.rs` |
 //! | present the result | `text.rs`, `html.rs` |
 
 mod advice;
@@ -25,6 +25,7 @@ mod nodes;
 mod plan;
 mod play;
 mod probe;
+mod promise;
 mod recording;
 mod stalls;
 #[cfg(test)]

@@ -12,7 +12,7 @@ use server::report::status::NodeStatusJson;
 use wire::{RequestWriter, ServerFrame};
 
 use super::limits::{Call, Limits};
-use super::recording::{Fault, FaultKind, Incarnations, TestedCluster, join};
+use super::recording::{Fault, FaultKind, Incarnations, Recording, TestedCluster, Waits, join};
 use crate::clock::{self, NS_PER_MS};
 use crate::error::BenchError;
 use crate::generator::ServerAddress;
@@ -44,6 +44,8 @@ pub struct LocalTest<'t> {
     pub members: usize,
     /// What disturbs them.
     pub faults: &'t InjectedFaults,
+    /// Whether all of them are short of CPU. `faults` must then pause and slow down none.
+    pub is_throttled: bool,
 }
 
 /// The nodes that get the checks.
@@ -62,7 +64,7 @@ impl TestedNodes {
     /// # Errors
     /// Fails if it does not.
     pub fn start(test: &LocalTest<'_>, limits: &Limits) -> Result<Self, BenchError> {
-        let LocalTest { program, config, members, faults } = *test;
+        let LocalTest { program, config, members, faults, is_throttled } = *test;
         let settings = LocalClusterConfig {
             program: Some(program),
             pins: None,
@@ -100,6 +102,9 @@ impl TestedNodes {
         nodes.description.round_trip_us =
             u64::try_from(2 * faults.link.delay.as_micros()).ok().filter(|us| *us > 0);
         nodes.description.is_local = true;
+        nodes.description.is_throttled = is_throttled;
+        let file_members = config.cluster.as_ref().and_then(|it| it.expected_members());
+        nodes.description.file_members = file_members.filter(|it| *it > members);
         Ok(Self { local: Some((cluster, faults.clone())), ..nodes })
     }
 
@@ -138,6 +143,28 @@ impl TestedNodes {
         };
         join(&mut description.versions, statuses().map(|it| it.version.clone()));
         Self { listeners, description, local: None }
+    }
+
+    /// Adds to `recording` how many checks have waited. `status_of` reads the status of the node
+    /// with this index after the run. A node that does not answer is left out.
+    pub fn count_waits(
+        &self,
+        recording: &mut Recording,
+        status_of: impl Fn(usize) -> Option<NodeStatusJson>,
+    ) {
+        let increase = |(node, listener): (usize, &FrameListener)| {
+            let status = status_of(node)?;
+            let (incarnation, after) = waits_of(&status)?;
+            // A node that has restarted counts from 0.
+            let before = waits_of(&listener.status).filter(|(earlier, _)| *earlier == incarnation);
+            let before = before.map_or_else(Waits::default, |(_, waits)| waits);
+            Some(Waits {
+                checks: after.checks.saturating_sub(before.checks),
+                waited: after.waited.saturating_sub(before.waited),
+            })
+        };
+        recording.waits =
+            self.listeners.iter().enumerate().filter_map(increase).reduce(Waits::plus);
     }
 
     /// The fewest entries, and the fewest reservations, that a node has room for.
@@ -181,6 +208,14 @@ impl TestedNodes {
             .map(|ms| (ms.unsigned_abs() + 1).saturating_mul(NS_PER_MS));
         Ok((offset_ns, apart.chain(skews).fold(0, u64::max)))
     }
+}
+
+/// The incarnation of a member, and its counts since that began.
+fn waits_of(status: &NodeStatusJson) -> Option<(&str, Waits)> {
+    let cluster = status.cluster.as_ref()?;
+    let checks = status.listeners.iter().flat_map(|it| it.checks.values().copied());
+    let checks = checks.fold(0, u64::saturating_add);
+    Some((&cluster.incarnation, Waits { checks, waited: cluster.counts.deferred_total }))
 }
 
 /// The members that a node knows by name, sorted.

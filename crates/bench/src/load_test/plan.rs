@@ -87,6 +87,7 @@ impl<'l> TestPlan<'l> {
         within_bound(traffic::scaled(checks_per_s, length_ns, NS_PER_S))?;
         let shape = TrafficShape {
             nodes: nodes_drawn,
+            is_throttled: cluster.is_throttled,
             rules: probes.len() as u64,
             checks_per_s,
             keys,
@@ -328,6 +329,7 @@ impl<'l, 'o> Planner<'l, 'o> {
             rules,
             left_out: self.left_out,
             stalls: Vec::new(),
+            waits: None,
             checks,
         };
         Ok(TestPlan {

@@ -21,7 +21,7 @@ use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
 use crate::error::BenchError;
 use crate::generator::{Generator, Load, Outages, Pending, SENDS_IN_A_ROW, Wake};
-use crate::local::{InjectedFaults, LocalCluster};
+use crate::local::{FaultAction, FaultStep, LocalCluster, LocalNode, throttle_steps};
 
 /// The time between connecting and the first check, in which a new cluster finishes its start.
 const LEAD_NS: u64 = 100 * NS_PER_MS;
@@ -56,15 +56,16 @@ pub fn play(
 ) -> Result<Recording, BenchError> {
     let TestPlan { limits, start_unix_ns, mut recording, .. } = plan;
     let started_ns = schedule_start(&mut recording, nodes, start_unix_ns)?;
+    let mut steps = steps(nodes, recording.length_ns).into_iter().peekable();
     let TestedNodes { listeners, local, .. } = nodes;
+    let mut local = local.as_mut().map(|(cluster, _)| cluster);
     let mut generator = Generator::open(listeners.iter().map(|it| &it.address), Outages::Tolerate)?;
     let (counts, length_ns) = (Counts::default(), recording.length_ns);
     let mut player = Player::new(limits, &mut recording, listeners, started_ns, (stop, &counts));
-    let steps = local.iter().flat_map(|(_, faults)| faults.steps());
-    let mut steps = steps.collect::<Vec<_>>().into_iter().peekable();
     let (running, has_ended) = mpsc::channel::<()>();
     let (watching, watch_has_ended) = mpsc::channel::<()>();
-    let watched = &Mutex::new(local.as_ref().map_or_else(Vec::new, |it| meant_to_run(it, 0)));
+    let pids = local.iter().flat_map(|it| it.nodes()).map(LocalNode::pid);
+    let watched = &Mutex::new(pids.collect());
     recording.stalls = thread::scope(|scope| {
         let watcher = scope.spawn(move || watch(watched, started_ns, &watch_has_ended));
         let sender = scope.spawn(move || {
@@ -76,13 +77,9 @@ pub fn play(
             let now_ns = clock::now_ns();
             if let Some(step) = steps.next_if(|it| started_ns + it.at_ns <= now_ns) {
                 let local = local.as_mut().expect("only a local cluster has faults");
-                // The watcher must not take a planned pause for a stall of the machine.
-                let watched = || watched.lock().expect("the watcher runs");
-                watched().retain(|pid| *pid != local.0.nodes()[step.node].pid());
-                if let Err(error) = local.0.perform(&step) {
+                if let Err(error) = perform(local, &step, watched) {
                     break Err(error);
                 }
-                *watched() = meant_to_run(local, step.at_ns);
                 continue;
             }
             let [admitted, denied] = counts.each_ref().map(|it| it.load(Ordering::Relaxed));
@@ -100,17 +97,42 @@ pub fn play(
         performed.and(sender.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))?;
         Ok::<_, BenchError>(watcher.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
     })?;
+    if let Some((cluster, _)) = &nodes.local {
+        nodes.count_waits(&mut recording, |index| {
+            let node = Some(&cluster.nodes()[index]).filter(|it| !it.is_killed())?;
+            // The last answer may come before the last pause has ended.
+            node.resume().and_then(|()| node.status_as()).ok()
+        });
+    }
     Ok(recording)
 }
 
-/// The processes of the nodes that no fault has killed, paused or slowed down at `at_ns`.
-fn meant_to_run((cluster, faults): &(LocalCluster, InjectedFaults), at_ns: u64) -> Vec<Pid> {
-    let is_paused = |node| faults.pause.iter().chain(&faults.slow).any(|it| it.covers(node, at_ns));
-    let nodes = cluster.nodes().iter().enumerate();
-    nodes
-        .filter(|(index, it)| !it.is_killed() && !is_paused(*index))
-        .map(|(_, it)| it.pid())
-        .collect()
+/// The steps of all faults and of any throttling, sorted by time.
+fn steps(nodes: &TestedNodes, length_ns: u64) -> Vec<FaultStep> {
+    let mut steps: Vec<_> = nodes.local.iter().flat_map(|(_, faults)| faults.steps()).collect();
+    if nodes.description.is_throttled {
+        steps.extend(throttle_steps(nodes.listeners.len(), length_ns));
+        steps.sort_by_key(|step| step.at_ns);
+    }
+    steps
+}
+
+/// Performs `step`, and keeps in `watched` only the nodes that are meant to run. The watcher would
+/// take a planned pause for a stall of the machine.
+fn perform(
+    cluster: &mut LocalCluster,
+    step: &FaultStep,
+    watched: &Mutex<Vec<Pid>>,
+) -> Result<(), BenchError> {
+    if matches!(step.action, FaultAction::Isolate | FaultAction::Rejoin) {
+        return cluster.perform(step);
+    }
+    let watched = || watched.lock().expect("the watcher runs");
+    watched().retain(|pid| *pid != cluster.nodes()[step.node].pid());
+    cluster.perform(step)?;
+    let node = &cluster.nodes()[step.node];
+    watched().extend((step.action != FaultAction::Pause && !node.is_killed()).then(|| node.pid()));
+    Ok(())
 }
 
 /// Sets the start of `recording` by the nodes' clock, and returns it by ours.

@@ -45,8 +45,28 @@ pub struct Recording {
     /// When the machines of the test did not keep up. Release 0.3.0 records none.
     #[serde(default)]
     pub(super) stalls: Vec<Stall>,
+    /// `None` for standalone nodes. Release 0.4.0 records none.
+    #[serde(default)]
+    pub(super) waits: Option<Waits>,
     /// In the order of their due times.
     pub(super) checks: Vec<Check>,
+}
+
+/// What the loaded nodes have counted during the test. That includes the checks of any real callers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Waits {
+    pub(super) checks: u64,
+    /// Those that waited for the peers.
+    pub(super) waited: u64,
+}
+
+impl Waits {
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            checks: self.checks.saturating_add(other.checks),
+            waited: self.waited.saturating_add(other.waited),
+        }
+    }
 }
 
 /// The nodes, as they described themselves before the run.
@@ -59,6 +79,9 @@ pub(super) struct TestedCluster {
     pub(super) loaded: Vec<String>,
     /// The names of all members, sorted.
     pub(super) members: Vec<String>,
+    /// The members of the user's file, if the test has started fewer nodes.
+    #[serde(default)]
+    pub(super) file_members: Option<usize>,
     /// As the first of the nodes knows them. Release 0.3.0 records none.
     #[serde(default)]
     pub(super) incarnations: Incarnations,
@@ -69,12 +92,20 @@ pub(super) struct TestedCluster {
     /// The wait that a deferred check needs. Release 0.2.0 knows none.
     pub(super) wait_needed_ms: Option<u64>,
     pub(super) faults: Vec<Fault>,
+    /// Whether the test has made all nodes short of CPU.
+    #[serde(default)]
+    pub(super) is_throttled: bool,
 }
 
 impl TestedCluster {
     /// Whether a fault may make the nodes lose a member. They must not lose a slow one.
     pub(super) fn has_outages(&self) -> bool {
         self.faults.iter().any(|it| it.kind != FaultKind::Slow)
+    }
+
+    /// Whether the test keeps some member from answering in time.
+    pub(super) fn is_disturbed(&self) -> bool {
+        self.is_throttled || !self.faults.is_empty()
     }
 
     /// Counts the members that the test has slowed down.
@@ -197,6 +228,7 @@ impl Recording {
             && recording.clock_error_ns <= TIME_NS_MAX
             && recording.unix_ns <= UNIX_NS_MAX
             && (1..=config::MEMBERS_MAX).contains(&recording.cluster.members.len())
+            && recording.cluster.file_members.is_none_or(|it| it <= config::MEMBERS_MAX)
             && recording
                 .stalls
                 .iter()
@@ -258,6 +290,7 @@ impl Recording {
         self.clock_error_ns = self.clock_error_ns.max(part.clock_error_ns);
         self.is_merged = true;
         self.stalls.extend(part.stalls);
+        self.waits = self.waits.zip(part.waits).map(|(own, other)| own.plus(other));
         self.checks.extend(part.checks);
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::clock::NS_PER_MS;
 /// An idle machine loses this much all the time.
 const LOST_NS_MIN: u64 = NS_PER_MS;
 /// A deferred check passes through about this many threads, and each of them may have to wait.
-const THREADS_PER_CHECK: u64 = 4;
+pub(super) const THREADS_PER_CHECK: u64 = 4;
 /// The effects of a stall last this many times as long as the stall. A steady caller refills its
 /// bucket in four. The 500 ms that split a cluster can put a peer on probation for ten seconds.
 const AFTERMATH_FACTOR: u64 = 20;

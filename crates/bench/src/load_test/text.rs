@@ -7,8 +7,9 @@ use lab::number::grouped;
 
 use super::blocks::LockoutFigures;
 use super::judge::KeysAbove;
+use super::promise::Promise;
 use super::recording::{Fault, FaultKind, TestedCluster};
-use super::verdict::{Measure, Outcome, Promise, RuleVerdict, Verdict};
+use super::verdict::{Measure, Outcome, RuleVerdict, Verdict};
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::units::percent;
 
@@ -38,7 +39,9 @@ impl Verdict {
         let limits = count(all, "limit");
         let lockouts = self.limits.iter().filter_map(|it| it.figures.lockout);
         let untested = lockouts.filter(|it| it.checks == 0).count();
-        match (self.outcome, &failed[..]) {
+        let TestedCluster { members, loaded, file_members, .. } = &self.cluster;
+        let all_members = file_members.unwrap_or(members.len());
+        let summary = match (self.outcome, &failed[..]) {
             (Outcome::Inconclusive, _) => "this run cannot tell whether the limits hold".into(),
             (Outcome::Holds, _) if reached == all && untested > 0 => {
                 format!("{all} of {limits} held, but {} went untested", count(untested, "lockout"))
@@ -49,6 +52,12 @@ impl Verdict {
             }
             (Outcome::Fails, []) => "the nodes are not one cluster".into(),
             (Outcome::Fails, _) => format!("{} of {limits} did not hold", failed.len()),
+        };
+        match self.outcome == Outcome::Holds && loaded.len() < all_members {
+            true => {
+                format!("{summary}, with load on only {} of {all_members} members", loaded.len())
+            }
+            false => summary,
         }
     }
 
@@ -71,6 +80,24 @@ impl Verdict {
             versions.join(", "),
             distance.unwrap_or_default()
         )];
+        lines.extend(self.cluster.file_members.map(|all| {
+            format!(
+                "the file has {all} members: `promised` is for {all}, but the figures and \
+                 thresholds are for {}; raise --members",
+                members.len()
+            )
+        }));
+        if loaded.len() < members.len() {
+            let line = "members without load cannot add to the overshoot; name all of them in \
+                        --nodes, or run a part on each host with --start";
+            lines.push(line.into());
+        }
+        if self.cluster.is_throttled {
+            lines.push("all nodes were throttled: stopped for 30 ms of every 100".into());
+        }
+        lines.extend(self.run.waited_percent.map(|percent| {
+            format!("{} % of the nodes' checks waited for the peers", figure(percent))
+        }));
         lines.extend(faults.iter().map(|it| format!("fault: {it}")));
         if self.cluster.slow_members() > 0 {
             lines.push("denials and latency leave out the checks at a slow node".into());
@@ -188,17 +215,21 @@ impl RuleVerdict {
         let Some(promised) = self.promised else {
             return "nothing, because no check waits for a shadow limit".into();
         };
-        match promised {
+        let found = match promised {
             Promise { proven: Some(0), .. } => "no overshoot".into(),
-            Promise { proven: Some(proven), worst_found } => format!(
+            Promise { proven: Some(proven), worst_found, .. } => format!(
                 "an overshoot of at most {} (proven); attacks have reached up to {}",
                 grouped(proven),
                 grouped(worst_found)
             ),
-            Promise { proven: None, worst_found } => format!(
+            Promise { proven: None, worst_found, .. } => format!(
                 "no proven ceiling; attacks on such a bucket have reached up to {}",
                 grouped(worst_found)
             ),
+        };
+        match promised.price {
+            0 => found,
+            price => format!("{found}, plus the overdraft's price of {}", grouped(price)),
         }
     }
 }

@@ -37,6 +37,9 @@ const STEADY_NS_MAX: u64 = 60 * NS_PER_S;
 const BURSTS_PER_S: u64 = 4;
 /// The most checks at once. A node's UDP socket lets about this many wait.
 const AT_ONCE_MAX: u64 = 200;
+/// On throttled nodes, an honest burst brings each node at most the calls of a page. Half of a large
+/// burst at once depends on the peers under any sensible overdraft, so it would fail every such limit.
+const PAGE_CHECKS: u64 = 6;
 /// How long a call keeps its slot, unless the lease is shorter.
 const HOLD_NS: u64 = 200 * NS_PER_MS;
 /// The key that tests a lockout asks for this many bursts and for [`OFFENCE_REFILL_NS`] of refill,
@@ -52,6 +55,7 @@ const RETURNS_PER_NODE: u64 = 10;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TrafficShape {
     pub(super) nodes: usize,
+    pub(super) is_throttled: bool,
     /// The rules that share the load.
     pub(super) rules: u64,
     /// Ordinary checks per second, over all nodes and rules.
@@ -117,8 +121,13 @@ pub(super) fn draw(
     } else {
         load.ordinary(ordinary, first_caller);
         // A burst reaches every node, as far as its size allows.
-        load.bursts(0, (burst / 2).max(shape.nodes as u64).min(burst));
-        load.bursts(length_ns / 3, (2 * burst).max(shape.nodes as u64));
+        let honest = (burst / 2).max(shape.nodes as u64).min(burst);
+        if shape.is_throttled {
+            load.bursts(0, honest.min(PAGE_CHECKS * shape.nodes as u64), load.ordinary_cost());
+        } else {
+            load.bursts(0, honest, cost);
+        }
+        load.bursts(length_ns / 3, (2 * burst).max(shape.nodes as u64), cost);
         load.floods(length_ns / 3, FLOODERS_MAX);
         let node = load.rng.index(shape.nodes);
         // A cap may not have room for the steady callers and the floods at once.
@@ -148,7 +157,7 @@ struct RuleLoad<'p> {
 impl RuleLoad<'_> {
     fn ordinary(&mut self, count: u64, first_caller: u64) {
         let mut zipf = Keys::zipf(self.shape.keys, 1.0, self.rng.next_u64());
-        let cost = if self.probe.target.limit.unit == DEFAULT_UNIT { 1 } else { self.cost };
+        let cost = self.ordinary_cost();
         for _ in 0..count {
             let caller = match self.rng.below(NEW_KEY_ONE_IN) {
                 0 => self.new_caller(),
@@ -158,6 +167,10 @@ impl RuleLoad<'_> {
             self.push(due_ns, node, self.set_apart(caller, false), cost).pattern =
                 Pattern::Ordinary;
         }
+    }
+
+    fn ordinary_cost(&self) -> u64 {
+        if self.probe.target.limit.unit == DEFAULT_UNIT { 1 } else { self.cost }
     }
 
     /// Until `to_ns`, a new key sends evenly and stays just within its limit. It uses `node`, or
@@ -193,14 +206,14 @@ impl RuleLoad<'_> {
     }
 
     /// From `from_ns` on, new keys send `size` checks at once, spread over all nodes.
-    fn bursts(&mut self, from_ns: u64, size: u64) {
+    fn bursts(&mut self, from_ns: u64, size: u64, cost: u64) {
         let TrafficShape { nodes, rules, length_ns, .. } = self.shape;
         let count = scaled(BURSTS_PER_S, length_ns - from_ns, NS_PER_S) / rules.max(BURSTS_PER_S);
         for _ in 0..count.max(1) {
             let (caller, due_ns) = (self.patterned_caller(), self.time_from(from_ns));
             let nodes = (self.rng.index(nodes)..).map(|node| node % nodes);
             for (_, node) in (0..size.min(AT_ONCE_MAX)).zip(nodes) {
-                self.push(due_ns, node, caller, self.cost);
+                self.push(due_ns, node, caller, cost);
             }
         }
     }
@@ -211,10 +224,12 @@ impl RuleLoad<'_> {
         let allowed = allowed.div_ceil(self.cost);
         let all = scaled(FLOOD_CHECKS_PER_S, length_ns, NS_PER_S).max(1);
         let budget = all / self.shape.rules;
-        let each = allowed
-            .saturating_mul(FLOOD_FACTOR)
-            .min(budget.max(allowed.saturating_mul(2)))
-            .min(all);
+        // An overdraft raises the threshold with each node. Nodes that share nothing must still
+        // exceed it, so the flood is enough to drain each of them.
+        let has_overdraft = self.probe.target.leeway().overdraft > 0;
+        let factor = FLOOD_FACTOR.max(if has_overdraft { self.shape.nodes as u64 + 1 } else { 0 });
+        let each =
+            allowed.saturating_mul(factor).min(budget.max(allowed.saturating_mul(2))).min(all);
         for _ in 0..(budget / each).clamp(1, flooders_max) {
             let caller = self.patterned_caller();
             for _ in 0..each {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use config::ceiling::ClusterProfile;
 use limiter::WhenIsolated;
 use serde::Serialize;
 
@@ -10,13 +9,15 @@ use super::advice::{self, ON_STALLS};
 use super::blocks::{LOCKOUT_THRESHOLDS, LockoutThresholds};
 use super::judge::{Judge, RuleFigures};
 use super::limits::{Limits, TestedRule};
-use super::recording::{Check, Recording, TestedCluster};
-use super::stalls::StalledTimes;
+use super::promise::{Promise, default_overshoot, price, skipping_price};
+use super::recording::{Check, Recording, TestedCluster, Waits};
+use super::stalls::{StalledTimes, THREADS_PER_CHECK};
 use super::traffic::scaled;
 use crate::clock::NS_PER_MS;
 use crate::convert::to_ns;
 use crate::error::BenchError;
 use crate::exact::{SLOT_TRANSIT_NS, capacity, refill_rate};
+use crate::local::THROTTLE_STOP_NS;
 use crate::units::{ms, percent};
 
 /// The default bound on the honest checks that are denied, in percent.
@@ -40,7 +41,7 @@ const UNANSWERED_PERCENT_MAX: f64 = 1.0;
 /// The bounds that the user has set. `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Thresholds {
-    /// By default, the lowest figure that `rlnode explain` gives.
+    /// By default, the lowest figure that `rlnode explain` gives, plus the price of any overdraft.
     pub overshoot: Option<OvershootBound>,
     /// The honest checks that may be denied, in parts per million. By default 0.5 %, and no bound
     /// under faults other than a slow member.
@@ -97,6 +98,8 @@ pub(super) struct RunFigures {
     pub(super) split: u64,
     /// The longest time for which the machine kept the test or a local node from running.
     pub(super) stall_ms_max: u64,
+    /// The percentage of the loaded nodes' checks that waited for the peers, if the nodes tell.
+    pub(super) waited_percent: Option<f64>,
 }
 
 /// The result of one limit, override or plan.
@@ -129,15 +132,6 @@ pub(super) enum Measure {
     Latency,
     MissedBlocks,
     NeedlessBlocks,
-}
-
-/// The overshoot that `rlnode explain` gives for this cluster, in units.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Promise {
-    /// `None` means that no ceiling is proven for this algorithm, or under faults.
-    pub(super) proven: Option<u64>,
-    /// The worst that the simulator's search has found. It searches with token buckets.
-    pub(super) worst_found: u64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -228,6 +222,9 @@ impl RunFigures {
                 .iter()
                 .map(|it| it.lost_ns / NS_PER_MS)
                 .fold(0, u64::max),
+            waited_percent: recording
+                .waits
+                .map(|Waits { checks, waited }| percent(waited, checks.max(1))),
         }
     }
 
@@ -337,7 +334,7 @@ struct Context<'c> {
 impl Context<'_> {
     fn judge(&self, rule: TestedRule<'_>, figures: RuleFigures) -> RuleVerdict {
         let burst = capacity(rule.quota());
-        let promised = self.promise(rule, !self.recording.cluster.faults.is_empty());
+        let promised = Promise::of_fleet(self.recording, rule);
         let of_ppm = |ppm: u32| f64::from(ppm) / 10_000.0;
         let stays_whole = !self.recording.cluster.has_outages();
         let denied_percent =
@@ -346,7 +343,7 @@ impl Context<'_> {
             overshoot: match self.thresholds.overshoot {
                 Some(OvershootBound::Units(units)) => Some(units as f64),
                 Some(OvershootBound::Ppm(ppm)) => Some(burst as f64 * of_ppm(ppm) / 100.0),
-                None => self.default_overshoot(rule).map(|units| units as f64),
+                None => default_overshoot(self.recording, rule).map(|units| units as f64),
             },
             denied_percent,
             key_denied_percent: denied_percent.map(|it| (it * KEY_DENIED_FACTOR).min(100.0)),
@@ -370,7 +367,7 @@ impl Context<'_> {
         let advise = |measure: &Measure| match measure {
             Measure::Overshoot => advice::on_overshoot(self.recording, rule).into(),
             Measure::Denied => advice::on_denials(self.recording, rule, &figures),
-            Measure::Latency => advice::ON_LATENCY.into(),
+            Measure::Latency => advice::on_latency(rule),
             Measure::MissedBlocks => advice::ON_MISSED_BLOCKS.into(),
             Measure::NeedlessBlocks => advice::ON_NEEDLESS_BLOCKS.into(),
         };
@@ -409,10 +406,18 @@ impl Context<'_> {
         if let (Measure::Latency, Some(most)) = (measure, self.thresholds.latency) {
             return to_ns(Duration::from_secs_f64(figures.p99_ms / 1e3).saturating_sub(most));
         }
+        // The user has asked for stops of this length, so only a longer stall excuses anything.
+        if self.recording.cluster.is_throttled {
+            return THROTTLE_STOP_NS * THREADS_PER_CHECK;
+        }
         // A node that stalls for a few milliseconds is skipped, however long its callers wait.
-        if measure == Measure::Overshoot
-            && figures.overshoot <= self.skipping_price(rule, usize::MAX) as f64
-        {
+        let members = self.recording.cluster.members.len();
+        let when_skipped = skipping_price(self.recording, rule, members).saturating_add(price(
+            self.recording,
+            rule,
+            members,
+        ));
+        if measure == Measure::Overshoot && figures.overshoot <= when_skipped as f64 {
             return BEARABLE_NS_MIN;
         }
         // A delay harms a check that cannot wait that long, or a key whose checks pile up meanwhile.
@@ -427,55 +432,5 @@ impl Context<'_> {
             None => u64::MAX,
         };
         wait_ns.min(pile_up_ns).clamp(BEARABLE_NS_MIN, BEARABLE_NS_MAX)
-    }
-
-    /// Half a burst and one unit for each of the `late` members that the others can skip. They skip
-    /// only a minority, and never for an exact limit.
-    fn skipping_price(&self, rule: TestedRule<'_>, late: usize) -> u64 {
-        let burst = capacity(rule.quota());
-        let skipped = late.min(self.recording.cluster.members.len().saturating_sub(1) / 2);
-        let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
-        price.saturating_mul(skipped as u64)
-    }
-
-    /// The threshold without slow members, plus the price of skipping those.
-    fn default_overshoot(&self, rule: TestedRule<'_>) -> Option<u64> {
-        let cluster = &self.recording.cluster;
-        let found = self.promise(rule, cluster.has_outages())?.worst_found;
-        let added = self.skipping_price(rule, cluster.slow_members());
-        Some(found.min(self.unshared_half(rule)).saturating_add(added))
-    }
-
-    /// Half the overshoot of members that share nothing. The worst attack on a small limit comes
-    /// close to all of it, so it could not tell a cluster from such members. Outages and `fast`
-    /// limits have no such bound, because they do act alone for a while.
-    fn unshared_half(&self, rule: TestedRule<'_>) -> u64 {
-        let cluster = &self.recording.cluster;
-        if cluster.has_outages() || rule.limit.accuracy == limiter::Accuracy::Fast {
-            return u64::MAX;
-        }
-        let others = cluster.members.len().saturating_sub(1) as u64;
-        capacity(rule.quota()).saturating_mul(others) / 2
-    }
-
-    fn promise(&self, rule: TestedRule<'_>, is_disturbed: bool) -> Option<Promise> {
-        let (cluster, burst) = (&self.recording.cluster, capacity(rule.quota()));
-        let (members, accuracy) = (cluster.members.len(), rule.limit.accuracy);
-        if members < 2 || burst == 0 || rule.rule.is_exact() {
-            return Some(Promise { proven: Some(0), worst_found: 0 });
-        }
-        if rule.limit.shadow {
-            return None;
-        }
-        let [undisturbed, disturbed] = config::worst_overshoot(accuracy, members, burst);
-        if is_disturbed {
-            return Some(Promise { proven: None, worst_found: disturbed });
-        }
-        let sync_interval_ns = cluster.sync_interval_ms.saturating_mul(NS_PER_MS);
-        let profile =
-            ClusterProfile { members, sync_interval_ns, round_trip_us: cluster.round_trip_us };
-        let proven = profile.ceiling(accuracy, rule.rule.leeway(), rule.quota());
-        // One find stands for all small bursts, and the ceiling of the smallest is lower.
-        Some(Promise { proven, worst_found: undisturbed.min(proven.unwrap_or(u64::MAX)) })
     }
 }

@@ -1,5 +1,5 @@
 //! Plans fault injection: the link profile, and kills, pauses, slowdowns and partitions of single
-//! nodes. The cluster carries out the plan.
+//! nodes, and the throttling of all. The cluster carries out the plan.
 
 use std::fmt;
 
@@ -14,6 +14,10 @@ const ALL_PPM: u32 = 1_000_000;
 /// A slow node alternately stops and runs for this long. That is longer than a check waits on a
 /// healthy LAN, and too short for its peers to lose it.
 pub(crate) const SLOW_STOP_NS: u64 = 150 * NS_PER_MS;
+/// A throttled node stops for this long in every period, as under a CPU quota that it has used up.
+pub(crate) const THROTTLE_STOP_NS: u64 = 30 * NS_PER_MS;
+/// The default period of a CPU quota in Linux.
+const THROTTLE_PERIOD_NS: u64 = 100 * NS_PER_MS;
 
 /// The node and the time span of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,6 +207,22 @@ impl InjectedFaults {
     }
 }
 
+/// Returns the steps that throttle all of `members` nodes for `length_ns`, sorted by time. The nodes
+/// are evenly out of phase, and all of them run at the end.
+pub fn throttle_steps(members: usize, length_ns: u64) -> Vec<FaultStep> {
+    let mut steps = Vec::new();
+    for node in 0..members {
+        let phase_ns = THROTTLE_PERIOD_NS * node as u64 / members as u64;
+        for at_ns in (phase_ns..length_ns).step_by(to_usize(THROTTLE_PERIOD_NS)) {
+            steps.push(FaultStep { at_ns, node, action: FaultAction::Pause });
+            let at_ns = length_ns.min(at_ns + THROTTLE_STOP_NS);
+            steps.push(FaultStep { at_ns, node, action: FaultAction::Resume });
+        }
+    }
+    steps.sort_by_key(|step| step.at_ns);
+    steps
+}
+
 /// Describes the faults, as in `5 ms delay, 10 % lost, kill b@2000ms..4000ms`. Writes nothing if
 /// there are none.
 impl fmt::Display for InjectedFaults {
@@ -292,6 +312,17 @@ mod tests {
         assert_eq!(times_ms(&faults, FaultAction::Resume), [1_150, 1_450, 1_700]);
         faults.pause.push(parse_outage("a@1200ms..2s").unwrap());
         assert_eq!(times_ms(&faults, FaultAction::Resume), [1_150, 2_000]);
+    }
+
+    #[test]
+    fn throttled_nodes_stop_out_of_phase_and_run_at_the_end() {
+        let times_ms = |node, action| -> Vec<u64> {
+            let steps = throttle_steps(2, 170 * NS_PER_MS).into_iter();
+            let own = steps.filter(|it| (it.node, it.action) == (node, action));
+            own.map(|it| it.at_ns / NS_PER_MS).collect()
+        };
+        assert_eq!([0, 1].map(|it| times_ms(it, FaultAction::Pause)), [[0, 100], [50, 150]]);
+        assert_eq!([0, 1].map(|it| times_ms(it, FaultAction::Resume)), [[30, 130], [80, 170]]);
     }
 
     #[test]

@@ -9,11 +9,11 @@ mod node;
 mod status;
 
 pub use self::cluster::{LocalCluster, LocalClusterConfig, delaying_relay, exact_table};
-pub(crate) use self::faults::SLOW_STOP_NS;
 pub use self::faults::{
     FaultAction, FaultStep, InjectedFaults, LinkProfile, NodeOutage, node_name, parse_outage,
-    parse_percent,
+    parse_percent, throttle_steps,
 };
+pub(crate) use self::faults::{SLOW_STOP_NS, THROTTLE_STOP_NS};
 pub use self::http::http_get;
 pub use self::listeners::NodeListeners;
 pub use self::node::{CALLER_TOKEN, LocalNode, NodeSpec, OptionalListener, PROGRAM, program};

@@ -47,8 +47,9 @@ pub(crate) struct BenchArgs {
           value_parser = value_parser!(u64).range(1..=1_000_000))]
     pub(super) speed: u64,
     /// How long a check may wait for the peers: up to 1s [default: what the cluster needs, as the
-    /// clients ask]
-    #[arg(long, value_name = "TIME", value_parser = parse_wait_us)]
+    /// clients ask; with --throttle 8ms, as a gateway gets]
+    #[arg(long, value_name = "TIME", value_parser = parse_wait_us,
+          default_value_if("throttle", "true", "8ms"))]
     max_wait: Option<u32>,
     /// Seed of the checks' times and nodes
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
@@ -69,7 +70,7 @@ pub(crate) struct BenchArgs {
 #[command(next_help_heading = "The verdict")]
 pub(super) struct ReportArgs {
     /// Most overshoot, in units or as a part of the burst such as 5% [default: the lowest figure
-    /// that `rlnode explain` gives]
+    /// that `rlnode explain` gives, plus the price of an overdraft]
     #[arg(long, value_name = "BOUND", value_parser = parse_overshoot)]
     max_overshoot: Option<OvershootBound>,
     /// Most honest checks that may be denied; one key may lose ten times this part [default: 0.5%,
@@ -109,6 +110,10 @@ pub(super) struct LocalArgs {
     /// Stop a node for 150 ms of every 300, and judge the clients of the others as without a fault
     #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_outage)]
     slow: Vec<NodeOutage>,
+    /// Make all nodes short of CPU: stop each for 30 ms of every 100, and judge denials as without a
+    /// fault
+    #[arg(long, conflicts_with_all = ["pause", "slow"])]
+    pub(super) throttle: bool,
     /// Program to start as the nodes [default: this one]
     #[arg(long, value_name = "PATH")]
     pub(super) rlnode: Option<PathBuf>,

@@ -129,7 +129,13 @@ impl BenchArgs {
             config::display::count(members, "node")
         ));
         let interruption = Interruption::catch().map_err(|error| error.to_string())?;
-        let test = LocalTest { program: &program, config: &config, members, faults: &faults };
+        let test = LocalTest {
+            program: &program,
+            config: &config,
+            members,
+            faults: &faults,
+            is_throttled: self.local.throttle,
+        };
         let mut nodes = TestedNodes::start(&test, &limits)?;
         let plan = self.plan(&limits, &nodes, &config, output)?;
         faults.verify(members, plan.length_ns())?;
@@ -155,7 +161,7 @@ impl BenchArgs {
         // Under other limits, the plan might harm real callers.
         running.ensure_unchanged(&limits)?;
         let (mut line, mut watched_s) = (ProgressLine::new(output), None);
-        let recording = play(plan, &mut nodes, &AtomicBool::new(false), |progress| {
+        let mut recording = play(plan, &mut nodes, &AtomicBool::new(false), |progress| {
             line.show(progress);
             let second = progress.elapsed_ns.div_euclid(NS_PER_S.cast_signed());
             if watched_s.replace(second) == Some(second) {
@@ -164,6 +170,7 @@ impl BenchArgs {
             running.ensure_unchanged(&limits)
         })?;
         running.ensure_unchanged(&limits)?;
+        nodes.count_waits(&mut recording, |node| running.status(node));
         Ok(recording)
     }
 

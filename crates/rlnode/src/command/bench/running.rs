@@ -92,13 +92,16 @@ impl RunningNodes {
     /// Fails if a node no longer has `limits`. One that does not answer shows that in the run.
     pub(super) fn ensure_unchanged(&self, limits: &Limits) -> Result<(), BenchError> {
         let hash = limits.hash();
-        let differs = |operator: &Operator| {
-            let status = operator.get::<NodeStatusJson>("/v1/status", WATCH_TIMEOUT);
-            status.is_ok_and(|it| it.file.limits_hash != hash)
-        };
-        let Some(node) = self.operators.iter().position(differs) else { return Ok(()) };
+        let differs =
+            |node: &usize| self.status(*node).is_some_and(|it| it.file.limits_hash != hash);
+        let Some(node) = (0..self.operators.len()).find(differs) else { return Ok(()) };
         let name = self.name(node);
         Err(BenchError::new(format!("the limits of {name} have changed; run the test again")))
+    }
+
+    /// The current status of a node, unless it is silent.
+    pub(super) fn status(&self, node: usize) -> Option<NodeStatusJson> {
+        self.operators[node].get("/v1/status", WATCH_TIMEOUT).ok()
     }
 
     fn limits_of(&self, node: usize) -> Result<Limits, String> {

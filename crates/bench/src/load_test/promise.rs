@@ -1,0 +1,102 @@
+//! The overshoot that a limit promises, and the default threshold that follows from it.
+
+use config::ceiling::ClusterProfile;
+use limiter::{Accuracy, Leeway, WhenLate};
+use serde::Serialize;
+
+use super::limits::TestedRule;
+use super::recording::Recording;
+use crate::clock::NS_PER_MS;
+use crate::exact::capacity;
+
+/// The overshoot that `rlnode explain` gives for a cluster, in units.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct Promise {
+    /// The size of that cluster.
+    pub(super) members: usize,
+    /// `None` means that no ceiling is proven for this algorithm, or under faults.
+    pub(super) proven: Option<u64>,
+    /// The worst that the simulator's search has found. It searches with token buckets.
+    pub(super) worst_found: u64,
+    /// What `overdraft` and `when_late` can add to `worst_found` in this run. `proven` includes it.
+    pub(super) price: u64,
+}
+
+impl Promise {
+    /// The promise for the members of the user's file, even if the test has started fewer.
+    pub(super) fn of_fleet(recording: &Recording, rule: TestedRule<'_>) -> Option<Self> {
+        let cluster = &recording.cluster;
+        let members = cluster.file_members.unwrap_or(cluster.members.len());
+        Self::new(recording, rule, members, cluster.is_disturbed())
+    }
+
+    fn new(
+        recording: &Recording,
+        rule: TestedRule<'_>,
+        members: usize,
+        is_disturbed: bool,
+    ) -> Option<Self> {
+        let burst = capacity(rule.quota());
+        if members < 2 || burst == 0 || rule.rule.is_exact() {
+            return Some(Self { members, proven: Some(0), worst_found: 0, price: 0 });
+        }
+        if rule.limit.shadow {
+            return None;
+        }
+        let price = price(recording, rule, members);
+        let [undisturbed, disturbed] = config::worst_overshoot(rule.limit.accuracy, members, burst);
+        if is_disturbed {
+            return Some(Self { members, proven: None, worst_found: disturbed, price });
+        }
+        let proven =
+            profile(recording, members).ceiling(rule.limit.accuracy, rule.leeway(), rule.quota());
+        // One find stands for all small bursts, and the ceiling of the smallest is lower.
+        let worst_found = undisturbed.min(proven.unwrap_or(u64::MAX));
+        Some(Self { members, proven, worst_found, price })
+    }
+}
+
+/// The default threshold for the nodes that ran: the worst find, the price of the overdraft, and
+/// the price of skipping the members that the test has made late.
+pub(super) fn default_overshoot(recording: &Recording, rule: TestedRule<'_>) -> Option<u64> {
+    let cluster = &recording.cluster;
+    let members = cluster.members.len();
+    let Promise { proven, mut worst_found, price, .. } =
+        Promise::new(recording, rule, members, cluster.has_outages())?;
+    // The worst attack on a small limit comes close to the overshoot of members that share nothing.
+    // To tell them apart, the threshold stops halfway between a lower price and that overshoot.
+    // Outages and `fast` limits have no such bound, because they do act alone for a while.
+    let unshared = capacity(rule.quota()).saturating_mul(members.saturating_sub(1) as u64);
+    if price < unshared && !cluster.has_outages() && rule.limit.accuracy != Accuracy::Fast {
+        worst_found = worst_found.min((unshared - price) / 2);
+    }
+    let late = if cluster.is_throttled { members } else { cluster.slow_members() };
+    let promised = worst_found.saturating_add(price).min(proven.unwrap_or(u64::MAX));
+    Some(promised.saturating_add(skipping_price(recording, rule, late)))
+}
+
+/// The price of the rule's overdraft on `members`. That of `when_late` applies only if the test has
+/// made peers late, or if its checks could not wait for them.
+pub(super) fn price(recording: &Recording, rule: TestedRule<'_>, members: usize) -> u64 {
+    let needed_us = profile(recording, members).wait_needed().as_micros();
+    let may_pass_late = recording.cluster.is_disturbed()
+        || recording.max_wait_us.is_some_and(|us| u128::from(us) < needed_us)
+        || rule.limit.accuracy == Accuracy::Fast;
+    let when_late = if may_pass_late { rule.leeway().when_late } else { WhenLate::Deny };
+    Leeway { when_late, ..rule.leeway() }.price(members, capacity(rule.quota()))
+}
+
+/// Half a burst and one unit for each of the `late` members that the others can skip. They skip
+/// only a minority, and never for an exact limit.
+pub(super) fn skipping_price(recording: &Recording, rule: TestedRule<'_>, late: usize) -> u64 {
+    let burst = capacity(rule.quota());
+    let skipped = late.min(recording.cluster.members.len().saturating_sub(1) / 2);
+    let price = if burst == 0 || rule.rule.is_exact() { 0 } else { burst / 2 + 1 };
+    price.saturating_mul(skipped as u64)
+}
+
+fn profile(recording: &Recording, members: usize) -> ClusterProfile {
+    let cluster = &recording.cluster;
+    let sync_interval_ns = cluster.sync_interval_ms.saturating_mul(NS_PER_MS);
+    ClusterProfile { members, sync_interval_ns, round_trip_us: cluster.round_trip_us }
+}
