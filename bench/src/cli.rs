@@ -5,8 +5,8 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::command::in_process::InProcessOptions;
 use crate::command::{
-    abuse, added, customers, exact, fleet, flood, growth, idle, in_process, load, member, memory,
-    overshoot, reservations, storage, sync, top,
+    abuse, added, busy, customers, exact, fleet, flood, growth, idle, in_process, load, member,
+    memory, overshoot, reservations, storage, sync, top,
 };
 use crate::report::{Output, OutputOptions, Report};
 use crate::server::EchoOptions;
@@ -53,6 +53,8 @@ pub(crate) enum Command {
     Overshoot(Box<Measured<overshoot::OvershootOptions>>),
     /// Needless denials, overshoot and cost of a cluster under many keys
     Fleet(Measured<fleet::FleetBenchOptions>),
+    /// Both errors and the CPU of local and balanced limits, on healthy and on throttled members
+    Busy(Measured<busy::BusyOptions>),
     /// Bandwidth, CPU and delay of replication
     Sync(Measured<sync::SyncOptions>),
     /// The latency that a check adds to a request through nginx or Envoy
@@ -108,6 +110,7 @@ impl Command {
             Self::Flood(it) => it.by(flood::run),
             Self::Overshoot(it) => it.by(overshoot::run),
             Self::Fleet(it) => it.by(fleet::run),
+            Self::Busy(it) => it.by(busy::run),
             Self::Sync(it) => it.by(sync::run),
             Self::Added(it) => it.by(added::run),
             Self::Abuse(it) => it.by(abuse::run),

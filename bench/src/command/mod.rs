@@ -2,6 +2,7 @@
 
 pub(crate) mod abuse;
 pub(crate) mod added;
+pub(crate) mod busy;
 pub(crate) mod customers;
 pub(crate) mod exact;
 pub(crate) mod fleet;

@@ -1,5 +1,6 @@
 //! Starts, watches and stops the servers under load. rlnode and its competitors share one interface.
 
+mod cost;
 mod echo;
 pub(crate) mod nginx;
 mod node;
@@ -17,6 +18,7 @@ use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
 
+pub(crate) use self::cost::{ClusterReading, NodeFigures};
 pub(crate) use self::echo::EchoOptions;
 pub(crate) use self::node::{GivenNode, NodeConfig};
 pub(crate) use self::pair::{NodePair, wait_for_hold};

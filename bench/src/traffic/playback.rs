@@ -16,8 +16,8 @@ const NS_PER_US: u64 = 1000;
 /// What all checks of a run have in common.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestNames {
-    /// The endpoint.
-    pub(crate) endpoint: String,
+    /// At least one. The keys take them in turn, by their numbers.
+    pub(crate) endpoints: Vec<String>,
     /// A key is this prefix followed by a number.
     pub(crate) prefix: String,
     /// How long a node may defer a check. `None` means the node's default.
@@ -127,7 +127,8 @@ impl Load for Playback<'_> {
 
 impl Playback<'_> {
     fn write(&self, frame: &ScheduledFrame, id: u64, out: &mut Vec<u8>) -> Result<(), BenchError> {
-        let RequestNames { endpoint, prefix, max_wait_us } = self.names;
+        let RequestNames { endpoints, prefix, max_wait_us } = self.names;
+        let endpoint = &endpoints[to_usize(frame.key % endpoints.len() as u64)];
         let key = format!("{prefix}{}", frame.key);
         match &self.targets[frame.node].codec {
             Codec::Redis(bucket) => {
@@ -169,7 +170,7 @@ mod tests {
         let single = ScheduledFrame::single(0, 0, 3);
         let frames = sizes.iter().map(|&(checks, cost)| ScheduledFrame { checks, cost, ..single });
         let names = RequestNames {
-            endpoint: "GET /".into(),
+            endpoints: vec!["GET /".into()],
             prefix: "run-1-".into(),
             max_wait_us: Some(9),
         };

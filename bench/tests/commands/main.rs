@@ -2,6 +2,7 @@
 //! runs programs one after another.
 
 mod abuse;
+mod busy;
 mod fleet;
 mod overshoot;
 mod pair;

@@ -1,9 +1,8 @@
 //! `rlbench fleet`: measures needless denials, overshoot and cost of real nodes under many keys.
 //!
-//! `traffic` draws the checks, `judge` evaluates the answers, `cost` reads the nodes' counters, and
-//! `report` and `page` present the results. Only this module starts nodes and sends checks.
+//! `traffic` draws the checks, `judge` evaluates the answers, and `report` and `page` present the
+//! results. Only this module starts nodes and sends checks.
 
-mod cost;
 mod judge;
 mod options;
 mod page;
@@ -16,9 +15,8 @@ use bench::clock::{self, NS_PER_MS};
 use bench::error::BenchError;
 use bench::local::{LocalCluster, LocalClusterConfig, OptionalListener, delaying_relay, program};
 
-use crate::server::{DEFAULT_MEMORY_MIB, LoadListener, turns};
+use crate::server::{ClusterReading, DEFAULT_MEMORY_MIB, LoadListener, turns};
 use crate::traffic::playback::{self, RequestNames};
-use cost::ClusterReading;
 use judge::ClientFigures;
 use options::FleetBenchCase;
 pub(crate) use options::FleetBenchOptions;
@@ -70,7 +68,7 @@ fn measure(
     let version = cluster.nodes()[0].status()?.version;
     let targets: Vec<_> = cluster.nodes().iter().map(|node| LoadListener::Udp.of(node)).collect();
     let naming = RequestNames {
-        endpoint: "GET /".into(),
+        endpoints: vec!["GET /".into()],
         prefix: "fleet-".into(),
         max_wait_us: case.max_wait_us,
     };

@@ -8,12 +8,12 @@ use bench::units::ms;
 use limiter::Rate;
 use serde::Serialize;
 
-use super::cost::NodeFigures;
 use super::judge::ClientFigures;
 use super::options::{FleetBenchCase, FleetBenchOptions};
 use super::traffic::TrafficKind;
 use crate::procfs::Machine;
 use crate::report::{GoalResult, median};
+use crate::server::NodeFigures;
 
 /// With less idle time, nodes wait for a CPU about as long as for their peers.
 const IDLE_PERCENT_MIN: f64 = 20.0;

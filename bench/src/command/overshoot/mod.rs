@@ -140,6 +140,6 @@ impl Bench<'_> {
             Contender::Given(_) => format!("{prefix}{}-{run}-", clock::unix_ms()),
             _ => format!("{prefix}{run}-"),
         };
-        RequestNames { endpoint: self.options.endpoint.clone(), prefix, max_wait_us: None }
+        RequestNames { endpoints: vec![self.options.endpoint.clone()], prefix, max_wait_us: None }
     }
 }

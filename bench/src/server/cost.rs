@@ -10,28 +10,28 @@ use crate::procfs::{MachineTime, ProcessActivity};
 
 /// The cost of one run. Rates and gauges are means over the nodes, including those without load.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct NodeFigures {
+pub(crate) struct NodeFigures {
     /// The checks that the nodes count as deferred, in percent of all decided checks.
-    pub(super) deferred_percent: f64,
+    pub(crate) deferred_percent: f64,
     /// Batches that a node sent. Each goes to every peer.
-    pub(super) batches_per_s: f64,
+    pub(crate) batches_per_s: f64,
     /// Bytes that a node sent to all its peers, excluding the overhead of QUIC and UDP.
-    pub(super) bytes_per_s: f64,
+    pub(crate) bytes_per_s: f64,
     /// Datagrams that a node sent to all its peers, if a relay counted them.
-    pub(super) datagrams_per_s: Option<f64>,
+    pub(crate) datagrams_per_s: Option<f64>,
     /// Hot buckets at the end of the load.
-    pub(super) hot_buckets: f64,
+    pub(crate) hot_buckets: f64,
     /// CPU time of a node, in percent of one CPU.
-    pub(super) cpu_percent: f64,
+    pub(crate) cpu_percent: f64,
     /// Partitions, resyncs and joins of all nodes.
-    pub(super) splits: u64,
+    pub(crate) splits: u64,
     /// Idle time of the whole machine.
-    pub(super) idle_percent: f64,
+    pub(crate) idle_percent: f64,
 }
 
 /// The counters of a cluster and its machine at one moment.
 #[derive(Debug)]
-pub(super) struct ClusterReading {
+pub(crate) struct ClusterReading {
     at_ns: u64,
     machine: MachineTime,
     datagrams: Option<u64>,
@@ -53,7 +53,7 @@ impl ClusterReading {
     ///
     /// # Errors
     /// Fails if a node has exited or does not report its metrics.
-    pub(super) fn of(cluster: &LocalCluster) -> Result<Self, BenchError> {
+    pub(crate) fn of(cluster: &LocalCluster) -> Result<Self, BenchError> {
         Ok(Self {
             at_ns: clock::now_ns(),
             machine: MachineTime::now()?,
@@ -63,7 +63,7 @@ impl ClusterReading {
     }
 
     /// The cost since `before`, in which the nodes decided `checks` checks.
-    pub(super) fn since(&self, before: &Self, checks: u64) -> NodeFigures {
+    pub(crate) fn since(&self, before: &Self, checks: u64) -> NodeFigures {
         let pairs = || self.nodes.iter().zip(&before.nodes);
         let increase = |counter: fn(&NodeReading) -> u64| -> u64 {
             pairs().map(|(now, before)| counter(now) - counter(before)).sum()
