@@ -1,4 +1,4 @@
-"""The section about real nodes under many keys."""
+"""The sections about real nodes under many keys."""
 
 from .page import Section
 
@@ -18,6 +18,13 @@ COMMANDS = [
     *(f"{BURSTS} {clusters}" for clusters in (LAN, LARGE_LAN, DISTANT)),
     LATENCY,
 ]
+BUSY = "rlbench busy --redis-server redis-server"
+BUSY_COMMANDS = [
+    f"{BUSY} --members 3,8",
+    # Two CPUs carry the balanced limits of 16 members only under a lighter load.
+    f"{BUSY} --members 16 --rate 30",
+    f"{BUSY} --members 16 --rate 1000 --limits local --no-flood",
+]
 
 
 SECTIONS = [
@@ -31,5 +38,16 @@ SECTIONS = [
         buckets and CPU are means per node. A run does not count if it saturates the
         machine. [bench/README.md](../../bench/README.md#fleet) has the method.""",
         COMMANDS,
-    )
+    ),
+    Section(
+        "Busy hosts",
+        """Real members get single checks with the default wait: a third each of first
+        logins, pages of four calls and pages of six, all far below their limits. Local
+        limits have an overdraft, and those of the pages also `when_late`. Throttled
+        members stop for 30 ms of every 100. CPU is that of all members together, less
+        their idle use; `script` is one Redis under the same checks. In a separate
+        phase, one key of each limit floods all members for 12 s. The price is N - 1
+        overdrafts. [bench/README.md](../../bench/README.md#busy) has the method.""",
+        BUSY_COMMANDS,
+    ),
 ]

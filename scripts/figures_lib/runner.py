@@ -23,6 +23,7 @@ WITH_TARGETS = tuple(
     for name in (
         "abuse",
         "added",
+        "busy",
         "core",
         "exact",
         "fleet",
