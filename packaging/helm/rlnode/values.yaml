@@ -14,6 +14,7 @@ imagePullSecrets: []
 
 # The limits, and any other part of cluster.toml except [listen], [memory], [cluster], [exact], [tls],
 # [[caller]] and [access]. A change needs no restart.
+# Give your limits an `overdraft` (docs/guide/choosing.md), so that busy nodes deny no honest checks.
 config: |
   [[limit]]
   name = "per-key"

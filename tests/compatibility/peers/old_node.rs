@@ -81,7 +81,7 @@ impl OldNode {
             listen: "127.0.0.1:0".parse().expect("an address"),
             credentials: &Credentials::load(&files).expect("certificates"),
             connections_max: CONNECTIONS_MAX,
-            now: || 1,
+            now: testkit::members::now_ns,
         };
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().expect("a runtime");

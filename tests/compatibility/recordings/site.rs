@@ -114,7 +114,7 @@ impl Site {
             listen: self.front(name),
             credentials: &Credentials::load(&files).expect("certificates"),
             connections_max: CONNECTIONS_MAX,
-            now: || 1,
+            now: testkit::members::now_ns,
         };
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let _context = runtime.enter();

@@ -51,7 +51,18 @@ fn honest_checks_pass_at_once_and_their_usage_reaches_the_peers() {
 fn an_operators_override_inherits_the_overdraft() {
     let DistantCluster { nodes, .. } = &DistantCluster::with(150, "", LIMITS);
     let socket = nodes[0].stream_path().display().to_string();
-    let flags = ["--limit", "login", "--rate", "1/h", "--for", "1h", "--addr", &socket];
+    let flags = [
+        "--limit",
+        "login",
+        "--endpoint",
+        "login",
+        "--rate",
+        "1/h",
+        "--for",
+        "1h",
+        "--addr",
+        &socket,
+    ];
     // Without an overdraft, a member would have the only unit of a third of these keys.
     for key in (0..12).map(|index| format!("bob-{index}")) {
         let ended = run(&[&["key", "override", &key][..], &flags].concat());

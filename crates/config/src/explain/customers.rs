@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use limiter::{CustomerTable, Rule};
 
-use super::describe_quota;
 use super::overdraft::describe_plan_overdraft;
+use super::quota::describe_quota;
 use crate::display::count;
 use crate::syntax::error::quoted;
 use crate::table::customers::CustomerSource;

@@ -7,13 +7,14 @@ mod cost;
 mod customers;
 mod exact;
 mod overdraft;
+mod quota;
 mod worst_found;
 
 use std::fmt;
 
 use limiter::{
     CARRIED, Leeway, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject,
-    Unmatched, WhenIsolated, Window,
+    Unmatched, WhenIsolated,
 };
 use wire::path::Paths;
 
@@ -23,13 +24,12 @@ use self::cost::describe_cost;
 use self::customers::describe_customers;
 use self::exact::{describe_exact_limit, describe_voters};
 use self::overdraft::describe_overdraft;
+use self::quota::{describe_algorithm, describe_quota};
 pub use self::worst_found::worst_overshoot;
-use crate::display::count;
 use crate::file::Config;
 use crate::syntax::error::quoted;
 use crate::syntax::section::nearest;
-use crate::syntax::value::{show_rate, show_time};
-use crate::syntax::window::show_calendar;
+use crate::syntax::value::show_time;
 use crate::table::cluster::ClusterConfig;
 use crate::table::lockout::describe_lockout;
 use crate::table::overdraft::overdraft_warning;
@@ -41,8 +41,6 @@ use crate::warnings;
 const KEYS_SHOWN_MAX: usize = 5;
 /// The most limit names to list when an unknown name resembles none of them.
 const NAMES_SHOWN_MAX: usize = 8;
-/// A sliding log stores one timestamp per unit, and a concurrency limit one per slot.
-const LOG_UNIT_BYTES: u64 = 8;
 
 /// No limit has the requested name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -406,82 +404,6 @@ fn describe_cluster(cluster: &ClusterConfig) -> String {
     )
 }
 
-fn describe_quota(quota: &Quota) -> String {
-    match quota {
-        Quota::Deny => "nothing".into(),
-        Quota::Unlimited => "everything".into(),
-        Quota::Carried => "set per request".into(),
-        Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
-            let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
-            let (one, full) =
-                (show_time(period, count), show_time(period * u128::from(*burst), count));
-            let rate = show_rate(*rate);
-            format!("{rate} sustained, burst {burst}, one per {one}; empty to full in {full}")
-        }
-        Quota::FixedWindow { limit, window: Window::Period(ns) } => {
-            format!("{limit} in each window of {}", show_time(u128::from(*ns), 1))
-        }
-        Quota::FixedWindow { limit, window: Window::Calendar(calendar) } => {
-            format!("{limit} in each {}", show_calendar(calendar.span()))
-        }
-        Quota::SlidingWindow { limit, period_ns } => {
-            format!("{limit} in about any {}", show_time(u128::from(*period_ns), 1))
-        }
-        Quota::SlidingLog { limit, period_ns } => {
-            format!("at most {limit} in any {}", show_time(u128::from(*period_ns), 1))
-        }
-        Quota::Concurrency { limit, lease_ns } => {
-            let lease = show_time(u128::from(*lease_ns), 1);
-            format!("{} at a time, each with a lease of {lease}", count(limit, "call"))
-        }
-    }
-}
-
-/// Describes how the algorithm counts. Empty if [`describe_quota`] leaves nothing to add.
-fn describe_algorithm(quota: &Quota) -> String {
-    let how = match quota {
-        Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::TokenBucket { .. } => {
-            return String::new();
-        }
-        Quota::LeakyBucket { queue: false, .. } => {
-            "a meter: a call that fits passes at once, as with a token bucket".into()
-        }
-        Quota::LeakyBucket { rate, burst, queue: true } => {
-            let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
-            let last = show_time(period * u128::from(burst.saturating_sub(1)), count);
-            format!(
-                "a queue: a call that passes gets a time slot (`delay_ms`), one per {}, at most \
-                 {last} ahead",
-                show_time(period, count)
-            )
-        }
-        Quota::FixedWindow { window: Window::Period(ns), .. } => {
-            let time = show_time(u128::from(*ns), 1);
-            format!("each window begins a whole number of {time} after 1970-01-01 00:00 UTC")
-        }
-        Quota::FixedWindow { window: Window::Calendar(calendar), .. } => {
-            format!("each begins at a midnight of {}", quoted(calendar.zone()))
-        }
-        Quota::SlidingWindow { .. } => "counts the current window, plus the previous one \
-                                        weighted by its overlap with the last period"
-            .into(),
-        Quota::SlidingLog { limit, .. } => {
-            let bytes = u128::from(*limit) * u128::from(LOG_UNIT_BYTES);
-            format!(
-                "the time of each unit is kept, {LOG_UNIT_BYTES} B for each: {bytes} B for a \
-                 bucket that is used up, in addition to its entry"
-            )
-        }
-        Quota::Concurrency { limit, .. } => format!(
-            "a slot is free again when its reservation is settled or expires; {} B for a bucket \
-             with all slots taken, in addition to its entry and the reservations",
-            u128::from(*limit) * u128::from(LOG_UNIT_BYTES)
-        ),
-    };
-    let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");
-    format!("{algorithm}: {how}")
-}
-
 fn describe_selector(selector: &Selector, all: &str) -> String {
     let mut parts = Vec::new();
     if let Some(endpoint) = &selector.endpoint {
@@ -509,6 +431,8 @@ fn describe_selector(selector: &Selector, all: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use limiter::Window;
+
     use std::path::Path;
 
     use client::Environment;

@@ -1,6 +1,7 @@
 //! With an overdraft, honest keys get local answers, and an attacker gets no more than its price.
 
 use limiter::{Leeway, WhenLate};
+use rng::Rng;
 use sim::attack::finds::AttackFinds;
 use sim::attack::{AttackSearch, BurstScale, Effort, Family};
 use sim::clock::{MS, SECOND};
@@ -165,15 +166,22 @@ fn the_groups_of_a_partition_stay_within_the_price_together() {
     }
 }
 
+fn assert_no_violation(seed: u64) {
+    let mut rng = Rng::new(seed);
+    let scenario = search::scenario(rng.one_of(&[2, 3, 5]), rng.one_of(&Class::ALL), seed);
+    let when_late = rng.one_of(&[WhenLate::Deny, WhenLate::Allow]);
+    run_checked(&scenario.with_overdraft(rng.one_of(&[1, 8, 50]), when_late));
+}
+
 #[test]
-fn random_faults_break_no_invariant() {
-    for seed in 0..24 {
-        let nodes = [2, 3, 5][seed % 3];
-        let class = [Class::Faults, Class::Delays, Class::LargeCosts, Class::Faults][seed % 4];
-        let scenario = search::scenario(nodes, class, seed as u64);
-        let when_late = if seed < 12 { WhenLate::Deny } else { WhenLate::Allow };
-        run_checked(&scenario.with_overdraft([1, 8, 50][seed / 3 % 3], when_late));
-    }
+fn random_scenarios_break_no_invariant() {
+    (0..24).for_each(assert_no_violation);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long variants`"]
+fn random_scenarios_break_no_invariant_with_many_seeds() {
+    (24..500).for_each(assert_no_violation);
 }
 
 #[test]

@@ -4,17 +4,18 @@
 mod blocked;
 mod crowded;
 mod mirrored;
+mod weighted;
 
 use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
 use super::lockout::blocked_reading;
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, RememberedUsage,
-    Share, SyncEvent,
+    Allowance, BucketDenial, BucketReading, Committed, Parameters, RememberedUsage, Share,
+    SyncEvent,
 };
 use crate::counters::LimiterEvent;
-use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
+use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenIsolated};
 use crate::plan::ActivePlan;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
@@ -294,19 +295,6 @@ impl<'p> RuleCheck<'p> {
         request.state.counters.add(LimiterEvent::DebitClipped, is_clipped.into());
     }
 
-    #[cold]
-    fn commit_weighted(&mut self, request: &mut LockedRequest<'_, 'p>, weight: u64) -> Committed {
-        let (op, cost) = (request.intent.op, self.matched.cost.saturating_mul(weight));
-        let committed = self.weighted(request).commit(op, cost);
-        if matches!(self.counting, Counting::Mirrored { is_part: true, .. }) && committed.units > 0
-        {
-            self.save_part(request);
-        }
-        // The leader's answer tells what its own buckets have counted.
-        let units = if self.needs_leader(request.intent) { 0 } else { committed.units / weight };
-        Committed { units, ..committed }
-    }
-
     /// Reads the values for the verdict. `None` means that there is no capacity to report.
     #[inline(always)]
     pub(super) fn read(&mut self, request: &mut LockedRequest<'_, 'p>) -> Option<BucketReading> {
@@ -478,44 +466,5 @@ impl<'p> RuleCheck<'p> {
         {
             self.counting = Counting::Replicated(bucket.share());
         }
-    }
-
-    /// Applies `when_full`. An exact limit admits nothing that its bucket does not count.
-    #[cold]
-    pub(super) fn fall_back(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let limit = self.terms(request.intent).map(|terms| terms.burst);
-        let limit = limit
-            .or(self.matched.rule.parameters().map(Parameters::capacity))
-            .expect("a rule with buckets counts");
-        let when_full =
-            if self.matched.rule.is_exact { WhenFull::Deny } else { request.state.when_full };
-        self.counting = match when_full {
-            WhenFull::Allow => Counting::Uncounted { limit },
-            WhenFull::Overflow if self.find_overflow(request).is_some() => {
-                Counting::Overflow { weight: request.shards[self.shard].members() as u64 }
-            }
-            WhenFull::Overflow | WhenFull::Deny => {
-                Counting::Blocked { limit, denial: (Reason::Full, UNKNOWN_WAIT) }
-            }
-        };
-    }
-
-    /// The overflow bucket, or the copy from the mirror.
-    #[cold]
-    fn weighted<'r>(&'r mut self, request: &'r mut LockedRequest<'_, 'p>) -> LocalBucket<'r> {
-        if let Counting::Mirrored { .. } = self.counting {
-            return request.shards[self.shard].local(&mut self.bucket);
-        }
-        self.find_overflow(request).expect("`fall_back` found it under the same lock")
-    }
-
-    fn find_overflow<'r>(&self, request: &'r mut LockedRequest<'_, 'p>) -> Option<LocalBucket<'r>> {
-        let buckets = request.overflow.get_or_insert_with(|| request.state.store.lock_overflow());
-        buckets.bucket(
-            request.plan,
-            self.matched.rule,
-            self.terms(request.intent),
-            request.shards[self.shard].now,
-        )
     }
 }
