@@ -431,11 +431,10 @@ fn describe_selector(selector: &Selector, all: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use limiter::Window;
-
     use std::path::Path;
 
     use client::Environment;
+    use limiter::Window;
 
     use super::*;
     use crate::{HostContext, parse};
