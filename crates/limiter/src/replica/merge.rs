@@ -231,7 +231,11 @@ impl Replica<'_> {
                     } else {
                         *base
                     };
-                    let theirs = MergeSide { entries, late: &new_rows[first..] };
+                    // A starting node's returns come from members that knew more than it does, so
+                    // they also cancel usage that is new to this node.
+                    let is_joining = self.filling == Filling::Load && base == MergeBase::Theirs;
+                    let late = if is_joining { &[] } else { &new_rows[first..] };
+                    let theirs = MergeSide { entries, late };
                     merged = bucket.math().merge([own, theirs], base);
                     // Full nodes would otherwise trade the keys of a flood for each other's.
                     let evicts =

@@ -13,6 +13,11 @@ fn usage_counts_once_in_more_seeds() {
     assert_usage_counts_once(60..120);
 }
 
+#[test]
+fn a_reset_counts_when_it_overtakes_the_snapshot_of_a_joining_node() {
+    assert_usage_counts_once(701_084..701_085);
+}
+
 fn assert_usage_counts_once(seeds: std::ops::Range<u64>) {
     let mut lines = Vec::new();
     let failed = search(seeds, |line| lines.push(line.to_owned())).unwrap();
