@@ -132,9 +132,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 889,
+            permille: 930,
             class: "disturbed",
-            seed: 400,
+            seed: 0,
             units: 98,
             units_class: "disturbed",
             units_seed: 501,
@@ -202,9 +202,9 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 1250,
+            permille: 1656,
             class: "disturbed",
-            seed: 500,
+            seed: 0,
             units: 180,
             units_class: "disturbed",
             units_seed: 501,

@@ -1,11 +1,11 @@
 //! A search for attacks: runs the climbs for each target in turn and reports their results.
 
-use limiter::Accuracy;
+use limiter::{Accuracy, Leeway};
 
 use super::climb::{Effort, climb};
 use super::finds::{AttackFind, AttackFinds, Origin};
 use super::text::mode_name;
-use super::{AttackTarget, BurstScale, Family};
+use super::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 
 /// The scope of a search for attacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,18 +81,27 @@ impl AttackSearch {
             emit(&format!("# {what}: every attack made a peer unreachable"));
             return Ok(best.violations.len() as u64);
         };
-        let find = AttackFind { figure: damage.figure(scale), origin: Origin::Climb(seed, attack) };
-        emit(&format!("# {what}: score {}\n{find}", damage.score));
-        if self.effort.leeway.overdraft > 0 {
-            // The stated price comes on top of the published figures, so no such find is kept.
-            let smaller =
-                (2..=nodes).filter_map(|nodes| finds.worst(&AttackTarget { nodes, ..*target }));
-            if smaller.map(|it| it.figure).max().is_some_and(|stated| find.figure > stated) {
-                emit(&format!("# BROKEN: {what}: above the price plus the worst find without it"));
-                return Ok(best.violations.len() as u64 + 1);
-            }
-        } else if finds.worst(target).is_none_or(|worst| worst.figure < find.figure) {
-            finds.finds.push(find);
+        let find = |attack, damage: &AttackDamage| AttackFind {
+            figure: damage.figure(scale),
+            origin: Origin::Climb(seed, attack),
+        };
+        let found = find(attack.clone(), &damage);
+        emit(&format!("# {what}: score {}\n{found}", damage.score));
+
+        // Only attacks without an overdraft are stored, because its price comes on top of them.
+        let plain = Attack { leeway: Leeway::default(), ..attack };
+        let damage = plain.run()?;
+        let is_in_family = target.family == Family::Disturbed || damage.changes == 0;
+        let plain = find(plain, &damage);
+        if is_in_family && finds.worst(target).is_none_or(|worst| worst.figure < plain.figure) {
+            emit(&format!("# {what}: the new worst find has {}", plain.figure));
+            finds.finds.push(plain);
+        }
+        let stated =
+            (2..=nodes).filter_map(|nodes| finds.worst(&AttackTarget { nodes, ..*target }));
+        if stated.map(|it| it.figure).max().is_some_and(|stated| found.figure > stated) {
+            emit(&format!("# BROKEN: {what}: above the price plus the worst find without it"));
+            return Ok(best.violations.len() as u64 + 1);
         }
         Ok(best.violations.len() as u64)
     }
@@ -119,12 +128,7 @@ mod tests {
             accuracies: vec![Accuracy::Balanced],
             scales: vec![BurstScale::Small],
             seeds: (0, 4),
-            effort: Effort {
-                draws: 8,
-                steps: 8,
-                burst_max: u64::MAX,
-                leeway: limiter::Leeway::default(),
-            },
+            effort: Effort { draws: 8, steps: 8, burst_max: u64::MAX, leeway: Leeway::default() },
             is_from_known: false,
         };
         let run = || {
