@@ -1,5 +1,5 @@
 //! One heartbeat for all links of an endpoint. At each beat, a link sends a ping, unless it has just
-//! sent another frame.
+//! sent and received other frames.
 //!
 //! Wake-ups are the main cost of an idle member. A ping from a nearby peer therefore triggers the
 //! next beat early, so that the cluster falls into step and each node handles all pings together.
@@ -26,10 +26,10 @@ const INTERVAL_MIN_NS: u64 = INTERVAL_NS / 2;
 /// the next, which would speed up the pings on all links.
 const NEARBY_RTT_MAX: Duration = Duration::from_nanos(INTERVAL_MIN_NS / 2);
 
-/// Whether a link that last sent a frame at `sent_ns` needs a ping at the beat of `beat_ns`. The next
+/// Whether a frame at `frame_ns` is too old to replace the ping at the beat of `beat_ns`. The next
 /// beat comes within [`INTERVAL_NS`], so no link is silent for more than one and a half of those.
-pub(super) fn needs_ping(beat_ns: u64, sent_ns: u64) -> bool {
-    beat_ns.saturating_sub(sent_ns) >= INTERVAL_MIN_NS
+pub(super) fn needs_ping(beat_ns: u64, frame_ns: u64) -> bool {
+    beat_ns.saturating_sub(frame_ns) >= INTERVAL_MIN_NS
 }
 
 /// Publishes the time of the last beat.

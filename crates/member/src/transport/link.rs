@@ -98,9 +98,11 @@ struct LinkInner {
     dialed: Option<SocketAddr>,
     connection: Connection,
     heard_ns: AtomicU64,
-    /// When the ordered stream last took a frame. A frame that waits for the peer's reader does not
-    /// count, so pings continue beside a blocked stream.
+    /// When the ordered stream last took a frame.
     sent_ns: AtomicU64,
+    /// When a frame other than a ping last arrived. A peer that sends none may have stopped reading,
+    /// and then sees only pings.
+    received_ns: AtomicU64,
     heartbeat: Heartbeat,
     is_full: std::sync::atomic::AtomicBool,
     ordered: StreamQueue,
@@ -123,6 +125,7 @@ impl Link {
             connection,
             heard_ns: AtomicU64::new(now_ns),
             sent_ns: AtomicU64::new(0),
+            received_ns: AtomicU64::new(0),
             heartbeat,
             is_full: false.into(),
             ordered,
@@ -365,7 +368,9 @@ async fn ping(link: Link) -> Failure {
         }
         loop {
             beats.changed().await.expect("the link owns a sender");
-            if needs_ping(*beats.borrow(), link.0.sent_ns.load(Ordering::Relaxed)) {
+            let last_ns =
+                [&link.0.sent_ns, &link.0.received_ns].map(|it| it.load(Ordering::Relaxed));
+            if last_ns.into_iter().any(|frame_ns| needs_ping(*beats.borrow(), frame_ns)) {
                 break;
             }
         }
@@ -390,6 +395,7 @@ async fn read_frames(
                 link.0.heartbeat.handle_ping(link.heard_ns(), link.rtt());
             }
             Ok(Some(frame)) => {
+                link.0.received_ns.store(link.heard_ns(), Ordering::Relaxed);
                 if events.frame(link.id(), frame).await.is_err() {
                     return Failure::ByUs;
                 }

@@ -108,8 +108,10 @@ async fn frames_arrive_whole_and_in_order_in_both_directions() {
 #[tokio::test]
 async fn a_link_that_pauses_its_pings_resumes_them_when_its_frames_stop() {
     let authority = Authority::default();
-    let ((_a, from_a), (mut b, from_b)) = pair(&authority).await;
+    let ((mut a, from_a), (mut b, from_b)) = pair(&authority).await;
     for number in 1..30 {
+        from_b.send(Channel::Ordered, frame(12, number)).unwrap();
+        a.frame().await;
         from_a.send(Channel::Ordered, frame(12, number)).unwrap();
         b.frame().await;
         sleep(Duration::from_millis(10)).await;
@@ -170,6 +172,20 @@ async fn an_owner_that_is_slow_does_not_look_silent() {
         b.frame().await;
         arrived += 1;
     }
+}
+
+#[tokio::test]
+async fn frames_that_the_peer_does_not_read_replace_no_ping() {
+    let authority = Authority::default();
+    let ((_a, from_a), (_b, from_b)) = pair(&authority).await;
+    // The first hundreds of milliseconds overfill b's event queue, but never the stream's window.
+    let mut silence_max_ns = 0;
+    for _ in 0..200 {
+        (0..40).for_each(|number| from_a.send(Channel::Ordered, frame(12, number)).unwrap());
+        sleep(Duration::from_millis(10)).await;
+        silence_max_ns = silence_max_ns.max(now_ns().saturating_sub(from_b.heard_ns()));
+    }
+    assert!(silence_max_ns < 1_000_000_000, "silent for {silence_max_ns} ns");
 }
 
 #[tokio::test]
