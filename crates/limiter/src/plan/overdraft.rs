@@ -7,8 +7,8 @@ use super::customers::CustomerPlan;
 use super::rule::Rule;
 use crate::model::{Leeway, Overdraft, Quota, WhenLate};
 
-pub(super) const EXACT_OVERDRAFT: &str =
-    "an exact limit never overshoots, so it has no overdraft; drop `overdraft` or `exact`";
+pub(super) const EXACT_OVERDRAFT: &str = "an exact limit never overshoots, so it has no overdraft; drop `overdraft` and `when_late`, or \
+     else `exact`";
 pub(super) const LATE_LOCKOUT: &str = "a guesser would get a burst on every member before the \
                                        block; drop `when_late`, or the `lockout`";
 

@@ -30,9 +30,11 @@ impl Share {
     }
 
     /// Whether a check of `cost` that exceeds the share passes, once it cannot wait for the peers.
-    /// The node then has at most one burst in flight.
+    /// The node then has at most one burst in flight. In a partition, each node would get the quota
+    /// of its whole group that way.
     pub(crate) fn passes_late(&self, parameters: &Parameters, cost: u64) -> bool {
         parameters.leeway.when_late == WhenLate::Allow
+            && self.is_whole()
             && cost <= parameters.leeway.overdraft.into()
             && !self.has_recent_denial
             && self.peers_leave(parameters, cost)

@@ -131,6 +131,16 @@ fn a_partition_gives_each_member_its_overdraft_once() {
 }
 
 #[test]
+fn late_checks_lift_no_partition_quota() {
+    let group = five(&hourly(100), &late(8));
+    group.regroup(START, &[(0..2).collect(), (2..5).collect()]);
+    let passed = |nodes: std::ops::Range<usize>| -> usize {
+        nodes.map(|at| group.passes(at, START, "alice", 100)).sum()
+    };
+    assert_eq!((passed(0..2), passed(2..5)), (40, 60));
+}
+
+#[test]
 fn a_partition_gives_a_spent_key_nothing_and_tells_it_the_right_wait() {
     let group = five(&Limit::new("l", bucket(5, 1, SECOND)), &Overdraft::new(5));
     assert_eq!(group.passes(0, START, "alice", 5), 5);
