@@ -121,10 +121,12 @@ fn with_overdraft(rule: TestedRule<'_>, cause: &str, remedy: &str) -> String {
         }
         _ => false,
     };
+    let is_bucket = matches!(rule.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. });
     let may_allow = refills_soon && rule.rule.lockout().is_none();
     let first = match u64::from(leeway.overdraft) {
         _ if rule.rule.is_exact() || rule.rule.has_slots() => "",
-        0 => "set an `overdraft`, such as 8, or 1 for logins; or else ",
+        0 if is_bucket => "set an `overdraft`, such as 8, or 1 for logins; or else ",
+        0 => "set an `overdraft`, and make it a token bucket if its count is small; or else ",
         units if units >= burst => "",
         _ if may_allow && leeway.when_late == WhenLate::Deny => {
             "raise `overdraft`, or set `when_late = \"allow\"` unless it guards logins; or else "

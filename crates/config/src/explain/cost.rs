@@ -58,6 +58,7 @@ pub(super) fn describe_cost(
         let advice = match (quota.check_overdraft(), leeway.overdraft) {
             (Err(_), _) => format!("raise `{word}`"),
             (Ok(()), 0) => format!("raise `{word}`, or give the limit an `overdraft`"),
+            (Ok(()), all) if u64::from(all) >= units => format!("raise `{word}`"),
             (Ok(()), _) => format!("raise `{word}` or `overdraft`"),
         };
         lines.push(("to wait less", advice));

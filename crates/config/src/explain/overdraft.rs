@@ -28,11 +28,13 @@ pub(super) fn describe_overdraft(
     ];
     if leeway.when_late == WhenLate::Allow {
         lines.extend([
-            ("when late", format!("a check of up to {units} passes if the peers are too slow")),
             (
-                "price",
-                format!("while they are, such a key {}", gain(leeway, quota, burst, members)),
+                "when late",
+                format!(
+                    "a check of up to {units} passes if it cannot wait, or the peers are too slow"
+                ),
             ),
+            ("price", format!("in both cases, such a key {}", gain(leeway, quota, burst, members))),
         ]);
     }
     lines

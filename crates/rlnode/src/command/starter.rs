@@ -84,7 +84,7 @@ evict = {evicts}  # if memory is full, forget the keys that have used the least;
 # endpoint = "POST /login"
 # key = "{{ip}}"
 # rate = "5/15m"
-# overdraft = 1  # a first login never waits; a guesser gets at most one more try for each node
+# overdraft = 1  # a first login never waits; a guesser gets about one more try for each node
 "#
         )
     }
@@ -102,7 +102,7 @@ fn overdraft_lines(rate: &str, burst: Option<u64>) -> String {
     format!(
         r#"# In a cluster, each node admits this many of a key without asking the others. The key repays any excess.
 overdraft = {overdraft}
-# This admits more while they are slow. A key can then get {burst} extra from each node; not for logins.
+# Admit more if a check cannot wait for them. A key can then get {burst} extra from each node; not for logins.
 {comment}when_late = "allow"
 "#
     )

@@ -22,17 +22,25 @@ pub(super) fn notices(rules: &[Rule], now_ns: u64) -> impl Iterator<Item = Strin
 }
 
 fn remedy(rule: &Rule) -> String {
-    if rule.has_slots() || rule.is_carried() {
+    if rule.has_slots() {
         return "let its callers wait longer, with `max_wait`".to_owned();
+    } else if rule.is_carried() {
+        return "write it into the file as a `[[limit]]` with an `overdraft`".to_owned();
     }
     let is_bucket = matches!(rule.quota(), Quota::TokenBucket { .. } | Quota::LeakyBucket { .. });
     let may_pass_late = is_bucket && rule.lockout().is_none();
     let change = match rule.leeway() {
-        it if it.overdraft == 0 => "give it an `overdraft`, such as 8, or 1 for logins",
+        it if it.overdraft == 0 && is_bucket => {
+            "give it an `overdraft`, such as 8, or 1 for logins"
+        }
+        it if it.overdraft == 0 => {
+            "give it an `overdraft`, such as 8, or 1 for logins, and make it a token bucket if its \
+             count is small"
+        }
         it if it.when_late == WhenLate::Deny && may_pass_late => {
             "raise its `overdraft`, or write `when_late = \"allow\"` unless it guards logins"
         }
-        _ => "raise its `overdraft`",
+        _ => "let its callers wait longer, or raise its `overdraft` if that is below the burst",
     };
     format!("if those keys are honest, {change}; `rlnode explain` then states the price")
 }
