@@ -132,7 +132,7 @@ pub const WORST: [Worst; 7] = [
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 930,
+            permille: 931,
             class: "disturbed",
             seed: 0,
             units: 98,
@@ -194,20 +194,20 @@ pub const WORST: [Worst; 7] = [
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 58,
+            permille: 64,
             class: "undisturbed",
-            seed: 500,
+            seed: 0,
             units: 9,
             units_class: "undisturbed",
             units_seed: 501,
         },
         disturbed: Find {
-            permille: 1656,
+            permille: 1699,
             class: "disturbed",
             seed: 0,
-            units: 180,
+            units: 184,
             units_class: "disturbed",
-            units_seed: 501,
+            units_seed: 1,
         },
         fast_undisturbed: Find {
             permille: 90,
