@@ -8,8 +8,8 @@ use std::os::unix::net::UnixStream;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
-use testkit::Node;
 use testkit::time::PATIENCE;
+use testkit::{Node, wait_until};
 
 use crate::issued::Issued;
 use crate::node::start;
@@ -104,7 +104,16 @@ pub(crate) fn open_session(node: &Node) -> TcpStream {
     stream
 }
 
-pub(crate) fn assert_goaway(session: &mut TcpStream) {
+/// Waits for a goaway on one of the `sessions`. A node has no order among those of the same age.
+pub(crate) fn assert_goaway(sessions: &mut [TcpStream]) {
+    sessions.iter().for_each(|it| it.set_nonblocking(true).expect("a socket"));
+    let mut told = None;
+    wait_until("a frame on a session", PATIENCE, || {
+        told = sessions.iter().position(|it| it.peek(&mut [0]).is_ok());
+        told.is_some()
+    });
+    let session = &mut sessions[told.expect("the wait succeeded")];
+    session.set_nonblocking(false).expect("a socket");
     assert_eq!(read(&receive(session).expect("a goaway")), "goaway");
 }
 

@@ -40,7 +40,7 @@ fn a_member_sends_clients_to_a_released_one_with_a_vacancy() {
         let site = Site::cluster(&release, "node.toml", &["b"]);
         let (_peer, node) = play_until_leave(&site, &release.text("batches/link.txt"));
         let mut clients = [(); 8].map(|()| open_session(&node));
-        assert_goaway(&mut clients[0]);
+        assert_goaway(&mut clients);
     }
 }
 

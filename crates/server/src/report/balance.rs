@@ -67,7 +67,7 @@ pub(crate) async fn send_all_away(node: &Node) {
     send_away(node, count, GOAWAY_GAP.min(MOVE_TIME_MAX / parts)).await;
 }
 
-/// Asks up to `count` clients to reconnect, the oldest first.
+/// Asks up to `count` clients to reconnect, roughly the oldest first.
 async fn send_away(node: &Node, count: u64, gap: Duration) {
     // Unlike a sleep, an interval keeps its pace if the gap is below the timer's resolution.
     let mut turns = tokio::time::interval(gap);
