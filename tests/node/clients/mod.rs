@@ -7,6 +7,7 @@ mod access_logs;
 mod caddy;
 mod contract;
 mod envoy;
+mod flood;
 mod haproxy;
 mod languages;
 mod middleware;

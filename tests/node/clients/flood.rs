@@ -1,0 +1,118 @@
+//! Floods a gateway or an application with wrk, beside an honest caller.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use testkit::time::{PATIENCE, pause};
+use testkit::{HttpConnection, Stopwatch, process};
+
+use super::proxy::installed;
+
+/// The limit that [`assert_flood_is_limited`] expects.
+pub(super) const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/min\"\n";
+const HONEST_ADDRESS: [u8; 4] = [127, 0, 0, 2];
+const HONEST_REQUESTS: usize = 5;
+const FLOOD_SECONDS: u64 = 4;
+
+/// The paths differ, so that a remembered denial of one request cannot hide a fault.
+const SCRIPT: &str = r#"
+local requests, sent, threads = {}, 0, {}
+passed, denied, failed = 0, 0, 0
+function setup(thread) threads[#threads + 1] = thread end
+function init()
+    for n = 1, 20000 do requests[n] = wrk.format("GET", "/" .. n, { ["X-Api-Key"] = "flood" }) end
+end
+function request()
+    sent = sent % #requests + 1
+    return requests[sent]
+end
+function response(status)
+    if status == 429 then denied = denied + 1
+    elseif status >= 500 then failed = failed + 1
+    else passed = passed + 1 end
+end
+function done()
+    print("statuses", threads[1]:get("passed"), threads[1]:get("denied"), threads[1]:get("failed"))
+end
+"#;
+
+/// The responses that a flood got.
+#[derive(Debug)]
+pub(super) struct Flooded {
+    /// Any status below 500 except 429, so a 404 of the application counts too.
+    pub(super) passed: u64,
+    pub(super) denied: u64,
+    pub(super) failed: u64,
+}
+
+/// Asserts that a flood passes at most 1.5 times its due, and that another caller is served meanwhile.
+/// The two differ in their address and in `X-Api-Key`, and the second asks for `/`.
+///
+/// `start` starts a new node with [`LIMIT`] and a server in front of it. It returns the server's
+/// address, and whatever keeps both running. `RLNODE_FLOOD_CONNECTIONS` may list other sizes than
+/// `connections`, with commas between them.
+#[track_caller]
+pub(super) fn assert_flood_is_limited<T>(connections: u32, start: impl Fn() -> (SocketAddr, T)) {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let Some(wrk) = installed("wrk") else { return };
+    let _turn = ONE_AT_A_TIME.lock();
+    let files = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("the hard limit");
+    #[expect(clippy::disallowed_methods, reason = "whoever runs the tests sets it")]
+    let sizes = std::env::var("RLNODE_FLOOD_CONNECTIONS").unwrap_or(connections.to_string());
+    for connections in sizes.split(',').map(|it| it.parse().expect("a number of connections")) {
+        let (address, _running) = start();
+        let stopwatch = Stopwatch::start();
+        let (flooded, honest) =
+            flood_during(&wrk, address, connections, FLOOD_SECONDS, || ask_honestly(address));
+        let due = 100 + stopwatch.elapsed_ms() / 600;
+        println!("{connections} connections: {flooded:?}, {due} are due");
+        assert!(flooded.passed <= due * 3 / 2, "{connections}: {flooded:?}, but {due} are due");
+        assert!(flooded.denied > flooded.passed + flooded.failed, "{connections}: {flooded:?}");
+        assert_eq!(honest, [200; HONEST_REQUESTS], "{connections} connections");
+    }
+}
+
+/// Floods `address` for `seconds`, and calls `meanwhile` after the first of them.
+#[track_caller]
+pub(super) fn flood_during<T>(
+    wrk: &Path,
+    address: SocketAddr,
+    connections: u32,
+    seconds: u64,
+    meanwhile: impl FnOnce() -> T,
+) -> (Flooded, T) {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("flood.lua"), SCRIPT).expect("a writable folder");
+    let mut command = Command::new(wrk);
+    command.current_dir(folder.path()).args(["-t1", "-s", "flood.lua", "--timeout", "60s"]);
+    command.args([
+        format!("-c{connections}"),
+        format!("-d{seconds}s"),
+        format!("http://{address}"),
+    ]);
+    let running = thread::spawn(move || {
+        process::finish_within(command, PATIENCE + Duration::from_secs(seconds))
+    });
+    pause(Duration::from_secs(1));
+    let result = meanwhile();
+    let ended = running.join().expect("wrk ends");
+    let (_, counts) = ended.stdout.split_once("statuses").unwrap_or_else(|| panic!("{ended:?}"));
+    let mut counts = counts.split_whitespace().map(|it| it.parse().expect("a count"));
+    let [passed, denied, failed] = [(); 3].map(|()| counts.next().expect("three counts"));
+    (Flooded { passed, denied, failed }, result)
+}
+
+fn ask_honestly(address: SocketAddr) -> [u16; HONEST_REQUESTS] {
+    [(); HONEST_REQUESTS].map(|()| {
+        pause(Duration::from_millis(200));
+        let mut connection =
+            HttpConnection::tcp_from(HONEST_ADDRESS.into(), address).expect("the server listens");
+        connection.request("GET", "/", &[("X-Api-Key", "honest")], b"").status
+    })
+}
