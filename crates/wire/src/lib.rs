@@ -7,6 +7,7 @@
 //!
 //! - [`frame`]: the local frame for UDP and unix sockets; see `docs/reference/protocol.md`.
 //! - [`resp`]: the Redis serialization protocol; see `docs/connect/redis.md`.
+//! - [`spop`]: HAProxy's protocol for agents; see `docs/connect/recipes/haproxy.md`.
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see
 //!   `docs/reference/http.md`.
 //! - [`peer`]: the protocol between the nodes of a cluster; see `docs/internals/peer-protocol.md`.
@@ -18,12 +19,14 @@ mod cursor;
 pub mod exact;
 pub mod frame;
 pub mod history;
+mod host;
 pub mod path;
 pub mod peer;
 pub mod problem;
 pub mod ratelimit;
 pub mod resp;
 pub mod saved;
+pub mod spop;
 mod varint;
 
 pub use frame::{
@@ -35,3 +38,4 @@ pub use frame::{
     decode_hello, decode_notice, decode_reply, decode_session, frame_id, frame_length,
     reply_bytes_max, write_error, write_goaway, write_hello, write_notice, write_welcome,
 };
+pub use host::normal_host;

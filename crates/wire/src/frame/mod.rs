@@ -85,7 +85,7 @@ const DETAIL_SHADOW: u8 = 1 << 1;
 const EXTRA_HEADERS: u8 = b'H';
 /// The maximum size of both header values in a reply. Any one limit fits, and all rate limit headers
 /// stay within the 1,024 bytes that HAProxy reserves for added headers.
-const HEADER_VALUES_BYTES_MAX: usize = 640;
+pub const HEADER_VALUES_BYTES_MAX: usize = 640;
 
 /// The `max_wait` value that selects the node's default.
 const MAX_WAIT_DEFAULT: u32 = u32::MAX;
