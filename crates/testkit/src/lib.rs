@@ -6,7 +6,7 @@
 //! | start a node process | [`Node`], [`Fixture`], [`Config`] |
 //! | start a cluster of them | [`Fleet`]; [`distant`] and [`Network`] put a network between them |
 //! | start members in this process | [`members`] |
-//! | send checks | [`client`], [`http`], [`resp`] |
+//! | send checks | [`client`], [`http`], [`resp`], [`spop`] |
 //! | make credentials, and connect over TLS | [`tls`] |
 //! | read what a node reports | [`log`], [`metrics`] |
 //! | run a command | [`process`] |
@@ -28,6 +28,7 @@ pub mod network;
 pub mod node;
 pub mod process;
 pub mod resp;
+pub mod spop;
 pub mod time;
 pub mod tls;
 

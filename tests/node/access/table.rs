@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use limiter::Op;
 use testkit::resp::{RespClient, Value};
+use testkit::spop::SpopClient;
 use testkit::{Listener, check, frame_of};
 
 use self::Need::{Any, Check, Nothing, Operate, Read, Refund};
@@ -225,6 +226,22 @@ fn every_grpc_method_needs_its_right() {
                 );
             }
         }
+    });
+}
+
+#[test]
+fn a_message_of_haproxy_needs_the_right_to_check() {
+    for_all(|node, client| {
+        let mut agent = SpopClient::over(connect(node, "spoe", client.certificate));
+        let token = client.token.as_deref().map(|token| ("token", token));
+        let refusals = node.metrics().errors("spoe", "forbidden");
+        assert_eq!(
+            agent.check(token.as_slice()).values.is_empty(),
+            !client.may(Check),
+            "{client:?}"
+        );
+        let refusals = node.metrics().errors("spoe", "forbidden") - refusals;
+        assert_eq!(refusals, u64::from(!client.may(Check)), "{client:?}");
     });
 }
 

@@ -12,5 +12,6 @@ mod http_edges;
 mod isolation;
 mod protocol;
 mod redis;
+mod spoe;
 mod streams;
 mod transactions;

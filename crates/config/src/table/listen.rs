@@ -50,6 +50,9 @@ pub(crate) const LISTEN: Schema<Listen> = Schema {
         Setting::restart("envoy", r#"envoy = "127.0.0.1:7481""#, |it| {
             hash(&(&it.envoy, &it.tls.envoy))
         }),
+        Setting::restart("spoe", r#"spoe = "127.0.0.1:7482""#, |it| {
+            hash(&(&it.spoe, &it.tls.spoe))
+        }),
     ],
     refused: &[],
 };
@@ -90,6 +93,8 @@ pub struct Listen {
     pub redis: OptionalListener,
     /// Envoy's rate limit service.
     pub envoy: OptionalListener,
+    /// The agent for HAProxy's SPOE.
+    pub spoe: OptionalListener,
     /// The addresses that serve TLS. The other fields leave them out.
     pub tls: TlsPorts,
 }
@@ -105,19 +110,21 @@ pub struct TlsPorts {
     pub redis: Vec<SocketAddr>,
     /// Envoy's rate limit service.
     pub envoy: Vec<SocketAddr>,
+    /// The agent for HAProxy's SPOE.
+    pub spoe: Vec<SocketAddr>,
 }
 
 impl TlsPorts {
     /// Each address, with the name of its setting.
     pub fn ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        named([&self.http, &self.tcp, &self.redis, &self.envoy])
+        named([&self.http, &self.tcp, &self.redis, &self.envoy, &self.spoe])
     }
 }
 
 impl Listen {
     /// Each TCP address without TLS, with the name of its setting.
     pub fn plain_ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        named([&self.http, &self.tcp, &self.redis.tcp, &self.envoy.tcp])
+        named([&self.http, &self.tcp, &self.redis.tcp, &self.envoy.tcp, &self.spoe.tcp])
     }
 
     /// Whether `setting` has a TCP address, with or without TLS.
@@ -127,8 +134,8 @@ impl Listen {
 }
 
 /// The node binds them in this order, and a command looks for HTTP at the first port of a process.
-fn named(lists: [&Vec<SocketAddr>; 4]) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-    let lists = ["http", "tcp", "redis", "envoy"].into_iter().zip(lists);
+fn named(lists: [&Vec<SocketAddr>; 5]) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let lists = ["http", "tcp", "redis", "envoy", "spoe"].into_iter().zip(lists);
     lists.flat_map(|(name, list)| list.iter().map(move |address| (name, *address)))
 }
 
@@ -155,6 +162,7 @@ pub(crate) struct RawListen {
     group: Option<String>,
     redis: Option<Spanned<RawPorts>>,
     envoy: Option<Spanned<RawPorts>>,
+    spoe: Option<Spanned<RawPorts>>,
 }
 
 #[derive(Clone)]
@@ -178,6 +186,7 @@ impl RawListen {
         let http = read_addresses(&mut section, "http", parse_address, node, problems);
         let redis = read_optional_listener(&mut section, "redis", general.redis, node, problems);
         let envoy = read_optional_listener(&mut section, "envoy", general.envoy, node, problems);
+        let spoe = read_optional_listener(&mut section, "spoe", general.spoe, node, problems);
         let unix = read_unix(&mut section, node, folder, problems);
         let mode = read_mode(&mut section, problems).or(general.mode);
         let group = read_group(&mut section, problems).or(general.group);
@@ -206,6 +215,7 @@ impl RawListen {
             group,
             redis,
             envoy,
+            spoe,
         }
     }
 
@@ -245,15 +255,23 @@ impl RawListen {
             (OptionalListener { tcp: plain, unix: has_unix }, tls)
         };
         let (redis, envoy) = (open("redis", self.redis), open("envoy", self.envoy));
+        let spoe = open("spoe", self.spoe);
         let tcp = self.tcp.unwrap_or_default();
         let http = self.http.unwrap_or_else(|| default(DEFAULT_HTTP));
         let listen = Listen {
             redis: redis.0,
             envoy: envoy.0,
+            spoe: spoe.0,
             udp: self.udp.unwrap_or_else(|| default(DEFAULT_UDP)).plain,
             tcp: tcp.plain,
             http: http.plain,
-            tls: TlsPorts { tcp: tcp.tls, http: http.tls, redis: redis.1, envoy: envoy.1 },
+            tls: TlsPorts {
+                tcp: tcp.tls,
+                http: http.tls,
+                redis: redis.1,
+                envoy: envoy.1,
+                spoe: spoe.1,
+            },
             unix: path.map(|path| UnixSocket { path, private_folder, mode, group }),
         };
         let has_port = listen.has_port("tcp") || listen.has_port("http");
@@ -261,6 +279,11 @@ impl RawListen {
             problems.add_about_file(
                 "`udp`, `http` and `unix` are all `false`, so no client could connect; leave one \
                  out for its default",
+            );
+        }
+        if listen.spoe.unix && listen.unix.as_ref().is_some_and(|it| it.path == it.spoe_path()) {
+            problems.add_about_file(
+                "`unix` ends in `.spoe`, the name of the socket for `spoe`; write another path",
             );
         }
         listen
@@ -598,6 +621,12 @@ mod tests {
             let message = refused(table);
             assert!(message.contains(want), "{table}: {message}");
         }
+    }
+
+    #[test]
+    fn the_extension_spoe_is_taken_only_while_that_listener_is_on() {
+        assert!(!read("unix = \"a.spoe\"").spoe.unix);
+        assert!(refused("unix = \"a.spoe\"\nspoe = true").contains("ends in `.spoe`"));
     }
 
     #[test]

@@ -18,14 +18,16 @@ const SEQPACKET_EXTENSION: &str = "seq";
 const HTTP_EXTENSION: &str = "http";
 const REDIS_EXTENSION: &str = "redis";
 const ENVOY_EXTENSION: &str = "envoy";
-/// The extensions of the stream socket's sibling sockets.
+const SPOE_EXTENSION: &str = "spoe";
+/// The extensions that the stream socket leaves to its siblings. It may end in [`SPOE_EXTENSION`]
+/// while that listener is off, because earlier releases accept such a path.
 const EXTENSIONS: [&str; 4] =
     [SEQPACKET_EXTENSION, HTTP_EXTENSION, REDIS_EXTENSION, ENVOY_EXTENSION];
 /// Permissions that let a socket's group use it.
 pub(super) const GROUP_READ_WRITE: u32 = 0o060;
 
-/// The unix sockets, whose paths differ only in their extension: stream, seqpacket, HTTP, and Redis
-/// and Envoy if enabled.
+/// The unix sockets, whose paths differ only in their extension: stream, seqpacket, HTTP, and Redis,
+/// Envoy and SPOE if enabled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnixSocket {
     /// Path of the stream socket.
@@ -58,6 +60,11 @@ impl UnixSocket {
     /// The stream socket's path with the extension `envoy`.
     pub fn envoy_path(&self) -> PathBuf {
         self.path.with_extension(ENVOY_EXTENSION)
+    }
+
+    /// The stream socket's path with the extension `spoe`.
+    pub fn spoe_path(&self) -> PathBuf {
+        self.path.with_extension(SPOE_EXTENSION)
     }
 }
 

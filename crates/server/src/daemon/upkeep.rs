@@ -84,7 +84,9 @@ async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
         version = env!("CARGO_PKG_VERSION"),
         "ready"
     );
-    let is_plain = |it: &&ListenerAddress| !it.has_tls && it.listener != ListenerKind::Tcp;
+    let is_plain = |it: &&ListenerAddress| {
+        !it.has_tls && !matches!(it.listener, ListenerKind::Tcp | ListenerKind::Spoe)
+    };
     if let Some(address) = node.addresses().iter().find(is_plain).map(ListenerAddress::to_argument)
     {
         tracing::info!(target: LOG_TARGET, "try it: rlnode check 'GET /' alice --addr {address}");

@@ -175,6 +175,7 @@ impl Bound {
             (true, unix.http_path(), ListenerKind::Http, Type::STREAM),
             (listen.redis.unix, unix.redis_path(), ListenerKind::Redis, Type::STREAM),
             (listen.envoy.unix, unix.envoy_path(), ListenerKind::Envoy, Type::STREAM),
+            (listen.spoe.unix, unix.spoe_path(), ListenerKind::Spoe, Type::STREAM),
         ];
         for (_, path, listener, kind) in wanted.into_iter().filter(|(is_enabled, ..)| *is_enabled) {
             let address = path.display().to_string();

@@ -6,6 +6,7 @@
 //! | [`http`] | HTTP/1.1 | `http/auth.rs` and `http/routes.rs` |
 //! | [`envoy`] | Envoy's rate limit service | `envoy/service.rs` |
 //! | [`redis`] | RESP2 and RESP3 | `redis/pipeline.rs` |
+//! | [`spoe`] | HAProxy's SPOP | `spoe/answer.rs` |
 //!
 //! `http/response_headers.rs` builds the rate limit headers of HTTP responses, and
 //! `envoy/response.rs` builds the headers for Envoy.
@@ -21,6 +22,7 @@ pub mod envoy;
 pub mod http;
 pub mod redis;
 mod redis_session;
+pub mod spoe;
 mod timeouts;
 mod tls;
 pub(crate) mod transfer;
@@ -129,6 +131,7 @@ where
         ListenerKind::Http => http::serve(socket, context).await,
         ListenerKind::Redis => redis::serve(socket, context).await,
         ListenerKind::Envoy => envoy::serve(socket, context).await,
+        ListenerKind::Spoe => spoe::serve(socket, context).await,
         ListenerKind::Udp | ListenerKind::Stream | ListenerKind::Seqpacket => {
             unreachable!("{kind:?} has its own kind of socket")
         }

@@ -25,12 +25,22 @@ pub enum ListenerKind {
     Envoy,
     /// Frames one after the other on TCP, after a hello.
     Tcp,
+    /// HAProxy's SPOE on TCP and on a unix socket.
+    Spoe,
 }
 
 impl ListenerKind {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Self; 7] =
-        [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy, Self::Tcp];
+    pub const ALL: [Self; 8] = [
+        Self::Udp,
+        Self::Stream,
+        Self::Seqpacket,
+        Self::Http,
+        Self::Redis,
+        Self::Envoy,
+        Self::Tcp,
+        Self::Spoe,
+    ];
 
     /// The name used in logs, metrics and status.
     pub fn as_str(self) -> &'static str {
@@ -42,6 +52,7 @@ impl ListenerKind {
             Self::Redis => "redis",
             Self::Envoy => "envoy",
             Self::Tcp => "tcp",
+            Self::Spoe => "spoe",
         }
     }
 }
@@ -149,7 +160,7 @@ pub enum ListenerFault {
     /// A deferred check whose client disconnected before the decision.
     Gone,
     /// A check above the node's share that was denied at once, because the socket already had the
-    /// maximum number of deferred frames.
+    /// maximum number of deferred frames. For SPOE, also a queued request that passed before its turn.
     DeferralLimit,
     /// A receive failed. The listener continues.
     Receive,
