@@ -64,6 +64,8 @@ listeners:
   redis: false
   # Envoy's rate limit service, at port 8081, or 8443 with TLS.
   envoy: false
+  # The agent for HAProxy's SPOE, at port 7482, or 7444 with TLS.
+  spoe: false
 
 # TLS for clients. The nodes' links to each other always have it, through cluster.tlsSecret.
 tls:

@@ -43,7 +43,7 @@ that needs other volumes, another node name or a newer image gets a name that on
 http = {{ include "rlnode.addresses" (list . "http") }}
 {{- /* UDP cannot listen on a wildcard, so the node's name is then the pod's address. */}}
 udp = {{ .Values.listeners.udp | ternary (quote "{node}:7400") "false" }}
-{{- range $listener := list "tcp" "redis" "envoy" }}
+{{- range $listener := list "tcp" "redis" "envoy" "spoe" }}
 {{- if get $.Values.listeners $listener }}
 {{ $listener }} = {{ include "rlnode.addresses" (list $ $listener) }}
 {{- end }}

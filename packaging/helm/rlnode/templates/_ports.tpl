@@ -12,7 +12,8 @@ the new pods of a rollout. TCP avoids UDP's 7400, because Helm 3 merges ports by
     (dict "listener" "http" "name" "http" "port" 7480 "tlsName" "https" "tlsPort" 7443)
     (dict "listener" "tcp" "name" "tcp" "port" 7402 "tlsName" "tls" "tlsPort" 7442)
     (dict "listener" "redis" "name" "redis" "port" 6379 "tlsName" "tls-redis" "tlsPort" 6380)
-    (dict "listener" "envoy" "name" "grpc" "port" 8081 "tlsName" "tls-grpc" "tlsPort" 8443) }}
+    (dict "listener" "envoy" "name" "grpc" "port" 8081 "tlsName" "tls-grpc" "tlsPort" 8443)
+    (dict "listener" "spoe" "name" "spoe" "port" 7482 "tlsName" "tls-spoe" "tlsPort" 7444) }}
 {{- if or (eq .listener "http") (get $.Values.listeners .listener) }}
 {{- if not (include "rlnode.isTlsOnly" $) }}
 - { listener: {{ .listener }}, name: {{ .name }}, port: {{ .port }}, protocol: TCP, scheme: "" }
