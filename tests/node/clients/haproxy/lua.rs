@@ -1,55 +1,44 @@
-//! Runs the configuration from `docs/connect/recipes/haproxy.md` in real HAProxy.
-
-use std::path::Path;
-use std::process::Command;
+//! The Lua action, in the configuration of the last release and in that of today's page.
 
 use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
-use super::proxy::{
-    LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
-    distant_cluster, fixture, installed, replaced,
+use super::{
+    DENIAL, PER_HOST, assert_limits_by_host, assert_stall_is_brief, haproxy, logging, spoe,
 };
-use super::{Application, free_port};
+use crate::clients::flood::{LIMIT, assert_flood_is_limited};
+use crate::clients::proxy::{
+    LUA, assert_large_cost_passes, assert_limits, assert_outage, block, config, distant_cluster,
+    fixture, installed, replaced,
+};
+use crate::clients::{Application, free_port};
 
-const PAGE: &str = include_str!("../../../docs/connect/recipes/haproxy.md");
-/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
-/// ms.
-const TIMEOUT: (&str, &str) = ("rlnode.sock auto", "rlnode.sock 300");
+const RELEASED: &str = include_str!("released.md");
+const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy-lua.md");
 
-/// Assembles the recipe. `silent` names the block that handles an unresponsive node, and `more` a
+/// Assembles the released recipe. `silent` names the block that handles an unresponsive node, and `more` a
 /// block of extra sections. Either may be empty.
 fn conf(silent: &str, more: &str, port: u16, node: &Node, application: &Application) -> String {
-    let lines = |name: &str| if name.is_empty() { "" } else { block(PAGE, "haproxy", name) };
+    let lines = |name: &str| if name.is_empty() { "" } else { block(RELEASED, "haproxy", name) };
     let listen = format!("bind 127.0.0.1:{port}");
     let socket = format!("unix@{} ", node.stream_path().display());
     // The fallback rules go after the `return` for denials.
-    let proxy = block(PAGE, "haproxy", "frontend");
+    let proxy = block(RELEASED, "haproxy", "frontend");
     let (head, rest) = proxy.split_once("\n\n    http-after-response").expect("the headers");
     let proxy = format!("{head}\n{}\n    http-after-response{rest}", lines(silent));
     let text = format!(
         "{}{proxy}{}\nbackend application\n    mode http\n    timeout connect 1s\n    \
          timeout server 10s\n    server application {}\n",
-        block(PAGE, "haproxy", "global"),
+        block(RELEASED, "haproxy", "global"),
         lines(more),
         application.address
     );
     let pairs = [
-        TIMEOUT,
         ("/etc/haproxy/lua", LUA),
         ("bind :8000", &listen),
         ("unix@/run/rlnode/rlnode.sock ", &socket),
     ];
     replaced(&text, &pairs)
-}
-
-#[track_caller]
-fn haproxy(program: &Path, port: u16, conf: &str) -> Proxy {
-    Proxy::start(port, &[("haproxy.cfg", conf)], |_| {
-        let mut command = Command::new(program);
-        command.args(["-db", "-f", "haproxy.cfg"]);
-        command
-    })
 }
 
 /// Requests pass while the node is suspended or dead.
@@ -115,7 +104,7 @@ fn haproxy_waits_for_distant_peers() {
     let (cluster, application, port) = (distant_cluster(), Application::start(), free_port());
     let large = "(txn.rlnode.key) path\n    http-request set-var(txn.rlnode.cost) int(80)";
     let conf = conf("", "", port, &cluster.nodes[0], &application);
-    let conf = replaced(&conf, &[(".sock 300", ".sock auto"), ("(txn.rlnode.key) src", large)]);
+    let conf = replaced(&conf, &[("(txn.rlnode.key) src", large)]);
     assert_large_cost_passes(&haproxy(&program, port, &conf));
 }
 
@@ -130,4 +119,58 @@ fn haproxy_limits_an_address_under_every_spelling() {
     let statuses = [("GET", "/a:b"), ("GET", "/a%3Ab"), ("get", "/a:b")]
         .map(|(method, path)| proxy.connection().request(method, path, &[], b"").status);
     assert_eq!(statuses, [200, 429, 429]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_stalled_node_delays_requests_only_briefly() {
+    let Some(program) = installed("haproxy") else { return };
+    for timeout in [".sock auto", ".sock 300"] {
+        let (node, application, port) = (Node::start(&config()), Application::start(), free_port());
+        let conf = replaced(&conf("", "", port, &node, &application), &[(".sock auto", timeout)]);
+        assert_stall_is_brief(&haproxy(&program, port, &conf), &node);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_is_limited() {
+    let Some(program) = installed("haproxy") else { return };
+    assert_flood_is_limited(1_000, || {
+        let (node, application, port) =
+            (Node::start(&Config::new(LIMIT)), Application::start(), free_port());
+        let proxy = haproxy(&program, port, &conf("", "", port, &node, &application));
+        (proxy.address, (proxy, node))
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_recipe_of_the_page_limits_by_host_and_logs_the_limit() {
+    let Some(program) = installed("haproxy") else { return };
+    let (node, application, port) =
+        (Node::start(&Config::new(PER_HOST)), Application::start(), free_port());
+    let part = |name| block(PAGE, "haproxy", name);
+    let rules = spoe::rules();
+    let line_with = |word| rules.lines().find(|it| it.contains(word)).expect("the line");
+    let conf = format!(
+        "{}defaults\n    mode http\nfrontend web\n    bind 127.0.0.1:{port}\n{rules}    \
+         default_backend application\nbackend application\n    server one {}\n{}",
+        part("global"),
+        application.address,
+        part("table")
+    );
+    let socket = node.stream_path();
+    let pairs = [
+        (line_with("filter spoe"), ""),
+        (line_with("send-spoe-group"), part("action")),
+        (DENIAL, &format!("{}{DENIAL}", logging())),
+        ("/usr/share/rlnode/lua", LUA),
+        ("/run/rlnode/rlnode.sock", &socket.to_string_lossy()),
+    ];
+    let proxy = haproxy(&program, port, &replaced(&conf, &pairs));
+    assert_limits_by_host(&proxy);
+    node.crash();
+    assert_eq!(proxy.flood(1).0, [1, 0, 0]);
+    assert!(proxy.log.wait_for("{silent:}", PATIENCE));
 }

@@ -1,0 +1,221 @@
+//! The recipe for SPOE, with the shipped files and their own timeouts.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use testkit::distant::DistantCluster;
+use testkit::fleet::HUNDRED_PER_HOUR;
+use testkit::time::{PATIENCE, pause};
+use testkit::tls::{TLS_TABLE, TestAuthority};
+use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, wait_until};
+
+use super::{DENIAL, PER_HOST, assert_limits_by_host, assert_stall_is_brief, haproxy, logging};
+use crate::clients::flood::{LIMIT, assert_flood_is_limited, flood_during};
+use crate::clients::proxy::{
+    Proxy, assert_limits, assert_outage, block, config, installed, replaced,
+};
+use crate::clients::{Application, free_port};
+
+pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");
+const BACKEND: &str = include_str!("../../../../contrib/haproxy/backend.cfg");
+const INSTALLED: &str = "/usr/share/rlnode/haproxy";
+const SHIPPED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/haproxy");
+const KEY: &str = "(txn.rlnode.key) src";
+
+/// The recipe's lines for a frontend.
+pub(super) fn rules() -> String {
+    replaced(block(PAGE, "haproxy", "frontend"), &[(INSTALLED, SHIPPED)])
+}
+
+pub(super) fn backend(node: SocketAddr) -> String {
+    replaced(BACKEND, &[("127.0.0.1:7482", &node.to_string())])
+}
+
+/// A fixture whose agent keeps its address across restarts.
+pub(super) fn fixture(config: &Config) -> Arc<Fixture> {
+    Fixture::new(&config.clone().listen(&format!("spoe = \"127.0.0.1:{}\"", free_port())))
+}
+
+/// Starts HAProxy with the recipe, after the replacements in `edits`.
+#[track_caller]
+fn start(program: &Path, node: SocketAddr, to: &Application, edits: &[(&str, &str)]) -> Proxy {
+    let port = free_port();
+    let conf = format!(
+        "defaults\n    mode http\n    timeout connect 5s\n    timeout client 50s\n    \
+         timeout server 50s\nfrontend web\n    bind 127.0.0.1:{port}\n{}    \
+         default_backend application\nbackend application\n    server one {}\n{}",
+        rules(),
+        to.address,
+        backend(node)
+    );
+    haproxy(program, port, &replaced(&conf, edits))
+}
+
+/// Starts a node, an application and HAProxy.
+#[track_caller]
+fn start_all(config: &Config, edits: &[(&str, &str)]) -> Option<(Proxy, Node, Application)> {
+    let program = installed("haproxy")?;
+    let node = fixture(config).start();
+    let application = Application::start();
+    Some((start(&program, node.address("spoe"), &application, edits), node, application))
+}
+
+fn local_rule() -> &'static str {
+    let rule = PAGE.lines().find(|it| it.starts_with(' ') && it.contains("src_inc_gpc0"));
+    rule.expect("the rule")
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn limits_and_has_each_failure_mode() {
+    for (rule, statuses) in [
+        (local_rule(), [10, 0, 0]),
+        ("", [10, 0, 0]),
+        (block(PAGE, "haproxy", "closed"), [0, 0, 10]),
+    ] {
+        let Some((proxy, node, application)) = start_all(&config(), &[(local_rule(), rule)]) else {
+            return;
+        };
+        assert_limits(&proxy, &application);
+        assert_outage(&proxy, &Arc::clone(node.fixture()), node, [statuses; 2]);
+        assert!(proxy.log.wait_for("Server rlnode/node is DOWN", PATIENCE));
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_stalled_node_delays_requests_only_briefly() {
+    let Some((proxy, node, _application)) = start_all(&config(), &[]) else { return };
+    assert_stall_is_brief(&proxy, &node);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn limits_by_host_and_logs_the_limit() {
+    let rules = format!("{}{DENIAL}", logging());
+    let edits = [(DENIAL, &*rules)];
+    let Some((proxy, ..)) = &start_all(&Config::new(PER_HOST), &edits) else { return };
+    assert_limits_by_host(proxy);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn no_request_gets_around_the_limit() {
+    let inputs = "(txn.rlnode.key) req.fhdr(x-key)\n    \
+        http-request set-var(txn.rlnode.cost) req.fhdr(x-cost)\n    \
+        http-request set-var(txn.rlnode.endpoint) path if { req.fhdr(x-twice) -m found }";
+    let Some((proxy, node, _)) = &start_all(&Config::of_rate("1/h"), &[(KEY, inputs)]) else {
+        return;
+    };
+    let status = |path: &str, headers| proxy.connection().request("GET", path, headers, b"").status;
+    let long = format!("/{}", "a".repeat(14_000));
+    assert_eq!([status(&long, &[]), status("/", &[("X-Key", "")])], [200, 429]);
+    let long_key = [("X-Key", &*long)];
+    assert_eq!([status("/", &long_key), status("/", &long_key)], [200, 429]);
+    assert_eq!(status("/", &[("X-Key", "ann"), ("X-Cost", "-1")]), 429);
+    // The path is in the message twice, which then exceeds a frame.
+    assert_eq!(status(&long, &[("X-Key", "ann"), ("X-Twice", "1")]), 429);
+    assert_eq!(status("http://localhost", &[("X-Key", "ann")]), 200);
+    assert_eq!(node.metrics().checks("spoe", "allowed"), 3);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_queued_request_waits_and_holds_up_no_other() {
+    let limit = "[[limit]]\nname = 'a'\nendpoint = 'GET /slow'\nalgorithm = 'leaky-bucket'\n\
+        rate = '1/s'\nburst = 200\nqueue = true\n";
+    let queue = replaced(block(PAGE, "haproxy", "queue"), &[(INSTALLED, SHIPPED)]);
+    let edits = [("    default_backend", &*format!("{queue}    default_backend"))];
+    let Some((proxy, node, _)) = &start_all(&Config::new(limit), &edits) else { return };
+    let stopwatch = Stopwatch::start();
+    assert_eq!([(); 2].map(|()| proxy.connection().get("/slow").status), [200; 2]);
+    assert!(stopwatch.elapsed_ms() >= 990);
+    let _queued = [(); 150].map(|()| {
+        let mut connection = proxy.connection();
+        connection.send(b"GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").expect("it is sent");
+        connection
+    });
+    wait_until("all are queued", PATIENCE, || node.metrics().checks("spoe", "allowed") == 152);
+    assert_eq!(proxy.flood(10).0, [10, 0, 0]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn waits_for_distant_peers() {
+    let Some(program) = installed("haproxy") else { return };
+    let cluster = DistantCluster::with(150, "spoe = \"127.0.0.1:0\"", HUNDRED_PER_HOUR);
+    let application = Application::start();
+    let large = format!("{KEY}\n    http-request set-var(txn.rlnode.cost) int(80)");
+    let proxy = start(&program, cluster.nodes[0].address("spoe"), &application, &[(KEY, &large)]);
+    let response = proxy.connection().get("/");
+    assert_eq!((response.status, response.number("X-RateLimit-Remaining")), (200, 20));
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn shows_a_certificate_to_a_remote_node() {
+    let Some(program) = installed("haproxy") else { return };
+    let caller = "[[caller]]\nname = 'edge'\ncertificate = 'edge'\n";
+    let config =
+        Config::new(&format!("{TLS_TABLE}{caller}{PER_HOST}[access]\nanonymous = ['read']"));
+    let fixture = Fixture::new(&config.listen("spoe = \"tls://127.0.0.1:0\""));
+    let folder = fixture.folder();
+    TestAuthority::install(folder).issue_caller("edge", "edge");
+    let parts = ["edge.crt", "edge.key"].map(|it| std::fs::read(folder.join(it)).expect("a file"));
+    std::fs::write(folder.join("edge.pem"), parts.concat()).expect("a file");
+    let (mut node, application) = (fixture.start(), Application::start());
+    let address = node.tls_address("spoe");
+    let remote = replaced(
+        block(PAGE, "haproxy", "remote"),
+        &[("192.0.2.7:7482", &address.to_string()), ("/etc/haproxy", &folder.to_string_lossy())],
+    );
+    let plain = format!("    server node {address}\n");
+    let proxy = start(&program, address, &application, &[(&plain, &remote)]);
+    assert_eq!(proxy.flood(3).0, [1, 2, 0], "{}", proxy.log.text());
+    node.restart();
+    wait_until("HAProxy connects again", PATIENCE, || proxy.flood(3).0 == [0, 3, 0]);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_is_limited() {
+    if installed("haproxy").is_none() {
+        return;
+    }
+    assert_flood_is_limited(1_000, || {
+        let running = start_all(&Config::new(LIMIT), &[]).expect("it is installed");
+        (running.0.address, running)
+    });
+}
+
+/// A restart keeps the node's limit. After a kill or a freeze, the local limit of 1,000 requests in 10
+/// seconds takes over.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_stays_limited_through_a_restart_a_kill_and_a_freeze() {
+    let Some(wrk) = installed("wrk") else { return };
+    let events = [
+        (Node::restart as fn(&mut Node), 0),
+        (|node| node.signal(rustix::process::Signal::KILL), 1_000),
+        (|node| node.suspend(), 1_000),
+    ];
+    for (event, local) in events {
+        let Some((proxy, mut node, _application)) = start_all(&Config::new(LIMIT), &[]) else {
+            return;
+        };
+        let stopwatch = Stopwatch::start();
+        let (flooded, honest) = flood_during(&wrk, proxy.address, 200, 6, || {
+            event(&mut node);
+            [(); 5].map(|()| {
+                pause(Duration::from_millis(100));
+                let connection = HttpConnection::tcp_from([127, 0, 0, 2].into(), proxy.address);
+                connection.expect("it listens").get("/").status
+            })
+        });
+        let most = (100 + stopwatch.elapsed_ms() / 600) * 3 / 2 + local;
+        assert!(flooded.passed <= most && flooded.denied > 0, "{flooded:?}, but {most} may pass");
+        assert_eq!((flooded.failed, honest), (0, [200; 5]), "{}", proxy.log.text());
+    }
+}
