@@ -5,6 +5,7 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use limiter::{Freshness, Reason, Verdict, Wait};
+use rustix::io::Errno;
 
 /// The answer to one check. All values belong to the deciding limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -183,7 +184,8 @@ fn to_duration(wait: Wait) -> Option<Duration> {
 pub enum Source {
     /// The node.
     Node,
-    /// The client's [`OnSilence`](crate::OnSilence) policy, because the node did not answer.
+    /// The client, because the node did not answer. It follows its [`OnSilence`](crate::OnSilence)
+    /// policy in an outage, and otherwise denies.
     Fallback(Silence),
 }
 
@@ -201,13 +203,21 @@ pub enum Silence {
     Garbled,
     /// The node is starting and has not loaded the cluster's usage yet. It decided nothing.
     Starting,
-    /// The node is overloaded. It decided nothing.
+    /// The node or this process is overloaded. The node decided nothing.
     Overloaded,
-    /// An earlier frame of the same batch got no answer, so this check was not sent.
+    /// An earlier frame got no answer, so this check was not sent.
     NotAsked,
 }
 
 impl Silence {
+    /// The cause after a failure to connect. A shortage of this process says nothing of the node.
+    pub(crate) fn from_connect_error(error: &io::Error) -> Self {
+        match Errno::from_io_error(error) {
+            Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => Self::Overloaded,
+            _ => Self::Unreachable(error.kind()),
+        }
+    }
+
     /// Whether the node may have spent the check's cost anyway. The client never resends such a
     /// check, and neither should the caller.
     pub fn may_have_been_spent(self) -> bool {
@@ -239,7 +249,7 @@ impl fmt::Display for Silence {
             Self::Lost(kind) => write!(f, "the connection to the node was lost: {kind}"),
             Self::Garbled => write!(f, "the node's reply cannot be read"),
             Self::Starting => write!(f, "the node is starting"),
-            Self::Overloaded => write!(f, "the node is overloaded"),
+            Self::Overloaded => write!(f, "the node or this process is overloaded"),
             Self::NotAsked => write!(f, "the node did not answer the checks before this one"),
         }
     }

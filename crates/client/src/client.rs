@@ -12,9 +12,7 @@ use crate::clock;
 use crate::failover::REFUSED;
 use crate::fallback::Fallback;
 use crate::nodes::AsyncNodes;
-use crate::packing::{
-    CallContent, FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as,
-};
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests, request_as};
 use crate::reservation::{read_reserved, valid_costs};
 use crate::settlement_queue::{QueueHandle, SettlementQueue};
 use crate::{
@@ -22,11 +20,8 @@ use crate::{
     ReservationGuard, SettleError, SetupError,
 };
 
-/// The second attempt finds a free place, a restarted node or the next address.
-const RESERVE_ATTEMPTS_MAX: u32 = 2;
-
 /// A client for tokio. Clones share one socket per node, and any number of tasks may call it
-/// concurrently, with up to 1,024 frames in flight.
+/// concurrently. Up to 65,536 calls wait for their turn.
 ///
 /// Dropping a call cancels it if it has not been sent. Otherwise the client ignores the answer, and
 /// the node may have spent the cost. Dropping the last clone and the last guard closes the socket,
@@ -144,12 +139,8 @@ impl Client {
         while answers.len() < requests.len() {
             let rest = &requests[answers.len()..];
             let (packed, outcome) =
-                self.nodes().exchange(CallContent::Checks(rest), self.nodes().style).await;
-            let silence = packed.answer(rest, outcome, &self.inner.fallback, &mut answers);
-            if silence.is_some() {
-                let unsent = &requests[answers.len()..];
-                answer_unsent(unsent, &self.inner.fallback, &mut answers);
-            }
+                self.nodes().ask(CallContent::Checks(rest), self.nodes().style, false).await;
+            packed.answer_batch(rest, outcome, &self.inner.fallback, &mut answers);
         }
         answers
     }
@@ -157,7 +148,7 @@ impl Client {
     /// Sends `request` for an HTTP middleware, and also returns the values of the headers
     /// `RateLimit` and `RateLimit-Policy`. They are empty if the fallback answered.
     ///
-    /// With too many frames in flight, the fallback answers for [`Silence::Overloaded`].
+    /// With too many calls in progress, the request is denied for [`Silence::Overloaded`].
     ///
     /// # Errors
     /// See [`Error`]; nothing was spent.
@@ -166,8 +157,9 @@ impl Client {
         request: &Request<'_>,
     ) -> Result<(Answer, RateLimitFields), Error> {
         let requests = std::slice::from_ref(request);
-        let (packed, outcome, fields) =
-            for_http(self.nodes().exchange(CallContent::Checks(requests), self.http_style()).await);
+        let (packed, outcome, fields) = for_http(
+            self.nodes().ask(CallContent::Checks(requests), self.http_style(), false).await,
+        );
         let mut answers = Vec::with_capacity(1);
         packed.answer(requests, outcome, &self.inner.fallback, &mut answers);
         Ok((answers.pop().expect("a frame consumes at least one request")?, fields))
@@ -229,7 +221,7 @@ impl Client {
         options: &ReserveOptions<'_>,
     ) -> Result<(Answer, Option<ReservationGuard>), Error> {
         let content = CallContent::Reserve(request, options);
-        let exchanged = self.nodes().exchange(content, self.nodes().style).await;
+        let exchanged = self.nodes().ask(content, self.nodes().style, false).await;
         let (answer, state) = read_reserved(request, exchanged, &self.inner.fallback)?;
         Ok((answer, state.map(|state| ReservationGuard::new(self.clone(), state))))
     }
@@ -237,9 +229,8 @@ impl Client {
     /// Like [`Self::reserve`], for an HTTP middleware. It returns the header values like
     /// [`Self::check_with_headers`].
     ///
-    /// Nobody can reach [`Options::on_silence`] by overloading the client: it answers only once no
-    /// node has answered anything for a second. Otherwise an unanswered reserve is repeated once, and
-    /// then denied. Except in such an outage, the default time-out is a second longer.
+    /// [`Options::on_silence`] answers only in an outage, even with a fixed time-out. Otherwise an
+    /// unanswered reserve is repeated once, and then denied. The default time-out is a second longer.
     ///
     /// # Errors
     /// See [`Error`]; nothing was reserved.
@@ -249,19 +240,8 @@ impl Client {
         options: &ReserveOptions<'_>,
     ) -> Result<(Answer, RateLimitFields, Option<ReservationGuard>), Error> {
         let content = CallContent::Reserve(request, options);
-        let mut attempts = 0;
-        let (packed, outcome, fields) = loop {
-            let (packed, outcome, fields) =
-                for_http(self.nodes().exchange_patiently(content, self.http_style()).await);
-            attempts += 1;
-            let Some(silence) = outcome.silence() else { break (packed, outcome, fields) };
-            if !packed.has_checks() || Box::pin(self.nodes().are_down()).await {
-                break (packed, outcome, fields);
-            }
-            if attempts == RESERVE_ATTEMPTS_MAX {
-                return Ok((self.inner.fallback.deny(silence), fields, None));
-            }
-        };
+        let (packed, outcome, fields) =
+            for_http(self.nodes().ask(content, self.http_style(), true).await);
         let (answer, state) = read_reserved(request, (packed, outcome), &self.inner.fallback)?;
         Ok((answer, fields, state.map(|state| ReservationGuard::new(self.clone(), state))))
     }
@@ -363,12 +343,12 @@ impl Client {
     }
 }
 
-/// Takes out the header values, and treats too many frames in flight as a silence.
+/// Takes out the header values, and denies a call beyond the bound.
 fn for_http(
     (packed, mut outcome): (PackedRequests, FrameOutcome),
 ) -> (PackedRequests, FrameOutcome, RateLimitFields) {
     if matches!(outcome, FrameOutcome::Failed(Error::Busy)) {
-        outcome = FrameOutcome::Silent(Silence::Overloaded);
+        outcome = FrameOutcome::Overloaded(Silence::Overloaded);
     }
     let fields = match &mut outcome {
         FrameOutcome::Answered(_, fields) => std::mem::take(fields),

@@ -13,7 +13,7 @@ pub struct Counts {
     pub malformed_replies: u64,
     /// Connections that could not be opened, or broke.
     pub failed_connections: u64,
-    /// Checks answered by [`OnSilence`](crate::OnSilence).
+    /// Checks answered by [`OnSilence`](crate::OnSilence), or denied for an overload.
     pub fallback_answers: u64,
 }
 

@@ -65,8 +65,11 @@ impl ClientDriver {
                 match AsyncConnection::open(&self.address, &mut self.rotation, attempts).await {
                     Ok(connection) => connection,
                     Err(error) => {
-                        self.handle_failure(Silence::Unreachable(error.kind()), &error);
-                        self.pending.lock().settle(id, Silence::Unreachable(error.kind()));
+                        let silence = Silence::from_connect_error(&error);
+                        if silence != Silence::Overloaded {
+                            self.handle_failure(silence, &error);
+                        }
+                        self.pending.lock().settle(id, silence);
                         continue;
                     }
                 };

@@ -6,7 +6,6 @@ use limiter::RequestError;
 use wire::{ErrorCode, Status, WriteError};
 
 use crate::Refusal;
-use crate::pending::FRAMES_IN_FLIGHT_MAX;
 
 /// Why a check has no answer. Nothing was spent for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub enum Error {
     /// The caller's request cannot be encoded, for example because it is an operator command. It
     /// was not sent.
     Unwritable(WriteError),
-    /// The caller has too many frames in flight. The request was not sent.
+    /// The caller has too many calls in progress. The request was not sent.
     Busy,
     /// The client's task ended with its runtime. The request was not sent.
     Closed,
@@ -44,10 +43,7 @@ impl fmt::Display for Error {
         match self {
             Self::Request(error) => error.fmt(f),
             Self::Unwritable(error) => error.fmt(f),
-            Self::Busy => write!(
-                f,
-                "{FRAMES_IN_FLIGHT_MAX} frames are already in flight; use batches or slow down"
-            ),
+            Self::Busy => write!(f, "too many calls are in progress; use batches or slow down"),
             Self::Closed => write!(f, "the client's runtime has ended; make a new client"),
             Self::Rejected { code, versions: (min, max) } => match self.refusal() {
                 Some(refusal) => refusal.fmt(f),

@@ -72,6 +72,11 @@ impl Failover {
         (nodes > 1).then(|| Self { nodes: vec![health; nodes], backoff })
     }
 
+    /// Lets the next frame try every node.
+    pub(crate) fn end_backoffs(&mut self) {
+        self.nodes.iter_mut().for_each(|health| health.retry_at_ns = 0);
+    }
+
     /// Returns what to send next.
     ///
     /// # Errors

@@ -27,6 +27,7 @@ mod link;
 mod liveness;
 mod nodes;
 mod options;
+mod overload;
 mod pacer;
 mod packing;
 mod pending;

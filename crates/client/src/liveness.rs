@@ -1,108 +1,77 @@
-//! Tells an outage from an overloaded client, as `docs/connect/middleware.md` describes. This module
+//! Tells an outage from an overloaded client, as `docs/connect/clients.md` describes. This module
 //! does no I/O and reads no clock.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use crate::packing::FrameOutcome;
+use crate::{Error, Silence, clock};
 
-use crate::clock;
+/// The time-out of a probe, and the least time between two. A slower answer is no sign of life.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
+const PROBES_MAX: u32 = 16;
+/// A probe that took longer to find no node has waited for a connection or for a test.
+const REFUSAL_TIME_MAX: Duration = Duration::from_millis(12);
+/// A probe that has not ended by then was cancelled.
+const PROBE_NS_MAX: u64 = 1_000_000_000;
 
-pub(crate) const PROBE_ROUND: Duration = Duration::from_millis(50);
-/// Together they outlast the longest default backoff.
-const ROUNDS_MAX: u32 = 20;
-/// The node may have returned while the client was idle, so the last two rounds are repeated.
-const ROUNDS_KEPT: u32 = ROUNDS_MAX - 2;
-const IDLE_NS: u64 = 1_000_000_000;
-const RESERVE_PATIENCE: Duration = Duration::from_secs(1);
-
-/// It counts rounds instead of time, so that a stalled process does not blame the node.
+/// It counts unanswered probes instead of time, so that a stalled process does not blame the node.
 #[derive(Debug, Default)]
 pub(crate) struct NodeLiveness {
-    answers: AtomicU64,
-    rounds: Mutex<ProbeRounds>,
-}
-
-/// The rounds that have begun since the answers reached `mark`.
-#[derive(Debug, Default)]
-struct ProbeRounds {
-    mark: u64,
-    count: u32,
-    ends_at_ns: u64,
-    silence_at_ns: u64,
-}
-
-/// What a call does next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LivenessStep {
-    Alive,
-    Down,
-    Probe,
-    Pause(Duration),
+    signs: u64,
+    failed_probes: u32,
+    probe_at_ns: u64,
+    /// When the first patient frame since the last sign of life was sent.
+    asked_at_ns: Option<u64>,
+    /// Whether the policy has answered since the last sign of life.
+    pub(crate) is_silent: bool,
+    pub(crate) was_called: bool,
 }
 
 impl NodeLiveness {
-    /// Returns what a reserve adds to the default time-out.
-    pub(crate) fn patience(&self) -> Duration {
-        let rounds = self.rounds.lock();
-        let is_down = rounds.count >= ROUNDS_KEPT && rounds.mark == self.answers();
-        if is_down { Duration::ZERO } else { RESERVE_PATIENCE }
+    /// Returns a number that grows with each sign of life.
+    pub(crate) fn signs(&self) -> u64 {
+        self.signs
     }
 
-    pub(crate) fn handle_answer(&self) {
-        self.answers.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn is_outage(&self) -> bool {
+        self.failed_probes >= PROBES_MAX
     }
 
-    /// Returns the mark for [`Self::poll`].
-    pub(crate) fn handle_silence(&self, now_ns: u64) -> u64 {
-        let mut rounds = self.rounds.lock();
-        let mark = self.answers();
-        if rounds.mark != mark {
-            (rounds.mark, rounds.count) = (mark, 0);
-        } else if now_ns.saturating_sub(rounds.silence_at_ns) > IDLE_NS {
-            rounds.count = rounds.count.min(ROUNDS_KEPT);
+    pub(crate) fn handle_sign_of_life(&mut self) {
+        self.signs += 1;
+        self.failed_probes = 0;
+        self.asked_at_ns = None;
+        self.is_silent = false;
+    }
+
+    /// Returns whether probes must find out if the node is slow, or this process.
+    pub(crate) fn handle_patient_frame(&mut self, now_ns: u64) -> bool {
+        is_longer(*self.asked_at_ns.get_or_insert(now_ns), now_ns, PROBE_TIMEOUT)
+    }
+
+    /// Returns whether the caller must send the next probe.
+    pub(crate) fn poll_probe(&mut self, now_ns: u64) -> bool {
+        let is_due = now_ns >= self.probe_at_ns;
+        if is_due {
+            self.probe_at_ns = now_ns + PROBE_NS_MAX;
         }
-        rounds.silence_at_ns = now_ns;
-        mark
+        is_due
     }
 
-    /// One of the waiting calls sends the probe of each round.
-    pub(crate) fn poll(&self, mark: u64, now_ns: u64) -> LivenessStep {
-        let mut rounds = self.rounds.lock();
-        if self.answers() != mark {
-            return LivenessStep::Alive;
-        }
-        if rounds.count <= ROUNDS_MAX {
-            if now_ns < rounds.ends_at_ns {
-                return LivenessStep::Pause(Duration::from_nanos(rounds.ends_at_ns - now_ns));
-            }
-            rounds.ends_at_ns = now_ns + clock::to_ns(PROBE_ROUND);
-            rounds.count += 1;
-        }
-        if rounds.count > ROUNDS_MAX { LivenessStep::Down } else { LivenessStep::Probe }
-    }
-
-    fn answers(&self) -> u64 {
-        self.answers.load(Ordering::Relaxed)
+    pub(crate) fn handle_probe(&mut self, sent_at_ns: u64, now_ns: u64, outcome: &FrameOutcome) {
+        self.probe_at_ns = sent_at_ns + clock::to_ns(PROBE_TIMEOUT);
+        let is_refused = match (outcome, outcome.silence()) {
+            (FrameOutcome::Failed(error), _) => *error != Error::Busy,
+            (_, None | Some(Silence::Overloaded)) => return self.handle_sign_of_life(),
+            (_, Some(Silence::TimedOut | Silence::Unreachable(io::ErrorKind::WouldBlock))) => false,
+            (_, Some(Silence::Unreachable(_))) => !is_longer(sent_at_ns, now_ns, REFUSAL_TIME_MAX),
+            (_, Some(_)) => true,
+        };
+        self.failed_probes = if is_refused { PROBES_MAX } else { self.failed_probes + 1 };
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn outage_is_confirmed_after_idleness_and_ends_with_an_answer() {
-        let liveness = NodeLiveness::default();
-        let probes = |now_ns: u64| {
-            let mark = liveness.handle_silence(now_ns);
-            let poll = |round| liveness.poll(mark, now_ns + round * clock::to_ns(PROBE_ROUND));
-            (0..99_u64).map(poll).take_while(|it| *it == LivenessStep::Probe).count()
-        };
-        assert_eq!([0, IDLE_NS, 9 * IDLE_NS].map(probes), [20, 0, 2]);
-        assert_eq!(liveness.patience(), Duration::ZERO);
-        liveness.handle_answer();
-        assert_eq!(liveness.poll(0, 10 * IDLE_NS), LivenessStep::Alive);
-        assert_eq!((liveness.patience(), probes(10 * IDLE_NS)), (RESERVE_PATIENCE, 20));
-    }
+pub(crate) fn is_longer(start_ns: u64, end_ns: u64, bound: Duration) -> bool {
+    end_ns.saturating_sub(start_ns) > clock::to_ns(bound)
 }

@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use limiter::{ReservationId, Settled, Settlement};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::link::AsyncLink;
-use crate::liveness::{LivenessStep, NodeLiveness, PROBE_ROUND};
+use crate::liveness::{NodeLiveness, PROBE_TIMEOUT};
+use crate::overload::{CallStep, CallTerms, FrameCall, PAUSE};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
+use crate::pending::FRAMES_IN_FLIGHT_MAX;
 use crate::reservation::{OwnedSettlement, pause_after, read_settled};
 use crate::settlement_queue::SettlementQueue;
 use crate::tcp::RoundWait;
@@ -19,12 +22,20 @@ use crate::{
     Addresses, Backoff, Counts, Credentials, Error, Options, OptionsError, SettleError, clock,
 };
 
+/// The frames in flight with the default time-out. A UDP socket of Linux holds this many usual
+/// ones, even with the default `rmem_max`.
+const PLACES: usize = 256;
+/// It bounds the memory of waiting calls. Few servers hold more connections.
+const CALLS_MAX: usize = 65_536;
+
 #[derive(Debug)]
 pub(crate) struct AsyncNodes {
     links: Vec<AsyncLink>,
     failover: Option<Mutex<Failover>>,
-    liveness: NodeLiveness,
-    timeout: Duration,
+    liveness: Mutex<NodeLiveness>,
+    terms: CallTerms,
+    calls: Semaphore,
+    places: Semaphore,
     reconnect: Backoff,
     pub(crate) style: FrameStyle,
 }
@@ -38,14 +49,24 @@ impl AsyncNodes {
         credentials: &Credentials,
     ) -> Result<(Arc<Self>, SettlementQueue, JoinHandle<()>), OptionsError> {
         let style = options.to_frame_style()?;
-        let &Options { timeout, reconnect, .. } = options;
+        let reconnect = options.reconnect;
         let (settlement_queue, worker) = SettlementQueue::new();
         let (queue, mut drivers) = (settlement_queue.handle(), JoinSet::new());
         let link = |it| AsyncLink::new(it, credentials, reconnect, queue.clone(), &mut drivers);
         let links: Vec<_> = addresses.entries().iter().map(link).collect();
         let failover = Failover::new(links.len(), reconnect).map(Mutex::new);
-        let liveness = NodeLiveness::default();
-        let nodes = Arc::new(Self { links, failover, liveness, timeout, reconnect, style });
+        let terms = options.to_call_terms(addresses);
+        let places = if terms.is_timeout_fixed { FRAMES_IN_FLIGHT_MAX } else { PLACES };
+        let nodes = Arc::new(Self {
+            links,
+            failover,
+            liveness: Mutex::default(),
+            terms,
+            calls: Semaphore::new(CALLS_MAX),
+            places: Semaphore::new(places),
+            reconnect,
+            style,
+        });
         let own = Arc::clone(&nodes);
         let task = tokio::spawn(async move {
             worker.run(move |id, due| Arc::clone(&own).settle_unawaited(id, due)).await;
@@ -58,57 +79,61 @@ impl AsyncNodes {
         self.links.iter().map(AsyncLink::counts)
     }
 
-    /// Sends as much of `content` as fits in one frame to the first node that answers.
-    pub(crate) async fn exchange(
+    /// Waits for a place, and sends as much of `content` as fits in one frame. See
+    /// [`CallTerms::is_strict`].
+    pub(crate) async fn ask(
         &self,
         content: CallContent<'_>,
         style: FrameStyle,
+        is_strict: bool,
     ) -> (PackedRequests, FrameOutcome) {
-        self.exchange_within(content, style, self.timeout, Duration::ZERO).await
-    }
-
-    /// Like [`Self::exchange`], but extends the default time-out unless the nodes are down.
-    pub(crate) async fn exchange_patiently(
-        &self,
-        content: CallContent<'_>,
-        style: FrameStyle,
-    ) -> (PackedRequests, FrameOutcome) {
-        let is_default = matches!(style.needed_wait, Some(wire::NeededWait::Announced));
-        let patience = if is_default { self.liveness.patience() } else { Duration::ZERO };
-        self.exchange_within(content, style, self.timeout, patience).await
-    }
-
-    /// Waits until a node answers any frame, or all count as down.
-    pub(crate) async fn are_down(&self) -> bool {
-        let mark = self.liveness.handle_silence(clock::now_ns());
+        let Ok(_call) = self.calls.try_acquire() else {
+            return (PackedRequests::unsent(content, style), FrameOutcome::Failed(Error::Busy));
+        };
+        let (_place, has_waited) = match self.places.try_acquire() {
+            Ok(place) => (place, false),
+            Err(_) => (self.places.acquire().await.expect("nothing closes it"), true),
+        };
+        let terms = CallTerms { is_strict, ..self.terms };
+        let mut call = FrameCall::new(content, terms, has_waited, &mut self.liveness.lock());
         loop {
-            match self.liveness.poll(mark, clock::now_ns()) {
-                LivenessStep::Alive => return false,
-                LivenessStep::Down => return true,
-                LivenessStep::Pause(pause) => tokio::time::sleep(pause).await,
-                LivenessStep::Probe => {
-                    let (test, style) = ([test_request()], FrameStyle::new(Some(0)));
-                    let content = CallContent::Checks(&test);
-                    self.exchange_within(content, style, PROBE_ROUND, Duration::ZERO).await;
+            let step = call.poll(&mut self.liveness.lock(), clock::now_ns());
+            match step {
+                CallStep::Send(timeout) => {
+                    let sent = self.exchange(call.content(), style, timeout).await;
+                    if call.handle_outcome(&sent, &mut self.liveness.lock(), clock::now_ns()) {
+                        return sent;
+                    }
                 }
+                CallStep::Probe => Box::pin(self.probe()).await,
+                CallStep::Pause => tokio::time::sleep(PAUSE).await,
+                CallStep::End(outcome) => return (PackedRequests::unsent(content, style), outcome),
             }
         }
     }
 
-    /// `patience` extends the wait for the reply, but not the tests of addresses.
-    async fn exchange_within(
+    async fn probe(&self) {
+        if let Some(failover) = &self.failover {
+            failover.lock().end_backoffs();
+        }
+        let test = [test_request()];
+        let sent_at_ns = clock::now_ns();
+        let (_, outcome) = self
+            .exchange(CallContent::Checks(&test), FrameStyle::new(Some(0)), PROBE_TIMEOUT)
+            .await;
+        self.liveness.lock().handle_probe(sent_at_ns, clock::now_ns(), &outcome);
+    }
+
+    /// Sends one frame to the first node that answers.
+    async fn exchange(
         &self,
         content: CallContent<'_>,
         style: FrameStyle,
         timeout: Duration,
-        patience: Duration,
     ) -> (PackedRequests, FrameOutcome) {
         let Some(failover) = &self.failover else {
             let mut wait = RoundWait::new(true);
-            let (packed, outcome) =
-                self.links[0].exchange(content, style, timeout + patience, &mut wait).await;
-            self.note_answer(&packed, &outcome);
-            return (packed, outcome);
+            return self.links[0].exchange(content, style, timeout, &mut wait).await;
         };
         let mut now_ns = clock::now_ns();
         let mut route = FrameRoute::new(now_ns, timeout);
@@ -124,10 +149,8 @@ impl AsyncNodes {
             let test = attempt.is_test.then(|| [test_request()]);
             let sent = test.as_ref().map_or(content, |test| CallContent::Checks(test));
             let mut wait = RoundWait::new(attempt.awaits_round);
-            let timeout = attempt.timeout + if attempt.is_test { Duration::ZERO } else { patience };
             let (packed, outcome) =
-                self.links[attempt.node].exchange(sent, style, timeout, &mut wait).await;
-            self.note_answer(&packed, &outcome);
+                self.links[attempt.node].exchange(sent, style, attempt.timeout, &mut wait).await;
             route.handle_wait(&wait);
             if matches!(outcome, FrameOutcome::Failed(Error::Busy | Error::Closed)) {
                 // The frame never left, so this says nothing about the node.
@@ -137,13 +160,6 @@ impl AsyncNodes {
             if failover.lock().handle_outcome(&mut route, attempt, &outcome, now_ns) {
                 return (packed, outcome);
             }
-        }
-    }
-
-    fn note_answer(&self, packed: &PackedRequests, outcome: &FrameOutcome) {
-        let is_failed = matches!(outcome, FrameOutcome::Failed(_));
-        if packed.has_checks() && !is_failed && outcome.silence().is_none() {
-            self.liveness.handle_answer();
         }
     }
 
@@ -164,7 +180,8 @@ impl AsyncNodes {
     ) -> Result<(Settled, wire::UnknownCosts), SettleError> {
         let mut attempts = 0;
         loop {
-            let (_, outcome) = self.exchange(CallContent::Settle(id, settlement), self.style).await;
+            let content = CallContent::Settle(id, settlement);
+            let (_, outcome) = self.exchange(content, self.style, self.terms.timeout).await;
             let result = read_settled(&outcome);
             attempts += 1;
             match pause_after(attempts, &result, &self.reconnect) {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched};
 use wire::NeededWait;
 
-use crate::Backoff;
+use crate::overload::CallTerms;
 use crate::packing::FrameStyle;
+use crate::{Addresses, Backoff};
 
 /// The default time-out of a frame.
 ///
@@ -37,7 +38,8 @@ pub struct Options {
     /// is silent. A batch stops at the first frame that times out.
     ///
     /// If this and `max_wait` have their defaults, a node that defers a frame extends its time-out
-    /// by the wait that the cluster needs, at most a second. Otherwise the time-out is fixed.
+    /// by the wait that the cluster needs, at most a second. It also grows while a node is alive.
+    /// Otherwise the time-out is fixed, so a flood that delays this process can reach the policy.
     ///
     /// Over TCP, a frame may first wait up to a second for a new connection.
     pub timeout: Duration,
@@ -67,6 +69,15 @@ impl Default for Options {
 }
 
 impl Options {
+    pub(crate) fn to_call_terms(&self, addresses: &Addresses) -> CallTerms {
+        CallTerms {
+            timeout: self.timeout,
+            is_timeout_fixed: self.timeout != DEFAULT_TIMEOUT || self.max_wait.is_some(),
+            is_list: addresses.entries().len() > 1,
+            is_strict: false,
+        }
+    }
+
     /// Returns how the client's frames state their wait.
     ///
     /// # Errors

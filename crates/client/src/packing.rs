@@ -87,6 +87,28 @@ impl PackedRequests {
         self.taken.iter().any(Result::is_ok)
     }
 
+    /// Like [`Self::answer`]. After a frame without an answer, it also answers the rest of
+    /// `requests`, which are not sent.
+    pub(crate) fn answer_batch(
+        self,
+        requests: &[Request<'_>],
+        outcome: FrameOutcome,
+        fallback: &Fallback,
+        answers: &mut Vec<Result<Answer, Error>>,
+    ) {
+        let is_overloaded = matches!(outcome, FrameOutcome::Overloaded(_));
+        let unsent = &requests[self.taken.len()..];
+        if self.answer(requests, outcome, fallback, answers).is_some() {
+            answers.extend(unsent.iter().map(|request| {
+                request.validate()?;
+                if is_overloaded {
+                    return Ok(fallback.deny(Silence::NotAsked));
+                }
+                fallback.answer(request, Silence::NotAsked)
+            }));
+        }
+    }
+
     /// Appends one answer per consumed request to `answers`. `requests` must start with those
     /// requests. Returns the reason if the whole frame went unanswered.
     pub(crate) fn answer(
@@ -97,12 +119,13 @@ impl PackedRequests {
         answers: &mut Vec<Result<Answer, Error>>,
     ) -> Option<Silence> {
         let sent = self.taken.iter().filter(|taken| taken.is_ok()).count();
+        let is_overloaded = matches!(outcome, FrameOutcome::Overloaded(_));
         let mut answered = match outcome {
             FrameOutcome::Answered(list, _) if list.len() == sent => Ok(list.into_iter()),
             FrameOutcome::Answered(..) | FrameOutcome::Granted(_) | FrameOutcome::Settled(..) => {
                 Err(Ok(Silence::Garbled))
             }
-            FrameOutcome::Silent(silence) => Err(Ok(silence)),
+            FrameOutcome::Silent(silence) | FrameOutcome::Overloaded(silence) => Err(Ok(silence)),
             FrameOutcome::Failed(error) => Err(Err(error)),
         };
         let silence = if let Err(Ok(silence)) = answered { Some(silence) } else { None };
@@ -113,6 +136,7 @@ impl PackedRequests {
                     Err(Status::Starting) => fallback.answer(request, Silence::Starting),
                     Err(status) => Err(Error::Refused(status)),
                 },
+                Err(Ok(silence)) if is_overloaded => Ok(fallback.deny(*silence)),
                 Err(Ok(silence)) => fallback.answer(request, *silence),
                 Err(Err(error)) => Err(*error),
             }));
@@ -135,18 +159,6 @@ fn take(
         });
     }
     taken
-}
-
-/// Answers the rest of a batch from the fallback, after a frame went unanswered.
-pub(crate) fn answer_unsent(
-    requests: &[Request<'_>],
-    fallback: &Fallback,
-    answers: &mut Vec<Result<Answer, Error>>,
-) {
-    answers.extend(requests.iter().map(|request| {
-        request.validate()?;
-        fallback.answer(request, Silence::NotAsked)
-    }));
 }
 
 /// Returns `request` with the operation `op`, cloning it only if that differs.
@@ -174,6 +186,8 @@ pub(crate) enum FrameOutcome {
     Settled(Settled, UnknownCosts),
     /// The node gave no decision, so the fallback applies.
     Silent(Silence),
+    /// A node is alive but gave no decision, so the frame is denied under every policy.
+    Overloaded(Silence),
     /// The frame failed, and the fallback must not hide the error.
     Failed(Error),
 }
@@ -228,7 +242,7 @@ impl FrameOutcome {
                 let is_starting = list.iter().all(|it| matches!(it, Err(Status::Starting)));
                 (is_starting && !list.is_empty()).then_some(Silence::Starting)
             }
-            Self::Silent(silence) => Some(*silence),
+            Self::Silent(silence) | Self::Overloaded(silence) => Some(*silence),
             Self::Granted(_) | Self::Settled(..) | Self::Failed(_) => None,
         }
     }

@@ -157,7 +157,9 @@ pub(crate) fn read_settled(outcome: &FrameOutcome) -> Result<(Settled, UnknownCo
             [Err(status)] => Err(SettleError::Client(Error::Refused(status))),
             _ => Err(garbled),
         },
-        FrameOutcome::Granted(_) | FrameOutcome::Silent(_) => Err(garbled),
+        FrameOutcome::Granted(_) | FrameOutcome::Silent(_) | FrameOutcome::Overloaded(_) => {
+            Err(garbled)
+        }
     }
 }
 

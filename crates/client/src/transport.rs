@@ -19,6 +19,9 @@ use crate::inbound::Inbound;
 /// frame or a few hundred checks.
 pub(crate) const OUTBOUND_BYTES_MAX: usize = 65_536;
 
+/// Room for the replies to all frames in flight while the runtime is busy. Linux may grant less.
+const RECEIVE_BYTES: usize = 1 << 20;
+
 /// Bounds a host name lookup. During the lookup, checks end by their own time-outs. After it fails,
 /// the last result serves, or else the fallback answers them at once.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +40,10 @@ pub(crate) fn open_unix(path: &Path, is_stream: bool, mode: SocketMode) -> io::R
 
 /// A connected socket receives only from the node, and reports a closed port at once.
 pub(crate) fn open_udp(address: SocketAddr, mode: SocketMode) -> io::Result<Socket> {
-    open(Domain::for_address(address), Type::DGRAM, &SockAddr::from(address), mode)
+    let socket = open(Domain::for_address(address), Type::DGRAM, &SockAddr::from(address), mode)?;
+    // The default buffer works too, and only drops replies sooner.
+    let _ = socket.set_recv_buffer_size(RECEIVE_BYTES);
+    Ok(socket)
 }
 
 fn open(domain: Domain, kind: Type, address: &SockAddr, mode: SocketMode) -> io::Result<Socket> {

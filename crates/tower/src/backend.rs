@@ -42,7 +42,7 @@ pub(crate) enum NoDecision {
     TooLarge,
     /// The caller sent a path with a segment `.` or `..`.
     DotSegment,
-    /// The limiter does not answer, and the policy is to deny.
+    /// The limiter does not answer, and the policy is to deny or the client is overloaded.
     Unavailable,
     /// The application built an invalid check, or the node is incompatible.
     Misconfigured(String),
@@ -59,12 +59,11 @@ pub(crate) struct Grant {
 
 impl LimitBackend {
     /// Returns the readings of a path that must be checked. If one meets all limits of the other, it
-    /// is the only one, so that each limit counts the request once. With `is_strict`, an unanswered
-    /// peek sheds no reading.
+    /// is the only one, so that each limit counts the request once. An unanswered peek
+    /// sheds no reading.
     pub(crate) async fn choose_readings<'r>(
         &self,
         [first, second]: [Request<'r>; 2],
-        is_strict: bool,
     ) -> Result<Vec<Request<'r>>, NoDecision> {
         Ok(match self.peek(&first).await?.zip(self.peek(&second).await?) {
             Some((one, other)) if !meets_all_of(&one, &other) => {
@@ -74,8 +73,8 @@ impl LimitBackend {
                     vec![first, second]
                 }
             }
-            None if is_strict => vec![first, second],
-            _ => vec![first],
+            None => vec![first, second],
+            Some(_) => vec![first],
         })
     }
 
@@ -210,7 +209,7 @@ fn apply_policy(
             (client.answer_by_policy(request)?, RateLimitFields::default())
         }
     };
-    // Only `OnSilence::Closed` denies in the node's place without consulting a limit.
+    // Only `OnSilence::Closed` and an overload deny without consulting a limit.
     let is_closed = !answer.allowed && answer.reason.is_none();
     if is_closed { Err(NoDecision::Unavailable) } else { Ok((answer, fields)) }
 }

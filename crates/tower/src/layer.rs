@@ -121,6 +121,15 @@ impl RateLimitLayer {
         }
     }
 
+    /// Returns how many checks were decided without a node, for any cause. Clones of the layer count
+    /// together.
+    pub fn fallbacks(&self) -> u64 {
+        match &*self.backend {
+            LimitBackend::Node(_, warnings) => warnings.fallbacks(),
+            _ => 0,
+        }
+    }
+
     fn from_backend(backend: LimitBackend) -> Self {
         Self {
             backend: Arc::new(backend),
@@ -245,11 +254,9 @@ impl RateLimitLayer {
         let Some(decoded) = decoded.as_ref().and_then(HttpCheck::to_request) else {
             return self.spend(&literal, attempt).await;
         };
-        let is_strict = attempt.is_some();
-        let readings =
-            Box::pin(self.backend.choose_readings([decoded, literal], is_strict)).await?;
+        let readings = Box::pin(self.backend.choose_readings([decoded, literal])).await?;
         let decided = self.spend(&readings[0], attempt.as_deref_mut()).await?;
-        let is_outage = is_strict && decided.0.source != client::Source::Node;
+        let is_outage = decided.0.source != client::Source::Node;
         match readings.get(1) {
             Some(second) if decided.0.allowed && !is_outage => self.spend(second, attempt).await,
             _ => Ok(decided),

@@ -17,11 +17,13 @@ const BY_POLICY: &str = "requests that the policy has decided";
 pub(crate) struct NodeWarnings {
     silence: ThrottledWarning,
     refusal: ThrottledWarning,
+    silences: AtomicU64,
     refusals: AtomicU64,
 }
 
 impl NodeWarnings {
     pub(crate) fn handle_silence(&self, now_ns: u64, cause: Silence) {
+        self.silences.fetch_add(1, Ordering::Relaxed);
         self.silence.warn(now_ns, format_args!("the node does not answer ({cause}); {BY_POLICY}"));
     }
 
@@ -29,6 +31,10 @@ impl NodeWarnings {
         self.refusals.fetch_add(1, Ordering::Relaxed);
         self.refusal
             .warn(now_ns, format_args!("a credential was refused ({refusal}); {BY_POLICY}"));
+    }
+
+    pub(crate) fn fallbacks(&self) -> u64 {
+        self.silences.load(Ordering::Relaxed) + self.refusals()
     }
 
     pub(crate) fn refusals(&self) -> u64 {

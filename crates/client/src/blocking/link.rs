@@ -232,8 +232,11 @@ impl BlockingLink {
                     .map_err(|PartialSend { bytes, error }| self.fail_to_send(bytes, &error))
             }
             Err(error) => {
-                self.handle_failure(&error);
-                Err(Silence::Unreachable(error.kind()))
+                let silence = Silence::from_connect_error(&error);
+                if silence != Silence::Overloaded {
+                    self.handle_failure(&error);
+                }
+                Err(silence)
             }
         }
     }

@@ -14,9 +14,9 @@ use crate::answer::Answer;
 use crate::clock;
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::fallback::Fallback;
-use crate::packing::{
-    CallContent, FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as,
-};
+use crate::liveness::{NodeLiveness, PROBE_TIMEOUT};
+use crate::overload::{CallStep, CallTerms, FrameCall, PAUSE};
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests, request_as};
 use crate::reservation::{pause_after, read_reserved, read_settled, valid_costs};
 use crate::tcp::RoundWait;
 use crate::{
@@ -36,7 +36,8 @@ pub struct Client {
     links: Vec<BlockingLink>,
     failover: Option<Failover>,
     fallback: Fallback,
-    timeout: Duration,
+    liveness: NodeLiveness,
+    terms: CallTerms,
     style: FrameStyle,
     retry: Backoff,
     reconnect: Backoff,
@@ -83,12 +84,14 @@ impl Client {
         credentials: &Credentials,
     ) -> Result<Self, OptionsError> {
         let style = options.to_frame_style()?;
+        let terms = options.to_call_terms(addresses);
         let link = |entry| BlockingLink::new(entry, credentials, style, options.reconnect);
         Ok(Self {
             links: addresses.entries().iter().map(link).collect(),
             failover: Failover::new(addresses.entries().len(), options.reconnect),
             fallback: Fallback::new(options.on_silence, options.reconnect.max()),
-            timeout: options.timeout,
+            liveness: NodeLiveness::default(),
+            terms,
             style,
             retry: options.retry,
             reconnect: options.reconnect,
@@ -139,12 +142,8 @@ impl Client {
         let mut answers = Vec::with_capacity(requests.len());
         while answers.len() < requests.len() {
             let rest = &requests[answers.len()..];
-            let (packed, outcome) = self.exchange(CallContent::Checks(rest));
-            let silence = packed.answer(rest, outcome, &self.fallback, &mut answers);
-            if silence.is_some() {
-                let unsent = &requests[answers.len()..];
-                answer_unsent(unsent, &self.fallback, &mut answers);
-            }
+            let (packed, outcome) = self.ask(CallContent::Checks(rest));
+            packed.answer_batch(rest, outcome, &self.fallback, &mut answers);
         }
         answers
     }
@@ -164,7 +163,7 @@ impl Client {
         options: &ReserveOptions<'_>,
     ) -> Result<(Answer, Option<BlockingReservationGuard<'_>>), Error> {
         let content = CallContent::Reserve(request, options);
-        let (answer, state) = read_reserved(request, self.exchange(content), &self.fallback)?;
+        let (answer, state) = read_reserved(request, self.ask(content), &self.fallback)?;
         Ok((answer, state.map(|state| BlockingReservationGuard::new(self, state))))
     }
 
@@ -259,7 +258,8 @@ impl Client {
     ) -> Result<(Settled, wire::UnknownCosts), SettleError> {
         let mut attempts = 0;
         loop {
-            let result = read_settled(&self.exchange(CallContent::Settle(id, settlement)).1);
+            let content = CallContent::Settle(id, settlement);
+            let result = read_settled(&self.exchange(content, self.terms.timeout).1);
             attempts += 1;
             match pause_after(attempts, &result, &self.reconnect) {
                 Some(pause) => clock::sleep(clock::to_ns(pause)),
@@ -268,13 +268,46 @@ impl Client {
         }
     }
 
-    /// Sends as much of `content` as fits in one frame to the first node that answers.
-    fn exchange(&mut self, content: CallContent<'_>) -> (PackedRequests, FrameOutcome) {
+    /// Sends as much of `content` as fits in one frame.
+    fn ask(&mut self, content: CallContent<'_>) -> (PackedRequests, FrameOutcome) {
+        let mut call = FrameCall::new(content, self.terms, false, &mut self.liveness);
+        loop {
+            match call.poll(&mut self.liveness, clock::now_ns()) {
+                CallStep::Send(timeout) => {
+                    let sent = self.exchange(call.content(), timeout);
+                    if call.handle_outcome(&sent, &mut self.liveness, clock::now_ns()) {
+                        return sent;
+                    }
+                }
+                CallStep::Probe => self.probe(),
+                CallStep::Pause => clock::sleep(clock::to_ns(PAUSE)),
+                CallStep::End(outcome) => {
+                    return (PackedRequests::unsent(content, self.style), outcome);
+                }
+            }
+        }
+    }
+
+    fn probe(&mut self) {
+        if let Some(failover) = &mut self.failover {
+            failover.end_backoffs();
+        }
+        let sent_at_ns = clock::now_ns();
+        let (_, outcome) = self.exchange(CallContent::Checks(&[test_request()]), PROBE_TIMEOUT);
+        self.liveness.handle_probe(sent_at_ns, clock::now_ns(), &outcome);
+    }
+
+    /// Sends one frame to the first node that answers.
+    fn exchange(
+        &mut self,
+        content: CallContent<'_>,
+        timeout: Duration,
+    ) -> (PackedRequests, FrameOutcome) {
         let Some(failover) = &mut self.failover else {
-            return self.links[0].exchange(content, self.timeout, &mut RoundWait::new(true));
+            return self.links[0].exchange(content, timeout, &mut RoundWait::new(true));
         };
         let mut now_ns = clock::now_ns();
-        let mut route = FrameRoute::new(now_ns, self.timeout);
+        let mut route = FrameRoute::new(now_ns, timeout);
         loop {
             let attempt = match failover.poll_attempt(&mut route, now_ns) {
                 Ok(attempt) => attempt,

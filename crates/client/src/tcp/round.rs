@@ -157,7 +157,7 @@ impl RoundFailure {
 
 impl From<io::Error> for RoundFailure {
     fn from(error: io::Error) -> Self {
-        let silent = Self::Silent(Silence::Unreachable(error.kind()));
+        let silent = Self::Silent(Silence::from_connect_error(&error));
         tls::to_refusal(&error).map_or(silent, Self::Refused)
     }
 }

@@ -222,20 +222,22 @@ async fn frame_is_padded_when_the_node_asks_for_it_and_from_then_on() {
 }
 
 #[tokio::test]
-async fn more_frames_than_the_bound_are_refused() {
+async fn more_calls_than_the_bound_are_refused() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let node = FakeNode::run(Kind::Stream, move |_| {
         let _ = held.recv();
     });
     let client = patient(node.address(), OnSilence::Open);
     let mut calls = JoinSet::new();
-    for _ in 0..FRAMES_IN_FLIGHT_MAX {
+    let (has_begun, mut begun) = tokio::sync::mpsc::channel::<()>(1);
+    for has_begun in std::iter::repeat_n(has_begun, 64 * FRAMES_IN_FLIGHT_MAX) {
         let client = client.clone();
-        calls.spawn(async move { client.check(&request("k")).await });
+        calls.spawn(async move {
+            drop(has_begun);
+            client.check(&request("k")).await
+        });
     }
-    for _ in 0..FRAMES_IN_FLIGHT_MAX {
-        tokio::task::yield_now().await;
-    }
+    begun.recv().await;
     assert_eq!(client.check(&request("k")).await, Err(Error::Busy));
     calls.shutdown().await;
     let admitted = request("k");

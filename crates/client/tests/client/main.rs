@@ -5,6 +5,7 @@ mod asynchronous;
 mod blocking;
 mod fake_node;
 mod notices;
+mod overload;
 mod pacing;
 mod reservations;
 mod silence;
