@@ -104,8 +104,8 @@ type Silence string
 const (
 	SilenceUnreachable Silence = "unreachable" // The client could not connect, or is backing off.
 	SilenceStarting    Silence = "starting"    // The node has not loaded the cluster's usage yet.
-	SilenceOverloaded  Silence = "overloaded"  // The node rejected the frame for its load.
-	SilenceNotAsked    Silence = "not_asked"   // An earlier frame of the batch got no answer.
+	SilenceOverloaded  Silence = "overloaded"  // The node or this process is overloaded.
+	SilenceNotAsked    Silence = "not_asked"   // An earlier frame got no answer.
 	SilenceTimedOut    Silence = "timed_out"   // The time-out expired.
 	SilenceLost        Silence = "lost"        // The connection broke, or the UDP port is closed.
 	SilenceGarbled     Silence = "garbled"     // The reply was malformed.

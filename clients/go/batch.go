@@ -27,32 +27,32 @@ func (c *Client) Batch(ctx context.Context, calls []Call) error {
 	}
 	defer c.endCall()
 
-	var silence Silence
+	var m miss
 	for len(calls) > 0 {
-		taken, cause, err := c.callFrame(ctx, calls, silence)
+		taken, cause, err := c.callFrame(ctx, calls, m)
 		if err != nil {
 			return failCalls(calls, err)
 		}
-		if cause != "" {
-			silence = SilenceNotAsked
+		if cause.silence != "" {
+			m = miss{silence: SilenceNotAsked, isOverload: cause.isOverload}
 		}
 		calls = calls[taken:]
 	}
 	return nil
 }
 
-// callFrame finishes the first calls that fit in one frame, and returns their number. If silence is
+// callFrame finishes the first calls that fit in one frame, and returns their number. If m is
 // set already, it asks no node.
-func (c *Client) callFrame(ctx context.Context, calls []Call, silence Silence) (int, Silence, error) {
+func (c *Client) callFrame(ctx context.Context, calls []Call, m miss) (int, miss, error) {
 	f := newFrame(c.timeout)
 	defer f.free()
 	calls = calls[:c.pack(f, calls)]
 
 	var err error
-	if silence == "" && f.count > 0 {
-		silence, err = c.deliver(ctx, f)
+	if m.silence == "" && f.count > 0 {
+		m, err = c.ask(ctx, f)
 		if err != nil && !errors.Is(err, ErrRejected) && !errors.Is(err, ErrCredential) {
-			return 0, "", err
+			return 0, miss{}, err
 		}
 	}
 	index := 0
@@ -63,11 +63,11 @@ func (c *Client) callFrame(ctx context.Context, calls []Call, silence Silence) (
 		case err != nil:
 			call.Err = err
 		default:
-			call.Answer, call.Err = c.answer(call.Op, &call.Request, f, index, silence)
+			call.Answer, call.Err = c.answer(call.Op, &call.Request, f, index, m)
 			index++
 		}
 	}
-	return len(calls), silence, nil
+	return len(calls), m, nil
 }
 
 // pack adds the valid calls to a frame until it is full, and returns how many calls it has taken.

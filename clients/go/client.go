@@ -18,8 +18,8 @@ const (
 	timeoutMax     = time.Minute
 	// oldNodeWait is the wait of a node that ignores the trailer.
 	oldNodeWait = 5 * time.Millisecond
-	// callsMax bounds the memory of waiting calls while a node is slow.
-	callsMax = 1024
+	// callsMax bounds the memory of waiting calls. Few servers hold more connections.
+	callsMax = 65_536
 )
 
 // Options configure a [Client]. The zero value selects every default.
@@ -30,8 +30,9 @@ type Options struct {
 	// with commas between its addresses, or else "127.0.0.1:7400".
 	Addresses []string
 	// Timeout is how long a frame waits for its reply before the policy answers, up to a minute.
-	// The node may use half of it to wait for its peers. The default is 20 ms, which the node
-	// extends by the wait that it needs. A call may first wait up to a second for a TCP connection.
+	// The node may use half of it to wait for its peers. The default is 20 ms, which grows while a
+	// node is alive or waits for its peers. A given time-out is fixed, so a flood that delays this
+	// process can reach the policy. A call may first wait up to a second for a TCP connection.
 	//
 	// Only this time-out causes fail-over, so keep it below the deadlines of your contexts.
 	Timeout time.Duration
@@ -52,19 +53,22 @@ type Client struct {
 	// maxWaitMicros goes into each record, and boundMicros into the trailer.
 	maxWaitMicros, boundMicros uint32
 
-	policy   policyKind
-	local    *localLimit
-	logger   *slog.Logger
-	names    nameTable
-	lastID   atomic.Uint64
-	liveness liveness
+	policy    policyKind
+	local     *localLimit
+	logger    *slog.Logger
+	names     nameTable
+	lastID    atomic.Uint64
+	liveness  liveness
+	wasCalled atomic.Bool
+	// places has an element for each call whose turn it is.
+	places chan struct{}
 	// settling has an element for each settlement in progress.
 	settling chan struct{}
 
 	mu       sync.Mutex
 	calls    int
 	isClosed bool
-	// active counts the calls and settlements, which Close waits for.
+	// active counts the calls, probes and settlements, which Close waits for.
 	active sync.WaitGroup
 }
 
@@ -92,9 +96,11 @@ func NewWithCredentials(options Options, credentials Credentials) (*Client, erro
 		boundMicros:   waitDefault,
 		policy:        options.OnSilence.kind,
 		logger:        cmp.Or(options.Logger, slog.Default()),
+		places:        make(chan struct{}, defaultPlaces),
 		settling:      make(chan struct{}, settlementsMax),
 	}
 	if options.Timeout != 0 {
+		c.places = make(chan struct{}, fixedPlaces)
 		c.boundMicros = uint32((c.timeout / 2).Microseconds())
 		if c.timeout/2 < oldNodeWait {
 			c.maxWaitMicros = c.boundMicros
@@ -164,17 +170,20 @@ func (c *Client) call(ctx context.Context, op Op, r *Request) (Answer, error) {
 	f := newFrame(c.timeout)
 	defer f.free()
 	f.addCheck(op, r, c.maxWaitMicros)
-	silence, err := c.deliver(ctx, f)
+	m, err := c.ask(ctx, f)
 	if err != nil {
 		return Answer{}, err
 	}
-	return c.answer(op, r, f, 0, silence)
+	return c.answer(op, r, f, 0, m)
 }
 
-// answer returns the result for the record at an index of a frame that deliver has handled.
-func (c *Client) answer(op Op, r *Request, f *frame, index int, silence Silence) (Answer, error) {
-	if silence != "" {
-		return c.fallBack(op, r, silence), nil
+// answer returns the result for the record at an index of a frame that ask has handled.
+func (c *Client) answer(op Op, r *Request, f *frame, index int, m miss) (Answer, error) {
+	if m.isOverload {
+		return overloadDenial(m.silence), nil
+	}
+	if m.silence != "" {
+		return c.fallBack(op, r, m.silence), nil
 	}
 	switch record := &f.records[index]; record.status {
 	case 0:

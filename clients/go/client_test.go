@@ -214,10 +214,9 @@ func TestANodeThatDoesNotReadBlocksNoCallBeyondItsTimeoutOrContext(t *testing.T)
 func TestACallBeyondTheBoundIsBusy(t *testing.T) {
 	node, frames := startManual(t, "unix")
 	client := open(t, Options{OnSilence: Deny()}, node.Address)
-	for range callsMax {
-		go client.Check(background, alice)
-		defer fakenode.Allow(receive(t, frames))
-	}
+	client.calls = callsMax - 1
+	go client.Check(background, alice)
+	defer fakenode.Allow(receive(t, frames))
 	_, err := client.Check(background, alice)
 	wantError(t, err, ErrBusy)
 	answer, _ := client.Fallback(alice)

@@ -40,7 +40,7 @@ type dialer struct {
 	mu      sync.Mutex
 	links   []*link // the newest is last
 	round   *round  // nil unless one is running
-	failure error   // that of the last round that has ended
+	failure error   // that of the last attempt to open a link
 }
 
 // exchange sends a request once, and waits for the reply with its id. It returns only the error of
@@ -53,6 +53,9 @@ func (d *dialer) exchange(
 		l, r := d.open()
 		if r != nil {
 			l = r.await(ctx, f, started)
+		}
+		if l == nil && isShortage(d.lastFailure()) {
+			return SilenceOverloaded, ctx.Err()
 		}
 		if l == nil {
 			break
@@ -79,7 +82,7 @@ func (d *dialer) open() (*link, *round) {
 		return nil, d.round
 	}
 	conn, err := dialAtOnce(d.address.network, d.address.target)
-	if err != nil {
+	if d.failure = err; err != nil {
 		return nil, nil
 	}
 	return d.adopt(conn), nil

@@ -16,7 +16,7 @@ var (
 	// ErrCredential means that no node answered, and that one refused the client's [Credentials] or
 	// showed a certificate that the client does not trust.
 	ErrCredential = errors.New("rlnode: a credential was refused")
-	// ErrBusy means that the client has 1,024 calls in flight. See [Client.Fallback].
+	// ErrBusy means that the client has 65,536 calls in progress.
 	ErrBusy = errors.New("rlnode: too many calls are in flight; use batches or slow down")
 	// ErrClosed means that [Client.Close] was called.
 	ErrClosed = errors.New("rlnode: the client is closed")

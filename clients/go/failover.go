@@ -22,7 +22,7 @@ func newRoute(address address, keyring *keyring, onLateReply func([]byte)) *rout
 	r := &route{dialer: dialer{address: address, keyring: keyring, onLateReply: onLateReply}}
 	d := &r.dialer
 	d.resolver = resolver{lookUp: net.DefaultResolver.LookupNetIP, spawn: d.spawn}
-	d.onWelcome = r.health.handleWelcome
+	d.onWelcome = r.health.endBackoff
 	d.lifetime, d.cancel = context.WithCancel(context.Background())
 	r.isPadded.Store(address.isRemote)
 	return r
@@ -103,12 +103,11 @@ func (c *Client) test(ctx context.Context, r *route, f *frame) (Silence, error) 
 func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) {
 	isPadded, epoch, id := r.isPadded.Load(), r.health.currentEpoch(), c.lastID.Add(1)
 	started := time.Now()
-	f.left += f.patience
 	silence, err := r.dialer.exchange(ctx, f, id, f.seal(id, c.boundMicros, isPadded), started)
 	if err != nil {
 		return "", err
 	}
-	f.left = max(f.left-f.patience-time.Since(started), 0)
+	f.left = max(f.left-time.Since(started), 0)
 	if silence == "" {
 		silence, err = f.decode(&c.names)
 	}
@@ -117,7 +116,6 @@ func (c *Client) send(ctx context.Context, r *route, f *frame) (Silence, error) 
 		c.handleSilence(r, epoch, silence)
 		return silence, nil
 	}
-	c.liveness.answers.Add(1)
 	if r.health.handleAnswer() {
 		c.logger.Info("rlnode: an address is up again", "address", r.dialer.address.target)
 	}

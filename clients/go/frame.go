@@ -1,6 +1,7 @@
 package rlnode
 
 import (
+	"encoding/binary"
 	"sync"
 	"time"
 )
@@ -19,8 +20,9 @@ type frame struct {
 	costCount int
 	// left is the rest of the time-out, which all addresses share.
 	left time.Duration
-	// patience extends the wait for the reply, but not the tests of addresses.
-	patience time.Duration
+	// isStrict says that neither a fixed time-out nor a slow node leaves this reserve to the policy,
+	// and that it may be repeated.
+	isStrict bool
 	// skipsGrace says that the frame waits for a round only within its time-out.
 	skipsGrace bool
 
@@ -46,7 +48,7 @@ var frames = sync.Pool{New: func() any {
 func newFrame(timeout time.Duration) *frame {
 	f := frames.Get().(*frame)
 	f.request, f.count, f.replyBytes = f.request[:headerBytes], 0, headerBytes
-	f.op, f.left, f.patience, f.skipsGrace = 0, timeout, 0, false
+	f.op, f.left, f.isStrict, f.skipsGrace = 0, timeout, false, false
 	return f
 }
 
@@ -77,6 +79,17 @@ func (f *frame) setSettlement(s *settlement) {
 	f.request = appendSettlement(f.request, s)
 	f.count, f.op = 1, s.op
 	f.replyBytes += answerBytesMax
+}
+
+// turnIntoPeeks reports whether the frame had only checks and peeks. Otherwise it is unusable afterwards.
+func (f *frame) turnIntoPeeks() bool {
+	for records := f.request[headerBytes:]; len(records) > 0; records = records[binary.LittleEndian.Uint16(records):] {
+		if op := records[2]; op != wireCheck && op != wireCheck+byte(OpPeek) {
+			return false
+		}
+		records[2] = wireCheck + byte(OpPeek)
+	}
+	return true
 }
 
 // seal returns the bytes to send. It can be called again, for another node.

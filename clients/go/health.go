@@ -50,8 +50,8 @@ func (h *health) setTestedUntil(end time.Time) {
 	h.testedUntil = end
 }
 
-// handleWelcome ends the backoff, because a round has succeeded after its callers gave up.
-func (h *health) handleWelcome() {
+// endBackoff is for a probe, and for a round that has succeeded after its callers gave up.
+func (h *health) endBackoff() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.retryAt = time.Time{}

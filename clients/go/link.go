@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"time"
 )
@@ -24,7 +25,7 @@ const (
 	writeWaitMin = time.Millisecond
 	writeWaitMax = 10 * time.Millisecond
 	// A time-out that is noticed stallMin late shows that this process has stalled. The reply may
-	// then be in the socket, so the frame waits stallGrace more for the link to read it.
+	// then be in the socket, so the frame waits that long again, and at least stallGrace.
 	stallMin   = 2 * time.Millisecond
 	stallGrace = 5 * time.Millisecond
 )
@@ -168,9 +169,11 @@ func (l *link) await(ctx context.Context, f *frame, id uint64, deadline time.Tim
 			if wait = time.Until(deadline.Add(l.extension(f))); wait > 0 {
 				continue
 			}
-			if wait < -stallMin && !hadGrace {
-				deadline = deadline.Add(stallGrace - wait)
-				wait, hadGrace = stallGrace, true
+			// A timer's goroutine overtakes those that are ready to run, such as the link's reader.
+			runtime.Gosched()
+			if late := time.Since(deadline.Add(l.extension(f))); late > stallMin && !hadGrace {
+				wait, hadGrace = min(max(late, stallGrace), silenceMax), true
+				deadline = deadline.Add(late + wait)
 				continue
 			}
 			if l.abandon(id) {

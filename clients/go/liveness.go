@@ -1,101 +1,104 @@
 package rlnode
 
 import (
-	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
-// This file tells an outage from an overloaded client, as docs/connect/middleware.md specifies under
+// This file tells an outage from an overloaded client, as docs/connect/clients.md specifies under
 // "Overload and outages".
 
 const (
-	probeRound = 50 * time.Millisecond
-	// Together, probeRoundsMax rounds outlast the longest backoff.
-	probeRoundsMax = 20
-	// The node may have returned while the client was idle, so the last two rounds are repeated.
-	probeRoundsKept = probeRoundsMax - 2
-	idleMin         = time.Second
-	reservePatience = time.Second
+	// probeTime is the time-out of a probe, and the least time between two. A slower answer is no
+	// sign of life.
+	probeTime = 50 * time.Millisecond
+	probesMax = 16
+	// extraWait is what a patient frame adds to the default time-out. With the probes, a frozen node
+	// costs about a second.
+	extraWait       = 400 * time.Millisecond
+	strictExtraWait = time.Second
+	// A probe that took longer than refusalTimeMax to find no node has waited for a connection or a test.
+	refusalTimeMax = probeTime / 4
 )
 
-// liveness counts rounds instead of time, so that a stalled process does not blame the node. The
-// caller passes in the time.
+// liveness counts unanswered probes instead of time, so that a stalled process does not blame the
+// node. The caller passes in the time.
 type liveness struct {
-	answers atomic.Uint64
-
-	mu sync.Mutex
-	// rounds have begun since answers reached mark.
-	rounds              int
-	mark                uint64
-	roundEnd, silenceAt time.Time
+	mu           sync.Mutex
+	signs        uint64
+	failedProbes int
+	isProbing    bool
+	probeAt      time.Time
+	// askedAt is when the first patient frame since the last sign of life was sent, or zero.
+	askedAt time.Time
+	// hasFallenBack says that the policy has answered since the last sign of life.
+	hasFallenBack bool
 }
 
-// patience returns what a reserve adds to the default time-out.
-func (l *liveness) patience() time.Duration {
+// state returns the number of signs of life so far, and whether there is an outage.
+func (l *liveness) state() (signs uint64, isOutage bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.rounds >= probeRoundsKept && l.mark == l.answers.Load() {
-		return 0
-	}
-	return reservePatience
+	return l.signs, l.failedProbes >= probesMax
 }
 
-// handleSilence returns the number of answers so far.
-func (l *liveness) handleSilence(now time.Time) uint64 {
+func (l *liveness) isSilent() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if answers := l.answers.Load(); answers != l.mark {
-		l.mark, l.rounds = answers, 0
-	} else if now.Sub(l.silenceAt) > idleMin {
-		l.rounds = min(l.rounds, probeRoundsKept)
-	}
-	l.silenceAt = now
-	return l.mark
+	return l.hasFallenBack
 }
 
-// poll returns no pause to the one call that sends the probe of a round.
-func (l *liveness) poll(now time.Time) (pause time.Duration, isDown bool) {
+func (l *liveness) handleFallback() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now.Before(l.roundEnd) {
-		pause = l.roundEnd.Sub(now)
-	} else if l.rounds <= probeRoundsMax {
-		l.rounds++
-		l.roundEnd = now.Add(probeRound)
-	}
-	return pause, l.rounds > probeRoundsMax
+	l.hasFallenBack = true
 }
 
-// isDown waits until a node answers any frame, or counts as down. The error is that of ctx.
-func (c *Client) isDown(ctx context.Context) (bool, error) {
-	mark := c.liveness.handleSilence(time.Now())
-	for c.liveness.answers.Load() == mark && ctx.Err() == nil {
-		switch pause, isDown := c.liveness.poll(time.Now()); {
-		case isDown:
-			return true, nil
-		case pause == 0:
-			c.sendProbe(ctx)
-		default:
-			select {
-			case <-time.After(pause):
-			case <-ctx.Done():
-			}
-		}
-	}
-	return false, ctx.Err()
+func (l *liveness) handleSignOfLife() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.signs++
+	l.failedProbes, l.askedAt, l.hasFallenBack = 0, time.Time{}, false
 }
 
-func (c *Client) sendProbe(ctx context.Context) {
-	if c.beginCall() != nil {
-		return
+// beginPatience reports whether a frame may be patient, and whether probes must find out if the node
+// is slow, or this process.
+func (l *liveness) beginPatience(now time.Time) (isPatient, isInDoubt bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.failedProbes >= probesMax {
+		return false, false
 	}
-	defer c.endCall()
-	f := newFrame(probeRound)
-	defer f.free()
-	f.addCheck(OpPeek, &probe, 0)
-	f.skipsGrace = true
-	// Only the count of answers matters.
-	_, _ = c.deliver(ctx, f)
+	if l.askedAt.IsZero() {
+		l.askedAt = now
+	}
+	return true, now.Sub(l.askedAt) > probeTime
+}
+
+// pollProbe reports whether the caller must send the next probe.
+func (l *liveness) pollProbe(now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isProbing || now.Before(l.probeAt) {
+		return false
+	}
+	l.isProbing = true
+	return true
+}
+
+func (l *liveness) handleProbe(sentAt, now time.Time, silence Silence) {
+	isAlive := silence == "" || silence == SilenceOverloaded
+	if isAlive {
+		l.handleSignOfLife()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isProbing, l.probeAt = false, sentAt.Add(probeTime)
+	switch {
+	case isAlive:
+	case silence == SilenceTimedOut, silence == SilenceUnreachable && now.Sub(sentAt) > refusalTimeMax:
+		l.failedProbes++
+	default:
+		l.failedProbes = probesMax
+	}
 }

@@ -35,12 +35,17 @@ func CountLocally(count int64, period time.Duration) Policy {
 }
 
 // Fallback answers a check by the client's [Policy] without asking a node, with the cause
-// [SilenceOverloaded]. Use it after [ErrBusy] or [ErrCredential].
+// [SilenceOverloaded]. Use it after [ErrCredential]. After [ErrBusy], it may let a flood pass.
 func (c *Client) Fallback(request Request) (Answer, error) {
 	if _, err := validateCheck(OpCheck, &request); err != nil {
 		return Answer{}, err
 	}
 	return c.fallBack(OpCheck, &request, SilenceOverloaded), nil
+}
+
+// overloadDenial answers like [Deny], for a request without an answer from a living node.
+func overloadDenial(silence Silence) Answer {
+	return Answer{Verdict: Verdict{Limit: Unlimited, Remaining: Unlimited, RetryAfter: time.Second}, Silence: silence}
 }
 
 // fallBack answers a valid request by the policy.

@@ -49,73 +49,46 @@ type Reservation struct {
 //
 // If a grant arrives after ctx has ended or the time-out has expired, the client releases it.
 func (c *Client) Reserve(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
-	r, silence, err := c.tryReserve(ctx, &request, &options, 0)
-	if silence != "" {
-		return c.newReservation(&request, c.fallBack(OpCheck, &request, silence)), nil
+	return c.reserve(ctx, &request, &options, false)
+}
+
+// ReserveStrictly is like [Client.Reserve], but the [Policy] answers only in an outage, even with a
+// fixed time-out. Otherwise an unanswered reserve is repeated once, and then denied as by [Deny].
+//
+// Except in an outage, it adds a second to the default time-out. It never returns [ErrBusy].
+// While a node is alive, [Reservation.Commit] repeats an unanswered commit for 30 seconds.
+func (c *Client) ReserveStrictly(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
+	r, err := c.reserve(ctx, &request, &options, true)
+	if errors.Is(err, ErrBusy) {
+		return c.newReservation(&request, overloadDenial(SilenceOverloaded)), nil
 	}
 	return r, err
 }
 
-// reserveAttemptsMax lets a second attempt find a free place, a restarted node or the next address.
-const reserveAttemptsMax = 2
-
-// ReserveStrictly is like [Client.Reserve], but nobody can reach the [Policy] by overloading the
-// client. The policy answers only once no node has answered anything for a second. Otherwise an
-// unanswered reserve is repeated once, and then denied as by [Deny].
-//
-// Except in such an outage, it adds a second to the default time-out. It never returns [ErrBusy].
-// While a node is alive, [Reservation.Commit] repeats an unanswered commit for 30 seconds.
-func (c *Client) ReserveStrictly(ctx context.Context, request Request, options ReserveOptions) (*Reservation, error) {
-	for attempt := 1; ; attempt++ {
-		var patience time.Duration
-		if hasDefaultTimeout := c.boundMicros == waitDefault; hasDefaultTimeout {
-			patience = c.liveness.patience()
-		}
-		r, silence, err := c.tryReserve(ctx, &request, &options, patience)
-		if errors.Is(err, ErrBusy) {
-			silence = SilenceOverloaded
-		}
-		if r != nil {
-			r.isStrict = true
-		}
-		if silence == "" {
-			return r, err
-		}
-		switch isDown, err := c.isDown(ctx); {
-		case err != nil:
-			return nil, err
-		case isDown:
-			return c.newReservation(&request, c.fallBack(OpCheck, &request, silence)), nil
-		case attempt == reserveAttemptsMax:
-			denial := Verdict{Limit: Unlimited, Remaining: Unlimited, RetryAfter: time.Second}
-			return c.newReservation(&request, Answer{Verdict: denial, Silence: silence}), nil
-		}
-	}
-}
-
-// tryReserve returns one of a node's decision, a silence and an error.
-func (c *Client) tryReserve(ctx context.Context, request *Request, options *ReserveOptions, patience time.Duration) (*Reservation, Silence, error) {
+func (c *Client) reserve(ctx context.Context, request *Request, options *ReserveOptions, isStrict bool) (*Reservation, error) {
 	if err := validateReserve(request, options); err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	if err := c.beginCall(); err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	defer c.endCall()
 
 	f := newFrame(c.timeout)
 	defer f.free()
 	f.setReserve(request, options, c.maxWaitMicros)
-	f.patience = patience
-	if silence, err := c.deliver(ctx, f); silence != "" || err != nil {
-		return nil, silence, err
-	}
-	answer, err := c.answer(OpCheck, request, f, 0, "")
+	f.isStrict = isStrict
+	m, err := c.ask(ctx, f)
 	if err != nil {
-		return nil, "", err
+		return nil, err
+	}
+	answer, err := c.answer(OpCheck, request, f, 0, m)
+	if err != nil {
+		return nil, err
 	}
 
 	r := c.newReservation(request, answer)
+	r.isStrict = isStrict
 	if answer.Allowed && answer.Silence == "" {
 		grant := &f.records[0]
 		r.ID, r.ending.id, r.TTL = grant.id, grant.id, grant.ttl
@@ -123,7 +96,7 @@ func (c *Client) tryReserve(ctx context.Context, request *Request, options *Rese
 			r.Granted[i].Amount = amount
 		}
 	}
-	return r, "", nil
+	return r, nil
 }
 
 // newReservation returns a reservation without an id.

@@ -92,7 +92,7 @@ func (c *Client) settle(ctx context.Context, s settlement) (Settled, error) {
 	if s.id.IsZero() {
 		return Settled{Outcome: OutcomeUnknown}, nil
 	}
-	if !c.beginSettlement() {
+	if !c.beginBackgroundWork() {
 		return Settled{}, ErrClosed
 	}
 	c.settling <- struct{}{}
@@ -125,7 +125,7 @@ func (c *Client) commitStrictly(ctx context.Context, commit settlement) (Settled
 		if !errors.Is(err, ErrUnanswered) || time.Since(started) >= commitTimeMax {
 			return settled, err
 		}
-		if isDown, ctxErr := c.isDown(ctx); isDown || ctxErr != nil {
+		if isDown, ctxErr := c.isDown(ctx, SilenceTimedOut); isDown || ctxErr != nil {
 			return settled, errors.Join(err, ctxErr)
 		}
 	}
@@ -134,7 +134,7 @@ func (c *Client) commitStrictly(ctx context.Context, commit settlement) (Settled
 // releaseLateGrant releases the grant in the reply to an abandoned reserve. It never blocks.
 func (c *Client) releaseLateGrant(reply []byte) {
 	records, err := decodeReply(nil, reply, &c.names)
-	if err != nil || records[0].id.IsZero() || !c.beginSettlement() {
+	if err != nil || records[0].id.IsZero() || !c.beginBackgroundWork() {
 		return
 	}
 	select {
@@ -150,8 +150,8 @@ func (c *Client) releaseLateGrant(reply []byte) {
 	}
 }
 
-// beginSettlement makes Close wait. The caller then takes a place in c.settling.
-func (c *Client) beginSettlement() bool {
+// beginBackgroundWork makes Close wait, unless the client is closed already.
+func (c *Client) beginBackgroundWork() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.isClosed {
@@ -190,7 +190,7 @@ func (c *Client) sendSettlement(s *settlement) (Settled, Silence, error) {
 	f := newFrame(c.timeout)
 	defer f.free()
 	f.setSettlement(s)
-	if silence, err := c.deliver(context.Background(), f); silence != "" || err != nil {
+	if silence, err := c.attempt(context.Background(), f, false); silence != "" || err != nil {
 		return Settled{}, silence, err
 	}
 	r := &f.records[0]

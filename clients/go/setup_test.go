@@ -46,7 +46,7 @@ func onEachNetwork(t *testing.T, test func(t *testing.T, network string)) {
 
 // startManual starts a node that leaves its frames to the test.
 func startManual(t *testing.T, network string) (*fakenode.Node, <-chan *fakenode.Frame) {
-	frames := make(chan *fakenode.Frame, 2*callsMax)
+	frames := make(chan *fakenode.Frame, 2*fixedPlaces)
 	return fakenode.Start(t, network, func(f *fakenode.Frame) { frames <- f }), frames
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"rlnode"
 )
@@ -87,14 +88,15 @@ type spendFunc func(context.Context, rlnode.Request) (rlnode.Answer, error)
 
 // ask checks the readings that choose selects. The first denial decides. Otherwise the first answer
 // does, with the longest delay of all.
-func (c *check) ask(ctx context.Context, client *rlnode.Client, spend spendFunc, isStrict bool) (rlnode.Answer, error) {
+func (c *check) ask(ctx context.Context, client *rlnode.Client, spend spendFunc) (rlnode.Answer, error) {
 	var first rlnode.Answer
-	for i, endpoint := range c.choose(ctx, client, isStrict) {
+	for i, endpoint := range c.choose(ctx, client) {
 		request := c.request
 		request.Endpoint = endpoint
 		answer, err := spend(ctx, request)
 		if errors.Is(err, rlnode.ErrBusy) {
-			answer, err = client.Fallback(request)
+			// A flood must not reach the policy.
+			return rlnode.Answer{Verdict: rlnode.Verdict{RetryAfter: time.Second}, Silence: rlnode.SilenceOverloaded}, nil
 		}
 		// After a silence, each further reading would cost a time-out, and count in a local limit.
 		if err != nil || !answer.Allowed || answer.Silence != "" {
@@ -116,8 +118,8 @@ func (c *check) fallBack(client *rlnode.Client) (rlnode.Answer, error) {
 }
 
 // choose returns the first reading that meets the limits of all, so that each limit counts the
-// request once. If there is none, it returns all. With isStrict, an unanswered peek sheds no reading.
-func (c *check) choose(ctx context.Context, client *rlnode.Client, isStrict bool) []string {
+// request once. If there is none, it returns all. An unanswered peek sheds no reading.
+func (c *check) choose(ctx context.Context, client *rlnode.Client) []string {
 	if len(c.endpoints) == 1 {
 		return c.endpoints
 	}
@@ -136,9 +138,6 @@ func (c *check) choose(ctx context.Context, client *rlnode.Client, isStrict bool
 			// A caller must not shed a reading by making it too long. Its check fails alike.
 			return c.endpoints[i : i+1]
 		case peek.Err != nil || peek.Answer.Silence != "":
-			if !isStrict {
-				return c.endpoints[:1]
-			}
 			isCut = true
 		}
 		isCut = isCut || peek.Answer.DetailsCut

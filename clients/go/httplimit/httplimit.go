@@ -154,7 +154,7 @@ func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Han
 
 // decide returns the node's answer, or else the policy's.
 func (m *middleware) decide(ctx context.Context, c *check, spend spendFunc) (rlnode.Answer, error) {
-	answer, err := c.ask(ctx, m.client, spend, m.outcome != nil)
+	answer, err := c.ask(ctx, m.client, spend)
 	if errors.Is(err, rlnode.ErrCredential) {
 		m.reportCredential(ctx, err, time.Now())
 		return c.fallBack(m.client)

@@ -104,26 +104,13 @@ func TestWarnsAtOnceAndThenEveryTenSeconds(t *testing.T) {
 	want(t, counts, []int{1, 0, 0, 3, 0, 2})
 }
 
-func TestThePolicyDecidesForABusyClient(t *testing.T) {
-	arrived, proceed := make(chan struct{}), make(chan struct{})
-	node := fakenode.Start(t, "unix", func(f *fakenode.Frame) {
-		arrived <- struct{}{}
-		go func() {
-			<-proceed
-			fakenode.Allow(f)
-		}()
-	})
-	client, _ := rlnode.New(rlnode.Options{
-		Addresses: []string{node.Address}, Timeout: time.Minute, OnSilence: rlnode.Deny(),
-	})
-	defer client.Close()
-	defer close(proceed)
-	for range 1024 {
-		go client.Check(context.Background(), rlnode.Request{Key: "k"})
-		<-arrived
-	}
-	s := &site{limit: New(client, Options{Logger: quiet})}
-	want(t, s.serve(request("GET", "/")).Code, 503)
+func TestABusyClientLetsNothingPass(t *testing.T) {
+	m := &middleware{options: Options{Logger: quiet}}
+	refuse := func(context.Context, rlnode.Request) (rlnode.Answer, error) { return rlnode.Answer{}, rlnode.ErrBusy }
+	before := Fallbacks()
+	answer, err := m.decide(context.Background(), &check{endpoints: []string{"GET /"}}, refuse)
+	want(t, []any{answer.Allowed, denial(&answer).status, err}, []any{false, 503, nil})
+	want(t, Fallbacks()-before, 1)
 }
 
 func TestFunctionsShapeTheCheck(t *testing.T) {

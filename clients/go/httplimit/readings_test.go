@@ -60,7 +60,7 @@ func TestChecksTheFirstReadingThatMeetsAllLimits(t *testing.T) {
 		"second denies":     {meets("files"), denied, []string{decoded, escaped}, 429},
 		"details are cut":   {meets("all"), cut, []string{decoded, escaped}, 200},
 		"silence":           {starting, starting, []string{decoded}, 200},
-		"error":             {meets(), fakenode.Answer{Status: 5}, []string{decoded}, 200},
+		"error":             {meets(), fakenode.Answer{Status: 5}, []string{decoded, escaped}, 500},
 	} {
 		t.Run(name, func(t *testing.T) {
 			answers := map[string]fakenode.Answer{decoded: test.decoded, escaped: test.escaped}

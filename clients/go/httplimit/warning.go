@@ -12,7 +12,11 @@ import (
 // warningInterval keeps an outage visible in the log without flooding it.
 const warningInterval = 10 * time.Second
 
-var credentialErrors atomic.Uint64
+var credentialErrors, fallbacks atomic.Uint64
+
+// Fallbacks returns how many requests were decided without a node, for any cause, in all middleware
+// of this process.
+func Fallbacks() uint64 { return fallbacks.Load() }
 
 // CredentialErrors returns how many requests the policy has decided after an [rlnode.ErrCredential],
 // in all middleware of this process. Alert when it grows, because no node counts those requests.
@@ -20,6 +24,7 @@ func CredentialErrors() uint64 { return credentialErrors.Load() }
 
 func (m *middleware) reportCredential(ctx context.Context, err error, now time.Time) {
 	credentialErrors.Add(1)
+	fallbacks.Add(1)
 	if requests := m.refusals.add(now); requests > 0 {
 		m.options.Logger.ErrorContext(ctx, "rlnode: a credential was refused, so the policy decides",
 			"error", err, "requests", requests)
@@ -28,6 +33,7 @@ func (m *middleware) reportCredential(ctx context.Context, err error, now time.T
 
 // warn reports that the policy has decided a request.
 func (m *middleware) warn(ctx context.Context, cause rlnode.Silence, now time.Time) {
+	fallbacks.Add(1)
 	if requests := m.silences.add(now); requests > 0 {
 		m.options.Logger.WarnContext(ctx, "rlnode: the node does not answer, so the policy decides",
 			"cause", cause, "requests", requests)

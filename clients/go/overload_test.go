@@ -1,0 +1,90 @@
+package rlnode
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"rlnode/internal/fakenode"
+)
+
+// startDefault returns a client with the default time-out that has made its first call.
+func startDefault(t *testing.T, handle func(*fakenode.Frame)) (*fakenode.Node, *Client) {
+	node := fakenode.Start(t, "unix", handle)
+	client, err := New(Options{Addresses: []string{node.Address}, Logger: quiet})
+	wantError(t, err, nil)
+	t.Cleanup(func() { client.Close() })
+	_, err = client.Peek(background, Request{Key: "first"})
+	wantError(t, err, nil)
+	return node, client
+}
+
+func TestABurstWaitsForItsTurn(t *testing.T) {
+	_, client := startDefault(t, func(f *fakenode.Frame) {
+		time.AfterFunc(25*time.Millisecond, func() { fakenode.Allow(f) })
+	})
+	silences := make(chan Silence)
+	for range 3000 {
+		go func() {
+			answer, _ := client.Check(background, alice)
+			silences <- answer.Silence
+		}()
+	}
+	for range 3000 {
+		want(t, receive(t, silences), "")
+	}
+}
+
+func TestAPeekDecidesALostCheckAndALostDebitIsDenied(t *testing.T) {
+	var spends atomic.Int32
+	_, client := startDefault(t, func(f *fakenode.Frame) {
+		if f.Records[0].Op == fakenode.Peek {
+			fakenode.Allow(f)
+		} else {
+			spends.Add(1)
+		}
+	})
+	want(t, check(t, client, alice).Silence, "")
+	debited, err := client.Debit(background, alice)
+	want(t, []any{debited.Allowed, debited.Silence, err}, []any{false, SilenceTimedOut, nil})
+	want(t, spends.Load(), 2)
+}
+
+func TestANodeThatIsAlwaysSlowIsLeftToThePolicy(t *testing.T) {
+	_, client := startDefault(t, func(f *fakenode.Frame) {
+		time.AfterFunc(200*time.Millisecond, func() { fakenode.Allow(f) })
+	})
+	eventually(t, "the policy answers", func() bool {
+		answer := check(t, client, alice)
+		return answer.Allowed && answer.Silence != ""
+	})
+}
+
+func TestCallsWithShortDeadlinesFindAnOutage(t *testing.T) {
+	_, client := startDefault(t, func(*fakenode.Frame) {})
+	eventually(t, "the policy answers", func() bool {
+		ctx, cancel := context.WithTimeout(background, 100*time.Millisecond)
+		defer cancel()
+		answer, _ := client.Check(ctx, alice)
+		return answer.Allowed
+	})
+}
+
+func TestOnlyUnansweredProbesMakeAnOutage(t *testing.T) {
+	var l liveness
+	now, probes := time.Unix(0, 0), 0
+	for isOutage := false; !isOutage; _, isOutage = l.state() {
+		want(t, []bool{l.pollProbe(now), l.pollProbe(now.Add(time.Hour))}, []bool{true, false})
+		l.handleProbe(now, now.Add(time.Hour), SilenceUnreachable)
+		now = now.Add(time.Hour)
+		probes++
+	}
+	want(t, probes, probesMax)
+	for silence, wanted := range map[Silence]bool{SilenceOverloaded: false, SilenceUnreachable: true, SilenceStarting: true} {
+		l.handleSignOfLife()
+		l.handleProbe(now, now, silence)
+		_, isOutage := l.state()
+		want(t, isOutage, wanted)
+	}
+}
