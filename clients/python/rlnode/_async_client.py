@@ -15,7 +15,6 @@ from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
 from ._session import Dialer
-from ._strict import follow_async, reserve_strictly, should_repeat
 from ._tasks import running_loop
 
 if TYPE_CHECKING:
@@ -29,7 +28,7 @@ class AsyncClient:
 
     It may be created outside an event loop, and used in several. A cancelled call does not disturb
     the others, but the node may have spent its cost. The client releases the grant of a cancelled
-    reserve. A call raises `BusyError` if its loop has 1,024 frames in flight.
+    reserve. A call raises `BusyError` if its loop has 65,536 calls in progress.
 
     A commit, release or renewal goes on if its caller is cancelled, because that is how servers
     end the handler of a caller that has disconnected. It treats a busy loop like a silent node.
@@ -121,11 +120,16 @@ class AsyncClient:
         return await self._settle(encode_settlement("renew", reservation_id, ttl_s=ttl_s))
 
     def fall_back(self, check: Check, error: Error | None = None) -> Answer:
-        """Answers by the policy, for use after a `BusyError` or a `CredentialError`.
+        """Answers by the policy, with the cause `unreachable` after a `CredentialError`.
 
-        The cause is `unreachable` if `error` is the latter, and otherwise `overloaded`.
+        Otherwise the cause is `overloaded`. After a `BusyError`, the policy may let a flood pass.
         """
         return self._core.fall_back_after(check, error)
+
+    @property
+    def fallbacks(self) -> int:
+        """How many checks and reserves were decided without a node, for any cause."""
+        return self._core.fallbacks
 
     @property
     def credential_fallbacks(self) -> int:
@@ -147,24 +151,17 @@ class AsyncClient:
         await self.aclose()
 
     async def _reserve_strictly(self, check: Check, ttl_s: float | None) -> AsyncReservation:
-        plan = reserve_strictly(self._core, check, ttl_s)
-        reserved = await follow_async(plan, self._driver().run)
-        return AsyncReservation(reserved, self._settle_strictly, self._commit_strictly)
+        reserved = await self._driver().run(self._core.reserve(check, None, ttl_s, is_strict=True))
+        return AsyncReservation(reserved, self._settle, self._commit_strictly)
 
     async def _commit_strictly(self, record: bytes) -> Settled:
         started_ns = self._core.clock_ns()
         while True:
-            settled = await self._settle_strictly(record)
-            plan = should_repeat(self._core, settled, started_ns)
-            if not await follow_async(plan, self._driver().run):
+            settled = await self._settle(record)
+            if not settled.silence:
                 return settled
-
-    async def _settle_strictly(self, record: bytes) -> Settled:
-        driver = self._driver()
-        if isinstance(driver, AsyncioDriver):
-            return await driver.settle(record, "strict")
-        # On trio, every settlement waits for its turn.
-        return await driver.settle(record)
+            if not await self._driver().follow(self._core.should_repeat(settled, started_ns)):
+                return settled
 
     async def _settle(self, record: bytes) -> Settled:
         return await self._driver().settle(record)

@@ -7,20 +7,22 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Literal, TypeVar
+from typing import TypeVar
 from weakref import WeakSet
 
-from ._channel import Channel
+from ._channel import Channel, silence_of
 from ._connector import CLAIMS_MAX, Claim, Connector, to_connectors
-from ._core import Core, Exchange, Route, Steps, refuse_if_busy
+from ._core import FRAMES_IN_FLIGHT_MAX, Core, refuse_if_busy
 from ._link import Link, TcpLink
-from ._model import BusyError, Settled, Silence
+from ._model import Settled, Silence
+from ._routing import Exchange, Route, Steps
+from ._sender import NotAskedError
 from ._session import Dialer
 
 _T = TypeVar("_T")
-_Places = Literal["shared", "strict"]
 
 
 class AsyncioDriver:
@@ -41,25 +43,39 @@ class AsyncioDriver:
         # A link that has been replaced may still wait for a late grant.
         self._open_links: WeakSet[Link] = WeakSet()
         self._lookups: dict[Route, asyncio.Future[str | None]] = {}
-        # Middleware settles in places of its own, which a flood of checks and reserves cannot take.
-        self._in_flight = {"shared": 0, "strict": 0}
+        self._places = _Places(loop, core.places)
+        self._calls = 0
+        self._settling = 0
 
-    async def run(self, steps: Steps[_T], places: _Places = "shared") -> _T:
-        refuse_if_busy(self._in_flight[places])
-        self._in_flight[places] += 1
+    async def run(self, steps: Steps[_T]) -> _T:
+        """Waits for a place, and runs a call."""
+        refuse_if_busy(self._calls)
+        self._calls += 1
         try:
-            exchange = next(steps)
+            has_waited = await self._places.take()
+            try:
+                is_skipped = has_waited and self._core.liveness.is_silent
+                return await self.follow(steps, is_skipped=is_skipped)
+            finally:
+                self._places.give_back()
+        finally:
+            self._calls -= 1
+
+    async def follow(self, steps: Steps[_T], *, is_skipped: bool = False) -> _T:
+        try:
+            step = next(steps)
+            if is_skipped:
+                step = steps.throw(NotAskedError())
             while True:
-                exchange = steps.send(await self._exchange(exchange))
+                work = self._exchange(step) if isinstance(step, Exchange) else asyncio.sleep(step)
+                step = steps.send(await work)
         except StopIteration as end:
             result: _T = end.value
             return result
-        finally:
-            self._in_flight[places] -= 1
 
-    async def settle(self, record: bytes, places: _Places = "shared") -> Settled:
+    async def settle(self, record: bytes) -> Settled:
         """Goes on if the caller is cancelled."""
-        return await asyncio.shield(self._start(self._settle_with_retries(record, places)))
+        return await asyncio.shield(self._start(self._settle_with_retries(record)))
 
     async def aclose(self) -> None:
         try:
@@ -81,16 +97,23 @@ class AsyncioDriver:
         task.add_done_callback(self._settlements.discard)
         return task
 
-    async def _settle_with_retries(self, record: bytes, places: _Places) -> Settled:
+    async def _settle_with_retries(self, record: bytes) -> Settled:
         pauses_s = self._core.retry_pauses_s()
         while True:
-            try:
-                settled = await self.run(self._core.settle(record), places)
-            except BusyError:
-                settled = Settled(False, silence="overloaded")
+            settled = await self._settle_once(record)
             if not settled.silence or (pause_s := next(pauses_s, None)) is None:
                 return settled
             await asyncio.sleep(pause_s)
+
+    async def _settle_once(self, record: bytes) -> Settled:
+        """Settlements have places of their own, which a flood of checks cannot take."""
+        if self._settling == FRAMES_IN_FLIGHT_MAX:
+            return Settled(False, silence="overloaded")
+        self._settling += 1
+        try:
+            return await self.follow(self._core.settle(record))
+        finally:
+            self._settling -= 1
 
     async def _exchange(self, exchange: Exchange) -> bytes | Silence:
         route = exchange.route
@@ -107,8 +130,8 @@ class AsyncioDriver:
         if not (link := self._usable_link(route)):
             try:
                 link = self._links[route] = Link(self._loop, Channel(route.address, ip))
-            except OSError:
-                return "unreachable"
+            except OSError as error:
+                return silence_of(error)
             self._open_links.add(link)
         return await link.exchange(exchange)
 
@@ -126,7 +149,7 @@ class AsyncioDriver:
             link = self._usable_link(route)
             if link and (reply := await link.exchange(exchange)) != "unreachable":
                 return reply
-        return "unreachable"
+        return silence_of(route.round_error)
 
     def _join_round(self, route: Route) -> asyncio.Future[None]:
         if route not in self._claims:
@@ -174,3 +197,34 @@ class AsyncioDriver:
             return None
         self._lookups.pop(route, None)
         return lookup.result()
+
+
+class _Places:
+    """Hands out places in order. `asyncio.Semaphore` would search its whole queue for each."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, count: int) -> None:
+        self._loop = loop
+        self._free = count
+        self._turns: deque[asyncio.Future[None]] = deque()
+
+    async def take(self) -> bool:
+        """Returns whether the call had to wait."""
+        if self._free:
+            self._free -= 1
+            return False
+        turn = self._loop.create_future()
+        self._turns.append(turn)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if not turn.cancelled():
+                self.give_back()
+            raise
+        return True
+
+    def give_back(self) -> None:
+        while self._turns:
+            if not (turn := self._turns.popleft()).cancelled() and not self._loop.is_closed():
+                turn.set_result(None)
+                return
+        self._free += 1

@@ -16,7 +16,6 @@ from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
 from ._reservation import Reservation
 from ._session import Dialer
-from ._strict import follow, reserve_strictly, should_repeat
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -27,7 +26,7 @@ class Client:
 
     Threads may share a client, and it may be created before a fork. It connects at its first call.
     Only the lookup of a UDP host and the wait for a TCP connection, up to a second, can outlast
-    the time-out.
+    a fixed time-out.
 
     The arguments from `token` on matter only for `tcp://` and `tls://` addresses. Each defaults to
     a variable, such as `RLNODE_TOKEN_FILE`. A new connection reads the files again.
@@ -36,7 +35,8 @@ class Client:
         addresses: One address, or up to 16 in order of preference. The default is `RLNODE_ADDR`,
             or else `127.0.0.1:7400`.
         timeout_s: The wait for each frame: above 0 and at most 60 seconds. The default is 20 ms,
-            which a node extends while it waits for its peers. A given time-out is fixed.
+            which grows while a node is alive or waits for its peers. A given time-out is fixed,
+            so a flood that delays this process can reach the policy.
         on_silence: The answer if no node gives one: "allow", "deny" or a `LocalLimit`.
         token: The caller's token.
         token_file: A file whose first line, after any `#` comments, is the token.
@@ -154,6 +154,11 @@ class Client:
         return self._own_pool().core.fall_back_after(check, error)
 
     @property
+    def fallbacks(self) -> int:
+        """How many checks and reserves were decided without a node, for any cause."""
+        return self._own_pool().core.fallbacks
+
+    @property
     def credential_fallbacks(self) -> int:
         """How many checks the middleware or `fall_back` has decided after a `CredentialError`."""
         return self._own_pool().core.credential_fallbacks
@@ -170,15 +175,15 @@ class Client:
 
     def _reserve_strictly(self, check: Check, ttl_s: float | None) -> Reservation:
         pool = self._own_pool()
-        plan = reserve_strictly(pool.core, check, ttl_s)
-        return Reservation(follow(plan, pool.run), self._settle, self._commit_strictly)
+        reserved = pool.run(pool.core.reserve(check, None, ttl_s, is_strict=True))
+        return Reservation(reserved, self._settle, self._commit_strictly)
 
     def _commit_strictly(self, record: bytes) -> Settled:
         pool = self._own_pool()
         started_ns = pool.core.clock_ns()
         while True:
             settled = pool.settle(record)
-            if not follow(should_repeat(pool.core, settled, started_ns), pool.run):
+            if not pool.run(pool.core.should_repeat(settled, started_ns)):
                 return settled
 
     def _settle(self, record: bytes) -> Settled:

@@ -1,9 +1,22 @@
 """A non-blocking socket that carries frames. The clients decide how to wait for it."""
 
+import errno
 import socket
+from contextlib import suppress
 
 from ._address import Address
 from ._codec import FRAME_BYTES_MAX, split_stream
+from ._model import Silence
+
+# Room for the replies to all frames in flight while the event loop is busy. Linux may grant less.
+_RECEIVE_BYTES = 1 << 20
+_SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+
+
+def silence_of(error: Exception | None) -> Silence:
+    """The cause after a failure to connect. A shortage of this process says nothing of the node."""
+    is_shortage = isinstance(error, OSError) and error.errno in _SHORTAGES
+    return "overloaded" if is_shortage else "unreachable"
 
 
 class Channel:
@@ -28,6 +41,9 @@ class Channel:
         self._transport = address.transport
         self._partial = b""
         self.socket = socket.socket(family, kind)
+        if address.transport == "udp":
+            with suppress(OSError):
+                self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
         try:
             self.socket.settimeout(wait_s)
             self.socket.connect(target)

@@ -106,6 +106,13 @@ def encode_check(check: Check, max_wait_us: int = DEFAULT_WAIT) -> bytes:
     return _encode_record(op, check, costs, b"H" if check.headers else b"", max_wait_us)
 
 
+def as_peeks(records: Sequence[bytes]) -> list[bytes] | None:
+    """Turns checks into peeks. Returns `None` if a record has another operation."""
+    if any(record[2] not in (_OPS["check"], _OPS["peek"]) for record in records):
+        return None
+    return [record[:2] + bytes([_OPS["peek"]]) + record[3:] for record in records]
+
+
 def encode_reserve(
     check: Check, min_cost: Cost | None, ttl_s: float | None, max_wait_us: int = DEFAULT_WAIT
 ) -> bytes:

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 
-from ._core import Exchange, Route
 from ._model import NS_PER_S, CredentialError
+from ._routing import Exchange, Route
 from ._session import Dialer, Session
 
 # Calls wait this long for a round before their time-out starts.

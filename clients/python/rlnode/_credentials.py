@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from ._address import Address, parse_ip
 from ._codec import TOKEN_BYTES_MAX
-from ._core import log
+from ._routing import log
 
 if TYPE_CHECKING:
     from ._tls import Tls, TlsSettings

@@ -9,11 +9,11 @@ from typing import Any
 
 from ._address import parse_ip
 from ._codec import ATTRIBUTES_MAX
-from ._core import log
 from ._cors import CrossOriginCall, PreflightMemory
 from ._model import Answer, Check, CredentialError, Error, UnfitRequestError
 from ._paths import routed_endpoint
 from ._responses import Headers, Refusal, added_headers, refuse_answer, refuse_error
+from ._routing import log
 
 WARN_EVERY_S = 10
 
@@ -90,20 +90,15 @@ def to_peeks(readings: Sequence[Check]) -> list[Check]:
     return [replace(check, op="peek", headers=False) for check in readings]
 
 
-def choose(
-    readings: list[Check], peeked: Sequence[Answer | Error], *, is_strict: bool = False
-) -> list[Check]:
-    """Returns the first reading that meets the limits of all, or else all.
-
-    With `is_strict`, an unanswered peek sheds no reading.
-    """
+def choose(readings: list[Check], peeked: Sequence[Answer | Error]) -> list[Check]:
+    """Returns the first reading that meets the limits of all, or else all."""
     # A caller must not shed a reading by its length.
     for error in peeked:
         if isinstance(error, UnfitRequestError):
             raise error
     answers = [it for it in peeked if isinstance(it, Answer) and not it.silence]
     if len(answers) < len(readings):
-        return readings if is_strict else readings[:1]
+        return readings
     limits = [{detail.limit_name for detail in answer.details} for answer in answers]
     union = set().union(*limits)
     if union in limits and not any(answer.details_cut for answer in answers):

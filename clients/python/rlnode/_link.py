@@ -11,8 +11,9 @@ from contextlib import suppress
 
 from ._channel import Channel
 from ._codec import MalformedError, decode_id, decode_notice
-from ._core import FRAMES_IN_FLIGHT_MAX, LATE_S_MAX, Exchange
+from ._core import FRAMES_IN_FLIGHT_MAX, LATE_S_MAX
 from ._model import Silence
+from ._routing import Exchange
 from ._session import Session
 
 # Tasks can send many frames before the loop polls. A UDP socket would drop their replies once its

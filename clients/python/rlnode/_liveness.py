@@ -1,58 +1,66 @@
-"""Tells an outage from an overloaded client (docs/connect/middleware.md#overload-and-outages).
+"""Tells an outage from an overloaded client (docs/connect/clients.md#overload-and-outages).
 
 This module owns no socket or clock.
 """
 
-from typing import Literal
+from ._model import NS_PER_S, Silence
 
-from ._model import NS_PER_S
-
-ROUND_NS = 50_000_000
-# Together they outlast the longest backoff.
-_ROUNDS_MAX = 20
-# The node may have returned while the client was idle, so the last two rounds are repeated.
-_ROUNDS_KEPT = _ROUNDS_MAX - 2
-_IDLE_NS = NS_PER_S
-_PATIENCE_NS = NS_PER_S
+# The time-out of a probe, and the least time between two. A slower answer is no sign of life.
+PROBE_NS = 50_000_000
+# What a frame adds to the default time-out. With the probes, a frozen node costs about a second.
+PATIENCE_NS = 400_000_000
+STRICT_PATIENCE_NS = NS_PER_S
+_PROBES_MAX = 16
+# A probe that took longer to find no node has waited for a connection or for a test.
+_REFUSAL_NS_MAX = PROBE_NS // 4
 
 
 class Liveness:
-    """It counts rounds instead of time, so that a stalled process does not blame the node.
+    """It counts unanswered probes instead of time, so a stalled process does not blame the node.
 
-    Threads share it without a lock. A race miscounts a round, until the next answer.
+    Threads share it without a lock. A race miscounts a probe, until the next sign of life.
     """
 
     def __init__(self) -> None:
-        self._answers = 0
-        # The rounds since the last answer.
-        self._rounds = 0
-        self._round_ends_at_ns = 0
-        self._silence_at_ns = 0
+        # It grows with each sign of life.
+        self.signs = 0
+        # Whether the policy has answered since the last sign of life.
+        self.is_silent = False
+        self._failed_probes = 0
+        self._probe_at_ns = 0
+        # When the first patient frame since the last sign of life was sent.
+        self._asked_at_ns: int | None = None
 
     @property
-    def patience_ns(self) -> int:
-        """What a reserve adds to the default time-out."""
-        return _PATIENCE_NS if self._rounds < _ROUNDS_KEPT else 0
+    def is_outage(self) -> bool:
+        return self._failed_probes >= _PROBES_MAX
 
-    def handle_answer(self) -> None:
-        self._answers += 1
-        self._rounds = 0
+    def handle_sign_of_life(self) -> None:
+        self.signs += 1
+        self.is_silent = False
+        self._failed_probes = 0
+        self._asked_at_ns = None
 
-    def handle_silence(self, now_ns: int) -> int:
-        """Returns the mark for `poll`."""
-        if now_ns - self._silence_at_ns > _IDLE_NS:
-            self._rounds = min(self._rounds, _ROUNDS_KEPT)
-        self._silence_at_ns = now_ns
-        return self._answers
+    def handle_patient_frame(self, now_ns: int) -> bool:
+        """Returns whether probes must find out if the node is slow, or this process."""
+        if (asked_at_ns := self._asked_at_ns) is None:
+            asked_at_ns = self._asked_at_ns = now_ns
+        return now_ns - asked_at_ns > PROBE_NS
 
-    def poll(self, mark: int, now_ns: int) -> Literal["alive", "down", "probe"] | float:
-        """Returns a call's next step, or a pause in seconds. One call probes in each round."""
-        if self._answers != mark:
-            return "alive"
-        if self._rounds > _ROUNDS_MAX:
-            return "down"
-        if now_ns < self._round_ends_at_ns:
-            return (self._round_ends_at_ns - now_ns) / NS_PER_S
-        self._round_ends_at_ns = now_ns + ROUND_NS
-        self._rounds += 1
-        return "down" if self._rounds > _ROUNDS_MAX else "probe"
+    def poll_probe(self, now_ns: int) -> bool:
+        """Returns whether the caller must send the next probe."""
+        if now_ns < self._probe_at_ns:
+            return False
+        # A deadline instead of a flag, so that a cancelled probe needs no cleanup.
+        self._probe_at_ns = now_ns + NS_PER_S
+        return True
+
+    def handle_probe(self, sent_at_ns: int, now_ns: int, silence: Silence | None) -> None:
+        self._probe_at_ns = sent_at_ns + PROBE_NS
+        is_late = silence == "unreachable" and now_ns - sent_at_ns > _REFUSAL_NS_MAX
+        if silence in (None, "overloaded"):
+            self.handle_sign_of_life()
+        elif silence == "timed_out" or is_late:
+            self._failed_probes += 1
+        else:
+            self._failed_probes = _PROBES_MAX

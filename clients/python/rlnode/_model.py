@@ -171,7 +171,7 @@ class CredentialError(Error):
 
 
 class BusyError(Error):
-    """The caller has too many frames in flight, so the client did not send the call."""
+    """The caller has too many calls in progress, so the client did not send the call."""
 
 
 def divide_up(dividend: int, divisor: int) -> int:

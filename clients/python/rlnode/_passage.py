@@ -55,8 +55,8 @@ class Passage(Generic[_H]):
     def handle_mount_peeks(self, peeked: Sequence[Answer | Error], *, is_strict: bool) -> None:
         """Adopts the outer path, unless that would skip a limit which only this one meets.
 
-        The usual costs are charged again only if such a limit counts them. With `is_strict`, an
-        unanswered peek does not shed this path.
+        The usual costs are charged again only if such a limit counts them. A denied peek
+        without a node's answer does not shed this path. With `is_strict`, an allowed one does not.
         """
         counted = self._checks_above_mount()
         answers = [it for it in peeked if isinstance(it, Answer) and not it.details_cut]
@@ -65,7 +65,7 @@ class Passage(Generic[_H]):
         met = {detail.limit_name for it in answers[: len(counted)] for detail in it.details}
         own = [detail for it in answers for detail in it.details if detail.limit_name not in met]
         self._is_paid = all(it.allowed for it in own)
-        if not own and not (is_strict and any(it.silence for it in answers)):
+        if not own and not any(it.silence and (is_strict or not it.allowed) for it in answers):
             self.checks = counted
 
     def join(self, outcome: Outcome | None) -> bool:

@@ -13,11 +13,13 @@ from concurrent import futures
 from contextlib import suppress
 from typing import TypeVar
 
-from ._channel import Channel
+from ._channel import Channel, silence_of
 from ._codec import MalformedError, decode_id, decode_notice
 from ._connector import CLAIMS_MAX, Connector, to_connectors
-from ._core import LATE_S_MAX, Core, Exchange, Route, Steps
+from ._core import LATE_S_MAX, Core
 from ._model import Settled, Silence
+from ._routing import Exchange, Route, Steps
+from ._sender import NotAskedError
 from ._session import Dialer, Session
 
 # The idle connections kept per address. It exceeds the threads of a typical server process.
@@ -39,11 +41,17 @@ class Pool:
         # One for each thread that awaits a late grant. Beyond those, a grant expires by itself.
         self._watchers = threading.Semaphore(IDLE_MAX)
 
-    def run(self, steps: Steps[_T]) -> _T:
+    def run(self, steps: Steps[_T], *, is_skipped: bool = False) -> _T:
         try:
-            exchange = next(steps)
+            step = next(steps)
+            if is_skipped:
+                step = steps.throw(NotAskedError())
             while True:
-                exchange = steps.send(self._exchange(exchange))
+                if isinstance(step, Exchange):
+                    step = steps.send(self._exchange(step))
+                else:
+                    time.sleep(step)
+                    step = next(steps)
         except StopIteration as end:
             result: _T = end.value
             return result
@@ -76,8 +84,8 @@ class Pool:
             return "unreachable"
         try:
             channel = Channel(route.address, ip)
-        except OSError:
-            return "unreachable"
+        except OSError as error:
+            return silence_of(error)
         return self._borrow(channel, exchange)
 
     def _borrow(self, channel: Channel, exchange: Exchange) -> bytes | Silence:
@@ -97,7 +105,7 @@ class Pool:
         for session in _sessions(connector, exchange):
             if (reply := self._borrow_session(connector, session, exchange)) != "unreachable":
                 return reply
-        return "unreachable"
+        return silence_of(exchange.route.round_error)
 
     def _borrow_session(
         self, connector: Connector, session: Session, exchange: Exchange

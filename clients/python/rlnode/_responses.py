@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from ._core import log
 from ._local import LOCAL_NAME
 from ._model import NS_PER_S, Answer, Error, UnfitRequestError, divide_up
+from ._routing import log
 
 Headers = list[tuple[str, str]]
 PlainResponse = tuple[int, Mapping[str, str], str | bytes]

@@ -1,4 +1,4 @@
-"""Runs calls on trio. Each blocks a thread, which takes one time-out at most once connected."""
+"""Runs calls on trio. Each blocks a thread."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,9 +6,10 @@ from typing import TypeVar
 
 import trio
 
-from ._core import Core, Route, Steps, refuse_if_busy
+from ._core import Core, refuse_if_busy
 from ._model import Settled
 from ._pool import IDLE_MAX, Pool
+from ._routing import Route, Steps
 from ._session import Dialer
 
 _T = TypeVar("_T")
@@ -24,6 +25,13 @@ class TrioDriver:
 
     async def run(self, steps: Steps[_T]) -> _T:
         refuse_if_busy(self._threads.borrowed_tokens + self._threads.statistics().tasks_waiting)
+        must_wait = not self._threads.available_tokens
+        liveness = self._pool.core.liveness
+        return await self._in_thread(
+            lambda: self._pool.run(steps, is_skipped=must_wait and liveness.is_silent)
+        )
+
+    async def follow(self, steps: Steps[_T]) -> _T:
         return await self._in_thread(partial(self._pool.run, steps))
 
     async def settle(self, record: bytes) -> Settled:

@@ -176,32 +176,24 @@ class RateLimitMiddleware:
         checks, is_strict = passage.checks, self._outcome is not None
         try:
             if peeks := passage.mount_peeks():
-                passage.handle_mount_peeks(await self._peek(peeks), is_strict=is_strict)
+                passage.handle_mount_peeks(await self.client.batch(peeks), is_strict=is_strict)
             if passage.join(self._outcome):
                 return None
             for hold in passage.replaced_holds():
                 await hold.end(HANDOVER_WAIT_S)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
-                checks = choose(checks, await self._peek(to_peeks(checks)), is_strict=is_strict)
+                checks = choose(checks, await self.client.batch(to_peeks(checks)))
             for check in checks:
                 answer = await self._spend(check, held)
-                if not answer or (is_strict and answer.silence):
+                if not answer or answer.silence:
                     break
         except BusyError:
-            return self.client.fall_back(checks[0])
+            return self.client._core.deny(checks[0], "overloaded")
         except CredentialError as error:
             self._responder.handle_credential_error(error)
             return self.client.fall_back(checks[0], error)
         return answer
-
-    async def _peek(self, peeks: list[Check]) -> list[Answer | Error]:
-        try:
-            return await self.client.batch(peeks)
-        except BusyError:
-            if self._outcome is None:
-                raise
-            return [self.client.fall_back(it) for it in peeks]
 
     async def _spend(self, check: Check, held: list[AsyncReservation]) -> Answer:
         if self._outcome is None:

@@ -167,10 +167,10 @@ class RateLimitMiddleware:
                 hold.end(HANDOVER_WAIT_S)
             checks = passage.to_readings(self._outcome)
             if len(checks) > 1:
-                checks = choose(checks, self.client.batch(to_peeks(checks)), is_strict=is_strict)
+                checks = choose(checks, self.client.batch(to_peeks(checks)))
             for check in checks:
                 answer = self._spend(check, held)
-                if not answer or (is_strict and answer.silence):
+                if not answer or answer.silence:
                     break
         except CredentialError as error:
             self._responder.handle_credential_error(error)

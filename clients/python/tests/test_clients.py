@@ -13,7 +13,7 @@ import pytest
 from awaiting import Connect
 from fake_node import PATIENCE_S, RESERVATION_ID, FakeNode, Request, echo
 
-from rlnode import Answer, AsyncClient, BusyError, Check, Client, _pool
+from rlnode import Answer, AsyncClient, BusyError, Check, Client, _core, _pool
 from rlnode._address import parse_addresses
 from rlnode._channel import Channel
 from rlnode._codec import encode_check, encode_request
@@ -228,12 +228,13 @@ def test_cancelled_calls_leave_a_full_socket_intact(node: FakeNode) -> None:
     assert b"98" not in [record.key for record in node.records]
 
 
-def test_bounds_the_frames_in_flight(node: FakeNode) -> None:
+def test_bounds_the_calls(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_core, "CALLS_MAX", 1100)
     node.respond = lambda request: echo(request) if request.records[0].key == b"last" else []
 
     async def main() -> None:
         async with AsyncClient(timeout_s=PATIENCE_S) as client:
-            calls = [asyncio.create_task(client.check("a")) for _ in range(1024)]
+            calls = [asyncio.create_task(client.check("a")) for _ in range(1100)]
             await asyncio.sleep(0)
             with pytest.raises(BusyError):
                 await client.check("last")

@@ -8,7 +8,8 @@ from fake_node import Request, decision, echo, status
 
 from rlnode import Answer, Check, InvalidCheckError, LocalLimit, OnSilence, RejectedError, Silence
 from rlnode._address import parse_addresses
-from rlnode._core import Core, Exchange, Steps
+from rlnode._core import Core
+from rlnode._routing import Exchange, Steps
 
 MS = 1_000_000
 T = TypeVar("T")
@@ -31,7 +32,7 @@ class World:
     """A core and its nodes `/0`, `/1` and so on. Only a time-out takes time."""
 
     def __init__(
-        self, *nodes: Behaviour, policy: OnSilence = "allow", timeout_s: float = 0.02
+        self, *nodes: Behaviour, policy: OnSilence = "allow", timeout_s: float | None = 0.02
     ) -> None:
         self.nodes = list(nodes)
         self.now_ns = 0
@@ -46,7 +47,7 @@ class World:
         self.waits_s.clear()
         return self.run(self.core.call(Check("k")))
 
-    def run(self, steps: Steps[T], pending: Exchange | None = None) -> T:
+    def run(self, steps: Steps[T], pending: Exchange | float | None = None) -> T:
         try:
             exchange = pending or next(steps)
             while True:
@@ -55,7 +56,10 @@ class World:
             result: T = end.value
             return result
 
-    def answer(self, exchange: Exchange) -> bytes | Silence:
+    def answer(self, exchange: Exchange | float) -> bytes | Silence | None:
+        if not isinstance(exchange, Exchange):
+            self.now_ns += round(exchange * 1e9)
+            return None
         request, number = Request.parse(exchange.frame), self.core.routes.index(exchange.route)
         self.requests.append(request)
         self.sent.append(f"{'peek' if request.records[0].op == 2 else 'check'} {number}")

@@ -307,9 +307,9 @@ def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: FakeNode, is_strict: 
     assert (b"path-ignores" in node.records[0].attributes) != is_strict
 
 
-def test_busy_client_gets_the_policy(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_core, "FRAMES_IN_FLIGHT_MAX", 0)
-    client = AsyncClient(on_silence="deny")
+def test_busy_client_lets_nothing_pass(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_core, "CALLS_MAX", 0)
+    client = AsyncClient()
     call = partial(call_asgi, asgi.RateLimitMiddleware(asgi_app, client), client)
     assert [call(Sent(target=target)).status for target in ("/", "/" * 2 + "a" * 70_000)] == [
         503,

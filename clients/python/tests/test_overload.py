@@ -1,14 +1,18 @@
-"""Middleware that counts by outcome, with the default client, under overload and in an outage."""
+"""The default client and its middleware, under overload and in an outage."""
 
 import asyncio
+import errno
+import socket
 import time
 from collections.abc import Callable
+from typing import NoReturn
 
 import pytest
 from fake_node import COMMIT, RESERVE, FakeNode, Request, decision
+from test_core import MS, World, healthy, starting
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
-from rlnode import AsyncClient, Check, Client, Outcome, asgi, wsgi
+from rlnode import AsyncClient, Check, Client, Outcome, Silence, asgi, wsgi
 
 Guess = Callable[[str], int]
 
@@ -107,3 +111,82 @@ def test_a_commit_passes_a_full_client(node: FakeNode) -> None:
                 task.cancel()
 
     asyncio.run(main())
+
+
+def warm_world(count: int = 1) -> World:
+    world = World(*[healthy] * count, timeout_s=None)
+    world.check()
+    return world
+
+
+def test_a_frozen_node_costs_about_a_second_once() -> None:
+    world = warm_world()
+    world.nodes[0] = "timed_out"
+    assert world.check().allowed
+    assert world.now_ns == 1220 * MS
+    assert world.check().allowed
+    assert world.waits_s == [0.02]
+    assert world.core.fallbacks == 2
+
+
+@pytest.mark.parametrize("behaviour", ["unreachable", "lost", starting])
+def test_a_dead_or_starting_node_costs_no_wait(behaviour: Silence) -> None:
+    world = warm_world()
+    world.nodes[0] = behaviour
+    assert (world.check().allowed, world.now_ns) == (True, 0)
+
+
+def test_the_next_address_decides_a_check_that_a_frozen_node_has_taken() -> None:
+    world = warm_world(2)
+    world.nodes[0] = "timed_out"
+    assert world.check().silence is None
+    assert [it for it in world.sent if "check" in it] == ["check 0"]
+    assert world.now_ns < 50 * MS
+
+
+def test_a_node_that_is_always_slow_is_left_to_the_policy(node: FakeNode) -> None:
+    def deny_slowly(request: Request) -> list[bytes]:
+        time.sleep(0.06)
+        return deny(request)
+
+    node.respond = deny_slowly
+    with Client() as client:
+        client.check("first")
+        assert any(client.check("a") for _ in range(40))
+
+
+def test_a_peek_decides_a_lost_check_and_a_lost_debit_is_denied(node: FakeNode) -> None:
+    node.respond = lambda it: node.count(it) if it.records[0].op == 2 else []
+    with Client() as client:
+        client.peek("first")
+        assert client.check("a").silence is None
+        assert not client.debit("b")
+    assert [it.op for it in node.records if it.key in (b"a", b"b")] == [1, 2, 3]
+
+
+def test_no_check_passes_a_burst_in_a_blocked_loop(node: FakeNode) -> None:
+    async def main() -> None:
+        async with AsyncClient() as client:
+            await client.peek("first")
+            calls = [asyncio.create_task(client.check("a")) for _ in range(3000)]
+            asyncio.get_running_loop().call_soon(time.sleep, 1.5)
+            assert not any(await asyncio.gather(*calls))
+
+    node.respond = deny
+    asyncio.run(main())
+
+
+def test_no_check_passes_without_a_descriptor(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> NoReturn:
+        raise OSError(errno.EMFILE, "too many open files")
+
+    client = Client()
+    client.peek("first")
+    client.close()
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", fail)
+        assert not any(client.check("a") for _ in range(5))
+    with client:
+        assert client.check("a").silence is None

@@ -33,7 +33,7 @@ from rlnode import (
     LocalLimit,
     RejectedError,
     Settled,
-    _core,
+    _asyncio,
 )
 
 ID = RESERVATION_ID.hex()
@@ -261,7 +261,7 @@ def test_settlement_outlives_its_cancelled_caller(node: FakeNode) -> None:
 def test_settlement_waits_for_a_busy_loop(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> Settled:
         async with AsyncClient(timeout_s=PATIENCE_S) as client:
-            monkeypatch.setattr(_core, "FRAMES_IN_FLIGHT_MAX", 0)
+            monkeypatch.setattr(_asyncio, "FRAMES_IN_FLIGHT_MAX", 0)
             assert (await client.commit(ID)).silence == "overloaded"
             asyncio.get_running_loop().call_later(0.01, monkeypatch.undo)
             return await client.commit(ID)
