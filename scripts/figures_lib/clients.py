@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from . import fastify
 from .page import Json, Reader, Section, table
 from .runner import ROOT, Output, execute
 
@@ -55,9 +56,15 @@ def measure(binaries: Path) -> Output:
             redis += ["--script", str(ROOT / SCRIPT)]
             commands = [it + node + redis for it in with_redis] + [[str(go), *node]]
             reports = [json.loads(output_of(it)) for it in commands]
-    except (StepFailed, OSError, json.JSONDecodeError) as error:
+        costs = fastify.measure(binaries / "rlnode", CONFIGURATION)
+    except (
+        StepFailed,
+        OSError,
+        json.JSONDecodeError,
+        subprocess.CalledProcessError,
+    ) as error:
         return None, "", str(error)
-    return 0, json.dumps({"languages": reports}), ""
+    return 0, json.dumps({"languages": reports, "fastify": costs}), ""
 
 
 def output_of(arguments: list[str]) -> str:
@@ -132,7 +139,7 @@ def speeds(report: Json) -> str:
             blank = {"checks/s, batch 1": None, "checks/s, batch 64": None}
             row = rows.setdefault(tuple(labels.values()), labels | blank)
             row[f"checks/s, batch {case['batch']}"] = round(case["checks_per_s"])
-    return table(rows.values())
+    return f"{table(rows.values())}\n\n{fastify.costs(report['fastify'])}"
 
 
 def clients(reader: Reader) -> Iterator[str]:
@@ -147,7 +154,11 @@ SECTIONS = [
         each answer and verifies it. Redis runs a token bucket [script](../../{SCRIPT}),
         and takes a batch as a pipeline. redis-py uses hiredis. Go has no Redis row,
         because its module has no dependencies. The cases of a language take turns, and
-        figures are medians of {ROUNDS} rounds of {SECONDS} s.""",
+        figures are medians of {ROUNDS} rounds of {SECONDS} s. The second table has the
+        CPU time per request of the [fastify example](../connect/middleware.md#fastify)
+        over UDP, and of the same application with its usual limiter over TCP. wrk keeps
+        {fastify.CONNECTIONS} connections busy, the two take turns, and figures are
+        medians of {fastify.ROUNDS} rounds of {fastify.SECONDS} s.""",
         [COMMAND],
         clients,
         programs=["rlnode", "rlbench-clients"],

@@ -3,11 +3,10 @@
 
 import assert from "node:assert";
 import { setTimeout as sleep } from "node:timers/promises";
-import { parseAddresses } from "./address.js";
+import { needsPadding, parseAddresses } from "./address.js";
 import { Keyring } from "./credentials.js";
 import { Dialer } from "./dialer.js";
 import { Failover, type Outcome } from "./failover.js";
-import { Liveness, ROUND_MS } from "./liveness.js";
 import { LocalLimit } from "./local-limit.js";
 import { frameError, type ReplyRecord, STATUS_STARTING, statusError } from "./reply.js";
 import {
@@ -21,6 +20,7 @@ import {
   type Settlement,
 } from "./request.js";
 import { Reservation } from "./reservation.js";
+import { type Delivery, type Manner, Overload, Sender } from "./sender.js";
 import { TcpDialer } from "./tcp-dialer.js";
 import {
   type Answer,
@@ -35,8 +35,6 @@ import {
   type Silence,
 } from "./types.js";
 
-type Places = "shared" | "strict";
-
 /** The settings of a client. The defaults suit a node on the same host. */
 export interface ClientOptions extends Credentials {
   /**
@@ -48,7 +46,8 @@ export interface ClientOptions extends Credentials {
    * How long to wait for the answer to a frame: 1 to 60,000. A shorter time-out leaves more answers
    * to the policy. A longer one delays callers while the node is silent.
    *
-   * The default is 20, which a node extends while it waits for its peers. A given time-out is fixed.
+   * The default is 20, which grows while a node is alive or waits for its peers. A given time-out is
+   * fixed, so a flood that delays this process can reach the policy.
    * A call may first wait up to a second for a TCP connection.
    */
   timeoutMs?: number | undefined;
@@ -64,14 +63,11 @@ export interface ClientOptions extends Credentials {
  */
 export class Client {
   readonly #dialers: (Dialer | TcpDialer)[];
-  readonly #failover: Failover;
-  readonly #liveness = new Liveness();
-  readonly #timeoutMs: number;
-  readonly #isTimeoutFixed: boolean;
+  readonly #sender: Sender;
+  /** A padded datagram with several checks would exceed the MTU. */
+  readonly #isPadded: boolean;
   readonly #maxWaitUs: number | null;
   readonly #onSilence: "allow" | "deny" | LocalLimit;
-  /** Middleware settles in places of its own, which a flood of checks and reserves cannot take. */
-  readonly #framesInFlight = { shared: 0, strict: 0 };
 
   /** @throws {TypeError | RangeError} if an option is invalid, or a file is unusable. */
   constructor(options: ClientOptions = {}) {
@@ -94,9 +90,9 @@ export class Client {
       keyring ??= new Keyring(options, process.env);
       return new TcpDialer(address, keyring, nowMs, wait);
     });
-    this.#failover = new Failover(this.#dialers, nowMs, Math.random);
-    this.#timeoutMs = timeoutMs;
-    this.#isTimeoutFixed = options.timeoutMs !== undefined;
+    const failover = new Failover(this.#dialers, nowMs, Math.random);
+    this.#sender = new Sender(failover, timeoutMs, options.timeoutMs !== undefined, nowMs);
+    this.#isPadded = addresses.some((it) => it.kind === "udp" && needsPadding(it));
     this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
     this.#onSilence = onSilence;
   }
@@ -126,9 +122,11 @@ export class Client {
     const encoded = checks.map((check) => this.#tryEncode(check));
     const valid = encoded.filter((it): it is EncodedCheck => !(it instanceof CheckError));
     const results: (Answer | CheckError)[] = [];
-    let outcome: Outcome | CheckError | undefined;
+    let outcome: Delivery | undefined;
     for (const group of pack(valid)) {
-      outcome = typeof outcome === "string" ? "not_asked" : await this.#send(group);
+      if (typeof outcome === "string") outcome = "not_asked";
+      else if (outcome instanceof Overload) outcome = new Overload("not_asked");
+      else outcome = await this.#sender.send(group);
       for (const [index, check] of group.entries()) {
         results.push(this.#resultOf(outcome, index, check));
       }
@@ -141,56 +139,33 @@ export class Client {
 
   /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
   reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
-    return this.#reserve(key, options, "shared", async (it) => soleRecord(await this.#send([it])));
+    return this.#reserve(key, options, false);
   }
 
   /**
-   * Like {@link reserve}, but the policy answers only in an outage, which no caller can bring about.
+   * Like {@link reserve}, but the policy answers only in an outage, even with a fixed time-out.
    *
    * @internal
    */
   reserveStrictly(key: Bytes, options: ReserveOptions): Promise<Reservation> {
-    return this.#reserve(key, options, "strict", async (encoded) => {
-      for (let attempt = 1; ; attempt++) {
-        const patienceMs = this.#isTimeoutFixed ? 0 : this.#liveness.patienceMs;
-        const record = soleRecord(
-          await this.#send([encoded], "overloaded", this.#timeoutMs, patienceMs),
-        );
-        if (typeof record !== "string" || (await this.#isDown())) return record;
-        if (attempt === RESERVE_ATTEMPTS_MAX) return this.#fallBack(encoded, record, "deny");
-      }
-    });
+    return this.#reserve(key, options, true);
   }
 
-  /** Waits until a node answers any frame, or counts as down. */
-  async #isDown(): Promise<boolean> {
-    const mark = this.#liveness.handleSilence(nowMs());
-    for (;;) {
-      const step = this.#liveness.poll(mark, nowMs());
-      if (step === "alive" || step === "down") return step === "down";
-      await (step === "probe" ? this.#send(PROBE, "overloaded", ROUND_MS) : sleep(Math.ceil(step)));
-    }
-  }
-
-  async #reserve(
-    key: Bytes,
-    options: ReserveOptions,
-    places: Places,
-    ask: (reserve: EncodedCheck) => Promise<ReplyRecord | Silence>,
-  ): Promise<Reservation> {
+  async #reserve(key: Bytes, options: ReserveOptions, isStrict: boolean): Promise<Reservation> {
     const { cost = 1 } = options;
     const encoded = encodeReserve(key, { ...options, cost }, this.#maxWaitUs);
     const estimate = byUnit(cost);
     const send = (settlement: EncodedCheck, op: Settlement["op"]) =>
-      places === "strict" && op === "commit"
-        ? this.#commitStrictly(settlement)
-        : this.#settle(settlement, places);
+      isStrict && op === "commit" ? this.#commitStrictly(settlement) : this.#settle(settlement);
     const withoutId = (answer: Answer) => {
       const granted = answer.allowed ? Object.fromEntries(estimate) : {};
       return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
     };
 
-    const record = await ask(encoded);
+    const delivery = await this.#sender.send([encoded], isStrict ? "strict" : "plain");
+    if (delivery instanceof Overload)
+      return withoutId(this.#fallBack(encoded, delivery.silence, "deny"));
+    const record = soleRecord(delivery);
     if (typeof record === "string") return withoutId(this.#fallBack(encoded, record));
     const { grant, ...answer } = record;
     if (!answer.allowed) return withoutId(answer);
@@ -207,7 +182,7 @@ export class Client {
    * Charges the real cost and frees the slots. An omitted unit costs what was granted.
    *
    * Like {@link release} and {@link renew}, it makes up to three attempts while no node answers or
-   * too many frames are in flight.
+   * too many settlements are in flight.
    */
   async commit(id: string, cost?: Cost): Promise<Settled> {
     return this.#settle(encodeSettlement(id, { op: "commit", cost }));
@@ -229,12 +204,21 @@ export class Client {
   }
 
   /**
-   * Like {@link check}, but the policy also answers if too many frames are in flight.
+   * Like {@link check}, but it may share a frame with the other checks of this turn.
    *
    * @internal
    */
-  checkOrFallBack(check: Check): Promise<Answer> {
-    return this.#call(check, "overloaded");
+  checkPooled(check: Check): Promise<Answer> {
+    return this.#call(check, this.#isPadded ? "plain" : "pooled");
+  }
+
+  /**
+   * Denies a check after the error `busy`, because a flood must not reach the policy.
+   *
+   * @internal
+   */
+  denyOverload(check: Check): Answer {
+    return this.#fallBack(encodeCheck(check, this.#maxWaitUs), "overloaded", "deny");
   }
 
   /**
@@ -246,9 +230,9 @@ export class Client {
     return this.#fallBack(encodeCheck(check, this.#maxWaitUs), "unreachable");
   }
 
-  async #call(check: Check, whenBusy?: Silence): Promise<Answer> {
+  async #call(check: Check, manner?: Manner): Promise<Answer> {
     const encoded = encodeCheck(check, this.#maxWaitUs);
-    const result = this.#resultOf(await this.#send([encoded], whenBusy), 0, encoded);
+    const result = this.#resultOf(await this.#sender.send([encoded], manner), 0, encoded);
     if (result instanceof CheckError) throw result;
     return result;
   }
@@ -257,17 +241,16 @@ export class Client {
   async #commitStrictly(commit: EncodedCheck): Promise<Settled> {
     const giveUpAtMs = nowMs() + COMMIT_MS_MAX;
     for (;;) {
-      const settled = await this.#settle(commit, "strict");
-      if (!settled.silence || nowMs() >= giveUpAtMs || (await this.#isDown())) return settled;
+      const settled = await this.#settle(commit);
+      if (!settled.silence || nowMs() >= giveUpAtMs) return settled;
+      if (await this.#sender.isDown(settled.silence)) return settled;
     }
   }
 
   /** A silence marks the address down, so the next attempt fails over. */
-  async #settle(settlement: EncodedCheck, places: Places = "shared"): Promise<Settled> {
+  async #settle(settlement: EncodedCheck): Promise<Settled> {
     for (let attempt = 0; ; attempt++) {
-      const record = soleRecord(
-        await this.#send([settlement], "overloaded", this.#timeoutMs, 0, places),
-      );
+      const record = soleRecord(await this.#sender.settle(settlement));
       const result = typeof record === "string" ? record : settledOf(settlement, record);
       if (typeof result !== "string") return result;
       const pauseMs = RETRY_PAUSES_MS[attempt];
@@ -286,33 +269,8 @@ export class Client {
     }
   }
 
-  async #send(
-    checks: EncodedCheck[],
-    whenBusy?: Silence,
-    timeoutMs = this.#timeoutMs,
-    patienceMs = 0,
-    places: Places = "shared",
-  ): Promise<Outcome | CheckError> {
-    if (this.#framesInFlight[places] === FRAMES_IN_FLIGHT_MAX) {
-      const message = `\`${FRAMES_IN_FLIGHT_MAX}\` frames are in flight; await some first`;
-      return whenBusy ?? new CheckError("busy", message);
-    }
-    this.#framesInFlight[places]++;
-    try {
-      const outcome = await this.#failover.send(checks, timeoutMs, patienceMs);
-      if (typeof outcome !== "string" && !(outcome instanceof CheckError))
-        this.#liveness.handleAnswer();
-      return outcome;
-    } finally {
-      this.#framesInFlight[places]--;
-    }
-  }
-
-  #resultOf(
-    outcome: Outcome | CheckError,
-    index: number,
-    check: EncodedCheck,
-  ): Answer | CheckError {
+  #resultOf(outcome: Delivery, index: number, check: EncodedCheck): Answer | CheckError {
+    if (outcome instanceof Overload) return this.#fallBack(check, outcome.silence, "deny");
     if (outcome instanceof CheckError) return outcome;
     if (typeof outcome === "string") return this.#fallBack(check, outcome);
     if (outcome.kind === "error") return frameError(outcome);
@@ -376,15 +334,9 @@ function defaultAddress(): string {
   return address === "" ? "127.0.0.1:7400" : address;
 }
 
-/** It spends nothing, and the node may not defer it. */
-const PROBE = [encodeCheck({ op: "peek", key: "-" }, 0)];
 const TIMEOUT_MS_MAX = 60_000;
 /** The wait of a node that ignores the request for the needed wait. */
 const OLD_NODE_WAIT_MS = 5;
-/** It bounds the memory of waiting calls while a node is slow. */
-const FRAMES_IN_FLIGHT_MAX = 1024;
-/** The second attempt finds a free place, a restarted node or the next address. */
-const RESERVE_ATTEMPTS_MAX = 2;
 /** Half of the default time to live. */
 const COMMIT_MS_MAX = 30_000;
 /** The longest backoff, after which the client tries the node again. */

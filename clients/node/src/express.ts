@@ -5,7 +5,7 @@ import { Client } from "./client.js";
 import { Gate, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
-export { credentialErrors } from "./middleware.js";
+export { credentialErrors, fallbacks } from "./middleware.js";
 export type { OutcomeOptions } from "./outcome.js";
 export type { OwnRefusal } from "./responses.js";
 

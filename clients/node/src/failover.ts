@@ -47,22 +47,24 @@ export class Failover {
     this.#random = random;
   }
 
-  /**
-   * Sends a frame to the first address that is up. At most one node can spend its cost.
-   * `patienceMs` extends the wait for its reply, but not the tests of addresses.
-   */
-  async send(
-    checks: readonly EncodedCheck[],
-    timeoutMs: number,
-    patienceMs = 0,
-  ): Promise<Outcome | CheckError> {
+  get isList(): boolean {
+    return this.#routes.length > 1;
+  }
+
+  /** Lets the next frame try every address. */
+  endBackoffs(): void {
+    for (const route of this.#routes) route.retryAtMs = -Infinity;
+  }
+
+  /** Sends a frame to the first address that is up. At most one node can spend its cost. */
+  async send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome | CheckError> {
     const budget = { leftMs: timeoutMs, waitedMs: 0 };
     let cause: Silence = "unreachable";
     for (const route of this.#routes) {
       if (budget.leftMs <= 0) break;
       if (!route.isUp && route.channel.hasRecovered) route.retryAtMs = -Infinity;
       if (!route.isUp && this.#nowMs() < route.retryAtMs) continue;
-      if (!route.isUp && this.#routes.length > 1) {
+      if (!route.isUp && this.isList) {
         if (route.testsInFlight > 0 && this.#hasRouteUpAfter(route)) continue;
         route.testsInFlight++;
         const tested = await this.#attempt(route, TEST, budget);
@@ -73,7 +75,7 @@ export class Failover {
           continue;
         }
       }
-      const outcome = await this.#attempt(route, checks, budget, patienceMs);
+      const outcome = await this.#attempt(route, checks, budget);
       if (typeof outcome !== "string" || mayHaveSpent(outcome)) return outcome;
       cause = outcome;
     }
@@ -89,7 +91,6 @@ export class Failover {
     route: Route,
     checks: readonly EncodedCheck[],
     budget: Grace & { leftMs: number },
-    patienceMs = 0,
   ): Promise<Outcome> {
     const isTest = checks === TEST;
     const wasUp = route.isUp;
@@ -97,7 +98,7 @@ export class Failover {
     const startMs = this.#nowMs();
     const grace = isTest && this.#hasRouteUpAfter(route) ? undefined : budget;
     budget.waitedMs = 0;
-    const outcome = await route.channel.send(checks, allottedMs + patienceMs, grace);
+    const outcome = await route.channel.send(checks, allottedMs, grace);
     // Any time beyond the allotted one went to a blocked event loop, which says nothing of a node.
     budget.leftMs -= Math.min(this.#nowMs() - startMs - budget.waitedMs, allottedMs);
 
@@ -125,11 +126,11 @@ export class Failover {
   }
 }
 
-function mayHaveSpent(silence: Silence): boolean {
+export function mayHaveSpent(silence: Silence): boolean {
   return silence === "timed_out" || silence === "lost" || silence === "garbled";
 }
 
 /** The frame that tests an address. It spends nothing, and the node may not defer it. */
-const TEST = [encodeCheck({ op: "peek", key: "-" }, 0)];
+export const TEST = [encodeCheck({ op: "peek", key: "-" }, 0)];
 const BACKOFF_MS_MIN = 10;
 const BACKOFF_MS_MAX = 1000;

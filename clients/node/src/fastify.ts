@@ -11,7 +11,7 @@ import { Client } from "./client.js";
 import { Gate, handleException, type LimitOptions } from "./middleware.js";
 import type { Answer } from "./types.js";
 
-export { credentialErrors } from "./middleware.js";
+export { credentialErrors, fallbacks } from "./middleware.js";
 export type { OutcomeOptions } from "./outcome.js";
 export type { OwnRefusal } from "./responses.js";
 

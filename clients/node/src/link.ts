@@ -20,7 +20,7 @@ import {
   isReserve,
   type NeededWait,
 } from "./request.js";
-import type { Transport, TransportEvents } from "./transport.js";
+import type { Failure, Transport, TransportEvents } from "./transport.js";
 
 /** What the links to one address share. */
 export interface LinkSettings {
@@ -120,9 +120,11 @@ export class Link {
   }
 
   /** Closes the socket and ends the frames in flight. */
-  close(cause: "lost" | "garbled" = "lost"): void {
+  close(cause: Failure = "lost"): void {
     if (this.#state === "closed") return;
-    const outcome = this.#state === "opening" ? "unreachable" : cause;
+    const unsent = cause === "overloaded" ? cause : "unreachable";
+    const sent = cause === "overloaded" ? "lost" : cause;
+    const outcome = this.#state === "opening" ? unsent : sent;
     this.#state = "closed";
     for (const id of this.#pending.keys()) this.#settle(id, outcome);
     this.#transport.close();

@@ -1,48 +1,61 @@
-// Tells an outage from an overloaded client (docs/connect/middleware.md#overload-and-outages). This
+// Tells an outage from an overloaded client (docs/connect/clients.md#overload-and-outages). This
 // module owns no socket or clock.
 
-/** What a call does next. A number is a pause in milliseconds. */
-export type Step = "alive" | "down" | "probe" | number;
+import type { Silence } from "./types.js";
 
-/** It counts rounds instead of time, so that a stalled process does not blame the node. */
+/** It counts unanswered probes instead of time, so that a stalled process does not blame the node. */
 export class Liveness {
-  #answers = 0;
-  /** The rounds since the last answer. */
-  #rounds = 0;
-  #roundEndsAtMs = -Infinity;
-  #silenceAtMs = -Infinity;
+  /** It grows with each sign of life. */
+  signs = 0;
+  /** Whether the policy has answered since the last sign of life. */
+  isSilent = false;
+  #failedProbes = 0;
+  #probeAtMs = -Infinity;
+  /** When the first patient frame since the last sign of life was sent. */
+  #askedAtMs = Infinity;
 
-  /** What a reserve adds to the default time-out. */
-  get patienceMs(): number {
-    return this.#rounds < ROUNDS_KEPT ? PATIENCE_MS : 0;
+  get isOutage(): boolean {
+    return this.#failedProbes >= PROBES_MAX;
   }
 
-  handleAnswer(): void {
-    this.#answers++;
-    this.#rounds = 0;
+  handleSignOfLife(): void {
+    this.signs++;
+    this.isSilent = false;
+    this.#failedProbes = 0;
+    this.#askedAtMs = Infinity;
   }
 
-  /** Returns the mark for {@link poll}. */
-  handleSilence(nowMs: number): number {
-    if (nowMs - this.#silenceAtMs > IDLE_MS) this.#rounds = Math.min(this.#rounds, ROUNDS_KEPT);
-    this.#silenceAtMs = nowMs;
-    return this.#answers;
+  handlePatientFrame(nowMs: number): void {
+    this.#askedAtMs = Math.min(this.#askedAtMs, nowMs);
   }
 
-  /** One of the waiting calls sends the probe of each round. */
-  poll(mark: number, nowMs: number): Step {
-    if (this.#answers !== mark) return "alive";
-    if (this.#rounds > ROUNDS_MAX) return "down";
-    if (nowMs < this.#roundEndsAtMs) return this.#roundEndsAtMs - nowMs;
-    this.#roundEndsAtMs = nowMs + ROUND_MS;
-    return ++this.#rounds > ROUNDS_MAX ? "down" : "probe";
+  /** Whether probes must find out if the node is slow, or this process. */
+  isInDoubt(nowMs: number): boolean {
+    return !this.isOutage && nowMs - this.#askedAtMs > PROBE_MS;
+  }
+
+  /** Whether the caller must send the next probe. */
+  pollProbe(nowMs: number): boolean {
+    if (nowMs < this.#probeAtMs) return false;
+    this.#probeAtMs = Infinity;
+    return true;
+  }
+
+  /** `silence` is absent if a node has answered. */
+  handleProbe(sentAtMs: number, nowMs: number, silence: Silence | undefined): void {
+    this.#probeAtMs = sentAtMs + PROBE_MS;
+    const isLate = silence === "unreachable" && nowMs - sentAtMs > REFUSAL_MS_MAX;
+    if (silence === undefined || silence === "overloaded") this.handleSignOfLife();
+    else if (silence === "timed_out" || isLate) this.#failedProbes++;
+    else this.#failedProbes = PROBES_MAX;
   }
 }
 
-export const ROUND_MS = 50;
-/** Together they outlast the longest backoff. */
-const ROUNDS_MAX = 20;
-/** The node may have returned while the client was idle, so the last two rounds are repeated. */
-const ROUNDS_KEPT = ROUNDS_MAX - 2;
-const IDLE_MS = 1000;
-const PATIENCE_MS = 1000;
+/** The time-out of a probe, and the least time between two. A slower answer is no sign of life. */
+export const PROBE_MS = 50;
+/** What a frame adds to the default time-out. With the probes, a frozen node costs about a second. */
+export const PATIENCE_MS = 400;
+export const STRICT_PATIENCE_MS = 1000;
+const PROBES_MAX = 16;
+/** A probe that took longer to find no node has waited for a connection or for a test. */
+const REFUSAL_MS_MAX = PROBE_MS / 4;

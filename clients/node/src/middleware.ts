@@ -97,6 +97,12 @@ export function handleException(request: object): void {
 }
 
 let credentialErrorCount = 0;
+let fallbackCount = 0;
+
+/** How many requests were decided without a node, for any cause, in all middleware of this thread. */
+export function fallbacks(): number {
+  return fallbackCount;
+}
 
 /**
  * How many requests the policy has decided after a refused credential, in all middleware of this
@@ -137,7 +143,7 @@ export class Gate<Request extends HttpRequest> {
    * if an option's function fails or returns an invalid value.
    */
   async rule(request: Request, reply: Reply, target: string, ...others: string[]): Promise<Ruling> {
-    if (await this.#options.skip?.(request)) return { headers: {} };
+    if (this.#options.skip && (await this.#options.skip(request))) return { headers: {} };
     const call = crossOriginCall(request.method, request.headers, target);
     const adapt = (plain: Refusal) =>
       call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
@@ -177,20 +183,23 @@ export class Gate<Request extends HttpRequest> {
     const [options, ip] = [this.#options, addressOf(request)];
     let key = options.key && (await keyOf(options.key, request));
     if (isEmpty(key) && ip && (options.key === undefined || isPreflight)) key = addressKey(ip);
-    const own = await options.endpoint?.(request);
+    // Each `await` and each spread shows in the profile of a request.
+    const own = options.endpoint && (await options.endpoint(request));
     const endpoints =
       own == null ? targets.flatMap((it) => routedEndpoints(request.method, it)) : [own];
-    const attributes = { ...(ip ? { ip } : {}), ...(await options.attributes?.(request)) };
-    const hasRoom = Object.keys(attributes).length < ATTRIBUTES_MAX;
-    const shared = {
+    let attributes: CheckOptions["attributes"] = ip ? { ip } : {};
+    if (options.attributes) attributes = { ...attributes, ...(await options.attributes(request)) };
+    if (own == null && Object.keys(attributes).length < ATTRIBUTES_MAX)
+      attributes = Object.assign({ "path-ignores": this.#pathIgnores }, attributes);
+    const cost = options.cost && (await options.cost(request));
+    return endpoints.map((endpoint) => ({
       key: isEmpty(key) ? "-" : key,
-      attributes:
-        own == null && hasRoom ? { "path-ignores": this.#pathIgnores, ...attributes } : attributes,
-      cost: await options.cost?.(request),
+      endpoint,
+      attributes,
+      cost,
       details: true,
       headers: true,
-    };
-    return endpoints.map((endpoint) => ({ ...shared, endpoint }));
+    }));
   }
 
   /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
@@ -211,7 +220,7 @@ export class Gate<Request extends HttpRequest> {
   ): Promise<Passage> {
     const { client, outcome } = this.#options;
     if (!outcome) {
-      const answer = await this.#decide(checks, (it) => this.#client.checkOrFallBack(it));
+      const answer = await this.#decide(checks, (it) => this.#client.checkPooled(it));
       return { client, checks, answer };
     }
     // An earlier hold that only has slots must end, or the request would take two.
@@ -258,29 +267,33 @@ export class Gate<Request extends HttpRequest> {
   }
 
   async #decide(readings: Check[], spend: Spend): Promise<Answer> {
+    let answer: Answer;
     try {
-      const answer = await this.#ask(readings, spend);
-      if (answer.silence)
-        this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
-      return answer;
+      answer = await this.#ask(readings, spend);
     } catch (error) {
-      if (!(error instanceof CheckError && error.code === "credential")) throw error;
-      credentialErrorCount++;
-      this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
-      return this.#client.fallBack(readings[0] ?? assert.fail("a path has a reading"));
+      if (!(error instanceof CheckError)) throw error;
+      const first = readings[0] ?? assert.fail("a path has a reading");
+      if (error.code === "credential") {
+        credentialErrorCount++;
+        this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
+        return this.#client.fallBack(first);
+      }
+      if (error.code !== "busy") throw error;
+      answer = this.#client.denyOverload(first);
     }
+    if (answer.silence) this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
+    return answer;
   }
 
   async #ask(readings: Check[], spend: Spend): Promise<Answer> {
     const peek = (check: Check): Check => ({ ...check, op: "peek", headers: false });
-    const isStrict = Boolean(this.#options.outcome);
     const checks =
       readings.length > 1
-        ? choose(readings, await this.#client.batch(readings.map(peek)), isStrict)
+        ? choose(readings, await this.#client.batch(readings.map(peek)))
         : readings;
     for (const check of checks.slice(0, -1)) {
       const answer = await spend(check);
-      if (!answer.allowed || (isStrict && answer.silence)) return answer;
+      if (!answer.allowed || answer.silence) return answer;
     }
     return spend(checks.at(-1) ?? assert.fail("a path has a reading"));
   }
@@ -293,6 +306,7 @@ export class Gate<Request extends HttpRequest> {
   }
 
   #warn(tally: Tally, cause: string): void {
+    fallbackCount++;
     tally.requests++;
     if (performance.now() < tally.warnAtMs) return;
     const count = `requests that the policy has decided: ${tally.requests}`;
@@ -301,19 +315,12 @@ export class Gate<Request extends HttpRequest> {
   }
 }
 
-/**
- * Returns the first reading that meets the limits of all, or else all. With `isStrict`, an
- * unanswered peek sheds no reading.
- */
-export function choose(
-  readings: Check[],
-  peeked: (Answer | CheckError)[],
-  isStrict = false,
-): Check[] {
+/** Returns the first reading that meets the limits of all, or else all. */
+export function choose(readings: Check[], peeked: (Answer | CheckError)[]): Check[] {
   // A caller must not shed a reading by its length.
   for (const it of peeked) if (it instanceof UnfitRequestError) throw it;
   const answers = peeked.filter((it): it is Answer => !(it instanceof CheckError || it.silence));
-  if (answers.length < readings.length) return isStrict ? readings : readings.slice(0, 1);
+  if (answers.length < readings.length) return readings;
   const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
   const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
   return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);

@@ -94,6 +94,12 @@ export function isReserve(check: EncodedCheck): boolean {
   return check.record[2] === RESERVE;
 }
 
+/** Turns checks into peeks. Returns `undefined` if one of them has another operation. */
+export function asPeeks(checks: readonly EncodedCheck[]): EncodedCheck[] | undefined {
+  if (!checks.every(({ record }) => record[2] === CHECK || record[2] === PEEK)) return undefined;
+  return checks.map((it) => ({ ...it, record: Buffer.from(it.record).fill(PEEK, 2, 3) }));
+}
+
 /**
  * The amounts of a cost in their order, with `requests` under that name.
  *
@@ -291,6 +297,8 @@ function refuse(message: string): never {
 }
 
 const OPERATIONS: readonly Operation[] = ["check", "peek", "debit", "refund"];
+const CHECK = 1;
+const PEEK = 2;
 const RESERVE = 5;
 const SETTLEMENTS = { commit: 6, release: 7, renew: 8 };
 const HEADERS_TAIL = "H";

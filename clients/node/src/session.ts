@@ -7,7 +7,7 @@ import type { TcpAddress } from "./address.js";
 import type { Keys } from "./credentials.js";
 import { decodeRefusal, isGoaway, isWelcome } from "./reply.js";
 import { encodeHello } from "./request.js";
-import { frameStream, type Transport, type TransportEvents } from "./transport.js";
+import { failureOf, frameStream, type Transport, type TransportEvents } from "./transport.js";
 import { CheckError } from "./types.js";
 
 export interface Session {
@@ -20,9 +20,9 @@ export interface Session {
 
 /**
  * An error means that either side has refused the other, and `cut_short` that the node has ended a
- * connection that it had accepted.
+ * connection that it had accepted. `overloaded` means that this process has no room for a socket.
  */
-export type Greeting = "welcomed" | "cut_short" | "failed" | CheckError;
+export type Greeting = "welcomed" | "cut_short" | "overloaded" | "failed" | CheckError;
 
 export function openSession(session: Session, events: TransportEvents): Transport {
   const { address, ip, keys, handleGreeting } = session;
@@ -38,6 +38,7 @@ export function openSession(session: Session, events: TransportEvents): Transpor
     const refusal = tlsRefusal(socket, error);
     const isReset = error.code === "ECONNRESET" || error.code === "EPIPE";
     if (isReset && !refusal) handleGreeting("cut_short");
+    else if (failureOf(error) === "overloaded") handleGreeting("overloaded");
     else fail(refusal);
   });
   socket.on("end", () => handleGreeting("cut_short"));

@@ -106,7 +106,7 @@ export class TcpDialer implements Channel {
         const link = this.#useLink();
         if (link) return await link.send(checks, leftMs, hasCaller);
       }
-      return "unreachable";
+      return this.#greeting === "overloaded" ? "overloaded" : "unreachable";
     } finally {
       clearInterval(keepAlive);
     }

@@ -19,7 +19,16 @@ export interface TransportEvents {
   handleFrame(frame: Buffer): void;
   /** The node wants no further frame, but still answers those that it has. */
   handleGoaway(): void;
-  handleFailure(cause: "lost" | "garbled"): void;
+  handleFailure(cause: Failure): void;
+}
+
+/** `overloaded` means that this process lacks the descriptors or the memory for a socket. */
+export type Failure = "lost" | "garbled" | "overloaded";
+
+export function failureOf(error?: NodeJS.ErrnoException): Failure {
+  return ["EMFILE", "ENFILE", "ENOBUFS", "ENOMEM"].includes(error?.code ?? "")
+    ? "overloaded"
+    : "lost";
 }
 
 /** `found` resolves to the IP address, if the host has one. */
@@ -31,7 +40,7 @@ export function openUdp(
   let socket: Socket | undefined;
   let isClosed = false;
   const handleError = (error: Error | null) => {
-    if (error && !isClosed) events.handleFailure("lost");
+    if (error && !isClosed) events.handleFailure(failureOf(error));
   };
   void found.then((ip) => {
     if (isClosed) return;
@@ -68,8 +77,8 @@ export function frameStream(
 ): Transport {
   let isClosed = false;
   let unread: Buffer = Buffer.alloc(0);
-  const handleEnd = () => {
-    if (!isClosed) events.handleFailure("lost");
+  const handleEnd = (error?: Error) => {
+    if (!isClosed) events.handleFailure(failureOf(error));
   };
   socket.unref().on("error", handleEnd).on("end", handleEnd);
   socket.on("data", (chunk) => {

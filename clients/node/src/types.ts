@@ -148,7 +148,7 @@ export class CheckError extends Error {
   constructor(
     /**
      * - `invalid`: the check breaks a bound of the protocol, so the client did not send it.
-     * - `busy`: the client has too many frames in flight.
+     * - `busy`: the client has too many calls in progress.
      * - `rejected`: the node refused the check or its frame.
      * - `credential`: no node answered, and one refused the {@link Credentials} or is not trusted.
      */

@@ -4,9 +4,13 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
+import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { promisify } from "node:util";
 import { type Answer, CheckError, Client, type ClientOptions, LocalLimit } from "../src/index.js";
+import { Gate } from "../src/middleware.js";
+import type { Reply } from "../src/outcome.js";
+import { CALLS_MAX } from "../src/sender.js";
 import { FakeNode } from "./fake-node.js";
 import { PACKAGE } from "./fixtures.js";
 import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
@@ -212,16 +216,19 @@ test("drops a stream that the node has stopped reading", async (t) => {
   assert.equal(node.sockets.size, 2);
 });
 
-test("refuses the frame after 1,024, and close ends those in flight", async (t) => {
+test("refuses the call beyond the bound, and close ends those in progress", async (t) => {
   const { node, client } = await setUp(t, "unix");
   node.handleFrame = () => undefined;
-  const calls = keys(1024).map((key) => client.check(key));
+  const calls = keys(CALLS_MAX).map((key) => client.check(key));
   await assert.rejects(client.check("a"), { code: "busy" });
   assert.deepEqual((await client.batch([{ key: "a" }])).map(summary), ["busy"]);
-  assert.equal(summary(await client.checkOrFallBack({ key: "a" })), "overloaded");
+  const request = { method: "GET", headers: {}, ip: "192.0.2.1", socket: new Socket() };
+  const gate = new Gate(client, { warn: () => undefined }, false);
+  assert.equal((await gate.rule(request, {} as Reply, "/")).refusal?.status, 503);
   await until(() => node.frames.length === 1024);
   client.close();
-  assert.deepEqual(new Set((await Promise.all(calls)).map(summary)), new Set(["lost"]));
+  const causes = new Set((await Promise.all(calls)).map(summary));
+  assert.deepEqual(causes, new Set(["lost", "not_asked"]));
   node.answerWith(() => ({}));
   await until(async () => (await client.check("a")).silence === null);
 });

@@ -1,14 +1,17 @@
-// Middleware that counts by outcome, with the default client, under overload and in an outage.
+// The default client and its middleware, under overload and in an outage.
 
 import assert from "node:assert/strict";
 import { IncomingMessage, ServerResponse } from "node:http";
 import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Client } from "../src/index.js";
-import { Liveness, ROUND_MS } from "../src/liveness.js";
-import { Gate } from "../src/middleware.js";
+import { Liveness, PROBE_MS } from "../src/liveness.js";
+import { fallbacks, Gate } from "../src/middleware.js";
+import type { Reply } from "../src/outcome.js";
 import { COMMIT, FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
-import { until } from "./waiting.js";
+import { blockEventLoop, until } from "./waiting.js";
+
+const PEEK = 2;
 
 async function setUp(t: TestContext) {
   const node = await FakeNode.start(t, "unix");
@@ -67,17 +70,78 @@ test("only the first requests wait for a hung node", async (t) => {
   await until(() => node.checks.some((it) => it.endpoint === "POST /last"));
 });
 
-test("an idle client confirms an outage", () => {
+test("only unanswered probes make an outage, however long they take", () => {
   const liveness = new Liveness();
-  const probes = (nowMs: number) => {
-    const mark = liveness.handleSilence(nowMs);
-    let count = 0;
-    while (liveness.poll(mark, nowMs + count * ROUND_MS) === "probe") count++;
-    return count;
-  };
-  assert.deepEqual([0, 1000, 9000].map(probes), [20, 0, 2]);
-  liveness.handleAnswer();
-  assert.equal(probes(9500), 20);
+  let probes = 0;
+  for (let nowMs = 0; !liveness.isOutage; nowMs += 9000, probes++) {
+    assert.ok(liveness.pollProbe(nowMs) && !liveness.pollProbe(nowMs + 8000));
+    liveness.handleProbe(nowMs, nowMs + 8000, probes % 2 ? "timed_out" : "unreachable");
+  }
+  assert.equal(probes, 16);
+  liveness.handleProbe(0, PROBE_MS, "overloaded");
+  assert.ok(!liveness.isOutage);
+  liveness.handleProbe(0, 1, "unreachable");
+  assert.ok(liveness.isOutage);
+});
+
+/** Returns a client that has made its first call. */
+async function connect(t: TestContext, ...nodes: FakeNode[]): Promise<Client> {
+  const client = new Client({ address: nodes.map((it) => it.address) });
+  t.after(() => client.close());
+  await until(async () => (await client.peek("first")).silence === null);
+  return client;
+}
+
+test("no check passes a burst in a blocked event loop", async (t) => {
+  const node = await FakeNode.start(t, "udp");
+  const client = await connect(t, node);
+  node.answerWith(() => ({ denied: true }));
+  const calls = Array.from({ length: 5000 }, () => client.check("a"));
+  blockEventLoop(1500);
+  assert.ok((await Promise.all(calls)).every((it) => !it.allowed));
+});
+
+test("a peek decides a lost check, and a lost debit is denied", async (t) => {
+  const node = await FakeNode.start(t, "udp");
+  const client = await connect(t, node);
+  const answer = node.handleFrame;
+  node.handleFrame = (it) => (it.checks[0]?.op === PEEK ? answer(it) : undefined);
+  const [check, debit] = await Promise.all([client.check("a"), client.debit("b")]);
+  assert.deepEqual([check.silence, debit.silence, debit.allowed], [null, "timed_out", false]);
+  const ops = (key: string) => node.checks.filter((it) => it.key === key).map((it) => it.op);
+  assert.deepEqual([ops("a"), ops("b")], [[1, PEEK], [3]]);
+});
+
+test("the next address decides a check that a frozen node has taken", async (t) => {
+  const [first, second] = [await FakeNode.start(t), await FakeNode.start(t)];
+  const client = await connect(t, first, second);
+  first.handleFrame = () => undefined;
+  second.answerWith(() => ({ denied: true }));
+  const { allowed, silence } = await client.check("a");
+  assert.deepEqual([allowed, silence], [false, null]);
+});
+
+test("a node that is always slow is left to the policy", async (t) => {
+  const node = await FakeNode.start(t, "unix");
+  const client = await connect(t, node);
+  node.handleFrame = (it) => void setTimeout(() => it.send(it.reply([{ denied: true }])), 200);
+  await until(async () => (await client.check("a")).allowed);
+});
+
+test("checks of one turn share a frame, and requests without a node are counted", async (t) => {
+  const node = await FakeNode.start(t, "unix");
+  const gate = new Gate(await connect(t, node), { warn: () => undefined }, false);
+  const request = () => ({ method: "GET", headers: {}, ip: "192.0.2.1", socket: new Socket() });
+  const status = async (path: string) =>
+    (await gate.rule(request(), {} as Reply, path)).refusal?.status ?? 200;
+  const paths = Array.from({ length: 20 }, (_, at) => (at % 3 ? "/open" : "/spent"));
+  node.answerWith((it) => ({ denied: it.endpoint === "GET /spent" }));
+  const before = fallbacks();
+  const wanted = paths.map((it) => (it === "/open" ? 200 : 429));
+  assert.deepEqual(await Promise.all(paths.map(status)), wanted);
+  assert.equal(Math.max(...node.frames.map((it) => it.checks.length)), 16);
+  await node.stop();
+  assert.deepEqual([await status("/spent"), fallbacks() - before], [200, 1]);
 });
 
 test("a commit passes a full client, and outlasts three attempts", async (t) => {

@@ -13,6 +13,7 @@ import {
   RESERVATION_ID,
   RESERVE,
 } from "./fake-node.js";
+import { until } from "./waiting.js";
 
 const PEEK = 2;
 /** Long enough for an answer on a slow machine, and short enough to wait for. */
@@ -159,16 +160,17 @@ test("resends a settlement to the next node", async (t) => {
   assert.deepEqual(ops(second), [PEEK, COMMIT]);
 });
 
-test("a settlement waits while too many frames are in flight", async (t) => {
-  const { node, client } = await setUp(t);
+test("a settlement waits while too many others are in flight", async (t) => {
+  const node = await startNode(t, "unix");
+  const client = connect(t, [node], {});
   node.handleFrame = () => undefined;
-  const checks = Array.from({ length: 1024 }, () => client.check("a"));
-  await assert.rejects(client.reserve("a"), { code: "busy" });
+  const others = Array.from({ length: 1024 }, () => client.release(RESERVATION_ID));
+  await until(() => node.frames.length === 1024);
   assert.equal((await client.commit(RESERVATION_ID)).silence, "overloaded");
   const commit = client.commit(RESERVATION_ID);
-  client.close();
-  await Promise.all(checks);
   node.answerWith(grantOrSettle);
+  for (const frame of node.frames.slice()) node.handleFrame(frame);
+  await Promise.all(others);
   assert.deepEqual(await commit, OK);
 });
 
