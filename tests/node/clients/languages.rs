@@ -229,13 +229,13 @@ fn verify_examples([ours, usual]: [&str; 2], command: impl Fn(&str, SocketAddr) 
     WebExample::start(|address| command(usual, address)).assert_denies_one_key();
 }
 
-fn python_server(program: &Path, is_oldest: bool) -> Command {
+pub(super) fn python_server(program: &Path, is_oldest: bool) -> Command {
     let mut command = with_package(Command::new(program), is_oldest);
     command.current_dir(source("python/examples")).args(["--log-level", "error"]);
     command
 }
 
-fn node_server(file: &str, address: SocketAddr) -> Command {
+pub(super) fn node_server(file: &str, address: SocketAddr) -> Command {
     let mut command = Command::new("node");
     command.arg(source("node/examples").join(file)).env("PORT", address.port().to_string());
     command
@@ -269,6 +269,27 @@ fn the_django_examples_limit() {
         ]);
         command
     });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_flask_example_counts_locally_in_an_outage() {
+    let Some(gunicorn) = downloaded("python/bin/gunicorn", "gunicorn") else { return };
+    let node = node();
+    let example = WebExample::start(|address| {
+        let mut command = python_server(&gunicorn, false);
+        command.args(["flask_rlnode:app", "--no-control-socket", "--timeout", "10", "--bind"]);
+        command.arg(address.to_string()).env("RLNODE_ADDR", node.udp().to_string());
+        command
+    });
+    example.assert_asks(node);
+    let status = |key| {
+        let mut connection = HttpConnection::tcp(example.address).expect("the example listens");
+        connection.request("GET", "/", &[("X-Api-Key", key)], b"").status
+    };
+    assert!((0..1_000).all(|_| status("flood") == 200));
+    assert!((0..10_000).any(|_| status("flood") == 429));
+    assert_eq!(status("honest"), 200);
 }
 
 #[test]
