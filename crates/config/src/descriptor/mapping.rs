@@ -322,6 +322,9 @@ pub(super) fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedR
     }
     add("domain", domain.as_bytes());
     entries.iter().for_each(|entry| add(entry.name, entry.key_value()));
+    if let Some(authority) = find(entries, ":authority") {
+        add("host", &wire::normal_host(authority.value));
+    }
     MappedRequest {
         endpoint: truncate(endpoint, ENDPOINT_BYTES_MAX),
         key: key(caller.into()),
@@ -509,6 +512,8 @@ mod tests {
         let masked = result(&[("masked_remote_address", "10.1.0.0/16")]);
         assert_eq!(masked.key, b"10.1.0.0/16");
         assert_eq!(masked.attributes[0], pair("ip", "10.1.0.0"));
+        let hosted = result(&[(":authority", "Shop.example:8443")]);
+        assert_eq!(hosted.attributes.last(), Some(&pair("host", "shop.example")));
     }
 
     /// A caller's name is not normalised even if it looks like a path: each spelling is a different

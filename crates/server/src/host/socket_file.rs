@@ -14,8 +14,9 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 const LOG_TARGET: &str = "rlnode::socket_file";
 
-/// The length of the accept queue. The kernel caps it at `net.core.somaxconn`.
-pub const ACCEPT_QUEUE_LEN: i32 = 1024;
+/// The length of the accept queue. The kernel caps it at `net.core.somaxconn`. A flooded gateway opens
+/// thousands of connections at once, and each that does not fit waits a second.
+pub const ACCEPT_QUEUE_LEN: i32 = 16_384;
 /// Maximum attempts to take the lock. A retry is needed only when another process has just finished
 /// binding and removed the lock file.
 const LOCK_TRIES: usize = 16;

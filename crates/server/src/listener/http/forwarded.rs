@@ -112,9 +112,9 @@ pub(super) fn parse_why(query: &str) -> Result<ParsedCheck<Text<'_>>, InvalidHtt
         let why = "`deny` and `max_wait_ms` do not apply to `/v1/why`; leave them out";
         return Err(InvalidHttpRequest::new(why));
     }
-    if raw.key_header.is_some() || raw.ip_header.is_some() {
+    if raw.key_header.is_some() || raw.ip_header.is_some() || raw.host_header.is_some() {
         return Err(InvalidHttpRequest::new(
-            "`/v1/why` reads no headers; send `key` and `attr.ip`",
+            "`/v1/why` reads no headers; send `key`, `attr.ip` and `attr.host`",
         ));
     }
     Ok(parse_forwarded(query, &NO_HEADERS)?.check)
@@ -128,6 +128,7 @@ struct RawAuthQuery<'r> {
     key_b64: Option<String>,
     key_header: Option<HeaderName>,
     ip_header: Option<HeaderName>,
+    host_header: Option<HeaderName>,
     cost: Option<Text<'r>>,
     costs: Vec<(Text<'r>, u64)>,
     attributes: AttributePairs<'r>,
@@ -136,8 +137,8 @@ struct RawAuthQuery<'r> {
 }
 
 impl<'r> RawAuthQuery<'r> {
-    /// Takes the key and the address from the headers that the query names. Traefik needs this,
-    /// because it cannot copy a value into a header of another name.
+    /// Takes the key, the address and the host from the headers that the query names. Traefik cannot
+    /// copy a value into a header of another name, and neither it nor Caddy can normalise a host.
     fn read_named_headers(&mut self, headers: &'r HeaderMap) -> Result<(), InvalidHttpRequest> {
         if let Some(name) = &self.key_header {
             if self.key.is_some() || self.key_b64.is_some() {
@@ -154,6 +155,12 @@ impl<'r> RawAuthQuery<'r> {
             && !push_new(&mut self.attributes, b"ip".into(), address.into())
         {
             return Err(given_twice("the address", name.as_str()));
+        }
+        if let Some(name) = &self.host_header
+            && let Some(host) = single_header(headers, name)?
+            && !push_new(&mut self.attributes, b"host".into(), wire::normal_host(host))
+        {
+            return Err(given_twice("the host", name.as_str()));
         }
         Ok(())
     }
@@ -175,6 +182,7 @@ impl<'r> RawAuthQuery<'r> {
                 }
                 b"key_header" => self.key_header.replace(parse_header_name(&value)?).is_none(),
                 b"ip_header" => self.ip_header.replace(parse_header_name(&value)?).is_none(),
+                b"host_header" => self.host_header.replace(parse_header_name(&value)?).is_none(),
                 b"cost" => self.cost.replace(value).is_none(),
                 b"max_wait_ms" => self.max_wait_ms.replace(parse_max_wait(&value)?).is_none(),
                 b"deny" => self.denied.replace(parse_denied(&value)?).is_none(),
@@ -186,7 +194,8 @@ impl<'r> RawAuthQuery<'r> {
                     } else {
                         return Err(InvalidHttpRequest::new(format!(
                             "unknown parameter `{shown}`; expected endpoint, key, key_b64, cost, \
-                             cost.UNIT, attr.NAME, key_header, ip_header, max_wait_ms and deny"
+                             cost.UNIT, attr.NAME, key_header, ip_header, host_header, \
+                             max_wait_ms and deny"
                         )));
                     }
                 }
@@ -427,6 +436,14 @@ mod tests {
             parsed("%6bey=k&attr%2eip=a&cost.%62=2", &[]),
             parsed("key=k&attr.ip=a&cost.b=2", &[])
         );
+    }
+
+    #[test]
+    fn the_host_from_a_named_header_is_normalised() {
+        let query = "key=k&host_header=X-Forwarded-Host";
+        let sent: Pairs<'_> = &[("x-forwarded-host", b"Shop.example:8443")];
+        assert_eq!(parsed(query, sent), parsed("key=k&attr.host=shop.example", &[]));
+        assert!(parse_forwarded(&format!("{query}&attr.host=a"), &headers(sent)).is_err());
     }
 
     #[test]
