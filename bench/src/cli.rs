@@ -112,6 +112,7 @@ impl Command {
             Self::Fleet(it) => it.by(fleet::run),
             Self::Busy(it) => it.by(busy::run),
             Self::Sync(it) => it.by(sync::run),
+            Self::Added(it) if it.options.cpu => it.by(added::cpu::run),
             Self::Added(it) => it.by(added::run),
             Self::Abuse(it) => it.by(abuse::run),
             Self::Echo(options) => Err(options.serve()),

@@ -6,11 +6,11 @@
 local rlnode = {}
 
 local HEADER_BYTES = 20
-local RECORD_BYTES = 64
+-- The fixed parts of a request record and of a reply record.
+local CHECK_BYTES, RECORD_BYTES = 14, 64
 local NOTICE_BYTES = 24
 local REQUEST, REPLY, NOTICE = 1, 2, 4
--- In an eight-byte field, this value means "no value" or "never".
-local NONE = ("\255"):rep(8)
+local CHECK, PEEK = 1, 2
 
 rlnode.HEADER_BYTES = HEADER_BYTES
 -- The longest reply to one check without details. A rule's name has at most 129 bytes, and the header values 644.
@@ -33,31 +33,40 @@ local REASONS = { [0] = "ok", "limit", "share", "isolated", "deny", "banned", "u
 
 local floor, byte, char = math.floor, string.byte, string.char
 
--- Encodes a little-endian integer.
-local function packed(number, bytes)
-    local out = {}
-    for at = 1, bytes do
-        out[at] = char(number % 256)
-        number = floor(number / 256)
-    end
-    return table.concat(out)
+-- Integers are little-endian. These functions have no loops, so that LuaJIT compiles them into their callers.
+local function packed16(number)
+    return char(number % 256, floor(number / 256) % 256)
 end
 
--- Decodes a little-endian integer of `count` bytes at index `at`.
-local function unpacked(bytes, at, count)
-    local number = 0
-    for index = at + count - 1, at, -1 do
-        number = number * 256 + byte(bytes, index)
-    end
-    return number
+local function packed32(number)
+    return char(number % 256, floor(number / 2 ^ 8) % 256, floor(number / 2 ^ 16) % 256, floor(number / 2 ^ 24) % 256)
 end
 
--- Decodes an eight-byte field. Returns nil for NONE.
+local function packed64(number)
+    return packed32(number % 2 ^ 32) .. packed32(floor(number / 2 ^ 32))
+end
+
+local function unpacked16(bytes, at)
+    local a, b = byte(bytes, at, at + 1)
+    return a + b * 256
+end
+
+local function unpacked32(bytes, at)
+    local a, b, c, d = byte(bytes, at, at + 3)
+    return a + b * 0x100 + c * 0x10000 + d * 0x1000000
+end
+
+-- Returns nil for all ones, which mean "no value" or "never".
 local function unpacked64(bytes, at)
-    if bytes:sub(at, at + 7) == NONE then
+    local low, high = unpacked32(bytes, at), unpacked32(bytes, at + 4)
+    if low == 0xFFFFFFFF and high == 0xFFFFFFFF then
         return nil
     end
-    return unpacked(bytes, at, 8)
+    return low + high * 0x100000000
+end
+
+local function seconds_up(number, per_second)
+    return number and math.ceil(number / per_second)
 end
 
 local function is_whole(number, least, most)
@@ -86,6 +95,11 @@ end
 -- Normalises a path, with an optional word before it: `POST //%6cogin?x=1` becomes `POST /login`. Other endpoints stay
 -- unchanged. The result must equal the node's own normal form (docs/reference/http.md#paths).
 function rlnode.normal(endpoint)
+    -- Most paths only lose their query.
+    local plain, next_byte = endpoint:match("^([^ /]+ /[a-z/0-9._A-Z~-]*)(.?)")
+    if (next_byte == "" or next_byte == "?") and not plain:find("//", 1, true) and not plain:find("/.", 1, true) then
+        return plain
+    end
     local word, target = endpoint:match("^([^ /]+ )(.*)$")
     if not word then
         word, target = "", endpoint
@@ -121,6 +135,7 @@ end
 -- check.endpoint    the endpoint (default: empty)
 -- check.cost        the cost in requests, from 0 to 2^53 (default: 1)
 -- check.attributes  a table of at most 16 strings by name
+-- check.peek        whether to ask without spending (default: false)
 -- check.headers     whether the node should send the values of RateLimit and RateLimit-Policy (default: false)
 -- check.wait        asks for the wait that the cluster needs: a bound in milliseconds, or "announced" if the caller
 --                   handles rlnode.notice (default: the node's short wait)
@@ -137,25 +152,24 @@ function rlnode.question(check)
     if not is_text(endpoint, 0) then
         return nil, "the endpoint must be a string"
     end
-    local attributes, count = {}, 0
+    local attributes, count = "", 0
     for name, value in pairs(check.attributes or {}) do
         if not is_text(name, 1, 64) or not is_text(value, 0) then
             return nil, "an attribute needs a name of 1 to 64 bytes and a string value"
         end
         count = count + 1
-        attributes[count] = char(#name) .. packed(#value, 2) .. name .. value
+        attributes = attributes .. char(#name) .. packed16(#value) .. name .. value
     end
     if count > 16 then
         return nil, "there are more than 16 attributes"
     end
-    table.sort(attributes)
     local cost = ""
     if check.cost ~= nil then
         if not is_whole(check.cost, 0, 2 ^ 53) then
             return nil, "the cost must be a whole number from 0 to 2^53"
         end
         -- An empty unit name means `requests`.
-        cost = "\0" .. packed(check.cost, 8)
+        cost = "\0" .. packed64(check.cost)
     end
     local max_wait, trailer = UNSET, ""
     if check.wait == "announced" then
@@ -164,60 +178,55 @@ function rlnode.question(check)
         if type(check.wait) ~= "number" or not (check.wait >= 0) then
             return nil, 'the wait must be "announced" or a number of milliseconds'
         end
-        local bound = packed(floor(math.min(check.wait, WAIT_MS_MAX) * 1e3), 4)
+        local bound = packed32(floor(math.min(check.wait, WAIT_MS_MAX) * 1e3))
         trailer = "WAIT" .. bound
         max_wait = check.wait < OLD_NODE_WAIT_MS and bound or UNSET
     end
-    local fields = char(1, 0)
-        .. max_wait
-        .. char(count, cost == "" and 0 or 1)
-        .. packed(#check.key, 2)
-        .. packed(#endpoint, 2)
-        .. check.key
-        .. endpoint
-        .. table.concat(attributes)
-        .. cost
-        .. (check.headers and "H" or "")
-    local record = packed(#fields + 2, 2) .. fields
-    local length = HEADER_BYTES + #record
+    local extra = check.headers and "H" or ""
+    local record_bytes = CHECK_BYTES + #check.key + #endpoint + #attributes + #cost + #extra
+    local length = HEADER_BYTES + record_bytes
     if length > FRAME_BYTES_MAX then
         return nil, rlnode.TOO_LONG
     end
-    if length + #trailer <= FRAME_BYTES_MAX then
-        record, length = record .. trailer, length + #trailer
+    if length + #trailer > FRAME_BYTES_MAX then
+        trailer = ""
     end
-    return "RL" .. char(1, REQUEST) .. packed(length, 4) .. packed(check.id, 8) .. "\0\0\1\0" .. record
+    return "RL" .. char(1, REQUEST) .. packed32(length + #trailer) .. packed64(check.id) .. "\0\0\1\0"
+        .. packed16(record_bytes) .. char(check.peek and PEEK or CHECK, 0) .. max_wait
+        .. char(count, cost == "" and 0 or 1) .. packed16(#check.key) .. packed16(#endpoint)
+        .. check.key .. endpoint .. attributes .. cost .. extra .. trailer
 end
 
--- Returns the length and id from a frame's header, or nil if the header is invalid.
-function rlnode.frame(header)
-    if #header < HEADER_BYTES or header:sub(1, 2) ~= "RL" then
+-- Returns the length and id from the frame header at index `at` (default: 1), or nil if the header is invalid.
+function rlnode.frame(bytes, at)
+    at = at or 1
+    if #bytes - at + 1 < HEADER_BYTES or bytes:sub(at, at + 1) ~= "RL" then
         return nil
     end
-    local length = unpacked(header, 5, 4)
+    local length = unpacked32(bytes, at + 4)
     if length < HEADER_BYTES or length > FRAME_BYTES_MAX then
         return nil
     end
-    return length, unpacked(header, 9, 8)
+    return length, unpacked32(bytes, at + 8) + unpacked32(bytes, at + 12) * 0x100000000
 end
 
 -- If the frame is a notice, returns the seconds that it adds to the timeout of its check. The reply follows later.
 function rlnode.notice(bytes)
-    local length = rlnode.frame(bytes)
-    if length ~= #bytes or length < NOTICE_BYTES or byte(bytes, 3) ~= 1 or byte(bytes, 4) ~= NOTICE then
+    if byte(bytes, 4) ~= NOTICE or byte(bytes, 3) ~= 1 or #bytes < NOTICE_BYTES or rlnode.frame(bytes) ~= #bytes then
         return nil
     end
-    return math.min(unpacked(bytes, HEADER_BYTES + 1, 4) / 1e6, WAIT_MS_MAX / 1e3)
+    return math.min(unpacked32(bytes, HEADER_BYTES + 1) / 1e6, WAIT_MS_MAX / 1e3)
 end
 
--- Splits a header value, which follows its length, from the rest of `bytes`. Returns nil if there is no valid one.
-local function header_value(bytes)
-    local length = #bytes >= 2 and unpacked(bytes, 1, 2)
-    local value = length and bytes:sub(3, 2 + length)
-    if not value or #value < length or value:find("[^ -~]") then
-        return nil, ""
+-- Returns the header value whose length is at index `at`, and the index after it. Returns nil unless a valid value
+-- ends before the index `ends`.
+local function header_value(bytes, at, ends)
+    local after = at + 2 <= ends and at + 2 + unpacked16(bytes, at)
+    local value = after and after <= ends and bytes:sub(at + 2, after - 1)
+    if not value or not value:find("^[ -~]*$") then
+        return nil, ends
     end
-    return value, bytes:sub(3 + length)
+    return value, after
 end
 
 -- Decodes a reply into the table below. Returns nil and an error message if the frame has no decision.
@@ -239,10 +248,10 @@ function rlnode.answer(bytes)
         return nil, "the node refused the frame"
     end
     local at = HEADER_BYTES + 1
-    if length < HEADER_BYTES + RECORD_BYTES or unpacked(bytes, 19, 2) ~= 1 then
+    if length < HEADER_BYTES + RECORD_BYTES or unpacked16(bytes, 19) ~= 1 then
         return nil, "the reply does not contain exactly one decision"
     end
-    local record = unpacked(bytes, at, 2)
+    local record = unpacked16(bytes, at)
     local name = byte(bytes, at + 6)
     if record < RECORD_BYTES + name or HEADER_BYTES + record > length then
         return nil, "the reply is truncated"
@@ -251,24 +260,21 @@ function rlnode.answer(bytes)
     if status ~= 0 then
         return nil, "the node returned status " .. status
     end
-    local function seconds(offset, per_second)
-        local number = unpacked64(bytes, at + offset)
-        return number and math.ceil(number / per_second)
-    end
     local delay = unpacked64(bytes, at + 48)
     local has_details = byte(bytes, at + 7) > 0
-    local state, rest = header_value(has_details and "" or bytes:sub(at + RECORD_BYTES + name, at + record - 1))
+    local ends = at + record
+    local state, policy_at = header_value(bytes, has_details and ends or at + RECORD_BYTES + name, ends)
     return {
         state = state,
-        policy = (header_value(rest)),
+        policy = (header_value(bytes, policy_at, ends)),
         allowed = byte(bytes, at + 3) % 2 == 1,
         reason = REASONS[byte(bytes, at + 4)],
         limit_name = bytes:sub(at + RECORD_BYTES, at + RECORD_BYTES + name - 1),
         limit = unpacked64(bytes, at + 8),
         remaining = unpacked64(bytes, at + 16),
-        reset_after_s = seconds(24, 1e9),
-        reset_at_s = seconds(32, 1e3),
-        retry_after_s = seconds(40, 1e9),
+        reset_after_s = seconds_up(unpacked64(bytes, at + 24), 1e9),
+        reset_at_s = seconds_up(unpacked64(bytes, at + 32), 1e3),
+        retry_after_s = seconds_up(unpacked64(bytes, at + 40), 1e9),
         delay_s = delay and delay / 1e9,
     }
 end

@@ -1,14 +1,359 @@
--- An nginx client for the access phase. It checks each request over UDP and returns 429 on a denial. It can count
--- locally while the node does not respond. See docs/connect/recipes/nginx-lua.md.
+-- The client for nginx. See docs/connect/recipes/nginx-lua.md.
+--
+-- A `link` carries the checks of one worker to the node, and judges whether the node is silent. A `limiter` turns a
+-- request into a check, and the answer into a response. Both are in one file, because operators copy it by its name.
 
 local rlnode = require("rlnode")
+local semaphore = require("ngx.semaphore")
+
+-- A link counts rounds instead of time. Each round takes at least one turn of the worker's event loop, so a busy worker
+-- reads the node's replies before it blames the node.
+local ROUND_S = 0.005
+local TIMEOUT_MS = 500
+-- The node defers at most this many frames of one connection. Further checks wait in the worker.
+local IN_FLIGHT_MAX = 256
+local QUEUED_MAX = 65536
+-- A check whose datagram is lost this often gets 503.
+local SENDINGS_MAX = 3
+-- A UDP socket of nginx cannot send while it receives, so a link opens further ones while replies are outstanding.
+local UDP_SOCKETS_MAX = 32
+local READ_BYTES = 65536
+-- How soon an idle link notices that its worker exits.
+local IDLE_S = 1
+-- A probe after this many idle periods keeps the connection open.
+local IDLE_PERIODS_MAX = 60
+-- Only a last resort, since the rounds detect a silent node.
+local SOCKET_TIMEOUT_MS = 2 * IDLE_PERIODS_MAX * IDLE_S * 1e3
+local WARNING_PERIOD_S = 10
+
+-- The fault of a check that the worker could not get to a working node. A caller can provoke it, so it never fails open.
+local OVERLOADED = "too many checks are waiting"
+local TIMED_OUT = "timeout"
+
+local link = {}
+link.__index = link
+
+-- The links of this worker, so that limiters with equal options share one.
+local links = {}
+
+local function link_for(options)
+    local name = ("%s %s %s"):format(options.target, options.timeout_ms, options.away_s)
+    links[name] = links[name] or setmetatable({
+        options = options,
+        rounds_max = math.ceil(options.timeout_ms / 1e3 / ROUND_S),
+        -- The calls that wait for their turn form a list from `first` to `last`. `sent` has the others by id.
+        queued = 0,
+        sent = {},
+        in_flight = 0,
+        last_id = 0,
+        round = 0,
+        -- The number of frames sent so far, and the highest such number that has a reply.
+        sequence = 0,
+        answered = 0,
+        -- While the link has a `fault`, checks get it at once.
+        starts_at_s = 0,
+        has_work = semaphore.new(),
+        has_sent = semaphore.new(),
+        spare_semaphores = {},
+    }, link)
+    return links[name]
+end
+
+local function wake(waiters)
+    if waiters:count() < 0 then
+        waiters:post()
+    end
+end
+
+-- Returns the node's reply to `check`, or nil and the fault.
+function link:exchange(check)
+    self:start()
+    local call, fault = self:new_call(check)
+    if not call or self.fault then
+        return nil, fault or self.fault
+    end
+    if self.queued >= QUEUED_MAX then
+        return nil, OVERLOADED
+    end
+    local spare = self.spare_semaphores
+    call.is_done = table.remove(spare) or semaphore.new()
+    self:enqueue(call)
+    while not call.is_done:wait(IDLE_S) do
+        if self.state == "starting" then
+            self:stop("nginx has no room for a timer; raise `worker_connections`")
+        end
+    end
+    if #spare < IN_FLIGHT_MAX then
+        spare[#spare + 1] = call.is_done
+    end
+    return call.reply, call.fault
+end
+
+function link:new_call(check)
+    self.last_id = (self.last_id + 1) % 2 ^ 48
+    check.id = self.last_id
+    local frame, fault = rlnode.question(check)
+    if not frame then
+        return nil, fault
+    end
+    -- Naming every field here saves the table from growing.
+    return { id = check.id, frame = frame, sendings = 0, sequence = 0, due = 0, is_done = false, after = false, reply = false }
+end
+
+function link:enqueue(call)
+    if self.queued == 0 then
+        self.first = call
+    else
+        self.last.after = call
+    end
+    self.last = call
+    self.queued = self.queued + 1
+    wake(self.has_work)
+end
+
+function link:dequeue()
+    local call = self.first
+    self.first = call.after
+    call.after = false
+    self.queued = self.queued - 1
+    return call
+end
+
+-- Waits until calls may be sent, and returns them.
+function link:take_batch()
+    while self.queued == 0 or self.in_flight == IN_FLIGHT_MAX do
+        self.has_work:wait(IDLE_S)
+    end
+    local calls = {}
+    for at = 1, math.min(self.queued, IN_FLIGHT_MAX - self.in_flight) do
+        local call = self:dequeue()
+        self.sequence = self.sequence + 1
+        call.sequence = self.sequence
+        call.sendings = call.sendings + 1
+        call.due = self.round + self.rounds_max
+        self.sent[call.id] = call
+        calls[at] = call
+    end
+    self.in_flight = self.in_flight + #calls
+    wake(self.has_sent)
+    return calls
+end
+
+function link:withdraw(call)
+    self.sent[call.id] = nil
+    self.in_flight = self.in_flight - 1
+    if self.queued > 0 then
+        wake(self.has_work)
+    end
+end
+
+local function fail(call, fault)
+    call.fault = fault
+    if call.is_done then
+        call.is_done:post()
+    end
+end
+
+function link:handle_frame(id, frame)
+    local call = self.sent[id]
+    if not call then
+        return
+    end
+    local wait_s = rlnode.notice(frame)
+    self.answered = math.max(self.answered, call.sequence)
+    if wait_s then
+        call.due = call.due + math.ceil(wait_s / ROUND_S)
+        call.is_deferred = true
+        return
+    end
+    self:withdraw(call)
+    self.fault = nil
+    self.starts_at_s = 0
+    call.reply = frame
+    if call.is_done then
+        call.is_done:post()
+    end
+end
+
+-- Gives `fault` to every call, and to new ones until the node answers again.
+function link:give_up(fault)
+    self.fault = fault
+    for _, call in pairs(self.sent) do
+        self:withdraw(call)
+        fail(call, fault)
+    end
+    while self.queued > 0 do
+        fail(self:dequeue(), fault)
+    end
+end
+
+function link:end_round()
+    self.round = self.round + 1
+    for _, call in pairs(self.sent) do
+        if call.due <= self.round then
+            -- The node reads in order. If it has answered a later datagram, it has never got this one.
+            if self.options.unix or call.is_deferred or call.sequence >= self.answered then
+                return self:give_up(TIMED_OUT)
+            end
+            self:withdraw(call)
+            if call.sendings < SENDINGS_MAX then
+                self:enqueue(call)
+            else
+                fail(call, OVERLOADED)
+            end
+        end
+    end
+end
+
+-- Counts rounds while calls are outstanding, and otherwise sends probes. Ends when the worker exits.
+function link:watch()
+    local idle_periods = 0
+    while self.in_flight + self.queued > 0 or not ngx.worker.exiting() do
+        if self.in_flight + self.queued > 0 then
+            idle_periods = 0
+            ngx.sleep(ROUND_S)
+            self:end_round()
+        elseif not self.has_sent:wait(self.fault and self.options.away_s or IDLE_S) then
+            idle_periods = idle_periods + 1
+            if self.fault or idle_periods >= IDLE_PERIODS_MAX then
+                self:enqueue(self:new_call({ key = rlnode.EMPTY_KEY, cost = 0, peek = true }))
+            end
+        end
+    end
+    return "the worker exits"
+end
+
+-- Runs a method in a thread of the link's timer. When it returns its fault, the timer ends with all threads and sockets.
+function link:spawn(method, socket)
+    ngx.thread.spawn(function()
+        local _, fault = pcall(method, self, socket)
+        self:stop(fault)
+        ngx.exit(ngx.OK)
+    end)
+end
+
+function link:write_stream()
+    local socket = ngx.socket.tcp()
+    socket:settimeout(SOCKET_TIMEOUT_MS)
+    local is_open, fault = socket:connect(self.options.target)
+    if is_open then
+        self:spawn(self.read_stream, socket)
+    end
+    while is_open do
+        local frames = self:take_batch()
+        for at = 1, #frames do
+            frames[at] = frames[at].frame
+        end
+        is_open, fault = socket:send(frames)
+    end
+    return fault
+end
+
+function link:read_stream(socket)
+    local rest = ""
+    while true do
+        local bytes, fault = socket:receiveany(READ_BYTES)
+        if not bytes then
+            return fault
+        end
+        bytes = rest .. bytes
+        local at = 1
+        local length, id = rlnode.frame(bytes)
+        while length and at + length - 1 <= #bytes do
+            self:handle_frame(id, bytes:sub(at, at + length - 1))
+            at = at + length
+            length, id = rlnode.frame(bytes, at)
+        end
+        rest = bytes:sub(at)
+        if not length and #rest >= rlnode.HEADER_BYTES then
+            return "the reply is not a frame; is this the node's stream socket?"
+        end
+    end
+end
+
+function link:open_udp()
+    local socket = ngx.socket.udp()
+    socket:settimeout(IDLE_S * 1e3)
+    local is_open, fault = socket:setpeername(self.options.address, self.options.port)
+    if is_open then
+        self.udp_sockets = self.udp_sockets + 1
+        self:spawn(self.exchange_datagrams, socket)
+    end
+    return fault
+end
+
+function link:exchange_datagrams(socket)
+    while true do
+        local calls = self:take_batch()
+        if self.has_work:count() >= 0 and self.udp_sockets < UDP_SOCKETS_MAX then
+            -- If nginx has no connection left, the present sockets must do.
+            self:open_udp()
+        end
+        for _, call in ipairs(calls) do
+            local is_sent, fault = socket:send(call.frame)
+            if not is_sent then
+                return fault
+            end
+        end
+        for _, call in ipairs(calls) do
+            local sequence = call.sequence
+            while self.sent[call.id] and call.sequence == sequence do
+                local bytes, fault = socket:receive(rlnode.ANSWER_BYTES_MAX)
+                if bytes then
+                    self:handle_frame(select(2, rlnode.frame(bytes)), bytes)
+                elseif fault ~= TIMED_OUT then
+                    return fault
+                end
+            end
+        end
+    end
+end
+
+local function run(_, self)
+    if self.state ~= "starting" then
+        return
+    end
+    self.state = "running"
+    self:spawn(self.watch)
+    if self.options.unix then
+        return self:spawn(self.write_stream)
+    end
+    self.udp_sockets = 0
+    local fault = self:open_udp()
+    if fault then
+        self:stop(fault)
+        ngx.exit(ngx.OK)
+    end
+end
+
+-- Connects in a timer, because a socket cannot outlive the request that has opened it.
+function link:start()
+    if self.state or ngx.now() < self.starts_at_s then
+        return
+    end
+    -- Unless the node answers in between, the next attempt must wait.
+    self.starts_at_s = ngx.now() + self.options.away_s
+    local is_started, fault = ngx.timer.at(0, run, self)
+    self.state = is_started and "starting"
+    self.fault = fault
+end
+
+function link:stop(fault)
+    self.state = nil
+    self:give_up(fault)
+end
 
 local limiter = {}
 limiter.__index = limiter
 
 local PROBLEM = '{"type":"about:blank","title":"%s","status":%d}\n'
--- Each request has its own socket, but ports are reused. The id exposes a late reply to an earlier request.
-local last_id = 0
+local TITLES = {
+    [400] = "Bad Request",
+    [429] = "Too Many Requests",
+    [431] = "Request Header Fields Too Large",
+    [503] = "Service Unavailable",
+}
+local FAILURE_MODES = { open = true, closed = true, ["local"] = true }
 
 local function checked(is_sound, name, meaning)
     if not is_sound then
@@ -16,38 +361,33 @@ local function checked(is_sound, name, meaning)
     end
 end
 
--- Creates a limiter. Raises an error that names an invalid option.
---
--- address     the address of the node's UDP listener (default: "127.0.0.1")
--- port        its port (default: 7400)
--- timeout_ms  how long to wait for a reply (default: 20, which the node extends while it waits for its peers)
--- paths       "normal" (default) normalises paths; "as-sent" drops only the query
--- silent      the failure mode: "open" (default), "closed" (503) or "local"
--- away_s      how long to skip a node that did not respond (default: 0.2)
--- dict        the lua_shared_dict for the outage flag and local counters (default: "rlnode")
--- limit       for "local": requests per key and window; use the cluster's limit divided by the number of hosts
--- window_s    for "local": the length of the window
+-- Creates a limiter. Raises an error that names an invalid option. The manual's page explains the options.
 local function new(options)
     local self = setmetatable({
+        unix = options.unix,
         address = options.address or "127.0.0.1",
         port = options.port or 7400,
-        timeout_ms = options.timeout_ms or 20,
+        timeout_ms = options.timeout_ms or TIMEOUT_MS,
         paths = options.paths or "normal",
         silent = options.silent or "open",
         away_s = options.away_s or 0.2,
         dict = ngx.shared[options.dict or "rlnode"],
         limit = options.limit,
         window_s = options.window_s,
+        attributes = options.attributes or {},
+        error_pages = options.error_pages,
+        ambiguous_paths = options.ambiguous_paths,
+        unanswered = 0,
+        warns_at_s = 0,
     }, limiter)
     checked(self.dict, "dict", "the name of a lua_shared_dict")
+    checked(not self.unix or tostring(self.unix):find("^/"), "unix", "an absolute path")
+    self.target = self.unix and "unix:" .. self.unix or self.address .. ":" .. self.port
     checked(self.timeout_ms >= 1, "timeout_ms", "1 at least")
     self.wait = options.timeout_ms and options.timeout_ms / 2 or "announced"
     checked(self.away_s > 0, "away_s", "above 0")
     checked(self.paths == "normal" or self.paths == "as-sent", "paths", '"normal" or "as-sent"')
-    checked(
-        self.silent == "open" or self.silent == "closed" or self.silent == "local",
-        "silent", '"open", "closed" or "local"'
-    )
+    checked(FAILURE_MODES[self.silent], "silent", '"open", "closed" or "local"')
     if self.silent == "local" then
         checked(type(self.limit) == "number" and self.limit >= 1, "limit", "a number of at least 1")
         checked(type(self.window_s) == "number" and self.window_s >= 1, "window_s", "a number of at least 1")
@@ -55,91 +395,17 @@ local function new(options)
     return self
 end
 
--- Returns the decision. On failure, returns nil, an error message, and whether the node failed to respond.
+-- Connects this worker. Otherwise its first check does, when a flood may already have taken all of nginx's connections.
+function limiter:connect()
+    self.link = self.link or link_for(self)
+    self.link:start()
+end
+
+-- Returns the decision, or nil and the fault.
 function limiter:ask(check)
-    last_id = (last_id + 1) % 2 ^ 48
-    check.id, check.headers, check.wait = last_id, true, self.wait
-    local question, fault = rlnode.question(check)
-    if not question then
-        return nil, fault, false
-    end
-    local socket = ngx.socket.udp()
-    local is_sent, error_text = socket:setpeername(self.address, self.port)
-    if is_sent then
-        is_sent, error_text = socket:send(question)
-    end
-    local answer
-    local is_silent = true
-    local ends = ngx.now() + self.timeout_ms / 1e3
-    local extension_s = 0
-    while is_sent do
-        ngx.update_time()
-        local left_ms = math.ceil((ends + extension_s - ngx.now()) * 1e3)
-        if left_ms < 1 then
-            error_text = "timeout"
-            break
-        end
-        socket:settimeout(left_ms)
-        local bytes
-        bytes, error_text = socket:receive(rlnode.ANSWER_BYTES_MAX)
-        if not bytes then
-            break
-        end
-        local _, id = rlnode.frame(bytes)
-        -- Ignore late replies to earlier checks.
-        local wait_s = id == check.id and rlnode.notice(bytes)
-        if wait_s then
-            extension_s = wait_s
-        elseif id == check.id then
-            answer, error_text = rlnode.answer(bytes)
-            is_silent = false
-            break
-        end
-    end
-    socket:close()
-    return answer, error_text, is_silent
-end
-
--- Ends the request with `status`.
-local function finish(status, title, headers)
-    ngx.status = status
-    for name, value in pairs(headers) do
-        ngx.header[name] = value
-    end
-    ngx.header["Content-Type"] = "application/problem+json"
-    ngx.print(PROBLEM:format(title, status))
-    return ngx.exit(status)
-end
-
--- Counts a request locally. Returns whether it may pass, and the seconds until the window ends.
-function limiter:counts(key)
-    local now = ngx.now()
-    local window = math.floor(now / self.window_s)
-    local ends_s = math.ceil((window + 1) * self.window_s - now)
-    -- A full dictionary evicts the oldest counters, which errs towards admitting requests.
-    local count = self.dict:incr("count:" .. window .. ":" .. key, 1, 0, 2 * self.window_s)
-    return (count or 0) <= self.limit, math.max(ends_s, 1)
-end
-
-function limiter:fall_back(key)
-    if self.silent == "open" then
-        return
-    end
-    if self.silent == "closed" then
-        return finish(503, "Service Unavailable", { ["Retry-After"] = "1" })
-    end
-    local passes, wait_s = self:counts(key)
-    if not passes then
-        return finish(429, "Too Many Requests", { ["Retry-After"] = tostring(wait_s) })
-    end
-end
-
--- Checks the current request and ends it on a denial. `check` has the fields of rlnode.question, except `id`,
--- `headers` and `wait`. The endpoint defaults to the method and path, and the key to rlnode.EMPTY_KEY.
-function limiter:access(check)
     if check.endpoint == nil then
-        local path = ngx.var.request_uri:gsub("%?.*$", "")
-        -- For `http://host?query`, request_uri contains only the query.
+        -- A malformed request has no URI. For `http://host?query`, request_uri contains only the query.
+        local path = (ngx.var.request_uri or ""):match("^[^?]*")
         check.endpoint = ngx.req.get_method() .. " " .. (path == "" and "/" or path)
     end
     if self.paths == "normal" then
@@ -148,35 +414,117 @@ function limiter:access(check)
     if check.key == nil or check.key == "" then
         check.key = rlnode.EMPTY_KEY
     end
-    local answer
-    if not self.dict:get("away") then
-        local fault, is_silent
-        answer, fault, is_silent = self:ask(check)
-        if not answer then
-            ngx.log(ngx.WARN, "rlnode: no answer: ", fault)
-        end
-        -- An oversized request must not bypass the limit.
-        if fault == rlnode.TOO_LONG then
-            return finish(431, "Request Header Fields Too Large", {})
-        end
-        -- An invalid check must not mark the node as down, or one caller could disable it for all callers.
-        if is_silent then
-            self.dict:set("away", true, self.away_s)
-        end
+    check.headers, check.wait = true, self.wait
+    self.link = self.link or link_for(self)
+    local reply, fault = self.link:exchange(check)
+    if not reply then
+        return nil, fault
     end
-    if not answer then
-        return self:fall_back(check.key)
+    return rlnode.answer(reply)
+end
+
+-- Ends the request with `status`.
+function limiter:refuse(status, retry_after_s)
+    if retry_after_s then
+        ngx.header["Retry-After"] = retry_after_s
     end
-    local headers = rlnode.headers(answer)
+    if not self.error_pages then
+        ngx.status = status
+        ngx.header["Content-Type"] = "application/problem+json"
+        ngx.print(PROBLEM:format(TITLES[status], status))
+    end
+    return ngx.exit(status)
+end
+
+function limiter:enforce(answer)
+    local header = ngx.header
+    for name, value in pairs(rlnode.headers(answer)) do
+        header[name] = value
+    end
     if not answer.allowed then
-        return finish(429, "Too Many Requests", headers)
-    end
-    for name, value in pairs(headers) do
-        ngx.header[name] = value
+        return self:refuse(429)
     end
     if answer.delay_s and answer.delay_s > 0 then
         ngx.sleep(answer.delay_s)
     end
+end
+
+-- Decides a request that the node has not decided. The local mode counts by `key`.
+function limiter:fall_back(fault, mode, key)
+    local now_s = ngx.now()
+    self.unanswered = self.unanswered + 1
+    if now_s >= self.warns_at_s then
+        ngx.log(ngx.ERR, "rlnode: no answer: ", fault, " (", self.target, "); requests since the last such line: ", self.unanswered)
+        self.unanswered = 0
+        self.warns_at_s = now_s + WARNING_PERIOD_S
+    end
+    if fault == rlnode.TOO_LONG then
+        return self:refuse(431)
+    end
+    if fault == OVERLOADED or mode == "closed" then
+        return self:refuse(503, 1)
+    end
+    if mode == "local" and self.limit then
+        local window = math.floor(now_s / self.window_s)
+        -- A full dictionary evicts the oldest counters, which errs towards admitting requests.
+        local count = self.dict:incr("count:" .. window .. ":" .. key, 1, 0, 2 * self.window_s)
+        if (count or 0) > self.limit then
+            return self:refuse(429, math.max(math.ceil((window + 1) * self.window_s - now_s), 1))
+        end
+    end
+end
+
+-- Checks the current request and ends it on a denial. `check` has the fields of rlnode.question, except `id`,
+-- `headers` and `wait`. The endpoint defaults to the method and path, and the key to rlnode.EMPTY_KEY.
+function limiter:access(check)
+    local answer, fault = self:ask(check)
+    if answer then
+        return self:enforce(answer)
+    end
+    return self:fall_back(fault, self.silent, check.key)
+end
+
+-- Applications differ in how they read an escaped slash, `.` and `..`.
+local function is_ambiguous(uri)
+    return (uri:find("%", 1, true) or uri:find("/.", 1, true))
+        and ngx.re.find(uri, "^[^?]*(%2f|/([.]|%2e){1,2}(/|[?#]|$))", "ijo")
+end
+
+-- Like `access`, but the variables of contrib/nginx/lua.conf describe the check and take its result. nginx keeps them
+-- through internal redirects, so a request counts once.
+function limiter:protect()
+    local var = ngx.var
+    if var.rlnode == "off" or var.rlnode_verdict ~= "" or ngx.is_subrequest then
+        return
+    end
+    local cost = var.rlnode_cost
+    -- An invalid cost must not bypass the limit. Fifteen digits stay below 2^53.
+    local has_bad_cost = cost ~= "" and not (cost:find("^%d+$") and #cost <= 15)
+    if has_bad_cost or not self.ambiguous_paths and is_ambiguous(var.request_uri or "") then
+        var.rlnode_verdict = "denied"
+        return self:refuse(400)
+    end
+    local address, endpoint = var.remote_addr, var.rlnode_endpoint
+    local attributes = { ip = address, host = var.host, ["path-ignores"] = "all" }
+    for name, variable in pairs(self.attributes) do
+        attributes[name] = var[variable]
+    end
+    local answer, fault = self:ask({
+        key = var.rlnode_key,
+        endpoint = endpoint ~= "" and endpoint or nil,
+        cost = tonumber(cost),
+        attributes = attributes,
+    })
+    if not answer then
+        var.rlnode_verdict = "silent"
+        local mode = var.rlnode_silent
+        return self:fall_back(fault, FAILURE_MODES[mode] and mode or self.silent, address)
+    end
+    var.rlnode_verdict = answer.allowed and "allowed" or "denied"
+    if not answer.allowed then
+        var.rlnode_limit = answer.limit_name
+    end
+    return self:enforce(answer)
 end
 
 return { new = new }

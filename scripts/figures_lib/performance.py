@@ -37,6 +37,7 @@ TIER_PLAIN = f"{TIER} --listener tcp"
 MEMORY = "rlbench memory --keys 1000000"
 GROWTH = "rlbench growth --from 1000000 --to 4000000 --pin 0"
 FLOOD = "rlbench flood --keys 20000000 --memory-mib 256"
+GATEWAY_CPU = "rlbench added --cpu --pairs 9 --keys 100000 --pin 0:1"
 NGINX = "rlbench added --pairs 5"
 ENVOY = "rlbench added --front envoy --rate 750 --stage whole,one-paused --pairs 5"
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
@@ -109,6 +110,14 @@ SECTIONS = [
         limiter directly, and the table bytes are those that count towards the memory
         cap. `flood` sends a real node more new keys than fit under its cap.""",
         [MEMORY, GROWTH, FLOOD],
+    ),
+    Section(
+        "Gateway CPU",
+        """Each gateway passes requests to an application as fast as it can, over 32
+        connections, and limits 100,000 keys that follow Zipf's law. It shares one CPU
+        with its node, a member of three. The times leave out the application and the
+        other members. Ratios are medians of the ratios within nine rounds.""",
+        [GATEWAY_CPU],
     ),
     Section(
         "Gateways",

@@ -15,6 +15,5 @@ mod hosts;
 mod limits;
 mod listeners;
 mod load;
-mod nginx;
 mod readme;
 mod reservations;

@@ -15,6 +15,8 @@ use crate::traffic::codec::{Codec, PageCodec};
 
 /// Packages install nginx in directories that may be missing from `PATH`.
 const PROGRAMS: [&str; 3] = ["nginx", "/usr/sbin/nginx", "/usr/local/sbin/nginx"];
+const LUA_MODULES: [&str; 2] =
+    ["/usr/lib/nginx/modules/ndk_http_module.so", "/usr/lib/nginx/modules/ngx_http_lua_module.so"];
 const THREE_LIMITS: &str = include_str!("three_limits/nginx.conf");
 /// Twice what a key takes in a zone, so nginx never drops a key for lack of room.
 const ZONE_BYTES_PER_KEY: u64 = 256;
@@ -66,8 +68,12 @@ pub(crate) fn spawn(
     http: &str,
 ) -> Result<(Process, String), BenchError> {
     let (program, version) = find(program)?;
+    // OpenResty has Lua built in, and lacks these files.
+    let modules =
+        LUA_MODULES.iter().filter(|it| http.contains("_by_lua") && Path::new(it).exists());
+    let modules = modules.map(|it| ["load_module ", it, ";\n"].concat()).collect::<String>();
     let conf = format!(
-        "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
+        "{modules}daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
          events {{ worker_connections 2048; }}\n\
          http {{\naccess_log off;\nclient_body_temp_path body;\nproxy_temp_path proxy;\n\
          fastcgi_temp_path fastcgi;\nuwsgi_temp_path uwsgi;\nscgi_temp_path scgi;\n\

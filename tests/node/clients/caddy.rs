@@ -3,122 +3,163 @@
 use std::path::Path;
 use std::process::Command;
 
+use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
+use super::flood::{LIMIT, assert_flood_is_limited};
 use super::proxy::{
     LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
     distant_cluster, fixture, installed, replaced,
 };
+use super::site::{
+    NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
+    assert_open_while_starting, assert_site_is_unchanged, assert_stall_is_brief, example, per_host,
+};
 use super::{Application, free_port};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/caddy.md");
-/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
-/// ms.
-const TIMEOUT: (&str, &str) = ("_timeout 20ms", "_timeout 300ms");
+const HANDLER: &str = "reverse_proxy 127.0.0.1:8080";
 
-fn caddyfile(failure_mode: &str, port: u16, node: &str, application: &Application) -> String {
-    let site = block(PAGE, "caddyfile", "site");
-    let text = format!("{{\n\tadmin off\n}}\n{}\n{site}", block(PAGE, "caddyfile", failure_mode));
-    let (listen, at) = (format!(":{port} {{"), application.address.to_string());
-    replaced(
-        &text,
-        &[(":8000 {", &listen), ("127.0.0.1:7480", node), ("127.0.0.1:8080", &at), TIMEOUT],
-    )
+fn recipe(failure_mode: &str, node: &str, edits: &[(&str, &str)]) -> String {
+    let text = [failure_mode, "site"].map(|name| block(PAGE, "caddyfile", name)).concat();
+    let stand_in = format!(":{}", free_port());
+    replaced(&text, &[&[("127.0.0.1:7480", node), (":7479", &stand_in)], edits].concat())
 }
 
+/// Starts a file whose site is `:8000`, and whose application is at port 8080.
 #[track_caller]
-fn caddy(program: &Path, port: u16, conf: &str) -> Proxy {
-    Proxy::start(port, &[("Caddyfile", conf)], |_| {
+fn caddy(program: &Path, conf: &str, application: &Application) -> Proxy {
+    let port = free_port();
+    let (listen, at) = (format!(":{port} {{"), application.address.to_string());
+    let conf = replaced(conf, &[(":8000 {", &listen), ("127.0.0.1:8080", &at)]);
+    let conf = format!("{{\n\tadmin off\n}}\n{conf}");
+    let files = [("Caddyfile", conf.as_str()), ("index.html", "the start page")];
+    Proxy::start(port, &files, |_| {
         let mut command = Command::new(program);
         command.args(["run", "--config", "Caddyfile", "--adapter", "caddyfile"]);
         command
     })
 }
 
-/// Requests pass while the node is suspended or dead.
-#[test]
-#[ignore = "needs real clients: scripts/clients"]
-fn caddy_limits_and_fails_open() {
-    let Some(program) = installed("caddy") else { return };
-    let ((fixture, address), application) = (fixture(&config()), Application::start());
-    let (node, port) = (fixture.start(), free_port());
-    let conf = caddyfile("open", port, &address.to_string(), &application);
-    let proxy = caddy(&program, port, &conf);
-    assert_limits(&proxy, &application);
-    assert_outage(&proxy, &fixture, node, [[10, 0, 0]; 2]);
+/// Starts a node with `config`, and the recipe in front of it.
+fn run(config: &Config, mode: &str, edits: &[(&str, &str)]) -> Option<(Proxy, Node, Application)> {
+    let program = installed("caddy")?;
+    let ((fixture, address), application) = (fixture(config), Application::start());
+    let node = fixture.start();
+    let proxy = caddy(&program, &recipe(mode, &address.to_string(), edits), &application);
+    Some((proxy, node, application))
 }
 
-/// A dead application must not trigger the fallback or a second check.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_distinguishes_application_failures_from_node_failures() {
-    let Some(program) = installed("caddy") else { return };
-    let ((fixture, address), application) = (fixture(&config()), Application::start());
-    let (node, port) = (fixture.start(), free_port());
-    let conf = caddyfile("closed", port, &address.to_string(), &application);
-    let conf = replaced(&conf, &[(&application.address.to_string(), "127.0.0.1:1")]);
-    let proxy = caddy(&program, port, &conf);
-    assert_eq!(proxy.flood(1).1.status, 502);
-    assert_eq!(node.metrics().checks("http", "allowed"), 1);
+fn each_failure_mode_limits_and_outlasts_the_node() {
+    for (mode, statuses) in [("open", [10, 0, 0]), ("closed", [0, 0, 10])] {
+        let logging = [("\troute {", "\tlog\n\troute {")];
+        let Some((proxy, node, application)) = run(&config(), mode, &logging) else { return };
+        assert_limits(&proxy, &application);
+        assert!(proxy.log.wait_for(r#""Ratelimit":["\"per-key\";r=0"#, PATIENCE));
+        let stand_in = r#""uri":"/v1/auth?"#;
+        assert_eq!(proxy.log.count(stand_in), 0);
+        assert_outage(&proxy, &node.fixture().clone(), node, [statuses; 2]);
+        assert!(proxy.log.count(stand_in) >= 20, "{}", proxy.log.text());
+    }
 }
 
-/// Requests get 503 while the node is suspended or dead. This test uses the unix socket.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_limits_and_fails_closed() {
-    let Some(program) = installed("caddy") else { return };
-    let ((fixture, _), application) = (fixture(&config()), Application::start());
-    let (node, port) = (fixture.start(), free_port());
-    let address = format!("unix/{}", node.http_path().display());
-    let conf = caddyfile("closed", port, &address, &application);
-    let proxy = caddy(&program, port, &conf);
-    assert_limits(&proxy, &application);
-    application.take_request_count();
-    node.suspend();
-    let (_, last) = proxy.flood(1);
-    assert_eq!((last.status, last.header("Retry-After")), (503, Some("1")), "{last:?}");
-    assert_eq!(last.json()["status"], 503);
-    node.signal(rustix::process::Signal::CONT);
-    assert_outage(&proxy, &fixture, node, [[0, 0, 10]; 2]);
+fn a_frozen_node_delays_briefly() {
+    let Some((proxy, node, _application)) = run(&config(), "open", &[]) else { return };
+    assert_stall_is_brief(&proxy, &node);
 }
 
-/// The fallback node is standalone, so it keeps its own count.
+/// This test uses the unix socket.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn requests_pass_while_the_node_starts() {
+    let Some(program) = installed("caddy") else { return };
+    let application = Application::start();
+    let recipe = |socket: &Path| recipe("open", &format!("unix/{}", socket.display()), &[]);
+    assert_open_while_starting(|it| {
+        caddy(&program, &recipe(&it.with_extension("http")), &application)
+    });
+    let node = Node::start(&config());
+    assert_limits(&caddy(&program, &recipe(&node.http_path()), &application), &application);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_site_answers_as_before_and_each_request_counts_once() {
+    let site = r"
+        root * .
+        header Strict-Transport-Security max-age=86400
+        redir /old /new
+        basicauth /staff {
+            ann $2b$04$GHJHUvQG3LbxI0qk3a0a4.PdiJx2ByEySisZA8gTz4lrVsKqyPURe
+        }
+        handle /orders* {
+            try_files {path} /index.html
+            file_server
+        }
+        reverse_proxy /broken 127.0.0.1:1
+        reverse_proxy 127.0.0.1:8080";
+    let errors = ":8000 {\n handle_errors {\n respond sorry {err.status_code}\n }\n";
+    let edits = [(HANDLER, site), (":8000 {", errors)];
+    let Some((limited, node, application)) = run(&Config::of_rate("100/h"), "open", &edits) else {
+        return;
+    };
+    let plain = caddy(&installed("caddy").unwrap(), &format!("{errors}{site}\n}}"), &application);
+    let visits = [
+        ("/?a=1", NO_HEADER, 200),
+        ("/old", NO_HEADER, 302),
+        ("/staff", WRONG_PASSWORD, 401),
+        ("/staff", RIGHT_PASSWORD, 200),
+        ("/orders/7", NO_HEADER, 200),
+        ("/upload", NO_HEADER, 200),
+        ("/broken", NO_HEADER, 502),
+    ];
+    assert_site_is_unchanged([&plain, &limited], &application, (node, "http"), &visits);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn every_host_and_key_is_limited() {
+    let Some((proxy, _node, _application)) = run(&per_host(), "open", &[]) else { return };
+    assert_limits_by_host(&proxy);
+    let key = [("Key {remote_host}", "Key {header.X-Api-Key}")];
+    let (proxy, _node, _application) = run(&example(), "open", &key).unwrap();
+    assert_example(&proxy);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_is_limited() {
+    if installed("caddy").is_some() {
+        assert_flood_is_limited(4_000, || {
+            let running = run(&Config::new(LIMIT), "open", &[]).unwrap();
+            (running.0.address, running)
+        });
+    }
+}
+
+/// The neighbour is standalone, so it keeps its own count.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_falls_back_to_another_node() {
     let Some(program) = installed("caddy") else { return };
-    let other = Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"7/h\"\n"));
-    let ((fixture, address), application) = (fixture(&config()), Application::start());
-    let (node, port) = (fixture.start(), free_port());
-    let conf = caddyfile("closed", port, &address.to_string(), &application);
-    let upstreams = block(PAGE, "caddyfile", "fallback-upstreams").trim_end();
-    let upstreams = replaced(
-        upstreams,
-        &[("127.0.0.1:7480", &address.to_string()), ("10.0.0.2:7480", &other.http().to_string())],
-    );
-    let fallback = format!("{upstreams}\n{}", block(PAGE, "caddyfile", "fallback"));
-    // It must exceed the timeouts, as in the recipe.
-    let fallback = replaced(&fallback, &[("lb_try_duration 60ms", "lb_try_duration 900ms")]);
-    let conf = replaced(&conf, &[(&format!("forward_auth {address} {{"), &fallback)]);
-    let proxy = caddy(&program, port, &conf);
+    let [node, other] = ["5/h", "7/h"].map(|rate| Node::start(&Config::of_rate(rate)));
+    let conf = recipe("closed", &format!("{} {}", node.http(), other.http()), &[]);
+    let proxy = caddy(&program, &conf, &Application::start());
     assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
     node.suspend();
-    let (statuses, last) = proxy.flood(4);
-    assert_eq!((statuses, last.number("X-RateLimit-Limit")), ([4, 0, 0], 7));
-    node.crash();
-    let (statuses, last) = proxy.flood(5);
-    assert_eq!((statuses, last.status), ([3, 2, 0], 429));
-    assert_eq!(application.take_request_count(), 12);
+    assert_eq!(proxy.flood(9).0, [7, 2, 0], "{}", proxy.log.text());
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_adds_no_headers_to_an_unlimited_request() {
-    let Some(program) = installed("caddy") else { return };
-    let node = Node::start(&Config::new("[[limit]]\nname = \"open\"\nunlimited = true\n"));
-    let (application, port) = (Application::start(), free_port());
-    let conf = caddyfile("closed", port, &node.http().to_string(), &application);
-    let (_, response) = caddy(&program, port, &conf).flood(1);
+    let unlimited = Config::new("[[limit]]\nname = \"open\"\nunlimited = true\n");
+    let Some((proxy, _node, _application)) = run(&unlimited, "closed", &[]) else { return };
+    let (_, response) = proxy.flood(1);
     assert_eq!((response.status, response.header("RateLimit")), (200, None));
     assert_eq!(response.header("X-RateLimit-Limit"), None);
 }
@@ -127,9 +168,8 @@ fn caddy_adds_no_headers_to_an_unlimited_request() {
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_waits_for_distant_peers() {
     let Some(program) = installed("caddy") else { return };
-    let (cluster, application, port) = (distant_cluster(), Application::start(), free_port());
+    let cluster = distant_cluster();
     let node = &cluster.nodes[0];
-    let conf = caddyfile("closed", port, &node.http().to_string(), &application);
-    let proxy = caddy(&program, port, &replaced(&conf, &[LARGE_COST]));
-    assert_deferred_request_passes(&proxy, node);
+    let conf = recipe("closed", &node.http().to_string(), &[LARGE_COST]);
+    assert_deferred_request_passes(&caddy(&program, &conf, &Application::start()), node);
 }

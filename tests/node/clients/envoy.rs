@@ -1,88 +1,66 @@
 //! Runs the configuration from `docs/connect/envoy.md` in real Envoy.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tempfile::TempDir;
 use testkit::distant::DistantCluster;
 use testkit::http::request_bytes;
-use testkit::log::Log;
-use testkit::process::Background;
+use testkit::time::PATIENCE;
 use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 
+use super::flood::{LIMIT, assert_flood_is_limited};
+use super::proxy::{Proxy, replaced};
+use super::site::{
+    NO_HEADER, assert_limits_by_host, assert_site_is_unchanged, assert_stall_is_brief, per_host,
+};
 use super::{Application, downloaded, flood, free_port};
 
 const PAGE: &str = include_str!("../../../docs/connect/envoy.md");
 
-/// The documented rate limit action for the client's address.
-const ADDRESS: &str = "                  - actions:\n                    - remote_address: {}\n";
+/// The documented rate limit actions for the client's address.
+const ADDRESS: &str = r#"                  - actions:
+                    - remote_address: {}
+                    - request_headers: { header_name: ":authority", descriptor_key: ":authority", skip_if_absent: true }
+"#;
+const LISTEN: &str = "envoy = \"127.0.0.1:0\"\n";
 
-/// The block of the page whose first line is `# name`.
 #[track_caller]
 fn block(language: &str, name: &str) -> &'static str {
-    let fence = format!("```{language}\n# {name}\n");
-    let (_, rest) = PAGE.split_once(&fence).expect("the block");
-    rest.split("```").next().expect("its end")
+    super::proxy::block(PAGE, language, name)
 }
 
-/// A running Envoy.
-struct Envoy {
-    _process: Background,
-    log: Log,
-    proxy: SocketAddr,
-    _folder: TempDir,
+#[track_caller]
+fn start(program: &Path, node: &str, application: &Application, denies: bool) -> Proxy {
+    start_with(program, node, application, denies, |conf| conf)
 }
 
-impl Envoy {
-    #[track_caller]
-    fn start(program: &Path, node: &str, application: &Application, denies: bool) -> Self {
-        Self::start_with(program, node, application, denies, |conf| conf)
-    }
-
-    /// Starts Envoy with the documented configuration, edited by `change`.
-    #[track_caller]
-    fn start_with(
-        program: &Path,
-        node: &str,
-        application: &Application,
-        denies: bool,
-        change: impl Fn(String) -> String,
-    ) -> Self {
-        let proxy = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let socket = |port: u16| format!("{{ address: 127.0.0.1, port_value: {port} }}");
-        let conf = block("yaml", "envoy.yaml");
-        assert_eq!(conf.matches(&socket(7481)).count(), 1);
-        let node_at = format!("socket_address: {}", socket(7481));
-        let conf = conf
-            .replace(&socket(10_000), &socket(proxy.port()))
-            .replace(&socket(8080), &socket(application.address.port()))
-            .replace(&node_at, node)
-            .replace("failure_mode_deny: false", &format!("failure_mode_deny: {denies}"));
-        let conf = change(conf);
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("envoy.yaml");
-        fs::write(&file, conf).expect("a writable folder");
-        let mut child = Command::new(program)
-            .arg("-c")
-            .arg(&file)
-            .args(["--concurrency", "1", "--disable-hot-restart", "--log-level", "warning"])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("Envoy can be run");
-        let log = Log::read(child.stderr.take().expect("it is piped"));
-        let mut process = Background(child);
-        wait_until("Envoy listening", Duration::from_secs(30), || {
-            assert!(!process.has_ended(), "Envoy ended:\n{}", log.text());
-            HttpConnection::tcp(proxy).is_ok()
-        });
-        Self { _process: process, log, proxy, _folder: folder }
-    }
+/// Starts Envoy with the documented configuration, edited by `change`.
+#[track_caller]
+fn start_with(
+    program: &Path,
+    node: &str,
+    application: &Application,
+    denies: bool,
+    change: impl Fn(String) -> String,
+) -> Proxy {
+    let port = free_port();
+    let socket = |port: u16| format!("{{ address: 127.0.0.1, port_value: {port} }}");
+    let pairs = [
+        (&*socket(10_000), &*socket(port)),
+        (&socket(8080), &socket(application.address.port())),
+        (&format!("socket_address: {}", socket(7481)), node),
+        ("failure_mode_deny: false", &format!("failure_mode_deny: {denies}")),
+    ];
+    let conf = change(replaced(block("yaml", "envoy.yaml"), &pairs));
+    Proxy::start(port, &[("envoy.yaml", &conf)], |_| {
+        let mut command = Command::new(program);
+        command.args(["-c", "envoy.yaml", "--concurrency", "1", "--disable-hot-restart"]);
+        command.args(["--log-level", "warning", "--file-flush-interval-msec", "100"]);
+        command
+    })
 }
 
 fn config(listen: &str) -> Config {
@@ -113,8 +91,8 @@ pub(super) fn program() -> Option<std::path::PathBuf> {
 fn envoy_counts_and_denies() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
-    let envoy = Envoy::start(&program, &address_of(&node), &application, false);
-    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let envoy = start(&program, &address_of(&node), &application, false);
+    let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
     for left in (0..5).rev() {
         let response = connection.get("/page");
         assert_eq!(response.status, 200, "{}", envoy.log.text());
@@ -154,10 +132,10 @@ fn descriptors_of_one_request_are_spent_together() {
     let application = Application::start();
     let more = "                  - actions:\n                    - request_headers: \
                 { header_name: x-user, descriptor_key: user }\n";
-    let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, |conf| {
+    let envoy = start_with(&program, &address_of(&node), &application, false, |conf| {
         conf.replace(ADDRESS, &format!("{ADDRESS}{more}"))
     });
-    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
     let mut get = |user| {
         let response = connection.request("GET", "/page", &[("x-user", user)], b"");
         (response.status, response.number("x-ratelimit-remaining"))
@@ -180,8 +158,8 @@ fn descriptors_of_one_request_are_spent_together() {
 fn bytes_are_charged_at_the_end_of_a_stream() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
-    let envoy = Envoy::start(&program, &address_of(&node), &application, false);
-    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let envoy = start(&program, &address_of(&node), &application, false);
+    let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
     let mut get = || connection.request("GET", "/download", &[("x-user", "alice")], b"").status;
     let charged = || node.metrics().sum("rlnode_units_total", &[("limit", "traffic")]);
     assert_eq!(get(), 200);
@@ -213,13 +191,13 @@ fn tokens_are_charged_against_the_limit_of_the_descriptor() {
     let application = Application::start();
     let rate_limits = block("yaml", "tokens").lines().map(|line| format!("{:20}{line}\n", ""));
     let rate_limits: String = rate_limits.collect();
-    let envoy = Envoy::start_with(&program, &address_of(&node), &application, true, |mut conf| {
+    let envoy = start_with(&program, &address_of(&node), &application, true, |mut conf| {
         let start = conf.find("                    - actions:").expect("the limits of `/download`");
         let end = conf.find("              - match: { prefix: \"/\" }").expect("the next route");
         conf.replace_range(start..end, &rate_limits);
         conf.replace(FILTERS, &format!("{FILTERS}{METADATA}"))
     });
-    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
     let charged = || node.metrics().sum("rlnode_units_total", &[("limit", "cl.throttle")]);
     for (left, total) in [(100, 40), (60, 80), (20, 120)] {
         let response = connection.request("GET", "/download", &[("x-user", "alice")], b"");
@@ -241,24 +219,24 @@ fn a_silent_node_fails_open_or_closed() {
         let fixture = Fixture::new(&config(&format!("\"127.0.0.1:{port}\"")));
         let (node, application) = (fixture.start(), Application::start());
         let address = format!("socket_address: {{ address: 127.0.0.1, port_value: {port} }}");
-        let envoy = Envoy::start(&program, &address, &application, denies);
-        assert_eq!(flood(envoy.proxy, "/", 8).0, [5, 3, 0]);
+        let envoy = start(&program, &address, &application, denies);
+        assert_eq!(flood(envoy.address, "/", 8).0, [5, 3, 0]);
         node.suspend();
-        let (statuses, _) = flood(envoy.proxy, "/", 3);
+        let (statuses, _) = flood(envoy.address, "/", 3);
         assert_eq!(statuses, if denies { [0, 0, 3] } else { [3, 0, 0] }, "silent, {denies}");
         node.signal(Signal::CONT);
         wait_until("the node answers again", Duration::from_secs(10), || {
-            flood(envoy.proxy, "/", 1).0 == [0, 1, 0]
+            flood(envoy.address, "/", 1).0 == [0, 1, 0]
         });
         node.crash();
-        let (statuses, _) = flood(envoy.proxy, "/", 5);
+        let (statuses, _) = flood(envoy.address, "/", 5);
         assert_eq!(statuses, if denies { [0, 0, 5] } else { [5, 0, 0] }, "gone, {denies}");
         let node = fixture.start();
         wait_until("Envoy has found the node again", Duration::from_secs(30), || {
-            flood(envoy.proxy, "/", 1).0[0] + flood(envoy.proxy, "/", 1).0[0] > 0
+            flood(envoy.address, "/", 1).0[0] + flood(envoy.address, "/", 1).0[0] > 0
                 && node.metrics().checks("envoy", "allowed") > 0
         });
-        wait_until("it limits", Duration::from_secs(10), || flood(envoy.proxy, "/", 1).0[1] == 1);
+        wait_until("it limits", Duration::from_secs(10), || flood(envoy.address, "/", 1).0[1] == 1);
     }
 }
 
@@ -269,8 +247,8 @@ fn envoy_connects_over_the_unix_socket() {
     let (node, application) = (Node::start(&config("true")), Application::start());
     let path = node.stream_path().with_extension("envoy");
     let pipe = format!("pipe: {{ path: {} }}", path.display());
-    let envoy = Envoy::start(&program, &pipe, &application, true);
-    assert_eq!(flood(envoy.proxy, "/", 9).0, [5, 4, 0], "{}", envoy.log.text());
+    let envoy = start(&program, &pipe, &application, true);
+    assert_eq!(flood(envoy.address, "/", 9).0, [5, 4, 0], "{}", envoy.log.text());
 }
 
 /// Envoy sends the name of its cluster as `:authority`. Istio and Contour generate such names.
@@ -289,8 +267,8 @@ fn a_limit_holds_whatever_the_cluster_is_called() {
             assert_eq!(conf.matches("name: rlnode").count(), 3);
             conf.replace("name: rlnode", &format!("name: \"{name}\""))
         };
-        let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, named);
-        assert_eq!(flood(envoy.proxy, "/", 8).0, [5, 3, 0], "{name}: {}", envoy.log.text());
+        let envoy = start_with(&program, &address_of(&node), &application, false, named);
+        assert_eq!(flood(envoy.address, "/", 8).0, [5, 3, 0], "{name}: {}", envoy.log.text());
         assert_eq!(node.metrics().errors("envoy", "malformed"), 0, "{name}");
     }
 }
@@ -303,10 +281,10 @@ fn no_client_header_bypasses_a_limit() {
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
     let token = "                  - actions:\n                    - request_headers: \
                  { header_name: x-token, descriptor_key: token }\n";
-    let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, |conf| {
+    let envoy = start_with(&program, &address_of(&node), &application, false, |conf| {
         conf.replace(ADDRESS, &format!("{ADDRESS}{}", token.repeat(5)))
     });
-    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
     let long = [b't'; 55_000];
     let tokens: [&[u8]; 8] = [b"a", b"\xff", &long, b"b", b"caf\xe9", b"\xff", &long, b"c"];
     let statuses = tokens.map(|token| {
@@ -323,8 +301,8 @@ fn no_client_header_bypasses_a_limit() {
 fn a_burst_on_a_fresh_connection_is_limited() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
-    let envoy = Envoy::start(&program, &address_of(&node), &application, false);
-    let connect = |_| HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let envoy = start(&program, &address_of(&node), &application, false);
+    let connect = |_| HttpConnection::tcp(envoy.address).expect("a connection");
     let mut connections: Vec<_> = (0..600).map(connect).collect();
     for connection in &mut connections {
         connection.send(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").expect("it is sent");
@@ -360,11 +338,11 @@ fn requests_without_a_header_are_limited_as_documented() {
         let application = Application::start();
         let rate_limits = block("yaml", name).lines().map(|line| format!("{:18}{line}\n", ""));
         let rate_limits: String = rate_limits.collect();
-        let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, |conf| {
+        let envoy = start_with(&program, &address_of(&node), &application, false, |conf| {
             assert_eq!(conf.matches(ADDRESS).count(), 1);
             conf.replace(ADDRESS, &rate_limits)
         });
-        let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+        let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
         let mut get = |headers: &[(&str, &str)]| {
             [(); 5].map(|()| connection.request("GET", "/", headers, b"").status)
         };
@@ -383,11 +361,11 @@ fn a_cost_that_envoy_does_not_send_limits_nothing() {
     const AFTERWARDS: &str = "                      apply_on_stream_done: true\n";
     let Some(program) = program() else { return };
     let (node, application) = (three_an_hour("traffic"), Application::start());
-    let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, |conf| {
+    let envoy = start_with(&program, &address_of(&node), &application, false, |conf| {
         assert_eq!((conf.matches(BYTES).count(), conf.matches(AFTERWARDS).count()), (1, 1));
         conf.replace(BYTES, &BYTES.replace("BYTES_SENT", "REQ(x-cost)")).replace(AFTERWARDS, "")
     });
-    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.address).expect("a connection");
     let mut get = |cost| {
         let headers = [("x-user", "alice"), ("x-cost", cost)];
         let status = connection.request("GET", "/download", &headers, b"").status;
@@ -410,8 +388,8 @@ fn envoy_waits_for_distant_peers() {
     let limit = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"100/h\"";
     let cluster = DistantCluster::with(150, "envoy = \"127.0.0.1:0\"", limit);
     let (node, application) = (&cluster.nodes[0], Application::start());
-    let envoy = Envoy::start(&program, &address_of(node), &application, true);
-    let mut burst = [(); 50].map(|()| HttpConnection::tcp(envoy.proxy).expect("a connection"));
+    let envoy = start(&program, &address_of(node), &application, true);
+    let mut burst = [(); 50].map(|()| HttpConnection::tcp(envoy.address).expect("a connection"));
     let request = request_bytes("GET", "/page", &[], b"");
     burst.iter_mut().for_each(|connection| connection.send(&request).expect("it is sent"));
     assert_eq!(burst.map(|mut it| it.receive().expect("a response").status), [200; 50]);
@@ -429,9 +407,86 @@ fn envoy_asks_over_tls_with_a_token() {
     for (token, statuses) in [("wrong", [0, 0, 110]), (&token, [100, 10, 0])] {
         let service = "cluster_name: rlnode }\n";
         let with_token = service.to_owned() + &block("yaml", "token").replace("TOKEN", token);
-        let change = |conf: String| conf.replace(service, &with_token).replace("0.1s", "5s") + &tls;
-        let envoy = Envoy::start_with(&program, &address_of(&node), &application, true, change);
-        assert_eq!(flood(envoy.proxy, "/page", 110).0, statuses, "{}", envoy.log.text());
+        let change = |conf: String| conf.replace(service, &with_token) + &tls;
+        let envoy = start_with(&program, &address_of(&node), &application, true, change);
+        assert_eq!(flood(envoy.address, "/page", 110).0, statuses, "{}", envoy.log.text());
     }
     assert_eq!(node.metrics().errors("envoy", "forbidden"), 110);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_is_limited() {
+    let Some(program) = program() else { return };
+    assert_flood_is_limited(4_000, || {
+        let node = Node::start(&Config::new(LIMIT).listen(LISTEN));
+        let envoy = start(&program, &address_of(&node), &Application::start(), false);
+        (envoy.address, (envoy, node))
+    });
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_frozen_node_delays_briefly_and_envoy_counts_the_requests() {
+    let Some(program) = program() else { return };
+    let node = Node::start(&config("\"127.0.0.1:0\""));
+    let admin = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let envoy = start_with(&program, &address_of(&node), &Application::start(), false, |conf| {
+        let socket = format!("{{ address: 127.0.0.1, port_value: {} }}", admin.port());
+        format!("{conf}admin: {{ address: {{ socket_address: {socket} }} }}")
+    });
+    assert_stall_is_brief(&envoy, &node);
+    let counter = "cluster.application.ratelimit.error";
+    let stats =
+        HttpConnection::tcp(admin).expect("it listens").get("/stats?filter=ratelimit").text();
+    assert!(PAGE.contains(counter) && stats.contains(&format!("{counter}: 22\n")), "{stats}");
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn every_host_is_limited_and_the_log_names_the_limit() {
+    let Some(program) = program() else { return };
+    let node = Node::start(&per_host().listen(LISTEN));
+    let log = r#"stat_prefix: front
+          access_log:
+          - name: log
+            typed_config:
+              "@type": type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StderrAccessLog
+              log_format: { text_format_source: { inline_string: "%RESPONSE_CODE% %RESP(x-ratelimit-limit)%\n" } }"#;
+    let envoy = start_with(&program, &address_of(&node), &Application::start(), false, |conf| {
+        conf.replace("stat_prefix: front", log)
+    });
+    assert_limits_by_host(&envoy);
+    assert!(
+        envoy.log.wait_for("429 1, 1;w=3600;name=\"per-host\"", PATIENCE),
+        "{}",
+        envoy.log.text()
+    );
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_site_answers_as_before_and_each_request_counts_once() {
+    let Some(program) = program() else { return };
+    let (node, application) =
+        (Node::start(&Config::of_rate("9/h").listen(LISTEN)), Application::start());
+    let routes = r#"              routes:
+              - match: { path: /old }
+                redirect: { path_redirect: /new }
+              - match: { path: /private }
+                direct_response: { status: 403 }
+"#;
+    let header =
+        "              response_headers_to_add: [{ header: { key: x-site, value: own } }]\n";
+    let [plain, limited] = [String::new(), ADDRESS.to_owned()].map(|actions| {
+        start_with(&program, &address_of(&node), &application, false, |conf| {
+            let own = format!("{header}{routes}");
+            replaced(&conf, &[(ADDRESS, &actions), ("              routes:\n", &own)])
+        })
+    });
+    let visits = [("/?a=1", NO_HEADER, 200), ("/upload", NO_HEADER, 200)];
+    for (target, status) in [("/old", 301), ("/private", 403)] {
+        assert_eq!(limited.connection().get(target).status, status);
+    }
+    assert_site_is_unchanged([&plain, &limited], &application, (node, "envoy"), &visits);
 }

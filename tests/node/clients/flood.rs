@@ -57,12 +57,12 @@ pub(super) struct Flooded {
 /// address, and whatever keeps both running. `RLNODE_FLOOD_CONNECTIONS` may list other sizes than
 /// `connections`, with commas between them.
 #[track_caller]
+#[expect(clippy::print_stdout, reason = "the nightly run shows the figures")]
 pub(super) fn assert_flood_is_limited<T>(connections: u32, start: impl Fn() -> (SocketAddr, T)) {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let Some(wrk) = installed("wrk") else { return };
     let _turn = ONE_AT_A_TIME.lock();
-    let files = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("the hard limit");
+    allow_many_files();
     #[expect(clippy::disallowed_methods, reason = "whoever runs the tests sets it")]
     let sizes = std::env::var("RLNODE_FLOOD_CONNECTIONS").unwrap_or(connections.to_string());
     for connections in sizes.split(',').map(|it| it.parse().expect("a number of connections")) {
@@ -78,6 +78,12 @@ pub(super) fn assert_flood_is_limited<T>(connections: u32, start: impl Fn() -> (
     }
 }
 
+/// Lets the programs that a test starts from now on open as many files as the system allows.
+fn allow_many_files() {
+    let files = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("the hard limit");
+}
+
 /// Floods `address` for `seconds`, and calls `meanwhile` after the first of them.
 #[track_caller]
 pub(super) fn flood_during<T>(
@@ -87,6 +93,7 @@ pub(super) fn flood_during<T>(
     seconds: u64,
     meanwhile: impl FnOnce() -> T,
 ) -> (Flooded, T) {
+    allow_many_files();
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::write(folder.path().join("flood.lua"), SCRIPT).expect("a writable folder");
     let mut command = Command::new(wrk);

@@ -11,22 +11,24 @@ mod flood;
 mod haproxy;
 mod languages;
 mod middleware;
-mod nginx_lua;
+mod middleware_floods;
+mod nginx;
 mod outcomes;
 mod page;
 mod prometheus;
 mod proxy;
 mod redis;
+mod site;
 mod tls;
 mod traefik;
 
-use std::io::{Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use parking_lot::Mutex;
 use testkit::{HttpConnection, Response, free_port, process};
 
 /// The directory under `target` where `scripts/clients` installs its downloads.
@@ -55,22 +57,22 @@ fn find(folder: &std::path::Path, names: &[&str]) -> Option<PathBuf> {
     entries.filter_map(Result::ok).find_map(|entry| find(&entry.path(), rest))
 }
 
-/// An application that answers every request with 200 and counts them.
+/// An application that answers every request with 200 and records them.
 struct Application {
     address: SocketAddr,
-    requests: Arc<AtomicUsize>,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl Application {
     fn start() -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
         let address = listener.local_addr().expect("its address");
-        let requests = Arc::new(AtomicUsize::new(0));
+        let requests = Arc::default();
         let counted = Arc::clone(&requests);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let counted = Arc::clone(&counted);
-                thread::spawn(move || serve(stream, &counted));
+                thread::spawn(move || serve(&stream, &counted));
             }
         });
         Self { address, requests }
@@ -78,22 +80,29 @@ impl Application {
 
     /// The number of requests received since the last call.
     fn take_request_count(&self) -> usize {
-        self.requests.swap(0, Ordering::SeqCst)
+        self.take_requests().len()
+    }
+
+    /// The heads of the complete requests since the last call.
+    fn take_requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.requests.lock())
     }
 }
 
-fn serve(mut stream: TcpStream, requests: &AtomicUsize) {
-    let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
-    while let Ok(length @ 1..) = stream.read(&mut buffer) {
-        received.extend_from_slice(&buffer[..length]);
-        while let Some(end) = received.windows(4).position(|four| four == b"\r\n\r\n") {
-            received.drain(..end + 4);
-            requests.fetch_add(1, Ordering::SeqCst);
-            let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\napplication";
-            if stream.write_all(answer).is_err() {
-                return;
+fn serve(mut stream: &TcpStream, requests: &Mutex<Vec<String>>) -> io::Result<()> {
+    let mut reader = BufReader::new(stream);
+    loop {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            if reader.read_until(b'\n', &mut head)? == 0 {
+                return Ok(());
             }
         }
+        let head = String::from_utf8_lossy(&head).to_lowercase();
+        let length = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
+        io::copy(&mut reader.by_ref().take(length.unwrap_or(0)), &mut io::sink())?;
+        requests.lock().push(head);
+        stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\napplication")?;
     }
 }
 

@@ -65,7 +65,7 @@ pub(super) struct Proxy {
     process: Background,
     pub(super) log: Log,
     pub(super) address: SocketAddr,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Drop for Proxy {
@@ -102,12 +102,21 @@ impl Proxy {
         let mut child = command.spawn().expect("the server can be run");
         let log = Log::read(child.stderr.take().expect("it is piped"));
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let mut proxy = Self { process: Background(child), log, address, _folder: folder };
+        let mut proxy = Self { process: Background(child), log, address, folder };
         wait_until("the server listening", Duration::from_secs(20), || {
             assert!(!proxy.process.has_ended(), "it ended:\n{}", proxy.log.text());
             HttpConnection::tcp(address).is_ok()
         });
         proxy
+    }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).expect("the server runs");
+    }
+
+    /// The text of a file that the server has written.
+    pub(super) fn file(&self, name: &str) -> String {
+        std::fs::read_to_string(self.folder.path().join(name)).unwrap_or_default()
     }
 
     pub(super) fn connection(&self) -> HttpConnection {

@@ -5,20 +5,24 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use testkit::time::PATIENCE;
 use testkit::{Config, HttpConnection, Node, wait_until};
 
+use super::flood::{LIMIT, assert_flood_is_limited};
 use super::proxy::{
     LARGE_COST, Proxy, assert_deferred_request_passes, assert_outage, assert_search_override,
     block, config, distant_cluster, fixture, installed, replaced,
 };
+use super::site::{
+    NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
+    assert_local_limit, assert_site_is_unchanged, assert_stall_is_brief, example, per_host,
+};
 use super::{Application, folder, free_port};
 
 const PAGE: &str = include_str!("../../../docs/connect/recipes/traefik.md");
-/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
-/// ms.
-const TIMEOUT: (&str, &str) = ("Timeout: 20ms", "Timeout: 300ms");
 /// Traefik must contact no other host.
 const OFFLINE: &str = "global:\n  checkNewVersion: false\n  sendAnonymousUsage: false\n";
+const LOCAL: &str = "        fallback: local-limit\n";
 const OPEN: &str = "        fallback: ping@internal\n";
 /// This router responds without a check, as soon as Traefik has loaded the routes.
 const PROBE: (&str, &str) = (
@@ -37,9 +41,10 @@ fn traefik(node: SocketAddr, application: &Application, changes: &[(&str, &str)]
     let inner = ("127.0.0.1:7479", inner.as_str());
     let conf =
         replaced(block(PAGE, "yaml", "static"), &[(":8000", &web), inner, ("/etc/traefik/", "")]);
-    let pairs = [inner, ("127.0.0.1:7480", &node), ("127.0.0.1:8080", &at), TIMEOUT, PROBE];
+    let pairs = [inner, ("127.0.0.1:7480", &node), ("127.0.0.1:8080", &at), PROBE];
     let routes = replaced(block(PAGE, "yaml", "dynamic"), &[&pairs, changes].concat());
-    let conf = format!("{OFFLINE}{conf}");
+    let log = block(PAGE, "yaml", "log");
+    let conf = format!("{OFFLINE}{conf}{log}  filePath: access.log\n");
     let proxy = Proxy::start(
         entries[0].port(),
         &[("traefik.yml", &conf), ("dynamic.yml", &routes)],
@@ -63,7 +68,7 @@ fn traefik(node: SocketAddr, application: &Application, changes: &[(&str, &str)]
 fn assert_recipe(fallback: &str, statuses: [usize; 3]) {
     let ((fixture, address), application) = (fixture(&config()), Application::start());
     let node = fixture.start();
-    let Some(proxy) = traefik(address, &application, &[(OPEN, fallback)]) else { return };
+    let Some(proxy) = traefik(address, &application, &[(LOCAL, fallback)]) else { return };
     for sent in 0..8 {
         let other = format!("192.0.2.{sent}");
         let own = [
@@ -105,17 +110,72 @@ fn traefik_limits_and_fails_closed() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn traefik_limits_by_another_header() {
-    let (node, application) = (Node::start(&Config::of_rate("1/h")), Application::start());
+fn a_frozen_node_delays_briefly_and_leaves_a_local_limit() {
+    let (node, application) = (Node::start(&config()), Application::start());
+    let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
+    assert_stall_is_brief(&proxy, &node);
+    assert_local_limit(&proxy, 22);
+    let is_unchecked = |line: &&str| {
+        line.contains(r#""RouterName":"rlnode@file""#)
+            && line.contains(r#""DownstreamContentSize":2,"#)
+    };
+    assert!(proxy.file("access.log").lines().filter(is_unchecked).count() >= 1_000);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn every_host_and_key_is_limited() {
+    let (node, application) = (Node::start(&per_host()), Application::start());
+    let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
+    assert_limits_by_host(&proxy);
+    wait_until("the limit's name in the log", PATIENCE, || {
+        proxy.file("access.log").contains(r#""downstream_Ratelimit":"\"per-host\";r=0"#)
+    });
+
+    let node = Node::start(&example());
     let changes = [
         ("key_header=X-Forwarded-For", "key_header=X-Api-Key"),
         ("[X-Forwarded-For]", "[X-Forwarded-For, X-Api-Key]"),
     ];
-    let Some(proxy) = traefik(node.http(), &application, &changes) else { return };
-    for headers in [&[("X-Api-Key", "alice")][..], &[("X-Api-Key", "bob")], &[]] {
-        let statuses =
-            [(); 2].map(|()| proxy.connection().request("GET", "/", headers, b"").status);
-        assert_eq!(statuses, [200, 429], "{headers:?}");
+    assert_example(&traefik(node.http(), &application, &changes).unwrap());
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_site_answers_as_before_and_each_request_counts_once() {
+    let (node, application) = (Node::start(&Config::of_rate("100/h")), Application::start());
+    let own = r"
+  middlewares:
+    secure: { headers: { stsSeconds: 86400, forceSTSHeader: true } }
+    staff: { basicAuth: { users: ['ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='] } }
+";
+    let sites = ["[secure, staff]", "[rlnode, secure, staff]"].map(|list| {
+        let list = format!("middlewares: {list}");
+        traefik(
+            node.http(),
+            &application,
+            &[("middlewares: [rlnode]", &list), ("\n  middlewares:\n", own)],
+        )
+    });
+    let [Some(plain), Some(limited)] = sites else { return };
+    let visits = [
+        ("/", WRONG_PASSWORD, 401),
+        ("/", NO_HEADER, 401),
+        ("/?a=1", RIGHT_PASSWORD, 200),
+        ("/upload", RIGHT_PASSWORD, 200),
+    ];
+    assert_site_is_unchanged([&plain, &limited], &application, (node, "http"), &visits);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_flood_is_limited() {
+    if program().is_some() {
+        assert_flood_is_limited(1_000, || {
+            let node = Node::start(&Config::new(LIMIT));
+            let proxy = traefik(node.http(), &Application::start(), &[]).unwrap();
+            (proxy.address, (proxy, node))
+        });
     }
 }
 

@@ -8,15 +8,17 @@ use std::process::{Command, Stdio};
 use bench::error::BenchError;
 use bench::process::{Folder, Process, free_tcp_port, ports};
 
-use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN, replaced};
+use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN};
+use super::recipe::{block, replaced};
 
 const PAGE: &str = include_str!("../../../../docs/connect/envoy.md");
 /// The documented addresses of Envoy, the application and the node.
 const PAGE_FRONT: &str = "{ address: 127.0.0.1, port_value: 10000 }";
 const PAGE_APPLICATION: &str = "{ address: 127.0.0.1, port_value: 8080 }";
 const PAGE_NODE: &str = "{ address: 127.0.0.1, port_value: 7481 }";
-/// The documented rate limit action, and the first line of its route.
+/// The documented action for the key, the end of the last action, and the first line of their route.
 const PAGE_ACTION: &str = "                    - remote_address: {}\n";
+const PAGE_LAST_ACTION: &str = "skip_if_absent: true }\n";
 const PAGE_ROUTE: &str = "              - match: { prefix: \"/\" }\n";
 /// Descriptor entries that the node maps to endpoint and key by default.
 const ACTIONS: &str =
@@ -74,18 +76,15 @@ fn conf(
     application: SocketAddr,
     node: SocketAddr,
 ) -> Result<String, BenchError> {
-    let fence = "```yaml\n# envoy.yaml\n";
-    let block = PAGE.split_once(fence).and_then(|(_, rest)| rest.split("```").next());
-    let block =
-        block.ok_or_else(|| BenchError::new("docs/connect/envoy.md has no configuration"))?;
     let socket = |at: SocketAddr| format!("{{ address: {}, port_value: {} }}", at.ip(), at.port());
     let plain = format!(
         "              - match: {{ path: \"/{PLAIN}\" }}\n                route: {{ cluster: application }}\n"
     );
-    let text = replaced(block, PAGE_FRONT, &socket(front))?;
+    let text = replaced(block(PAGE, "envoy.yaml")?, PAGE_FRONT, &socket(front))?;
     let text = replaced(&text, PAGE_APPLICATION, &socket(application))?;
     let text = replaced(&text, PAGE_NODE, &socket(node))?;
-    let text = replaced(&text, PAGE_ACTION, ACTIONS)?;
+    let text = replaced(&text, PAGE_ACTION, "")?;
+    let text = replaced(&text, PAGE_LAST_ACTION, &format!("{PAGE_LAST_ACTION}{ACTIONS}"))?;
     let text = replaced(&text, PAGE_ROUTE, &format!("{plain}{PAGE_ROUTE}"))?;
     let answering = format!(
         "  - name: application
@@ -134,7 +133,7 @@ mod tests {
                 "`{line}` in:\n{text}"
             );
         }
-        assert!(text.contains(" timeout: 1s") && !text.contains("remote_address: {}"), "{text}");
+        assert!(text.contains(" timeout: 5s") && !text.contains("remote_address: {}"), "{text}");
         assert!(text.contains("inline_string: \"ok\\n\""), "{text}");
     }
 

@@ -54,7 +54,7 @@ impl GatewayKind {
 #[derive(Debug)]
 pub(super) struct GatewayProcess {
     process: Process,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     /// The name and version that the gateway reports.
     pub(super) version: String,
     /// Declared after the process, so that it is removed after the process exits.
@@ -132,15 +132,5 @@ impl GatewayProcess {
     /// Fails if it does not exit cleanly in time.
     pub(super) fn stop(mut self) -> Result<(), BenchError> {
         self.process.stop()
-    }
-}
-
-/// Replaces `old`, which must occur exactly once in `text`.
-pub(super) fn replaced(text: &str, old: &str, new: &str) -> Result<String, BenchError> {
-    match text.matches(old).count() {
-        1 => Ok(text.replace(old, new)),
-        count => {
-            Err(BenchError::new(format!("the recipe has `{old}` {count} times instead of once")))
-        }
     }
 }

@@ -4,12 +4,14 @@
 //! between an unchecked and a checked page at the same rate, and records the latency.
 
 mod bursts;
+pub(crate) mod cpu;
 mod envoy;
 mod figures;
 mod gateway;
 mod nginx;
 mod options;
 mod rate;
+mod recipe;
 mod report;
 mod stage;
 

@@ -1,5 +1,5 @@
-//! Runs nginx as a single process that serves static files, with the configuration from
-//! `docs/connect/recipes/nginx.md`.
+//! Runs nginx as a single process that serves static files, with the files for `auth_request`
+//! from `contrib/nginx`.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,17 +8,10 @@ use bench::error::BenchError;
 use bench::generator::ServerAddress;
 use bench::process::{Folder, free_tcp_port};
 
-use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN, replaced};
+use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN};
+use super::recipe::auth_request;
 use crate::server::nginx;
 
-const RECIPE: &str = include_str!("../../../../docs/connect/recipes/nginx.md");
-/// The node's address in the recipe.
-const RECIPE_NODE: &str = "127.0.0.1:7480";
-/// The recipe's application, which static files replace here.
-const RECIPE_APPLICATION: &str = "    proxy_pass http://application;\n";
-/// The recipe's key, in the one line that sets it.
-const RECIPE_KEY: &str = "X-RateLimit-Key $remote_addr;";
-const KEY: &str = "X-RateLimit-Key $http_x_api_key;";
 /// Starts `program`, or an installed nginx, which checks requests for `pages` at `node`.
 ///
 /// # Errors
@@ -45,24 +38,13 @@ fn conf(folder: &Path, front: SocketAddr, node: &ServerAddress) -> Result<String
         ServerAddress::Unix(path) => format!("unix:{}", path.display()),
         other => return Err(BenchError::new(format!("nginx cannot send HTTP to `{other}`"))),
     };
-    let upstream = replaced(block("upstream")?, RECIPE_NODE, &node)?;
-    let protected = replaced(block("protected")?, RECIPE_APPLICATION, "")?;
-    let subrequest = replaced(block("open")?, RECIPE_KEY, KEY)?;
+    let (http, server) = auth_request(&node)?;
     let root = folder.display();
     Ok(format!(
-        "open_file_cache max=16 inactive=1h;\nopen_file_cache_valid 1h;\n\
-         {upstream}\
-         server {{\nlisten {front};\nroot {root};\nlocation = /{PLAIN} {{ }}\n\
-         {protected}{subrequest}}}\n"
+        "open_file_cache max=16 inactive=1h;\nopen_file_cache_valid 1h;\n{http}\
+         server {{\nlisten {front};\nroot {root};\nlocation = /{PLAIN} {{ auth_request off; }}\n\
+         {server}}}\n"
     ))
-}
-
-/// The block of the recipe whose first line is `# name`.
-fn block(name: &str) -> Result<&'static str, BenchError> {
-    let first_line = format!("# {name}\n");
-    let mut blocks = RECIPE.split("```nginx\n").skip(1).filter_map(|rest| rest.split("```").next());
-    let block = blocks.find_map(|block| block.strip_prefix(&first_line));
-    block.ok_or_else(|| BenchError::new(format!("the nginx recipe has no block `{name}`")))
 }
 
 #[cfg(test)]
@@ -82,17 +64,15 @@ mod tests {
         let text =
             conf(Path::new("/tmp/x"), front, &ServerAddress::Unix("/tmp/y.http".into())).unwrap();
         for line in [
-            "    server unix:/tmp/y.http max_fails=0;",
-            "    auth_request /_rlnode;",
-            "    proxy_set_header X-RateLimit-Key $http_x_api_key;",
-            "    proxy_read_timeout 600ms;",
-            "location = /plain { }",
+            "    server unix:/tmp/y.http max_fails=2 fail_timeout=2s;",
+            "auth_request /_rlnode;",
+            "set $rlnode_key $http_x_api_key;",
+            "location = /plain { auth_request off; }",
             "root /tmp/x;",
             "listen 127.0.0.1:80;",
         ] {
             assert_eq!(text.lines().filter(|l| *l == line).count(), 1, "`{line}` in:\n{text}");
         }
-        assert!(!text.contains("http://application"), "{text}");
         let udp = ServerAddress::Udp(front);
         assert!(conf(Path::new("/"), front, &udp).unwrap_err().to_string().contains("udp://"));
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bench::keys::KEYS_MAX;
+use bench::pin::Pins;
 use bench::units::parse_nonzero_duration;
 use clap::Args;
 
@@ -19,6 +20,13 @@ const GATEWAY_CONNECTIONS_MAX: u64 = 256;
 /// Options of `rlbench added`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AddedOptions {
+    /// Measure the CPU time per request instead: of nginx, HAProxy and Caddy with their node, beside
+    /// their built-in limiters
+    #[arg(long, conflicts_with_all = ["rate", "stage", "listener", "front", "envoy"])]
+    pub(crate) cpu: bool,
+    /// With --cpu: CPUs of the gateways and their node, and of all else, such as `0:1` [default: anywhere]
+    #[arg(long, requires = "cpu", value_name = "SERVER:CLIENT")]
+    pub(crate) pin: Option<Pins>,
     /// Requests per second, open loop: 200 to 1000000, or `auto`: the highest rate from 10000
     /// downwards that leaves 30 % of the machine idle
     #[arg(long, default_value = "auto", value_name = "REQUESTS/S")]

@@ -206,6 +206,8 @@ mod tests {
 
     fn added(stages: Vec<StageFigures>) -> AddedReport {
         let options = AddedOptions {
+            cpu: false,
+            pin: None,
             rate: RequestRate::Auto,
             stage: Vec::new(),
             pairs: 2,

@@ -32,6 +32,8 @@ pub enum OptionalListener {
     Redis,
     /// Frames over TCP.
     Tcp,
+    /// HAProxy's SPOE.
+    Spoe,
     /// HTTP over TLS. The other optional listeners then serve TLS too, and checks over TCP need
     /// [`CALLER_TOKEN`].
     Tls,
@@ -218,7 +220,7 @@ fn start(
 }
 
 fn file_text(spec: &NodeSpec<'_>, listeners: &NodeListeners) -> String {
-    let NodeListeners { udp, http, envoy, redis, tcp, https, unix } = listeners;
+    let NodeListeners { udp, http, envoy, redis, tcp, spoe, https, unix } = listeners;
     // The status stays on plain HTTP.
     let (scheme, http) = if spec.optional.contains(&OptionalListener::Tls) {
         ("tls://", format!("['{http}', 'tls://{https}']"))
@@ -229,6 +231,7 @@ fn file_text(spec: &NodeSpec<'_>, listeners: &NodeListeners) -> String {
         OptionalListener::Envoy => format!("envoy = '{scheme}{envoy}'\n"),
         OptionalListener::Redis => format!("redis = '{scheme}{redis}'\n"),
         OptionalListener::Tcp => format!("tcp = '{scheme}{tcp}'\n"),
+        OptionalListener::Spoe => format!("spoe = '{scheme}{spoe}'\n"),
         OptionalListener::Tls => String::new(),
     };
     // Single quotes make TOML literal strings. The generated paths contain no quote.
@@ -280,8 +283,16 @@ mod tests {
     fn the_file_names_only_the_listeners_that_are_wanted() {
         let [udp, http, envoy, redis, tcp, https] =
             [1, 2, 3, 4, 5, 6].map(|port| ([127, 0, 0, 1], port).into());
-        let listeners =
-            NodeListeners { udp, http, envoy, redis, tcp, https, unix: "/x/a.sock".into() };
+        let listeners = NodeListeners {
+            udp,
+            http,
+            envoy,
+            redis,
+            tcp,
+            spoe: tcp,
+            https,
+            unix: "/x/a.sock".into(),
+        };
         let optional = &[OptionalListener::Redis];
         let spec =
             NodeSpec { program: None, cpus: None, memory_mib: 256, optional, tables: "REST" };

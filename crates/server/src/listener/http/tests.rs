@@ -267,7 +267,7 @@ fn every_documented_error_kind_exists() {
 #[test]
 fn every_recipe_closes_idle_connections_before_the_node() {
     for (page, setting) in [
-        (include_str!("../../../../../docs/connect/recipes/nginx.md"), "keepalive_timeout "),
+        (include_str!("../../../../../contrib/nginx/auth-http.conf"), "keepalive_timeout "),
         (include_str!("../../../../../docs/connect/recipes/caddy.md"), "keepalive "),
         (include_str!("../../../../../docs/connect/recipes/traefik.md"), "idleConnTimeout: "),
     ] {

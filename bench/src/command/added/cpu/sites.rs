@@ -1,0 +1,241 @@
+//! Starts the gateways whose CPU time is compared. Each has one thread, and keeps its connections to
+//! the same application.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use bench::error::BenchError;
+use bench::local::NodeListeners;
+use bench::pin::CpuList;
+use bench::process::{Folder, Process, free_tcp_port};
+use serde::Serialize;
+
+use crate::command::added::AddedOptions;
+use crate::command::added::gateway::{GatewayProcess, PAGE_BODY};
+use crate::command::added::recipe::{NGINX_KEY, auth_request, block, replaced};
+use crate::server::nginx;
+
+const LUA_CODEC: &str = include_str!("../../../../../contrib/lua/rlnode.lua");
+const LUA_CLIENT: &str = include_str!("../../../../../contrib/lua/rlnode_nginx.lua");
+const LUA_CONF: &str = include_str!("../../../../../contrib/nginx/lua.conf");
+const HAPROXY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/haproxy.md");
+const HAPROXY_BACKEND: &str = include_str!("../../../../../contrib/haproxy/backend.cfg");
+const HAPROXY_SPOE: &str = include_str!("../../../../../contrib/haproxy/spoe.conf");
+const CADDY_PAGE: &str = include_str!("../../../../../docs/connect/recipes/caddy.md");
+
+const LIMIT_REQ: [&str; 2] = [
+    "limit_req_zone $http_x_api_key zone=keys:32m rate=1000000r/m;",
+    "limit_req zone=keys burst=1000000 nodelay;",
+];
+const STICK_TABLE: &str = "
+    stick-table type string len 32 size 1m expire 1m store http_req_rate(1m)
+    http-request track-sc0 req.hdr(x-api-key)
+    http-request deny deny_status 429 if { sc_http_req_rate(0) gt 1000000 }
+";
+
+/// A gateway with one of its limiters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Site {
+    Nginx,
+    NginxLimitReq,
+    NginxLua,
+    NginxAuthRequest,
+    Haproxy,
+    HaproxyStickTable,
+    HaproxySpoe,
+    Caddy,
+    CaddyRecipe,
+}
+
+impl Site {
+    pub(super) const ALL: [Self; 9] = [
+        Self::Nginx,
+        Self::NginxLimitReq,
+        Self::NginxLua,
+        Self::NginxAuthRequest,
+        Self::Haproxy,
+        Self::HaproxyStickTable,
+        Self::HaproxySpoe,
+        Self::Caddy,
+        Self::CaddyRecipe,
+    ];
+
+    pub(super) fn limiter(self) -> &'static str {
+        match self {
+            Self::Nginx | Self::Haproxy | Self::Caddy => "none",
+            Self::NginxLimitReq => "limit_req",
+            Self::NginxLua => "rlnode with Lua",
+            Self::NginxAuthRequest => "rlnode with auth_request",
+            Self::HaproxyStickTable => "stick table",
+            Self::HaproxySpoe => "rlnode with SPOE",
+            Self::CaddyRecipe => "rlnode",
+        }
+    }
+
+    /// The same gateway without a limit.
+    pub(super) fn unlimited(self) -> Self {
+        match self {
+            Self::Nginx | Self::NginxLimitReq | Self::NginxLua | Self::NginxAuthRequest => {
+                Self::Nginx
+            }
+            Self::Haproxy | Self::HaproxyStickTable | Self::HaproxySpoe => Self::Haproxy,
+            Self::Caddy | Self::CaddyRecipe => Self::Caddy,
+        }
+    }
+
+    /// The gateway's own limiter that this recipe replaces.
+    pub(super) fn built_in(self) -> Option<Self> {
+        match self {
+            Self::NginxLua | Self::NginxAuthRequest => Some(Self::NginxLimitReq),
+            Self::HaproxySpoe => Some(Self::HaproxyStickTable),
+            _ => None,
+        }
+    }
+
+    pub(super) fn has_node(self) -> bool {
+        self.built_in().is_some() || self == Self::CaddyRecipe
+    }
+
+    /// Starts the gateway on the server's CPUs.
+    ///
+    /// # Errors
+    /// Fails if it is missing or does not start.
+    pub(super) fn start(
+        self,
+        options: &AddedOptions,
+        node: &NodeListeners,
+        application: &GatewayProcess,
+    ) -> Result<GatewayProcess, BenchError> {
+        let folder = Folder::new()?;
+        let cpus = options.pin.as_ref().map(|pins| &pins.server);
+        let [front, application] = [free_address()?, application.address];
+        let (process, version) = match self.unlimited() {
+            Self::Nginx => {
+                let http = self.nginx_conf(&folder, node, front, application)?;
+                nginx::spawn(options.nginx.as_deref(), &folder, cpus, &http)?
+            }
+            Self::Haproxy => {
+                folder.write("spoe.conf", HAPROXY_SPOE)?;
+                folder.write("haproxy.cfg", &self.haproxy_conf(node, front, application)?)?;
+                spawn("haproxy", "-v", &["-db", "-f", "haproxy.cfg"], &folder, cpus)?
+            }
+            _ => {
+                folder.write("Caddyfile", &self.caddy_conf(node, front, application)?)?;
+                spawn("caddy", "version", &["run"], &folder, cpus)?
+            }
+        };
+        GatewayProcess::ready(process, front, version, folder)
+    }
+
+    fn nginx_conf(
+        self,
+        folder: &Folder,
+        node: &NodeListeners,
+        front: SocketAddr,
+        application: SocketAddr,
+    ) -> Result<String, BenchError> {
+        let (http, server) = match self {
+            Self::NginxLimitReq => LIMIT_REQ.map(String::from).into(),
+            Self::NginxAuthRequest => auth_request(&node.http.to_string())?,
+            Self::NginxLua => {
+                folder.write("rlnode.lua", LUA_CODEC)?;
+                folder.write("rlnode_nginx.lua", LUA_CLIENT)?;
+                let http = replaced(LUA_CONF, "/usr/share/rlnode/lua", ".")?;
+                let http =
+                    replaced(&http, "/run/rlnode/rlnode.sock", &node.unix.to_string_lossy())?;
+                (http, format!("set $rlnode on; {NGINX_KEY}"))
+            }
+            _ => Default::default(),
+        };
+        Ok(format!(
+            "upstream application {{ server {application}; keepalive 256; \
+             keepalive_requests 1000000000; }}\n{http}\nserver {{ listen {front}; {server}\n\
+             location / {{ proxy_http_version 1.1; proxy_set_header Connection ''; \
+             proxy_pass http://application; }} }}\n"
+        ))
+    }
+
+    fn haproxy_conf(
+        self,
+        node: &NodeListeners,
+        front: SocketAddr,
+        application: SocketAddr,
+    ) -> Result<String, BenchError> {
+        let rules = match self {
+            Self::HaproxyStickTable => STICK_TABLE.to_owned(),
+            Self::HaproxySpoe => {
+                let rules =
+                    replaced(block(HAPROXY_PAGE, "frontend")?, "/usr/share/rlnode/haproxy/", "")?;
+                let backend = replaced(HAPROXY_BACKEND, "127.0.0.1:7482", &node.spoe.to_string())?;
+                replaced(&rules, "key) src", "key) req.hdr(x-api-key)")? + &backend
+            }
+            _ => String::new(),
+        };
+        Ok(format!(
+            "global\n nbthread 1\n maxconn 1000\ndefaults\n mode http\n timeout connect 1s\n \
+             timeout client 1m\n timeout server 1m\nbackend application\n http-reuse always\n \
+             server one {application}\nfrontend web\n bind {front}\n default_backend application\n{rules}"
+        ))
+    }
+
+    fn caddy_conf(
+        self,
+        node: &NodeListeners,
+        front: SocketAddr,
+        application: SocketAddr,
+    ) -> Result<String, BenchError> {
+        let mut site = ":8000 {\n reverse_proxy 127.0.0.1:8080\n}\n".to_owned();
+        if self == Self::CaddyRecipe {
+            site = [block(CADDY_PAGE, "open")?, block(CADDY_PAGE, "site")?].concat();
+            site = replaced(&site, "Key {remote_host}", "Key {header.X-Api-Key}")?;
+            site = site.replace(":7479", &format!(":{}", free_tcp_port()?));
+            site = replaced(&site, "127.0.0.1:7480", &node.http.to_string())?;
+        }
+        let site =
+            replaced(&site, ":8000 {", &format!(":{} {{\n bind {}", front.port(), front.ip()))?;
+        Ok("{\n admin off\n}\n".to_owned()
+            + &replaced(&site, "127.0.0.1:8080", &application.to_string())?)
+    }
+}
+
+/// Starts an nginx on the client's CPUs, which answers every request itself.
+///
+/// # Errors
+/// Fails if nginx is missing or does not start.
+pub(super) fn start_application(options: &AddedOptions) -> Result<GatewayProcess, BenchError> {
+    let folder = Folder::new()?;
+    let address = free_address()?;
+    let http = format!("server {{ listen {address}; return 200 {PAGE_BODY:?}; }}\n");
+    let cpus = options.pin.as_ref().map(|pins| &pins.client);
+    let (process, version) = nginx::spawn(options.nginx.as_deref(), &folder, cpus, &http)?;
+    GatewayProcess::ready(process, address, version, folder)
+}
+
+fn free_address() -> Result<SocketAddr, BenchError> {
+    Ok(([127, 0, 0, 1], free_tcp_port()?).into())
+}
+
+/// Starts the installed program `name` in `folder`. Returns the process, and the version that
+/// `version_flag` makes it print.
+fn spawn(
+    name: &str,
+    version_flag: &str,
+    arguments: &[&str],
+    folder: &Folder,
+    cpus: Option<&CpuList>,
+) -> Result<(Process, String), BenchError> {
+    let found = [name.into(), Path::new("/usr/sbin").join(name)].into_iter().find_map(|program| {
+        let output = Command::new(&program).arg(version_flag).stdin(Stdio::null()).output().ok()?;
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let mut numbers = text.split(|it: char| !it.is_ascii_digit() && it != '.');
+        Some((program, format!("{name}/{}", numbers.find(|it| !it.is_empty())?)))
+    });
+    let (program, version) =
+        found.ok_or_else(|| BenchError::new(format!("cannot run `{name}`; install it")))?;
+    let mut command = Command::new(program);
+    // Caddy keeps files in its home.
+    command.args(arguments).env("HOME", folder.path());
+    Ok((Process::start(name, &mut command, folder, cpus)?, version))
+}

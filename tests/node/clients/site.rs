@@ -1,0 +1,141 @@
+//! What a site with any recipe must do, whichever gateway serves it.
+
+use std::time::Duration;
+
+use testkit::fleet::Fleet;
+use testkit::time::pause;
+use testkit::{Config, HttpConnection, Node, Response, Stopwatch};
+
+use super::Application;
+use super::proxy::{Proxy, block};
+
+pub(super) const OVERVIEW: &str = include_str!("../../../docs/connect/recipes/README.md");
+/// The user `ann` has the password `secret`.
+pub(super) const RIGHT_PASSWORD: (&str, &str) = ("Authorization", "Basic YW5uOnNlY3JldA==");
+pub(super) const WRONG_PASSWORD: (&str, &str) = ("Authorization", "Basic YW5uOndyb25n");
+pub(super) const NO_HEADER: (&str, &str) = ("Accept", "*/*");
+
+/// A target, a header, and the status that the site gives without rlnode. `/upload` gets 2 MiB.
+pub(super) type Visit<'v> = (&'v str, (&'v str, &'v str), u16);
+
+/// Asserts that the caller and the application see the same through both gateways, except for the
+/// rate limit headers, and that each visit counts once at the listener `label`. It then kills the
+/// node, and compares again.
+#[track_caller]
+pub(super) fn assert_site_is_unchanged(
+    [plain, limited]: [&Proxy; 2],
+    application: &Application,
+    (node, label): (Node, &str),
+    visits: &[Visit<'_>],
+) {
+    let compare = |visit: &Visit<'_>| {
+        let expected = observe(plain, application, visit);
+        assert_eq!(expected.0, visit.2, "{visit:?}: {}", plain.log.text());
+        let found = observe(limited, application, visit);
+        assert_eq!(found, expected, "{visit:?}: {}", limited.log.text());
+    };
+    for (count, visit) in (1..).zip(visits) {
+        compare(visit);
+        assert_eq!(node.metrics().checks(label, "allowed"), count, "{visit:?}");
+    }
+    node.crash();
+    visits.iter().for_each(compare);
+}
+
+/// The status, and the lines of the response and of the requests that have reached the application.
+fn observe(proxy: &Proxy, application: &Application, visit: &Visit<'_>) -> (u16, Vec<String>) {
+    let (target, header, _) = *visit;
+    let (method, upload) = if target == "/upload" { ("POST", 2 << 20) } else { ("GET", 0) };
+    let Response { status, headers, body } =
+        proxy.connection().request(method, target, &[header], &vec![b'x'; upload]);
+    let mut lines: Vec<_> =
+        headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+    lines.extend(application.take_requests().iter().flat_map(|it| it.lines().map(String::from)));
+    let varies = ["ratelimit", "rlnode-address", "date: ", "modified", "etag", "-id: ", "-time: "];
+    lines.retain(|line| !varies.iter().any(|word| line.to_lowercase().contains(word)));
+    lines.sort();
+    lines.push(String::from_utf8_lossy(&body).into_owned());
+    let port = proxy.address.port().to_string();
+    (status, lines.iter().map(|line| line.replace(&port, "PORT")).collect())
+}
+
+/// A limit of one request for each host name.
+pub(super) fn per_host() -> Config {
+    Config::new("[[limit]]\nname = 'per-host'\nkey = '{host}'\nrate = '1/h'\n")
+}
+
+/// Asserts that [`per_host`] counts all spellings of a host together.
+#[track_caller]
+pub(super) fn assert_limits_by_host(proxy: &Proxy) {
+    let statuses = ["shop.example", "Shop.Example.:8443", "[::1]", "[::1]:80"].map(|host| {
+        let mut connection = proxy.connection();
+        let request = format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n");
+        connection.send(request.as_bytes()).and_then(|()| connection.receive()).expect("an answer")
+    });
+    assert_eq!(statuses.map(|it| it.status), [200, 429, 200, 429], "{}", proxy.log.text());
+}
+
+/// The limits of the complete example, per day so that nothing refills during a test.
+pub(super) fn example() -> Config {
+    Config::new(&block(OVERVIEW, "toml", "example").replace("/min", "/day"))
+}
+
+/// Asserts that a gateway whose key is `X-Api-Key` applies both limits of the [`example`].
+#[track_caller]
+pub(super) fn assert_example(proxy: &Proxy) {
+    let mut connection = proxy.connection();
+    let mut passed = |headers: &[(&str, &str)]| {
+        (0..120).filter(|_| connection.request("GET", "/", headers, b"").status == 200).count()
+    };
+    let callers = [&[("X-Api-Key", "alice")][..], &[], &[("X-Api-Key", "invented")]];
+    assert_eq!(callers.map(&mut passed), [100, 120, 80], "{}", proxy.log.text());
+}
+
+/// Asserts that requests wait only at the start of a stall. A request that waited for the node would
+/// take at least half a second.
+#[track_caller]
+pub(super) fn assert_stall_is_brief(proxy: &Proxy, node: &Node) {
+    assert_eq!(proxy.flood(1).0, [1, 0, 0]);
+    node.suspend();
+    let stopwatch = Stopwatch::start();
+    assert_eq!(proxy.flood(2).0, [2, 0, 0]);
+    assert!(stopwatch.elapsed_ms() < 8_000, "{}", proxy.log.text());
+    let is_quick = |_: &u8| {
+        pause(Duration::from_millis(100));
+        let stopwatch = Stopwatch::start();
+        proxy.flood(1).0 == [1, 0, 0] && stopwatch.elapsed_ms() < 400
+    };
+    assert!((0..20).filter(is_quick).count() >= 18, "{}", proxy.log.text());
+}
+
+/// Asserts that an office is served without a node, and that a flood from it stops only that address.
+/// The local limit has already let `passed` requests through.
+#[track_caller]
+pub(super) fn assert_local_limit(proxy: &Proxy, mut passed: u64) {
+    let stopwatch = Stopwatch::start();
+    while proxy.flood(1).0 == [1, 0, 0] {
+        passed += 1;
+        // A fixed window may end meanwhile.
+        assert!(passed <= 2_000 + stopwatch.elapsed_ms() / 10, "the flood never stops");
+        assert!(stopwatch.elapsed_ms() < 60_000, "this machine is too slow for a flood");
+    }
+    assert!(passed >= 1_000, "{passed}: {}", proxy.log.text());
+    let mut other =
+        HttpConnection::tcp_from([127, 0, 0, 2].into(), proxy.address).expect("a proxy");
+    assert_eq!(other.get("/").status, 200);
+}
+
+/// Asserts that requests pass while a member waits for its peers. `start` starts a gateway for it.
+#[track_caller]
+pub(super) fn assert_open_while_starting(start: impl FnOnce(&std::path::Path) -> Proxy) {
+    let fleet = Fleet::new(&["a", "b"], "[[limit]]\nname = 'plenty'\nrate = '9999/s'\n");
+    let proxy = start(&fleet.fixture("a").socket_path());
+    let node = fleet.spawn("a");
+    let mut unready_requests = 0;
+    while node.log().count("ready") == 0 {
+        assert_eq!(proxy.flood(1).0, [1, 0, 0], "{}", proxy.log.text());
+        unready_requests += 1;
+        pause(Duration::from_millis(50));
+    }
+    assert!(unready_requests > 0, "the member was ready at once");
+}
