@@ -30,6 +30,8 @@ jobs:
       fail-fast: false
       matrix:
         name: ${{ fromJSON(needs.list.outputs.names) }}
+        exclude:
+          - name: floods
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
@@ -40,6 +42,26 @@ jobs:
           NAME: ${{ matrix.name }}
       - if: ${{ !cancelled() && startsWith(matrix.name, 'table') }}
         run: cat "$RUNNER_TEMP/output" >>"$GITHUB_STEP_SUMMARY"
+
+  # The floods need the gateways and frameworks that CI installs.
+  floods:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    env:
+      CARGO_TARGET_DIR: /var/tmp/rlnode-ci/target
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run install
+      - run: scripts/long floods
 
   upgrade:
     runs-on: ubuntu-24.04
