@@ -143,6 +143,8 @@ export type PromisedForTcp = [
   Fits<rlnode.Client["fallBack"], (check: Check) => Answer>,
   Fits<typeof express.credentialErrors, () => number>,
   Fits<typeof fastify.credentialErrors, () => number>,
+  Fits<typeof express.fallbacks, () => number>,
+  Fits<typeof fastify.fallbacks, () => number>,
 ];
 
 type Outcome = Optional<{

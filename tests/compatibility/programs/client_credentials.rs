@@ -90,6 +90,7 @@ async fn the_layer_counts_a_refusal_and_applies_the_policy() -> Result<(), Box<d
     let mut caller = HttpConnection::tcp(listener.local_addr()?)?;
     let server = tokio::spawn(serve(listener, app).into_future());
     assert_eq!((caller.get("/").status, limit.credential_errors()), (503, 1));
+    assert_eq!(limit.fallbacks(), 1);
     server.abort();
     Ok(())
 }
