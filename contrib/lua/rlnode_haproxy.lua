@@ -32,8 +32,8 @@ local AUTO_TIMEOUT_MS = 500
 -- The watchdog's pause while no request waits, and the longest pause of a request that polls.
 local IDLE_MS = 20
 local PROBE_MS = 100
--- A socket fails after this long. That only frees it: the watchdog judges the node.
-local SOCKET_TIMEOUT_S = 5
+-- A socket fails this long after the timeout. That only frees it: the watchdog judges the node.
+local SOCKET_MARGIN_S = 5
 -- The pause before a request tries again to reach a node that serves others.
 local RETRY_MS = 50
 -- With this many open sockets, further requests share theirs. A busy HAProxy closes sockets more slowly than it opens
@@ -98,7 +98,7 @@ end
 local function exchange(node, questions, replies)
     local socket, waiting, missing = core.tcp(), node.waiting, #questions
     waiting[socket], node.sockets = true, node.sockets + 1
-    socket:settimeout(SOCKET_TIMEOUT_S)
+    socket:settimeout(node.timeout_ms / 1e3 + SOCKET_MARGIN_S)
     local is_sent = socket:connect(node.address) == 1 and socket:send(table.concat(questions))
     while is_sent and missing > 0 do
         local frame, id = receive(socket)
@@ -116,7 +116,7 @@ local function exchange(node, questions, replies)
 end
 
 -- Sends the oldest batch. It runs as a task, because a request may be aborted. It is no closure over its batch, because
--- HAProxy 2.6 never frees the function of a task.
+-- HAProxy may keep the function of a task for ever.
 local function send_batch()
     local batch = table.remove(unsent, 1)
     batch.is_sent = true
