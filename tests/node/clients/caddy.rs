@@ -12,8 +12,8 @@ use super::proxy::{
     distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
-    NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_open_while_starting, assert_site_is_unchanged, assert_stall_is_brief, example, per_host,
+    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
+    assert_open_while_starting, assert_site_is_unchanged, assert_stall_is_brief, example,
 };
 use super::{Application, free_port};
 
@@ -123,7 +123,9 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn every_host_and_key_is_limited() {
-    let Some((proxy, _node, _application)) = run(&per_host(), "open", &[]) else { return };
+    let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "open", &[]) else {
+        return;
+    };
     assert_limits_by_host(&proxy);
     let key = [("Key {remote_host}", "Key {header.X-Api-Key}")];
     let (proxy, _node, _application) = run(&example(), "open", &key).unwrap();

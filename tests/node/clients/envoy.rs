@@ -14,7 +14,7 @@ use testkit::{Config, Fixture, HttpConnection, Node, wait_until};
 use super::flood::{LIMIT, assert_flood_is_limited};
 use super::proxy::{Proxy, replaced};
 use super::site::{
-    NO_HEADER, assert_limits_by_host, assert_site_is_unchanged, assert_stall_is_brief, per_host,
+    NO_HEADER, PER_HOST, assert_limits_by_host, assert_site_is_unchanged, assert_stall_is_brief,
 };
 use super::{Application, downloaded, flood, free_port};
 
@@ -446,7 +446,7 @@ fn a_frozen_node_delays_briefly_and_envoy_counts_the_requests() {
 #[ignore = "needs real clients: scripts/clients"]
 fn every_host_is_limited_and_the_log_names_the_limit() {
     let Some(program) = program() else { return };
-    let node = Node::start(&per_host().listen(LISTEN));
+    let node = Node::start(&Config::new(PER_HOST).listen(LISTEN));
     let log = r#"stat_prefix: front
           access_log:
           - name: log

@@ -1,5 +1,6 @@
 //! What a site with any recipe must do, whichever gateway serves it.
 
+use std::path::Path;
 use std::time::Duration;
 
 use testkit::fleet::Fleet;
@@ -60,11 +61,9 @@ fn observe(proxy: &Proxy, application: &Application, visit: &Visit<'_>) -> (u16,
 }
 
 /// A limit of one request for each host name.
-pub(super) fn per_host() -> Config {
-    Config::new("[[limit]]\nname = 'per-host'\nkey = '{host}'\nrate = '1/h'\n")
-}
+pub(super) const PER_HOST: &str = "[[limit]]\nname = 'per-host'\nkey = '{host}'\nrate = '1/h'\n";
 
-/// Asserts that [`per_host`] counts all spellings of a host together.
+/// Asserts that [`PER_HOST`] counts all spellings of a host together.
 #[track_caller]
 pub(super) fn assert_limits_by_host(proxy: &Proxy) {
     let statuses = ["shop.example", "Shop.Example.:8443", "[::1]", "[::1]:80"].map(|host| {
@@ -127,7 +126,7 @@ pub(super) fn assert_local_limit(proxy: &Proxy, mut passed: u64) {
 
 /// Asserts that requests pass while a member waits for its peers. `start` starts a gateway for it.
 #[track_caller]
-pub(super) fn assert_open_while_starting(start: impl FnOnce(&std::path::Path) -> Proxy) {
+pub(super) fn assert_open_while_starting(start: impl FnOnce(&Path) -> Proxy) {
     let fleet = Fleet::new(&["a", "b"], "[[limit]]\nname = 'plenty'\nrate = '9999/s'\n");
     let proxy = start(&fleet.fixture("a").socket_path());
     let node = fleet.spawn("a");

@@ -14,8 +14,8 @@ use super::proxy::{
     block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::site::{
-    NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
-    assert_local_limit, assert_site_is_unchanged, assert_stall_is_brief, example, per_host,
+    NO_HEADER, PER_HOST, RIGHT_PASSWORD, WRONG_PASSWORD, assert_example, assert_limits_by_host,
+    assert_local_limit, assert_site_is_unchanged, assert_stall_is_brief, example,
 };
 use super::{Application, folder, free_port};
 
@@ -125,7 +125,7 @@ fn a_frozen_node_delays_briefly_and_leaves_a_local_limit() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn every_host_and_key_is_limited() {
-    let (node, application) = (Node::start(&per_host()), Application::start());
+    let (node, application) = (Node::start(&Config::new(PER_HOST)), Application::start());
     let Some(proxy) = traefik(node.http(), &application, &[]) else { return };
     assert_limits_by_host(&proxy);
     wait_until("the limit's name in the log", PATIENCE, || {

@@ -3,14 +3,13 @@
 use testkit::time::PATIENCE;
 use testkit::{Config, Node};
 
-use super::{
-    DENIAL, PER_HOST, assert_limits_by_host, assert_stall_is_brief, haproxy, logging, spoe,
-};
+use super::{DENIAL, assert_limits_by_host, haproxy, logging, spoe};
 use crate::clients::flood::{LIMIT, assert_flood_is_limited};
 use crate::clients::proxy::{
     LUA, assert_large_cost_passes, assert_limits, assert_outage, block, config, distant_cluster,
     fixture, installed, replaced,
 };
+use crate::clients::site::{PER_HOST, assert_stall_is_brief};
 use crate::clients::{Application, free_port};
 
 const RELEASED: &str = include_str!("released.md");

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use testkit::time::PATIENCE;
-use testkit::{Config, Response, process};
+use testkit::{Config, process};
 
 use super::haproxy;
 use super::spoe::{PAGE, backend, fixture, rules};
 use crate::clients::proxy::{Proxy, installed, replaced};
+use crate::clients::site::{NO_HEADER, RIGHT_PASSWORD, WRONG_PASSWORD, assert_site_is_unchanged};
 use crate::clients::{Application, free_port};
 
 const STOCK_FILE: &str = "/etc/haproxy/haproxy.cfg";
@@ -45,9 +46,6 @@ backend broken
     stick-table type ip size 1k expire 1m store http_req_cnt
 "#;
 
-/// The status, the headers and the body of a response.
-type Compared = (u16, Vec<(String, String)>, Vec<u8>);
-
 /// HAProxy, and the folder of its admin socket.
 struct Site {
     proxy: Proxy,
@@ -72,28 +70,6 @@ impl Site {
             ],
         );
         Self { proxy: haproxy(program, port, &format!("{stock}{site}{backend}")), folder }
-    }
-
-    /// One response of each kind, without the headers that the recipe adds.
-    fn responses(&self) -> Vec<Compared> {
-        let upload = vec![b'x'; 2 << 20];
-        let requests = [
-            ("GET", "/", ("Accept", "*/*"), &[][..]),
-            ("GET", "/", ("Accept-Encoding", "gzip"), &[]),
-            ("GET", "/private", ("Accept", "*/*"), &[]),
-            ("GET", "/admin", ("Authorization", "Basic YW5uOndyb25n"), &[]),
-            ("GET", "/admin", ("Authorization", "Basic YW5uOnNlY3JldA=="), &[]),
-            ("GET", "/old", ("Accept", "*/*"), &[]),
-            ("GET", "/broken", ("Accept", "*/*"), &[]),
-            ("POST", "/upload", ("Accept", "*/*"), &upload),
-        ];
-        let send = |(method, path, header, body)| {
-            let Response { status, mut headers, body } =
-                self.proxy.connection().request(method, path, &[header], body);
-            headers.retain(|(name, _)| !name.to_lowercase().contains("ratelimit"));
-            (status, headers, body)
-        };
-        requests.map(send).into()
     }
 
     fn ask_admin(&self, command: &str) -> String {
@@ -125,15 +101,18 @@ fn the_site_answers_as_before_and_each_request_counts_once() {
     let rules = format!("{}    filter compression", rules());
     let plain = Site::start(&program, &application, "", "");
     let site = Site::start(&program, &application, &rules, &backend(node.address("spoe")));
-    let expected = plain.responses();
-    let statuses: Vec<_> = expected.iter().map(|it| it.0).collect();
-    assert_eq!(statuses, [200, 200, 403, 401, 200, 301, 503, 200]);
-    assert_eq!(site.responses(), expected);
-    assert_eq!(node.metrics().checks("spoe", "allowed"), 8);
+    let visits = [
+        ("/", NO_HEADER, 200),
+        ("/", ("Accept-Encoding", "gzip"), 200),
+        ("/private", NO_HEADER, 403),
+        ("/admin", WRONG_PASSWORD, 401),
+        ("/admin", RIGHT_PASSWORD, 200),
+        ("/old", NO_HEADER, 301),
+        ("/broken", NO_HEADER, 503),
+        ("/upload", NO_HEADER, 200),
+    ];
+    assert_site_is_unchanged([&plain.proxy, &site.proxy], &application, (node, "spoe"), &visits);
     assert!(!site.proxy.log.text().contains("config"), "{}", site.proxy.log.text());
-
-    node.crash();
-    assert_eq!(site.responses(), plain.responses());
     assert!(site.proxy.log.wait_for("Server rlnode/node is DOWN", PATIENCE));
     let command = "show table rlnode";
     assert!(PAGE.contains(command));

@@ -11,11 +11,12 @@ use testkit::time::{PATIENCE, pause};
 use testkit::tls::{TLS_TABLE, TestAuthority};
 use testkit::{Config, Fixture, HttpConnection, Node, Stopwatch, wait_until};
 
-use super::{DENIAL, PER_HOST, assert_limits_by_host, assert_stall_is_brief, haproxy, logging};
+use super::{DENIAL, assert_limits_by_host, haproxy, logging};
 use crate::clients::flood::{LIMIT, assert_flood_is_limited, flood_during};
 use crate::clients::proxy::{
     Proxy, assert_limits, assert_outage, block, config, installed, replaced,
 };
+use crate::clients::site::{PER_HOST, assert_stall_is_brief};
 use crate::clients::{Application, free_port};
 
 pub(super) const PAGE: &str = include_str!("../../../../docs/connect/recipes/haproxy.md");

@@ -14,8 +14,8 @@ use crate::clients::proxy::{
     distant_cluster, fixture, replaced,
 };
 use crate::clients::site::{
-    assert_example, assert_limits_by_host, assert_local_limit, assert_open_while_starting,
-    assert_stall_is_brief, example, per_host,
+    PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
+    assert_open_while_starting, assert_stall_is_brief, example,
 };
 use crate::clients::{Application, free_port};
 
@@ -120,7 +120,7 @@ fn nginx_s_own_403_is_no_denial() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn every_host_key_and_spelling_is_limited() {
-    let Some((proxy, _node, _application)) = run(&per_host(), "", &[]) else { return };
+    let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "", &[]) else { return };
     assert_limits_by_host(&proxy);
 
     let (proxy, _node, _application) = run(&example(), KEY, &[]).unwrap();

@@ -21,8 +21,8 @@ use crate::clients::proxy::{
     distant_cluster, installed, replaced,
 };
 use crate::clients::site::{
-    OVERVIEW, assert_example, assert_limits_by_host, assert_local_limit,
-    assert_open_while_starting, assert_stall_is_brief, example, per_host,
+    OVERVIEW, PER_HOST, assert_example, assert_limits_by_host, assert_local_limit,
+    assert_open_while_starting, assert_stall_is_brief, example,
 };
 use crate::clients::{Application, free_port};
 
@@ -102,7 +102,7 @@ fn the_complete_example_limits_by_key_and_address() {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn every_host_key_and_spelling_is_limited() {
-    let Some((proxy, _node, _application)) = run(&per_host(), "", &[]) else { return };
+    let Some((proxy, _node, _application)) = run(&Config::new(PER_HOST), "", &[]) else { return };
     assert_limits_by_host(&proxy);
 
     let lines = "set $rlnode_key $http_x_api_key;";
