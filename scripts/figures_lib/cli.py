@@ -1,7 +1,8 @@
 """Measures rlnode and writes docs/internals/figures.md.
 
-Needs release binaries, Redis, Valkey, nginx, valgrind, npm and a quiet Linux machine.
-All sections take about an hour. A section without stored results keeps its text.
+Needs release binaries, the programs that bench/README.md lists, npm and a quiet Linux
+machine. All sections take about an hour. A section without stored results keeps its
+text.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
 with 1 and leaves the page as it is.
 """
