@@ -39,8 +39,9 @@ local RETRY_MS = 50
 -- With this many open sockets, further requests share theirs. A busy HAProxy closes sockets more slowly than it opens
 -- them, so one for each request of a flood would use up its file descriptors.
 local SOCKETS_UNBATCHED_MAX = 16
--- The replies to this many questions fit into a socket's buffer, so the node keeps reading while a batch is sent.
-local BATCH_MAX = 128
+-- The longest replies to this many questions fit into HAProxy's default buffer. HAProxy would read any rest only when
+-- the socket times out.
+local BATCH_MAX = 16
 local WARNING_PERIOD_S = 10
 
 local WEAK_KEYS = { __mode = "k" }

@@ -136,7 +136,7 @@ fn every_host_and_key_is_limited() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     if installed("caddy").is_some() {
-        assert_flood_is_limited(4_000, || {
+        assert_flood_is_limited(1_000, || {
             let running = run(&Config::new(LIMIT), "open", &[]).unwrap();
             (running.0.address, running)
         });

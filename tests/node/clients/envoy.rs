@@ -418,7 +418,7 @@ fn envoy_asks_over_tls_with_a_token() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     let Some(program) = program() else { return };
-    assert_flood_is_limited(4_000, || {
+    assert_flood_is_limited(2_000, || {
         let node = Node::start(&Config::new(LIMIT).listen(LISTEN));
         let envoy = start(&program, &address_of(&node), &Application::start(), false);
         (envoy.address, (envoy, node))

@@ -1,7 +1,8 @@
 //! The Lua action, in the configuration of the last release and in that of today's page.
 
+use rustix::process::Signal;
 use testkit::time::PATIENCE;
-use testkit::{Config, Node};
+use testkit::{Config, Node, Stopwatch};
 
 use super::{DENIAL, assert_limits_by_host, haproxy, logging, spoe};
 use crate::clients::flood::{LIMIT, assert_flood_is_limited};
@@ -162,7 +163,8 @@ fn the_recipe_of_the_page_limits_by_host_and_logs_the_limit() {
     let socket = node.stream_path();
     let pairs = [
         (line_with("filter spoe"), ""),
-        (line_with("send-spoe-group"), part("action")),
+        (line_with("nbsrv"), part("action")),
+        (line_with("ge 256"), ""),
         (DENIAL, &format!("{}{DENIAL}", logging())),
         ("/usr/share/rlnode/lua", LUA),
         ("/run/rlnode/rlnode.sock", &socket.to_string_lossy()),
@@ -172,4 +174,23 @@ fn the_recipe_of_the_page_limits_by_host_and_logs_the_limit() {
     node.crash();
     assert_eq!(proxy.flood(1).0, [1, 0, 0]);
     assert!(proxy.log.wait_for("{silent:}", PATIENCE));
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_burst_waits_for_no_socket_to_time_out() {
+    let Some(program) = installed("haproxy") else { return };
+    let (node, application, port) = (Node::start(&config()), Application::start(), free_port());
+    let proxy = haproxy(&program, port, &conf("", "", port, &node, &application));
+    let mut connections: Vec<_> = (0..600).map(|_| proxy.connection()).collect();
+    let stopwatch = Stopwatch::start();
+    // HAProxy finds all the requests at once.
+    proxy.signal(Signal::STOP);
+    for connection in &mut connections {
+        connection.send(b"GET / HTTP/1.1\r\nHost: shop\r\n\r\n").expect("it is sent");
+    }
+    proxy.signal(Signal::CONT);
+    let statuses = connections.iter_mut().map(|it| it.receive().expect("an answer").status);
+    assert_eq!(statuses.filter(|status| *status == 200).count(), 5);
+    assert!(stopwatch.elapsed_ms() < 5_000, "{}", proxy.log.text());
 }

@@ -220,3 +220,27 @@ fn a_flood_stays_limited_through_a_restart_a_kill_and_a_freeze() {
         assert_eq!((flooded.failed, honest), (0, [200; 5]), "{}", proxy.log.text());
     }
 }
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_local_limit_counts_only_the_requests_that_pass() {
+    let short = [("gpc1_rate(10s)", "gpc1_rate(1s)"), ("ge 1000", "ge 5")];
+    let Some((proxy, node, _application)) = start_all(&config(), &short) else { return };
+    node.crash();
+    wait_until("a local denial", PATIENCE, || proxy.flood(1).0 == [0, 1, 0]);
+    wait_until("the same caller is served again", PATIENCE, || proxy.flood(10).0[0] > 0);
+}
+
+/// A reload makes the old process stop softly, as this signal does.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn a_stopping_process_still_asks_the_node() {
+    let Some((proxy, _node, _application)) = start_all(&config(), &[]) else { return };
+    let mut connection = proxy.connection();
+    connection.send(b"GET / HTTP/1.1\r\n").expect("it is sent");
+    assert_eq!(proxy.flood(6).0, [5, 1, 0]);
+    proxy.signal(rustix::process::Signal::USR1);
+    wait_until("it stops listening", PATIENCE, || HttpConnection::tcp(proxy.address).is_err());
+    connection.send(b"Host: shop\r\n\r\n").expect("it is sent");
+    assert_eq!(connection.receive().expect("an answer").status, 429);
+}

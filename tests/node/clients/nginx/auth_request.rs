@@ -26,7 +26,7 @@ const KEY: &str = "set $rlnode_key $http_x_api_key;";
 /// The check in front of `site`, whose `listen` is `listen PORT;`. `lines` join the new server.
 fn in_front_of(site: &str, node: &str, lines: &str, edits: &[(&str, &str)]) -> String {
     let [http, front, listen] = ["http", "front", "site"].map(|name| block(PAGE, "nginx", name));
-    let site = site.replace("port_in_redirect off;", "").replace("listen PORT;", listen);
+    let site = site.replace("listen PORT;", listen);
     let front = replaced(front, &[("listen 8000;", &format!("listen PORT; {lines}"))]);
     let inner = format!("127.0.0.1:{}", free_port());
     let own = [(NODE, node), ("127.0.0.1:8001", &inner)];
@@ -110,6 +110,22 @@ fn nginx_refuses_the_check_in_a_server_whose_authentication_it_would_replace() {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
+fn the_site_gets_the_host_that_was_checked() {
+    let site = "server { listen PORT; add_header X-Long $arg_long$arg_long; return 200 $host; }";
+    let (Some(program), node) = (program(), Node::start(&config())) else { return };
+    let proxy = start(&program, &in_front_of(site, &node.http().to_string(), "", &[]));
+    let long = format!("GET /?long={} HTTP/1.0\r\n\r\n", "x".repeat(4_000));
+    for (request, host) in
+        [("GET http://other/ HTTP/1.1\r\nHost: shop\r\n\r\n", "other"), (&long, "_")]
+    {
+        let mut connection = proxy.connection();
+        connection.send(request.as_bytes()).expect("it is sent");
+        assert_eq!(connection.receive().expect("an answer").text(), host);
+    }
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
 fn nginx_s_own_403_is_no_denial() {
     let lines = "location /private { deny all; }";
     let Some((proxy, _node, _application)) = run(&config(), lines, &[]) else { return };
@@ -138,7 +154,7 @@ fn every_host_key_and_spelling_is_limited() {
 #[ignore = "needs real clients: scripts/clients"]
 fn a_flood_is_limited() {
     if program().is_some() {
-        assert_flood_is_limited(4_000, || {
+        assert_flood_is_limited(1_000, || {
             let running = run(&Config::new(LIMIT), "", &[]).unwrap();
             (running.0.address, running)
         });

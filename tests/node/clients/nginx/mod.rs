@@ -158,7 +158,7 @@ fn assert_stock_site_is_unchanged(label: &str, protect: impl Fn(&Node, &str) -> 
     let site = replaced(
         &fs::read_to_string(STOCK_SITE).expect("Debian's site"),
         &[
-            ("listen 80 default_server;", "listen PORT; port_in_redirect off;"),
+            ("listen 80 default_server;", "listen PORT;"),
             ("listen [::]:80 default_server;", SITE),
             ("root /var/www/html;", "root .;"),
         ],
