@@ -34,7 +34,8 @@ type Options struct {
 	// node is alive or waits for its peers. A given time-out is fixed, so a flood that delays this
 	// process can reach the policy. A call may first wait up to a second for a TCP connection.
 	//
-	// Only this time-out causes fail-over, so keep it below the deadlines of your contexts.
+	// Only this time-out causes fail-over, so keep it below the deadlines of your contexts. The
+	// default stops growing before such a deadline.
 	Timeout time.Duration
 	// OnSilence answers while no node does. The default is [Allow].
 	OnSilence Policy

@@ -23,6 +23,8 @@ type dialer struct {
 	address  address
 	resolver resolver
 	keyring  *keyring
+	// tryDescriptor is a field so that a test can run out of descriptors.
+	tryDescriptor func() error
 	// onLateReply gets the replies to abandoned reserves. It must not block or keep the bytes.
 	onLateReply func(reply []byte)
 	onWelcome   func()

@@ -22,6 +22,7 @@ func newRoute(address address, keyring *keyring, onLateReply func([]byte)) *rout
 	r := &route{dialer: dialer{address: address, keyring: keyring, onLateReply: onLateReply}}
 	d := &r.dialer
 	d.resolver = resolver{lookUp: net.DefaultResolver.LookupNetIP, spawn: d.spawn}
+	d.tryDescriptor = tryDescriptor
 	d.onWelcome = r.health.endBackoff
 	d.lifetime, d.cancel = context.WithCancel(context.Background())
 	r.isPadded.Store(address.isRemote)

@@ -23,6 +23,8 @@ type frame struct {
 	// isStrict says that neither a fixed time-out nor a slow node leaves this reserve to the policy,
 	// and that it may be repeated.
 	isStrict bool
+	// patienceEnd is when the caller needs an answer, or zero. It never shortens the time-out.
+	patienceEnd time.Time
 	// skipsGrace says that the frame waits for a round only within its time-out.
 	skipsGrace bool
 
@@ -49,6 +51,7 @@ func newFrame(timeout time.Duration) *frame {
 	f := frames.Get().(*frame)
 	f.request, f.count, f.replyBytes = f.request[:headerBytes], 0, headerBytes
 	f.op, f.left, f.isStrict, f.skipsGrace = 0, timeout, false, false
+	f.patienceEnd = time.Time{}
 	return f
 }
 

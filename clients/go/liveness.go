@@ -19,16 +19,23 @@ const (
 	strictExtraWait = time.Second
 	// A probe that took longer than refusalTimeMax to find no node has waited for a connection or a test.
 	refusalTimeMax = probeTime / 4
+	// In an outage, a probe needs this many calls and this long since the last one, so that a dead
+	// node gets few connections.
+	outageCallsPerProbe = 16
+	outageProbeGap      = 500 * time.Millisecond
 )
 
 // liveness counts unanswered probes instead of time, so that a stalled process does not blame the
 // node. The caller passes in the time.
 type liveness struct {
-	mu           sync.Mutex
-	signs        uint64
-	failedProbes int
-	isProbing    bool
-	probeAt      time.Time
+	mu              sync.Mutex
+	signs           uint64
+	failedProbes    int
+	isProbing       bool
+	probeAt         time.Time
+	callsSinceProbe int
+	// wasOverloaded says that the last sign of life was SilenceOverloaded.
+	wasOverloaded bool
 	// askedAt is when the first patient frame since the last sign of life was sent, or zero.
 	askedAt time.Time
 	// hasFallenBack says that the policy has answered since the last sign of life.
@@ -54,46 +61,65 @@ func (l *liveness) handleFallback() {
 	l.hasFallenBack = true
 }
 
-func (l *liveness) handleSignOfLife() {
+func (l *liveness) isOverloaded() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.wasOverloaded
+}
+
+// handleSignOfLife takes SilenceOverloaded, or no silence for an answer.
+func (l *liveness) handleSignOfLife(silence Silence) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.signs++
 	l.failedProbes, l.askedAt, l.hasFallenBack = 0, time.Time{}, false
+	l.wasOverloaded = silence == SilenceOverloaded
 }
 
-// beginPatience reports whether a frame may be patient, and whether probes must find out if the node
-// is slow, or this process.
-func (l *liveness) beginPatience(now time.Time) (isPatient, isInDoubt bool) {
+// handleFrame reports whether a frame is patient, and whether it calls for probes. They find out if
+// the node is slow or this process, or if a distant node is back.
+func (l *liveness) handleFrame(now time.Time, mayWait bool) (isPatient, needsProbes bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.failedProbes >= probesMax {
-		return false, false
+		l.callsSinceProbe++
+		return false, l.callsSinceProbe >= outageCallsPerProbe
 	}
-	if l.askedAt.IsZero() {
+	if mayWait && l.askedAt.IsZero() {
 		l.askedAt = now
 	}
-	return true, now.Sub(l.askedAt) > probeTime
+	return mayWait, mayWait && now.Sub(l.askedAt) > probeTime
 }
 
-// pollProbe reports whether the caller must send the next probe.
-func (l *liveness) pollProbe(now time.Time) bool {
+// pollProbes reports whether the caller must run a series of probes, and then call endProbes.
+func (l *liveness) pollProbes(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.isProbing || now.Before(l.probeAt) {
+	dueAt := l.probeAt
+	if l.failedProbes >= probesMax {
+		dueAt = dueAt.Add(outageProbeGap)
+	}
+	if l.isProbing || now.Before(dueAt) {
 		return false
 	}
-	l.isProbing = true
+	l.isProbing, l.callsSinceProbe = true, 0
 	return true
+}
+
+func (l *liveness) endProbes() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isProbing = false
 }
 
 func (l *liveness) handleProbe(sentAt, now time.Time, silence Silence) {
 	isAlive := silence == "" || silence == SilenceOverloaded
 	if isAlive {
-		l.handleSignOfLife()
+		l.handleSignOfLife(silence)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.isProbing, l.probeAt = false, sentAt.Add(probeTime)
+	l.probeAt = sentAt.Add(probeTime)
 	switch {
 	case isAlive:
 	case silence == SilenceTimedOut, silence == SilenceUnreachable && now.Sub(sentAt) > refusalTimeMax:

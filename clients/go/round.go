@@ -86,7 +86,8 @@ func (d *dialer) reach(wasAnswered bool) (net.Conn, error) {
 	ips, err := d.resolver.resolve(d.lifetime, d.address.name)
 	switch {
 	case err != nil:
-		return nil, err
+		// A resolver without a descriptor may report an unknown name.
+		return nil, errors.Join(err, d.tryDescriptor())
 	case d.address.isTCP():
 		return d.reachTCP(ips)
 	case wasAnswered:

@@ -125,7 +125,7 @@ func (c *Client) commitStrictly(ctx context.Context, commit settlement) (Settled
 		if !errors.Is(err, ErrUnanswered) || time.Since(started) >= commitTimeMax {
 			return settled, err
 		}
-		if isDown, ctxErr := c.isDown(ctx, SilenceTimedOut); isDown || ctxErr != nil {
+		if isDown, ctxErr := c.isDown(ctx, SilenceTimedOut, time.Time{}); isDown || ctxErr != nil {
 			return settled, errors.Join(err, ctxErr)
 		}
 	}

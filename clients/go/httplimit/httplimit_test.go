@@ -73,7 +73,7 @@ func TestThePolicyDecidesForASilentNodeAndWarns(t *testing.T) {
 			want(t, w.Header().Get("Retry-After") != "", status != 200)
 			want(t, w.Header().Get("X-RateLimit-Limit"), "")
 		}
-		const warning = `the node does not answer, so the policy decides" cause=starting requests=1`
+		const warning = `the node does not answer" cause=starting requests=1`
 		want(t, strings.Contains(s.log.String(), warning), true)
 	}
 }

@@ -31,11 +31,11 @@ func (m *middleware) reportCredential(ctx context.Context, err error, now time.T
 	}
 }
 
-// warn reports that the policy has decided a request.
+// warn reports that a request was decided without a node.
 func (m *middleware) warn(ctx context.Context, cause rlnode.Silence, now time.Time) {
 	fallbacks.Add(1)
 	if requests := m.silences.add(now); requests > 0 {
-		m.options.Logger.WarnContext(ctx, "rlnode: the node does not answer, so the policy decides",
+		m.options.Logger.WarnContext(ctx, "rlnode: the node does not answer",
 			"cause", cause, "requests", requests)
 	}
 }

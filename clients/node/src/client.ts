@@ -200,6 +200,7 @@ export class Client {
 
   /** Closes the sockets. The policy answers the calls in flight, and a later call reconnects. */
   close(): void {
+    this.#sender.close();
     for (const dialer of this.#dialers) dialer.close();
   }
 

@@ -9,8 +9,12 @@ export class Liveness {
   signs = 0;
   /** Whether the policy has answered since the last sign of life. */
   isSilent = false;
+  /** Whether the last sign of life was the silence `overloaded`. */
+  isOverloaded = false;
   #failedProbes = 0;
+  #isProbing = false;
   #probeAtMs = -Infinity;
+  #callsSinceProbe = 0;
   /** When the first patient frame since the last sign of life was sent. */
   #askedAtMs = Infinity;
 
@@ -18,34 +22,42 @@ export class Liveness {
     return this.#failedProbes >= PROBES_MAX;
   }
 
-  handleSignOfLife(): void {
+  handleSignOfLife(silence?: "overloaded"): void {
+    this.isOverloaded = silence !== undefined;
     this.signs++;
     this.isSilent = false;
     this.#failedProbes = 0;
     this.#askedAtMs = Infinity;
   }
 
-  handlePatientFrame(nowMs: number): void {
-    this.#askedAtMs = Math.min(this.#askedAtMs, nowMs);
+  /**
+   * Returns whether a frame calls for probes. They find out if the node is slow or this process, or
+   * if a distant node is back.
+   */
+  handleFrame(nowMs: number, isPatient: boolean): boolean {
+    if (this.isOutage) return ++this.#callsSinceProbe >= OUTAGE_CALLS_PER_PROBE;
+    if (isPatient) this.#askedAtMs = Math.min(this.#askedAtMs, nowMs);
+    return isPatient && nowMs - this.#askedAtMs > PROBE_MS;
   }
 
-  /** Whether probes must find out if the node is slow, or this process. */
-  isInDoubt(nowMs: number): boolean {
-    return !this.isOutage && nowMs - this.#askedAtMs > PROBE_MS;
-  }
-
-  /** Whether the caller must send the next probe. */
-  pollProbe(nowMs: number): boolean {
-    if (nowMs < this.#probeAtMs) return false;
-    this.#probeAtMs = Infinity;
+  /** Whether the caller must run a series of probes, and then call {@link endProbes}. */
+  pollProbes(nowMs: number): boolean {
+    const gapMs = this.isOutage ? OUTAGE_PROBE_GAP_MS : 0;
+    if (this.#isProbing || nowMs < this.#probeAtMs + gapMs) return false;
+    this.#isProbing = true;
+    this.#callsSinceProbe = 0;
     return true;
+  }
+
+  endProbes(): void {
+    this.#isProbing = false;
   }
 
   /** `silence` is absent if a node has answered. */
   handleProbe(sentAtMs: number, nowMs: number, silence: Silence | undefined): void {
     this.#probeAtMs = sentAtMs + PROBE_MS;
     const isLate = silence === "unreachable" && nowMs - sentAtMs > REFUSAL_MS_MAX;
-    if (silence === undefined || silence === "overloaded") this.handleSignOfLife();
+    if (silence === undefined || silence === "overloaded") this.handleSignOfLife(silence);
     else if (silence === "timed_out" || isLate) this.#failedProbes++;
     else this.#failedProbes = PROBES_MAX;
   }
@@ -57,5 +69,11 @@ export const PROBE_MS = 50;
 export const PATIENCE_MS = 400;
 export const STRICT_PATIENCE_MS = 1000;
 const PROBES_MAX = 16;
+/**
+ * In an outage, a probe needs this many calls and this long since the last one, so that a dead node
+ * gets few connections.
+ */
+const OUTAGE_CALLS_PER_PROBE = 16;
+const OUTAGE_PROBE_GAP_MS = 500;
 /** A probe that took longer to find no node has waited for a connection or for a test. */
 const REFUSAL_MS_MAX = PROBE_MS / 4;

@@ -112,7 +112,7 @@ export function credentialErrors(): number {
   return credentialErrorCount;
 }
 
-/** The requests that the policy has decided for one cause since the last warning. */
+/** The requests decided without a node for one cause since the last warning. */
 interface Tally {
   requests: number;
   warnAtMs: number;
@@ -309,7 +309,7 @@ export class Gate<Request extends HttpRequest> {
     fallbackCount++;
     tally.requests++;
     if (performance.now() < tally.warnAtMs) return;
-    const count = `requests that the policy has decided: ${tally.requests}`;
+    const count = `requests decided without a node: ${tally.requests}`;
     [tally.requests, tally.warnAtMs] = [0, performance.now() + WARN_EVERY_MS];
     (this.#options.warn ?? console.warn)(`rlnode: ${cause}; ${count}`);
   }

@@ -1,4 +1,4 @@
-// Sends frames so that only an outage leaves them to the policy
+// Sends frames so that no flood leaves them to the policy
 // (docs/connect/clients.md#overload-and-outages).
 
 import { setTimeout as sleep } from "node:timers/promises";
@@ -8,7 +8,7 @@ import { Pooler } from "./pooler.js";
 import { asPeeks, type EncodedCheck } from "./request.js";
 import { CheckError, type Silence } from "./types.js";
 
-/** A frame without an answer although a node is alive. It is denied under every policy. */
+/** A frame whose answer a flood may have cost. It is denied under every policy. */
 export class Overload {
   constructor(readonly silence: Silence) {}
 }
@@ -33,6 +33,7 @@ export class Sender {
   #calls = 0;
   #settlements = 0;
   #isFirstCall = true;
+  #closes = 0;
 
   constructor(failover: Failover, timeoutMs: number, isFixed: boolean, nowMs: () => number) {
     this.#failover = failover;
@@ -50,6 +51,7 @@ export class Sender {
     const isGuarded = manner === "strict" || !(this.#isTimeoutFixed || this.#isFirstCall);
     this.#isFirstCall = false;
     const mustWait = ++this.#calls > (this.#isTimeoutFixed ? FRAMES_IN_FLIGHT_MAX : PLACES);
+    let isLoaded = manner === "strict" || this.#calls >= LOADED_CALLS_MIN;
     try {
       if (mustWait) await this.#awaitTurn();
       // In a list, the usual time-out is what causes fail-over.
@@ -58,7 +60,8 @@ export class Sender {
           ? "not_asked"
           : await this.#attempt(checks, manner, isGuarded && !this.#failover.isList);
       if (typeof outcome !== "string") return outcome;
-      const delivery = isGuarded ? await this.#recover(checks, outcome, manner) : outcome;
+      isLoaded ||= this.#calls >= LOADED_CALLS_MIN;
+      const delivery = isGuarded ? await this.#recover(checks, outcome, manner, isLoaded) : outcome;
       if (typeof delivery === "string") this.#liveness.isSilent = true;
       return delivery;
     } finally {
@@ -78,13 +81,18 @@ export class Sender {
     }
   }
 
+  /** Ends the running probes, which would open the sockets again. */
+  close(): void {
+    this.#closes++;
+  }
+
   /** After a `silence`, waits for a sign of life or an outage. */
   async isDown(silence: Silence): Promise<boolean> {
     const liveness = this.#liveness;
     const signs = liveness.signs;
-    if (silence === "overloaded") liveness.handleSignOfLife();
+    if (silence === "overloaded") liveness.handleSignOfLife(silence);
     while (liveness.signs === signs && !liveness.isOutage) {
-      await (liveness.pollProbe(this.#nowMs()) ? this.#probe() : sleep(PAUSE_MS));
+      await (liveness.pollProbes(this.#nowMs()) ? this.#probe() : sleep(PAUSE_MS));
     }
     return liveness.isOutage;
   }
@@ -94,15 +102,21 @@ export class Sender {
     checks: readonly EncodedCheck[],
     silence: Silence,
     manner: Manner,
+    isLoaded: boolean,
   ): Promise<Delivery> {
     if (await this.isDown(silence)) return silence;
+    // A peek could deny a check for its own spending, which only a flood justifies.
+    if (mayHaveSpent(silence) && !isLoaded) return silence;
     const isRepeatable = !mayHaveSpent(silence) || manner === "strict";
     const repeated = isRepeatable ? checks : asPeeks(checks);
     if (repeated === undefined) return new Overload(silence);
     const outcome = await this.#attempt(repeated, manner, true);
     if (typeof outcome !== "string") return outcome;
     const cause = mayHaveSpent(silence) ? silence : outcome;
-    return (await this.isDown(outcome)) ? cause : new Overload(cause);
+    if (await this.isDown(outcome)) return cause;
+    const isShort =
+      outcome === "overloaded" || (!mayHaveSpent(outcome) && this.#liveness.isOverloaded);
+    return isLoaded || isShort ? new Overload(cause) : cause;
   }
 
   async #attempt(
@@ -114,8 +128,8 @@ export class Sender {
     const sentAtMs = this.#nowMs();
     const isStrict = manner === "strict";
     const isPatient = mayWait && !this.#isTimeoutFixed && !liveness.isOutage;
-    if (isPatient) liveness.handlePatientFrame(sentAtMs);
-    if (liveness.isInDoubt(sentAtMs) && liveness.pollProbe(sentAtMs)) void this.#probe();
+    if (liveness.handleFrame(sentAtMs, isPatient) && liveness.pollProbes(sentAtMs))
+      void this.#probe();
     const patienceMs = isStrict ? STRICT_PATIENCE_MS : PATIENCE_MS;
     const way = manner === "pooled" ? this.#pooler : this.#failover;
     const outcome = await way.send(checks, this.#timeoutMs + (isPatient ? patienceMs : 0));
@@ -124,11 +138,20 @@ export class Sender {
     return outcome;
   }
 
+  /** Probes until a sign of life or an outage, whether or not a call waits for that. */
   async #probe(): Promise<void> {
-    const sentAtMs = this.#nowMs();
-    this.#failover.endBackoffs();
-    const outcome = await this.#failover.send([...TEST], PROBE_MS);
-    this.#liveness.handleProbe(sentAtMs, this.#nowMs(), silenceOf(outcome));
+    const liveness = this.#liveness;
+    const signs = liveness.signs;
+    const closes = this.#closes;
+    while (this.#closes === closes) {
+      const sentAtMs = this.#nowMs();
+      this.#failover.endBackoffs();
+      const outcome = await this.#failover.send([...TEST], PROBE_MS);
+      liveness.handleProbe(sentAtMs, this.#nowMs(), silenceOf(outcome));
+      if (liveness.signs !== signs || liveness.isOutage) break;
+      await sleep(Math.max(sentAtMs + PROBE_MS - this.#nowMs(), 0));
+    }
+    liveness.endProbes();
   }
 
   #awaitTurn(): Promise<void> {
@@ -163,5 +186,7 @@ const PLACES = 256;
 const FRAMES_IN_FLIGHT_MAX = 1024;
 /** It bounds the memory of waiting calls. Few servers hold more connections. */
 export const CALLS_MAX = 65_536;
-/** How often a call looks at the result of another call's probe. */
+/** With fewer calls in progress, no flood can be the reason for a missing answer. */
+const LOADED_CALLS_MIN = 16;
+/** How often a call looks at the result of another call's probes. */
 const PAUSE_MS = 10;

@@ -9,6 +9,7 @@ import { Link, type LinkSettings } from "./link.js";
 import type { EncodedCheck, NeededWait } from "./request.js";
 import { inTurn, Resolver } from "./resolver.js";
 import { type Greeting, openSession } from "./session.js";
+import { lookupFailure } from "./transport.js";
 import { CheckError } from "./types.js";
 import { within } from "./within.js";
 
@@ -130,6 +131,7 @@ export class TcpDialer implements Channel {
   /** A refusal outranks other failures. */
   async #tryEachIp(signal: AbortSignal): Promise<Greeting> {
     const ips = inTurn(await this.#resolver.resolve(), this.#current?.ip);
+    if (ips.length === 0 && lookupFailure() === "overloaded") return "overloaded";
     let failure: Greeting = "failed";
     for (const ip of ips) {
       const timeoutMs = ip === ips.at(-1) ? LAST_IP_MS_MAX : IP_MS_MAX;

@@ -1,7 +1,9 @@
 // Moves whole frames over a UDP socket or a stream. No socket keeps the process alive.
 
 import { createSocket, type Socket } from "node:dgram";
+import { closeSync, openSync } from "node:fs";
 import { connect, isIPv6, type Socket as Stream } from "node:net";
+import { devNull } from "node:os";
 import { frameLength } from "./reply.js";
 import { HEADER_BYTES } from "./request.js";
 
@@ -31,6 +33,16 @@ export function failureOf(error?: NodeJS.ErrnoException): Failure {
     : "lost";
 }
 
+/** Why a host has no address. A resolver without a descriptor may report an unknown name. */
+export function lookupFailure(): Failure {
+  try {
+    closeSync(openSync(devNull, "r"));
+    return "lost";
+  } catch (error) {
+    return failureOf(error as NodeJS.ErrnoException);
+  }
+}
+
 /** `found` resolves to the IP address, if the host has one. */
 export function openUdp(
   found: Promise<string | undefined>,
@@ -45,7 +57,7 @@ export function openUdp(
   void found.then((ip) => {
     if (isClosed) return;
     if (ip === undefined) {
-      events.handleFailure("lost");
+      events.handleFailure(lookupFailure());
       return;
     }
     socket = createSocket({ type: isIPv6(ip) ? "udp6" : "udp4", recvBufferSize: RECEIVE_BYTES });

@@ -83,7 +83,7 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
     await node.stop();
     for (let sent = 0; sent < 3; sent++) await send();
     assert.deepEqual(warnings, [
-      "rlnode: the node does not answer (unreachable); requests that the policy has decided: 1",
+      "rlnode: the node does not answer (unreachable); requests decided without a node: 1",
     ]);
   });
 

@@ -1,7 +1,10 @@
 // The default client and its middleware, under overload and in an outage.
 
 import assert from "node:assert/strict";
+import dns from "node:dns/promises";
+import fs from "node:fs";
 import { IncomingMessage, ServerResponse } from "node:http";
+import { syncBuiltinESMExports } from "node:module";
 import { Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Client } from "../src/index.js";
@@ -74,8 +77,9 @@ test("only unanswered probes make an outage, however long they take", () => {
   const liveness = new Liveness();
   let probes = 0;
   for (let nowMs = 0; !liveness.isOutage; nowMs += 9000, probes++) {
-    assert.ok(liveness.pollProbe(nowMs) && !liveness.pollProbe(nowMs + 8000));
+    assert.ok(liveness.pollProbes(nowMs) && !liveness.pollProbes(nowMs + 8000));
     liveness.handleProbe(nowMs, nowMs + 8000, probes % 2 ? "timed_out" : "unreachable");
+    liveness.endProbes();
   }
   assert.equal(probes, 16);
   liveness.handleProbe(0, PROBE_MS, "overloaded");
@@ -92,6 +96,49 @@ async function connect(t: TestContext, ...nodes: FakeNode[]): Promise<Client> {
   return client;
 }
 
+function loadUp(client: Client): Promise<unknown> {
+  return Promise.all(Array.from({ length: 16 }, () => client.check("load")));
+}
+
+test("without load the policy decides a lost call", async (t) => {
+  const node = await FakeNode.start(t, "udp");
+  const client = await connect(t, node);
+  node.answerWith(() => ({ denied: true }));
+  const answer = node.handleFrame;
+  node.handleFrame = (it) => (it.checks[0]?.op === PEEK ? answer(it) : undefined);
+  for (const { allowed, silence } of await Promise.all([client.check("a"), client.debit("b")])) {
+    assert.deepEqual([allowed, silence], [true, "timed_out"]);
+  }
+});
+
+test("probes end an outage", async (t) => {
+  const node = await FakeNode.start(t, "udp");
+  const client = await connect(t, node);
+  const answer = node.handleFrame;
+  node.handleFrame = () => undefined;
+  await client.check("a");
+  // It answers nothing until it is probed, like a node beyond the time-out.
+  node.handleFrame = (it) => {
+    if (it.checks[0]?.op === PEEK) (node.handleFrame = answer)(it);
+  };
+  await until(async () => (await client.check("a")).silence === null);
+});
+
+test("a lookup without a descriptor is a shortage", async (t) => {
+  const clients = ["udp", "tcp"].map((it) => new Client({ address: `${it}://node.test:7400` }));
+  t.mock.method(dns, "lookup", () => Promise.reject(new Error("unknown name")));
+  t.mock.method(fs, "openSync", () => {
+    throw Object.assign(new Error("too many open files"), { code: "EMFILE" });
+  });
+  syncBuiltinESMExports();
+  try {
+    for (const client of clients) await until(async () => !(await client.check("a")).allowed);
+  } finally {
+    t.mock.restoreAll();
+    syncBuiltinESMExports();
+  }
+});
+
 test("no check passes a burst in a blocked event loop", async (t) => {
   const node = await FakeNode.start(t, "udp");
   const client = await connect(t, node);
@@ -101,23 +148,24 @@ test("no check passes a burst in a blocked event loop", async (t) => {
   assert.ok((await Promise.all(calls)).every((it) => !it.allowed));
 });
 
-test("a peek decides a lost check, and a lost debit is denied", async (t) => {
+test("under load a peek decides a lost check, and a lost debit is denied", async (t) => {
   const node = await FakeNode.start(t, "udp");
   const client = await connect(t, node);
   const answer = node.handleFrame;
   node.handleFrame = (it) => (it.checks[0]?.op === PEEK ? answer(it) : undefined);
-  const [check, debit] = await Promise.all([client.check("a"), client.debit("b")]);
+  const load = loadUp(client);
+  const [check, debit] = await Promise.all([client.check("a"), client.debit("b"), load]);
   assert.deepEqual([check.silence, debit.silence, debit.allowed], [null, "timed_out", false]);
   const ops = (key: string) => node.checks.filter((it) => it.key === key).map((it) => it.op);
   assert.deepEqual([ops("a"), ops("b")], [[1, PEEK], [3]]);
 });
 
-test("the next address decides a check that a frozen node has taken", async (t) => {
+test("under load the next address decides a check that a frozen node has taken", async (t) => {
   const [first, second] = [await FakeNode.start(t), await FakeNode.start(t)];
   const client = await connect(t, first, second);
   first.handleFrame = () => undefined;
   second.answerWith(() => ({ denied: true }));
-  const { allowed, silence } = await client.check("a");
+  const [, { allowed, silence }] = await Promise.all([loadUp(client), client.check("a")]);
   assert.deepEqual([allowed, silence], [false, null]);
 });
 

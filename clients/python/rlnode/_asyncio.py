@@ -1,11 +1,14 @@
 """Runs calls on asyncio. The calls of an event loop share one connection per address.
 
-It starts a task only for a settlement.
+It starts a task only for a settlement, and for probes.
 """
 
 from __future__ import annotations
 
 import asyncio
+
+# asyncio imports it at the first lookup, when the process may have no descriptor left.
+import concurrent.futures.thread  # noqa: F401
 import time
 from collections import deque
 from collections.abc import Coroutine
@@ -13,12 +16,12 @@ from contextlib import suppress
 from typing import TypeVar
 from weakref import WeakSet
 
-from ._channel import Channel, silence_of
+from ._channel import Channel, find_shortage, silence_of
 from ._connector import CLAIMS_MAX, Claim, Connector, to_connectors
 from ._core import FRAMES_IN_FLIGHT_MAX, Core, refuse_if_busy
 from ._link import Link, TcpLink
 from ._model import Settled, Silence
-from ._routing import Exchange, Route, Steps
+from ._routing import Exchange, Probes, Route, Steps
 from ._sender import NotAskedError
 from ._session import Dialer
 
@@ -38,6 +41,7 @@ class AsyncioDriver:
         self._claims: dict[Route, tuple[Claim, asyncio.Future[None]]] = {}
         # The loop keeps only weak references to tasks. Each of these ends after its attempts.
         self._settlements: set[asyncio.Task[object]] = set()
+        self._probes: asyncio.Task[None] | None = None
         self._loop = loop
         self._links: dict[Route, Link] = {}
         # A link that has been replaced may still wait for a late grant.
@@ -67,11 +71,19 @@ class AsyncioDriver:
             if is_skipped:
                 step = steps.throw(NotAskedError())
             while True:
-                work = self._exchange(step) if isinstance(step, Exchange) else asyncio.sleep(step)
-                step = steps.send(await work)
+                if isinstance(step, Exchange):
+                    step = steps.send(await self._exchange(step))
+                    continue
+                if isinstance(step, Probes):
+                    self._probes = self._loop.create_task(self.follow(step.steps))
+                else:
+                    await self._pause(step)
+                step = next(steps)
         except StopIteration as end:
             result: _T = end.value
             return result
+        finally:
+            steps.close()
 
     async def settle(self, record: bytes) -> Settled:
         """Goes on if the caller is cancelled."""
@@ -81,6 +93,8 @@ class AsyncioDriver:
         try:
             if self._settlements:
                 await asyncio.wait(self._settlements)
+            if self._probes and self._probes.cancel():
+                await asyncio.wait([self._probes])
         finally:
             self.close()
 
@@ -90,6 +104,14 @@ class AsyncioDriver:
         while self._claims:
             route, (claim, _) = self._claims.popitem()
             self._connectors[route].withdraw(claim)
+
+    async def _pause(self, time_s: float) -> None:
+        """Ends early with the probes, so that a dead node costs no wait."""
+        probes = self._probes
+        if probes and not probes.done() and probes is not asyncio.current_task():
+            await asyncio.wait([probes], timeout=time_s)
+        else:
+            await asyncio.sleep(time_s)
 
     def _start(self, settlement: Coroutine[None, None, _T]) -> asyncio.Task[_T]:
         task = self._loop.create_task(settlement)
@@ -125,7 +147,7 @@ class AsyncioDriver:
             return await self._exchange_after_round(connector, exchange)
         ip = None
         if route.address.is_name and not (ip := await self._resolve(exchange)):
-            return "unreachable"
+            return silence_of(find_shortage())
         # Another call may have connected during the lookup.
         if not (link := self._usable_link(route)):
             try:

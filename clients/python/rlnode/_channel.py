@@ -19,6 +19,15 @@ def silence_of(error: Exception | None) -> Silence:
     return "overloaded" if is_shortage else "unreachable"
 
 
+def find_shortage() -> OSError | None:
+    """Tries to open a socket, because a resolver without a descriptor reports an unknown name."""
+    try:
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM).close()
+    except OSError as error:
+        return error if error.errno in _SHORTAGES else None
+    return None
+
+
 class Channel:
     """A connection to a node."""
 

@@ -168,5 +168,5 @@ class Responder:
         self._unanswered += 1
         if (now_s := self._clock_s()) >= self._warn_at_s:
             count, self._unanswered, self._warn_at_s = self._unanswered, 0, now_s + WARN_EVERY_S
-            message = "the node does not answer (%s); requests that the policy has decided: %d"
+            message = "the node does not answer (%s); requests decided without a node: %d"
             log.warning(message, answer.silence, count)

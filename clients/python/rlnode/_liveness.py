@@ -13,6 +13,12 @@ STRICT_PATIENCE_NS = NS_PER_S
 _PROBES_MAX = 16
 # A probe that took longer to find no node has waited for a connection or for a test.
 _REFUSAL_NS_MAX = PROBE_NS // 4
+# A series whose probe has not ended by then has lost its loop. It outlasts the wait for a round.
+_PROBE_NS_MAX = 2 * NS_PER_S
+# In an outage, a probe needs this many calls and this long since the last one. Few blocking calls
+# then wait for a probe, and a dead node gets few connections.
+_OUTAGE_CALLS_PER_PROBE = 16
+_OUTAGE_PROBE_GAP_NS = NS_PER_S // 2
 
 
 class Liveness:
@@ -26,8 +32,11 @@ class Liveness:
         self.signs = 0
         # Whether the policy has answered since the last sign of life.
         self.is_silent = False
+        # Whether the last sign of life was the silence `overloaded`.
+        self.is_overloaded = False
         self._failed_probes = 0
         self._probe_at_ns = 0
+        self._calls_since_probe = 0
         # When the first patient frame since the last sign of life was sent.
         self._asked_at_ns: int | None = None
 
@@ -35,31 +44,43 @@ class Liveness:
     def is_outage(self) -> bool:
         return self._failed_probes >= _PROBES_MAX
 
-    def handle_sign_of_life(self) -> None:
+    def handle_sign_of_life(self, silence: Silence | None = None) -> None:
+        self.is_overloaded = silence == "overloaded"
         self.signs += 1
         self.is_silent = False
         self._failed_probes = 0
         self._asked_at_ns = None
 
-    def handle_patient_frame(self, now_ns: int) -> bool:
-        """Returns whether probes must find out if the node is slow, or this process."""
+    def handle_frame(self, now_ns: int, *, is_patient: bool) -> bool:
+        """Returns whether a frame calls for probes.
+
+        They find out if the node is slow or this process, or if a distant node is back.
+        """
+        if self.is_outage:
+            self._calls_since_probe += 1
+            return self._calls_since_probe >= _OUTAGE_CALLS_PER_PROBE
+        if not is_patient:
+            return False
         if (asked_at_ns := self._asked_at_ns) is None:
             asked_at_ns = self._asked_at_ns = now_ns
         return now_ns - asked_at_ns > PROBE_NS
 
-    def poll_probe(self, now_ns: int) -> bool:
-        """Returns whether the caller must send the next probe."""
-        if now_ns < self._probe_at_ns:
+    def poll_probes(self, now_ns: int) -> bool:
+        """Returns whether the caller must run a series of probes, and then call `end_probes`."""
+        if now_ns < self._probe_at_ns + (_OUTAGE_PROBE_GAP_NS if self.is_outage else 0):
             return False
-        # A deadline instead of a flag, so that a cancelled probe needs no cleanup.
-        self._probe_at_ns = now_ns + NS_PER_S
+        self._probe_at_ns = now_ns + _PROBE_NS_MAX
+        self._calls_since_probe = 0
         return True
 
+    def end_probes(self, last_sent_at_ns: int) -> None:
+        self._probe_at_ns = last_sent_at_ns + PROBE_NS
+
     def handle_probe(self, sent_at_ns: int, now_ns: int, silence: Silence | None) -> None:
-        self._probe_at_ns = sent_at_ns + PROBE_NS
+        self._probe_at_ns = now_ns + _PROBE_NS_MAX
         is_late = silence == "unreachable" and now_ns - sent_at_ns > _REFUSAL_NS_MAX
         if silence in (None, "overloaded"):
-            self.handle_sign_of_life()
+            self.handle_sign_of_life(silence)
         elif silence == "timed_out" or is_late:
             self._failed_probes += 1
         else:

@@ -13,12 +13,12 @@ from concurrent import futures
 from contextlib import suppress
 from typing import TypeVar
 
-from ._channel import Channel, silence_of
+from ._channel import Channel, find_shortage, silence_of
 from ._codec import MalformedError, decode_id, decode_notice
 from ._connector import CLAIMS_MAX, Connector, to_connectors
 from ._core import LATE_S_MAX, Core
 from ._model import Settled, Silence
-from ._routing import Exchange, Route, Steps
+from ._routing import Exchange, Probes, Route, Steps
 from ._sender import NotAskedError
 from ._session import Dialer, Session
 
@@ -49,12 +49,17 @@ class Pool:
             while True:
                 if isinstance(step, Exchange):
                     step = steps.send(self._exchange(step))
+                elif isinstance(step, Probes):
+                    self.run(step.steps)
+                    step = next(steps)
                 else:
                     time.sleep(step)
                     step = next(steps)
         except StopIteration as end:
             result: _T = end.value
             return result
+        finally:
+            steps.close()
 
     def settle(self, record: bytes) -> Settled:
         pauses_s = self.core.retry_pauses_s()
@@ -81,7 +86,7 @@ class Pool:
             return self._exchange_over_tcp(connector, exchange)
         ip = None
         if route.address.is_name and not (ip := self._dialers[route].resolver.pick(route.turn)):
-            return "unreachable"
+            return silence_of(find_shortage())
         try:
             channel = Channel(route.address, ip)
         except OSError as error:

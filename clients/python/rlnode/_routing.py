@@ -1,7 +1,8 @@
 """Fail-over and backoff, as docs/connect/clients.md specifies them.
 
 This module owns no socket. A call is a generator that yields each `Exchange` with a node, and the
-client sends back the reply frame or the cause of the silence. It may also yield a pause in seconds.
+client sends back the reply frame or the cause of the silence. It may also yield a pause in seconds,
+or `Probes`.
 """
 
 import itertools
@@ -89,8 +90,15 @@ class Exchange:
     grace_ns: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Probes:
+    """An order to run `steps`. A client whose callers can be cancelled leaves them to a task."""
+
+    steps: "Steps[None]"
+
+
 _T = TypeVar("_T")
-Steps = Generator[Exchange | float, Any, _T]
+Steps = Generator[Exchange | Probes | float, Any, _T]
 _Undo = Callable[[Route, bytes], Exchange | None]
 Routed = list[_T | int] | codec.Rejection | CredentialError | Silence
 

@@ -1,4 +1,4 @@
-"""Sends frames so that only an outage leaves them to the policy.
+"""Sends frames so that no flood leaves them to the policy.
 
 docs/connect/clients.md#overload-and-outages has the rule. This module owns no socket.
 """
@@ -8,10 +8,12 @@ from typing import TypeVar
 
 from . import _codec as codec
 from ._liveness import PATIENCE_NS, PROBE_NS, STRICT_PATIENCE_NS, Liveness
-from ._model import CredentialError, Silence
-from ._routing import MAY_HAVE_SPENT, Frame, Routed, Router, Steps
+from ._model import NS_PER_S, CredentialError, Silence
+from ._routing import MAY_HAVE_SPENT, Frame, Probes, Routed, Router, Steps
 
-# How often a call looks at the result of another call's probe.
+# With fewer calls in progress, no flood can be the reason for a missing answer.
+_LOADED_CALLS_MIN = 16
+# How often a call looks at the result of the probes.
 _PAUSE_S = 0.01
 
 _T = TypeVar("_T")
@@ -19,7 +21,7 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Overload:
-    """A frame without an answer although a node is alive. It is denied under every policy."""
+    """A frame whose answer a flood may have cost. It is denied under every policy."""
 
     silence: Silence
 
@@ -34,9 +36,19 @@ class Sender:
         self._timeout_ns = timeout_ns
         self._is_fixed = is_fixed
         self._is_first_call = True
+        # The ids of the frames in progress. Unlike a counter, a set needs no lock.
+        self._calls: set[int] = set()
 
     def send(self, frame: Frame[_T]) -> Steps[Routed[_T] | Overload]:
         """A silence in the result is for the policy."""
+        self._calls.add(id(frame))
+        try:
+            return (yield from self._send(frame))
+        finally:
+            self._calls.discard(id(frame))
+
+    def _send(self, frame: Frame[_T]) -> Steps[Routed[_T] | Overload]:
+        is_loaded = frame.is_strict or len(self._calls) >= _LOADED_CALLS_MIN
         is_guarded = frame.is_strict or not (self._is_fixed or self._is_first_call)
         self._is_first_call = False
         # In a list, the usual time-out is what causes fail-over.
@@ -47,7 +59,8 @@ class Sender:
         except NotAskedError:
             outcome = "not_asked"
         if is_guarded and isinstance(outcome, str):
-            outcome = yield from self._recover(frame, outcome)
+            is_loaded = is_loaded or len(self._calls) >= _LOADED_CALLS_MIN
+            outcome = yield from self._recover(frame, outcome, is_loaded=is_loaded)
         if isinstance(outcome, str):
             self.liveness.is_silent = True
         return outcome
@@ -57,9 +70,10 @@ class Sender:
         liveness = self.liveness
         is_patient = may_wait and not self._is_fixed and not liveness.is_outage
         now_ns = self._clock_ns()
-        if is_patient and liveness.handle_patient_frame(now_ns) and liveness.poll_probe(now_ns):
-            yield from self._probe()
+        if liveness.handle_frame(now_ns, is_patient=is_patient) and liveness.poll_probes(now_ns):
+            yield Probes(self._probe(liveness.signs))
             now_ns = self._clock_ns()
+            is_patient = is_patient and not liveness.is_outage
         patience_ns = STRICT_PATIENCE_NS if frame.is_strict else PATIENCE_NS
         frame.left_ns = self._timeout_ns + (patience_ns if is_patient else 0)
         outcome = yield from self._router.route(frame)
@@ -73,19 +87,24 @@ class Sender:
         liveness = self.liveness
         signs = liveness.signs
         if silence == "overloaded":
-            liveness.handle_sign_of_life()
+            liveness.handle_sign_of_life(silence)
         while liveness.signs == signs and not liveness.is_outage:
-            if liveness.poll_probe(self._clock_ns()):
-                yield from self._probe()
+            if liveness.poll_probes(self._clock_ns()):
+                yield Probes(self._probe(signs))
             else:
                 yield _PAUSE_S
         return liveness.is_outage
 
-    def _recover(self, frame: Frame[_T], silence: Silence) -> Steps[Routed[_T] | Overload]:
+    def _recover(
+        self, frame: Frame[_T], silence: Silence, *, is_loaded: bool
+    ) -> Steps[Routed[_T] | Overload]:
         """Asks a living node once more, without spending a cost twice."""
         if (yield from self.is_down(silence)):
             return silence
         if silence in MAY_HAVE_SPENT and not frame.is_strict:
+            # A peek could deny a check for its own spending, which only a flood justifies.
+            if not is_loaded:
+                return silence
             if not (peeks := codec.as_peeks(frame.records)):
                 return Overload(silence)
             frame = replace(frame, records=peeks)
@@ -93,12 +112,28 @@ class Sender:
         if not isinstance(outcome, str):
             return outcome
         cause = silence if silence in MAY_HAVE_SPENT else outcome
-        return cause if (yield from self.is_down(outcome)) else Overload(cause)
+        if (yield from self.is_down(outcome)):
+            return cause
+        is_short = outcome == "overloaded" or (
+            outcome not in MAY_HAVE_SPENT and self.liveness.is_overloaded
+        )
+        return Overload(cause) if is_loaded or is_short else cause
 
-    def _probe(self) -> Steps[None]:
+    def _probe(self, signs: int) -> Steps[None]:
+        """Probes until there are more than `signs` signs of life, or an outage."""
+        liveness = self.liveness
         sent_at_ns = self._clock_ns()
-        outcome = yield from self._router.probe(PROBE_NS)
-        self.liveness.handle_probe(sent_at_ns, self._clock_ns(), _silence_of(outcome))
+        try:
+            while True:
+                outcome = yield from self._router.probe(PROBE_NS)
+                now_ns = self._clock_ns()
+                liveness.handle_probe(sent_at_ns, now_ns, _silence_of(outcome))
+                if liveness.signs != signs or liveness.is_outage:
+                    return
+                yield max(sent_at_ns + PROBE_NS - now_ns, 0) / NS_PER_S
+                sent_at_ns = self._clock_ns()
+        finally:
+            liveness.end_probes(sent_at_ns)
 
 
 class NotAskedError(Exception):

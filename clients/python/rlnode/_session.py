@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from . import _codec as codec
 from ._address import Address
-from ._channel import Channel
+from ._channel import Channel, find_shortage
 from ._credentials import Credentials
 from ._model import CredentialError
 from ._resolver import Resolver
@@ -38,6 +38,8 @@ class Dialer:
         """Tries each IP address until one welcomes the client. It may block for seconds."""
         refusal, failure = None, OSError("the host name has no address")
         ips = self.resolver.order()
+        if not ips:
+            return find_shortage() or failure
         for ip in ips:
             try:
                 return self._open(ip, _LAST_ADDRESS_S if ip == ips[-1] else _ADDRESS_S)

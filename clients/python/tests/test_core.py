@@ -9,7 +9,7 @@ from fake_node import Request, decision, echo, status
 from rlnode import Answer, Check, InvalidCheckError, LocalLimit, OnSilence, RejectedError, Silence
 from rlnode._address import parse_addresses
 from rlnode._core import Core
-from rlnode._routing import Exchange, Steps
+from rlnode._routing import Exchange, Probes, Steps
 
 MS = 1_000_000
 T = TypeVar("T")
@@ -47,7 +47,7 @@ class World:
         self.waits_s.clear()
         return self.run(self.core.call(Check("k")))
 
-    def run(self, steps: Steps[T], pending: Exchange | float | None = None) -> T:
+    def run(self, steps: Steps[T], pending: Exchange | Probes | float | None = None) -> T:
         try:
             exchange = pending or next(steps)
             while True:
@@ -56,7 +56,10 @@ class World:
             result: T = end.value
             return result
 
-    def answer(self, exchange: Exchange | float) -> bytes | Silence | None:
+    def answer(self, exchange: Exchange | Probes | float) -> bytes | Silence | None:
+        if isinstance(exchange, Probes):
+            self.run(exchange.steps)
+            return None
         if not isinstance(exchange, Exchange):
             self.now_ns += round(exchange * 1e9)
             return None

@@ -5,7 +5,8 @@ import errno
 import socket
 import time
 from collections.abc import Callable
-from typing import NoReturn
+from contextlib import suppress
+from typing import Literal, NoReturn
 
 import pytest
 from fake_node import COMMIT, RESERVE, FakeNode, Request, decision
@@ -136,8 +137,45 @@ def test_a_dead_or_starting_node_costs_no_wait(behaviour: Silence) -> None:
     assert (world.check().allowed, world.now_ns) == (True, 0)
 
 
-def test_the_next_address_decides_a_check_that_a_frozen_node_has_taken() -> None:
+def test_probes_end_an_outage_and_delay_few_calls() -> None:
+    world = warm_world()
+    world.nodes[0] = "timed_out"
+    world.check()
+    delayed = sum(bool(world.check()) and sum(world.waits_s) >= 0.05 for _ in range(100))
+    assert 0 < delayed < 10
+    # Its replies take 30 ms, so only a probe or a patient frame gets one.
+    world.nodes[0] = lambda it: healthy(it) if world.waits_s[-1] > 0.03 else b""
+    world.now_ns += 1000 * MS
+    assert any(world.check().silence is None for _ in range(17))
+
+
+def test_cancelled_calls_find_an_outage(node: FakeNode) -> None:
+    async def main() -> None:
+        async with AsyncClient() as client:
+            await client.peek("first")
+            for _ in range(300):
+                with suppress(asyncio.TimeoutError):
+                    assert await asyncio.wait_for(client.check("a"), 0.045)
+                    return
+            pytest.fail("the client still waits for the node")
+
+    node.respond = lambda _: []
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("op", ["check", "debit"])
+def test_without_load_the_policy_decides_a_lost_call(op: Literal["check", "debit"]) -> None:
     world = warm_world(2)
+    world.nodes = ["timed_out", lambda it: deny(it)[0]]
+    answer = world.run(world.core.call(Check("a", op=op)))
+    assert (answer.allowed, answer.silence) == (True, "timed_out")
+
+
+def test_under_load_the_next_address_decides_a_check_that_a_frozen_node_has_taken() -> None:
+    world = warm_world(2)
+    load = [world.core.call(Check("load")) for _ in range(15)]
+    for steps in load:
+        next(steps)
     world.nodes[0] = "timed_out"
     assert world.check().silence is None
     assert [it for it in world.sent if "check" in it] == ["check 0"]
@@ -155,13 +193,18 @@ def test_a_node_that_is_always_slow_is_left_to_the_policy(node: FakeNode) -> Non
         assert any(client.check("a") for _ in range(40))
 
 
-def test_a_peek_decides_a_lost_check_and_a_lost_debit_is_denied(node: FakeNode) -> None:
+def test_under_load_a_peek_decides_a_lost_check_and_a_lost_debit_is_denied(node: FakeNode) -> None:
+    async def main() -> None:
+        async with AsyncClient() as client:
+            await client.peek("first")
+            load = [client.check("load") for _ in range(16)]
+            *_, check, debit = await asyncio.gather(*load, client.check("a"), client.debit("b"))
+            assert check.silence is None
+            assert not debit
+
     node.respond = lambda it: node.count(it) if it.records[0].op == 2 else []
-    with Client() as client:
-        client.peek("first")
-        assert client.check("a").silence is None
-        assert not client.debit("b")
-    assert [it.op for it in node.records if it.key in (b"a", b"b")] == [1, 2, 3]
+    asyncio.run(main())
+    assert [it.op for it in node.records if it.key in (b"a", b"b")] == [1, 3, 2]
 
 
 def test_no_check_passes_a_burst_in_a_blocked_loop(node: FakeNode) -> None:
@@ -190,3 +233,20 @@ def test_no_check_passes_without_a_descriptor(
         assert not any(client.check("a") for _ in range(5))
     with client:
         assert client.check("a").silence is None
+
+
+@pytest.mark.parametrize("scheme", ["udp", "tcp"])
+def test_a_lookup_without_a_descriptor_is_a_shortage(
+    scheme: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_lookup(*_: object, **__: object) -> NoReturn:
+        raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+
+    def fail_socket(*_: object) -> NoReturn:
+        raise OSError(errno.EMFILE, "too many open files")
+
+    monkeypatch.setattr(socket, "getaddrinfo", fail_lookup)
+    monkeypatch.setattr(socket, "socket", fail_socket)
+    with Client(f"{scheme}://node.test:7400") as client:
+        client.peek("first")
+        assert not any(client.check("a") for _ in range(5))

@@ -18,7 +18,7 @@ def test_warns_every_ten_seconds_with_the_count(caplog: pytest.LogCaptureFixture
     for _ in range(5):
         request = HttpRequest("GET", [b"/"], None, None, False)
         assert responder.handle_answer(request, Answer(True, silence="lost")) is None
-    start = "the node does not answer (lost); requests that the policy has decided:"
+    start = "the node does not answer (lost); requests decided without a node:"
     assert caplog.messages == [f"{start} 1", f"{start} 3"]
 
 

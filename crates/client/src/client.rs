@@ -314,7 +314,7 @@ impl Client {
         &self.inner.retry
     }
 
-    pub(crate) fn nodes(&self) -> &AsyncNodes {
+    pub(crate) fn nodes(&self) -> &Arc<AsyncNodes> {
         &self.inner.nodes
     }
 

@@ -3,8 +3,11 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
+use std::os::unix::net::UnixDatagram;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::Silence;
 
 /// Returns where the next connection starts among the addresses of its name.
 ///
@@ -15,6 +18,16 @@ pub(crate) fn next_turn() -> usize {
     static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
     let start = (RANDOM.hash_one(std::process::id()) >> 32) as usize;
     start.wrapping_add(CONNECTIONS.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Returns why a lookup has failed. A resolver without a descriptor reports an unknown name, so
+/// this tries to open a socket.
+pub(crate) fn lookup_failure(error: io::Error) -> io::Error {
+    prefer_shortage(error, UnixDatagram::unbound().err())
+}
+
+fn prefer_shortage(lookup: io::Error, socket: Option<io::Error>) -> io::Error {
+    socket.filter(|it| Silence::from_connect_error(it) == Silence::Overloaded).unwrap_or(lookup)
 }
 
 /// The sorted result of a name's last successful lookup.
@@ -121,6 +134,14 @@ mod tests {
         let failed: io::Result<std::iter::Empty<_>> = Err(io::ErrorKind::TimedOut.into());
         known.handle_lookup(failed).unwrap();
         assert_eq!(known.in_turn(7, Some(at(1))), [at(1)]);
+    }
+
+    #[test]
+    fn a_lookup_without_a_descriptor_is_a_shortage() {
+        let unknown = || io::Error::from(io::ErrorKind::NotFound);
+        let shortage = prefer_shortage(unknown(), Some(rustix::io::Errno::MFILE.into()));
+        assert_eq!(Silence::from_connect_error(&shortage), Silence::Overloaded);
+        assert_eq!(lookup_failure(unknown()).kind(), io::ErrorKind::NotFound);
     }
 
     #[test]

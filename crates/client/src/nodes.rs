@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use limiter::{ReservationId, Settled, Settlement};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::link::AsyncLink;
-use crate::liveness::{NodeLiveness, PROBE_TIMEOUT};
+use crate::liveness::{NodeLiveness, PROBE_TIMEOUT, ProbeSeries};
 use crate::overload::{CallStep, CallTerms, FrameCall, PAUSE};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::pending::FRAMES_IN_FLIGHT_MAX;
@@ -33,6 +33,9 @@ pub(crate) struct AsyncNodes {
     links: Vec<AsyncLink>,
     failover: Option<Mutex<Failover>>,
     liveness: Mutex<NodeLiveness>,
+    /// The task of the latest series of probes. It ends by itself, at once if the links are closed.
+    probes: Mutex<JoinSet<()>>,
+    probes_ended: Notify,
     terms: CallTerms,
     calls: Semaphore,
     places: Semaphore,
@@ -61,6 +64,8 @@ impl AsyncNodes {
             links,
             failover,
             liveness: Mutex::default(),
+            probes: Mutex::default(),
+            probes_ended: Notify::new(),
             terms,
             calls: Semaphore::new(CALLS_MAX),
             places: Semaphore::new(places),
@@ -82,7 +87,7 @@ impl AsyncNodes {
     /// Waits for a place, and sends as much of `content` as fits in one frame. See
     /// [`CallTerms::is_strict`].
     pub(crate) async fn ask(
-        &self,
+        self: &Arc<Self>,
         content: CallContent<'_>,
         style: FrameStyle,
         is_strict: bool,
@@ -100,28 +105,48 @@ impl AsyncNodes {
             let step = call.poll(&mut self.liveness.lock(), clock::now_ns());
             match step {
                 CallStep::Send(timeout) => {
+                    call.handle_load(self.calls_in_progress());
                     let sent = self.exchange(call.content(), style, timeout).await;
+                    call.handle_load(self.calls_in_progress());
                     if call.handle_outcome(&sent, &mut self.liveness.lock(), clock::now_ns()) {
                         return sent;
                     }
                 }
-                CallStep::Probe => Box::pin(self.probe()).await,
-                CallStep::Pause => tokio::time::sleep(PAUSE).await,
+                CallStep::Probe(series) => self.start_probes(series),
+                CallStep::Pause => {
+                    let _ = tokio::time::timeout(PAUSE, self.probes_ended.notified()).await;
+                }
                 CallStep::End(outcome) => return (PackedRequests::unsent(content, style), outcome),
             }
         }
     }
 
-    async fn probe(&self) {
-        if let Some(failover) = &self.failover {
-            failover.lock().end_backoffs();
-        }
+    fn calls_in_progress(&self) -> usize {
+        CALLS_MAX - self.calls.available_permits()
+    }
+
+    /// The task runs on the caller's runtime, because that of the drivers may have stalled.
+    fn start_probes(self: &Arc<Self>, series: ProbeSeries) {
+        let mut probes = self.probes.lock();
+        while probes.try_join_next().is_some() {}
+        probes.spawn(Arc::clone(self).probe(series));
+    }
+
+    async fn probe(self: Arc<Self>, series: ProbeSeries) {
         let test = [test_request()];
-        let sent_at_ns = clock::now_ns();
-        let (_, outcome) = self
-            .exchange(CallContent::Checks(&test), FrameStyle::new(Some(0)), PROBE_TIMEOUT)
-            .await;
-        self.liveness.lock().handle_probe(sent_at_ns, clock::now_ns(), &outcome);
+        loop {
+            if let Some(failover) = &self.failover {
+                failover.lock().end_backoffs();
+            }
+            let sent_at_ns = clock::now_ns();
+            let (_, outcome) = self
+                .exchange(CallContent::Checks(&test), FrameStyle::new(Some(0)), PROBE_TIMEOUT)
+                .await;
+            let pause =
+                self.liveness.lock().handle_probe(&series, sent_at_ns, clock::now_ns(), &outcome);
+            let Some(pause) = pause else { return self.probes_ended.notify_waiters() };
+            tokio::time::sleep(pause).await;
+        }
     }
 
     /// Sends one frame to the first node that answers.

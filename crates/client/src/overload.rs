@@ -1,4 +1,4 @@
-//! Leads a frame to an answer, so that only an outage leaves it to the policy.
+//! Leads a frame to an answer, so that no flood leaves it to the policy.
 //! `docs/connect/clients.md` has the rule. This module does no I/O and reads no clock.
 
 use std::time::Duration;
@@ -6,13 +6,15 @@ use std::time::Duration;
 use limiter::{Op, Request};
 
 use crate::Silence;
-use crate::liveness::{NodeLiveness, PROBE_TIMEOUT, is_longer};
+use crate::liveness::{NodeLiveness, PROBE_TIMEOUT, ProbeSeries, is_longer};
 use crate::packing::{CallContent, FrameOutcome, PackedRequests};
 
 /// What a frame adds to the default time-out. With the probes, a frozen node costs about a second.
 const PATIENCE: Duration = Duration::from_millis(400);
 const STRICT_PATIENCE: Duration = Duration::from_secs(1);
-/// How often a call looks at the result of another call's probe.
+/// With fewer calls in progress, no flood can be the reason for a missing answer.
+const LOADED_CALLS_MIN: usize = 16;
+/// How often a call looks at the result of the probes.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 
 /// The settings of a client that the rule depends on.
@@ -32,10 +34,12 @@ pub(crate) struct FrameCall<'a> {
     content: CallContent<'a>,
     terms: CallTerms,
     is_guarded: bool,
+    is_loaded: bool,
     /// What replaces checks that a node may have spent.
     peeks: Option<Vec<Request<'a>>>,
     /// Why earlier attempts have no answer.
     cause: Option<Silence>,
+    is_last_overloaded: bool,
     attempts_left: u32,
     /// After a silence, the signs of life until then.
     awaits_sign_after: Option<u64>,
@@ -49,7 +53,8 @@ pub(crate) struct FrameCall<'a> {
 pub(crate) enum CallStep {
     /// Sends [`FrameCall::content`] with this time-out.
     Send(Duration),
-    Probe,
+    /// Runs the series. An async call leaves it to a task, which outlives a cancelled caller.
+    Probe(ProbeSeries),
     Pause,
     End(FrameOutcome),
 }
@@ -67,8 +72,10 @@ impl<'a> FrameCall<'a> {
             content,
             terms,
             is_guarded: terms.is_strict || (was_called && !terms.is_timeout_fixed),
+            is_loaded: terms.is_strict,
             peeks: None,
             cause: None,
+            is_last_overloaded: false,
             attempts_left: 2,
             awaits_sign_after: None,
             patient_since_ns: None,
@@ -84,26 +91,38 @@ impl<'a> FrameCall<'a> {
         self.peeks.as_deref().map_or(self.content, CallContent::Checks)
     }
 
+    /// Notes the number of the client's calls in progress.
+    pub(crate) fn handle_load(&mut self, calls: usize) {
+        self.is_loaded |= calls >= LOADED_CALLS_MIN;
+    }
+
     pub(crate) fn poll(&mut self, liveness: &mut NodeLiveness, now_ns: u64) -> CallStep {
         if let Some(cause) = self.cause {
-            if !self.is_guarded || liveness.is_outage() {
+            let may_be_alive = self.is_guarded && !liveness.is_outage();
+            if may_be_alive && self.awaits_sign_after == Some(liveness.signs()) {
+                return liveness.poll_probes(now_ns).map_or(CallStep::Pause, CallStep::Probe);
+            }
+            // A peek could deny a check for its own spending, which only a flood justifies.
+            let may_repeat =
+                self.attempts_left > 0 && (self.is_loaded || !cause.may_have_been_spent());
+            if !may_be_alive || !may_repeat {
+                let is_short = self.is_last_overloaded || liveness.is_overloaded;
+                if may_be_alive && (self.is_loaded || (is_short && !cause.may_have_been_spent())) {
+                    return CallStep::End(FrameOutcome::Overloaded(cause));
+                }
                 liveness.is_silent = true;
                 return CallStep::End(FrameOutcome::Silent(cause));
-            }
-            if self.awaits_sign_after == Some(liveness.signs()) {
-                return if liveness.poll_probe(now_ns) { CallStep::Probe } else { CallStep::Pause };
-            }
-            if self.attempts_left == 0 {
-                return CallStep::End(FrameOutcome::Overloaded(cause));
             }
         }
         // In a list, the usual time-out is what causes fail-over.
         let may_wait = self.is_guarded && (!self.terms.is_list || self.cause.is_some());
         let is_patient = may_wait && !self.terms.is_timeout_fixed && !liveness.is_outage();
-        let is_in_doubt = is_patient && liveness.handle_patient_frame(now_ns);
-        if is_in_doubt && !self.has_probed && liveness.poll_probe(now_ns) {
+        if !self.has_probed
+            && liveness.handle_frame(now_ns, is_patient)
+            && let Some(series) = liveness.poll_probes(now_ns)
+        {
             self.has_probed = true;
-            return CallStep::Probe;
+            return CallStep::Probe(series);
         }
         self.patient_since_ns = (is_patient && !self.terms.is_strict).then_some(now_ns);
         let patience = if self.terms.is_strict { STRICT_PATIENCE } else { PATIENCE };
@@ -137,8 +156,9 @@ impl<'a> FrameCall<'a> {
             return;
         }
         self.awaits_sign_after = Some(liveness.signs());
-        if silence == Silence::Overloaded {
-            liveness.handle_sign_of_life();
+        self.is_last_overloaded = silence == Silence::Overloaded;
+        if self.is_last_overloaded {
+            liveness.handle_overload();
         }
         if silence.may_have_been_spent() && !self.terms.is_strict {
             self.peeks = to_peeks(self.content);

@@ -12,7 +12,7 @@ use tokio::io::Interest;
 use tokio::net::{UdpSocket, UnixStream};
 
 use crate::Address;
-use crate::host::{UdpRotation, next_turn};
+use crate::host::{UdpRotation, lookup_failure, next_turn};
 use crate::inbound::Inbound;
 
 /// A stream accepts no more frames once it has buffered this much. One write then carries one long
@@ -138,7 +138,8 @@ impl AsyncConnection {
             Address::Udp { host, port } => {
                 let lookup = tokio::net::lookup_host((host.as_str(), *port));
                 let found = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
-                let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
+                let found =
+                    found.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(lookup_failure);
                 let socket = open_udp(rotation.choose(found, attempts, next_turn())?, mode)?;
                 AsyncSocket::Udp(UdpSocket::from_std(socket.into())?)
             }

@@ -11,7 +11,7 @@ use tracing::subscriber::NoSubscriber;
 const LOG_TARGET: &str = "rlnode_tower";
 
 const WARN_EVERY_NS: u64 = 10_000_000_000;
-const BY_POLICY: &str = "requests that the policy has decided";
+const TALLY: &str = "requests decided without a node";
 
 #[derive(Debug, Default)]
 pub(crate) struct NodeWarnings {
@@ -24,13 +24,12 @@ pub(crate) struct NodeWarnings {
 impl NodeWarnings {
     pub(crate) fn handle_silence(&self, now_ns: u64, cause: Silence) {
         self.silences.fetch_add(1, Ordering::Relaxed);
-        self.silence.warn(now_ns, format_args!("the node does not answer ({cause}); {BY_POLICY}"));
+        self.silence.warn(now_ns, format_args!("the node does not answer ({cause}); {TALLY}"));
     }
 
     pub(crate) fn handle_refusal(&self, now_ns: u64, refusal: Refusal) {
         self.refusals.fetch_add(1, Ordering::Relaxed);
-        self.refusal
-            .warn(now_ns, format_args!("a credential was refused ({refusal}); {BY_POLICY}"));
+        self.refusal.warn(now_ns, format_args!("a credential was refused ({refusal}); {TALLY}"));
     }
 
     pub(crate) fn fallbacks(&self) -> u64 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use socket2::Socket;
 use wire::FrameError;
 
-use crate::host::{UdpRotation, next_turn};
+use crate::host::{UdpRotation, lookup_failure, next_turn};
 use crate::inbound::Inbound;
 use crate::tcp::TcpConnection;
 use crate::transport::{SocketMode, open_udp, open_unix};
@@ -85,7 +85,7 @@ impl BlockingSocket {
         let mode = SocketMode::Blocking(timeout);
         let socket = match address {
             Address::Udp { host, port } => {
-                let found = (host.as_str(), *port).to_socket_addrs();
+                let found = (host.as_str(), *port).to_socket_addrs().map_err(lookup_failure);
                 open_udp(rotation.choose(found, attempts, next_turn())?, mode)?
             }
             Address::Stream(path) => open_unix(path, true, mode)?,

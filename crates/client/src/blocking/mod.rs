@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::clock;
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::fallback::Fallback;
-use crate::liveness::{NodeLiveness, PROBE_TIMEOUT};
+use crate::liveness::{NodeLiveness, PROBE_TIMEOUT, ProbeSeries};
 use crate::overload::{CallStep, CallTerms, FrameCall, PAUSE};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests, request_as};
 use crate::reservation::{pause_after, read_reserved, read_settled, valid_costs};
@@ -279,7 +279,7 @@ impl Client {
                         return sent;
                     }
                 }
-                CallStep::Probe => self.probe(),
+                CallStep::Probe(series) => self.probe(&series),
                 CallStep::Pause => clock::sleep(clock::to_ns(PAUSE)),
                 CallStep::End(outcome) => {
                     return (PackedRequests::unsent(content, self.style), outcome);
@@ -288,13 +288,17 @@ impl Client {
         }
     }
 
-    fn probe(&mut self) {
-        if let Some(failover) = &mut self.failover {
-            failover.end_backoffs();
+    fn probe(&mut self, series: &ProbeSeries) {
+        loop {
+            if let Some(failover) = &mut self.failover {
+                failover.end_backoffs();
+            }
+            let sent_at_ns = clock::now_ns();
+            let (_, outcome) = self.exchange(CallContent::Checks(&[test_request()]), PROBE_TIMEOUT);
+            let pause = self.liveness.handle_probe(series, sent_at_ns, clock::now_ns(), &outcome);
+            let Some(pause) = pause else { return };
+            clock::sleep(clock::to_ns(pause));
         }
-        let sent_at_ns = clock::now_ns();
-        let (_, outcome) = self.exchange(CallContent::Checks(&[test_request()]), PROBE_TIMEOUT);
-        self.liveness.handle_probe(sent_at_ns, clock::now_ns(), &outcome);
     }
 
     /// Sends one frame to the first node that answers.

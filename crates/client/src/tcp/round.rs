@@ -15,7 +15,7 @@ use super::TcpConnection;
 use super::keyring::Keyring;
 use super::tls::{self, TlsConfig};
 use crate::address::TcpAddress;
-use crate::host::{HostAddresses, next_turn};
+use crate::host::{HostAddresses, lookup_failure, next_turn};
 use crate::packing::FrameOutcome;
 use crate::{Credentials, Refusal, Silence, clock};
 
@@ -86,7 +86,7 @@ impl RoundTarget {
 
     fn look_up(&self) -> io::Result<()> {
         let found = (self.address.host.as_str(), self.address.port).to_socket_addrs();
-        self.known.lock().handle_lookup(found)
+        self.known.lock().handle_lookup(found.map_err(lookup_failure))
     }
 }
 

@@ -1,5 +1,7 @@
-//! Tests that only an outage reaches the policy of a client with the default time-out.
+//! Tests that no flood reaches the policy of a client with the default time-out.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::{Answer, Client, Options, Silence, Source, blocking};
@@ -46,6 +48,7 @@ fn summary(answer: Result<Answer, client::Error>) -> (bool, Source) {
     answer.map(|it| (it.allowed, it.source)).expect("an answer")
 }
 
+const ALLOWED_AS_LOST: (bool, Source) = (true, Source::Fallback(Silence::TimedOut));
 const DENIED_AS_LOST: (bool, Source) = (false, Source::Fallback(Silence::TimedOut));
 
 #[tokio::test]
@@ -61,25 +64,73 @@ async fn a_burst_waits_for_its_turn() {
 }
 
 #[tokio::test]
-async fn a_peek_decides_a_lost_check_and_a_lost_debit_is_denied() {
+async fn under_load_a_peek_decides_a_lost_check_and_a_lost_debit_is_denied() {
     let node = serve(answers_only_peeks);
     let client = connect(&node).await;
-    assert_eq!(summary(client.check(&request("1")).await), (true, Source::Node));
-    assert_eq!(summary(client.debit(&request("1")).await), DENIED_AS_LOST);
-    let batch = client.check_batch(&vec![request("1").with_op(Op::Debit); 257]).await;
+    let mut load = JoinSet::new();
+    for client in std::iter::repeat_n(client.clone(), 16) {
+        load.spawn(async move { client.check(&request("1")).await.expect("an answer") });
+    }
+    // Tasks start in order, so these calls begin under load.
+    let own = client.clone();
+    let calls = tokio::spawn(async move {
+        let one = request("1");
+        let debits = vec![request("1").with_op(Op::Debit); 257];
+        tokio::join!(own.check(&one), own.debit(&one), own.check_batch(&debits))
+    });
+    let (check, debit, batch) = calls.await.expect("no panic");
+    assert_eq!(summary(check), (true, Source::Node));
+    assert_eq!(summary(debit), DENIED_AS_LOST);
     assert!(batch.into_iter().all(|it| !summary(it).0), "the unsent rest is denied too");
+    load.join_all().await;
+    finish(client, node).await;
+}
+
+#[tokio::test]
+async fn without_load_the_policy_decides_a_lost_call() {
+    let node = serve(answers_only_peeks);
+    let client = connect(&node).await;
+    assert_eq!(summary(client.check(&request("1")).await), ALLOWED_AS_LOST);
+    assert_eq!(summary(client.debit(&request("1")).await), ALLOWED_AS_LOST);
     finish(client, node).await;
 }
 
 #[test]
-fn the_blocking_client_follows_the_same_rule() {
+fn the_blocking_client_is_never_under_load() {
     let node = serve(answers_only_peeks);
     let mut client = blocking::Client::new(node.address(), Options::default()).expect("a client");
     client.peek(&request("1")).expect("an answer");
-    assert_eq!(summary(client.check(&request("1"))), (true, Source::Node));
-    assert_eq!(summary(client.debit(&request("1"))), DENIED_AS_LOST);
+    assert_eq!(summary(client.check(&request("1"))), ALLOWED_AS_LOST);
+    assert_eq!(summary(client.debit(&request("1"))), ALLOWED_AS_LOST);
     client.peek(&request(LAST)).expect("an answer");
     node.finish();
+}
+
+#[tokio::test]
+async fn cancelled_calls_find_an_outage_and_probes_end_it() {
+    let is_frozen = Arc::new(AtomicBool::new(true));
+    let is_deaf = Arc::clone(&is_frozen);
+    let mut was_probed = false;
+    // After the freeze it answers nothing until it is probed, like a node beyond the time-out.
+    let node = serve(move |listener, frame| {
+        was_probed |= !is_deaf.load(Ordering::Relaxed) && keys(frame) == ["-"];
+        if was_probed {
+            listener.send(&deny(frame, Wait::NEVER));
+        }
+    });
+    let client = connect(&node).await;
+    let check = request("1");
+    let mut calls = 0;
+    while tokio::time::timeout(Duration::from_millis(45), client.check(&check)).await.is_err() {
+        calls += 1;
+        assert!(calls < 300, "the client still waits for the node");
+    }
+    is_frozen.store(false, Ordering::Relaxed);
+    while summary(client.check(&check).await).0 {
+        calls += 1;
+        assert!(calls < 600, "the outage has not ended");
+    }
+    finish(client, node).await;
 }
 
 #[tokio::test]
