@@ -76,7 +76,7 @@ eventually prints '^allowed' host runuser -u www-data -- rlnode check "GET /" al
 
 claim "nginx limits Debian's default site with the shipped files"
 echo 'include /usr/share/rlnode/nginx/lua.conf;' >/etc/nginx/conf.d/rlnode.conf
-sed -i 's/^\troot .*/&\n\tset $rlnode on;/' /etc/nginx/sites-available/default
+sed -i "s/^\troot .*/&\n\tset \$rlnode on;/" /etc/nginx/sites-available/default
 host nginx
 eventually prints 'X-RateLimit-Limit: 100' host curl -si http://127.0.0.1/
 host nginx -s stop
