@@ -136,10 +136,10 @@ END
 
 claim "the manual's policies open each port only to those who need it"
 { example 'TLS and callers' yaml && example 'NetworkPolicy and PodMonitor' yaml; } >secure.yaml
-render 100/day --values secure.yaml --set podMonitor.enabled=false,listeners.tcp=true,exact.voters=3,exact.storageSize=2Gi
+render 100/day --values secure.yaml --set podMonitor.enabled=false,listeners.tcp=true,listeners.spoe=true,exact.voters=3,exact.storageSize=2Gi
 validate
 rendered NetworkPolicy 'def names: .podSelector | .matchExpressions[0].values // [.matchLabels["app.kubernetes.io/name"]];
     [.[].spec | [names] + (.ingress[] | [(.from[] | .namespaceSelector.matchLabels[]? // names), [.ports[].port]])] | sort == [
-        [["rlnode"], "shop", [7443, 7442, 6380, 8443]],
+        [["rlnode"], "shop", [7443, 7442, 6380, 8443, 7444]],
         [["rlnode", "rlnode-voter"], "monitoring", [7443]],
         [["rlnode", "rlnode-voter"], ["rlnode", "rlnode-voter"], [7401]]]'

@@ -5,7 +5,7 @@ manual=$repository/docs/operate/kubernetes.md
 # shellcheck source=packaging/checks/lib.sh
 source "${BASH_SOURCE[0]%/*}/lib.sh"
 
-readonly VALUES=image.repository=rlnode,cluster.expect=3,listeners.redis=true,listeners.envoy=true,listeners.spoe=true
+readonly VALUES=image.repository=rlnode,cluster.expect=3,listeners.redis=true,listeners.envoy=true
 # The oldest release that Chart.yaml allows, and the newest that the validator knows.
 readonly KUBERNETES_VERSIONS=(1.30 1.37)
 chart=$(package '*.tgz')
