@@ -68,9 +68,11 @@ class AsyncioDriver:
     async def follow(self, steps: Steps[_T], *, is_skipped: bool = False) -> _T:
         try:
             step = next(steps)
-            if is_skipped:
-                step = steps.throw(NotAskedError())
             while True:
+                # Under a flood, every call may be skipped. Probes must still end the outage.
+                if is_skipped and not isinstance(step, Probes):
+                    is_skipped = False
+                    step = steps.throw(NotAskedError())
                 if isinstance(step, Exchange):
                     step = steps.send(await self._exchange(step))
                     continue

@@ -10,6 +10,8 @@ PROBE_NS = 50_000_000
 # What a frame adds to the default time-out. With the probes, a frozen node costs about a second.
 PATIENCE_NS = 400_000_000
 STRICT_PATIENCE_NS = NS_PER_S
+# A loaded process can be later than PROBE_NS itself, and would then never end an outage.
+_LOADED_PROBE_NS = 1_500_000_000
 _PROBES_MAX = 16
 # A probe that took longer to find no node has waited for a connection or for a test.
 _REFUSAL_NS_MAX = PROBE_NS // 4
@@ -43,6 +45,9 @@ class Liveness:
     @property
     def is_outage(self) -> bool:
         return self._failed_probes >= _PROBES_MAX
+
+    def probe_timeout_ns(self, *, is_loaded: bool) -> int:
+        return _LOADED_PROBE_NS if is_loaded and self.is_outage else PROBE_NS
 
     def handle_sign_of_life(self, silence: Silence | None = None) -> None:
         self.is_overloaded = silence == "overloaded"

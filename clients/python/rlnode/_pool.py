@@ -44,9 +44,11 @@ class Pool:
     def run(self, steps: Steps[_T], *, is_skipped: bool = False) -> _T:
         try:
             step = next(steps)
-            if is_skipped:
-                step = steps.throw(NotAskedError())
             while True:
+                # Under a flood, every call may be skipped. Probes must still end the outage.
+                if is_skipped and not isinstance(step, Probes):
+                    is_skipped = False
+                    step = steps.throw(NotAskedError())
                 if isinstance(step, Exchange):
                     step = steps.send(self._exchange(step))
                 elif isinstance(step, Probes):

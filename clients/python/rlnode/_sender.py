@@ -38,6 +38,8 @@ class Sender:
         self._is_first_call = True
         # The ids of the frames in progress. Unlike a counter, a set needs no lock.
         self._calls: set[int] = set()
+        # Skipped calls end at once, so `_calls` does not show this load.
+        self._was_last_skipped = False
 
     def send(self, frame: Frame[_T]) -> Steps[Routed[_T] | Overload]:
         """A silence in the result is for the policy."""
@@ -58,6 +60,7 @@ class Sender:
             outcome = yield from self.attempt(frame, may_wait=may_wait)
         except NotAskedError:
             outcome = "not_asked"
+        self._was_last_skipped = outcome == "not_asked"
         if is_guarded and isinstance(outcome, str):
             is_loaded = is_loaded or len(self._calls) >= _LOADED_CALLS_MIN
             outcome = yield from self._recover(frame, outcome, is_loaded=is_loaded)
@@ -125,7 +128,9 @@ class Sender:
         sent_at_ns = self._clock_ns()
         try:
             while True:
-                outcome = yield from self._router.probe(PROBE_NS)
+                is_loaded = self._was_last_skipped or len(self._calls) >= _LOADED_CALLS_MIN
+                timeout_ns = liveness.probe_timeout_ns(is_loaded=is_loaded)
+                outcome = yield from self._router.probe(timeout_ns)
                 now_ns = self._clock_ns()
                 liveness.handle_probe(sent_at_ns, now_ns, _silence_of(outcome))
                 if liveness.signs != signs or liveness.is_outage:

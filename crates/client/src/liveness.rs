@@ -9,6 +9,8 @@ use crate::{Error, Silence, clock};
 
 /// The time-out of a probe, and the least time between two. A slower answer is no sign of life.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
+/// A loaded process can be later than [`PROBE_TIMEOUT`] itself, and would then never end an outage.
+const LOADED_PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const PROBES_MAX: u32 = 16;
 /// A probe that took longer to find no node has waited for a connection or for a test.
 const REFUSAL_TIME_MAX: Duration = Duration::from_millis(12);
@@ -43,6 +45,10 @@ impl NodeLiveness {
 
     pub(crate) fn is_outage(&self) -> bool {
         self.failed_probes >= PROBES_MAX
+    }
+
+    pub(crate) fn probe_timeout(&self, is_loaded: bool) -> Duration {
+        if is_loaded && self.is_outage() { LOADED_PROBE_TIMEOUT } else { PROBE_TIMEOUT }
     }
 
     pub(crate) fn handle_sign_of_life(&mut self) {

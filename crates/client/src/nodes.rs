@@ -11,8 +11,8 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::link::AsyncLink;
-use crate::liveness::{NodeLiveness, PROBE_TIMEOUT, ProbeSeries};
-use crate::overload::{CallStep, CallTerms, FrameCall, PAUSE};
+use crate::liveness::{NodeLiveness, ProbeSeries};
+use crate::overload::{CallStep, CallTerms, FrameCall, LOADED_CALLS_MIN, PAUSE};
 use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::pending::FRAMES_IN_FLIGHT_MAX;
 use crate::reservation::{OwnedSettlement, pause_after, read_settled};
@@ -138,10 +138,11 @@ impl AsyncNodes {
             if let Some(failover) = &self.failover {
                 failover.lock().end_backoffs();
             }
+            let is_loaded = self.calls_in_progress() >= LOADED_CALLS_MIN;
+            let timeout = self.liveness.lock().probe_timeout(is_loaded);
             let sent_at_ns = clock::now_ns();
-            let (_, outcome) = self
-                .exchange(CallContent::Checks(&test), FrameStyle::new(Some(0)), PROBE_TIMEOUT)
-                .await;
+            let (_, outcome) =
+                self.exchange(CallContent::Checks(&test), FrameStyle::new(Some(0)), timeout).await;
             let pause =
                 self.liveness.lock().handle_probe(&series, sent_at_ns, clock::now_ns(), &outcome);
             let Some(pause) = pause else { return self.probes_ended.notify_waiters() };

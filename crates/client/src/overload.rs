@@ -13,7 +13,7 @@ use crate::packing::{CallContent, FrameOutcome, PackedRequests};
 const PATIENCE: Duration = Duration::from_millis(400);
 const STRICT_PATIENCE: Duration = Duration::from_secs(1);
 /// With fewer calls in progress, no flood can be the reason for a missing answer.
-const LOADED_CALLS_MIN: usize = 16;
+pub(crate) const LOADED_CALLS_MIN: usize = 16;
 /// How often a call looks at the result of the probes.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
 
@@ -97,6 +97,14 @@ impl<'a> FrameCall<'a> {
     }
 
     pub(crate) fn poll(&mut self, liveness: &mut NodeLiveness, now_ns: u64) -> CallStep {
+        // Under a flood, every call may wait for its turn, and none is sent. The outage must still end.
+        if self.cause == Some(Silence::NotAsked)
+            && liveness.is_outage()
+            && liveness.handle_frame(now_ns, false)
+            && let Some(series) = liveness.poll_probes(now_ns)
+        {
+            return CallStep::Probe(series);
+        }
         if let Some(cause) = self.cause {
             let may_be_alive = self.is_guarded && !liveness.is_outage();
             if may_be_alive && self.awaits_sign_after == Some(liveness.signs()) {
@@ -174,4 +182,29 @@ fn to_peeks(content: CallContent<'_>) -> Option<Vec<Request<'_>>> {
     let CallContent::Checks(requests) = content else { return None };
     let is_decision = |it: &Request<'_>| matches!(it.op, Op::Check | Op::Peek);
     requests.iter().map(|it| is_decision(it).then(|| it.clone().with_op(Op::Peek))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A flood kept the queue full, so no call was sent, and the outage never ended.
+    #[test]
+    fn calls_that_are_not_sent_start_a_probe_in_an_outage() {
+        let mut liveness = NodeLiveness::default();
+        let series = liveness.poll_probes(0).unwrap();
+        liveness.handle_probe(&series, 0, 0, &FrameOutcome::Silent(Silence::Starting));
+        liveness.is_silent = true;
+        let terms = CallTerms {
+            timeout: PROBE_TIMEOUT,
+            is_timeout_fixed: false,
+            is_list: false,
+            is_strict: false,
+        };
+        let starts_probe = |_: &u32| {
+            let mut call = FrameCall::new(CallContent::Checks(&[]), terms, true, &mut liveness);
+            matches!(call.poll(&mut liveness, 1_000_000_000), CallStep::Probe(_))
+        };
+        assert_eq!((0..40).filter(starts_probe).count(), 1);
+    }
 }
