@@ -105,6 +105,7 @@ fn assert_logs(proxy: &Proxy, end: &str) {
 /// Settings that every server inherits.
 const SITE_DEFAULTS: &str = r#"
     proxy_cache_path cache keys_zone=pages:1m;
+    proxy_buffer_size 128k; proxy_buffers 4 256k; proxy_busy_buffers_size 256k;
     proxy_cache pages;
     proxy_cache_key $scheme$host$request_uri;
     proxy_ignore_headers Cache-Control Expires;
