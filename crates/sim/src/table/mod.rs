@@ -1,7 +1,6 @@
 //! The table of the cluster's accuracy requirements.
 //!
-//! Each row measures some figures of the real code, and judges them by their bounds. The figures of
-//! an independent floating-point model stand below them for comparison.
+//! Each row measures some figures of the real code, and judges them by their bounds.
 
 mod algorithms;
 mod bursts;
@@ -32,8 +31,6 @@ struct RequirementRow {
     number: u32,
     scenario: &'static str,
     figures: &'static [Figure],
-    /// The figures of the floating-point model, by size, as far as it measured them.
-    reference: [&'static str; 5],
     /// Sizes that are run.
     sizes: &'static [usize],
     measure: fn(&mut RowRunner, usize) -> Measured,
@@ -70,20 +67,18 @@ impl RequirementRow {
 
     /// Prints the row for `sizes`, and returns the number of its failures.
     fn print(&self, sizes: &[usize], emit: &mut impl FnMut(&str)) -> Result<usize, String> {
-        let mut here = String::new();
+        let mut cells = String::new();
         let mut failures = Vec::new();
         for size in SIZES {
             let cell = match self.sizes.contains(&size) && sizes.contains(&size) {
                 true => self.judge(RowRunner::default(), size)?,
                 false => JudgedCell::default(),
             };
-            here += &format!(" {} |", cell.text);
+            cells += &format!(" {} |", cell.text);
             failures.extend(cell.failures);
         }
         let figures: Vec<String> = self.figures.iter().map(Figure::to_string).collect();
-        emit(&format!("| {} | {} | here |{here}", self.name(), figures.join("; ")));
-        let reference = self.reference.map(|figures| format!(" {figures} |")).concat();
-        emit(&format!("| | | reference |{reference}"));
+        emit(&format!("| {} | {} |{cells}", self.name(), figures.join("; ")));
         failures.iter().for_each(|failure| emit(failure));
         Ok(failures.len())
     }
@@ -149,8 +144,8 @@ pub fn print(
         return Err("none of these requirements is measured at these sizes".into());
     }
     if !selected.is_empty() {
-        emit("| requirement | figures | | N=2 | 3 | 5 | 10 | 50 |");
-        emit("|---|---|---|---|---|---|---|---|");
+        emit("| requirement | figures | N=2 | 3 | 5 | 10 | 50 |");
+        emit("|---|---|---|---|---|---|---|");
     }
     let mut failures = 0;
     for row in selected {

@@ -71,14 +71,8 @@ fn every_requirement_has_a_row_that_can_miss_at_each_of_its_sizes() {
 /// Prints a row whose only figure must not exceed 2, and returns the lines that count as failures.
 fn failures(measure: fn(&mut RowRunner, usize) -> Measured) -> Vec<String> {
     const FIGURES: &[Figure] = &[OVERSHOOT.at_most(2.0)];
-    let row = RequirementRow {
-        number: 1,
-        scenario: "load",
-        figures: FIGURES,
-        reference: [""; 5],
-        sizes: &SIZES,
-        measure,
-    };
+    let row =
+        RequirementRow { number: 1, scenario: "load", figures: FIGURES, sizes: &SIZES, measure };
     let mut lines = Vec::new();
     let count = row.print(&[2, 3], &mut |line| lines.push(line.to_owned())).unwrap();
     lines.retain(|line| !line.starts_with('|'));
