@@ -6,18 +6,23 @@
 //! The simulator uses no threads and no real time, and all randomness comes from the scenario's
 //! seed.
 
+#[cfg(feature = "experiments")]
 pub mod attack;
 pub mod clock;
 pub mod compare;
 pub mod exact;
+#[cfg(feature = "experiments")]
 pub mod fleet;
 pub mod gateway;
+#[cfg(feature = "experiments")]
 pub mod lives;
 pub mod network;
+#[cfg(feature = "experiments")]
 pub mod outage;
 pub mod report;
 pub mod scenario;
 pub mod search;
+#[cfg(feature = "experiments")]
 pub mod table;
 pub mod workload;
 
