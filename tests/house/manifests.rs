@@ -6,7 +6,7 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// Only tests import it.
-const TESTKIT: &str = "rlnode-testkit";
+const TESTKIT: &str = "testkit";
 
 /// Each of our packages, with those of our packages that it may import.
 const MAY_IMPORT: [(&str, &[&str]); 22] = [
@@ -119,6 +119,7 @@ const MAY_IMPORT: [(&str, &[&str]); 22] = [
             "rlnode-relay",
             "rlnode-lab",
             "rlnode-bench",
+            TESTKIT,
         ],
     ),
     ("rlbench-core", &["rlnode-rng", "rlnode-limiter", "rlnode-client"]),

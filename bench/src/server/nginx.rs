@@ -105,20 +105,10 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), BenchError> {
     })
 }
 
-/// Whether a test must do without nginx. Our CI must not, because the notice would go unread.
+/// Whether a test must do without nginx, which this also reports.
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "the test must know whether it may skip")]
 pub(crate) fn is_left_out() -> bool {
-    use std::io::Write;
-
-    if find(None).is_ok() {
-        return false;
-    }
-    let may_skip = std::env::var_os("RLNODE_TEST_ALL").is_none_or(|value| value.is_empty());
-    assert!(may_skip, "nginx is not installed, and RLNODE_TEST_ALL forbids skipping");
-    let left_out = "\n*** LEFT OUT *** the nginx of the bench: nginx is not installed\n";
-    let _ = writeln!(std::io::stderr(), "{left_out}");
-    true
+    find(None).inspect_err(|_| testkit::left_out::skip("nginx is not installed")).is_err()
 }
 
 #[cfg(test)]

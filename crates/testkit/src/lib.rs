@@ -21,6 +21,7 @@ pub mod config;
 pub mod distant;
 pub mod fleet;
 pub mod http;
+pub mod left_out;
 pub mod log;
 pub mod members;
 pub mod metrics;

@@ -1,12 +1,13 @@
 //! Runs commands, inspects processes through `/proc`, and reports skipped tests.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+pub use crate::left_out::skip;
 use crate::time::PATIENCE;
 use crate::wait_until;
 
@@ -161,17 +162,4 @@ fn read_proc(id: u32, file: &str) -> String {
 #[expect(clippy::print_stdout, reason = "the test harness captures it")]
 pub fn report(what: &str) {
     println!("{what}");
-}
-
-/// Reports a skipped test, or part of one. It writes to standard error directly, because the
-/// harness hides the output of passing tests. Our CI would not notice that, so it forbids skips.
-#[track_caller]
-pub fn skip(what: &str) {
-    assert!(!must_run_all(), "RLNODE_TEST_ALL forbids skipping: {what}");
-    let _ = writeln!(std::io::stderr(), "\n*** LEFT OUT *** {what}\n");
-}
-
-#[expect(clippy::disallowed_methods, reason = "the tests read this variable only here")]
-fn must_run_all() -> bool {
-    std::env::var_os("RLNODE_TEST_ALL").is_some_and(|value| !value.is_empty())
 }
