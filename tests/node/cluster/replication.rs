@@ -58,10 +58,12 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
         assert!(status.stdout.contains("cluster laptop: reaches 3 of 3 members"), "{status:?}");
         assert!(status.stdout.contains("member a: counted, heard "), "{}", status.stdout);
     }
-    // Exactly the remaining units can be spent.
-    assert_eq!(drain(&[&b, &c, &a], "alice"), 60);
+    // Exactly the remaining units can be spent. The file has an overdraft, so the other nodes deny
+    // only once the next sync round has brought them the last units.
+    assert_eq!(spend(&b, "alice", 61), 60);
     for node in [&a, &b, &c] {
         await_left(node, "alice", 0);
+        assert_eq!(spend(node, "alice", 1), 0);
     }
 }
 
