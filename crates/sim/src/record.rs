@@ -72,6 +72,7 @@ impl KeyOvershoot {
 
     /// What remains if the first `units` of overshoot are allowed.
     #[must_use]
+    #[cfg(feature = "experiments")]
     pub(crate) fn beyond(self, units: u64) -> Self {
         let allowed = i128::from(units) * i128::from(self.per_unit);
         Self { ticks: (self.ticks - allowed).max(0), least: self.least + allowed, ..self }
