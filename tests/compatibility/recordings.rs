@@ -43,6 +43,15 @@ impl Release {
         all
     }
 
+    /// Runs `test` for all releases at once, because its nodes mostly wait for each other.
+    fn for_each(test: impl Fn(Self) + Sync) {
+        std::thread::scope(|scope| {
+            for release in Self::all() {
+                scope.spawn(|| test(release));
+            }
+        });
+    }
+
     /// The releases from `version` on, which has added a recording.
     fn since(version: &str) -> Vec<Self> {
         let mut all = Self::all();

@@ -11,7 +11,7 @@ use crate::pattern::{faults, shape_of};
 
 #[test]
 fn released_parts_of_a_load_test_are_merged_and_counted_as_they_were() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises("pipelines that merge the saved parts of a load test");
         let ended =
             run_in(&release.path("bench"), &["bench", "--merge", "a.json", "b.json", "--json"]);
@@ -27,7 +27,7 @@ fn released_parts_of_a_load_test_are_merged_and_counted_as_they_were() {
         promises.check("the report has its fields", &faults(&shape, &found));
         promises.check("the report has its counts", &faults(&counts(&report), &counts(&found)));
         promises.assert_kept();
-    }
+    });
 }
 
 fn counts(report: &Value) -> Value {

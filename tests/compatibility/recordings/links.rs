@@ -56,7 +56,7 @@ pub(super) fn play_until_leave(site: &Site, link: &str) -> (PlayedPeer, Node) {
 }
 
 fn assert_follows(recording: &str) {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(LOSS);
         let site = Site::cluster(&release, "node.toml", &["b"]);
         if release.path(recording).join("a.usage").exists() {
@@ -78,7 +78,7 @@ fn assert_follows(recording: &str) {
         await_cluster(&node, "`b` has left", |it| it["members"] == 1);
         release.check_usage(recording, &node, &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 fn check_reports(release: &Release, node: &Node, promises: &mut Promises) {
@@ -121,7 +121,7 @@ fn check_replies(lines: &[Line], peer: &PlayedPeer, promises: &mut Promises) {
 /// Equal bytes show that the reader drops nothing, and that the release can read what the writer writes.
 #[test]
 fn every_recorded_frame_is_written_as_it_was_read() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(LOSS);
         let links =
             ["batches", "snapshot", "partition", "voters"].map(|it| format!("{it}/link.txt"));
@@ -140,7 +140,7 @@ fn every_recorded_frame_is_written_as_it_was_read() {
             }
         }
         promises.assert_kept();
-    }
+    });
 }
 
 /// Encodes a frame with usage, receipts or a message of the voters. The vectors pin the other frames.

@@ -19,18 +19,18 @@ const JOURNAL_LOSS: &str = "stored quotas, bans, key overrides and open reservat
 
 #[test]
 fn a_standalone_node_loads_a_released_journal() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(JOURNAL_LOSS);
         let site = Site::standalone(&release);
         site.restore_journal(&release.path("standalone"), "n1");
         check_standalone(&release, &spawn(&site.folder, "n1").await_ready(), &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 #[test]
 fn members_add_up_the_released_journals_of_a_partition() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(JOURNAL_LOSS);
         let site = Site::cluster(&release, "node.toml", &["a", "b"]);
         let start = |name| {
@@ -43,36 +43,36 @@ fn members_add_up_the_released_journals_of_a_partition() {
         let whole = json!({ "storage": { "damaged_files": 0, "dropped": 0 } });
         promises.check("`a` reads its whole journal too", &pattern::faults(&whole, &a.status()));
         promises.assert_kept();
-    }
+    });
 }
 
 #[test]
 fn a_standalone_node_takes_over_from_a_released_one() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
         let messages = recording(&release.text("standalone/handover.txt"));
         let (node, clients) = hand_over(&Site::standalone(&release).folder, "n1", &messages);
         handover::check_connections(clients, &mut promises);
         check_standalone(&release, &node, &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 #[test]
 fn a_standalone_node_hands_over_to_a_released_one() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
         let messages = recording(&release.text("standalone/handover.txt"));
         let (mut node, _clients) = hand_over(&Site::standalone(&release).folder, "n1", &messages);
         handover::await_connections(&node);
         hand_back(&mut node, &messages, &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 #[test]
 fn a_member_takes_over_the_history_of_a_released_one() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
         let site = Site::cluster(&release, "node.toml", &NAMES);
         site.restore_journal(&release.path("partition"), "a");
@@ -82,13 +82,13 @@ fn a_member_takes_over_the_history_of_a_released_one() {
         await_reachable(&b, 3);
         release.check_usage("partition", &b, &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 /// The member `a` stays away, so `b` must keep its whole tail.
 #[test]
 fn a_member_hands_its_history_over_to_a_released_one() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(handover::LOSS);
         let site = Site::cluster(&release, "node.toml", &NAMES);
         let messages = messages_of_member(&release, &site, "partition", "b");
@@ -97,7 +97,7 @@ fn a_member_hands_its_history_over_to_a_released_one() {
         await_reachable(&b, 2);
         hand_back(&mut b, &messages, &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 #[test]

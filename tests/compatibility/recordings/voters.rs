@@ -26,7 +26,7 @@ const REPLY: [u8; 2] = [1, 4];
 
 #[test]
 fn voters_continue_from_released_logs_and_snapshots() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(LOSS);
         let site = Site::cluster(&release, "voter.toml", &NAMES);
         let end = release.json("voters/end.json");
@@ -47,12 +47,12 @@ fn voters_continue_from_released_logs_and_snapshots() {
         let faults: Vec<_> = damaged.map(|it| format!("`{it}` takes them for damaged")).collect();
         promises.check("each voter reads its files", &faults);
         promises.assert_kept();
-    }
+    });
 }
 
 #[test]
 fn a_voter_follows_a_released_leader_and_asks_it() {
-    for release in Release::all() {
+    Release::for_each(|release| {
         let mut promises = release.promises(LOSS);
         let lines = transcript::read(&release.text("voters/link.txt"));
         let name = lines[0].to.as_str();
@@ -76,7 +76,7 @@ fn a_voter_follows_a_released_leader_and_asks_it() {
         });
         leader.check_takes(&release.scenario().exact_late, &node, &mut promises);
         promises.assert_kept();
-    }
+    });
 }
 
 struct PlayedLeader {

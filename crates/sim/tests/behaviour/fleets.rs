@@ -52,10 +52,19 @@ fn zipf_load_denies_no_honest_key() {
 /// Checks that waited for the flush budget were denied when their wait ended.
 #[test]
 fn every_new_key_of_a_small_limit_passes() {
-    for (nodes, per_s) in [(8, 300), (16, 100), (64, 5)] {
-        let figures = assert_holds(&on_a_lan(nodes, limits()[0], FleetKeys::New, per_s), 0.0);
-        assert!(figures.deferred_percent > 30.0, "{figures:#?}");
-    }
+    assert_new_keys_pass(8, 300);
+    assert_new_keys_pass(16, 100);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long variants`"]
+fn every_new_key_passes_on_sixty_four_members() {
+    assert_new_keys_pass(64, 5);
+}
+
+fn assert_new_keys_pass(nodes: usize, per_s: u64) {
+    let figures = assert_holds(&on_a_lan(nodes, limits()[0], FleetKeys::New, per_s), 0.0);
+    assert!(figures.deferred_percent > 30.0, "{figures:#?}");
 }
 
 #[test]

@@ -75,7 +75,18 @@ fn throttled(mut scenario: Scenario) -> Scenario {
 
 #[test]
 fn honest_checks_neither_wait_nor_cause_batches() {
-    for nodes in [3, 16, 64] {
+    assert_honest_checks_are_local(&[3, 16]);
+}
+
+#[test]
+#[ignore = "slow; run `scripts/long variants`"]
+fn sixty_four_members_answer_locally_and_limit_a_flood() {
+    assert_honest_checks_are_local(&[64]);
+    assert_floods_are_limited(&[64]);
+}
+
+fn assert_honest_checks_are_local(sizes: &[usize]) {
+    for &nodes in sizes {
         for scenario in [honest_traffic(nodes), throttled(honest_traffic(nodes))] {
             let (record, _) = run_checked(&scenario);
             assert!(record.outcomes.iter().all(|it| it.allowed && !it.deferred), "N = {nodes}");
@@ -95,7 +106,11 @@ fn without_an_overdraft_the_same_checks_wait_and_are_denied() {
 
 #[test]
 fn a_flood_gets_what_an_exact_limiter_gives_and_the_overdrafts() {
-    for (nodes, limit) in [3, 16, 64].into_iter().flat_map(|it| limits().map(|limit| (it, limit))) {
+    assert_floods_are_limited(&[3, 16]);
+}
+
+fn assert_floods_are_limited(sizes: &[usize]) {
+    for (nodes, limit) in sizes.iter().flat_map(|&it| limits().map(|limit| (it, limit))) {
         let mut scenario = on_a_lan(nodes, limit);
         let mut workload = WorkloadBuilder::new(1);
         (0..nodes).for_each(|node| workload.burst(node, 0, limit.burst, 0, MS));
