@@ -4,6 +4,7 @@
 //! It builds on the server. The server never depends on it.
 
 pub mod audit;
+pub mod certificates;
 pub mod compare;
 pub mod demo;
 pub mod import;

@@ -12,6 +12,7 @@ use bench::error::BenchError;
 use bench::local::certificates;
 use bench::process::{Folder, free_udp_port, ports};
 use limiter::{Limit, Plan, Quota, Rate, Selector, StoreConfig, Unmatched, WhenFull};
+use member::tls::TlsFiles;
 use member::{Clock, Member, Settings};
 use serde::{Deserialize, Serialize};
 
@@ -98,7 +99,7 @@ impl SyncCluster {
             sync_interval: Duration::from_nanos(self.interval_ns),
             expect: None,
             ready_early: false,
-            tls: certificates::files(folder, &name(index)),
+            tls: TlsFiles::in_folder(folder, &name(index)),
             forget_after: FORGET_AFTER,
         };
         let store = StoreConfig {

@@ -1,6 +1,8 @@
 //! The demo's nodes and the relay that can partition them.
 
+use std::fs::Permissions;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -10,12 +12,12 @@ use member::{Clock, Member, Settings, StartError};
 use relay::Relay;
 use server::host::clock;
 
-use super::certificates::DemoCertificates;
 use super::format::node_name;
 use super::node::{DemoState, NodeThread};
 use super::traffic::{CallGenerator, DemoTraffic};
 use super::view::NodeView;
 use super::{BURST_CALLS, DemoError, LIMIT, plan};
+use crate::certificates::ThrowawayAuthority;
 
 /// Ample for a node's single bucket.
 const MEMORY_BYTES: u64 = 4 << 20;
@@ -31,7 +33,7 @@ const CLOCK: Clock = Clock { now_ns: clock::boot_ns, unix_ns: clock::unix_ns };
 pub(super) struct DemoFleet {
     shared: Arc<DemoState>,
     relay: Relay,
-    certificates: DemoCertificates,
+    authority: ThrowawayAuthority,
     traffic: DemoTraffic,
     /// The address that each node binds. Its peers dial the relay instead.
     real: Vec<SocketAddr>,
@@ -57,11 +59,12 @@ impl DemoFleet {
         per_s: u64,
         shared: &Arc<DemoState>,
     ) -> Result<Self, DemoError> {
-        let certificates = DemoCertificates::new(members)?;
+        let authority =
+            ThrowawayAuthority::new().map_err(|error| DemoError::System("certificates", error))?;
         let mut fleet = Self {
             shared: Arc::clone(shared),
             relay: network(seed, &[])?,
-            certificates,
+            authority,
             traffic: DemoTraffic::new(seed, members, per_s),
             real: Vec::new(),
             nodes: Vec::new(),
@@ -165,7 +168,14 @@ impl DemoFleet {
     }
 
     fn start_node(&mut self, index: usize) -> Result<(), DemoError> {
-        let certificates = self.certificates.write_files(index)?;
+        // The files exist only while the node loads them, so that a killed demo leaves none behind.
+        let folder = tempfile::Builder::new()
+            .prefix("rlnode-demo-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir()
+            .map_err(|error| DemoError::System("temporary directory", error))?;
+        let issued = self.authority.issue(folder.path(), &node_name(index));
+        let tls = issued.map_err(|error| DemoError::System("certificates", error))?;
         let fronts = (0..self.real.len()).map(|node| self.relay.front(node));
         let settings = Settings {
             node: node_name(index),
@@ -179,7 +189,7 @@ impl DemoFleet {
             // Behind the relay, a node does not recognise itself in the list of peers.
             expect: Some(self.real.len()),
             ready_early: false,
-            tls: certificates.files.clone(),
+            tls,
             forget_after: FORGET_AFTER,
         };
         let store = StoreConfig {

@@ -9,13 +9,12 @@
 //! |---|---|
 //! | `runner.rs` | the main loop |
 //! | `script.rs`, `traffic.rs` | scheduled actions; generated load |
-//! | `certificates.rs`, `fleet.rs`, `node.rs` | credentials; the cluster; one node |
+//! | `fleet.rs`, `node.rs` | the cluster; one node |
 //! | `tally.rs`, `view.rs`, `event_log.rs` | client statistics; node status; events |
 //! | `dashboard.rs`, `chart.rs`, `table.rs`, `pen.rs` | drawing |
 //! | `screen.rs`, `svg.rs`, `plain.rs` | output to a terminal, as SVG, and as lines |
 //! | `format.rs` | formatting of numbers, names and times |
 
-mod certificates;
 mod chart;
 mod dashboard;
 mod event_log;
@@ -42,7 +41,6 @@ use std::{fmt, fs};
 use limiter::{Limit, Plan, PlanError, Quota, Rate, Unmatched};
 use member::StartError;
 use parking_lot::{Condvar, Mutex};
-use server::host::certificate::CertificateError;
 
 use chart::Palette;
 use fleet::DemoFleet;
@@ -120,8 +118,6 @@ pub enum DemoError {
     Script(ScriptError),
     /// The named system resource is unavailable.
     System(&'static str, io::Error),
-    /// The certificates could not be created.
-    Certificate(CertificateError),
     /// The demo's limit is invalid.
     Plan(PlanError),
     /// The node with this index failed to start.
@@ -141,7 +137,6 @@ impl fmt::Display for DemoError {
         match self {
             Self::Script(error) => error.fmt(f),
             Self::System(what, error) => write!(f, "cannot create the {what}: {error}"),
-            Self::Certificate(error) => write!(f, "cannot create the certificates: {error}"),
             Self::Plan(error) => write!(f, "the demo's limit is invalid: {error}"),
             Self::Start(index, error) => {
                 write!(f, "node `{}` failed to start: {error}", node_name(*index))
