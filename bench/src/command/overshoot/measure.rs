@@ -7,7 +7,6 @@ use bench::histogram::TimeHistogram;
 use bench::units::{ms, percent};
 use serde::Serialize;
 
-use super::central::CentralLimiter;
 use super::excess::OvershootFigures;
 use super::fairness::{jain, starvation_ns};
 use super::schedule::{WorkloadSpec, keys};
@@ -140,13 +139,15 @@ pub(super) fn central(
 ) -> Vec<u64> {
     let count = keys(frames).last().map_or(0, |last| last + 1);
     let count = to_usize(count);
-    let mut buckets = vec![CentralLimiter::new(spec.exact(unix_ns)); count];
+    let mut buckets = vec![spec.exact(unix_ns); count];
     let mut order: Vec<usize> = (0..frames.len()).filter(|&at| is_answered(&seen[at])).collect();
     order.sort_by_key(|&at| seen[at].sent_ns);
     let mut passed = vec![0; frames.len()];
     for at in order {
         let sent_ns = seen[at].sent_ns.expect("an answered frame was sent");
-        passed[at] = buckets[to_usize(frames[at].key)].admit(sent_ns, decided(&seen[at]));
+        let exact = &mut buckets[to_usize(frames[at].key)];
+        let checks = 0..decided(&seen[at]);
+        passed[at] = checks.take_while(|_| exact.try_spend(sent_ns, 1)).count() as u64;
     }
     passed
 }

@@ -2,7 +2,6 @@
 //! under various workloads and faults. The schedule is drawn from a seed in advance, so every
 //! compared limiter gets the same requests.
 
-mod central;
 mod contender;
 mod excess;
 mod fairness;
