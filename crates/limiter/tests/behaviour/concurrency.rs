@@ -3,23 +3,26 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use crate::algorithms::each;
 use crate::support::{HOUR, SECOND, START, bucket, check, limiter, per_key, submit};
 use limiter::{Limit, Limiter, Request};
 
 /// CC-01
 #[test]
 fn exactly_the_limit_passes_and_each_remaining_is_given_once() {
-    let limiter = per_key(bucket(100, 100, HOUR));
-    let mut left: Vec<u64> = thread::scope(|scope| {
-        let submit = || {
-            let verdicts = (0..100).map(|_| check(&limiter, START, "k"));
-            verdicts.filter(|v| v.allowed).filter_map(|v| v.remaining).collect::<Vec<_>>()
-        };
-        let threads: Vec<_> = (0..16).map(|_| scope.spawn(submit)).collect();
-        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-    });
-    left.sort_unstable();
-    assert_eq!(left, (0..100).collect::<Vec<_>>());
+    for (name, quota) in each(100, HOUR) {
+        let limiter = per_key(quota);
+        let mut left: Vec<u64> = thread::scope(|scope| {
+            let submit = || {
+                let verdicts = (0..100).map(|_| check(&limiter, START, "k"));
+                verdicts.filter(|v| v.allowed).filter_map(|v| v.remaining).collect::<Vec<_>>()
+            };
+            let threads: Vec<_> = (0..16).map(|_| scope.spawn(submit)).collect();
+            threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+        });
+        left.sort_unstable();
+        assert_eq!(left, (0..100).collect::<Vec<_>>(), "{name}");
+    }
 }
 
 /// CC-05: several limits in every order, on shards in every order.

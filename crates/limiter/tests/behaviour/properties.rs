@@ -1,4 +1,5 @@
 //! Tests random limits and requests against the reference model, and for the properties P1 to P6.
+//! `algorithms` tests P3, which concerns only one limit.
 
 use crate::model::{Answer, Model};
 use crate::support::{DAY, SECOND};
@@ -210,34 +211,6 @@ proptest! {
                     + u128::from(rate.count) * u128::from(end - start);
                 prop_assert!(total * u128::from(rate.period_ns) <= room);
             }
-        }
-    }
-
-    /// P3: `retry_after` is exact.
-    #[test]
-    fn retry_after_is_exact_to_the_nanosecond(
-        quota in quota(), spent in 1_u64..8, cost in 1_u64..8, debit in prop::option::of(1_u64..8), idle in 0_u64..SECOND,
-    ) {
-        let real = limiter(vec![Limit::new("l", quota)]);
-        for _ in 0..spent {
-            real.decide(DAY, &Request::check(b"", b"k")).unwrap();
-        }
-        if let Some(debit) = debit {
-            real.decide(DAY, &Request::check(b"", b"k").with_op(Op::Debit).with_cost(debit)).unwrap();
-        }
-        let request = Request::check(b"", b"k").with_cost(cost);
-        let now = DAY + idle;
-        let reported = real.decide(now, &request).unwrap().verdict;
-        let wait = reported.retry_after.to_ns();
-        if reported.allowed {
-            prop_assert_eq!(wait, 0);
-        } else if wait == u64::MAX {
-            prop_assert!(!real.decide(now + 100 * 365 * DAY, &request).unwrap().verdict.allowed);
-        } else {
-            prop_assert!(wait > 0);
-            let early = real.decide(now + wait - 1, &request).unwrap().verdict;
-            prop_assert_eq!((early.allowed, early.retry_after.to_ns()), (false, 1));
-            prop_assert!(real.decide(now + wait, &request).unwrap().verdict.allowed);
         }
     }
 

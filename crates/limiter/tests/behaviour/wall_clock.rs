@@ -3,7 +3,7 @@
 
 use limiter::{Limiter, Quota, Window};
 
-use crate::support::{HOUR, SECOND, START, bucket, check, passes, per_key};
+use crate::support::{SECOND, START, check, passes, per_key};
 
 /// 2026-12-01 12:00:30 UTC.
 const NOON_AND_A_HALF: u64 = (20_788 * 86_400 + 12 * 3_600 + 30) * SECOND;
@@ -50,17 +50,5 @@ fn a_step_of_the_wall_clock_hands_out_no_window_and_blocks_for_no_longer_than_on
         let expected: Vec<u64> = (30..35).chain(next_ends..next_ends + 5).collect();
         let reported = passed(&limiter, step_s, next_ends + 4);
         assert_eq!(reported, (expected, longest_s * SECOND), "a step of {step_s} s");
-    }
-}
-
-/// TM-02: a token bucket ignores the wall clock.
-#[test]
-fn a_token_bucket_ignores_steps_of_the_wall_clock() {
-    for step_s in [-3_600, 3_600, -86_400 * 365] {
-        let limiter = per_key(bucket(10, 10, HOUR));
-        limiter.set_wall(START, NOON_AND_A_HALF);
-        assert_eq!(passes(&limiter, START, "k", 11), 10);
-        let (passed, longest_ns) = passed(&limiter, step_s, 400);
-        assert_eq!((passed, longest_ns), (vec![360], 359 * SECOND), "a step of {step_s} s");
     }
 }

@@ -14,9 +14,14 @@ fn a_flood_of_new_keys_frees_no_drained_key() {
     for (name, quota) in each(10, 600 * SECOND) {
         let limiter = bounded(vec![Limit::new("l", quota)], 1_000, WhenFull::Overflow);
         assert_eq!(passes(&limiter, START, "victim", 11), 10, "{name}");
+        assert_eq!(passes(&limiter, START, "retrying", 11), 10, "{name}");
         let before = check(&limiter, START, "victim").retry_after.to_ns();
         for n in 0..100_000_u64 {
-            check(&limiter, START + n * 4 * SECOND / 100_000, &format!("flood-{n}"));
+            let now = START + n * 4 * SECOND / 100_000;
+            check(&limiter, now, &format!("flood-{n}"));
+            if n % 10_000 == 0 {
+                assert!(!check(&limiter, now, "retrying").allowed, "{name}");
+            }
         }
         let after = check(&limiter, START + 5 * SECOND, "victim");
         assert!(!after.allowed, "{name}");

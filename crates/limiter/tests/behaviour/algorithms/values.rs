@@ -156,11 +156,13 @@ fn a_month_ends_with_its_last_day() {
 /// AR-01
 #[test]
 fn polling_faster_than_it_drains_loses_nothing() {
-    let limiter = per_key(meter(10, 1, SECOND));
-    assert_eq!(passes(&limiter, START, "k", 10), 10);
-    let tenth = |n: &u64| check(&limiter, START + n * 100 * MS, "k").allowed;
-    let passed: Vec<u64> = (1..=100).filter(tenth).collect();
-    assert_eq!(passed, (1..=10).map(|second| second * 10).collect::<Vec<_>>());
+    for quota in [bucket(10, 1, SECOND), meter(10, 1, SECOND)] {
+        let limiter = per_key(quota);
+        assert_eq!(passes(&limiter, START, "k", 10), 10);
+        let tenth = |n: &u64| check(&limiter, START + n * 100 * MS, "k").allowed;
+        let passed: Vec<u64> = (1..=100).filter(tenth).collect();
+        assert_eq!(passed, (1..=10).map(|second| second * 10).collect::<Vec<_>>());
+    }
 }
 
 /// AR-03
@@ -188,7 +190,7 @@ fn per_ms(quota: Quota) -> usize {
 #[test]
 fn a_unit_a_month_is_exact_however_often_it_is_peeked_at() {
     let secs_on = |n: u64| START + n * SECOND;
-    for quota in [meter(1, 1, 30 * DAY), log(1, 30 * DAY)] {
+    for quota in [bucket(1, 1, 30 * DAY), meter(1, 1, 30 * DAY), log(1, 30 * DAY)] {
         let limiter = per_key(quota);
         assert!(check(&limiter, secs_on(0), "k").allowed);
         assert_eq!(check(&limiter, secs_on(1), "k").retry_after, secs(2_591_999));
@@ -217,6 +219,7 @@ fn a_long_idle_time_overflows_nothing() {
 /// AR-06
 #[test]
 fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
+    assert_eq!((Wait::NEVER.to_ms(), Wait::NEVER.to_secs()), (None, None));
     for (name, quota) in each(1, DAY) {
         let limiter = per_key(quota);
         for cost in [2, 1 << 31, 1 << 32, u64::MAX >> 1, u64::MAX] {
@@ -250,13 +253,18 @@ fn a_leaky_bucket_may_hold_more_units_than_its_period_has_milliseconds() {
 /// AR-09
 #[test]
 fn a_wait_is_never_rounded_down() {
-    for quota in [meter(1, 2, 3 * SECOND), log(1, 1_500 * MS), fixed(1, 1_500 * MS)] {
+    for quota in [
+        bucket(1, 2, 3 * SECOND),
+        meter(1, 2, 3 * SECOND),
+        log(1, 1_500 * MS),
+        fixed(1, 1_500 * MS),
+    ] {
         let limiter = per_key(quota);
         assert!(check(&limiter, START, "k").allowed);
         let fifth = check(&limiter, START + 200 * MS, "k").retry_after;
         assert_eq!((fifth.to_ms(), fifth.to_secs()), (Some(1_300), Some(2)));
         let nearly = check(&limiter, START + 1_499_900_000, "k").retry_after;
-        assert_eq!((nearly.to_ns(), nearly.to_ms()), (100_000, Some(1)));
+        assert_eq!((nearly.to_ns(), nearly.to_ms(), nearly.to_secs()), (100_000, Some(1), Some(1)));
         assert!(check(&limiter, START + 1_500 * MS, "k").allowed);
     }
 }
@@ -411,6 +419,7 @@ fn a_zero_cost_is_a_peek_and_creates_no_entry() {
             submit(&limiter, START, &Request::check(b"", unseen.as_bytes()).with_cost(0));
         }
         assert_eq!(limiter.usage().entries, 1, "{name}");
+        assert_eq!(limiter.counts().rules[0].peeks, 10_002, "{name}");
     }
 }
 
@@ -454,6 +463,7 @@ fn the_debt_of_a_debit_is_capped_at_the_limit() {
         assert_eq!(limiter.counts().debits_clipped, 1, "{name}");
         // The usage is capped at ten units, so a refund of six leaves one.
         assert_eq!(op(&limiter, START, Op::Refund, 6), Some(1), "{name}");
+        assert_eq!(op(&limiter, START, Op::Refund, u64::MAX), Some(5), "{name}");
     }
 }
 

@@ -15,25 +15,6 @@ fn at(limiter: &Limiter, after_noon: u64, wall: u64) -> bool {
 
 /// TM-02
 #[test]
-fn a_wall_clock_set_back_an_hour_blocks_for_a_window_and_frees_none() {
-    let limiter = per_key(fixed(5, MINUTE));
-    set_wall(&limiter, START, 0);
-    assert_eq!(passes(&limiter, START + 30 * SECOND, "k", 6), 5);
-    let mut passed = Vec::new();
-    for second in 31..=120 {
-        let now = START + second * SECOND;
-        limiter.set_wall(now, super::NOON + second * SECOND - HOUR);
-        let allowed = passes(&limiter, now, "k", 6);
-        if allowed > 0 {
-            passed.push((second, allowed));
-        }
-        assert!(check(&limiter, now, "k").retry_after.to_ns() <= MINUTE, "{second}");
-    }
-    assert_eq!(passed, [(60, 5), (120, 5)]);
-}
-
-/// TM-02
-#[test]
 fn buckets_and_logs_do_not_know_the_wall_clock() {
     for (name, quota) in each(10, HOUR).into_iter().filter(|(name, _)| !name.contains("window")) {
         let limiter = per_key(quota);
