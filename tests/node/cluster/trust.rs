@@ -1,12 +1,7 @@
 //! Peer authentication. A cluster refuses foreign nodes, counts the refusals, and keeps working.
 
-use std::net::UdpSocket;
-
-use rng::Rng;
 use server::host::certificate::Authority;
-use testkit::fleet::{
-    HUNDRED_PER_HOUR, await_all_reachable, await_left, await_reachable, drain, left, spend,
-};
+use testkit::fleet::{HUNDRED_PER_HOUR, await_all_reachable, await_reachable, drain, left, spend};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Fleet, Listener, Node, Refusal, check, run, wait_until};
 
@@ -176,17 +171,6 @@ fn issue_expired(fleet: &Fleet, name: &str) {
     write("key", files.key).expect("the file is written");
 }
 
-/// PE-19: a certificate from another authority fails the handshake.
-#[test]
-fn another_authority_is_refused() {
-    let pair = Pair::new();
-    // The running nodes have already loaded their files.
-    pair.fleet.run_cert(&["cert", "init", "--force"]);
-    pair.fleet.run_cert(&["cert", "issue", "--node", "x", "--force"]);
-    let _x = pair.fleet.spawn("x");
-    pair.assert_refuses("authority");
-}
-
 /// PE-19: the right authority and name do not excuse an expired certificate.
 #[test]
 fn an_expired_certificate_is_refused() {
@@ -209,50 +193,6 @@ fn another_cluster_is_refused() {
     assert_stays_starting(&x);
 }
 
-/// A node with another secret would hash keys to other buckets.
-#[test]
-fn another_secret_is_refused() {
-    let pair = Pair::new();
-    let (folder, other) = (pair.fleet.folder(), Fleet::new(&["x"], HUNDRED_PER_HOUR));
-    // Keep the private key of `x`, and append the secret of another cluster.
-    let own = std::fs::read_to_string(folder.join("x.key")).expect("a key");
-    let key = own.split("-----BEGIN RLNODE").next().expect("a key alone");
-    let others = std::fs::read_to_string(other.folder().join("x.key")).expect("a key");
-    let secret = others.split_once("-----BEGIN RLNODE").expect("a secret").1;
-    std::fs::write(folder.join("x.key"), format!("{key}-----BEGIN RLNODE{secret}"))
-        .expect("file I/O");
-    let _x = pair.fleet.spawn("x");
-    pair.assert_refuses("secret");
-}
-
-/// PE-22: the cluster refuses a second process with a live node's name, and keeps the first.
-#[test]
-fn a_duplicate_node_name_is_refused() {
-    let pair = Pair::new();
-    let fleet = &pair.fleet;
-    // Start a second `b` at the address of `x`, with a wildcard certificate and its own directory.
-    fleet.run_cert(&["cert", "issue", "--node", "*"]);
-    let text = std::fs::read_to_string(fleet.folder().join("cluster.toml")).expect("the file");
-    let text = text
-        .replace(&format!("[node.b.cluster]\nlisten = \"{}\"", fleet.at(1)), "")
-        .replace("[node.x.cluster]", "[node.b.cluster]")
-        .replace("{node}.pem", "fleet.pem")
-        .replace("{node}.key", "fleet.key");
-    let fixture = testkit::Fixture::with_text(&text);
-    for file in ["ca.pem", "fleet.pem", "fleet.key"] {
-        std::fs::copy(fleet.folder().join(file), fixture.folder().join(file)).expect("a copy");
-    }
-    let mut command = testkit::process::rlnode(&["--node", "b", "--config"]);
-    command
-        .arg(fixture.config_path())
-        .current_dir(fixture.folder())
-        .env("TMPDIR", fixture.folder());
-    let second = Node::spawn_unready(fixture, command);
-    pair.assert_refuses("duplicate_name");
-    await_left(&pair.nodes[1], "alice", left(&pair.nodes[0], "alice"));
-    assert!(second.log().wait_for("refused by", PATIENCE), "{}", second.log().text());
-}
-
 #[test]
 fn wrong_or_missing_tls_files_prevent_startup() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -272,28 +212,4 @@ fn wrong_or_missing_tls_files_prevent_startup() {
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.stderr.contains("a.key`: cannot be read"), "{}", ended.stderr);
     assert!(ended.stderr.contains("rlnode cert"), "{}", ended.stderr);
-}
-
-/// PE-19: random datagrams do not disturb replication.
-#[test]
-fn garbage_at_the_peer_port_is_harmless() {
-    let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
-    let nodes = fleet.start();
-    let mut rng = Rng::new(7);
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    for round in 0..2_000 {
-        let length = rng.index(1_400);
-        let mut bytes = rng.bytes(length);
-        // Half of them look like a QUIC long header.
-        if let Some(first) = bytes.first_mut().filter(|_| round % 2 == 0) {
-            *first |= 0xc0;
-        }
-        // A full socket may drop the datagram, as a network would.
-        let _ = socket.send_to(&bytes, fleet.at(0));
-    }
-    assert_eq!(spend(&nodes[0], "alice", 40), 40);
-    await_left(&nodes[1], "alice", 60);
-    let status = run(&["status", "--addr", &nodes[0].stream_path().display().to_string()]);
-    assert!(status.stdout.contains("reaches 2 of 2 members"), "{status:?}");
-    assert_eq!(nodes[0].cluster()["splits"], 0);
 }

@@ -187,7 +187,7 @@ fn random_request(rng: &mut Rng) -> (Op, u64) {
         17 => Op::Debit,
         _ => Op::Refund,
     };
-    let costs = [1, 1, 2, 3, 5, 8, LIMIT, LIMIT + 1, u64::MAX];
+    let costs = [1, 1, 2, 3, 5, 8, LIMIT, LIMIT + 1, 1 << 31, 1 << 32, 1 << 63, u64::MAX];
     let cost = match op {
         Op::Check | Op::Peek if rng.index(10) == 0 => 0,
         Op::Check | Op::Peek => costs[rng.index(costs.len())],
@@ -233,7 +233,8 @@ fn assert_same(actual: &Reported, verdict: &Verdict<'_>, slack_ms: u64, what: &s
 }
 
 /// P7, P2, P4: all listeners and the library give the same answers, `remaining` never exceeds the
-/// limit, and neither denials nor peeks affect later answers.
+/// limit, and neither denials nor peeks affect later answers. This covers AR-06, AR-07, CO-01, CO-03
+/// and CO-04 at the listeners.
 #[test]
 fn a_random_sequence_has_the_same_answers_at_every_listener() {
     const REQUESTS: usize = 1_500;

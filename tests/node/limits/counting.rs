@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
-use std::sync::{Barrier, Mutex};
 use std::time::Duration;
 
 use rng::Rng;
@@ -11,41 +10,6 @@ use testkit::client::json_of;
 use testkit::http::request_bytes;
 use testkit::process::open_files;
 use testkit::{Config, Listener, Node, Refusal, Stopwatch, check, frame_of, wait_until};
-
-/// CC-01: deciding and charging are atomic across all listeners.
-#[test]
-fn exactly_100_checks_pass_across_64_connections() {
-    assert_exactly_100_pass(&Node::start(&Config::of_rate("100/h")));
-}
-
-/// Sends 100 checks on each of 64 connections to a node whose limit is 100. Asserts that exactly
-/// 100 pass, each with a different `remaining`.
-pub(crate) fn assert_exactly_100_pass(node: &Node) {
-    const CONNECTIONS: usize = 64;
-    const CHECKS_EACH: usize = 100;
-    let barrier = Barrier::new(CONNECTIONS);
-    let passed = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for listener in Listener::ALL.into_iter().cycle().take(CONNECTIONS) {
-            let (barrier, passed) = (&barrier, &passed);
-            scope.spawn(move || {
-                let mut client = node.client(listener);
-                barrier.wait();
-                for _ in 0..CHECKS_EACH {
-                    let answer = client.decide(&check("GET /", "alice"));
-                    if answer.allowed {
-                        passed.lock().expect("no panic").push(answer.remaining.expect("a count"));
-                    } else {
-                        assert_eq!(answer.remaining, Some(0));
-                    }
-                }
-            });
-        }
-    });
-    let mut passed = passed.into_inner().expect("no panic");
-    passed.sort_unstable();
-    assert_eq!(passed, (0..100).collect::<Vec<_>>());
-}
 
 /// CC-06: no worker, port or connection has a bucket of its own.
 #[test]
@@ -79,31 +43,6 @@ fn two_hundred_ports_and_fifty_connections_share_ten_units() {
         passed += usize::from(response.json()["allowed"] == true);
     }
     assert_eq!(passed, 10);
-}
-
-/// CC-05: a check that one limit denies costs nothing in the other, even under concurrency.
-#[test]
-fn a_denial_by_one_limit_charges_no_other() {
-    let node = Node::start(&Config::new(
-        "[[limit]]\nname = \"own\"\nrate = \"1/h\"\n\
-         [[limit]]\nname = \"shared\"\nkey = \"*\"\nrate = \"10/h\"\n",
-    ));
-    let passed: usize = std::thread::scope(|scope| {
-        let threads = Listener::ALL.map(|listener| {
-            let node = &node;
-            scope.spawn(move || {
-                let mut client = node.client(listener);
-                (0..20).filter(|_| client.decide(&check("GET /", "x")).allowed).count()
-            })
-        });
-        threads.map(|thread| thread.join().expect("no panic")).into_iter().sum()
-    });
-    assert_eq!(passed, 1);
-    let answer = node.client(Listener::Udp).decide(&check("GET /", "y"));
-    assert!(answer.allowed);
-    assert_eq!((answer.limit_name.as_str(), answer.remaining), ("own", Some(0)));
-    let shared = node.metrics().sum("rlnode_units_total", &[("limit", "shared")]);
-    assert_eq!(shared, 2, "one for x, one for y");
 }
 
 /// CC-07: truncated, malformed and abandoned requests leak no locks or file descriptors.

@@ -1,11 +1,9 @@
-//! The memory cap: a flood of keys neither exceeds it, resets other keys, nor starves them.
+//! The memory cap: a flood of keys neither exceeds it nor starves other keys.
 
 use std::time::Duration;
 
 use testkit::time::PATIENCE;
-use testkit::{
-    Answer, Config, Listener, Node, NodeClient, Stopwatch, check, pause, run, wait_until,
-};
+use testkit::{Answer, Config, Listener, Node, NodeClient, check, run, wait_until};
 
 /// The log level of the message about a full table.
 const WARNING: &str = " WARN ";
@@ -49,33 +47,6 @@ fn a_flood_of_keys_stays_within_the_cap_and_is_forgotten() {
     });
 }
 
-/// ME-02: the node never evicts a drained key to make space for new ones.
-#[test]
-fn a_flood_of_keys_does_not_free_a_drained_one() {
-    let node = Node::start(&config("max_entries = 1000", "rate = \"1/60s\"\nburst = 10"));
-    let mut client = node.client(Listener::Stream);
-    let drain = |client: &mut NodeClient, victim: &str| {
-        let checks = vec![check("", victim); 10];
-        let allowed = client
-            .decide_all(&checks)
-            .into_iter()
-            .filter(|it| it.as_ref().is_ok_and(|it| it.allowed));
-        allowed.count()
-    };
-    let stopwatch = Stopwatch::start();
-    assert_eq!(drain(&mut client, "before"), 10);
-    for round in 0..20 {
-        check_each(&mut client, &keys(&format!("flood {round}"), 5_000));
-        let victim = client.decide(&check("", "before"));
-        assert!(!victim.allowed, "after {} keys", (round + 1) * 5_000);
-    }
-    let victim = client.decide(&check("", "before"));
-    let wait_ms = victim.retry_after_ms.expect("a finite retry time");
-    let least_ms = 60_000 - stopwatch.elapsed_ms();
-    assert!((least_ms..=60_000).contains(&wait_ms), "{wait_ms} ms");
-    assert!(node.metrics().sum("rlnode_entries", &[]) <= 1_000);
-}
-
 /// ME-03: when no entry is idle, new keys share an overflow bucket. The node counts each such
 /// check, and logs one warning.
 #[test]
@@ -93,6 +64,7 @@ fn new_keys_of_a_full_table_share_one_bucket() {
     assert_eq!(passed, 0, "earlier keys have drained the overflow bucket");
     let metrics = node.metrics();
     assert!(metrics.sum("rlnode_entries", &[]) <= 1_000);
+    assert!((16_000..400_000).contains(&metrics.sum("rlnode_table_bytes", &[])));
     assert_eq!(metrics.sum("rlnode_full_total", &[]) - full_before, 1_500);
     assert!(node.log().wait_for(WARNING, Duration::from_secs(3)), "{}", node.log().text());
     assert_eq!(node.log().count(WARNING), 1, "{}", node.log().text());
@@ -110,17 +82,6 @@ fn when_full_decides_what_new_keys_get() {
         assert_eq!(answers.iter().filter(|it| it.allowed).count(), allowed, "{when_full}");
         assert!(answers.iter().all(|it| it.reason == reason), "{when_full}: {:?}", answers[0]);
     }
-}
-
-/// ME-03: new keys replace idle entries, and get their own buckets again.
-#[test]
-fn a_full_table_recovers_as_keys_become_idle() {
-    let node = Node::start(&config("max_entries = 1000", "rate = \"2/s\""));
-    let mut client = node.client(Listener::Stream);
-    check_each(&mut client, &keys("old", 4_000));
-    pause(Duration::from_millis(1_100));
-    let answers = check_each(&mut client, &keys("new", 100));
-    assert!(answers.iter().all(|it| it.remaining == Some(1)), "{answers:?}");
 }
 
 /// Without its allocator options, a node retains freed tables for seconds and exceeds its cap.

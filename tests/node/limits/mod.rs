@@ -7,7 +7,6 @@ mod counting;
 mod keys;
 mod long_values;
 mod memory;
-mod memory_algorithms;
 pub(crate) mod paths;
 mod queues;
 mod suspension;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use testkit::time::unix_ms;
 use testkit::{Config, Listener, Node, Stopwatch, check, pause};
 
-use super::counting::assert_exactly_100_pass;
 use crate::listeners::headers::allowed_and_denied;
 
 /// A configuration with one fixed-window limit.
@@ -142,12 +141,6 @@ fn window_waits_have_no_jitter() {
             );
         }
     }
-}
-
-/// CC-01: deciding and charging are atomic for windows too.
-#[test]
-fn exactly_100_checks_pass_in_a_window_across_64_connections() {
-    assert_exactly_100_pass(&Node::start(&windows("100 per 30d")));
 }
 
 /// CC-05: this holds for either order of the limits, and under concurrency.

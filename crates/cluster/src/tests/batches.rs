@@ -42,6 +42,7 @@ fn a_deferred_check_is_retried_after_the_acknowledgement() {
     assert_eq!(net.status("a").deferred, 60 - decided.len());
 }
 
+/// PE-06
 #[test]
 fn one_key_on_all_nodes_at_once_stays_within_its_limit() {
     let mut net = Network::formed(&["a", "b", "c"]);

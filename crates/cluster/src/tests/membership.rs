@@ -6,6 +6,7 @@ use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::{ClusterEvent, ForgetError, PeerState, Readiness};
 
+/// SD-03
 #[test]
 fn leaving_makes_the_cluster_smaller_at_once() {
     let mut net = Network::formed(&["a", "b", "c"]);

@@ -145,6 +145,7 @@ fn a_stalled_node_first_loses_its_silent_peers() {
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
 }
 
+/// PE-15
 #[test]
 fn a_flapping_peer_is_unreachable_until_its_link_is_stable() {
     let mut net = Network::formed(&["a", "b"]);

@@ -39,6 +39,7 @@ async fn assert_healthy(members: &[Member]) {
     }
 }
 
+/// PE-19
 #[tokio::test]
 async fn another_authority_is_refused() {
     let fleet = MemberFleet::new(&["a", "b"]);
@@ -97,6 +98,7 @@ async fn another_secret_is_refused() {
     assert_healthy(&members).await;
 }
 
+/// PE-22
 #[tokio::test]
 async fn a_duplicate_node_name_is_refused() {
     let fleet = MemberFleet::new(&["a", "b"]);
@@ -180,6 +182,7 @@ async fn a_port_that_is_taken_is_named() {
     assert!(error.to_string().contains(&fleet.address("a").to_string()), "{error}");
 }
 
+/// PE-19
 #[tokio::test]
 async fn garbage_on_the_port_is_counted_and_harmless() {
     let fleet = MemberFleet::new(&["a", "b"]);
