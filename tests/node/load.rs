@@ -4,20 +4,19 @@
 //! restarts.
 
 use std::fmt;
-use std::io::Write;
-use std::os::unix::net::UnixStream;
+use std::iter::repeat;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
-use testkit::client::{frame_of, read_frame};
+use limiter::Rate;
+use sim::exact::Exact;
 use testkit::fleet::{SYNC_DEADLINE, await_all_reachable, await_left, left};
 use testkit::time::PATIENCE;
-use testkit::{Fixture, Node, Stopwatch, check, pause, process, wait_until};
-use wire::{ServerFrame, Status};
+use testkit::traffic::{dial, exchange};
+use testkit::{Fixture, Node, Refusal, Sample, Stopwatch, Traffic, check, process, wait_until};
+use wire::Status;
 
 /// The endpoint under load.
 const HOT: &str = "GET /hot";
@@ -54,58 +53,34 @@ const IN_FLIGHT: Duration = Duration::from_millis(400);
 
 /// Clients that send checks until they are stopped.
 #[derive(Debug)]
-pub(crate) struct Load {
-    should_stop: Arc<AtomicBool>,
-    clients: Vec<JoinHandle<Results>>,
-}
+pub(crate) struct Load(Traffic<Reply>);
 
-/// One decided check. Times are relative to the start of the load.
+/// What became of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sample {
-    sent: Duration,
-    answered: Duration,
-    is_allowed: bool,
-}
-
-/// The results of one client.
-#[derive(Clone, Debug, Default)]
-struct Results {
-    decided: Vec<Sample>,
-    /// Checks refused because the node was starting.
-    starting: u64,
-    /// Checks left unanswered because the connection broke.
-    broken: u64,
-    /// Units admitted within [`IN_FLIGHT`] before a connection broke.
-    in_flight: u64,
+enum Reply {
+    Allowed,
+    Denied,
+    /// The node refused it, because it was starting.
+    Starting,
+    /// The connection broke before the answer.
+    Broken,
 }
 
 /// The results of all clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    clients: Vec<Results>,
-    began_and_ended: (Duration, Duration),
+    clients: Vec<Vec<Sample<Reply>>>,
 }
 
 impl Load {
     /// Starts one client per node, which pauses for `interval` after each answer. The nodes need
     /// not be running yet.
     pub(crate) fn start(fixtures: &[Arc<Fixture>], interval: Duration) -> Self {
-        let should_stop = Arc::<AtomicBool>::default();
-        let clock = Stopwatch::start();
-        let clients = fixtures.iter().map(|fixture| {
-            let mut client =
-                Client { path: fixture.socket_path(), clock, answers: Results::default() };
-            let should_stop = Arc::clone(&should_stop);
-            std::thread::spawn(move || {
-                while !should_stop.load(Ordering::SeqCst) {
-                    client.run_connection(&should_stop, interval);
-                    pause(interval);
-                }
-                client.answers
-            })
-        });
-        let clients = clients.collect();
-        Self { should_stop, clients }
+        let mut traffic = Traffic::new(Stopwatch::start());
+        for fixture in fixtures {
+            traffic.add_client(repeat(interval), client(fixture.socket_path()));
+        }
+        Self(traffic)
     }
 
     /// Starts load on running nodes.
@@ -115,81 +90,48 @@ impl Load {
     }
 
     /// Stops the clients and collects their results.
-    #[track_caller]
     pub(crate) fn stop(self) -> Outcome {
-        self.should_stop.store(true, Ordering::SeqCst);
-        let clients = self.clients.into_iter();
-        let clients: Vec<_> = clients.map(|it| it.join().expect("no client panics")).collect();
-        let times = || clients.iter().flat_map(|it| &it.decided);
-        let began = times().map(|it| it.sent).min().unwrap_or_default();
-        let ended = times().map(|it| it.answered).max().unwrap_or_default();
-        Outcome { clients, began_and_ended: (began, ended) }
+        Outcome { clients: self.0.stop() }
     }
 }
 
-struct Client {
-    path: PathBuf,
-    clock: Stopwatch,
-    answers: Results,
-}
-
-impl Client {
-    /// Sends checks until the load stops or the connection breaks.
-    fn run_connection(&mut self, should_stop: &AtomicBool, interval: Duration) {
-        // The node may be down. The caller retries.
-        let Ok(mut stream) = UnixStream::connect(&self.path) else { return };
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
-        while !should_stop.load(Ordering::SeqCst) {
-            let sent = self.clock.elapsed();
-            let frame = frame_of(1, &[check(HOT, KEY)]);
-            let answer = stream.write_all(&frame).and_then(|()| read_frame(&mut stream));
-            let Ok(bytes) = answer else {
-                // A broken connection is expected, but a timeout means that the node hangs.
-                assert!(self.clock.elapsed() < sent + PATIENCE, "a check was not answered");
-                self.answers.broken += 1;
-                let recent =
-                    self.answers.decided.iter().filter(|it| it.answered + IN_FLIGHT > sent);
-                self.answers.in_flight += count(recent.filter(|it| it.is_allowed));
-                return;
-            };
-            self.record(sent, &bytes);
-            pause(interval);
-        }
-    }
-
-    fn record(&mut self, sent: Duration, bytes: &[u8]) {
-        let answered = self.clock.elapsed();
-        let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(bytes) else {
-            panic!("no reply: {bytes:?}");
+fn client(socket: PathBuf) -> impl FnMut() -> Option<Reply> {
+    let mut connection = None;
+    move || {
+        let mut stream = connection.take().or_else(|| dial(&socket).ok())?;
+        let clock = Stopwatch::start();
+        let Ok(answers) = exchange(&mut stream, &[check(HOT, KEY)], None) else {
+            // A broken connection is expected, but a timeout means that the node hangs.
+            assert!(clock.elapsed() < PATIENCE, "a check was not answered");
+            return Some(Reply::Broken);
         };
-        for answer in reply.answers() {
-            match answer {
-                Ok(answer) => {
-                    let is_allowed = answer.allowed;
-                    self.answers.decided.push(Sample { sent, answered, is_allowed });
-                }
-                Err(Status::Starting) => self.answers.starting += 1,
-                Err(other) => panic!("{other:?}"),
-            }
-        }
+        connection = Some(stream);
+        Some(match &answers[..] {
+            [Ok(answer)] if answer.allowed => Reply::Allowed,
+            [Ok(_)] => Reply::Denied,
+            [Err(Refusal::Status(Status::Starting))] => Reply::Starting,
+            other => panic!("{other:?}"),
+        })
     }
 }
 
 impl Outcome {
-    fn decided(&self) -> impl Iterator<Item = &Sample> {
-        self.clients.iter().flat_map(|client| &client.decided)
+    fn all(&self, reply: Reply) -> impl Iterator<Item = &Sample<Reply>> {
+        self.clients.iter().flat_map(move |client| with_reply(client, reply))
     }
 
     /// The longest time that a client of each node went without a decision.
     pub(crate) fn longest_gaps(&self) -> Vec<Duration> {
-        let gap = |pair: &[Sample]| pair[1].answered - pair[0].answered;
-        self.clients.iter().filter_map(|client| client.decided.windows(2).map(gap).max()).collect()
+        let longest = |client: &Vec<_>| {
+            let pairs = decided(client).zip(decided(client).skip(1));
+            pairs.map(|(last, next)| next.ended - last.ended).max()
+        };
+        self.clients.iter().filter_map(longest).collect()
     }
 
     /// Checks that passed.
     pub(crate) fn allowed(&self) -> u64 {
-        count(self.decided().filter(|it| it.is_allowed))
+        self.all(Reply::Allowed).count() as u64
     }
 
     /// Asserts that the overshoot is at most `overshoot_max`, and that the utilisation is
@@ -215,7 +157,7 @@ impl Outcome {
     /// check before it replies, so an unanswered check may also have been counted.
     #[track_caller]
     pub(crate) fn assert_lost_only_in_flight(&self, nodes: &[Node]) {
-        let in_flight: u64 = self.clients.iter().map(|client| client.in_flight).sum();
+        let in_flight: u64 = self.clients.iter().map(|client| in_flight(client)).sum();
         let exact = COUNTER_BURST - self.allowed();
         let known = exact - self.broken()..=exact + in_flight;
         for node in nodes {
@@ -231,7 +173,7 @@ impl Outcome {
     #[track_caller]
     pub(crate) fn assert_answered(&self) {
         assert_eq!(self.broken(), 0, "{self}");
-        assert!(self.clients.iter().all(|client| !client.decided.is_empty()), "{self}");
+        assert!(self.clients.iter().all(|client| decided(client).next().is_some()), "{self}");
     }
 
     /// Asserts all invariants of a run in which no node exited.
@@ -244,17 +186,16 @@ impl Outcome {
 
     /// The number of checks left unanswered because their node exited.
     pub(crate) fn broken(&self) -> u64 {
-        self.clients.iter().map(|client| client.broken).sum()
+        self.all(Reply::Broken).count() as u64
     }
 
     /// A lower bound of the units admitted above burst + rate * t in the worst window of length t.
     /// The exact time of a decision is unknown, so a check counts only in windows that contain both
     /// its request and its reply.
     pub(crate) fn overshoot(&self) -> i64 {
-        let ns = |time: Duration| u64::try_from(time.as_nanos()).expect("a test is short");
-        let allowed = self.decided().filter(|it| it.is_allowed);
-        let units: Vec<_> = allowed
-            .map(|it| DecisionInterval { from_ns: ns(it.sent), to_ns: ns(it.answered), units: 1 })
+        let units: Vec<_> = self
+            .all(Reply::Allowed)
+            .map(|it| DecisionInterval { from_ns: ns(it.sent), to_ns: ns(it.ended), units: 1 })
             .collect();
         let bound = RateBound::per_second(RATE, RATE);
         let window = WindowSearch::of_intervals(&bound, &units).unwrap_or_default();
@@ -263,19 +204,11 @@ impl Outcome {
 
     /// The units that one exact central bucket admits for the same requests.
     pub(crate) fn central_admitted(&self) -> u64 {
-        let mut sent: Vec<_> = self.decided().map(|it| it.sent).collect();
-        sent.sort_unstable();
-        let full = signed(RATE) * UNIT;
-        let (mut level, mut last, mut passed) = (full, Duration::ZERO, 0);
-        for now in sent {
-            level = (level + refilled(now - last)).min(full);
-            last = now;
-            if level >= UNIT {
-                level -= UNIT;
-                passed += 1;
-            }
-        }
-        passed
+        let checks = self.clients.iter().flat_map(|client| decided(client));
+        let mut sent_ns: Vec<_> = checks.map(|it| ns(it.sent)).collect();
+        sent_ns.sort_unstable();
+        let mut exact = Exact::bucket(RATE, Rate { count: RATE, period_ns: 1_000_000_000 });
+        sent_ns.into_iter().filter(|at_ns| exact.try_spend(*at_ns, 1)).count() as u64
     }
 
     /// The admitted units, as a percentage of [`Self::central_admitted`].
@@ -286,52 +219,52 @@ impl Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (began, ended) = self.began_and_ended;
         write!(
             f,
-            "{} of {} passed in {:?}: overshoot {} of a burst of {RATE}, {} % of {} used;",
+            "{} passed in {:?}: overshoot {} of a burst of {RATE}, {} % of {} used;",
             self.allowed(),
-            self.decided().count(),
-            ended - began,
+            self.clients.iter().flatten().map(|it| it.ended).max().unwrap_or_default(),
             self.overshoot(),
             self.utilisation_percent(),
             self.central_admitted(),
         )?;
         for (index, client) in self.clients.iter().enumerate() {
-            let allowed = client.decided.iter().filter(|it| it.is_allowed).count();
-            let Results { decided, starting, broken, .. } = client;
-            let sent = decided.len();
+            let [allowed, starting, broken] = [Reply::Allowed, Reply::Starting, Reply::Broken]
+                .map(|reply| with_reply(client, reply).count());
+            let sent = decided(client).count();
             write!(f, " {index}: {allowed}/{sent}, {starting} starting, {broken} broken;")?;
         }
         Ok(())
     }
 }
 
-/// One unit in fixed point. The scale makes the refill per nanosecond an integer.
-const UNIT: i64 = 1_000_000_000;
-
-/// The refill of the limit `hot` over `time`, scaled by [`UNIT`].
-fn refilled(time: Duration) -> i64 {
-    let ns = i64::try_from(time.as_nanos()).expect("a test ends within 64 bits of time");
-    ns * signed(RATE)
+fn with_reply(client: &[Sample<Reply>], reply: Reply) -> impl Iterator<Item = &Sample<Reply>> {
+    client.iter().filter(move |it| it.result == reply)
 }
 
-fn signed(units: u64) -> i64 {
-    i64::try_from(units).expect("few units")
+fn decided(client: &[Sample<Reply>]) -> impl Iterator<Item = &Sample<Reply>> {
+    client.iter().filter(|it| matches!(it.result, Reply::Allowed | Reply::Denied))
 }
 
-fn count<T>(items: impl Iterator<Item = T>) -> u64 {
-    u64::try_from(items.count()).expect("few items")
+/// The units that a client got within [`IN_FLIGHT`] before its connection broke.
+fn in_flight(client: &[Sample<Reply>]) -> u64 {
+    let recent = |broken: &Sample<Reply>| {
+        let is_recent = |at: Duration| (at..at + IN_FLIGHT).contains(&broken.sent);
+        with_reply(client, Reply::Allowed).filter(|it| is_recent(it.ended)).count() as u64
+    };
+    with_reply(client, Reply::Broken).map(recent).sum()
+}
+
+fn ns(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).expect("a test is short")
 }
 
 /// Builds an outcome from the request and reply times of admitted checks.
 fn passed_at(times_ms: impl Iterator<Item = (u64, u64)>) -> Outcome {
     let ms = Duration::from_millis;
-    let decided = times_ms
-        .map(|(sent, answered)| Sample { sent: ms(sent), answered: ms(answered), is_allowed: true })
-        .collect();
-    let client = Results { decided, ..Results::default() };
-    Outcome { clients: vec![client], began_and_ended: (ms(0), ms(0)) }
+    let sample =
+        |(sent, ended)| Sample { sent: ms(sent), ended: ms(ended), result: Reply::Allowed };
+    Outcome { clients: vec![times_ms.map(sample).collect()] }
 }
 
 /// Tests the measurement itself. Slow replies excuse only the refill during their latency.

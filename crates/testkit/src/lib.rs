@@ -7,6 +7,7 @@
 //! | start a cluster of them | [`Fleet`]; [`distant`] and [`Network`] put a network between them |
 //! | start members in this process | [`members`] |
 //! | send checks | [`client`], [`http`], [`resp`], [`spop`] |
+//! | keep sending them during faults | [`Traffic`] |
 //! | make credentials, and connect over TLS | [`tls`] |
 //! | read what a node reports | [`log`], [`metrics`] |
 //! | run a command | [`process`] |
@@ -32,6 +33,7 @@ pub mod resp;
 pub mod spop;
 pub mod time;
 pub mod tls;
+pub mod traffic;
 
 pub use address::free_port;
 pub use answer::{Answer, Refusal};
@@ -44,3 +46,4 @@ pub use network::Network;
 pub use node::{Fixture, Node};
 pub use process::{Ended, run, run_in};
 pub use time::{Stopwatch, pause, wait_until};
+pub use traffic::{Sample, Traffic};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::iter::repeat;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use relay::Relay;
@@ -15,7 +15,7 @@ use testkit::algorithm::Algorithm;
 use testkit::fleet::await_connected;
 use testkit::http::{HttpConnection, request_bytes};
 use testkit::time::{PATIENCE, unix_ms};
-use testkit::{Fleet, Node, Stopwatch, pause, process};
+use testkit::{Fleet, Node, Sample, Stopwatch, Traffic, pause, process};
 
 use crate::daemon::storage::{STORAGE, files};
 
@@ -27,6 +27,10 @@ const KEYS: usize = 20;
 /// A kill may lose what the node has answered within this time. `docs/operate/storage.md` states
 /// it.
 const LOSS_MAX: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// A stopping node closes each connection after one answer, which leaves the next check in doubt.
+/// This pause keeps such checks few.
+const DIAL_PAUSE: Duration = Duration::from_millis(50);
 
 #[test]
 fn usage_counts_once_in_two_rounds_of_faults() {
@@ -56,7 +60,6 @@ type RightUsage = BTreeMap<CountedKey, (u64, u64)>;
 struct Admission {
     key: CountedKey,
     node: usize,
-    at: Duration,
     is_answered: bool,
 }
 
@@ -85,26 +88,17 @@ fn live(size: usize, seed: u64, goes_on: impl Fn(usize, Duration) -> bool) {
     let (mut admitted, mut in_doubt, mut round) = (0, 0, 0);
     while goes_on(round, clock.elapsed()) {
         it.replace_a_folder();
-        let (is_done, operator) = (AtomicBool::new(false), it.rng.index(size));
-        let paths: Vec<_> = it.nodes.iter().flatten().map(Node::http_path).collect();
-        let admissions: Vec<_> = std::thread::scope(|scope| {
-            let client = |(node, path)| {
-                let is_done = &is_done;
-                scope.spawn(move || send_checks((node, path), round, clock, is_done))
-            };
-            let clients: Vec<_> = paths.iter().enumerate().map(client).collect();
-            // A failed assertion must end the clients too.
-            let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                it.relay.isolate(it.rng.index(size));
-                pause(Duration::from_millis(it.rng.below(3_000)));
-                it.operate(operator, round, (&mut right, &mut bans));
-                (0..6).for_each(|_| it.inject_fault(operator));
-            }));
-            is_done.store(true, Ordering::Relaxed);
-            faults.unwrap_or_else(|failure| std::panic::resume_unwind(failure));
-            clients.into_iter().flat_map(|client| client.join().expect("no failure")).collect()
-        });
-        for Admission { key, node, at, is_answered } in admissions {
+        let operator = it.rng.index(size);
+        let mut traffic = Traffic::new(clock);
+        for (index, node) in it.nodes.iter().flatten().enumerate() {
+            traffic.add_client(repeat(CHECK_INTERVAL), client(index, node.http_path(), round));
+        }
+        it.relay.isolate(it.rng.index(size));
+        pause(Duration::from_millis(it.rng.below(3_000)));
+        it.operate(operator, round, (&mut right, &mut bans));
+        (0..6).for_each(|_| it.inject_fault(operator));
+        for Sample { ended: at, result, .. } in traffic.stop().into_iter().flatten() {
+            let Admission { key, node, is_answered } = result;
             let is_sure = is_answered
                 && !it
                     .kills
@@ -241,33 +235,22 @@ fn copy_folder(from: &Path, to: &Path) {
     }
 }
 
-/// Sends checks to one node until `is_done`, and connects again whenever it must.
-fn send_checks(
-    (node, path): (usize, &PathBuf),
-    round: usize,
-    clock: Stopwatch,
-    is_done: &AtomicBool,
-) -> Vec<Admission> {
-    let (mut rng, mut admissions) = (Rng::new(round as u64).fork(node as u64), Vec::new());
-    while !is_done.load(Ordering::Relaxed) {
-        let mut connection = HttpConnection::unix(path).ok();
-        while let Some(open) = connection.as_mut().filter(|_| !is_done.load(Ordering::Relaxed)) {
-            let key = (rng.one_of(&Algorithm::ALL).name(), format!("{round}-{}", rng.index(KEYS)));
-            let answer = post(open, "/v1/check", &json!({"endpoint": key.0, "key": key.1}));
-            if answer.as_ref().is_none_or(|it| it["allowed"] == true) {
-                admissions.push(Admission {
-                    key,
-                    node,
-                    at: clock.elapsed(),
-                    is_answered: answer.is_some(),
-                });
-            }
-            connection.take_if(|_| answer.is_none());
-            pause(Duration::from_millis(5));
-        }
-        pause(Duration::from_millis(50));
+/// Sends checks to one node, and connects again whenever it must.
+fn client(node: usize, path: PathBuf, round: usize) -> impl FnMut() -> Option<Admission> {
+    let mut rng = Rng::new(round as u64).fork(node as u64);
+    let mut connection = None;
+    move || {
+        let mut open = connection.take().or_else(|| {
+            pause(DIAL_PAUSE);
+            HttpConnection::unix(&path).ok()
+        })?;
+        let key = (rng.one_of(&Algorithm::ALL).name(), format!("{round}-{}", rng.index(KEYS)));
+        let answer = post(&mut open, "/v1/check", &json!({"endpoint": key.0, "key": key.1}));
+        let is_answered = answer.is_some();
+        connection = is_answered.then_some(open);
+        let may_count = answer.is_none_or(|it| it["allowed"] == true);
+        may_count.then_some(Admission { key, node, is_answered })
     }
-    admissions
 }
 
 /// Returns `None` if the connection breaks.

@@ -4,23 +4,20 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::iter::repeat;
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use limiter::Op;
 use serde_json::json;
-use testkit::client::read_frame;
 use testkit::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated, await_left, spend};
 use testkit::process::rlnode_path;
 use testkit::time::PATIENCE;
-use testkit::{Fleet, Listener, Node, Stopwatch, check, pause, process, wait_until};
-use wire::{RequestWriter, ServerFrame};
+use testkit::traffic::{dial, exchange};
+use testkit::{
+    Fleet, Listener, Node, Refusal, Stopwatch, Traffic, check, pause, process, wait_until,
+};
 
 use crate::daemon::storage::STORAGE;
 use crate::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, COUNTER_BURST, Load, SHARE};
@@ -37,7 +34,7 @@ const WINDOW: u64 = 2_500;
 /// Refusals that occur in any cluster: two nodes dial each other at once, or one is stopping.
 const ORDINARY: [&str; 2] = ["busy", "leaving"];
 
-/// The limits for [`KeyLoad`]. Neither refills a unit during a test.
+/// The limits for [`key_traffic`]. Neither refills a unit during a test.
 const KEY_LIMITS: &str = "[[limit]]\nname = \"login\"\nendpoint = \"/login\"\nrate = \"5/15m\"\n\
                           [[limit]]\nname = \"many\"\nendpoint = \"/many\"\nrate = \"100/day\"\n";
 const LOGIN: &str = "POST /login";
@@ -49,7 +46,7 @@ const LOGIN_MS: u64 = 100;
 const MANY: &str = "GET /many";
 const MANY_BURST: u64 = 100;
 const MANY_KEYS: u64 = 10_000;
-const MANY_PER_FRAME: u64 = 10;
+const MANY_PER_FRAME: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Program {
@@ -126,9 +123,9 @@ fn old_and_new_nodes_hold_many_keys_and_a_small_limit_together() {
     for (replacement, storage) in replacements.into_iter().flat_map(|it| [(it, ""), (it, STORAGE)])
     {
         let (fleet, mut nodes) = start_former(&format!("{storage}{KEY_LIMITS}"));
-        let load = KeyLoad::on(&nodes);
+        let traffic = key_traffic(&nodes);
         replace(&fleet, &mut nodes, &UPGRADE_AND_RETURN, replacement);
-        let tallies = load.stop();
+        let tallies = stop_and_tally(traffic);
         let of = |endpoint| tallies.iter().filter(move |(it, _)| it.0 == endpoint).map(|it| it.1);
         let sum = |endpoint, units: fn(&KeyTally) -> u64| of(endpoint).map(units).sum::<u64>();
         let (logins, due) =
@@ -366,12 +363,6 @@ fn assert_none_refused(nodes: &[Node]) {
     }
 }
 
-/// One client per node. Each uses many keys lightly, and all compete for one user's logins.
-struct KeyLoad {
-    should_stop: Arc<AtomicBool>,
-    clients: Vec<JoinHandle<Vec<(KeyCheck, bool)>>>,
-}
-
 /// An endpoint and a key.
 type KeyCheck = (&'static str, String);
 
@@ -381,59 +372,35 @@ struct KeyTally {
     allowed: u64,
 }
 
-impl KeyLoad {
-    fn on(nodes: &[Node]) -> Self {
-        let (should_stop, clock) = (Arc::<AtomicBool>::default(), Stopwatch::start());
-        let spawn = |node: &Node| {
-            let (path, should_stop) = (node.stream_path(), Arc::clone(&should_stop));
-            std::thread::spawn(move || {
-                let mut decided = Vec::new();
-                for frame in (0..).take_while(|_| !should_stop.load(Ordering::SeqCst)) {
-                    let keys = frame * MANY_PER_FRAME..(frame + 1) * MANY_PER_FRAME;
-                    let many = keys.map(|key| (MANY, format!("key-{}", key % MANY_KEYS)));
-                    let login = (LOGIN, format!("user-{}", clock.elapsed_ms() / LOGIN_MS));
-                    // The node may be down.
-                    decided
-                        .extend(decide(&path, many.chain([login]).collect()).unwrap_or_default());
-                    pause(CHECK_INTERVAL);
-                }
-                decided
-            })
-        };
-        let clients = nodes.iter().map(spawn).collect();
-        Self { should_stop, clients }
+/// One client per node. Each uses many keys lightly, and all compete for one user's logins. A frame
+/// has its own connection, and yields its decided checks.
+fn key_traffic(nodes: &[Node]) -> Traffic<Vec<(KeyCheck, bool)>> {
+    const MAX_WAIT_US: u32 = 200_000;
+    let clock = Stopwatch::start();
+    let mut traffic = Traffic::new(clock);
+    for socket in nodes.iter().map(Node::stream_path) {
+        let mut many = (0..MANY_KEYS).cycle().map(|key| (MANY, format!("key-{key}")));
+        traffic.add_client(repeat(CHECK_INTERVAL), move || {
+            let login = (LOGIN, format!("user-{}", clock.elapsed_ms() / LOGIN_MS));
+            let checks: Vec<_> = many.by_ref().take(MANY_PER_FRAME).chain([login]).collect();
+            let requests: Vec<_> = checks.iter().map(|(path, key)| check(path, key)).collect();
+            let answers = exchange(&mut dial(&socket).ok()?, &requests, Some(MAX_WAIT_US)).ok()?;
+            assert!(!matches!(answers[0], Err(Refusal::Frame(_))), "{answers:?}");
+            let answers = checks.iter().cloned().zip(answers);
+            Some(answers.filter_map(|(check, it)| Some((check, it.ok()?.allowed))).collect())
+        });
     }
-
-    fn stop(self) -> BTreeMap<KeyCheck, KeyTally> {
-        self.should_stop.store(true, Ordering::SeqCst);
-        let mut tallies = BTreeMap::<_, KeyTally>::new();
-        for client in self.clients {
-            for (check, is_allowed) in client.join().expect("no client panics") {
-                let tally = tallies.entry(check).or_default();
-                tally.decided += 1;
-                tally.allowed += u64::from(is_allowed);
-            }
-        }
-        tallies
-    }
+    traffic
 }
 
-/// Sends `checks` on a new connection, and returns those that the node has decided.
-fn decide(socket: &Path, checks: Vec<KeyCheck>) -> io::Result<Vec<(KeyCheck, bool)>> {
-    const MAX_WAIT_US: u32 = 200_000;
-    let mut frame = Vec::new();
-    let mut writer = RequestWriter::new(&mut frame, 1);
-    for (endpoint, key) in &checks {
-        writer.check(&check(endpoint, key), Some(MAX_WAIT_US)).expect("the checks fit in a frame");
+fn stop_and_tally(traffic: Traffic<Vec<(KeyCheck, bool)>>) -> BTreeMap<KeyCheck, KeyTally> {
+    let mut tallies = BTreeMap::<_, KeyTally>::new();
+    for (check, is_allowed) in traffic.stop().into_iter().flatten().flat_map(|it| it.result) {
+        let tally = tallies.entry(check).or_default();
+        tally.decided += 1;
+        tally.allowed += u64::from(is_allowed);
     }
-    writer.finish();
-    let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.write_all(&frame)?;
-    let bytes = read_frame(&mut stream)?;
-    let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(&bytes) else { panic!("{bytes:?}") };
-    let answers = checks.into_iter().zip(reply.answers());
-    Ok(answers.filter_map(|(check, answer)| Some((check, answer.ok()?.allowed))).collect())
+    tallies
 }
 
 /// Waits until `node` has counted the admitted units of every key exactly once.

@@ -2,13 +2,12 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use testkit::config::PLENTY;
 use testkit::fleet::{await_connected, left};
 use testkit::time::PATIENCE;
-use testkit::{Config, Fleet, Node, Stopwatch, pause, process, wait_until};
+use testkit::{Config, Fleet, Node, Sample, Stopwatch, Traffic, pause, process, wait_until};
 
 use super::storage::STORAGE;
 use crate::grpc::{Descriptor, GrpcClient, call, envoy_address};
@@ -37,8 +36,7 @@ pub(crate) fn start_fleet() -> (Fleet, Vec<Node>) {
 #[derive(Debug)]
 pub(crate) struct Seen {
     key: String,
-    pub(crate) checks: u64,
-    slowest: Duration,
+    checks: Vec<Sample<()>>,
 }
 
 /// Runs `act` while a client for each listener of each node checks its own key. Together they send
@@ -48,40 +46,28 @@ pub(crate) fn under_load(
     per_second: u32,
     act: impl FnOnce(&mut [Node]),
 ) -> Vec<Seen> {
-    let mut clients = Vec::new();
+    let listeners = AnyListener::all();
+    let interval = Duration::from_secs((nodes.len() * listeners.len()) as u64) / per_second;
+    let mut traffic = Traffic::new(Stopwatch::start());
+    let mut keys = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
-        for listener in AnyListener::all() {
-            let envoy = envoy_address(node);
-            clients.push((format!("{index}-{listener:?}"), Client::connect(node, listener), envoy));
+        let envoy = envoy_address(node);
+        for &listener in &listeners {
+            let key = format!("{index}-{listener:?}");
+            keys.push(key.clone());
+            let mut client = Client::connect(node, listener);
+            let clock = Stopwatch::start();
+            let pauses = (0..).map(move |sent| (interval * sent).saturating_sub(clock.elapsed()));
+            traffic.add_client(pauses, move || {
+                assert!(check(&mut client, &key, envoy), "`{key}` was denied");
+                Some(())
+            });
         }
     }
-    let interval = Duration::from_secs(clients.len() as u64) / per_second;
-    let is_done = &AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let run = |(key, mut client, envoy): (String, Client, _)| {
-            let (clock, mut seen) =
-                (Stopwatch::start(), Seen { key, checks: 0, slowest: Duration::ZERO });
-            for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
-                pause((interval * number).saturating_sub(clock.elapsed()));
-                let sent = clock.elapsed();
-                assert!(check(&mut client, &seen.key, envoy), "{seen:?} was denied");
-                seen.checks += 1;
-                seen.slowest = seen.slowest.max(clock.elapsed() - sent);
-            }
-            seen
-        };
-        let threads: Vec<_> = clients.into_iter().map(|it| scope.spawn(move || run(it))).collect();
-        let acted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            pause(PHASE);
-            act(nodes);
-            pause(PHASE);
-        }));
-        is_done.store(true, Ordering::Relaxed);
-        let seen =
-            threads.into_iter().map(|it| it.join().expect("every check is answered")).collect();
-        acted.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        seen
-    })
+    pause(PHASE);
+    act(nodes);
+    pause(PHASE);
+    keys.into_iter().zip(traffic.stop()).map(|(key, checks)| Seen { key, checks }).collect()
 }
 
 /// After GOAWAY, an HTTP/2 client opens a new connection for its next call.
@@ -104,7 +90,8 @@ fn await_counted(nodes: &[Node], seen: &[Seen], missing_max: u64) -> u64 {
     let mut missing = 0;
     for node in nodes {
         wait_until("every check to be counted once", PATIENCE, || {
-            let missing_of = |it: &Seen| it.checks.checked_sub(PLENTY - left(node, &it.key));
+            let missing_of =
+                |it: &Seen| (it.checks.len() as u64).checked_sub(PLENTY - left(node, &it.key));
             let sum = seen.iter().map(missing_of).sum::<Option<u64>>();
             missing = sum.unwrap_or(u64::MAX);
             missing <= missing_max
@@ -114,8 +101,9 @@ fn await_counted(nodes: &[Node], seen: &[Seen], missing_max: u64) -> u64 {
 }
 
 fn report(what: &str, seen: &[Seen], took: Duration) {
-    let checks: u64 = seen.iter().map(|it| it.checks).sum();
-    let slowest = seen.iter().map(|it| it.slowest).max().unwrap_or_default();
+    let all = || seen.iter().flat_map(|it| &it.checks);
+    let checks = all().count();
+    let slowest = all().map(|it| it.ended - it.sent).max().unwrap_or_default();
     process::report(&format!(
         "{what}: {checks} checks in {took:?}, all answered within {slowest:?}"
     ));

@@ -8,16 +8,14 @@ mod model;
 mod sequences;
 mod soak;
 
-use std::io::{self, Write};
-use std::os::unix::net::UnixStream;
+use std::io;
 use std::path::Path;
 
 use limiter::Request;
 use serde_json::Value;
-use testkit::client::read_frame;
 use testkit::time::PATIENCE;
+use testkit::traffic::{dial, exchange};
 use testkit::{Answer, Node, check, wait_until};
-use wire::{RequestWriter, ServerFrame};
 
 const CLUSTER: &str = "name = \"test\"";
 /// The first three nodes of each fleet.
@@ -30,21 +28,8 @@ const WAIT_US: u32 = 1_000_000;
 
 /// Sends `requests` in one frame with the longest wait. It connects anew, so it outlives restarts.
 fn ask(socket: &Path, requests: &[Request<'_>]) -> io::Result<Vec<Answer>> {
-    let mut frame = Vec::new();
-    let mut writer = RequestWriter::new(&mut frame, 7);
-    for request in requests {
-        writer.check(request, Some(WAIT_US)).expect("the check fits in the frame");
-    }
-    writer.finish();
-    let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.write_all(&frame)?;
-    let reply = read_frame(&mut stream)?;
-    let ServerFrame::Reply(reply) = wire::decode_reply(&reply).expect("a frame") else {
-        return Err(io::Error::other("the node refuses the frame"));
-    };
-    let answers = reply.answers().map(|answer| answer.map(|it| Answer::from_wire(&it)));
-    answers.collect::<Result<_, _>>().map_err(|_| io::Error::other("the node is starting"))
+    let answers = exchange(&mut dial(socket)?, requests, Some(WAIT_US))?.into_iter();
+    answers.collect::<Result<_, _>>().map_err(|refusal| io::Error::other(format!("{refusal:?}")))
 }
 
 #[track_caller]

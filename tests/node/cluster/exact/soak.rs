@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::iter::repeat;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use relay::Relay;
 use rng::Rng;
 use rustix::process::Signal;
-use testkit::{Fleet, Node, Stopwatch, check, pause, process};
+use testkit::{Fleet, Node, Stopwatch, Traffic, check, pause, process};
 
 use super::features::command;
 use super::{CLUSTER, LOGIN, LOGINS, VOTERS, ask, await_voters, hosts};
@@ -25,6 +25,7 @@ const BUCKET: &str =
 /// A new user comes under attack this often, and the attack on each lasts for this many turns.
 const TURN_MS: u64 = 250;
 const TURNS: u64 = 16;
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -50,32 +51,20 @@ struct Round {
     is_honest_served: bool,
 }
 
-fn play_client(
-    node: usize,
-    socket: &Path,
-    clock: &Stopwatch,
-    has_ended: &AtomicBool,
-) -> Vec<Round> {
-    let (mut rng, mut rounds) = (Rng::new(node as u64), Vec::new());
-    while !has_ended.load(Ordering::Relaxed) {
+fn client(node: usize, socket: PathBuf, clock: Stopwatch) -> impl FnMut() -> Option<Round> {
+    let mut rng = Rng::new(node as u64);
+    move || {
         let from_ms = clock.elapsed_ms();
         let user = from_ms / TURN_MS + rng.below(TURNS);
-        let (attacked, honest) = (user.to_string(), format!("{node}-{}", rounds.len()));
+        let attacked = user.to_string();
+        let honest = format!("{node}-{from_ms}");
         let requests = [check(LOGIN, &attacked), check("/api", "shared"), check(LOGIN, &honest)];
-        let answers = ask(socket, &requests).unwrap_or_default();
+        let answers = ask(&socket, &requests).unwrap_or_default();
         let [is_login, is_call, is_honest_served] =
             [0, 1, 2].map(|at| answers.get(at).is_some_and(|it| it.allowed));
-        rounds.push(Round {
-            from_ms,
-            to_ms: clock.elapsed_ms() + 1,
-            user,
-            is_login,
-            is_call,
-            is_honest_served,
-        });
-        pause(Duration::from_millis(10));
+        let to_ms = clock.elapsed_ms() + 1;
+        Some(Round { from_ms, to_ms, user, is_login, is_call, is_honest_served })
     }
-    rounds
 }
 
 /// Causes `fault`, and repairs it after `lasts`.
@@ -155,41 +144,38 @@ fn soak(time: Duration) {
     NAMES.iter().for_each(|name| hosts::configure(&fleet, name, ""));
     let (mut nodes, mut rng) = (hosts::start(&fleet, &NAMES), Rng::new(testkit::time::unix_ms()));
     await_voters(&nodes);
-    let sockets: Vec<_> = nodes.iter().map(Node::stream_path).collect();
-    let (clock, has_ended, mut faults) = (Stopwatch::start(), AtomicBool::new(false), Vec::new());
-    let rounds: Vec<_> = std::thread::scope(|scope| {
-        let (clock, has_ended) = (&clock, &has_ended);
-        let play =
-            |(node, socket)| scope.spawn(move || play_client(node, socket, clock, has_ended));
-        let clients: Vec<_> = sockets.iter().map(AsRef::as_ref).enumerate().map(play).collect();
-        let _end = SetOnDrop(has_ended);
-        while clock.elapsed() < time {
-            pause(Duration::from_millis(rng.between(1_000, 3_000)));
-            let fault = rng.one_of(&[
-                Fault::KillLeader,
-                Fault::PauseLeader,
-                Fault::CutLeader,
-                Fault::LoseLeadersDisk,
-                Fault::RestartLeader,
-                Fault::KillFollower,
-                Fault::KillAllVoters,
-                Fault::SlowLeadersDisk,
-                Fault::RollingReload,
-            ]);
-            let leader = await_voters(&nodes);
-            faults.push((fault, clock.elapsed_ms()));
-            strike(
-                &fleet,
-                &relay,
-                &mut nodes,
-                (fault, leader),
-                Duration::from_millis(rng.between(1_500, 3_000)),
-            );
-            await_voters(&nodes);
-        }
-        has_ended.store(true, Ordering::Relaxed);
-        clients.into_iter().map(|client| client.join().expect("no panic")).collect()
-    });
+    let clock = Stopwatch::start();
+    let mut traffic = Traffic::new(clock);
+    for (index, node) in nodes.iter().enumerate() {
+        traffic.add_client(repeat(CHECK_INTERVAL), client(index, node.stream_path(), clock));
+    }
+    let mut faults = Vec::new();
+    while clock.elapsed() < time {
+        pause(Duration::from_millis(rng.between(1_000, 3_000)));
+        let fault = rng.one_of(&[
+            Fault::KillLeader,
+            Fault::PauseLeader,
+            Fault::CutLeader,
+            Fault::LoseLeadersDisk,
+            Fault::RestartLeader,
+            Fault::KillFollower,
+            Fault::KillAllVoters,
+            Fault::SlowLeadersDisk,
+            Fault::RollingReload,
+        ]);
+        let leader = await_voters(&nodes);
+        faults.push((fault, clock.elapsed_ms()));
+        strike(
+            &fleet,
+            &relay,
+            &mut nodes,
+            (fault, leader),
+            Duration::from_millis(rng.between(1_500, 3_000)),
+        );
+        await_voters(&nodes);
+    }
+    let rounds: Vec<Vec<_>> =
+        traffic.stop().iter().map(|client| client.iter().map(|it| it.result).collect()).collect();
     let (users, calls) = assert_no_overshoot(&rounds.concat());
     process::report(&format!(
         "no overshoot in {} faults: {users} users attacked; {calls} calls passed of {} that the bucket had",
@@ -197,15 +183,6 @@ fn soak(time: Duration) {
         BURST + clock.elapsed_ms() / REFILL_MS
     ));
     report_outages(&faults, &rounds[4], clock.elapsed_ms());
-}
-
-/// Ends the clients even if the test panics.
-struct SetOnDrop<'f>(&'f AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// `rounds` are those of a node that never fails. A fault's outage is its longest time without an

@@ -1,11 +1,11 @@
 //! The clients of the soak. They only record their answers.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::iter::repeat_with;
 use std::time::Duration;
 
 use limiter::Op;
 use rng::Rng;
-use testkit::{NodeClient, Stopwatch, check, frame_of, pause};
+use testkit::{Listener, Node, NodeClient, Stopwatch, Traffic, check, frame_of};
 
 /// The burst of the last three limits.
 pub(super) const UNITS: u64 = 100;
@@ -42,56 +42,73 @@ pub(super) struct Exchange {
     pub(super) latency: Duration,
 }
 
-/// What the clients of one spell share.
-pub(super) struct Traffic {
+/// The clients of one spell.
+pub(super) struct Clients {
     /// It runs for the whole soak, and names the flooding keys.
-    pub(super) clock: Stopwatch,
-    pub(super) known_keys: u64,
-    pub(super) is_over: AtomicBool,
+    clock: Stopwatch,
+    known_keys: u64,
+    /// Each result says whether it comes from the sick node.
+    traffic: Traffic<(bool, Vec<Exchange>)>,
 }
 
-impl Traffic {
-    /// Sends about five frames a second to one node, all within their limits.
-    pub(super) fn send_honestly(&self, mut client: NodeClient, mut rng: Rng) -> Vec<Exchange> {
-        let known_per_frame = self.known_keys.div_ceil(15_000).min(wire::CHECKS_MAX as u64);
-        self.repeat(|| {
-            pause(Duration::from_micros(rng.below(400_000)));
+impl Clients {
+    pub(super) fn new(clock: Stopwatch, known_keys: u64) -> Self {
+        Self { clock, known_keys, traffic: Traffic::new(clock) }
+    }
+
+    /// Sends about five frames a second to `node`, all within their limits.
+    pub(super) fn send_honestly(&mut self, node: &Node, is_sick: bool, mut rng: Rng) {
+        let Self { clock, known_keys, .. } = *self;
+        let known_per_frame = known_keys.div_ceil(15_000).min(wire::CHECKS_MAX as u64);
+        let mut timing = rng.fork(1);
+        let pauses = repeat_with(move || Duration::from_micros(timing.below(400_000)));
+        self.add(node, is_sick, pauses, move || {
             let new_key = rng.below(u64::MAX);
-            let is_calm = self.clock.elapsed_ms() % FLOOD_EVERY_MS >= FLOOD_LASTS_MS;
+            let is_calm = clock.elapsed_ms() % FLOOD_EVERY_MS >= FLOOD_LASTS_MS;
             vec![match rng.below(8) {
-                0..4 if is_calm => Caller::Login.exchange(&mut client, vec![new_key]),
-                4 if is_calm => Caller::Burst.exchange(&mut client, vec![new_key; 4]),
-                _ => {
-                    let keys = (0..known_per_frame).map(|_| rng.below(self.known_keys));
-                    Caller::Known.exchange(&mut client, keys.collect())
-                }
+                0..4 if is_calm => (Caller::Login, vec![new_key]),
+                4 if is_calm => (Caller::Burst, vec![new_key; 4]),
+                _ => (Caller::Known, (0..known_per_frame).map(|_| rng.below(known_keys)).collect()),
             }]
-        })
+        });
     }
 
-    /// Uses new keys at one node, at the same moments as the clients of all other nodes.
-    pub(super) fn flood(&self, mut client: NodeClient) -> Vec<Exchange> {
-        self.repeat(|| {
-            let now_ms = self.clock.elapsed_ms();
-            let key = now_ms / FLOOD_EVERY_MS + 1;
-            pause(Duration::from_millis(key * FLOOD_EVERY_MS - now_ms));
-            if self.is_over.load(Ordering::Relaxed) {
-                return Vec::new();
-            }
+    /// Uses new keys at `node`, at the same moments as the clients of all other nodes.
+    pub(super) fn flood(&mut self, node: &Node, is_sick: bool) {
+        let clock = self.clock;
+        let pauses_ms = repeat_with(move || FLOOD_EVERY_MS - clock.elapsed_ms() % FLOOD_EVERY_MS);
+        self.add(node, is_sick, pauses_ms.map(Duration::from_millis), move || {
+            let key = clock.elapsed_ms() / FLOOD_EVERY_MS;
             let frames = [(Caller::Flood, 25), (Caller::Flood, 25), (Caller::Contended, 10)];
-            frames.map(|(caller, checks)| caller.exchange(&mut client, vec![key; checks])).into()
-        })
+            frames.map(|(caller, checks)| (caller, vec![key; checks])).into()
+        });
     }
 
-    /// Calls `send` until the spell is over or the node fails to answer.
-    fn repeat(&self, mut send: impl FnMut() -> Vec<Exchange>) -> Vec<Exchange> {
-        let mut exchanges: Vec<Exchange> = Vec::new();
-        while !self.is_over.load(Ordering::Relaxed)
-            && exchanges.last().is_none_or(|it| it.passed.is_some())
-        {
-            exchanges.extend(send());
+    /// Sends `frames` after each pause, until the node fails to answer.
+    fn add(
+        &mut self,
+        node: &Node,
+        is_sick: bool,
+        pauses: impl Iterator<Item = Duration> + Send + 'static,
+        mut frames: impl FnMut() -> Vec<(Caller, Vec<u64>)> + Send + 'static,
+    ) {
+        let mut connection = Some(node.client(Listener::Stream));
+        self.traffic.add_client(pauses, move || {
+            let client = connection.as_mut()?;
+            let exchanges: Vec<_> =
+                frames().into_iter().map(|(caller, keys)| caller.exchange(client, keys)).collect();
+            connection.take_if(|_| exchanges.iter().any(|it| it.passed.is_none()));
+            Some((is_sick, exchanges))
+        });
+    }
+
+    /// Returns the exchanges of the healthy nodes, and those of the sick one.
+    pub(super) fn stop(self) -> [Vec<Exchange>; 2] {
+        let mut all = [Vec::new(), Vec::new()];
+        for (is_sick, exchanges) in self.traffic.stop().into_iter().flatten().map(|it| it.result) {
+            all[usize::from(is_sick)].extend(exchanges);
         }
-        exchanges
+        all
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use relay::{LinkProfile, Relay};
@@ -10,9 +9,9 @@ use rng::Rng;
 use rustix::process::Signal;
 use testkit::process::report;
 use testkit::time::unix_ms;
-use testkit::{Fleet, Listener, Node, Stopwatch, pause, wait_until};
+use testkit::{Fleet, Node, Stopwatch, pause, wait_until};
 
-use super::clients::{Caller, Exchange, LIMITS, Traffic};
+use super::clients::{Caller, Clients, LIMITS};
 use super::ledger::Ledger;
 use super::table::{HEADER, Row};
 
@@ -82,8 +81,9 @@ fn soak(length: Duration, known_keys: u64, rows: &mut BTreeMap<&str, Row>) {
     while clock.elapsed() < length {
         for (name, condition) in ROUND {
             let when = format!("{} s, `{}` {name}", clock.elapsed().as_secs(), NAMES[hosts.sick]);
-            let traffic = Traffic { clock, known_keys, is_over: false.into() };
-            let [healthy, sick] = hosts.run_spell(condition, &traffic, &mut rng);
+            let mut clients = Clients::new(clock, known_keys);
+            hosts.run_spell(condition, &mut clients, &mut rng);
+            let [healthy, sick] = clients.stop();
             let row = rows.entry(name).or_default();
             row.add(&healthy, &sick);
             report(&format!("{when}, so far: {row}"));
@@ -118,37 +118,14 @@ struct Hosts {
 }
 
 impl Hosts {
-    /// Returns the exchanges of the healthy nodes, and those of the sick one.
-    fn run_spell(
-        &mut self,
-        condition: Condition,
-        traffic: &Traffic,
-        rng: &mut Rng,
-    ) -> [Vec<Exchange>; 2] {
-        let sick = NAMES[self.sick];
-        std::thread::scope(|scope| {
-            let mut clients = [Vec::new(), Vec::new()];
-            let mut start_clients = |node: &Node| {
-                let [honest, flooding] = [(); 2].map(|()| node.client(Listener::Stream));
-                let rng = Rng::new(rng.below(u64::MAX));
-                clients[usize::from(node.fixture().node() == sick)].extend([
-                    scope.spawn(move || traffic.send_honestly(honest, rng)),
-                    scope.spawn(move || traffic.flood(flooding)),
-                ]);
-            };
-            // A failed assertion must end the clients too.
-            let outcome = catch_unwind(AssertUnwindSafe(|| {
-                self.nodes.iter().for_each(&mut start_clients);
-                self.impose(condition, &mut start_clients);
-            }));
-            traffic.is_over.store(true, Ordering::Relaxed);
-            outcome.unwrap_or_else(|failure| resume_unwind(failure));
-            clients.map(|it| it.into_iter().flat_map(|it| it.join().expect("no failure")).collect())
-        })
-    }
-
     /// Keeps the sick host in `condition` for one spell, or until it has joined and served.
-    fn impose(&mut self, condition: Condition, start_clients: impl FnOnce(&Node)) {
+    fn run_spell(&mut self, condition: Condition, clients: &mut Clients, rng: &mut Rng) {
+        let mut start_clients = |node: &Node| {
+            let is_sick = node.fixture().node() == NAMES[self.sick];
+            clients.send_honestly(node, is_sick, Rng::new(rng.next_u64()));
+            clients.flood(node, is_sick);
+        };
+        self.nodes.iter().for_each(&mut start_clients);
         let clock = Stopwatch::start();
         match condition {
             Condition::Healthy => {}

@@ -3,17 +3,19 @@
 
 use std::fs::{self, File};
 use std::io::Read;
+use std::iter::repeat;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rng::Rng;
 use rustix::process::Signal;
 use testkit::fleet::await_all_reachable;
 use testkit::http::request_bytes;
-use testkit::{Fixture, Fleet, HttpConnection, Node, Stopwatch, check, frame_of, pause, process};
+use testkit::{
+    Fixture, Fleet, HttpConnection, Node, Stopwatch, Traffic, check, frame_of, pause, process,
+};
 
 use super::{Pipe, await_ready, spawn, udp_address};
 
@@ -72,12 +74,13 @@ impl Target {
     }
 
     /// Sends a check over UDP and one over HTTP. The node must answer unless it is disturbed.
-    fn probe(&self, socket: &UdpSocket) {
+    /// Returns `None` without an answer over HTTP.
+    fn probe(&self, socket: &UdpSocket) -> Option<()> {
         let before = self.disturbances.load(Ordering::SeqCst);
         let is_excused =
             || !before.is_multiple_of(2) || self.disturbances.load(Ordering::SeqCst) != before;
         if is_excused() {
-            return;
+            return None;
         }
         let (name, address) = (self.fixture.node(), *self.udp.lock().expect("no panic"));
         let has_answered = (0..UDP_TRIES).any(|_| {
@@ -91,45 +94,7 @@ impl Target {
             connection.receive()
         });
         assert!(answer.is_ok() || is_excused(), "`{name}` does not answer over HTTP: {answer:?}");
-    }
-}
-
-/// One client per node, which sends checks until it is stopped.
-struct Clients {
-    should_stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<u64>>,
-}
-
-impl Clients {
-    fn start<'t>(targets: impl Iterator<Item = &'t Arc<Target>>) -> Self {
-        let should_stop = Arc::<AtomicBool>::default();
-        let threads = targets.map(|target| {
-            let (target, should_stop) = (Arc::clone(target), Arc::clone(&should_stop));
-            std::thread::spawn(move || {
-                let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-                socket.set_read_timeout(Some(DEADLINE / UDP_TRIES)).expect("a timeout");
-                let mut sent = 0;
-                while !should_stop.load(Ordering::SeqCst) {
-                    target.probe(&socket);
-                    sent += 1;
-                    pause(CHECK_INTERVAL);
-                }
-                sent
-            })
-        });
-        Self { threads: threads.collect(), should_stop }
-    }
-
-    #[track_caller]
-    fn assert_answered(&self) {
-        // A thread exits early only by a panic, whose message has the details.
-        assert!(!self.threads.iter().any(JoinHandle::is_finished), "a node did not answer");
-    }
-
-    #[track_caller]
-    fn stop(self) -> u64 {
-        self.should_stop.store(true, Ordering::SeqCst);
-        self.threads.into_iter().map(|it| it.join().expect("every check is answered")).sum()
+        answer.ok().map(drop)
     }
 }
 
@@ -281,11 +246,17 @@ fn random_log_fault(rng: &mut Rng) -> LogFault {
 fn five_nodes_survive_faults_with_broken_logs() {
     let (clock, duration) = (Stopwatch::start(), duration());
     let mut injector = Injector::start();
-    let clients = Clients::start(injector.members.iter().map(|member| &member.target));
+    let mut traffic = Traffic::new(clock);
+    for member in &injector.members {
+        let target = Arc::clone(&member.target);
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        socket.set_read_timeout(Some(DEADLINE / UDP_TRIES)).expect("a timeout");
+        traffic.add_client(repeat(CHECK_INTERVAL), move || target.probe(&socket));
+    }
     while clock.elapsed() < duration {
         pause(FAULT_INTERVAL);
         injector.inject();
-        clients.assert_answered();
+        assert!(traffic.is_running(), "a node did not answer");
         for member in &mut injector.members {
             assert!(!member.node.has_ended(), "`{}` exited", member.target.fixture.node());
         }
@@ -294,7 +265,7 @@ fn five_nodes_survive_faults_with_broken_logs() {
         await_all_reachable(&member.node, NODES.len());
     }
     let [crashes, restarts, pauses, reloads] = injector.fault_counts;
-    let answers = clients.stop();
+    let answers = traffic.stop().iter().flatten().count();
     process::report(&format!(
         "{answers} answers over UDP and HTTP in {:?}; {crashes} crashes, {restarts} restarts, {pauses} \
          pauses each with a crash of another, {reloads} reloads",
