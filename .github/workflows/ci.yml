@@ -26,13 +26,5 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: rustup component add clippy rustfmt
-      # The checkout belongs to the runner's user, so git would refuse it to root.
-      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: ./.github/actions/container
       - run: .ci/run

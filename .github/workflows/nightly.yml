@@ -10,6 +10,18 @@ permissions:
   contents: read
 
 jobs:
+  extra:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The checks of the packages create namespaces and cgroups.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/container
+      - run: .ci/extra
+
   list:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
@@ -54,12 +66,7 @@ jobs:
       CARGO_TARGET_DIR: /var/tmp/rlnode-ci/target
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
+      - uses: ./.github/actions/container
       - run: .ci/run install
       - run: scripts/long floods
 

@@ -5,8 +5,8 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// Path suffixes of the files that are searched for markers of unfinished work.
-const SOURCE_SUFFIXES: [&str; 7] =
-    [".rs", ".toml", ".md", ".sh", "scripts/gate", ".ci/run", ".conf"];
+const SOURCE_SUFFIXES: [&str; 8] =
+    [".rs", ".toml", ".md", ".sh", "scripts/gate", ".ci/run", ".ci/extra", ".conf"];
 
 /// Every relative link in a Markdown file resolves to a file, a folder or a heading.
 fn links_resolve(tree: &Tree) -> Findings {
