@@ -148,7 +148,7 @@ def committed_units(record: bytes) -> list[str]:
     units, at = [], _CHECK.size + key_len
     for _ in range(count):
         start, at = at + _COST.size, at + _COST.size + record[at]
-        units.append(record[start:at].decode(errors="replace"))
+        units.append(record[start:at].decode(errors="replace") or "requests")
     return units
 
 

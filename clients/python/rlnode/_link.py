@@ -35,6 +35,8 @@ class Link:
         self._extensions: dict[int, float] = {}
         # The reserves whose reply no caller has seen. They keep the socket open.
         self._reserves: dict[int, Exchange] = {}
+        # Those of them whose caller has its reply, but has not woken up yet.
+        self._answered: set[int] = set()
         # The frames that wait for room in the socket, and the rest of a frame that is partly sent.
         self._unsent: dict[int, bytes] = {}
         self._rest = b""
@@ -65,6 +67,7 @@ class Link:
         finally:
             # Only a cancelled call is still waiting here.
             self._finish(frame_id, "lost")
+            self._answered.discard(frame_id)
             if frame_id in self._reserves:
                 self._abandon(frame_id, None if reply.cancelled() else reply.result())
 
@@ -146,9 +149,13 @@ class Link:
     def _handle_frame(self, frame: bytes) -> None:
         frame_id = decode_id(frame)
         if (wait_s := decode_notice(frame)) is None:
-            caller = self._waiting.get(frame_id)
-            if frame_id in self._reserves and (caller is None or caller.cancelled()):
-                self._abandon(frame_id, frame)
+            # The network may repeat a datagram, and the copy must not pass for a late grant.
+            if frame_id in self._reserves and frame_id not in self._answered:
+                caller = self._waiting.get(frame_id)
+                if caller is None or caller.cancelled():
+                    self._abandon(frame_id, frame)
+                else:
+                    self._answered.add(frame_id)
             self._finish(frame_id, frame)
         elif frame_id in self._waiting:
             self._extensions[frame_id] = wait_s
