@@ -4,70 +4,17 @@ package rlnode
 
 import (
 	"context"
-	"net"
 	"testing"
 
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 const batchSize = 64
 
-// startThrifty starts a node that allocates nothing, because AllocsPerRun counts every goroutine.
-// It needs each request in one read, and answers 1 or batchSize records.
-func startThrifty(t *testing.T, network string) string {
-	answers := make([]fakenode.Answer, batchSize)
-	for i := range answers {
-		answers[i] = fakenode.Answer{Allowed: true, Name: "per-key"}
-	}
-	replies := map[byte][]byte{1: fakenode.EncodeReply(0, answers[0]), batchSize: fakenode.EncodeReply(0, answers...)}
-	request := make([]byte, frameBytesMax)
-	reply := func() []byte {
-		if request[3] == kindHello {
-			request[3] = kindWelcome
-			return request[:headerBytes]
-		}
-		copy(replies[request[18]][8:16], request[8:16])
-		return replies[request[18]]
-	}
-
-	if network == "udp" {
-		conn, err := net.ListenUDP(network, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		wantError(t, err, nil)
-		t.Cleanup(func() { conn.Close() })
-		go func() {
-			for {
-				_, sender, err := conn.ReadFromUDPAddrPort(request)
-				if err != nil {
-					return
-				}
-				conn.WriteToUDPAddrPort(reply(), sender)
-			}
-		}()
-		return conn.LocalAddr().String()
-	}
-	scheme, address := "", fakenode.SocketPath(t, network)
-	if network == "tcp" {
-		scheme, address = "tcp://", "127.0.0.1:0"
-	}
-	listener, err := net.Listen(network, address)
-	wantError(t, err, nil)
-	t.Cleanup(func() { listener.Close() })
-	go func() {
-		conn, err := listener.Accept()
-		if err != nil {
-			return
-		}
-		defer conn.Close()
-		for _, err := conn.Read(request); err == nil; _, err = conn.Read(request) {
-			conn.Write(reply())
-		}
-	}()
-	return scheme + listener.Addr().String()
-}
-
 func TestACheckAllocatesNothing(t *testing.T) {
 	onEachNetwork(t, func(t *testing.T, network string) {
-		client := open(t, Options{OnSilence: Deny()}, startThrifty(t, network))
+		// AllocsPerRun counts every goroutine, so the node must answer by itself.
+		client := open(t, Options{OnSilence: Deny()}, scripted.Start(t, network, nil).Address)
 		ctx, cancel := context.WithCancel(background)
 		defer cancel()
 		wantAllowed := func(answer Answer, err error) {

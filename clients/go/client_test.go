@@ -4,18 +4,13 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strconv"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
-
-// echoKey answers with the key as the name of the limit.
-func echoKey(r fakenode.Record) fakenode.Answer {
-	return fakenode.Answer{Allowed: true, Name: r.Key[:min(len(r.Key), 100)]}
-}
 
 func TestRefusesOptionsOutOfRange(t *testing.T) {
 	for _, options := range []Options{
@@ -30,141 +25,6 @@ func TestRefusesOptionsOutOfRange(t *testing.T) {
 	}
 }
 
-func TestEachOperationReachesTheNode(t *testing.T) {
-	onEachNetwork(t, func(t *testing.T, network string) {
-		node := fakenode.Start(t, network, fakenode.Allow)
-		client := open(t, Options{}, node.Address)
-		request := Request{Key: "k", Endpoint: "e", Attributes: []Attribute{{"a", "b"}}, Costs: []Cost{{"u", 7}}}
-		calls := []func(context.Context, Request) (Answer, error){client.Check, client.Peek, client.Debit, client.Refund}
-		for i, call := range calls {
-			answer, err := call(background, request)
-			wantError(t, err, nil)
-			want(t, answer.Verdict, Verdict{Allowed: true, LimitName: "fake", Reason: ReasonOK, Limit: 100, Remaining: 99})
-			want(t, node.Records()[i], fakenode.Record{
-				Op: byte(fakenode.Check + i), MaxWait: waitDefault, Key: "k", Endpoint: "e",
-				Attributes: map[string]string{"a": "b"}, Costs: map[string]uint64{"u": 7},
-			})
-		}
-	})
-}
-
-func TestTheTimeoutBoundsTheWaitOfTheNode(t *testing.T) {
-	for timeout, wanted := range map[time.Duration][2]uint32{
-		0:                    {waitDefault, waitDefault},
-		short:                {10_000, waitDefault},
-		4 * time.Millisecond: {2_000, 2_000},
-	} {
-		node, frames := startManual(t, "unix")
-		client, err := New(Options{Addresses: []string{node.Address}, Timeout: timeout, Logger: quiet})
-		wantError(t, err, nil)
-		eventually(t, "a frame is sent", func() bool { return check(t, client, alice).Silence == SilenceTimedOut })
-		frame := receive(t, frames)
-		want(t, [2]uint32{frame.Bound, frame.Records[0].MaxWait}, wanted)
-		client.Close()
-	}
-}
-
-func TestConcurrentCallsGetTheirOwnRepliesInAnyOrder(t *testing.T) {
-	onEachNetwork(t, func(t *testing.T, network string) {
-		node, frames := startManual(t, network)
-		client := open(t, Options{}, node.Address)
-		var results []<-chan error
-		for i := range 64 {
-			results = append(results, inBackground(func() (Answer, error) {
-				answer, err := client.Check(background, Request{Key: strconv.Itoa(i)})
-				if answer.LimitName != strconv.Itoa(i) {
-					err = errors.New("the answer of another call")
-				}
-				return answer, err
-			}))
-		}
-		for range results {
-			receive(t, frames)
-		}
-		for i := range results {
-			node.Frames()[len(results)-1-i].ReplyEach(echoKey)
-		}
-		for _, result := range results {
-			wantError(t, receive(t, result), nil)
-		}
-	})
-}
-
-func TestASilentNodeGetsACheckOnceAndThePolicyAnswers(t *testing.T) {
-	onEachNetwork(t, func(t *testing.T, network string) {
-		for policy, allowed := range map[Policy][2]bool{
-			Allow():                    {true, true},
-			Deny():                     {false, false},
-			CountLocally(1, time.Hour): {true, false},
-		} {
-			node := fakenode.Start(t, network, fakenode.Ignore)
-			client := open(t, Options{Timeout: short, OnSilence: policy}, node.Address)
-			for _, allowed := range allowed {
-				answer := check(t, client, alice)
-				want(t, []any{answer.Allowed, answer.Silence}, []any{allowed, SilenceTimedOut})
-			}
-			eventually(t, "both checks arrive", func() bool { return len(node.Frames()) == 2 })
-			_, err := client.Check(background, Request{})
-			wantError(t, err, ErrInvalid)
-		}
-	})
-}
-
-func TestAnAnswerNamesTheCauseOfTheSilence(t *testing.T) {
-	for name, test := range map[string]struct {
-		handle func(*fakenode.Frame)
-		cause  Silence
-	}{
-		"starting":        {func(f *fakenode.Frame) { f.Reply(fakenode.Answer{Status: 8}) }, SilenceStarting},
-		"overloaded":      {func(f *fakenode.Frame) { f.Reject(7) }, SilenceOverloaded},
-		"hang-up":         {func(f *fakenode.Frame) { f.HangUp() }, SilenceLost},
-		"surplus record":  {func(f *fakenode.Frame) { f.Reply(fakenode.Answer{}, fakenode.Answer{}) }, SilenceGarbled},
-		"lost boundaries": {func(f *fakenode.Frame) { f.Send(make([]byte, 20)) }, SilenceGarbled},
-	} {
-		t.Run(name, func(t *testing.T) {
-			node := fakenode.Start(t, "unix", test.handle)
-			want(t, check(t, open(t, Options{}, node.Address), alice).Silence, test.cause)
-			want(t, len(node.Frames()), 1)
-		})
-	}
-}
-
-func TestARejectionIsAnError(t *testing.T) {
-	for _, handle := range []func(*fakenode.Frame){
-		func(f *fakenode.Frame) { f.Reject(2) },
-		func(f *fakenode.Frame) { f.Reject(6) },
-		func(f *fakenode.Frame) { f.Reply(fakenode.Answer{Status: 9}) },
-		func(f *fakenode.Frame) { f.Reply(fakenode.Answer{Status: 200}) },
-	} {
-		_, err := open(t, Options{}, fakenode.Start(t, "udp", handle).Address).Check(background, alice)
-		wantError(t, err, ErrRejected)
-	}
-}
-
-func TestPadsOnceANodeHasAskedForIt(t *testing.T) {
-	node := fakenode.Start(t, "udp", func(f *fakenode.Frame) {
-		if f.Size < 213 {
-			f.Reject(6)
-		} else {
-			fakenode.Allow(f)
-		}
-	})
-	client := open(t, Options{}, node.Address)
-	want(t, check(t, client, alice).LimitName+check(t, client, alice).LimitName, "fakefake")
-	want(t, len(node.Frames()), 3)
-}
-
-func TestIgnoresStrayDatagrams(t *testing.T) {
-	node := fakenode.Start(t, "udp", func(f *fakenode.Frame) {
-		f.Send(nil)
-		f.Send([]byte("short"))
-		f.Send(fakenode.EncodeReply(f.ID+1, fakenode.Answer{Name: "stray"}))
-		f.Send(fakenode.EncodeNotice(f.ID, 1000))
-		fakenode.Allow(f)
-	})
-	want(t, check(t, open(t, Options{}, node.Address), alice).LimitName, "fake")
-}
-
 func TestAContextEndsOnlyItsOwnCall(t *testing.T) {
 	node, frames := startManual(t, "unix")
 	client := open(t, Options{}, node.Address)
@@ -177,7 +37,7 @@ func TestAContextEndsOnlyItsOwnCall(t *testing.T) {
 	cancel()
 	wantError(t, receive(t, cancelled), context.Canceled)
 	late.Reject(2)
-	fakenode.Allow(frame)
+	scripted.Allow(frame)
 	wantError(t, receive(t, other), nil)
 
 	_, err := client.Check(ctx, alice)
@@ -191,7 +51,11 @@ func TestAContextEndsOnlyItsOwnCall(t *testing.T) {
 }
 
 func TestANodeThatDoesNotReadBlocksNoCallBeyondItsTimeoutOrContext(t *testing.T) {
-	path := fakenode.SocketPath(t, "unix")
+	// The path of t.TempDir would be too long for a socket.
+	folder, err := os.MkdirTemp("", "rlnode")
+	wantError(t, err, nil)
+	defer os.RemoveAll(folder)
+	path := folder + "/node.sock"
 	listener, err := net.Listen("unix", path)
 	wantError(t, err, nil)
 	defer listener.Close()
@@ -216,7 +80,7 @@ func TestACallBeyondTheBoundIsBusy(t *testing.T) {
 	client := open(t, Options{OnSilence: Deny()}, node.Address)
 	client.calls = callsMax - 1
 	go client.Check(background, alice)
-	defer fakenode.Allow(receive(t, frames))
+	defer scripted.Allow(receive(t, frames))
 	_, err := client.Check(background, alice)
 	wantError(t, err, ErrBusy)
 	answer, _ := client.Fallback(alice)
@@ -234,7 +98,7 @@ func TestCloseWaitsForACallAndRefusesLaterOnes(t *testing.T) {
 	frame := receive(t, frames)
 	closed := inBackground(func() (any, error) { return nil, client.Close() })
 	eventually(t, "the client refuses calls", func() bool { return errors.Is(client.Batch(background, nil), ErrClosed) })
-	fakenode.Allow(frame)
-	want(t, receive(t, answers).LimitName, "fake")
+	scripted.Allow(frame)
+	want(t, receive(t, answers).LimitName, "per-key")
 	wantError(t, receive(t, closed), nil)
 }

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"testing"
 	"testing/iotest"
-
-	"rlnode/internal/fakenode"
 )
 
 func patched(frame []byte, at int, data string) []byte {
@@ -72,7 +70,7 @@ func TestDropsHeaderValuesWithALineBreak(t *testing.T) {
 }
 
 func TestBoundsTheWaitOfANotice(t *testing.T) {
-	wait, _ := decodeNotice(fakenode.EncodeNotice(1, 5_000_000))
+	wait, _ := decodeNotice(le.AppendUint32(loadFrame(t, "notice.hex")[:headerBytes], 5_000_000))
 	want(t, wait, noticeWaitMax)
 }
 

@@ -4,71 +4,26 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
-// startDefault returns a client with the default time-out that has made its first call.
-func startDefault(t *testing.T, handle func(*fakenode.Frame)) (*fakenode.Node, *Client) {
-	node := fakenode.Start(t, "unix", handle)
+// openAtFrozenNode returns a client with the default time-out that has made its first call.
+func openAtFrozenNode(t *testing.T) *Client {
+	node := scripted.Start(t, "unix", scripted.Ignore)
 	client, err := New(Options{Addresses: []string{node.Address}, Logger: quiet})
 	wantError(t, err, nil)
 	t.Cleanup(func() { client.Close() })
 	_, err = client.Peek(background, Request{Key: "first"})
 	wantError(t, err, nil)
-	return node, client
-}
-
-func TestABurstWaitsForItsTurn(t *testing.T) {
-	_, client := startDefault(t, func(f *fakenode.Frame) {
-		time.AfterFunc(25*time.Millisecond, func() { fakenode.Allow(f) })
-	})
-	silences := make(chan Silence)
-	for range 3000 {
-		go func() {
-			answer, _ := client.Check(background, alice)
-			silences <- answer.Silence
-		}()
-	}
-	for range 3000 {
-		want(t, receive(t, silences), "")
-	}
-}
-
-func TestUnderLoadAPeekDecidesALostCheckAndALostDebitIsDenied(t *testing.T) {
-	var spends atomic.Int32
-	_, client := startDefault(t, func(f *fakenode.Frame) {
-		if f.Records[0].Op == fakenode.Peek {
-			fakenode.Allow(f)
-		} else {
-			spends.Add(1)
-		}
-	})
-	for range loadedCallsMin {
-		client.places <- struct{}{}
-	}
-	want(t, check(t, client, alice).Silence, "")
-	debited, err := client.Debit(background, alice)
-	want(t, []any{debited.Allowed, debited.Silence, err}, []any{false, SilenceTimedOut, nil})
-	want(t, spends.Load(), 2)
-}
-
-func TestANodeThatIsAlwaysSlowIsLeftToThePolicy(t *testing.T) {
-	_, client := startDefault(t, func(f *fakenode.Frame) {
-		time.AfterFunc(200*time.Millisecond, func() { fakenode.Allow(f) })
-	})
-	eventually(t, "the policy answers", func() bool {
-		answer := check(t, client, alice)
-		return answer.Allowed && answer.Silence != ""
-	})
+	return client
 }
 
 func TestCallsWithShortDeadlinesFindAnOutage(t *testing.T) {
-	_, client := startDefault(t, func(*fakenode.Frame) {})
+	client := openAtFrozenNode(t)
 	eventually(t, "the policy answers", func() bool {
 		ctx, cancel := context.WithTimeout(background, 100*time.Millisecond)
 		defer cancel()
@@ -77,24 +32,13 @@ func TestCallsWithShortDeadlinesFindAnOutage(t *testing.T) {
 	})
 }
 
-func TestWithoutLoadThePolicyDecidesALostCall(t *testing.T) {
-	_, client := startDefault(t, func(f *fakenode.Frame) {
-		if f.Records[0].Op == fakenode.Peek {
-			fakenode.Allow(f)
-		}
-	})
-	want(t, check(t, client, alice).Silence, SilenceTimedOut)
-	debited, err := client.Debit(background, alice)
-	want(t, []any{debited.Allowed, debited.Silence, err}, []any{true, SilenceTimedOut, nil})
-}
-
 // softDeadline reports a deadline but never ends, so a stalled test cannot miss it.
 type softDeadline struct{ context.Context }
 
 func (softDeadline) Deadline() (time.Time, bool) { return time.Now().Add(40 * time.Millisecond), true }
 
 func TestPatienceEndsBeforeTheDeadlineAndProbesGoOn(t *testing.T) {
-	_, client := startDefault(t, func(*fakenode.Frame) {})
+	client := openAtFrozenNode(t)
 	isOutage := func() bool {
 		_, isOutage := client.liveness.state()
 		return isOutage
@@ -102,22 +46,6 @@ func TestPatienceEndsBeforeTheDeadlineAndProbesGoOn(t *testing.T) {
 	answer, err := client.Check(softDeadline{background}, alice)
 	want(t, []any{answer.Allowed, err, isOutage()}, []any{true, nil, false})
 	eventually(t, "the outage begins", isOutage)
-}
-
-func TestProbesEndAnOutage(t *testing.T) {
-	var isThawed, wasProbed atomic.Bool
-	// After the freeze it answers nothing until it is probed, like a node beyond the time-out.
-	_, client := startDefault(t, func(f *fakenode.Frame) {
-		if isThawed.Load() && f.Records[0].Op == fakenode.Peek {
-			wasProbed.Store(true)
-		}
-		if wasProbed.Load() {
-			fakenode.Allow(f)
-		}
-	})
-	check(t, client, alice)
-	isThawed.Store(true)
-	eventually(t, "the node answers", func() bool { return check(t, client, alice).Silence == "" })
 }
 
 func TestALookupWithoutADescriptorIsAShortage(t *testing.T) {

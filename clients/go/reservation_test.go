@@ -6,20 +6,20 @@ import (
 	"testing"
 	"time"
 
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 var (
-	grantID  = ReservationID([]byte("0123456789abcdef"))
+	grantID  = ReservationID([]byte(scripted.GrantID))
 	estimate = Request{Key: "acme", Costs: []Cost{{"tokens", 1000}}}
-	grant    = fakenode.Answer{Allowed: true, Grant: grantID[:], Granted: []uint64{700}}
+	grant    = scripted.Answer{Allowed: true, Granted: []uint64{700}}
 )
 
-func grantAndSettle(f *fakenode.Frame) {
-	if f.Records[0].Op == fakenode.Reserve {
+func grantAndSettle(f *scripted.Frame) {
+	if f.Records[0].Op == "reserve" {
 		f.Reply(grant)
 	} else {
-		f.Reply(fakenode.Settled())
+		f.Reply(scripted.Accepted())
 	}
 }
 
@@ -31,112 +31,22 @@ func reserve(t *testing.T, client *Client) *Reservation {
 }
 
 func TestAReservationHasWhatTheNodeGranted(t *testing.T) {
-	r := reserve(t, open(t, Options{}, fakenode.Start(t, "udp", grantAndSettle).Address))
-	want(t, []any{r.Allowed, r.ID, r.TTL, r.Amount("tokens")}, []any{true, grantID, time.Minute, int64(700)})
+	r := reserve(t, open(t, Options{}, scripted.Start(t, "udp", grantAndSettle).Address))
+	want(t, []any{r.Allowed, r.ID, r.TTL, r.Amount("tokens")}, []any{true, grantID, 30 * time.Second, int64(700)})
 	want(t, estimate.Costs[0].Amount, 1000)
 }
 
-func TestCloseSettlesWhatIsLeftToSettle(t *testing.T) {
-	type sent struct {
-		op    byte
-		costs map[string]uint64
-	}
-	var (
-		released, renewed = sent{fakenode.Release, map[string]uint64{}}, sent{fakenode.Renew, map[string]uint64{}}
-		paidEstimate      = sent{fakenode.Commit, map[string]uint64{}}
-		paid              = sent{fakenode.Commit, map[string]uint64{"tokens": 80}}
-
-		commit  = func(r *Reservation) { r.Commit(background, Cost{"tokens", 80}) }
-		invalid = func(r *Reservation) { r.Commit(background, Cost{"tokens", -1}) }
-		release = func(r *Reservation) { r.Release(background) }
-		renew   = func(r *Reservation) { r.Renew(background, time.Second) }
-	)
-	type steps = []func(*Reservation)
-	for name, test := range map[string]struct {
-		steps steps
-		sent  []sent
-	}{
-		"nothing":                 {nil, []sent{released}},
-		"renewal":                 {steps{renew}, []sent{renewed, released}},
-		"release":                 {steps{release}, []sent{released}},
-		"commit":                  {steps{commit}, []sent{paid}},
-		"invalid commit":          {steps{invalid}, []sent{paidEstimate}},
-		"invalid commit, release": {steps{invalid, release}, []sent{paidEstimate}},
-		"invalid commit, commit":  {steps{invalid, commit}, []sent{paid}},
-		"commit, release":         {steps{commit, release}, []sent{paid, paid}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			node := fakenode.Start(t, "unix", grantAndSettle)
-			r := reserve(t, open(t, Options{}, node.Address))
-			for _, step := range test.steps {
-				step(r)
-			}
-			wantError(t, errors.Join(r.Close(), r.Close()), nil)
-			var got []sent
-			for _, record := range node.Records()[1:] {
-				want(t, record.Key, string(grantID[:]))
-				got = append(got, sent{record.Op, record.Costs})
-			}
-			want(t, got, test.sent)
-		})
-	}
-}
-
-func TestAReservationWithoutAnIDSendsNothing(t *testing.T) {
-	for name, test := range map[string]struct {
-		answer  fakenode.Answer
-		granted []Cost
-	}{
-		"denied":          {fakenode.Answer{}, nil},
-		"starting":        {fakenode.Answer{Status: 8}, estimate.Costs},
-		"missing grant":   {fakenode.Answer{Allowed: true}, estimate.Costs},
-		"missing amounts": {fakenode.Answer{Allowed: true, Grant: grantID[:]}, estimate.Costs},
-	} {
-		t.Run(name, func(t *testing.T) {
-			node := fakenode.Start(t, "unix", func(f *fakenode.Frame) { f.Reply(test.answer) })
-			r := reserve(t, open(t, Options{}, node.Address))
-			want(t, r.Granted, test.granted)
-			_, err := r.Commit(background, Cost{"tokens", -1})
-			wantError(t, err, ErrInvalid)
-			settled, err := r.Commit(background)
-			wantError(t, err, nil)
-			want(t, settled, Settled{Outcome: OutcomeUnknown})
-			want(t, len(node.Frames()), 1)
-		})
-	}
-}
-
-func TestACommitNamesItsUnknownUnits(t *testing.T) {
-	answer := fakenode.Settled()
-	answer.Tail = append(answer.Tail, 0b1110)
-	node := fakenode.Start(t, "unix", func(f *fakenode.Frame) { f.Reply(answer) })
+func TestAReleaseRepeatsACommitAndASecondCloseDoesNothing(t *testing.T) {
+	node := scripted.Start(t, "unix", grantAndSettle)
 	client := open(t, Options{}, node.Address)
-	settled, err := client.Commit(background, grantID, Cost{"tokens", 1}, Cost{"tokns", 1}, Cost{"", 1})
-	wantError(t, err, nil)
-	want(t, settled, Settled{Accepted: true, Outcome: OutcomeOK, UnknownUnits: []string{"tokns", "requests"}})
-}
+	committed := reserve(t, client)
+	committed.Commit(background, Cost{"tokens", 80})
+	committed.Release(background)
+	want(t, node.Records()[2], node.Records()[1])
 
-func TestASettlementHasThreeAttempts(t *testing.T) {
-	node := fakenode.Start(t, "unix", func(f *fakenode.Frame) { f.HangUp() })
-	_, err := open(t, Options{}, node.Address).Commit(background, grantID)
-	wantError(t, err, ErrUnanswered)
-	want(t, len(node.Frames()), 3)
-}
-
-func TestASettlementFailsOver(t *testing.T) {
-	var isDead bool
-	first := fakenode.Start(t, "udp", func(f *fakenode.Frame) {
-		if isDead = isDead || f.Records[0].Op != fakenode.Peek; isDead {
-			f.Reply()
-		} else {
-			fakenode.Allow(f)
-		}
-	})
-	second := fakenode.Start(t, "unix", afterProbe(grantAndSettle))
-	settled, err := open(t, Options{}, first.Address, second.Address).Release(background, grantID)
-	wantError(t, err, nil)
-	want(t, settled.Outcome, OutcomeOK)
-	want(t, operations(first)[:2], []byte{fakenode.Peek, fakenode.Release})
+	unused := reserve(t, client)
+	wantError(t, errors.Join(committed.Close(), unused.Close(), unused.Close()), nil)
+	want(t, len(node.Records()), 5)
 }
 
 func TestASettlementOutlivesItsContextAndCloseWaitsForIt(t *testing.T) {
@@ -154,7 +64,7 @@ func TestASettlementOutlivesItsContextAndCloseWaitsForIt(t *testing.T) {
 	repeat := receive(t, frames)
 	want(t, repeat.Records[0].Costs, map[string]uint64{"tokens": 80})
 	want(t, len(closed), 0)
-	repeat.Reply(fakenode.Settled())
+	repeat.Reply(scripted.Accepted())
 	wantError(t, receive(t, closed), nil)
 
 	_, err = client.Commit(background, grantID)
@@ -173,31 +83,9 @@ func TestAGrantAfterACancellationIsReleased(t *testing.T) {
 
 		frame.Reply(grant)
 		release := receive(t, frames)
-		want(t, []any{release.Records[0].Op, release.Records[0].Key}, []any{byte(fakenode.Release), string(grantID[:])})
-		release.Reply(fakenode.Settled())
+		want(t, []any{release.Records[0].Op, release.Records[0].Key}, []any{"release", string(grantID[:])})
+		release.Reply(scripted.Accepted())
 	})
-}
-
-func TestAGrantAfterTheTimeoutIsReleased(t *testing.T) {
-	onEachNetwork(t, func(t *testing.T, network string) {
-		node, frames := startManual(t, network)
-		want(t, reserve(t, open(t, Options{Timeout: short}, node.Address)).Silence, SilenceTimedOut)
-		receive(t, frames).Reply(grant)
-		want(t, receive(t, frames).Records[0].Op, fakenode.Release)
-	})
-}
-
-func TestADuplicateOfAGrantReleasesNothing(t *testing.T) {
-	node := fakenode.Start(t, "udp", afterProbe(func(f *fakenode.Frame) {
-		f.Reply(grant)
-		f.Reply(grant)
-	}))
-	client := open(t, Options{}, node.Address)
-	reserve(t, client)
-	// The answer to this peek follows the duplicate.
-	client.Peek(background, alice)
-	client.Close()
-	want(t, operations(node), []byte{fakenode.Reserve, fakenode.Peek})
 }
 
 func TestAtTheBoundACommitWaitsAndALateGrantIsLeftToExpire(t *testing.T) {
@@ -209,25 +97,15 @@ func TestAtTheBoundACommitWaitsAndALateGrantIsLeftToExpire(t *testing.T) {
 		client.Renew(ctx, grantID, 0)
 		receive(t, frames)
 	}
-	client.releaseLateGrant(fakenode.EncodeReply(1, grant))
+	client.releaseLateGrant(grantFrame(t, 1))
 	result := inBackground(func() (Settled, error) { return client.Commit(ctx, grantID) })
 	for _, frame := range node.Frames() {
-		frame.Reply(fakenode.Settled())
+		frame.Reply(scripted.Accepted())
 	}
 	commit := receive(t, frames)
-	want(t, commit.Records[0].Op, fakenode.Commit)
+	want(t, commit.Records[0].Op, "commit")
 	wantError(t, receive(t, result), context.Canceled)
-	commit.Reply(fakenode.Settled())
+	commit.Reply(scripted.Accepted())
 	client.Close()
 	want(t, len(node.Frames()), settlementsMax+1)
-}
-
-func TestAnIDSurvivesItsTextForm(t *testing.T) {
-	id, err := ParseReservationID(grantID.String())
-	wantError(t, err, nil)
-	want(t, id, grantID)
-	for _, text := range []string{"", "00", grantID.String() + "00", "x" + grantID.String()[1:]} {
-		_, err := ParseReservationID(text)
-		wantError(t, err, ErrInvalid)
-	}
 }

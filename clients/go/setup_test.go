@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 // No test depends on the speed of the machine. A test that expects a reply waits for patience, and
@@ -39,15 +39,15 @@ func open(t testing.TB, options Options, addresses ...string) *Client {
 }
 
 func onEachNetwork(t *testing.T, test func(t *testing.T, network string)) {
-	for _, network := range fakenode.Networks {
+	for _, network := range []string{"udp", "unix", "seqpacket", "tcp"} {
 		t.Run(network, func(t *testing.T) { test(t, network) })
 	}
 }
 
 // startManual starts a node that leaves its frames to the test.
-func startManual(t *testing.T, network string) (*fakenode.Node, <-chan *fakenode.Frame) {
-	frames := make(chan *fakenode.Frame, 2*fixedPlaces)
-	return fakenode.Start(t, network, func(f *fakenode.Frame) { frames <- f }), frames
+func startManual(t *testing.T, network string) (*scripted.Node, <-chan *scripted.Frame) {
+	frames := make(chan *scripted.Frame, 2*fixedPlaces)
+	return scripted.Start(t, network, func(f *scripted.Frame) { frames <- f }), frames
 }
 
 // inBackground runs a call, and returns a channel for its error.

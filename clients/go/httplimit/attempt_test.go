@@ -13,20 +13,20 @@ import (
 	"time"
 
 	"rlnode"
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 type costs = map[string]uint64
 
 var wrongPassword = ByOutcome(Outcome{Statuses: []int{401}})
 
-func granting(record fakenode.Record) fakenode.Answer {
+func granting(record scripted.Record) scripted.Answer {
 	answer := allowed
 	switch record.Op {
-	case fakenode.Reserve:
-		answer.Grant, answer.Granted = bytes.Repeat([]byte{1}, 16), make([]uint64, len(record.Costs))
-	case fakenode.Commit, fakenode.Renew:
-		return fakenode.Settled()
+	case "reserve":
+		answer.Granted = make([]uint64, len(record.Costs))
+	case "commit", "renew":
+		return scripted.Accepted()
 	}
 	return answer
 }
@@ -37,21 +37,18 @@ func (s *site) with(features ...Feature) *site {
 }
 
 // costsOf waits for a number of records of one operation, and returns the costs of all.
-func (s *site) costsOf(t *testing.T, op byte, count int) []costs {
+func (s *site) costsOf(t *testing.T, op string, count int) (all []costs) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
-		var all []costs
+	eventually(t, "each "+op+" has arrived", func() bool {
+		all = nil
 		for _, record := range s.node.Records() {
 			if record.Op == op {
 				all = append(all, record.Costs)
 			}
 		}
-		if len(all) >= count {
-			return all
-		}
-	}
-	t.Fatalf("the node has fewer than %d records of operation %d", count, op)
-	return nil
+		return len(all) >= count
+	})
+	return all
 }
 
 func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
@@ -88,8 +85,8 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 			}
 			defer func() {
 				want(t, recover() != nil, strings.HasSuffix(script, "panic"))
-				want(t, s.costsOf(t, fakenode.Reserve, 1), []costs{{"failures": 1}})
-				want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": failures}})
+				want(t, s.costsOf(t, "reserve", 1), []costs{{"failures": 1}})
+				want(t, s.costsOf(t, "commit", 1), []costs{{"failures": failures}})
 			}()
 			s.serve(request(steps[0], "/").WithContext(ctx))
 		})
@@ -120,10 +117,12 @@ func act(w http.ResponseWriter, step string, leave func()) {
 }
 
 func startWithTTL(t *testing.T, millis uint32, canRenew bool) *site {
-	return start(t, Options{}, func(record fakenode.Record) fakenode.Answer {
+	return start(t, Options{}, func(record scripted.Record) scripted.Answer {
 		answer := granting(record)
 		answer.TTLMillis = millis
-		answer.Allowed = canRenew || record.Op != fakenode.Renew
+		if record.Op == "renew" {
+			answer.Settled.Accepted = canRenew
+		}
 		return answer
 	})
 }
@@ -133,18 +132,18 @@ func TestASlotIsRenewedUntilTheHandlerReturns(t *testing.T) {
 	ctx, leave := context.WithCancel(context.Background())
 	s.handler = func(http.ResponseWriter, *http.Request) {
 		leave()
-		s.costsOf(t, fakenode.Renew, 2)
-		want(t, s.costsOf(t, fakenode.Commit, 0), nil)
+		s.costsOf(t, "renew", 2)
+		want(t, s.costsOf(t, "commit", 0), nil)
 	}
 	s.serve(request("GET", "/").WithContext(ctx))
-	want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{}})
+	want(t, s.costsOf(t, "commit", 1), []costs{{}})
 }
 
 func TestAnExpiryIsAFailure(t *testing.T) {
 	s := startWithTTL(t, 1, false).with(wrongPassword)
 	s.handler = func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Millisecond) }
 	s.serve(request("GET", "/"))
-	want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": 1}})
+	want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 1}})
 }
 
 func TestNestedMiddlewareCountsOnceAndMissesNoFailure(t *testing.T) {
@@ -163,15 +162,15 @@ func TestNestedMiddlewareCountsOnceAndMissesNoFailure(t *testing.T) {
 		s.handler = NewWith(s.client, Options{}, c.inner...)(login).ServeHTTP
 		want(t, len(s.serve(request("GET", "/")).Header().Values("RateLimit")), 1)
 		want(t, len(s.checked()), c.checks)
-		want(t, s.costsOf(t, fakenode.Reserve, 1), []costs{c.reserved})
-		want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": 1}})
+		want(t, s.costsOf(t, "reserve", 1), []costs{c.reserved})
+		want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 1}})
 	}
 }
 
 func TestADeniedReadingReturnsTheFailureOfAnEarlierOne(t *testing.T) {
-	s := start(t, Options{}, func(record fakenode.Record) fakenode.Answer {
-		if record.Op == fakenode.Peek {
-			return fakenode.Answer{Allowed: true, Details: []string{record.Endpoint}}
+	s := start(t, Options{}, func(record scripted.Record) scripted.Answer {
+		if record.Op == "peek" {
+			return scripted.Answer{Allowed: true, Details: []string{record.Endpoint}}
 		}
 		if strings.Contains(record.Endpoint, "%") {
 			return denied
@@ -179,7 +178,7 @@ func TestADeniedReadingReturnsTheFailureOfAnEarlierOne(t *testing.T) {
 		return granting(record)
 	}).with(wrongPassword)
 	want(t, s.serve(request("GET", "/a%2Fb")).Code, 429)
-	want(t, s.costsOf(t, fakenode.Commit, 1), []costs{{"failures": 0}})
+	want(t, s.costsOf(t, "commit", 1), []costs{{"failures": 0}})
 }
 
 func TestThePolicyDecidesAnAttemptWhileTheNodeIsSilent(t *testing.T) {
@@ -191,11 +190,11 @@ func TestThePolicyDecidesAnAttemptWhileTheNodeIsSilent(t *testing.T) {
 
 func TestASlowCommitOutlivesTheResponseAndReportsAnUnknownUnit(t *testing.T) {
 	responded := make(chan struct{})
-	s := start(t, Options{}, func(record fakenode.Record) fakenode.Answer {
+	s := start(t, Options{}, func(record scripted.Record) scripted.Answer {
 		answer := granting(record)
-		if record.Op == fakenode.Commit {
+		if record.Op == "commit" {
 			<-responded
-			answer.Tail = append(answer.Tail, 1)
+			answer.Settled.Unknown = 1
 		}
 		return answer
 	})

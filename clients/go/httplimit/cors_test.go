@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 const origin = "https://shop.example"
@@ -33,7 +33,7 @@ func TestOnlyAPreflightWithoutAKeyCountsUnderItsAddress(t *testing.T) {
 
 func TestRefusalsUseTheEarlierAnswerToAPreflight(t *testing.T) {
 	var checks atomic.Int32
-	s := start(t, Options{}, func(fakenode.Record) fakenode.Answer {
+	s := start(t, Options{}, func(scripted.Record) scripted.Answer {
 		if checks.Add(1) == 1 {
 			return allowed
 		}

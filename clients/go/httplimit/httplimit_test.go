@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"rlnode"
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 func TestAnAllowedRequestGetsHeadersAndItsAnswer(t *testing.T) {
@@ -30,7 +30,7 @@ func TestAnAllowedRequestGetsHeadersAndItsAnswer(t *testing.T) {
 }
 
 func TestAnUnlimitedRequestGetsNoHeaders(t *testing.T) {
-	s := start(t, Options{}, always(fakenode.Answer{Allowed: true, Limit: rlnode.Unlimited}))
+	s := start(t, Options{}, always(scripted.Answer{Allowed: true, Limit: rlnode.Unlimited}))
 	want(t, s.serve(request("GET", "/")).Header().Get("X-RateLimit-Limit"), "")
 }
 
@@ -47,17 +47,17 @@ func TestADenialIsAProblem(t *testing.T) {
 	want(t, w.Body.String(), `{"type":"`+quotaExceededType+`","title":"`+quotaExceededTitle+`","status":429,`+
 		"\"detail\":\"denied by `per-key` (limit); it would pass in 1501 ms\","+
 		`"violated-policies":["per-key"],"limit_name":"per-key","limit":100,"remaining":0,`+
-		`"reset_after_ms":0,"retry_after_ms":1501,"reason":"limit"}`)
+		`"reset_after_ms":60000,"retry_after_ms":1501,"reason":"limit"}`)
 }
 
 func TestADenialThatNoWaitEndsHasNoRetryAfter(t *testing.T) {
 	never := rlnode.Unlimited
-	w := start(t, Options{}, always(fakenode.Answer{Reason: 5, Limit: never, Remaining: never, RetryAfter: never})).
+	w := start(t, Options{}, always(scripted.Answer{Reason: 5, Limit: never, Remaining: never, RetryAfter: never})).
 		serve(request("GET", "/"))
 	want(t, w.Header().Get("Retry-After"), "")
 	want(t, w.Body.String(), `{"type":"about:blank","title":"Request is denied","status":429,`+
 		`"detail":"denied (banned); no wait helps","violated-policies":[],"limit_name":"","limit":null,`+
-		`"remaining":null,"reset_after_ms":0,"retry_after_ms":null,"reason":"banned"}`)
+		`"remaining":null,"reset_after_ms":60000,"retry_after_ms":null,"reason":"banned"}`)
 }
 
 func TestThePolicyDecidesForASilentNodeAndWarns(t *testing.T) {
@@ -79,7 +79,7 @@ func TestThePolicyDecidesForASilentNodeAndWarns(t *testing.T) {
 }
 
 func TestARefusedCredentialIsLoggedCountedAndLeftToThePolicy(t *testing.T) {
-	node := fakenode.TCP{Greet: func(h *fakenode.Hello) { h.Reject(8) }}.Start(t, fakenode.Allow)
+	node := scripted.StartGreeting(t, func(hello *scripted.Frame) { hello.Reject(8) })
 	for policy, statuses := range map[rlnode.Policy][]int{
 		rlnode.Allow():                    {200, 200},
 		rlnode.Deny():                     {503, 503},
@@ -127,8 +127,8 @@ func TestFunctionsShapeTheCheck(t *testing.T) {
 	}, always(allowed))
 	want(t, s.serve(request("GET", "/health")).Header().Get("RateLimit"), "")
 	want(t, s.serve(request("GET", "/a/../b%2Fc")).Code, 200)
-	want(t, s.node.Records(), []fakenode.Record{{
-		Op: fakenode.Check, MaxWait: 0xffff_ffff, Key: "user-7", Endpoint: "search",
+	want(t, s.node.Records(), []scripted.Record{{
+		Op: "check", Key: "user-7", Endpoint: "search",
 		Attributes: map[string]string{"ip": "own", "path-ignores": "case,slash"}, Costs: map[string]uint64{"": 5},
 	}})
 }
@@ -151,7 +151,7 @@ func TestAFailedCheckNeverRunsTheHandler(t *testing.T) {
 		"too large":                {start(t, Options{}, always(allowed)), "/" + strings.Repeat("a", 70_000), 400},
 		"second reading too large": {start(t, Options{}, always(allowed)), "/" + strings.Repeat("%2F", 30_000), 400},
 		"invalid cost":             {start(t, negative, always(allowed)), "/", 500},
-		"rejected":                 {start(t, Options{}, always(fakenode.Answer{Status: 6})), "/", 500},
+		"rejected":                 {start(t, Options{}, always(scripted.Answer{Status: 6})), "/", 500},
 	} {
 		t.Run(name, func(t *testing.T) {
 			want(t, []int{test.site.serve(request("GET", test.target)).Code, test.site.runs}, []int{test.status, 0})

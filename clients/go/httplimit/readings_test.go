@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"rlnode"
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 func TestAPathHasItsReadings(t *testing.T) {
@@ -45,10 +45,10 @@ func TestADotSegmentIsABadRequest(t *testing.T) {
 
 func TestChecksTheFirstReadingThatMeetsAllLimits(t *testing.T) {
 	const decoded, escaped = "GET /a/b", "GET /a%2Fb"
-	meets := func(limits ...string) fakenode.Answer { return fakenode.Answer{Allowed: true, Details: limits} }
-	cut := fakenode.Answer{Allowed: true, DetailsCut: true}
+	meets := func(limits ...string) scripted.Answer { return scripted.Answer{Allowed: true, Details: limits} }
+	cut := scripted.Answer{Allowed: true, DetailsCut: true}
 	for name, test := range map[string]struct {
-		decoded, escaped fakenode.Answer
+		decoded, escaped scripted.Answer
 		checked          []string
 		status           int
 	}{
@@ -60,11 +60,11 @@ func TestChecksTheFirstReadingThatMeetsAllLimits(t *testing.T) {
 		"second denies":     {meets("files"), denied, []string{decoded, escaped}, 429},
 		"details are cut":   {meets("all"), cut, []string{decoded, escaped}, 200},
 		"silence":           {starting, starting, []string{decoded}, 200},
-		"error":             {meets(), fakenode.Answer{Status: 5}, []string{decoded, escaped}, 500},
+		"error":             {meets(), scripted.Answer{Status: 5}, []string{decoded, escaped}, 500},
 	} {
 		t.Run(name, func(t *testing.T) {
-			answers := map[string]fakenode.Answer{decoded: test.decoded, escaped: test.escaped}
-			s := start(t, Options{}, func(r fakenode.Record) fakenode.Answer { return answers[r.Endpoint] })
+			answers := map[string]scripted.Answer{decoded: test.decoded, escaped: test.escaped}
+			s := start(t, Options{}, func(r scripted.Record) scripted.Answer { return answers[r.Endpoint] })
 			want(t, s.serve(request("GET", "/a%2Fb")).Code, test.status)
 			want(t, s.checked(), test.checked)
 			want(t, len(s.node.Frames()), 1+len(test.checked))

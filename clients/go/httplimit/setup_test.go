@@ -12,27 +12,27 @@ import (
 	"time"
 
 	"rlnode"
-	"rlnode/internal/fakenode"
+	"rlnode/internal/scripted"
 )
 
 var (
 	epoch = time.Unix(1_700_000_000, 0)
 	quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
 
-	allowed = fakenode.Answer{
+	allowed = scripted.Answer{
 		Allowed: true, Name: "per-key", Limit: 100, Remaining: 99, ResetAtMillis: 1_700_000_000_001,
 		Headers: []string{`"per-key";r=99;t=1`, `"per-key";q=100;w=60`},
 	}
-	denied = fakenode.Answer{
+	denied = scripted.Answer{
 		Reason: 1, Name: "per-key", Limit: 100, RetryAfter: 1_500_000_001, ResetAtMillis: 1_700_000_060_000,
 		Details: []string{"per-key"}, Headers: []string{`"per-key";r=0;t=2`, `"per-key";q=100;w=60`},
 	}
-	starting = fakenode.Answer{Status: 8}
+	starting = scripted.Answer{Status: 8}
 )
 
 // A site is middleware with its node. Its tests make one request at a time.
 type site struct {
-	node    *fakenode.Node
+	node    *scripted.Node
 	client  *rlnode.Client
 	limit   func(http.Handler) http.Handler
 	handler http.HandlerFunc
@@ -40,10 +40,10 @@ type site struct {
 	log     bytes.Buffer
 }
 
-type decider = func(fakenode.Record) fakenode.Answer
+type decider = func(scripted.Record) scripted.Answer
 
-func always(answer fakenode.Answer) decider {
-	return func(fakenode.Record) fakenode.Answer { return answer }
+func always(answer scripted.Answer) decider {
+	return func(scripted.Record) scripted.Answer { return answer }
 }
 
 func start(t *testing.T, options Options, decide decider) *site {
@@ -51,10 +51,10 @@ func start(t *testing.T, options Options, decide decider) *site {
 }
 
 func startWithPolicy(t *testing.T, options Options, policy rlnode.Policy, decide decider) *site {
-	return startWithNode(t, options, policy, fakenode.Start(t, "unix", func(f *fakenode.Frame) { f.ReplyEach(decide) }))
+	return startWithNode(t, options, policy, scripted.Start(t, "unix", func(f *scripted.Frame) { f.ReplyEach(decide) }))
 }
 
-func startWithNode(t *testing.T, options Options, policy rlnode.Policy, node *fakenode.Node) *site {
+func startWithNode(t *testing.T, options Options, policy rlnode.Policy, node *scripted.Node) *site {
 	s := &site{node: node}
 	options.Logger = slog.New(slog.NewTextHandler(&s.log, nil))
 	var err error
@@ -80,14 +80,14 @@ func (s *site) serve(r *http.Request) *httptest.ResponseRecorder {
 // checked returns the endpoints of the checks, without those of peeks.
 func (s *site) checked() (endpoints []string) {
 	for _, record := range s.node.Records() {
-		if record.Op == fakenode.Check {
+		if record.Op == "check" {
 			endpoints = append(endpoints, record.Endpoint)
 		}
 	}
 	return endpoints
 }
 
-func (s *site) lastRecord() fakenode.Record {
+func (s *site) lastRecord() scripted.Record {
 	records := s.node.Records()
 	return records[len(records)-1]
 }
@@ -99,6 +99,15 @@ func request(method, target string, headers ...string) *http.Request {
 		r.Header.Add(headers[i], headers[i+1])
 	}
 	return r
+}
+
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited in vain until %s", what)
+		}
+	}
 }
 
 func want[T any](t *testing.T, got, wanted T) {

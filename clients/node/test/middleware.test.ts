@@ -1,4 +1,4 @@
-// One suite for express 4, express 5 and fastify, over HTTP and against a fake node.
+// One suite for express 4, express 5 and fastify, over HTTP and against a scripted node.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -14,7 +14,7 @@ import * as forExpress from "../src/express.js";
 import * as forFastify from "../src/fastify.js";
 import { type Answer, Client, type ClientOptions, LocalLimit } from "../src/index.js";
 import type { LimitOptions } from "../src/middleware.js";
-import { FakeNode } from "./fake-node.js";
+import { ScriptedNode } from "./scripted-node.js";
 
 const express4 = createRequire(__filename)("express4") as typeof express5;
 
@@ -46,7 +46,7 @@ const onFastify =
   };
 
 async function setUp(t: TestContext, serve: Serve, options: Options & ClientOptions = {}) {
-  const node = await FakeNode.start(t, "unix");
+  const node = await ScriptedNode.start(t, "unix");
   const client = new Client({ address: node.address, timeoutMs: 30_000, ...options });
   options.warn ??= () => undefined;
   const served: (Answer | undefined)[] = [];
@@ -97,12 +97,10 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
     ];
     for (const [first, second, checked] of cases) {
       node.frames.length = 0;
-      node.answerWith(({ endpoint }) => ({
-        details: (endpoint === decoded ? first : second).map((name) => ({ name, flags: 1 })),
-      }));
+      node.answerWith(({ endpoint }) => ({ details: endpoint === decoded ? first : second }));
       await send({ path: "/api/a%2Fb" });
       assert.deepEqual(
-        node.checks.filter(({ op }) => op === 1).map((it) => it.endpoint),
+        node.checks.filter(({ op }) => op === "check").map((it) => it.endpoint),
         checked,
       );
     }
@@ -116,7 +114,12 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
 
   test(`${name}: an allowed request waits for its turn and gets the headers`, async (t) => {
     const { node, served, send } = await setUp(t, serve);
-    node.answerWith(() => ({ delayMs: 300, headers: ['"a";r=99', '"a";q=100'] }));
+    node.answerWith(() => ({
+      delay_ns: 300e6,
+      limit: 100,
+      remaining: 99,
+      headers: ['"a";r=99', '"a";q=100'],
+    }));
     const startMs = performance.now();
     const { status, limits } = await send();
     assert(performance.now() - startMs >= 290);
@@ -129,10 +132,11 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       "ratelimit-policy": '"a";q=100',
     });
     assert.equal(served[0]?.remaining, 99);
-    const [key, endpoint, attributes] = ["127.0.0.1", "GET /api/login", attributesOf("127.0.0.1")];
-    assert.deepEqual(node.checks, [
-      { op: 1, flags: 1, maxWaitUs: 0xffff_ffff, key, endpoint, attributes, costs: {}, extra: "H" },
-    ]);
+    assert.deepEqual(
+      node.checks.map((it) => [it.op, it.key, it.endpoint, it.attributes, it.costs]),
+      [["check", "127.0.0.1", "GET /api/login", attributesOf("127.0.0.1"), {}]],
+    );
+    assert(node.checks.every((it) => it.wants_details && it.wants_headers));
   });
 
   test(`${name}: an unmatched request gets no headers`, async (t) => {
@@ -144,8 +148,8 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
 
   test(`${name}: a denial has the node's problem body`, async (t) => {
     const { node, served, send } = await setUp(t, serve);
-    const details = ["per-key", "allows", "shadow"].map((name, flags) => ({ name, flags }));
-    node.answerWith(() => ({ denied: true, remaining: 0, retryAfterMs: 1001, details }));
+    const details = { details: ["per-key", "allows", "shadow"], detail_flags: [0, 1, 2] };
+    node.answerWith(() => ({ allowed: false, remaining: 0, retry_ns: 1001e6, ...details }));
     const { status, headers, body } = await send();
     assert.deepEqual([status, served], [429, []]);
     assert.equal(headers["retry-after"], "2");
@@ -159,9 +163,9 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
       detail: "denied by `per-key` (limit); it would pass in 1001 ms",
       "violated-policies": ["per-key"],
       limit_name: "per-key",
-      limit: 100,
+      limit: 2,
       remaining: 0,
-      reset_after_ms: 600,
+      reset_after_ms: 60_000,
       retry_after_ms: 1001,
       reason: "limit",
     });
@@ -170,11 +174,12 @@ for (const [name, serve] of Object.entries(FRAMEWORKS)) {
   test(`${name}: a denial for ever names no time`, async (t) => {
     const { node, send } = await setUp(t, serve);
     node.answerWith(() => ({
-      denied: true,
+      allowed: false,
       reason: 5,
       name: "",
-      retryAfterMs: null,
-      resetAtMs: null,
+      retry_ns: null,
+      reset_at_ms: null,
+      headers: [],
     }));
     const { status, limits, body } = await send();
     assert.equal(status, 429);
@@ -327,7 +332,7 @@ for (const [name, serve, endpoint, paths] of SPELLINGS) {
 }
 
 test("fastify: a wildcard of nothing but slashes still meets its limit", async (t) => {
-  const node = await FakeNode.start(t);
+  const node = await ScriptedNode.start(t);
   const app = Fastify();
   t.after(() => app.close());
   await app.register(forFastify.rateLimit, {
@@ -346,7 +351,7 @@ test("fastify: a wildcard of nothing but slashes still meets its limit", async (
 });
 
 test("fastify: keeps case by default, and can check after it has read the body", async (t) => {
-  const node = await FakeNode.start(t);
+  const node = await ScriptedNode.start(t);
   const app = Fastify();
   t.after(() => app.close());
   await app.register(forFastify.rateLimit, {
@@ -365,7 +370,7 @@ test("fastify: keeps case by default, and can check after it has read the body",
 });
 
 test("fastify: a caller that cancels its HTTP/2 stream still has an address", async (t) => {
-  const node = await FakeNode.start(t);
+  const node = await ScriptedNode.start(t);
   const app = Fastify({ http2: true });
   t.after(() => app.close());
   app.addHook("onRequest", async ({ raw }) => {
@@ -383,8 +388,8 @@ test("fastify: a caller that cancels its HTTP/2 stream still has an address", as
 
 for (const [name, serve] of Object.entries(FRAMEWORKS)) {
   test(`${name}: a refused credential is logged, counted and left to the policy`, async (t) => {
-    const node = await FakeNode.start(t, "tcp");
-    node.handleHello = (hello) => hello.send(hello.error(8));
+    const node = await ScriptedNode.start(t, "tcp");
+    node.handleHello = (hello) => hello.reject(8);
     for (const [onSilence, ...statuses] of [
       ["allow", 200, 200],
       ["deny", 503, 503],

@@ -1,4 +1,4 @@
-// Counting by outcome and the application's own refusal, over HTTP and against a fake node.
+// Counting by outcome and the application's own refusal, over HTTP and against a scripted node.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -11,7 +11,7 @@ import * as forExpress from "../src/express.js";
 import * as forFastify from "../src/fastify.js";
 import { Client } from "../src/index.js";
 import type { LimitOptions } from "../src/middleware.js";
-import { COMMIT, FakeNode, grantOrSettle, RELEASE, RESERVE } from "./fake-node.js";
+import { allow, deny, ScriptedNode } from "./scripted-node.js";
 import { PATIENT_MS, until } from "./waiting.js";
 
 type Options = LimitOptions<unknown>;
@@ -39,8 +39,7 @@ async function onFastify(layers: Options[], handler: Handler): Promise<Server> {
 
 for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFastify })) {
   const setUp = async (t: TestContext, handler: Handler, ...layers: Options[]) => {
-    const node = await FakeNode.start(t, "unix");
-    node.answerWith(grantOrSettle);
+    const node = await ScriptedNode.start(t, "unix");
     const client = new Client({ address: node.address, timeoutMs: PATIENT_MS, onSilence: "deny" });
     const warnings: string[] = [];
     const shared = { client, warn: (it: string) => warnings.push(it) };
@@ -51,7 +50,7 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
     t.after(() => server.close().closeAllConnections());
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
     const committed = async () => {
-      await until(() => node.checks.at(-1)?.op === COMMIT);
+      await until(() => node.checks.at(-1)?.op === "commit");
       return node.checks.at(-1)?.costs;
     };
     return { node, client, url, warnings, committed, ops: () => node.checks.map((it) => it.op) };
@@ -103,28 +102,28 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
     await until(() => running.every((it) => it.destroyed));
     // An early commit would reach the node before this call.
     await client.peek("-");
-    assert(!ops().includes(COMMIT));
+    assert(!ops().includes("commit"));
     running[0]?.end();
     assert.deepEqual(await committed(), { failures: 1 });
   });
 
   test(`${name}: nested middleware counts each unit once`, async (t) => {
-    const cases: [Options[], number[]][] = [
+    const cases: [Options[], string[]][] = [
       [
         [{}, LOGIN],
-        [1, RESERVE, COMMIT],
+        ["check", "reserve", "commit"],
       ],
       [
         [LOGIN, {}],
-        [RESERVE, COMMIT],
+        ["reserve", "commit"],
       ],
       [
         [{ outcome: { failures: [404] } }, LOGIN],
-        [RESERVE, COMMIT],
+        ["reserve", "commit"],
       ],
       [
         [{ outcome: {} }, LOGIN],
-        [RESERVE, COMMIT, RESERVE, COMMIT],
+        ["reserve", "commit", "reserve", "commit"],
       ],
     ];
     for (const [layers, expected] of cases) {
@@ -132,7 +131,7 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
       await fetch(url);
       assert.deepEqual([await committed(), ops()], [{ failures: 1 }, expected]);
       assert.equal(
-        node.checks.filter((it) => it.op !== COMMIT && it.costs.requests !== 0).length,
+        node.checks.filter((it) => it.op !== "commit" && it.costs.requests !== 0).length,
         1,
       );
     }
@@ -141,21 +140,21 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
   test(`${name}: a denied reading releases the other`, async (t) => {
     const { node, url, ops } = await setUp(t, crash, LOGIN);
     node.answerWith((it) => ({
-      ...(it.endpoint.includes("%") ? { denied: true } : grantOrSettle(it)),
-      details: it.endpoint ? [{ name: it.endpoint, flags: 1 }] : [],
+      ...(it.endpoint.includes("%") ? { allowed: false } : allow(it)),
+      details: [it.endpoint],
     }));
     assert.equal((await fetch(`${url}a%2Fb`)).status, 429);
-    await until(() => ops().includes(RELEASE));
+    await until(() => ops().includes("release"));
   });
 
   test(`${name}: the application's refusal replaces only a 429`, async (t) => {
     const onDenied = () => ({ status: 418, headers: { "retry-after": "9" }, body: { calm: true } });
     const { node, url } = await setUp(t, crash, { onDenied });
-    node.answerWith(() => ({ denied: true }));
+    node.answerWith(deny);
     const response = await fetch(url);
     assert.deepEqual([response.status, await response.json()], [418, { calm: true }]);
     assert.equal(response.headers.get("retry-after"), "9");
-    assert.equal(response.headers.get("x-ratelimit-limit"), "100");
+    assert.equal(response.headers.get("x-ratelimit-limit"), "2");
     await node.stop();
     assert.equal((await fetch(url)).status, 503);
   });
@@ -164,7 +163,7 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
     for (const onDenied of [crash, () => ({ status: 7 }), () => ({ headers: { a: "\n" } })]) {
       const { node, url, warnings } = await setUp(t, answering(200), { onDenied, headers: false });
       for (const denied of [false, true, true]) {
-        node.answerWith(() => ({ denied }));
+        node.answerWith(() => ({ allowed: !denied }));
         const { status, headers } = await fetch(url);
         assert.deepEqual([status, headers.has("retry-after")], [denied ? 429 : 200, denied]);
         assert(!headers.has("x-ratelimit-limit"));

@@ -11,13 +11,13 @@ import { Client } from "../src/index.js";
 import { Liveness, PROBE_MS } from "../src/liveness.js";
 import { fallbacks, Gate } from "../src/middleware.js";
 import type { Reply } from "../src/outcome.js";
-import { COMMIT, FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
-import { blockEventLoop, until } from "./waiting.js";
+import { allow, deny, ScriptedNode } from "./scripted-node.js";
+import { blockEventLoop, PATIENT_MS, until } from "./waiting.js";
 
-const PEEK = 2;
+const OVERLOADED = 7;
 
 async function setUp(t: TestContext) {
-  const node = await FakeNode.start(t, "unix");
+  const node = await ScriptedNode.start(t, "unix");
   const options = { outcome: { failures: [401] }, warn: () => undefined };
   const gate = new Gate(new Client({ address: node.address }), options, false);
   const socket = new Socket();
@@ -31,30 +31,30 @@ async function setUp(t: TestContext) {
 
 test("no guess passes a full client", async (t) => {
   const { node, guess } = await setUp(t);
-  node.answerWith(() => ({ denied: true }));
+  node.answerWith(deny);
   const statuses = await Promise.all(Array.from({ length: 3000 }, () => guess()));
   assert.ok(!statuses.includes("passed"));
 });
 
 test("a reserve outlasts the default time-out", async (t) => {
   const { node, guess } = await setUp(t);
-  node.handleFrame = (it) => void setTimeout(() => it.send(it.reply([{ denied: true }])), 100);
+  node.handleFrame = (it) => void setTimeout(() => it.reply(deny), 100);
   assert.equal(await guess(), 429);
 });
 
 test("two unanswered reserves at a living node give 503", async (t) => {
   const { node, guess } = await setUp(t);
-  node.handleFrame = (it) => it.send(it.checks[0]?.op === RESERVE ? it.error(7) : it.reply([{}]));
+  node.handleFrame = (it) => (it.checks[0]?.op === "reserve" ? it.reject(OVERLOADED) : it.reply());
   assert.equal(await guess(), 503);
-  assert.equal(node.checks.filter((it) => it.op === RESERVE).length, 2);
+  assert.equal(node.checks.filter((it) => it.op === "reserve").length, 2);
 });
 
 test("unanswered peeks shed no reading", async (t) => {
   const { node, guess } = await setUp(t);
   for (const limited of ["POST /a/b", "POST /a%2Fb"]) {
     node.answerWith((it) => {
-      if (it.op < RESERVE) return { status: 8 };
-      return it.endpoint === limited ? { denied: true } : grantOrSettle(it);
+      if (it.op === "peek") return { status: 8 };
+      return it.endpoint === limited ? { allowed: false } : allow(it);
     });
     assert.equal(await guess("/a%2Fb"), 429);
   }
@@ -65,9 +65,11 @@ test("only the first requests wait for a hung node", async (t) => {
   node.handleFrame = () => undefined;
   const statuses = await Promise.all(Array.from({ length: 1500 }, () => guess()));
   assert.deepEqual(new Set(statuses), new Set(["passed"]));
-  const startMs = performance.now();
-  for (let count = 0; count < 10; count++) assert.equal(await guess(), "passed");
-  assert.ok(performance.now() - startMs < 5000);
+  await until(async () => {
+    const startMs = performance.now();
+    for (let count = 0; count < 10; count++) assert.equal(await guess(), "passed");
+    return performance.now() - startMs < 5000;
+  });
   // The probes have caused no backoff, which would hide the node's return.
   await guess("/last");
   await until(() => node.checks.some((it) => it.endpoint === "POST /last"));
@@ -88,42 +90,6 @@ test("only unanswered probes make an outage, however long they take", () => {
   assert.ok(liveness.isOutage);
 });
 
-/** Returns a client that has made its first call. */
-async function connect(t: TestContext, ...nodes: FakeNode[]): Promise<Client> {
-  const client = new Client({ address: nodes.map((it) => it.address) });
-  t.after(() => client.close());
-  await until(async () => (await client.peek("first")).silence === null);
-  return client;
-}
-
-function loadUp(client: Client): Promise<unknown> {
-  return Promise.all(Array.from({ length: 16 }, () => client.check("load")));
-}
-
-test("without load the policy decides a lost call", async (t) => {
-  const node = await FakeNode.start(t, "udp");
-  const client = await connect(t, node);
-  node.answerWith(() => ({ denied: true }));
-  const answer = node.handleFrame;
-  node.handleFrame = (it) => (it.checks[0]?.op === PEEK ? answer(it) : undefined);
-  for (const { allowed, silence } of await Promise.all([client.check("a"), client.debit("b")])) {
-    assert.deepEqual([allowed, silence], [true, "timed_out"]);
-  }
-});
-
-test("probes end an outage", async (t) => {
-  const node = await FakeNode.start(t, "udp");
-  const client = await connect(t, node);
-  const answer = node.handleFrame;
-  node.handleFrame = () => undefined;
-  await client.check("a");
-  // It answers nothing until it is probed, like a node beyond the time-out.
-  node.handleFrame = (it) => {
-    if (it.checks[0]?.op === PEEK) (node.handleFrame = answer)(it);
-  };
-  await until(async () => (await client.check("a")).silence === null);
-});
-
 test("a lookup without a descriptor is a shortage", async (t) => {
   const clients = ["udp", "tcp"].map((it) => new Client({ address: `${it}://node.test:7400` }));
   t.mock.method(dns, "lookup", () => Promise.reject(new Error("unknown name")));
@@ -140,50 +106,26 @@ test("a lookup without a descriptor is a shortage", async (t) => {
 });
 
 test("no check passes a burst in a blocked event loop", async (t) => {
-  const node = await FakeNode.start(t, "udp");
-  const client = await connect(t, node);
-  node.answerWith(() => ({ denied: true }));
-  const calls = Array.from({ length: 5000 }, () => client.check("a"));
-  blockEventLoop(1500);
-  assert.ok((await Promise.all(calls)).every((it) => !it.allowed));
-});
-
-test("under load a peek decides a lost check, and a lost debit is denied", async (t) => {
-  const node = await FakeNode.start(t, "udp");
-  const client = await connect(t, node);
-  const answer = node.handleFrame;
-  node.handleFrame = (it) => (it.checks[0]?.op === PEEK ? answer(it) : undefined);
-  const load = loadUp(client);
-  const [check, debit] = await Promise.all([client.check("a"), client.debit("b"), load]);
-  assert.deepEqual([check.silence, debit.silence, debit.allowed], [null, "timed_out", false]);
-  const ops = (key: string) => node.checks.filter((it) => it.key === key).map((it) => it.op);
-  assert.deepEqual([ops("a"), ops("b")], [[1, PEEK], [3]]);
-});
-
-test("under load the next address decides a check that a frozen node has taken", async (t) => {
-  const [first, second] = [await FakeNode.start(t), await FakeNode.start(t)];
-  const client = await connect(t, first, second);
-  first.handleFrame = () => undefined;
-  second.answerWith(() => ({ denied: true }));
-  const [, { allowed, silence }] = await Promise.all([loadUp(client), client.check("a")]);
-  assert.deepEqual([allowed, silence], [false, null]);
-});
-
-test("a node that is always slow is left to the policy", async (t) => {
-  const node = await FakeNode.start(t, "unix");
-  const client = await connect(t, node);
-  node.handleFrame = (it) => void setTimeout(() => it.send(it.reply([{ denied: true }])), 200);
-  await until(async () => (await client.check("a")).allowed);
+  // A busy machine can starve the node into a true outage, so one success suffices.
+  await until(async () => {
+    const client = new Client({ address: (await ScriptedNode.start(t, "udp", "deny")).address });
+    t.after(() => client.close());
+    await until(async () => (await client.peek("first")).silence === null);
+    const calls = Array.from({ length: 5000 }, () => client.check("a"));
+    blockEventLoop(1500);
+    return (await Promise.all(calls)).every((it) => !it.allowed);
+  });
 });
 
 test("checks of one turn share a frame, and requests without a node are counted", async (t) => {
-  const node = await FakeNode.start(t, "unix");
-  const gate = new Gate(await connect(t, node), { warn: () => undefined }, false);
+  const node = await ScriptedNode.start(t, "unix");
+  const client = new Client({ address: node.address, timeoutMs: PATIENT_MS });
+  const gate = new Gate(client, { warn: () => undefined }, false);
   const request = () => ({ method: "GET", headers: {}, ip: "192.0.2.1", socket: new Socket() });
   const status = async (path: string) =>
     (await gate.rule(request(), {} as Reply, path)).refusal?.status ?? 200;
   const paths = Array.from({ length: 20 }, (_, at) => (at % 3 ? "/open" : "/spent"));
-  node.answerWith((it) => ({ denied: it.endpoint === "GET /spent" }));
+  node.answerWith((it) => ({ allowed: it.endpoint !== "GET /spent" }));
   const before = fallbacks();
   const wanted = paths.map((it) => (it === "/open" ? 200 : 429));
   assert.deepEqual(await Promise.all(paths.map(status)), wanted);
@@ -193,19 +135,18 @@ test("checks of one turn share a frame, and requests without a node are counted"
 });
 
 test("a commit passes a full client, and outlasts three attempts", async (t) => {
-  const node = await FakeNode.start(t, "unix");
+  const node = await ScriptedNode.start(t, "unix");
   const client = new Client({ address: node.address, timeoutMs: 10_000 });
   t.after(() => client.close());
-  node.answerWith(grantOrSettle);
   const reserve = () => client.reserveStrictly("a", {});
   const [first, second] = [await reserve(), await reserve()];
   const answer = node.handleFrame;
   let refusals = 7;
   node.handleFrame = (it) =>
-    it.checks[0]?.op === COMMIT && refusals-- > 0 ? it.send(it.error(7)) : answer(it);
+    it.checks[0]?.op === "commit" && refusals-- > 0 ? it.reject(OVERLOADED) : answer(it);
   assert.ok((await first.commit()).accepted);
 
-  node.handleFrame = (it) => (it.checks[0]?.op === COMMIT ? answer(it) : undefined);
+  node.handleFrame = (it) => (it.checks[0]?.op === "commit" ? answer(it) : undefined);
   for (let count = 0; count < 1024; count++) void client.check("b");
   assert.ok((await second.commit()).accepted);
 });

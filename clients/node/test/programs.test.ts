@@ -1,4 +1,4 @@
-// Runs the examples and the code blocks of the README against the built package and a fake node.
+// Runs the examples and the code blocks of the README against the built package and a scripted node.
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
@@ -9,17 +9,17 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { COMMIT, FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
+import { allow, ScriptedNode } from "./scripted-node.js";
 import { PACKAGE, readRepository } from "./fixtures.js";
 import { until } from "./waiting.js";
 
 /** A node that admits 100 checks for each key. */
-async function startNode(t: TestContext): Promise<FakeNode> {
-  const node = await FakeNode.start(t, "unix");
+async function startNode(t: TestContext): Promise<ScriptedNode> {
+  const node = await ScriptedNode.start(t, "unix");
   node.answerWith((seen) => {
-    if (seen.op >= RESERVE) return grantOrSettle(seen);
+    if (["reserve", "commit", "release", "renew"].includes(seen.op)) return allow(seen);
     const remaining = 100 - node.checks.filter((check) => check.key === seen.key).length;
-    return remaining < 0 ? { denied: true, remaining: 0, retryAfterMs: 600 } : { remaining };
+    return { allowed: remaining >= 0, limit: 100, remaining: Math.max(remaining, 0) };
   });
   return node;
 }
@@ -81,7 +81,7 @@ test(`${LOGIN} counts only wrong passwords`, async (t) => {
         body: JSON.stringify({ account: " ANN", password }),
       }).catch(() => undefined);
       if (response) assert.equal(response.status, status, await response.text());
-      return node.checks.some(({ op, costs }) => op === COMMIT && costs.failures === failures);
+      return node.checks.some(({ op, costs }) => op === "commit" && costs.failures === failures);
     });
   }
   assert.equal(node.checks.find((it) => it.endpoint === "account")?.key, "ann");

@@ -1,131 +1,125 @@
-"""Lets the contract tests of all clients drive this one.
+"""Lets the shared tests drive this client. clients/conformance/README.md lists the messages.
 
-Usage: adapter.py blocking|asyncio SETTINGS
-
-SETTINGS is JSON with `addresses`, `timeout_ms`, `on_silence` and credentials. Each line of the
-input has `checks`, which are one batch, or single calls at once if `concurrent` is true. Each line
-of the output has their results. A line with `reservation` instead is one reserve or settlement.
+Usage: adapter.py blocking|asyncio
 """
 
 import asyncio
+import inspect
 import json
+import socket
 import sys
-from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-from rlnode import Answer, AsyncClient, Check, Client, CredentialError, Error, LocalLimit, Settled
+from rlnode import (
+    Answer,
+    AsyncClient,
+    Check,
+    Client,
+    CredentialError,
+    Error,
+    InvalidCheckError,
+    LocalLimit,
+    RejectedError,
+    Settled,
+)
 
 Json = dict[str, Any]
-THREADS_MAX = 64
-CREDENTIALS = ("token", "token_file", "ca_file", "cert_file", "key_file", "server_name")
+STYLES: dict[str, type[Client | AsyncClient]] = {"blocking": Client, "asyncio": AsyncClient}
+THREADS = ThreadPoolExecutor(64)
+ERRORS = {CredentialError: "credential", InvalidCheckError: "invalid", RejectedError: "rejected"}
 
 
-def read_checks(request: Json) -> tuple[list[Check], bool]:
-    checks = [Check(cost=fields.pop("costs", 1), **fields) for fields in request["checks"]]
-    return checks, request.get("concurrent", False)
-
-
-def call(client: Client | AsyncClient, check: Check) -> Any:
-    return getattr(client, check.op)(
-        check.key,
-        check.endpoint,
-        cost=check.cost,
-        attributes=check.attributes,
-        details=check.details,
-    )
-
-
-def call_reservation(client: Client | AsyncClient, fields: Json) -> Any:
-    if "ttl_ms" in fields:
-        fields["ttl_s"] = fields.pop("ttl_ms") / 1000
-    return getattr(client, fields.pop("op"))(fields.pop("subject"), **fields)
-
-
-def write_reservation(result: Any) -> None:
-    if isinstance(result, Settled):
-        fields = {"accepted": result.accepted, "outcome": result.outcome}
-    else:
-        fields = {**to_json(result.answer), "id": result.id, "granted": result.granted}
-    ttl_ms = result.ttl_s and round(result.ttl_s * 1000)
-    print(json.dumps([{**fields, "ttl_ms": ttl_ms}]), flush=True)
-
-
-def to_json(result: Answer | BaseException) -> Json:
-    if isinstance(result, CredentialError):
-        return {"error": "credential", "message": str(result)}
-    if isinstance(result, Error):
-        return {"error": str(result)}
-    if isinstance(result, BaseException):
-        raise result
-    retry_ns = result.retry_after_ns
-    return {
-        "allowed": result.allowed,
-        "silence": result.silence,
-        "limit_name": result.limit_name,
-        "limit": result.limit,
-        "remaining": result.remaining,
-        "retry_after_ms": None if retry_ns is None else -(-retry_ns // 1_000_000),
-        "reason": result.reason,
-        "details": [detail.limit_name for detail in result.details],
-    }
-
-
-def write_results(results: Sequence[Answer | BaseException]) -> None:
-    print(json.dumps([to_json(result) for result in results]), flush=True)
-
-
-def serve_blocking(client: Client) -> None:
-    with client, ThreadPoolExecutor(THREADS_MAX) as pool:
-        for request in map(json.loads, sys.stdin):
-            if "reservation" in request:
-                try:
-                    write_reservation(call_reservation(client, request["reservation"]))
-                except CredentialError as error:
-                    write_results([error])
-                continue
-            checks, is_concurrent = read_checks(request)
-            if is_concurrent:
-                calls = [pool.submit(call, client, check) for check in checks]
-                write_results([it.exception() or it.result() for it in calls])
-            else:
-                write_results(client.batch(checks))
-
-
-async def serve_asyncio(client: AsyncClient) -> None:
-    async with client:
+async def main(style: type[Client | AsyncClient]) -> None:
+    async with AsyncExitStack() as scope:
         # The loop keeps running between lines, as it does in a server.
         while line := await asyncio.to_thread(sys.stdin.readline):
-            if "reservation" in (request := json.loads(line)):
+            message = json.loads(line)
+            results = []
+            if "open" in message:
+                await scope.aclose()
                 try:
-                    write_reservation(await call_reservation(client, request["reservation"]))
-                except CredentialError as error:
-                    write_results([error])
-                continue
-            checks, is_concurrent = read_checks(request)
-            if is_concurrent:
-                calls = map(partial(call, client), checks)
-                write_results(await asyncio.gather(*calls, return_exceptions=True))
+                    client = await enter(scope, open_client(style, message["open"]))
+                except ValueError as error:
+                    results = [InvalidCheckError(error)]
+            elif "reservation" in message:
+                results = await reserve_or_settle(client, **message["reservation"])
             else:
-                write_results(await client.batch(checks))
+                results = await check(client, **message)
+            print(json.dumps(list(map(to_json, results))), flush=True)
 
 
-def main(style: str, text: str) -> None:
-    settings = json.loads(text)
-    policy = settings["on_silence"]
-    if isinstance(policy, dict):
-        policy = LocalLimit(policy["count"], policy["period_ms"] / 1000)
-    options: Json = {"on_silence": policy, **{name: settings.get(name) for name in CREDENTIALS}}
+def open_client(style: type[Client | AsyncClient], settings: Json) -> Client | AsyncClient:
+    if ips := settings.pop("ips", None):
+        found = [(socket.AF_INET, socket.SOCK_DGRAM, 0, "", (ip, 0)) for ip in ips]
+        vars(socket)["getaddrinfo"] = lambda *_, **__: found
+    if isinstance(policy := settings.get("on_silence"), dict):
+        settings["on_silence"] = LocalLimit(policy["count"], policy["period_ms"] / 1000)
     if "timeout_ms" in settings:
-        options["timeout_s"] = settings["timeout_ms"] / 1000
-    if style == "blocking":
-        serve_blocking(Client(settings["addresses"], **options))
-    elif style == "asyncio":
-        asyncio.run(serve_asyncio(AsyncClient(settings["addresses"], **options)))
-    else:
-        sys.exit(f"unknown style `{style}`; choose blocking or asyncio")
+        settings["timeout_s"] = settings.pop("timeout_ms") / 1000
+    return style(**settings)
+
+
+async def check(client: Client | AsyncClient, checks: list[Json], concurrent: bool) -> Any:
+    for fields in checks:
+        fields["cost"] = fields.pop("costs", 1)
+    if concurrent:
+        return await asyncio.gather(*(call(client, **fields) for fields in checks))
+    return await call(client, "batch", [Check(**fields) for fields in checks])
+
+
+async def reserve_or_settle(
+    client: Client | AsyncClient, op: str, subject: str, steps: Any = None, **fields: Any
+) -> list[Any]:
+    result = await call(client, op, subject, **fields)
+    if steps is None:
+        return [result]
+    async with AsyncExitStack() as scope:
+        guard = await enter(scope, result)
+        return [guard, *[await call(guard, **step) for step in steps]]
+
+
+async def call(target: object, op: str = "check", *args: object, **fields: Any) -> Any:
+    """Returns the result or the error of a method. One that blocks runs in a thread."""
+    if "ttl_ms" in fields:
+        fields["ttl_s"] = fields.pop("ttl_ms") / 1000
+    method = partial(getattr(target, op), *args, **fields)
+    try:
+        if inspect.iscoroutinefunction(method):
+            return await method()
+        return await asyncio.wrap_future(THREADS.submit(method))
+    except Error as error:
+        return error
+
+
+async def enter(scope: AsyncExitStack, target: Any) -> Any:
+    if hasattr(target, "__aenter__"):
+        return await scope.enter_async_context(target)
+    return scope.enter_context(target)
+
+
+def to_json(result: Any) -> Json:
+    if isinstance(result, Error):
+        (kind,) = (name for error, name in ERRORS.items() if isinstance(result, error))
+        return {"error": kind, "message": str(result)}
+    if isinstance(result, Answer):
+        retry_ns = result.retry_after_ns
+        return {
+            **pick(result, "allowed", "silence", "limit_name", "limit", "remaining", "reason"),
+            "retry_after_ms": None if retry_ns is None else -(-retry_ns // 1_000_000),
+            "details": [detail.limit_name for detail in result.details],
+        }
+    ttl = {"ttl_ms": result.ttl_s and round(result.ttl_s * 1000)}
+    if isinstance(result, Settled):
+        return pick(result, "accepted", "outcome", "unknown_units") | ttl
+    return to_json(result.answer) | pick(result, "id", "granted") | ttl
+
+
+def pick(source: object, *names: str) -> Json:
+    return {name: getattr(source, name) for name in names}
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    asyncio.run(main(STYLES[sys.argv[1]]))

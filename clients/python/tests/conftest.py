@@ -1,16 +1,16 @@
-"""Fixtures that run a fake node, and connect to it."""
+"""Fixtures that run a scripted node, and connect to it."""
 
 import asyncio
-import tempfile
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 import pytest
 from awaiting import Awaiting, Connect
 from certificates import Authority
-from fake_node import PATIENCE_S, FakeNode
+from frames import Record, decision
+from scripted_node import PATIENCE_S, Script, ScriptedNode, allow, by_op
 
 from rlnode import AsyncClient, Client
 
@@ -29,19 +29,32 @@ def transport() -> str:
 @pytest.fixture
 def node(
     transport: str, authority: Authority, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[FakeNode]:
+) -> Iterator[ScriptedNode]:
     tls = authority.node_context() if transport == "tls" else None
     monkeypatch.setenv("RLNODE_CA_FILE", str(authority.folder / "ca.crt"))
-    # The paths of `tmp_path` can be too long for a socket.
-    with tempfile.TemporaryDirectory() as folder:
-        node = FakeNode(transport, Path(folder), tls)
+    with ScriptedNode(transport, tls) as node:
+        node.respond = two_per_key()
         monkeypatch.setenv("RLNODE_ADDR", node.address)
         yield node
-        node.stop()
+
+
+def two_per_key() -> Script:
+    usage: Counter[str] = Counter()
+
+    def answer(record: Record) -> bytes:
+        usage[record.key] += record.op in ("check", "reserve")
+        if (remaining := 2 - usage[record.key]) < 0:
+            return decision(allowed=False, remaining=0, retry_ns=1_500_000_001)
+        granted = record.minimums if record.op == "reserve" else None
+        return decision(remaining=remaining, granted=granted)
+
+    return by_op(
+        lambda it: [it.reply(*map(answer, it.records))], commit=allow, release=allow, renew=allow
+    )
 
 
 @pytest.fixture(params=["blocking", "asyncio"])
-def connect(request: pytest.FixtureRequest, node: FakeNode) -> Iterator[Connect]:
+def connect(request: pytest.FixtureRequest, node: ScriptedNode) -> Iterator[Connect]:
     with ExitStack() as stack:
 
         def connect(

@@ -1,12 +1,13 @@
-"""Addresses, batches, backoff and fail-over, on a fake clock and without sockets."""
+"""Addresses, backoff and fail-over, on a fake clock and without sockets."""
 
 from collections.abc import Callable
 from typing import TypeVar
 
 import pytest
-from fake_node import Request, decision, echo, status
+from frames import OVERLOADED, STARTING, Request, status
+from scripted_node import allow
 
-from rlnode import Answer, Check, InvalidCheckError, LocalLimit, OnSilence, RejectedError, Silence
+from rlnode import Answer, Check, OnSilence, Silence
 from rlnode._address import parse_addresses
 from rlnode._core import Core
 from rlnode._routing import Exchange, Probes, Steps
@@ -17,15 +18,15 @@ Behaviour = Silence | Callable[[Request], bytes]
 
 
 def healthy(request: Request) -> bytes:
-    return echo(request)[0]
+    return allow(request)[0]
 
 
 def starting(request: Request) -> bytes:
-    return request.reply(*[status(8)] * len(request.records))
+    return request.reply(*[status(STARTING)] * len(request.records))
 
 
 def overloaded(request: Request) -> bytes:
-    return request.error(7)
+    return request.error(OVERLOADED)
 
 
 class World:
@@ -37,7 +38,6 @@ class World:
         self.nodes = list(nodes)
         self.now_ns = 0
         self.sent: list[str] = []
-        self.requests: list[Request] = []
         self.waits_s: list[float] = []
         addresses = parse_addresses([f"/{number}" for number in range(len(nodes))])
         self.core = Core(addresses, timeout_s, policy, lambda: self.now_ns, seed=1)
@@ -64,8 +64,7 @@ class World:
             self.now_ns += round(exchange * 1e9)
             return None
         request, number = Request.parse(exchange.frame), self.core.routes.index(exchange.route)
-        self.requests.append(request)
-        self.sent.append(f"{'peek' if request.records[0].op == 2 else 'check'} {number}")
+        self.sent.append(f"{request.op} {number}")
         self.waits_s.append(exchange.wait_s)
         node = self.nodes[number]
         if node == "timed_out":
@@ -125,71 +124,6 @@ def test_refuses_invalid_settings() -> None:
         World(healthy, policy="open")  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize(("timeout_s", "max_wait_us"), [(0.01, 0xFFFF_FFFF), (0.004, 2000)])
-def test_short_time_out_shortens_deferring(timeout_s: float, max_wait_us: int) -> None:
-    world = World(healthy, timeout_s=timeout_s)
-    world.check()
-    assert world.requests[0].records[0].max_wait_us == max_wait_us
-
-
-def test_batch_keeps_its_order_across_frames_and_errors() -> None:
-    world = World(healthy)
-    keys = ["" if number % 100 == 0 else str(number) for number in range(601)]
-    results = world.run(world.core.batch(map(Check, keys)))
-    assert [it.limit_name if isinstance(it, Answer) else "" for it in results] == keys
-    assert [len(request.records) for request in world.requests] == [256, 256, 82]
-
-
-def test_batch_splits_by_size() -> None:
-    world = World(healthy)
-    world.run(world.core.batch([Check("k" * 30_000)] * 3))
-    assert [len(request.records) for request in world.requests] == [2, 1]
-
-
-def test_batch_stops_after_a_silent_frame() -> None:
-    world = World("timed_out")
-    *answers, last = world.run(world.core.batch([*[Check("k")] * 600, Check("")]))
-    causes = [it.silence for it in answers if isinstance(it, Answer)]
-    assert causes == ["timed_out"] * 256 + ["not_asked"] * 344
-    assert isinstance(last, InvalidCheckError)
-    assert world.sent == ["check 0"]
-
-
-def test_status_affects_only_its_check() -> None:
-    world = World(lambda request: request.reply(status(9), status(8), decision()))
-    rejected, *answers = world.run(world.core.batch([Check("k")] * 3))
-    assert isinstance(rejected, RejectedError)
-    assert [it.silence for it in answers if isinstance(it, Answer)] == ["starting", None]
-
-
-def test_rejected_frame_is_an_error_and_not_a_silence() -> None:
-    with pytest.raises(RejectedError, match="error 2"):
-        World(lambda request: request.error(2)).check()
-
-
-def test_pads_once_the_node_demands_it() -> None:
-    world = World(lambda request: request.error(6) if request.size < 213 else healthy(request))
-    assert [world.check().silence for _ in range(2)] == [None, None]
-    assert [request.size for request in world.requests] == [43, 213, 213]
-    with pytest.raises(RejectedError, match="error 6"):
-        World(lambda request: request.error(6)).check()
-
-
-def test_policies_answer_for_a_silent_node() -> None:
-    assert World(starting).check() == Answer(True, silence="starting")
-    denial = Answer(False, retry_after_ns=1000 * MS, silence="overloaded")
-    assert World(overloaded, policy="deny").check() == denial
-    world = World("timed_out", policy=LocalLimit(1, 60))
-    assert [(it.allowed, it.silence) for it in (world.check(), world.check())] == [
-        (True, "timed_out"),
-        (False, "timed_out"),
-    ]
-
-
-def test_reply_with_the_wrong_count_is_garbled() -> None:
-    assert World(lambda request: request.reply(decision(), decision())).check().silence == "garbled"
-
-
 def test_single_address_reconnects_at_once_and_then_backs_off() -> None:
     world = World(healthy)
     world.check()
@@ -241,10 +175,6 @@ def test_each_test_gets_half_of_the_remaining_time() -> None:
     assert world.check().silence is None
     assert world.sent == ["peek 0", "peek 1", "peek 2", "check 2"]
     assert world.waits_s == [0.01, 0.005, 0.0025, 0.005]
-
-
-def test_failed_tests_spend_nothing() -> None:
-    assert World("timed_out", "lost").check().silence == "unreachable"
 
 
 def test_stall_during_a_test_leaves_time_for_the_frame() -> None:

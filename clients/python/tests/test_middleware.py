@@ -1,4 +1,4 @@
-"""The ASGI and WSGI middleware, the examples and the README against a fake node."""
+"""The ASGI and WSGI middleware, the examples and the README against a scripted node."""
 
 import asyncio
 import importlib
@@ -17,7 +17,8 @@ from wsgiref.util import setup_testing_defaults
 from wsgiref.validate import validator
 
 import pytest
-from fake_node import NEVER, PATIENCE_S, FakeNode, decision, status
+from frames import NO_CREDENTIAL, decision, status
+from scripted_node import PATIENCE_S, ScriptedNode, overloaded, replying
 
 from rlnode import Answer, AsyncClient, Client, LocalLimit, OnSilence, _core, asgi, wsgi
 
@@ -116,7 +117,7 @@ Serve = Callable[..., Callable[[Sent], Response]]
 
 
 @pytest.fixture(params=["asgi", "wsgi"])
-def serve(request: pytest.FixtureRequest, node: FakeNode) -> Serve:
+def serve(request: pytest.FixtureRequest, node: ScriptedNode) -> Serve:
     def serve(policy: OnSilence = "allow", **options: Any) -> Callable[[Sent], Response]:
         if request.param == "asgi":
             aclient = AsyncClient(timeout_s=PATIENCE_S, on_silence=policy)
@@ -173,22 +174,22 @@ def test_denies_with_a_problem(serve: Serve) -> None:
     }
 
 
-def test_permanent_denial_has_no_retry(node: FakeNode, serve: Serve) -> None:
-    banned = decision(allowed=False, name=b"", reason=5, limit=NEVER, retry_ns=NEVER)
-    node.respond = lambda request: [request.reply(banned)]
+def test_permanent_denial_has_no_retry(node: ScriptedNode, serve: Serve) -> None:
+    banned = decision(allowed=False, name="", reason=5, limit=None, retry_ns=None)
+    node.respond = replying(banned)
     response = serve()(Sent())
     problem = json.loads(response.body)
     assert set(response.headers) == {"content-type", "content-length", "cache-control"}
     assert (problem["type"], problem["detail"]) == ("about:blank", "denied (banned); no wait helps")
 
 
-def test_unlimited_request_gets_no_headers(node: FakeNode, serve: Serve) -> None:
-    node.respond = lambda request: [request.reply(decision(limit=NEVER, remaining=NEVER))]
+def test_unlimited_request_gets_no_headers(node: ScriptedNode, serve: Serve) -> None:
+    node.respond = replying(decision(limit=None, remaining=None))
     assert serve()(Sent()).headers == {"content-type": "text/plain"}
 
 
-def test_waits_for_its_turn(node: FakeNode, serve: Serve) -> None:
-    node.respond = lambda request: [request.reply(decision(delay_ns=200_000_000))]
+def test_waits_for_its_turn(node: ScriptedNode, serve: Serve) -> None:
+    node.respond = replying(decision(delay_ns=200_000_000))
     started = time.monotonic()
     assert serve()(Sent()).status == 200
     assert time.monotonic() - started >= 0.2
@@ -197,17 +198,17 @@ def test_waits_for_its_turn(node: FakeNode, serve: Serve) -> None:
 @pytest.mark.parametrize(
     ("sent", "endpoint"),
     [
-        (Sent("POST", "//%6cogin"), b"POST /login"),
-        (Sent("HEAD", "/Login/"), b"GET /Login/"),
-        (Sent(target="/login%0A"), b"GET /login"),
-        (Sent(target="/users%3Alogin%2Fa"), b"GET /users:login/a"),
-        (Sent(target="/a%3Fb%23%2541%C3%A9"), b"GET /a%3Fb%23%2541%C3%A9"),
-        (Sent(target="/login", prefix="/api"), b"GET /login"),
-        (Sent(target="", prefix="/api"), b"GET /"),
+        (Sent("POST", "//%6cogin"), "POST /login"),
+        (Sent("HEAD", "/Login/"), "GET /Login/"),
+        (Sent(target="/login%0A"), "GET /login"),
+        (Sent(target="/users%3Alogin%2Fa"), "GET /users:login/a"),
+        (Sent(target="/a%3Fb%23%2541%C3%A9"), "GET /a%3Fb%23%2541%C3%A9"),
+        (Sent(target="/login", prefix="/api"), "GET /login"),
+        (Sent(target="", prefix="/api"), "GET /"),
     ],
 )
 def test_endpoint_follows_the_router(
-    node: FakeNode, serve: Serve, sent: Sent, endpoint: bytes
+    node: ScriptedNode, serve: Serve, sent: Sent, endpoint: str
 ) -> None:
     serve()(sent)
     assert node.records[0].endpoint == endpoint
@@ -216,42 +217,42 @@ def test_endpoint_follows_the_router(
 @pytest.mark.parametrize(
     ("ip", "key"),
     [
-        ("192.0.2.7", b"192.0.2.7"),
-        ("::ffff:192.0.2.7", b"192.0.2.7"),
-        ("2001:db8:1:2:3::4", b"2001:db8:1:2::/64"),
-        ("fe80::1%eth0", b"fe80::/64"),
-        (None, b"-"),
+        ("192.0.2.7", "192.0.2.7"),
+        ("::ffff:192.0.2.7", "192.0.2.7"),
+        ("2001:db8:1:2:3::4", "2001:db8:1:2::/64"),
+        ("fe80::1%eth0", "fe80::/64"),
+        (None, "-"),
     ],
 )
 def test_default_key_is_the_address(
-    node: FakeNode, serve: Serve, ip: str | None, key: bytes
+    node: ScriptedNode, serve: Serve, ip: str | None, key: str
 ) -> None:
     serve()(Sent(ip=ip))
     assert node.records[0].key == key
-    assert node.records[0].attributes == ({b"ip": ip.encode()} if ip else {})
+    assert node.records[0].attributes == ({"ip": ip} if ip else {})
 
 
-def test_key_from_a_header(node: FakeNode, serve: Serve) -> None:
+def test_key_from_a_header(node: ScriptedNode, serve: Serve) -> None:
     call = serve(key_header="X-Api-Key")
     for api_key in ("é", "", None):
         call(Sent(api_key=api_key))
-    assert [record.key for record in node.records] == ["é".encode(), b"-", b"-"]
+    assert [record.key for record in node.records] == ["é", "-", "-"]
     with pytest.raises(ValueError, match="not both"):
         serve(key_header="X-Api-Key", key=str)
 
 
-def test_functions_shape_or_skip_the_check(node: FakeNode, serve: Serve) -> None:
+def test_functions_shape_or_skip_the_check(node: ScriptedNode, serve: Serve) -> None:
     assert serve(skip=lambda _: True)(Sent()).headers == {"content-type": "text/plain"}
     serve(
         key=lambda _: "k", endpoint=lambda _: "e", attributes=lambda _: {"a": "b"}, cost=lambda _: 3
     )(Sent())
     (record,) = node.records
-    assert (record.key, record.endpoint, record.costs) == (b"k", b"e", {b"": 3})
-    assert record.attributes == {b"ip": b"192.0.2.7", b"a": b"b"}
+    assert (record.key, record.endpoint, record.costs) == ("k", "e", {"": 3})
+    assert record.attributes == {"ip": "192.0.2.7", "a": "b"}
 
 
-def test_silent_node_gets_the_policy(node: FakeNode, serve: Serve) -> None:
-    node.respond = lambda request: [request.error(7)]
+def test_silent_node_gets_the_policy(node: ScriptedNode, serve: Serve) -> None:
+    node.respond = overloaded
     passed = serve("allow")(Sent())
     assert (passed.status, passed.headers) == (200, {"content-type": "text/plain"})
     assert passed.answer == Answer(True, silence="overloaded")
@@ -272,29 +273,29 @@ def test_silent_node_gets_the_policy(node: FakeNode, serve: Serve) -> None:
     assert not any("ratelimit" in name for name in [*first.headers, *second.headers])
 
 
-def test_error_never_passes(node: FakeNode, serve: Serve) -> None:
+def test_error_never_passes(node: ScriptedNode, serve: Serve) -> None:
     for target in ("/" + "%FF" * 30_000, "/files/%2e%2e/health", "/./login"):
         assert serve()(Sent(target=target)).status == 400
     assert serve(key=lambda _: 42)(Sent()).status == 500
-    node.respond = lambda request: [request.reply(status(2))]
+    node.respond = replying(status(2))
     assert serve()(Sent()).status == 500
 
 
-def test_a_forwarded_port_makes_no_new_key(node: FakeNode, serve: Serve) -> None:
+def test_a_forwarded_port_makes_no_new_key(node: ScriptedNode, serve: Serve) -> None:
     for ip in ("192.0.2.7:5001", "[2001:db8::7]:5002"):
         serve()(Sent(ip=ip))
-    assert [record.key for record in node.records] == [b"192.0.2.7", b"2001:db8::/64"]
+    assert [record.key for record in node.records] == ["192.0.2.7", "2001:db8::/64"]
 
 
-def test_wsgi_reads_the_first_of_joined_headers(node: FakeNode) -> None:
+def test_wsgi_reads_the_first_of_joined_headers(node: ScriptedNode) -> None:
     client = Client(timeout_s=PATIENCE_S)
     app = wsgi.RateLimitMiddleware(wsgi_app, client, key_header="X-Api-Key")
     call_wsgi(app, client, Sent(api_key="first,second"))
-    assert node.records[0].key == b"first"
+    assert node.records[0].key == "first"
 
 
 @pytest.mark.parametrize("is_strict", [True, False])
-def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: FakeNode, is_strict: bool) -> None:
+def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: ScriptedNode, is_strict: bool) -> None:
     flask = importlib.import_module("flask").Flask("shop")
     client = Client(timeout_s=PATIENCE_S)
     app = wsgi.RateLimitMiddleware(flask.wsgi_app, client)
@@ -304,10 +305,10 @@ def test_wsgi_ignores_a_trailing_slash_if_flask_does(node: FakeNode, is_strict: 
     body = b"".join(app(environ, lambda *_: lambda _: None))
     client.close()
     assert (body == b"ran") != is_strict
-    assert (b"path-ignores" in node.records[0].attributes) != is_strict
+    assert ("path-ignores" in node.records[0].attributes) != is_strict
 
 
-def test_busy_client_lets_nothing_pass(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_busy_client_lets_nothing_pass(node: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_core, "CALLS_MAX", 0)
     client = AsyncClient()
     call = partial(call_asgi, asgi.RateLimitMiddleware(asgi_app, client), client)
@@ -317,16 +318,16 @@ def test_busy_client_lets_nothing_pass(node: FakeNode, monkeypatch: pytest.Monke
     ]
 
 
-def test_asgi_reads_the_first_header_and_whole_prefixes(node: FakeNode) -> None:
+def test_asgi_reads_the_first_header_and_whole_prefixes(node: ScriptedNode) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     scope = asgi_scope(Sent(target="/apiary", api_key="first"))
     scope["headers"].append((b"x-api-key", b"second"))
     scope["root_path"] = "/api"
     run_asgi(asgi.RateLimitMiddleware(asgi_app, client, key_header="X-Api-Key"), scope, client)
-    assert (node.records[0].key, node.records[0].endpoint) == (b"first", b"GET /apiary")
+    assert (node.records[0].key, node.records[0].endpoint) == ("first", "GET /apiary")
 
 
-def test_asgi_limits_websockets_but_not_lifespan(node: FakeNode) -> None:
+def test_asgi_limits_websockets_but_not_lifespan(node: ScriptedNode) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     app = asgi.RateLimitMiddleware(asgi_app, client)
     run_asgi(app, {"type": "lifespan"}, client)
@@ -339,7 +340,7 @@ def test_asgi_limits_websockets_but_not_lifespan(node: FakeNode) -> None:
     assert run_asgi(app, scope, client)[0]["status"] == 429
 
 
-def test_asgi_awaits_async_functions(node: FakeNode) -> None:
+def test_asgi_awaits_async_functions(node: ScriptedNode) -> None:
     def returning(value: object) -> Any:
         async def function(_: asgi.Scope) -> object:
             return value
@@ -357,38 +358,38 @@ def test_asgi_awaits_async_functions(node: FakeNode) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     call_asgi(asgi.RateLimitMiddleware(asgi_app, client, **functions), client, Sent())
     (record,) = node.records
-    assert (record.key, record.endpoint, record.costs) == (b"ann", b"e", {b"": 3})
-    assert record.attributes[b"plan"] == b"pro"
+    assert (record.key, record.endpoint, record.costs) == ("ann", "e", {"": 3})
+    assert record.attributes["plan"] == "pro"
     with pytest.raises(TypeError, match="`skip` is async"):
         wsgi.RateLimitMiddleware(wsgi_app, skip=functions["skip"])
 
 
-@pytest.mark.parametrize(("server", "ip"), [(("::", 80), b"0.0.0.0"), (("/socket", None), None)])
-def test_asgi_caller_without_an_address(node: FakeNode, server: object, ip: bytes | None) -> None:
+@pytest.mark.parametrize(("server", "ip"), [(("::", 80), "0.0.0.0"), (("/socket", None), None)])
+def test_asgi_caller_without_an_address(node: ScriptedNode, server: object, ip: str | None) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     scope = {**asgi_scope(Sent(ip=None)), "server": server}
     run_asgi(asgi.RateLimitMiddleware(asgi_app, client), scope, client)
-    assert node.records[0].attributes.get(b"ip") == ip
+    assert node.records[0].attributes.get("ip") == ip
 
 
 @pytest.mark.parametrize(
     ("limits", "checked"),
     [
-        ((b"all", b"all"), [b"GET /login"]),
-        ((b"short", b"long"), [b"GET /login", b"GET /shop/login"]),
+        (("all", "all"), ["GET /login"]),
+        (("short", "long"), ["GET /login", "GET /shop/login"]),
     ],
 )
 def test_own_prefix_gives_two_readings(
-    node: FakeNode, serve: Serve, limits: tuple[bytes, bytes], checked: list[bytes]
+    node: ScriptedNode, serve: Serve, limits: tuple[str, str], checked: list[str]
 ) -> None:
     node.respond = lambda request: [
-        request.reply(*(decision(name=limits[b"shop" in it.endpoint]) for it in request.records))
+        request.reply(*(decision(name=limits["shop" in it.endpoint]) for it in request.records))
     ]
     serve(prefix="/shop/")(Sent(target="/shop/login"))
-    assert [record.endpoint for record in node.records if record.op == 1] == checked
+    assert [record.endpoint for record in node.records if record.op == "check"] == checked
 
 
-def test_fastapi_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fastapi_example(node: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     monkeypatch.setattr(asgi, "AsyncClient", lambda: client)
     app = importlib.import_module("fastapi_rlnode").app
@@ -400,7 +401,7 @@ def test_fastapi_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> Non
     ]
 
 
-def test_django_example(node: FakeNode) -> None:
+def test_django_example(node: ScriptedNode) -> None:
     app = importlib.import_module("django_rlnode").application
     app.client = client = Client(timeout_s=PATIENCE_S)
     assert [call_wsgi(app, client, Sent(api_key=key)).status for key in "aaab"] == [
@@ -417,13 +418,13 @@ def test_django_example(node: FakeNode) -> None:
     [("allow", [200, 200]), ("deny", [503, 503]), (LocalLimit(1, 60), [200, 429])],
 )
 def test_refused_credential_is_logged_counted_and_decided_by_the_policy(
-    node: FakeNode,
+    node: ScriptedNode,
     serve: Serve,
     policy: OnSilence,
     statuses: list[int],
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    node.greet = lambda hello: hello.error(8)
+    node.greet = lambda hello: hello.error(NO_CREDENTIAL)
     call = serve(policy, prefix="/shop")
     assert [call(Sent(target=target)).status for target in ("/", "/shop/a")] == statuses
     assert isinstance(call, partial)
@@ -432,7 +433,7 @@ def test_refused_credential_is_logged_counted_and_decided_by_the_policy(
     assert "requires a credential" in report
 
 
-def test_readme_code_runs(node: FakeNode) -> None:
+def test_readme_code_runs(node: ScriptedNode) -> None:
     readme = (PACKAGE / "README.md").read_text(encoding="utf-8")
     outputs = [
         subprocess.check_output([sys.executable, "-B", "-c", code], cwd=PACKAGE, text=True)
@@ -443,4 +444,4 @@ def test_readme_code_runs(node: FakeNode) -> None:
         r"(1|None) requests left\nTrue \w+\nTrue\nTrue\nthe key is empty.*\ncharged 80\n",
         "".join(outputs),
     )
-    assert node.records[0].key == b"alice"
+    assert node.records[0].key == "alice"

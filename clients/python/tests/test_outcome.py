@@ -1,9 +1,8 @@
-"""Counting by outcome, nested middleware and the application's own refusal, against a fake node."""
+"""Counting by outcome, nested middleware and the application's own refusal."""
 
 import asyncio
 import importlib
 import runpy
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,19 +13,10 @@ import anyio
 import anyio.lowlevel
 import flask
 import pytest
-from fake_node import (
-    COMMIT,
-    PATIENCE_S,
-    RELEASE,
-    RENEW,
-    RESERVE,
-    FakeNode,
-    Record,
-    decision,
-    settled,
-)
 from fastapi import FastAPI
 from fastapi.responses import PlainTextResponse
+from frames import SETTLEMENTS, Op, Record, decision, settled
+from scripted_node import PATIENCE_S, ScriptedNode, by_op, overloaded, replying, wait_until
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
 from rlnode import Answer, AsyncClient, BusyError, Check, Client, Outcome, asgi, wsgi
@@ -34,7 +24,6 @@ from rlnode._asgi_hold import READ_AHEAD_BYTES_MAX
 from rlnode._outcome import Hold
 from rlnode._passage import Passage
 
-CHECK = 1
 LOGIN = {"outcome": Outcome([401, 403])}
 
 
@@ -50,14 +39,7 @@ class Script:
     waits_for: Callable[[], object] = lambda: True
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.002)
-
-
-def costs(node: FakeNode, op: int) -> list[dict[bytes, int]]:
+def costs(node: ScriptedNode, op: Op) -> list[dict[str, int]]:
     return [it.costs for it in node.records if it.op == op]
 
 
@@ -119,14 +101,16 @@ Play = Callable[..., None]
 
 
 @pytest.fixture(params=["asyncio", "trio", "wsgi"])
-def play(request: pytest.FixtureRequest, node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> Play:
+def play(
+    request: pytest.FixtureRequest, node: ScriptedNode, monkeypatch: pytest.MonkeyPatch
+) -> Play:
     """Runs a script behind one middleware for each set of options, until all is settled."""
     commits: list[None] = []
     handle = Hold._handle_commit
     monkeypatch.setattr(Hold, "_handle_commit", lambda *given: commits.append(handle(*given)))
 
     def is_over() -> bool:
-        return len(commits) == len(costs(node, RESERVE))
+        return len(commits) == len(costs(node, "reserve"))
 
     def play(script: Script, *layers: dict[str, Any]) -> None:
         if request.param == "wsgi":
@@ -152,33 +136,31 @@ def play(request: pytest.FixtureRequest, node: FakeNode, monkeypatch: pytest.Mon
         (Script(302, hangs_up=True), 0),
     ],
 )
-def test_commits_the_outcome(node: FakeNode, play: Play, script: Script, failures: int) -> None:
+def test_commits_the_outcome(node: ScriptedNode, play: Play, script: Script, failures: int) -> None:
     play(script, LOGIN)
-    assert costs(node, RESERVE) == [{b"requests": 1, b"failures": 1}]
-    assert costs(node, COMMIT) == [{b"failures": failures}]
+    assert costs(node, "reserve") == [{"requests": 1, "failures": 1}]
+    assert costs(node, "commit") == [{"failures": failures}]
 
 
-def test_a_function_judges_and_its_error_is_a_failure(node: FakeNode, play: Play) -> None:
+def test_a_function_judges_and_its_error_is_a_failure(node: ScriptedNode, play: Play) -> None:
     play(Script(), {"outcome": Outcome(lambda _, it: it["content-length"] != "4", unit="bad")})
     play(Script(), {"outcome": Outcome(lambda _, it: it["absent"] != "4", unit="bad")})
-    assert costs(node, COMMIT) == [{b"bad": 0}, {b"bad": 1}]
+    assert costs(node, "commit") == [{"bad": 0}, {"bad": 1}]
 
 
 def test_renews_while_streaming(
-    node: FakeNode, play: Play, monkeypatch: pytest.MonkeyPatch
+    node: ScriptedNode, play: Play, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Hold, "renew_after_s", 0.005)
-    play(Script(waits_for=lambda: len(costs(node, RENEW)) > 1), {"outcome": Outcome(ttl_s=7)})
+    play(Script(waits_for=lambda: len(costs(node, "renew")) > 1), {"outcome": Outcome(ttl_s=7)})
     first, *_, last = node.records
-    assert (first.ttl_ms, first.costs, last.op, last.costs) == (7000, {b"requests": 1}, COMMIT, {})
+    assert (first.ttl_ms, first.costs, last.op, last.costs) == (7000, {"requests": 1}, "commit", {})
 
 
 def test_warns_of_an_unknown_unit(
-    node: FakeNode, play: Play, caplog: pytest.LogCaptureFixture
+    node: ScriptedNode, play: Play, caplog: pytest.LogCaptureFixture
 ) -> None:
-    node.respond = lambda it: (
-        [it.reply(settled(unknown=1))] if it.records[0].op == COMMIT else node.count(it)
-    )
+    node.respond = by_op(commit=replying(settled(unknown=1)))
     play(Script(), LOGIN)
     assert caplog.text.count("no limit counts the unit `failures`") == 1
 
@@ -186,29 +168,29 @@ def test_warns_of_an_unknown_unit(
 @pytest.mark.parametrize(
     ("layers", "ops"),
     [
-        (({}, LOGIN), [CHECK, RESERVE, COMMIT]),
-        ((LOGIN, {}), [RESERVE, COMMIT]),
-        (({"outcome": Outcome([404])}, LOGIN), [RESERVE, COMMIT]),
-        (({"outcome": Outcome()}, LOGIN), [RESERVE, COMMIT, RESERVE, COMMIT]),
+        (({}, LOGIN), ["check", "reserve", "commit"]),
+        ((LOGIN, {}), ["reserve", "commit"]),
+        (({"outcome": Outcome([404])}, LOGIN), ["reserve", "commit"]),
+        (({"outcome": Outcome()}, LOGIN), ["reserve", "commit", "reserve", "commit"]),
     ],
 )
 def test_nested_middleware_counts_each_unit_once(
-    node: FakeNode, play: Play, layers: Any, ops: list[int]
+    node: ScriptedNode, play: Play, layers: Any, ops: list[Op]
 ) -> None:
     play(Script(401), *layers)
-    assert [it.op for it in node.records] == ops
-    assert sum(it.costs.get(b"requests", 1) for it in node.records if it.op != COMMIT) == 1
-    assert node.records[-1].costs == {b"failures": 1}
+    assert node.ops == ops
+    assert sum(it.costs.get("requests", 1) for it in node.records if it.op != "commit") == 1
+    assert node.records[-1].costs == {"failures": 1}
 
 
 @pytest.mark.parametrize(
-    ("inner_limit", "checked"), [(b"all", [b"GET /v1/a"]), (b"own", [b"GET /v1/a", b"GET /a"])]
+    ("inner_limit", "checked"), [("all", ["GET /v1/a"]), ("own", ["GET /v1/a", "GET /a"])]
 )
 def test_mounted_application_checks_again_only_for_a_limit_of_its_own(
-    node: FakeNode, inner_limit: bytes, checked: list[bytes]
+    node: ScriptedNode, inner_limit: str, checked: list[str]
 ) -> None:
     """A mount shortens the path, so the checks differed and every limit counted twice."""
-    names = {b"GET /v1/a": b"all", b"GET /a": inner_limit}
+    names = {"GET /v1/a": "all", "GET /a": inner_limit}
     node.respond = lambda request: [
         request.reply(*(decision(name=names[it.endpoint]) for it in request.records))
     ]
@@ -217,19 +199,23 @@ def test_mounted_application_checks_again_only_for_a_limit_of_its_own(
         app.add_middleware(asgi.RateLimitMiddleware, client=client)
     outer.mount("/v1", inner)
     call_asgi(outer, client, Sent(target="/v1/a"))
-    assert [it.endpoint for it in node.records if it.op == CHECK] == checked
+    assert [it.endpoint for it in node.records if it.op == "check"] == checked
 
 
 @pytest.mark.parametrize("layers", [({}, {}), ({}, LOGIN), (LOGIN, LOGIN)])
-@pytest.mark.parametrize(("unit", "requests"), [(b"failures", 0), (b"requests", 1)])
+@pytest.mark.parametrize(("unit", "requests"), [("failures", 0), ("requests", 1)])
 def test_mounted_application_charges_again_only_what_its_own_limit_counts(
-    node: FakeNode, layers: Any, unit: bytes, requests: int
+    node: ScriptedNode, layers: Any, unit: str, requests: int
 ) -> None:
     def decide(it: Record) -> bytes:
-        name = b"own" if it.endpoint == b"GET /a" else b"all"
-        granted = it.minimums if it.op == RESERVE else None
+        name = "own" if it.endpoint == "GET /a" else "all"
+        granted = it.minimums if it.op == "reserve" else None
         fits = it.costs.get(unit, 0) <= 2
-        return settled() if it.op > RESERVE else decision(name=name, allowed=fits, granted=granted)
+        return (
+            settled()
+            if it.op in SETTLEMENTS
+            else decision(name=name, allowed=fits, granted=granted)
+        )
 
     node.respond = lambda request: [request.reply(*map(decide, request.records))]
     client, outer, inner = AsyncClient(timeout_s=PATIENCE_S), FastAPI(), FastAPI()
@@ -237,8 +223,10 @@ def test_mounted_application_charges_again_only_what_its_own_limit_counts(
         app.add_middleware(asgi.RateLimitMiddleware, client=client, **options)
     outer.mount("/v1", inner)
     call_asgi(outer, client, Sent(target="/v1/a"))
-    (spent,) = (it for it in node.records if it.op in (CHECK, RESERVE) and it.endpoint == b"GET /a")
-    assert spent.costs.get(b"requests", 1) == requests
+    (spent,) = (
+        it for it in node.records if it.op in ("check", "reserve") and it.endpoint == "GET /a"
+    )
+    assert spent.costs.get("requests", 1) == requests
 
 
 def test_mounted_application_keeps_its_path_after_unanswered_peeks() -> None:
@@ -259,7 +247,7 @@ def test_mounted_application_reserves_the_failure_under_both_paths() -> None:
     }
 
 
-def test_reads_ahead_within_a_bound_and_a_cancelled_request_fails(node: FakeNode) -> None:
+def test_reads_ahead_within_a_bound_and_a_cancelled_request_fails(node: ScriptedNode) -> None:
     chunks: list[bytes] = []
 
     async def receive() -> asgi.Message:
@@ -277,13 +265,13 @@ def test_reads_ahead_within_a_bound_and_a_cancelled_request_fails(node: FakeNode
             app = asgi.RateLimitMiddleware(upload, client, outcome=Outcome([401]))
             with pytest.raises(asyncio.CancelledError):
                 await app(asgi_scope(Sent()), receive, lambda _: asyncio.sleep(0))
-            await asyncio.to_thread(wait_until, lambda: costs(node, COMMIT))
+            await asyncio.to_thread(wait_until, lambda: costs(node, "commit"))
 
     asyncio.run(main())
-    assert costs(node, COMMIT) == [{b"failures": 1}]
+    assert costs(node, "commit") == [{"failures": 1}]
 
 
-def test_login_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_login_example(node: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     monkeypatch.setattr("rlnode.AsyncClient", lambda **_: client)
     app = importlib.import_module("fastapi_login").app
@@ -295,16 +283,16 @@ def test_login_example(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
         inbox.put_nowait({"type": "http.request", "body": body})
         async with client:
             await app(scope, inbox.get, lambda _: asyncio.sleep(0))
-            await asyncio.to_thread(wait_until, lambda: len(costs(node, COMMIT)) == commits)
+            await asyncio.to_thread(wait_until, lambda: len(costs(node, "commit")) == commits)
 
     asyncio.run(log_in(b"right", 2))
     asyncio.run(log_in(b"guess", 4))
-    assert costs(node, COMMIT) == [{b"failures": it} for it in (0, 0, 1, 1)]
-    assert [it.key for it in node.records if it.endpoint == b"account"] == [b"ann"] * 2
+    assert costs(node, "commit") == [{"failures": it} for it in (0, 0, 1, 1)]
+    assert [it.key for it in node.records if it.endpoint == "account"] == ["ann"] * 2
 
 
 def test_login_example_charges_nobody_for_a_full_client(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+    node: ScriptedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("rlnode.AsyncClient", lambda **_: AsyncClient(timeout_s=PATIENCE_S))
     example = runpy.run_module("fastapi_login")
@@ -318,11 +306,11 @@ def test_login_example_charges_nobody_for_a_full_client(
         inbox.put_nowait({"type": "http.request", "body": b'{"account": "a", "password": "right"}'})
         async with example["client"]:
             await example["app"](scope, inbox.get, outbox.put)
-            await asyncio.to_thread(wait_until, lambda: costs(node, COMMIT))
+            await asyncio.to_thread(wait_until, lambda: costs(node, "commit"))
         assert outbox.get_nowait()["status"] == 503
 
     asyncio.run(log_in())
-    assert costs(node, COMMIT) == [{b"failures": 0}]
+    assert costs(node, "commit") == [{"failures": 0}]
 
 
 @pytest.mark.parametrize(
@@ -343,24 +331,24 @@ def ask(kind: str, target: str = "/", **options: Any) -> Any:
 
 
 @pytest.mark.parametrize("kind", ["asgi", "wsgi"])
-def test_denied_reading_releases_the_other(node: FakeNode, kind: str) -> None:
-    peeks = [decision(name=b"short"), decision(name=b"long")]
+def test_denied_reading_releases_the_other(node: ScriptedNode, kind: str) -> None:
+    peeks = [decision(name="short"), decision(name="long")]
     replies = iter([peeks, [decision(granted=[1, 1])], [decision(allowed=False)], [settled()]])
     node.respond = lambda request: [request.reply(*next(replies))]
     assert ask(kind, "/shop/a", prefix="/shop", outcome=Outcome([401])).status == 429
-    assert [it.op for it in node.records[2:]] == [RESERVE, RESERVE, RELEASE]
+    assert node.ops[2:] == ["reserve", "reserve", "release"]
 
 
 @pytest.mark.parametrize("kind", ["asgi", "wsgi"])
-def test_leaves_out_the_headers(node: FakeNode, kind: str) -> None:
+def test_leaves_out_the_headers(node: ScriptedNode, kind: str) -> None:
     allowed, _, denied = (ask(kind, headers=False) for _ in range(3))
     assert not any("ratelimit" in name for name in [*allowed.headers, *denied.headers])
     assert denied.headers["retry-after"] == "2"
 
 
 @pytest.mark.parametrize("kind", ["asgi", "wsgi"])
-def test_own_refusal_replaces_only_a_429(node: FakeNode, kind: str) -> None:
-    node.respond = lambda request: [request.reply(decision(allowed=False))]
+def test_own_refusal_replaces_only_a_429(node: ScriptedNode, kind: str) -> None:
+    node.respond = replying(decision(allowed=False))
     native = PlainTextResponse if kind == "asgi" else flask.Response
     for own in ((420, {"Retry-After": "9"}, "calm"), native("calm", 420, {"Retry-After": "9"})):
         got = ask(kind, on_denied=lambda *_, own=own: own)
@@ -368,5 +356,5 @@ def test_own_refusal_replaces_only_a_429(node: FakeNode, kind: str) -> None:
         assert (got.headers["retry-after"], got.headers["x-ratelimit-limit"]) == ("9", "2")
     for broken in (None, (7, {}, ""), (418, {"a": "\n"}, ""), lambda *_: 1 / 0):
         assert ask(kind, on_denied=lambda *_, own=broken: own).status == 429
-    node.respond = lambda request: [request.error(7)]
+    node.respond = overloaded
     assert ask(kind, on_denied=lambda *_: (418, {}, "")).status == 503

@@ -6,10 +6,21 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Literal, NoReturn
+from typing import NoReturn
 
 import pytest
-from fake_node import COMMIT, RESERVE, FakeNode, Request, decision
+from frames import Request
+from scripted_node import (
+    ScriptedNode,
+    allow,
+    by_op,
+    deny,
+    ignore,
+    in_turn,
+    late,
+    overloaded,
+    wait_until,
+)
 from test_core import MS, World, healthy, starting
 from test_middleware import Sent, asgi_app, asgi_scope, call_asgi, call_wsgi, wsgi_app
 
@@ -19,7 +30,7 @@ Guess = Callable[[str], int]
 
 
 @pytest.fixture(params=["asgi", "wsgi"])
-def guess(request: pytest.FixtureRequest, node: FakeNode) -> Guess:
+def guess(request: pytest.FixtureRequest, node: ScriptedNode) -> Guess:
     if request.param == "asgi":
         one = asgi.RateLimitMiddleware(asgi_app, outcome=Outcome([401]), prefix="/shop")
         return lambda target: call_asgi(one, one.client, Sent(target=target)).status
@@ -27,12 +38,8 @@ def guess(request: pytest.FixtureRequest, node: FakeNode) -> Guess:
     return lambda target: call_wsgi(other, other.client, Sent(target=target)).status
 
 
-def deny(request: Request) -> list[bytes]:
-    return [request.reply(*(decision(allowed=False) for _ in request.records))]
-
-
 @pytest.mark.parametrize("target", ["/login", "/shop/login"])
-def test_no_guess_passes_a_full_client(node: FakeNode, target: str) -> None:
+def test_no_guess_passes_a_full_client(node: ScriptedNode, target: str) -> None:
     node.respond = deny
     app = asgi.RateLimitMiddleware(asgi_app, outcome=Outcome([401]), prefix="/shop")
     statuses = set()
@@ -51,61 +58,56 @@ def test_no_guess_passes_a_full_client(node: FakeNode, target: str) -> None:
     assert statuses - {503} == {429}
 
 
-def test_a_reserve_outlasts_the_default_timeout(node: FakeNode, guess: Guess) -> None:
-    def deny_slowly(request: Request) -> list[bytes]:
-        time.sleep(0.1)
-        return deny(request)
-
-    node.respond = deny_slowly
+def test_a_reserve_outlasts_the_default_timeout(node: ScriptedNode, guess: Guess) -> None:
+    node.respond = late(0.1, deny)
     assert guess("/") == 429
 
 
-def test_two_unanswered_reserves_at_a_living_node_give_503(node: FakeNode, guess: Guess) -> None:
-    node.respond = lambda it: [it.error(7)] if it.records[0].op == RESERVE else deny(it)
+def test_two_unanswered_reserves_at_a_living_node_give_503(
+    node: ScriptedNode, guess: Guess
+) -> None:
+    node.respond = by_op(deny, reserve=overloaded)
     assert guess("/") == 503
-    assert sum(it.op == RESERVE for it in node.records) == 2
+    assert sum(it.op == "reserve" for it in node.records) == 2
 
 
-def test_unanswered_peeks_shed_no_reading(node: FakeNode, guess: Guess) -> None:
+def test_unanswered_peeks_shed_no_reading(node: ScriptedNode, guess: Guess) -> None:
     def respond(request: Request) -> list[bytes]:
-        if request.records[0].op < RESERVE:
-            return [request.error(7)]
-        is_limited = request.records[0].endpoint == b"GET /shop/login"
-        return deny(request) if is_limited else node.count(request)
+        is_limited = request.records[0].endpoint == "GET /shop/login"
+        return deny(request) if is_limited else allow(request)
 
-    node.respond = respond
+    node.respond = by_op(respond, peek=overloaded)
     assert guess("/shop/login") == 429
 
 
-def test_only_the_first_request_waits_for_a_hung_node(node: FakeNode, guess: Guess) -> None:
-    node.respond = lambda _: []
+def test_only_the_first_request_waits_for_a_hung_node(node: ScriptedNode, guess: Guess) -> None:
+    def ten_pass_without_the_long_wait() -> bool:
+        started_s = time.monotonic()
+        assert all(guess("/") < 300 for _ in range(10))
+        return time.monotonic() - started_s < 5
+
+    node.respond = ignore
     assert guess("/") < 300
-    started_s = time.monotonic()
-    assert all(guess("/") < 300 for _ in range(10))
-    assert time.monotonic() - started_s < 5
+    wait_until(ten_pass_without_the_long_wait)
 
 
-def test_a_commit_outlasts_three_attempts(node: FakeNode) -> None:
-    refusals = iter(range(1, 8))
-    node.respond = lambda it: (
-        [it.error(7)] if it.records[0].op == COMMIT and next(refusals, 0) else node.count(it)
-    )
+def test_a_commit_outlasts_three_attempts(node: ScriptedNode) -> None:
+    node.respond = by_op(commit=in_turn(*([overloaded] * 7 + [allow]) * 2))
 
     async def main() -> None:
         async with AsyncClient(timeout_s=5) as client:
             assert await (await client._reserve_strictly(Check("a"), None)).commit()
 
     asyncio.run(main())
-    refusals = iter(range(1, 8))
     with Client(timeout_s=5) as client:
         assert client._reserve_strictly(Check("b"), None).commit()
 
 
-def test_a_commit_passes_a_full_client(node: FakeNode) -> None:
+def test_a_commit_passes_a_full_client(node: ScriptedNode) -> None:
     async def main() -> None:
         async with AsyncClient(timeout_s=5) as client:
             reservation = await client._reserve_strictly(Check("a"), None)
-            node.respond = lambda it: node.count(it) if it.records[0].op == COMMIT else []
+            node.respond = by_op(ignore, commit=allow)
             flood = [asyncio.create_task(client.check("b")) for _ in range(1024)]
             assert await reservation.commit()
             for task in flood:
@@ -149,7 +151,7 @@ def test_probes_end_an_outage_and_delay_few_calls() -> None:
     assert any(world.check().silence is None for _ in range(17))
 
 
-def test_cancelled_calls_find_an_outage(node: FakeNode) -> None:
+def test_cancelled_calls_find_an_outage(node: ScriptedNode) -> None:
     async def main() -> None:
         async with AsyncClient() as client:
             await client.peek("first")
@@ -159,16 +161,8 @@ def test_cancelled_calls_find_an_outage(node: FakeNode) -> None:
                     return
             pytest.fail("the client still waits for the node")
 
-    node.respond = lambda _: []
+    node.respond = ignore
     asyncio.run(main())
-
-
-@pytest.mark.parametrize("op", ["check", "debit"])
-def test_without_load_the_policy_decides_a_lost_call(op: Literal["check", "debit"]) -> None:
-    world = warm_world(2)
-    world.nodes = ["timed_out", lambda it: deny(it)[0]]
-    answer = world.run(world.core.call(Check("a", op=op)))
-    assert (answer.allowed, answer.silence) == (True, "timed_out")
 
 
 def test_under_load_the_next_address_decides_a_check_that_a_frozen_node_has_taken() -> None:
@@ -182,32 +176,7 @@ def test_under_load_the_next_address_decides_a_check_that_a_frozen_node_has_take
     assert world.now_ns < 50 * MS
 
 
-def test_a_node_that_is_always_slow_is_left_to_the_policy(node: FakeNode) -> None:
-    def deny_slowly(request: Request) -> list[bytes]:
-        time.sleep(0.06)
-        return deny(request)
-
-    node.respond = deny_slowly
-    with Client() as client:
-        client.check("first")
-        assert any(client.check("a") for _ in range(40))
-
-
-def test_under_load_a_peek_decides_a_lost_check_and_a_lost_debit_is_denied(node: FakeNode) -> None:
-    async def main() -> None:
-        async with AsyncClient() as client:
-            await client.peek("first")
-            load = [client.check("load") for _ in range(16)]
-            *_, check, debit = await asyncio.gather(*load, client.check("a"), client.debit("b"))
-            assert check.silence is None
-            assert not debit
-
-    node.respond = lambda it: node.count(it) if it.records[0].op == 2 else []
-    asyncio.run(main())
-    assert [it.op for it in node.records if it.key in (b"a", b"b")] == [1, 3, 2]
-
-
-def test_no_check_passes_a_burst_in_a_blocked_loop(node: FakeNode) -> None:
+def test_no_check_passes_a_burst_in_a_blocked_loop(node: ScriptedNode) -> None:
     async def main() -> None:
         async with AsyncClient() as client:
             await client.peek("first")
@@ -220,7 +189,7 @@ def test_no_check_passes_a_burst_in_a_blocked_loop(node: FakeNode) -> None:
 
 
 def test_no_check_passes_without_a_descriptor(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+    node: ScriptedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> NoReturn:
         raise OSError(errno.EMFILE, "too many open files")

@@ -171,8 +171,6 @@ impl Contract<'_> {
     fn the_default_time_out_outlasts_a_slow_handshake(&self, secrets: &Secrets, node: &Node) {
         wait_until("an answer to a first call", PATIENCE, || {
             let client = &mut *(self.open)(&secrets.settings(&[node], json!({"timeout_ms": null})));
-            // An invalid check opens no connection, but shows that the adapter has started.
-            one(client, json!({"key": ""}));
             node.suspend();
             thread::scope(|scope| {
                 scope.spawn(|| {

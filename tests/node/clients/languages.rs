@@ -1,9 +1,11 @@
 //! The clients and example applications in Python, Node and Go, against real nodes.
 
+use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
+use std::rc::Rc;
 use std::time::Duration;
 
 use limiter::Op;
@@ -26,27 +28,45 @@ use crate::client_contract::{Adapter, Contract, assert_has, one};
 use crate::examples::{WebExample, node};
 use crate::hosts;
 
-/// A program that takes its settings as an argument, and answers each line of JSON with one.
+/// A program that answers the messages of clients/conformance/README.md.
 struct AdapterProgram {
     process: Background,
     output: BufReader<ChildStdout>,
 }
 
+/// Opens clients, and reuses the programs of dropped ones, because a start is slow.
+fn opener(command: impl Fn() -> Command) -> impl Fn(&Value) -> Box<dyn Adapter> {
+    let programs = RefCell::new(Vec::<Rc<RefCell<AdapterProgram>>>::new());
+    move |settings| {
+        let mut programs = programs.borrow_mut();
+        let idle = programs.iter().find(|it| Rc::strong_count(it) == 1).cloned();
+        let mut program = idle.unwrap_or_else(|| {
+            let started = Rc::new(RefCell::new(AdapterProgram::start(command())));
+            programs.push(Rc::clone(&started));
+            started
+        });
+        let errors = program.call(&json!({"open": settings}));
+        assert!(errors.is_empty(), "{errors:?}");
+        Box::new(program)
+    }
+}
+
 impl AdapterProgram {
-    fn start(mut command: Command, settings: &Value) -> Self {
-        command.arg(settings.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    fn start(mut command: Command) -> Self {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = Background(command.spawn().expect("the adapter starts"));
         let output = BufReader::new(process.0.stdout.take().expect("it is piped"));
         Self { process, output }
     }
 }
 
-impl Adapter for AdapterProgram {
+impl Adapter for Rc<RefCell<AdapterProgram>> {
     fn call(&mut self, call: &Value) -> Vec<Value> {
-        let input = self.process.0.stdin.as_mut().expect("it is piped");
+        let mut program = self.borrow_mut();
+        let input = program.process.0.stdin.as_mut().expect("it is piped");
         input.write_all(format!("{call}\n").as_bytes()).expect("the adapter reads");
         let mut line = String::new();
-        self.output.read_line(&mut line).expect("the adapter writes text");
+        program.output.read_line(&mut line).expect("the adapter writes text");
         serde_json::from_str(&line).expect("a list of results")
     }
 }
@@ -65,21 +85,20 @@ pub(super) fn with_package(mut command: Command, is_oldest: bool) -> Command {
 
 /// Verifies the contract, reservations, and that a node beyond loopback accepts the client's padding.
 fn verify(program: &str, script: Option<&str>, arguments: &[&str], transports: &[Listener]) {
-    let start = |command: Command, settings: &Value| {
+    let adapter = |command: Command| {
         let mut command = with_package(command, false);
         command.args(script.map(source)).args(arguments);
-        AdapterProgram::start(command, settings)
+        command
     };
-    let open = |it: &Value| -> Box<dyn Adapter> { Box::new(start(Command::new(program), it)) };
+    let open = opener(|| adapter(Command::new(program)));
     Contract { open: &open, transports }.verify();
     reservations_are_granted_and_settled(&open, false);
     reservations_are_granted_and_settled(&open, true);
     a_commit_reaches_the_next_node_and_charges_once(&open);
     if hosts::is_permitted() {
         let folder = tempfile::tempdir().expect("a folder");
-        a_name_stands_for_all_its_addresses(folder.path(), &|settings| {
-            Box::new(start(hosts::command(folder.path(), program), settings))
-        });
+        let open = opener(|| adapter(hosts::command(folder.path(), program)));
+        a_name_stands_for_all_its_addresses(folder.path(), &open);
     }
 
     let Some(network) = Network::open(2) else { return };
@@ -87,10 +106,13 @@ fn verify(program: &str, script: Option<&str>, arguments: &[&str], transports: &
     let listen = format!("udp = \"{udp}\"\nhttp = \"{}:0\"", network.address(0));
     let fixture = Fixture::new(&Config::of_rate("100/h").listen(&listen));
     let _node = Node::spawn(fixture.clone(), fixture.command_on(network.host_process(0)));
-    let mut command = command_on(network.host_process(1), program);
-    command.envs(std::env::vars_os().filter(|(name, _)| name == "PATH"));
+    let open = opener(|| {
+        let mut command = command_on(network.host_process(1), program);
+        command.envs(std::env::vars_os().filter(|(name, _)| name == "PATH"));
+        adapter(command)
+    });
     let settings = json!({"addresses": [udp], "timeout_ms": 10_000, "on_silence": "deny"});
-    let client = &mut start(command, &settings);
+    let client = &mut *open(&settings);
     let result = one(client, json!({"key": "far", "details": true}));
     assert_has(&result, json!({"remaining": 99, "details": ["per-key"]}));
     let id = &ask(client, json!({"op": "reserve", "subject": "far"}))["id"];

@@ -3,16 +3,19 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"rlnode"
 )
 
 type settings struct {
-	Addresses     []string `json:"addresses"`
-	TimeoutMillis int64    `json:"timeout_ms"`
-	OnSilence     policy   `json:"on_silence"`
+	Addresses     []string     `json:"addresses"`
+	TimeoutMillis int64        `json:"timeout_ms"`
+	OnSilence     policy       `json:"on_silence"`
+	IPs           []netip.Addr `json:"ips"`
 	credentials
 }
 
@@ -57,6 +60,7 @@ func (p *policy) UnmarshalJSON(text []byte) error {
 }
 
 type line struct {
+	Open        *settings    `json:"open"`
 	Checks      []check      `json:"checks"`
 	Concurrent  bool         `json:"concurrent"`
 	Reservation *reservation `json:"reservation"`
@@ -77,6 +81,8 @@ type reservation struct {
 	Cost      costs  `json:"cost"`
 	MinCost   costs  `json:"min_cost"`
 	TTLMillis int64  `json:"ttl_ms"`
+	// Steps are calls on the guard. Unless they are nil, Close follows them.
+	Steps []reservation `json:"steps"`
 }
 
 // A target has the fields that checks and reserves share.
@@ -117,6 +123,7 @@ func (c *costs) UnmarshalJSON(text []byte) error {
 	for unit, amount := range byUnit {
 		*c = append(*c, rlnode.Cost{Unit: unit, Amount: amount})
 	}
+	slices.SortFunc(*c, func(a, b rlnode.Cost) int { return strings.Compare(a.Unit, b.Unit) })
 	return nil
 }
 

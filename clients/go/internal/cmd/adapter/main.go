@@ -1,10 +1,5 @@
-// Command adapter lets the contract tests of all clients drive this one.
-//
-// Usage: adapter SETTINGS
-//
-// SETTINGS is JSON with addresses, timeout_ms, on_silence and any credentials. An input line has checks,
-// which are one batch, or single calls at once if concurrent is true. Each line of the output has
-// their results. A line with a reservation instead is one reserve or settlement.
+// Command adapter lets the shared tests drive this client. clients/conformance/README.md lists the
+// messages.
 package main
 
 import (
@@ -14,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"os"
 	"sync"
 
@@ -21,42 +17,46 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 2 {
-		log.Fatal("usage: adapter SETTINGS")
-	}
-	if err := run(context.Background(), os.Args[1]); err != nil {
-		log.Fatal(err)
-	}
-}
-
-func run(ctx context.Context, text string) error {
-	var s settings
-	if err := json.Unmarshal([]byte(text), &s); err != nil {
-		return err
-	}
-	client, err := rlnode.NewWithCredentials(s.options(), rlnode.Credentials(s.credentials))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-
+	var client *rlnode.Client
 	input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
 		var l line
 		if err := input.Decode(&l); errors.Is(err, io.EOF) {
-			return nil
+			return
 		} else if err != nil {
-			return err
+			log.Fatal(err)
 		}
-		if err := output.Encode(serve(ctx, client, &l)); err != nil {
-			return err
+		var results []result
+		if l.Open != nil {
+			client, results = replace(client, l.Open)
+		} else {
+			results = serve(context.Background(), client, &l)
+		}
+		if err := output.Encode(results); err != nil {
+			log.Fatal(err)
 		}
 	}
 }
 
+func replace(old *rlnode.Client, s *settings) (*rlnode.Client, []result) {
+	if old != nil {
+		old.Close()
+	}
+	if s.IPs != nil {
+		net.DefaultResolver = fixedResolver(s.IPs)
+	}
+	client, err := rlnode.NewWithCredentials(s.options(), rlnode.Credentials(s.credentials))
+	if err != nil {
+		return nil, []result{errorResult(err)}
+	}
+	return client, []result{}
+}
+
 func serve(ctx context.Context, client *rlnode.Client, l *line) []result {
-	if l.Reservation != nil {
-		return []result{serveReservation(ctx, client, l.Reservation)}
+	if r := l.Reservation; r != nil && r.Op == "reserve" {
+		return reserve(ctx, client, r)
+	} else if r != nil {
+		return []result{settle(ctx, client, r)}
 	}
 	calls := make([]rlnode.Call, len(l.Checks))
 	for i, check := range l.Checks {
@@ -64,9 +64,8 @@ func serve(ctx context.Context, client *rlnode.Client, l *line) []result {
 	}
 	if l.Concurrent {
 		callEach(ctx, client, calls)
-	} else {
-		// An error of the batch is also in its calls.
-		_ = client.Batch(ctx, calls)
+	} else if err := client.Batch(ctx, calls); err != nil {
+		return []result{errorResult(err)}
 	}
 	results := make([]result, len(calls))
 	for i, call := range calls {
@@ -93,16 +92,32 @@ func callEach(ctx context.Context, client *rlnode.Client, calls []rlnode.Call) {
 	running.Wait()
 }
 
-func serveReservation(ctx context.Context, client *rlnode.Client, r *reservation) result {
-	ttl := fromMillis(r.TTLMillis)
-	if r.Op == "reserve" {
-		// The Python client names the default cost too, so the grant has its amount.
-		if r.Cost == nil {
-			r.Cost = costs{{Amount: 1}}
-		}
-		options := rlnode.ReserveOptions{MinCosts: r.MinCost, TTL: ttl}
-		return reservationResult(client.Reserve(ctx, r.request(r.Subject, r.Cost), options))
+func reserve(ctx context.Context, client *rlnode.Client, r *reservation) []result {
+	// The Python client names the default cost too, so the grant has its amount.
+	if r.Cost == nil {
+		r.Cost = costs{{Amount: 1}}
 	}
+	options := rlnode.ReserveOptions{MinCosts: r.MinCost, TTL: fromMillis(r.TTLMillis)}
+	guard, err := client.Reserve(ctx, r.request(r.Subject, r.Cost), options)
+	results := []result{reservationResult(guard, err)}
+	if err != nil || r.Steps == nil {
+		return results
+	}
+	defer guard.Close()
+	for _, step := range r.Steps {
+		switch step.Op {
+		case "commit":
+			results = append(results, settledResult(guard.Commit(ctx, step.Cost...)))
+		case "release":
+			results = append(results, settledResult(guard.Release(ctx)))
+		case "renew":
+			results = append(results, settledResult(guard.Renew(ctx, fromMillis(step.TTLMillis))))
+		}
+	}
+	return results
+}
+
+func settle(ctx context.Context, client *rlnode.Client, r *reservation) result {
 	id, err := rlnode.ParseReservationID(r.Subject)
 	if err != nil {
 		return errorResult(err)
@@ -113,7 +128,7 @@ func serveReservation(ctx context.Context, client *rlnode.Client, r *reservation
 	case "release":
 		return settledResult(client.Release(ctx, id))
 	case "renew":
-		return settledResult(client.Renew(ctx, id, ttl))
+		return settledResult(client.Renew(ctx, id, fromMillis(r.TTLMillis)))
 	}
 	return errorResult(fmt.Errorf("`%s` is not an operation on reservations", r.Op))
 }

@@ -11,10 +11,16 @@ import (
 type result map[string]any
 
 func errorResult(err error) result {
-	if errors.Is(err, rlnode.ErrCredential) {
-		return result{"error": "credential", "message": err.Error()}
+	kind := "other"
+	switch {
+	case errors.Is(err, rlnode.ErrCredential):
+		kind = "credential"
+	case errors.Is(err, rlnode.ErrInvalid):
+		kind = "invalid"
+	case errors.Is(err, rlnode.ErrRejected):
+		kind = "rejected"
 	}
-	return result{"error": err.Error()}
+	return result{"error": kind, "message": err.Error()}
 }
 
 func answerResult(a rlnode.Answer, err error) result {
@@ -59,9 +65,10 @@ func settledResult(s rlnode.Settled, err error) result {
 		return errorResult(err)
 	}
 	return result{
-		"accepted": s.Accepted,
-		"outcome":  nullIf(s.Outcome == "", s.Outcome),
-		"ttl_ms":   nullIf(s.TTL == 0, s.TTL.Milliseconds()),
+		"accepted":      s.Accepted,
+		"outcome":       nullIf(err != nil, s.Outcome),
+		"unknown_units": s.UnknownUnits,
+		"ttl_ms":        nullIf(s.TTL == 0, s.TTL.Milliseconds()),
 	}
 }
 

@@ -4,6 +4,8 @@ import ssl
 import subprocess
 from pathlib import Path
 
+from scripted_node import IPS
+
 
 class Authority:
     """Has `ca`, `node` and `shop` in its folder, each as `.crt` and `.key`."""
@@ -12,8 +14,8 @@ class Authority:
         self.folder = folder
         self._issue("ca", "-addext basicConstraints=critical,CA:TRUE")
         signed = "-CA ca.crt -CAkey ca.key -addext subjectAltName="
-        self._issue("node", signed + "DNS:tier.test,IP:127.0.0.1")
-        self._issue("shop", signed + "DNS:shop")
+        self._issue("node", f"{signed}DNS:tier.test,IP:{IPS[0]}")
+        self._issue("shop", f"{signed}DNS:shop")
 
     def node_context(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
