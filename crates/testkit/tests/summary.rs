@@ -2,12 +2,12 @@
 #![expect(clippy::print_stdout, reason = "the summary is this program's only job")]
 
 const OTHER_SUITES: &str = "\
-These commands run the other tests, which CONTRIBUTING.md describes:
-  scripts/clients              with real gateways and clients; needs nginx, HAProxy, Caddy and more
-  scripts/gate python node go  the clients in these languages
-  scripts/gate docs            the examples in the crates' documentation
-  scripts/upgrade              beside the last release
-  scripts/long NAME            those that take minutes";
+This command never runs the following tests, which CONTRIBUTING.md describes:
+  with nginx, HAProxy, Envoy and other programs  scripts/clients
+  of the clients for Python, Node and Go         scripts/gate python node go conformance
+  of the examples in the crates' documentation   scripts/gate docs
+  beside the last release                        scripts/upgrade
+  that take minutes                              scripts/long NAME";
 
 fn main() {
     let left_out = testkit::left_out::take();
