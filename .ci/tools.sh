@@ -35,6 +35,7 @@ readonly COMMANDS=(
     skopeo:skopeo
     systemd-analyze:systemd
 )
+# These versions must exist on conda-forge.
 readonly CARGO_DENY_VERSION=0.19.0
 readonly TRAEFIK_VERSION=3.7.1
 readonly GO_VERSION=1.26.3
@@ -45,6 +46,9 @@ readonly ACTIONLINT_VERSION=1.7.12
 # Tests run the node as other users, who need access to this path.
 readonly BUILD_CACHE=/var/tmp/rlnode-ci/target
 readonly BUILD_CACHE_GIB_MAX=20
+# The timeout stops a hung test.
+# shellcheck disable=SC2034 # The scripts that source this file use it.
+readonly GATE=(timeout --kill-after=30s 60m scripts/gate)
 
 export CARGO_TERM_COLOR=never
 # A test that lacks root or a program then fails, instead of printing a notice.

@@ -9,16 +9,18 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
-    - shell: bash
+    - id: rust
+      shell: bash
       run: |
+        echo "version=$(rustc --version | cut -d" " -f2)" >>"$GITHUB_OUTPUT"
         rustup component add clippy rustfmt
         # The checkout belongs to the runner's user, so git would refuse it to root.
         git config --system --add safe.directory "$GITHUB_WORKSPACE"
-    # The key covers every file that pins a version or sets a profile. There is no fallback to an
+    # The key covers the compiler, the pinned versions and the profiles. There is no fallback to an
     # older key, because cargo never deletes old output, and the cache would only grow.
     - uses: actions/cache@v4
       with:
-        key: ${{ github.job }}-${{ hashFiles('**/Cargo.lock', 'Cargo.toml', '.cargo/*', '.ci/*', 'scripts/check-*', 'scripts/clients', 'clients/node/package-lock.json') }}
+        key: ${{ github.job }}-${{ steps.rust.outputs.version }}-${{ hashFiles('**/Cargo.*', '.cargo/*', '.ci/*', 'scripts/check-*', 'scripts/clients', 'clients/node/package-lock.json') }}
         path: |
           /usr/local/cargo/registry
           /var/tmp/rlnode-ci
