@@ -126,7 +126,7 @@ every_transport = over("udp", "unix", "seqpacket", "tcp", "tls")
 
 
 def real_time(case: Callable[_P, None]) -> Callable[_P, None]:
-    """Repeats a case, with new nodes and clients, until it passes or the patience ends.
+    """Gives a case three attempts, each with new nodes and clients.
 
     This is only for a case whose node must beat a timer of the client. A busy machine can make the
     node late, and a correct client then acts differently. A wrong client must fail every time.
@@ -134,8 +134,7 @@ def real_time(case: Callable[_P, None]) -> Callable[_P, None]:
 
     @wraps(case)
     def repeat(*args: _P.args, **kwargs: _P.kwargs) -> None:
-        deadline_s = time.monotonic() + PATIENCE_S
-        while time.monotonic() < deadline_s:
+        for _ in range(2):
             try:
                 return case(*args, **kwargs)
             except AssertionError as error:

@@ -9,6 +9,8 @@ use std::os::unix::process::parent_id;
 use std::path::PathBuf;
 use std::{env, thread};
 
+use crate::process::start_ticks;
+
 /// Reports that the current test, or part of it, is left out. Nobody would read that in CI, so
 /// `RLNODE_TEST_ALL` makes it a failure.
 #[track_caller]
@@ -37,7 +39,8 @@ pub fn take() -> BTreeMap<String, BTreeSet<String>> {
     tests
 }
 
+/// A failed run leaves its file behind, and a later cargo may get the same id, but not the same start.
 fn path() -> PathBuf {
     let program = env::current_exe().expect("the path of this test");
-    program.with_file_name(format!("left-out-{}", parent_id()))
+    program.with_file_name(format!("left-out-{}-{}", parent_id(), start_ticks(parent_id())))
 }

@@ -115,11 +115,19 @@ impl Drop for Background {
 pub fn cpu_ms(id: u32) -> u64 {
     /// `USER_HZ`, which does not depend on the kernel's timer frequency.
     const TICKS_PER_S: u64 = 100;
+    (stat_field(id, 14) + stat_field(id, 15)) * 1_000 / TICKS_PER_S
+}
+
+/// When the process `id` started, in ticks since the boot.
+pub(crate) fn start_ticks(id: u32) -> u64 {
+    stat_field(id, 22)
+}
+
+/// A field of `/proc/ID/stat`, by its number in proc(5). The name is the second.
+fn stat_field(id: u32, number: usize) -> u64 {
     let stat = read_proc(id, "stat");
     let after_name = stat.rsplit(')').next().expect("a name in parentheses");
-    let mut fields = after_name.split_whitespace().skip(11);
-    let mut next = || fields.next().and_then(|field| field.parse::<u64>().ok()).expect("a number");
-    (next() + next()) * 1_000 / TICKS_PER_S
+    after_name.split_whitespace().nth(number - 3).and_then(|it| it.parse().ok()).expect("a number")
 }
 
 /// The resident memory of the process `id`, in KiB.

@@ -11,8 +11,9 @@ This command never runs the following tests, which CONTRIBUTING.md describes:
 
 fn main() {
     let left_out = testkit::left_out::take();
+    let arguments: Vec<_> = std::env::args().collect();
     // Tools parse the list of tests.
-    if std::env::args().any(|argument| argument == "--list") {
+    if arguments.iter().any(|it| it == "--list") {
         return;
     }
     if left_out.is_empty() {
@@ -22,5 +23,7 @@ fn main() {
         println!("\nLEFT OUT: {reason}");
         tests.iter().for_each(|test| println!("  {test}"));
     }
-    println!("\n{OTHER_SUITES}");
+    if !arguments.iter().any(|it| it.ends_with("-ignored")) {
+        println!("\n{OTHER_SUITES}");
+    }
 }

@@ -190,6 +190,7 @@ fn another_cluster_is_refused() {
     let x = pair.fleet.spawn("x");
     pair.assert_refuses("cluster");
     assert!(x.log().wait_for("cluster `", PATIENCE), "{}", x.log().text());
+    assert!(x.log().wait_for("refused by", PATIENCE), "{}", x.log().text());
     assert_stays_starting(&x);
 }
 
