@@ -51,6 +51,8 @@ readonly BUILD_CACHE_GIB_MAX=20
 readonly GATE=(timeout --kill-after=30s 60m scripts/gate)
 
 export CARGO_TERM_COLOR=never
+# The separate workspaces would fill the cache with state that a fresh checkout cannot use.
+export CARGO_INCREMENTAL=0
 # A test that lacks root or a program then fails, instead of printing a notice.
 export RLNODE_TEST_ALL=1
 export DEBIAN_FRONTEND=noninteractive
