@@ -88,15 +88,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps its previous limits. Run rlnode validate there."
       - alert: RlnodeCertificateExpires
-        expr: rlnode_cluster_certificate_end_time_seconds - time() < 30 * 86400
+        # Releases before 0.5.0 report only the end.
+        expr: (rlnode_cluster_certificate_due_time_seconds or rlnode_cluster_certificate_end_time_seconds - 30 * 86400) < time()
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within 30 days. Run rlnode cert renew."
+          summary: "The certificate of {{ $labels.instance }} expires soon. Run rlnode cert renew."
       - alert: RlnodeListenerCertificateExpires
-        expr: (rlnode_listener_certificate_end_time_seconds > 0) - time() < 30 * 86400
+        expr: ((rlnode_listener_certificate_due_time_seconds > 0) or (rlnode_listener_certificate_end_time_seconds > 0) - 30 * 86400) < time()
         labels: {severity: warning}
         annotations:
-          summary: "The certificate that {{ $labels.instance }} shows to callers expires within 30 days. Replace the files of [tls]."
+          summary: "The certificate that {{ $labels.instance }} shows to callers expires soon. Replace the files of [tls]."
       - alert: RlnodeStorageBehind
         expr: time() - rlnode_storage_last_success_timestamp_seconds > 120
         labels: {severity: critical}

@@ -104,7 +104,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
-              summary: "The certificate of a expires within 30 days. Run rlnode cert renew."
+              summary: "The certificate of a expires soon. Run rlnode cert renew."
       - {alertname: RlnodeStorageBehind, eval_time: 6m, exp_alerts: []}
       - alertname: RlnodeStorageBehind
         eval_time: 9m
@@ -351,7 +351,9 @@ tests:
   - name: the certificate of one node's listeners ages, and another node has none
     interval: 1m
     input_series:
-      - {series: 'rlnode_listener_certificate_end_time_seconds{job="rlnode", instance="a"}', values: 2592300x10}
+      - {series: 'rlnode_listener_certificate_end_time_seconds{job="rlnode", instance="a"}', values: 86400x10}
+      - {series: 'rlnode_listener_certificate_due_time_seconds{job="rlnode", instance="a"}', values: 300x10}
+      - {series: 'rlnode_listener_certificate_due_time_seconds{job="rlnode", instance="b"}', values: 0x10}
       - {series: 'rlnode_listener_certificate_end_time_seconds{job="rlnode", instance="b"}', values: 0x10}
     alert_rule_test:
       - {alertname: RlnodeListenerCertificateExpires, eval_time: 4m, exp_alerts: []}
@@ -360,4 +362,4 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: rlnode, instance: a}
             exp_annotations:
-              summary: "The certificate that a shows to callers expires within 30 days. Replace the files of [tls]."
+              summary: "The certificate that a shows to callers expires soon. Replace the files of [tls]."

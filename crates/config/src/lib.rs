@@ -52,7 +52,7 @@ pub use syntax::error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use syntax::schema::{Applied, SettingValues};
 pub use syntax::secrets::hide_secrets;
 pub use syntax::value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
-pub use table::access::{AccessConfig, Caller, ListenerTlsFiles};
+pub use table::access::{AccessConfig, CALLERS_MAX, Caller, ListenerTlsFiles};
 pub use table::audit::{AUDIT_BYTES_MAX, AUDIT_BYTES_MIN, AuditSettings, KeySample};
 pub use table::cluster::{ClusterConfig, MEMBERS_MAX};
 pub use table::customers::CustomerSource;

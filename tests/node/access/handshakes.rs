@@ -12,7 +12,7 @@ use testkit::{Fleet, run_in, wait_until};
 use super::*;
 
 /// The error with which the node ends a connection that has shown `certificate`.
-fn failure(node: &Node, listener: &str, certificate: &str) -> String {
+pub(super) fn failure(node: &Node, listener: &str, certificate: &str) -> String {
     let (_stream, ended) =
         tunnel(node.tls_address(listener), node.fixture().folder(), Some(certificate));
     ended.join().expect("no panic").expect_err("a refusal").to_string()
@@ -99,5 +99,7 @@ fn a_certificate_that_the_members_would_accept_is_no_callers() {
     trust_in_cluster(&fleet, "root.crt");
     let node = fleet.start().remove(0);
     failure(&node, "tcp", "shop");
-    assert!(node.log().wait_for("could join the cluster", PATIENCE));
+    assert!(node.log().wait_for("the client's certificate could join the cluster", PATIENCE));
+    let validated = run_in(fleet.folder(), &["validate", "cluster.toml", "--node", "a"]);
+    assert!(validated.code == Some(1) && validated.stderr.contains("below `ca`"), "{validated:?}");
 }

@@ -1,6 +1,8 @@
 //! TLS, callers and their rights.
 
 mod browsers;
+mod callers;
+mod files;
 mod handshakes;
 pub(crate) mod manual;
 mod rotation;
@@ -67,6 +69,16 @@ fn connect(node: &Node, listener: &str, certificate: Option<&str>) -> UnixStream
 
 fn https(node: &Node, certificate: Option<&str>) -> HttpConnection {
     HttpConnection::over(connect(node, "http", certificate)).expect("a connection")
+}
+
+/// The status of a check with the token of `owner`.
+fn status(connection: &mut HttpConnection, owner: &str) -> u16 {
+    connection.request("GET", "/v1/auth?key=k", &[("Rlnode-Token", &token(owner))], b"").status
+}
+
+/// Returns the faults of the credential files, as a JSON list.
+fn reload(node: &Node) -> String {
+    node.connection().request("POST", "/v1/reload", &[], b"").json()["not_renewed"].to_string()
 }
 
 /// Sends a hello. Returns the code of the error frame, if there is one.

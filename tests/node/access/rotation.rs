@@ -9,10 +9,6 @@ use wire::{SessionFrame, decode_session};
 
 use super::*;
 
-fn status(connection: &mut HttpConnection, owner: &str) -> u16 {
-    connection.request("GET", "/v1/auth?key=k", &[("Rlnode-Token", &token(owner))], b"").status
-}
-
 fn next_frame(stream: &mut UnixStream) -> Option<SessionFrame> {
     decode_session(&read_frame(stream).expect("a frame"))
 }

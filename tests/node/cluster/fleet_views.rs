@@ -66,7 +66,7 @@ impl TroubledFleet {
         fs::set_permissions(folder.join("token"), Permissions::from_mode(0o600)).expect("a mode");
         fs::write(folder.join("customers.csv"), "key,rate\nsecret-customer,5/s\n")
             .expect("a table");
-        fleet.run_cert(&["cert", "renew", "--node", "d", "--days", "9"]);
+        super::renewal::age_certificate(&fleet, "d", 9);
         let text = fs::read_to_string(folder.join("cluster.toml")).expect("the file");
         let write = |name: &str, more: &str| {
             fs::write(folder.join(format!("{name}.toml")), format!("{text}{more}"))

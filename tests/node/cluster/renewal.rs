@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use server::host::certificate::Authority;
+use server::host::clock::unix_s;
 use testkit::fleet::{HUNDRED_PER_HOUR, await_connected};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Config, Ended, Fleet, Listener, Node, run, run_in};
@@ -19,6 +21,16 @@ fn command(node: &Node, command: &str) -> Ended {
 #[track_caller]
 fn reload(node: &Node) {
     assert_eq!(command(node, "reload").stderr, "");
+}
+
+/// Gives the member `name` a certificate for a year, of which `days_left` remain.
+pub(super) fn age_certificate(fleet: &Fleet, name: &str, days_left: i64) {
+    let read = |file: &str| fs::read_to_string(fleet.folder().join(file)).expect("a file");
+    let authority = Authority::read(&read("ca.pem"), &read("ca.key")).expect("an authority");
+    let issued_s = unix_s() - (365 - days_left) * 86_400;
+    let aged = authority.renew(name, &read(&format!("{name}.key")), issued_s, 365);
+    fs::write(fleet.folder().join(format!("{name}.pem")), aged.expect("it is signed"))
+        .expect("a file");
 }
 
 fn days_left(node: &Node) -> u64 {
@@ -64,15 +76,15 @@ fn certificates_and_the_authority_are_replaced_under_load_without_a_split_or_a_d
 #[test]
 fn status_and_log_warn_before_a_certificate_expires() {
     let fleet = Fleet::new(&["a"], HUNDRED_PER_HOUR);
-    fleet.run_cert(&["cert", "renew", "--node", "a", "--days", "20"]);
+    age_certificate(&fleet, "a", 20);
     let node = fleet.spawn("a").await_ready();
     let warning = "the certificate of this node expires in ";
     assert!(node.log().wait_for(warning, PATIENCE));
     assert!(command(&node, "status").stdout.contains(warning));
-    fleet.run_cert(&["cert", "renew"]);
+    fleet.run_cert(&["cert", "renew", "--days", "7"]);
     reload(&node);
     assert!(!command(&node, "status").stdout.contains(warning));
-    assert_eq!(days_left(&node), 365);
+    assert_eq!(days_left(&node), 7);
 }
 
 #[test]
@@ -100,6 +112,19 @@ fn unusable_files_leave_the_previous_credentials_active() {
         assert_eq!(node.metrics().sum("rlnode_credentials_not_renewed", &[]), 1);
     }
     await_connected(&[node, fleet.spawn("b").await_ready()]);
+}
+
+#[test]
+fn a_cut_authority_holds_up_no_certificate_but_a_future_one_waits() {
+    let fleet = Fleet::new(&["a"], HUNDRED_PER_HOUR);
+    let node = fleet.spawn("a").await_ready();
+    age_certificate(&fleet, "a", 400);
+    assert!(command(&node, "reload").stderr.contains("must be valid now"));
+    assert_eq!(days_left(&node), 365);
+    age_certificate(&fleet, "a", 100);
+    fs::write(fleet.folder().join("ca.pem"), "-----BEGIN CERT").expect("a file");
+    assert!(command(&node, "reload").stderr.contains("ca.pem"));
+    assert_eq!(days_left(&node), 100);
 }
 
 #[test]

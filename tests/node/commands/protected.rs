@@ -1,9 +1,11 @@
 //! The commands against nodes with TLS and callers.
 
+use server::host::certificate::{AccessAuthority, CertificateUse};
+use server::host::clock::unix_s;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::PATIENCE;
 use testkit::tls::{TLS_TABLE, TestAuthority, write_private};
-use testkit::{Config, Ended, Fixture, Fleet, Node, process, run_in, wait_until};
+use testkit::{Config, Ended, Fixture, Fleet, Node, process, wait_until};
 
 use super::operations::TOKEN;
 
@@ -153,12 +155,17 @@ fn a_load_test_takes_a_protected_node_or_its_file() {
 fn the_fleet_notes_a_peers_open_listener_and_warns_of_its_certificate() {
     let tables = format!("{TLS_TABLE}[node.b.listen]\ntcp = \"tls://0.0.0.0:0\"\n");
     let fleet = Fleet::new(&["a", "b"], &(tables + HUNDRED_PER_HOUR));
-    let issue = |days| {
-        let line =
-            ["cert", "server", "--name", "localhost", "--dir", ".", "--force", "--days", days];
-        assert_eq!(run_in(fleet.folder(), &line).code, Some(0));
+    let files = AccessAuthority::create(unix_s()).expect("an authority");
+    write_private(&fleet.folder().join("access-ca.crt"), &files.certificate);
+    let authority = AccessAuthority::read(&files).expect("its own files");
+    let issue = |days_ago: i64, days| {
+        let issued_s = unix_s() - days_ago * 86_400;
+        let files = authority.issue(CertificateUse::Server, &["localhost".into()], issued_s, days);
+        let files = files.expect("a certificate");
+        write_private(&fleet.folder().join("server.key"), &files.key);
+        write_private(&fleet.folder().join("server.crt"), &files.certificate);
     };
-    issue("100");
+    issue(0, 7);
     let nodes = fleet.start();
     let await_status = |code, words| {
         wait_until(words, 2 * PATIENCE, || {
@@ -170,7 +177,7 @@ fn the_fleet_notes_a_peers_open_listener_and_warns_of_its_certificate() {
     let ends_s = || nodes[1].metrics().sum("rlnode_listener_certificate_end_time_seconds", &[]);
     await_status(0, "notice   b: ");
     let first_ends_s = ends_s();
-    issue("9");
+    issue(91, 100);
     await_status(1, "a, b: the certificate of the listeners expires in 8 days");
-    assert_eq!((first_ends_s - ends_s()).div_ceil(86_400), 91);
+    assert_eq!((ends_s() - first_ends_s) / 86_400, 2);
 }

@@ -1,4 +1,5 @@
-//! Hides keys in the line that an error shows, and in its message, because errors reach the log.
+//! Hides keys and tokens in the line that an error shows, and in its message, because errors reach
+//! the log.
 //!
 //! The file may not be valid TOML, so this reads only as much syntax as it must. If in doubt, it
 //! hides too much.
@@ -7,11 +8,13 @@
 const NAME_BYTES_MAX: usize = 32;
 /// A shorter word is too easy to guess to be a secret.
 const SECRET_CHARS_MIN: usize = 9;
+/// No token is shorter.
+const TOKEN_CHARS_MIN: usize = 16;
 
 /// A list that may have keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SecretList {
-    /// `keys`, or a list whose name is a slip for that.
+    /// `keys`, a list whose name is a slip for that, or a setting that is named like a credential.
     Keys,
     /// `ips`, where a key lands by mistake.
     Addresses,
@@ -30,12 +33,11 @@ pub(super) fn hide_keys(before: &str, line: &str) -> String {
             list = list.filter(|it| *it == SecretList::Keys).or(Some(next));
             hides_word = None;
         }
+        let word = || line[at..].split(|it| !is_in_word(it)).next().unwrap_or("");
         let is_hidden = || match list {
             Some(SecretList::Keys) => true,
-            Some(SecretList::Addresses) => {
-                !resembles_address(line[at..].split(|it| !is_in_word(it)).next().unwrap_or(""))
-            }
-            None => false,
+            Some(SecretList::Addresses) => !resembles_address(word()),
+            None => resembles_token(word()),
         };
         hides_word = is_in_word(character).then(|| hides_word.unwrap_or_else(is_hidden));
         shown.push(if hides_word == Some(true) { '*' } else { character });
@@ -65,6 +67,15 @@ fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() || "-_.+/:@~%=$!*&".contains(character)
 }
 
+/// Whether `word` has a long run that mixes letters and digits, unlike a name or a quantity.
+fn resembles_token(word: &str) -> bool {
+    let is_mixed = |run: &str| {
+        run.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).count() > 2
+    };
+    let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric());
+    runs.any(|run| run.len() >= TOKEN_CHARS_MIN && is_mixed(run))
+}
+
 /// Whether `text` is an address or a network, or would be one without a slip.
 pub(crate) fn resembles_address(text: &str) -> bool {
     let is_part =
@@ -89,6 +100,9 @@ fn list_starts(line: &str) -> impl Iterator<Item = (usize, SecretList)> {
         match name.as_str() {
             "ips" => Some((at + 1, SecretList::Addresses)),
             name if name == "keys" || is_list && is_slip() => Some((at + 1, SecretList::Keys)),
+            name if ["token", "secret", "password"].iter().any(|it| name.contains(it)) => {
+                Some((at + 1, SecretList::Keys))
+            }
             _ => None,
         }
     })
@@ -132,6 +146,8 @@ mod tests {
             ("", r#"ips = ["10.0.0.1", "sk_1"]"#, r#"ips = ["10.0.0.1", "****"]"#),
             ("", r#"kyes = ["sk_1"]"#, r#"kyes = ["****"]"#),
             ("API_Keys = [\n", r#"  "sk_1""#, r#"  "****""#),
+            ("", r#"token = "open sesame""#, r#"token = "**** ******""#),
+            ("", "admin = 01234abc89abcdef", "admin = ****************"),
             ("", "show_keys = yes", "show_keys = yes"),
         ] {
             assert_eq!(hide_keys(before, line), want);

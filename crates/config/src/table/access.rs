@@ -14,8 +14,8 @@ use crate::syntax::schema::{Schema, Setting, hash};
 use crate::syntax::section::ConfigSection;
 use crate::syntax::value::{NODE_NAME_BYTES_MAX, is_node_name};
 
-/// The node polls the token file of each caller twice a second.
-const CALLERS_MAX: usize = 1_024;
+/// The most callers in a file. The node polls the token file of each twice a second.
+pub const CALLERS_MAX: usize = 1_024;
 
 pub(crate) const CALLER: Schema<Caller> = Schema {
     title: "in [[caller]]",
@@ -58,6 +58,8 @@ pub struct AccessConfig {
     pub callers: Vec<Caller>,
     /// What a client may do without a credential.
     pub anonymous: Rights,
+    /// Whether that is everything only because the file has neither a caller nor `anonymous`.
+    pub is_open_by_default: bool,
     /// Whether the operator accepts that UDP beyond loopback needs no credential.
     pub has_open_udp: bool,
     /// The files of the listeners that serve TLS.
@@ -105,8 +107,14 @@ impl AccessConfig {
         let deeds: Vec<_> = Right::OF_CALLERS.into_iter().filter(is_open).map(deed).collect();
         let remedy = match setting {
             "udp" => "use `tcp` in [listen] instead, which takes credentials",
-            _ if self.callers.is_empty() => "add a [[caller]], or narrow `anonymous` in [access]",
-            _ => "narrow `anonymous` in [access]",
+            "http" if self.callers.is_empty() => {
+                "for Prometheus and probes, keep it on loopback and set `metrics` in [listen]; \
+                 otherwise add a [[caller]] for every client, also those on this host"
+            }
+            _ if self.callers.is_empty() => {
+                "add a [[caller]] for every client, also those on this host"
+            }
+            _ => "narrow `anonymous` in [access] once every client sends a credential",
         };
         (is_exposed(address) && !deeds.is_empty()).then(|| {
             format!(
@@ -129,7 +137,26 @@ impl AccessConfig {
                         address in [listen] as `tls://ADDRESS`";
             warnings.push(text.to_owned());
         }
+        warnings.extend(self.warning_of_useless_ports(listen));
         warnings
+    }
+
+    /// Names the TCP listeners at which no client can get the right to check.
+    fn warning_of_useless_ports(&self, listen: &Listen) -> Option<String> {
+        let may_check = |has_tls: bool| {
+            let mut callers = self.callers.iter().filter(|it| it.rights.has(Right::Check));
+            self.anonymous.has(Right::Check) || callers.any(|it| has_tls || it.token_file.is_some())
+        };
+        let plain = listen.plain_ports().filter(|_| !may_check(false));
+        let ports = plain.chain(listen.tls.ports().filter(|_| !may_check(true)));
+        let names: Vec<_> = ports.map(|(name, at)| format!("`{name}` on `{at}`")).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "nobody may check at {}, so a gateway that asks there may let every request pass; \
+                 add `check` to `anonymous` in [access], or add a [[caller]] with a token",
+                names.join(" or ")
+            )
+        })
     }
 }
 
@@ -161,6 +188,7 @@ pub(crate) fn read_access(
         has_open_udp = section.take_bool("open_udp", problems).is_some_and(Spanned::into_inner);
         section.finish(problems);
     }
+    let is_open_by_default = anonymous.is_none() && !top.has("caller");
     let anonymous =
         anonymous.unwrap_or(if top.has("caller") { Rights::NONE } else { Rights::OPEN });
 
@@ -177,7 +205,7 @@ pub(crate) fn read_access(
              one; use `tcp` instead, or accept that with `open_udp = true` in [access]"
         ));
     }
-    AccessConfig { callers, anonymous, has_open_udp, tls }
+    AccessConfig { callers, anonymous, is_open_by_default, has_open_udp, tls }
 }
 
 fn read_tls(

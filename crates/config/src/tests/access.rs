@@ -30,7 +30,8 @@ fn listeners_beyond_loopback_give_a_warning_each() {
     assert!(http.starts_with("`http` listens on `[::]:3`") && http.contains("refunds"), "{http}");
     assert!(http.contains("add a [[caller]]"), "{http}");
     let closed = with(&format!("{listen}[access]\nanonymous = []\nopen_udp = true"));
-    assert_eq!(closed.warnings, [udp]);
+    assert_eq!(closed.warnings[..1], [udp]);
+    assert!(closed.warnings[1].starts_with("nobody may check at `http` on `[::]:3`"));
     let local = with("[listen]\nudp = [\"127.9.9.9:1\", \"[::1]:1\", \"[::ffff:127.0.0.1]:1\"]");
     assert_eq!(local.warnings, [""; 0]);
 }
@@ -43,6 +44,20 @@ fn tokens_need_tls_and_tls_needs_callers_to_avoid_a_warning() {
     assert!(of("0.0.0.0:1", SHOP).contains("in clear"));
     assert!(of("tls://0.0.0.0:1", FILES).contains("answers any client"));
     assert_eq!(of("tls://0.0.0.0:1", &format!("{FILES}{SHOP}")), "");
+}
+
+#[test]
+fn a_listener_at_which_nobody_may_check_gives_a_warning() {
+    let listen = format!("[listen]\ntcp = \"tls://127.0.0.1:1\"\n{FILES}client_ca = \"a\"\n");
+    for (tables, named) in [
+        ("[access]\nanonymous = \"read\"", [true, true]),
+        (&format!("{SHOP}rights = \"read\""), [true, true]),
+        ("[[caller]]\nname = \"a\"\ncertificate = \"a\"", [true, false]),
+        (SHOP, [false, false]),
+    ] {
+        let warning = with(&format!("{listen}{tables}")).warnings.concat();
+        assert_eq!(["`http`", "`tcp`"].map(|it| warning.contains(it)), named, "{warning}");
+    }
 }
 
 #[test]

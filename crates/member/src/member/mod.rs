@@ -202,6 +202,12 @@ impl Member {
         self.0.shared.trust.lock().clone()
     }
 
+    /// Returns the credentials of its start, or of its last renewal.
+    #[must_use]
+    pub fn credentials(&self) -> Credentials {
+        self.0.shared.credentials.lock().clone().expect("the start has set them")
+    }
+
     /// Returns the clocks by which this member decides.
     #[must_use]
     pub fn clock(&self) -> Clock {

@@ -94,6 +94,8 @@ pub(crate) struct MemberShared {
     status: Mutex<Arc<Status>>,
     /// The certificates in use.
     pub(crate) trust: Mutex<TlsTrust>,
+    /// Set before the member starts.
+    pub(crate) credentials: Mutex<Option<Credentials>>,
     /// Takes the queries of peers, if the program serves them.
     pub(crate) query_server: OnceLock<mpsc::Sender<PeerQuery>>,
     pub(crate) exact_links: ExactLinks,
@@ -112,6 +114,7 @@ impl MemberShared {
             readiness: watch::Sender::new(status.cluster.readiness),
             status: Mutex::new(Arc::new(status)),
             trust: Mutex::default(),
+            credentials: Mutex::default(),
             query_server: OnceLock::new(),
             exact_links: ExactLinks::default(),
             progress: AtomicU64::new(0),

@@ -192,7 +192,6 @@ async fn begin(
     limiter.follow_wall((clock.now_ns)(), (clock.unix_ns)());
     let mut machine =
         StateMachine::new(config, Arc::clone(&limiter), incarnation, (clock.now_ns)());
-    let trust = credentials.trust().clone();
     if credentials.has_untrusted_issuer() {
         machine.mark_files_inconsistent();
     }
@@ -210,7 +209,8 @@ async fn begin(
         resolved,
         alarm: Alarm::new()?,
     });
-    *sync.shared().trust.lock() = trust;
+    *sync.shared().trust.lock() = credentials.trust().clone();
+    *sync.shared().credentials.lock() = Some(credentials.clone());
     Ok((sync.shared(), sync))
 }
 

@@ -61,6 +61,7 @@ impl SyncLoop {
                 accepted.clone_from(credentials.trust());
             }
             drop(accepted);
+            *self.shared.credentials.lock() = Some(credentials.clone());
             self.refresh_status(self.now_ns());
             Ok(())
         }

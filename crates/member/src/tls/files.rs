@@ -12,12 +12,15 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::TlsFiles;
-use super::expiry::Expiry;
 use super::identity::certificate_identity;
 use super::secret::{SECRET_LABEL, Secret};
+use super::x509::Expiry;
 
 /// The maximum file size. A certificate chain takes a few kilobytes.
 const FILE_LEN_MAX: u64 = 1 << 20;
+
+/// No token or key is shorter.
+const SECRET_LEN_MIN: usize = 16;
 
 /// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
@@ -49,7 +52,7 @@ impl CredentialsError {
 
 impl fmt::Display for CredentialsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}`: {}", self.file.display(), self.fault)
+        write!(f, "`{}`: {}", shown_path(&self.file), self.fault)
     }
 }
 
@@ -120,21 +123,33 @@ impl fmt::Display for Fault {
     }
 }
 
-pub(super) struct PemContents {
+/// The content of the file `ca`.
+pub(super) struct MemberAuthorities {
     pub(super) roots: Arc<RootCertStore>,
-    pub(super) authorities: Vec<Vec<u8>>,
+    pub(super) certificates: Vec<Vec<u8>>,
+}
+
+/// The content of the other files, which belong together.
+pub(super) struct MemberCertificate {
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
+    pub(super) identity: Identity,
+    pub(super) expiry: Expiry,
     pub(super) secret: Secret,
     pub(super) warnings: Vec<String>,
 }
 
-pub(super) fn read(files: &TlsFiles) -> Result<PemContents, CredentialsError> {
-    let (mut roots, mut authorities) = (RootCertStore::empty(), Vec::new());
-    for authority in read_certificates(&files.ca)? {
-        authorities.push(authority.to_vec());
-        roots.add(authority).map_err(|_| CredentialsError::new(&files.ca, Fault::NotX509))?;
+pub(super) fn read_authorities(file: &Path) -> Result<MemberAuthorities, CredentialsError> {
+    let mut roots = RootCertStore::empty();
+    let mut certificates = Vec::new();
+    for authority in read_certificates(file)? {
+        certificates.push(authority.to_vec());
+        roots.add(authority).map_err(|_| CredentialsError::new(file, Fault::NotX509))?;
     }
+    Ok(MemberAuthorities { roots: Arc::new(roots), certificates })
+}
+
+pub(super) fn read_own(files: &TlsFiles) -> Result<MemberCertificate, CredentialsError> {
     let chain = read_certificates(&files.cert)?;
     let text = read_text(&files.key)?;
     let key = key(&files.key, &text)?;
@@ -147,21 +162,10 @@ pub(super) fn read(files: &TlsFiles) -> Result<PemContents, CredentialsError> {
         }
         None => secret(&files.key, &text)?,
     };
-    Ok(PemContents { roots: Arc::new(roots), authorities, chain, key, secret, warnings })
-}
-
-/// Returns a chain's identity and its earliest expiry.
-pub(super) fn describe(
-    file: &Path,
-    chain: &[CertificateDer<'_>],
-) -> Result<(Identity, Expiry), CredentialsError> {
-    let fault = |fault| CredentialsError::new(file, fault);
-    let own = chain.first().expect("`read` rejects an empty chain");
-    let expiries: Option<Vec<_>> = chain.iter().map(Expiry::of).collect();
-    let expiry = expiries.and_then(|all| all.into_iter().min());
-    let expiry = expiry.ok_or_else(|| fault(Fault::NotX509))?;
-    let identity = certificate_identity(own).ok_or_else(|| fault(Fault::NoName))?;
-    Ok((identity, expiry))
+    let fault = |fault| CredentialsError::new(&files.cert, fault);
+    let expiry = Expiry::of_chain(&chain).ok_or_else(|| fault(Fault::NotX509))?;
+    let identity = certificate_identity(&chain[0]).ok_or_else(|| fault(Fault::NoName))?;
+    Ok(MemberCertificate { chain, key, identity, expiry, secret, warnings })
 }
 
 /// Reads the one or more certificates in a PEM file.
@@ -202,8 +206,31 @@ fn read_text(file: &Path) -> Result<String, CredentialsError> {
     }
     let bytes = std::fs::read(file).map_err(|error| fault(Fault::Read(error)))?;
     let text = String::from_utf8(bytes).map_err(|_| fault(Fault::NotText))?;
+    Ok(without_comments(&text))
+}
+
+/// Returns the `text` of a PEM file without the lines that begin with `#`.
+#[must_use]
+pub fn without_comments(text: &str) -> String {
     // A byte order mark would hide the block after it, and joined files may have several.
-    Ok(text.replace('\u{feff}', ""))
+    let text = text.replace('\u{feff}', "");
+    text.split_inclusive(['\r', '\n']).filter(|it| !it.trim_start().starts_with('#')).collect()
+}
+
+/// The path of a credential file, for a message. People sometimes write the secret itself in place
+/// of its path, so this hides a part that does not exist and looks random.
+#[must_use]
+pub fn shown_path(file: &Path) -> String {
+    let existing = file.ancestors().find(|it| it.exists()).unwrap_or(Path::new(""));
+    let rest = file.strip_prefix(existing).expect("it is an ancestor").to_string_lossy();
+    let looks_random = |it: &str| {
+        let is_rare_in_names = |it: &u8| it.is_ascii_digit() || it.is_ascii_uppercase();
+        it.len() >= SECRET_LEN_MIN && it.bytes().filter(is_rare_in_names).count() * 4 >= it.len()
+    };
+    match rest.split('.').any(looks_random) {
+        true => existing.join("***").display().to_string(),
+        false => file.display().to_string(),
+    }
 }
 
 /// A secret file that every user can access still works, so it only causes a warning.

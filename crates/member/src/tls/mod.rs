@@ -4,12 +4,12 @@
 //! names, so a certificate identifies its node at any address. 0-RTT and resumption are disabled,
 //! so that every connection is fully verified.
 
-mod expiry;
 mod files;
 mod identity;
 mod secret;
 mod trust;
 mod verifier;
+mod x509;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,13 +22,16 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub use cluster::Identity;
-pub use expiry::Expiry;
-pub use files::{CredentialsError, Fault, read_certificates, read_key};
+pub use files::{
+    CredentialsError, Fault, read_certificates, read_key, shown_path, without_comments,
+};
 pub use identity::NAME_LEN_MAX;
 pub(crate) use identity::certificate_identity;
 pub use secret::{SECRET_LABEL, Secret};
 pub use trust::TlsTrust;
+pub use x509::{Expiry, X509};
 
+use files::{MemberAuthorities, MemberCertificate};
 use verifier::ServerVerifier;
 
 /// The ALPN id of the peer protocol. Rustls refuses a peer that does not offer it.
@@ -58,11 +61,10 @@ impl TlsFiles {
 }
 
 /// The credentials with which a node authenticates itself and verifies its peers.
+#[derive(Clone)]
 pub struct Credentials {
-    identity: Identity,
-    secret: Secret,
-    expiry: Expiry,
-    warnings: Vec<String>,
+    authorities: Arc<MemberAuthorities>,
+    own: Arc<MemberCertificate>,
     trust: TlsTrust,
     client: TlsDialer,
     server: Arc<QuicServerConfig>,
@@ -70,7 +72,7 @@ pub struct Credentials {
 
 impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").field("identity", &self.identity).finish_non_exhaustive()
+        f.debug_struct("Credentials").field("identity", self.identity()).finish_non_exhaustive()
     }
 }
 
@@ -80,38 +82,63 @@ impl Credentials {
     /// # Errors
     /// Reports the first unusable file.
     pub fn load(files: &TlsFiles) -> Result<Self, CredentialsError> {
-        let read = files::read(files)?;
-        let (identity, expiry) = files::describe(&files.cert, &read.chain)?;
-        let (client, server) = configs(&read.roots, &read.chain, &read.key)
+        Self::join(
+            files::read_authorities(&files.ca)?.into(),
+            files::read_own(files)?.into(),
+            files,
+        )
+    }
+
+    /// Reads only the authorities of `files`, and keeps the certificate and the key.
+    ///
+    /// # Errors
+    /// The file is unusable.
+    pub fn with_authorities_of(&self, files: &TlsFiles) -> Result<Self, CredentialsError> {
+        Self::join(files::read_authorities(&files.ca)?.into(), Arc::clone(&self.own), files)
+    }
+
+    /// Reads only the certificate and the key of `files`, and keeps the authorities.
+    ///
+    /// # Errors
+    /// Reports the first unusable file.
+    pub fn with_certificate_of(&self, files: &TlsFiles) -> Result<Self, CredentialsError> {
+        Self::join(Arc::clone(&self.authorities), files::read_own(files)?.into(), files)
+    }
+
+    fn join(
+        authorities: Arc<MemberAuthorities>,
+        own: Arc<MemberCertificate>,
+        files: &TlsFiles,
+    ) -> Result<Self, CredentialsError> {
+        let (client, server) = configs(&authorities.roots, &own.chain, &own.key)
             .map_err(|error| CredentialsError::new(&files.cert, Fault::Unusable(error)))?;
-        let chain = read.chain.iter().map(|it| it.to_vec()).collect();
-        let trust = TlsTrust { authorities: read.authorities, chain };
-        let (secret, warnings) = (read.secret, read.warnings);
-        Ok(Self { identity, secret, expiry, warnings, trust, client, server })
+        let chain = own.chain.iter().map(|it| it.to_vec()).collect();
+        let trust = TlsTrust { authorities: authorities.certificates.clone(), chain };
+        Ok(Self { authorities, own, trust, client, server })
     }
 
     /// Returns the identity in this node's certificate.
     #[must_use]
     pub fn identity(&self) -> &Identity {
-        &self.identity
+        &self.own.identity
     }
 
     /// The secret that the whole cluster shares.
     #[must_use]
     pub fn secret(&self) -> &Secret {
-        &self.secret
+        &self.own.secret
     }
 
     /// Returns the earliest expiry in the certificate chain.
     #[must_use]
     pub fn expiry(&self) -> Expiry {
-        self.expiry
+        self.own.expiry
     }
 
     /// Returns warnings for the operator, as complete sentences.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
-        &self.warnings
+        &self.own.warnings
     }
 
     /// Returns whether no trusted authority signed the certificate, ignoring its dates. If so,

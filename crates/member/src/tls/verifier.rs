@@ -13,8 +13,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::expiry::Expiry;
 use super::identity::certificate_identity;
+use super::x509::Expiry;
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {

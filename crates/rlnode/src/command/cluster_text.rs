@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use config::display;
+use member::tls::Expiry;
 use server::host::certificate::expiry_warning;
 use server::report::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatusJson};
 use server::report::fleet::attention::of_former_members;
@@ -71,7 +72,8 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
     for (peer, why) in &cluster.unresolved {
         let _ = writeln!(text, "** `{peer}` cannot be looked up: {why}");
     }
-    if let Some(warning) = expiry_warning(cluster.certificate_ends_s, unix_s) {
+    let expiry = Expiry::from_report(cluster.certificate_ends_s, cluster.certificate_due_s);
+    if let Some(warning) = expiry_warning(expiry, unix_s) {
         let _ = writeln!(text, "** {warning}");
     }
     text

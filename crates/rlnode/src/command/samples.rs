@@ -41,6 +41,7 @@ pub(super) fn cluster() -> ClusterStatusJson {
         members: 3,
         reached: 2,
         certificate_ends_s: 1_800_000_000,
+        certificate_due_s: None,
         unresolved: [("edge-9:7401".into(), "no such name".into())].into(),
         advice: Some(advice.into()),
         peers: vec![a, c],

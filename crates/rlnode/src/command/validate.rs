@@ -6,7 +6,7 @@ use clap::Args;
 use config::Config;
 use config::display::count;
 use server::host::credentials;
-use server::node::access::AccessSource;
+use server::node::access::{Access, AccessSource};
 
 use super::config_file::FILE_HELP;
 use super::run::warn_of_host_name;
@@ -38,7 +38,8 @@ impl ValidateArgs {
                 warn_of_host_name(&mut config, self.node.as_deref());
                 let warnings = config.warnings.iter().map(ToString::to_string);
                 let checked = config.cluster.as_ref().map(|it| credentials::validate(&it.member));
-                let checked = checked.into_iter().chain([AccessSource::of(&config).validate()]);
+                let checked =
+                    checked.into_iter().chain([Access::validate(AccessSource::of(&config))]);
                 let (of_files, error) = match checked.collect::<Result<Vec<_>, _>>() {
                     Ok(warnings) => (warnings.concat(), None),
                     Err(error) => (Vec::new(), Some(error)),

@@ -21,8 +21,10 @@ use crate::report::{balance, reply};
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks the round trips to its peers.
 const ROUND_TRIP_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a member repeats the warning that its certificate expires soon.
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+/// How often a member looks whether its certificate expires soon. It may live for only an hour.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// How often it repeats that warning.
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 
 /// The background tasks of a node.
 pub(super) struct Upkeep {
@@ -210,8 +212,8 @@ async fn warn_of_expiry(node: Arc<Node>, mut shutdown: Shutdown) {
             () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
         let Some(member) = node.member() else { return };
-        let ends_s = member.status().certificate_expiry.unix_s;
-        if let Some(warning) = expiry_warning(ends_s, clock::unix_s()) {
+        if let Some(warning) = expiry_warning(member.status().certificate_expiry, clock::unix_s()) {
+            ticks.reset_after(EXPIRY_WARNING_INTERVAL);
             tracing::warn!(target: LOG_TARGET, "{warning}");
         }
     }

@@ -1,7 +1,7 @@
 //! Judges a member's certificate files without starting it.
 
 use member::Settings;
-use member::tls::{Credentials, Fault};
+use member::tls::{Credentials, Fault, TlsFiles};
 
 use super::certificate::expiry_warning;
 use super::clock::unix_s;
@@ -21,10 +21,10 @@ pub fn validate(settings: &Settings) -> Result<Vec<String>, String> {
         }
         Err(error) => return Err(error.to_string()),
     };
-    check(settings, &credentials)?;
+    check(&settings.tls, &credentials)?;
     let (file, node) = (settings.tls.cert.display(), &settings.node);
     let mut warnings = credentials.warnings().to_vec();
-    warnings.extend(expiry_warning(credentials.expiry().unix_s, unix_s()));
+    warnings.extend(expiry_warning(credentials.expiry(), unix_s()));
     if !credentials.identity().permits(node) {
         warnings.push(format!("`{file}` belongs to another node; `{node}` cannot start with it"));
     }
@@ -32,8 +32,8 @@ pub fn validate(settings: &Settings) -> Result<Vec<String>, String> {
 }
 
 /// Fails if even a node with the same files would refuse `credentials`.
-pub(crate) fn check(settings: &Settings, credentials: &Credentials) -> Result<(), String> {
-    let (ca, cert) = (settings.tls.ca.display(), settings.tls.cert.display());
+pub(crate) fn check(files: &TlsFiles, credentials: &Credentials) -> Result<(), String> {
+    let (ca, cert) = (files.ca.display(), files.cert.display());
     if credentials.has_untrusted_issuer() {
         Err(format!(
             "no authority in `{ca}` has signed `{cert}`; install files that belong together"

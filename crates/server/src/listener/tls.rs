@@ -22,7 +22,7 @@ use super::accept::Accept;
 use crate::host::log::Throttle;
 use crate::host::shutdown::LINGER;
 use crate::node::Node;
-use crate::node::access::ClientOrigin;
+use crate::node::access::{AccessRefusal, ClientOrigin};
 use crate::node::labels::{ListenerFault, ListenerKind};
 
 const LOG_TARGET: &str = "rlnode::endpoint::tls";
@@ -122,7 +122,7 @@ impl TlsListener {
                     self.report(client, "the client does not use TLS");
                 }
                 Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
-                    self.node.record_refusal();
+                    self.node.record_refusal(self.kind, client, AccessRefusal::Handshake);
                     self.report(client, error);
                 }
                 _ => self.report(client, error),

@@ -140,12 +140,17 @@ impl ListenerCounters {
     }
 
     fn shard(&self) -> &CounterShard {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static THREAD: usize = NEXT.fetch_add(1, Ordering::Relaxed);
-        }
-        &self.shards[THREAD.with(|thread| *thread) % self.shards.len()]
+        own_shard::<CachePadded<_>>(&self.shards)
     }
+}
+
+/// The one of `shards` that this thread writes to.
+pub(super) fn own_shard<T>(shards: &[T]) -> &T {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    thread_local! {
+        static THREAD: usize = NEXT.fetch_add(1, Ordering::Relaxed);
+    }
+    &shards[THREAD.with(|thread| *thread) % shards.len()]
 }
 
 impl Default for ListenerCounters {

@@ -44,7 +44,7 @@ use limiter::{Decision, Freshness, Limiter, Wait};
 use member::Member;
 use tokio::sync::{Notify, watch};
 
-use self::access::{Access, RecentRefusals};
+use self::access::{Access, CallerActivity};
 pub(crate) use self::check::wait_of;
 use self::counters::ListenerCounters;
 use self::engine::Engine;
@@ -85,7 +85,7 @@ pub struct Node {
     audit: Option<AuditHandle>,
     access: ArcSwap<Access>,
     access_changes: watch::Sender<()>,
-    refusals: RecentRefusals,
+    callers: CallerActivity,
     goaways: Notify,
     storage: Option<Storage>,
     restarts: Restarts,
@@ -118,7 +118,7 @@ impl Node {
             audit: None,
             access: ArcSwap::default(),
             access_changes: watch::Sender::new(()),
-            refusals: RecentRefusals::default(),
+            callers: CallerActivity::new(),
             goaways: Notify::new(),
             storage: None,
             restarts: Restarts::default(),

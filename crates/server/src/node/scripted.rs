@@ -199,7 +199,7 @@ pub(crate) fn sample() -> MemberReport {
     let status = member::Status {
         cluster,
         listen: ([127, 0, 0, 1], 7401).into(),
-        certificate_expiry: member::tls::Expiry { unix_s: 1_800_000_000 },
+        certificate_expiry: member::tls::Expiry::from_report(1_800_000_000, None),
         transport: member::transport::Snapshot { authority: 3, ..Default::default() },
         addresses: Vec::new(),
         unresolved: vec![("edge-9:7401".into(), "no such name".into())],

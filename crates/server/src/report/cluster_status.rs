@@ -34,6 +34,8 @@ pub struct ClusterStatusJson {
     pub isolated: bool,
     /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
+    /// When it should be renewed. A release before 0.5.0 does not say.
+    pub certificate_due_s: Option<i64>,
     /// Entries of `peers` that do not resolve, each with the reason.
     pub unresolved: BTreeMap<String, String>,
     /// The entries of `peers` that lead to a host without a link, member or not.
@@ -206,6 +208,7 @@ impl ClusterStatusJson {
             indirect: status.indirect as u64,
             isolated: status.isolated,
             certificate_ends_s: member.status.certificate_expiry.unix_s,
+            certificate_due_s: Some(member.status.certificate_expiry.due_s),
             unresolved: member.status.unresolved.iter().cloned().collect(),
             absent: member.status.absent.iter().map(AbsentJson::new).collect(),
             forgotten_members: (member.status.forgotten.iter())

@@ -168,6 +168,8 @@ volumes:
         {{- range . }}
         - secret:
             name: {{ quote .secret }}
+            # While a required secret is missing, the kubelet updates none of the others.
+            optional: true
             items:
               - { key: {{ quote .key }}, path: {{ quote .path }} }
         {{- end }}

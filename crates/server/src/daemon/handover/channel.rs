@@ -20,6 +20,7 @@ use tokio::net::UnixStream;
 use super::fitness::AcceptedMember;
 use crate::listener::bind::SocketRole;
 use crate::listener::transfer::ConnectionState;
+use crate::node::access::Protection;
 use crate::node::labels::ListenerKind;
 
 pub(super) const VERSION: u32 = 1;
@@ -90,6 +91,9 @@ pub(crate) struct Inheritance {
     /// Whether it is a voter that has failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_voter_fault: bool,
+    /// A release before 0.5.0 does not say.
+    #[serde(default)]
+    pub(crate) protection: Protection,
     /// Whether it is the main process of a systemd service.
     pub(crate) is_service: bool,
 }

@@ -57,7 +57,7 @@ pub(crate) fn check_fitness(
 fn check_member(previous: &Inheritance, node: &Node, settings: &Settings) -> Result<(), String> {
     let credentials = Credentials::load(&settings.tls).map_err(|error| error.to_string())?;
     if previous.members.is_some_and(|members| members > 1) {
-        credentials::check(settings, &credentials)?;
+        credentials::check(&settings.tls, &credentials)?;
     }
     let has_same_secret = previous.fingerprint == node.limiter().fingerprint();
     if previous.is_ready && previous.members == Some(1) && !has_same_secret {

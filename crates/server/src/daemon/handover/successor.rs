@@ -74,6 +74,7 @@ impl<'n> Successor<'n> {
             accepted: status.and_then(|it| AcceptedMember::of(node, &it)),
             has_storage_fault: Some(node.storage().is_some_and(|it| it.status().error.is_some())),
             has_voter_fault: node.has_voter_fault(),
+            protection: node.access().protection(),
             is_service: launcher.is_service,
         };
         // If sending fails, the process has ended, and its last message says why.

@@ -11,35 +11,40 @@ use member::tls::{Credentials, TlsFiles};
 use tokio::task::spawn_blocking;
 
 use super::watch::{FileStamp, stamp};
+use crate::host::credentials;
 use crate::node::Node;
-use crate::node::access::AccessSource;
+use crate::node::access::{AccessSource, WOULD_OPEN};
 
 const LOG_TARGET: &str = "rlnode::reload::renewal";
 
-/// An unusable file is read again this often, because a certificate can become valid.
-const RETRY_NS: u64 = 10_000_000_000;
+/// An unusable file is read again this often, because a certificate can become valid, and the tokens
+/// of a missing file must end.
+const RETRY_NS: u64 = 2_000_000_000;
 
 /// Keeps a node's credentials in line with their files. Its tasks fail only if the node is stopping.
 #[derive(Debug)]
 pub(super) struct Renewal {
     source: Arc<AccessSource>,
+    /// Whether `source` is outdated, because the newer one would have opened the node.
+    is_kept_closed: bool,
     /// The files at the last poll, and at the last one that read them.
     polled: Vec<Option<FileStamp>>,
     read: Vec<Option<FileStamp>>,
     read_ns: u64,
     access_errors: Vec<String>,
-    member_error: Option<String>,
+    /// The member's files, and why they are not active.
+    member_error: Option<(TlsFiles, String)>,
 }
 
 impl Renewal {
     pub(super) fn new(source: AccessSource) -> Self {
-        let (polled, read, access_errors) = Default::default();
         Self {
             source: Arc::new(source),
-            polled,
-            read,
+            is_kept_closed: false,
+            polled: Vec::new(),
+            read: Vec::new(),
             read_ns: 0,
-            access_errors,
+            access_errors: Vec::new(),
             member_error: None,
         }
     }
@@ -52,70 +57,115 @@ impl Renewal {
         source: AccessSource,
         tls: Option<TlsFiles>,
     ) -> Vec<String> {
-        *self = Self::new(source);
-        self.renew_access(node).await;
-        // A standalone node needs a restart to become a member.
-        if let Some((member, files)) = node.member().zip(tls) {
-            self.member_error = renew_member(node, member, files).await.err();
-            self.member_error.iter().for_each(|error| warn(error));
+        if source.is_open_by_default() && node.access().protection().is_closed {
+            self.is_kept_closed = true;
+        } else {
+            *self = Self::new(source);
         }
-        self.errors()
+        self.read_files(node, tls).await;
+        let errors = self.errors();
+        errors.iter().for_each(|error| warn(error));
+        errors
     }
 
     /// Renews the access once two polls agree on a change. A certificate and its key thus have half a
     /// second to follow each other. This works even while the configuration file is invalid.
     pub(super) async fn renew_if_changed(&mut self, node: &Arc<Node>) {
-        if self.source.files().next().is_none() {
+        let known_errors = self.errors();
+        if self.source.files().next().is_none() && known_errors.is_empty() {
             return;
         }
         let source = Arc::clone(&self.source);
         let stamps = spawn_blocking(move || source.files().map(|file| stamp(file)).collect());
         let Ok(stamps) = stamps.await else { return };
         let before = std::mem::replace(&mut self.polled, stamps);
-        let now_ns = node.clock().now_ns();
-        let must_retry = !self.access_errors.is_empty() && now_ns >= self.read_ns + RETRY_NS;
-        if before == self.polled && (before != self.read || must_retry) {
-            self.read_ns = now_ns;
-            let is_first = std::mem::replace(&mut self.read, before).is_empty();
-            self.renew_access(node).await;
-            node.reloads().record_renewal(self.errors());
-            if !is_first && self.access_errors.is_empty() {
+        // A file that never comes to rest must not hold up the others.
+        let mut stable = before.iter().zip(&self.polled).enumerate().filter(|(_, (a, b))| a == b);
+        let has_changed = stable.any(|(index, (stamp, _))| self.read.get(index) != Some(stamp));
+        let must_retry =
+            !known_errors.is_empty() && node.clock().now_ns() >= self.read_ns + RETRY_NS;
+        if has_changed || must_retry {
+            let is_first = std::mem::replace(&mut self.read, self.polled.clone()).is_empty();
+            let tls = self.member_error.take().map(|(files, _)| files);
+            self.read_files(node, tls).await;
+            let errors = self.errors();
+            errors.iter().filter(|it| !known_errors.contains(it)).for_each(|error| warn(error));
+            if !is_first && errors.is_empty() {
                 tracing::info!(target: LOG_TARGET, "the listeners' credentials were renewed");
             }
+            node.reloads().record_renewal(errors);
         }
     }
 
-    async fn renew_access(&mut self, node: &Arc<Node>) {
-        let (source, previous) = (Arc::clone(&self.source), Arc::clone(&node.access()));
+    async fn read_files(&mut self, node: &Arc<Node>, tls: Option<TlsFiles>) {
+        let source = Arc::clone(&self.source);
+        let previous = Arc::clone(&node.access());
         let listeners = node.addresses().to_vec();
-        let read = spawn_blocking(move || previous.renewed(&source, &listeners));
-        let Ok((access, errors)) = read.await else { return };
+        let now_ns = node.clock().now_ns();
+        let read = spawn_blocking(move || previous.renewed(&source, &listeners, now_ns));
+        let Ok((access, faults)) = read.await else { return };
         node.set_access(access);
-        errors.iter().filter(|it| !self.access_errors.contains(it)).for_each(|error| warn(error));
-        self.access_errors = errors;
+        self.read_ns = now_ns;
+        self.access_errors = faults.into_iter().map(|it| it.text).collect();
+        // A standalone node needs a restart to become a member.
+        if let Some((member, files)) = node.member().zip(tls) {
+            self.member_error = renew_member(node, member, &files).await.map(|why| (files, why));
+        }
     }
 
     fn errors(&self) -> Vec<String> {
-        let mut errors: Vec<_> =
-            self.access_errors.iter().chain(&self.member_error).cloned().collect();
+        let mut errors = Vec::from_iter(self.is_kept_closed.then(|| WOULD_OPEN.to_owned()));
+        errors.extend_from_slice(&self.access_errors);
+        errors.extend(self.member_error.iter().map(|(_, why)| why.clone()));
         errors.dedup();
         errors
     }
 }
 
-async fn renew_member(node: &Node, member: &Member, files: TlsFiles) -> Result<(), String> {
-    let cert = files.cert.clone();
-    let Ok(read) = spawn_blocking(move || Credentials::load(&files)).await else { return Ok(()) };
-    let credentials = read.map_err(|error| error.to_string())?;
-    node.access().tls().map_or(Ok(()), |it| it.ensure_apart(&credentials.trust().authorities))?;
+/// Activates the member's `files`, or returns why not. If only the authorities are usable, or only
+/// the certificate with its key, it activates that part.
+async fn renew_member(node: &Node, member: &Member, files: &TlsFiles) -> Option<String> {
+    let active = member.credentials();
+    let task_files = files.clone();
+    let read = spawn_blocking(move || {
+        let parts =
+            [active.with_authorities_of(&task_files), active.with_certificate_of(&task_files)];
+        let new_parts = parts.into_iter().flatten().filter(move |it| it.trust() != active.trust());
+        (Credentials::load(&task_files), new_parts)
+    });
+    let (whole, parts) = read.await.ok()?;
+    let error = match whole {
+        Ok(credentials) => activate(node, member, files, credentials).await.err()?,
+        Err(error) => error.to_string(),
+    };
+    for part in parts {
+        if activate(node, member, files, part).await.is_ok() {
+            break;
+        }
+    }
+    Some(error)
+}
+
+async fn activate(
+    node: &Node,
+    member: &Member,
+    files: &TlsFiles,
+    new: Credentials,
+) -> Result<(), String> {
+    node.access().tls().map_or(Ok(()), |it| it.ensure_apart(&new.trust().authorities))?;
+    // For files of another cluster, the member has the better advice.
+    if !new.has_untrusted_issuer() {
+        credentials::check(files, &new)?;
+    }
+    let file = files.cert.display();
     let previous_ends_s = member.status().certificate_expiry.unix_s;
-    let ends_s = credentials.expiry().unix_s;
-    for warning in credentials.warnings() {
+    member.renew(new.clone()).await.map_err(|error| format!("`{file}`: {error}"))?;
+    for warning in new.warnings() {
         tracing::warn!(target: LOG_TARGET, "{warning}");
     }
-    member.renew(credentials).await.map_err(|error| format!("`{}`: {error}", cert.display()))?;
+    let ends_s = new.expiry().unix_s;
     if ends_s != previous_ends_s {
-        tracing::info!(target: LOG_TARGET, file = %cert.display(), ends_s, "certificate renewed");
+        tracing::info!(target: LOG_TARGET, %file, ends_s, "certificate renewed");
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Range;
 
 use config::display;
+use member::tls::{Expiry, without_comments};
 use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::string::Ia5String;
 use rcgen::{
@@ -27,8 +28,6 @@ pub const DEFAULT_NODE_DAYS: u32 = 365;
 pub const SECRET_BYTES: usize = 16;
 /// The wildcard name. A node with such a certificate chooses its own name.
 pub const ANY_NODE: &str = "*";
-/// The warnings begin this many days before a certificate expires.
-const WARNING_DAYS: i64 = 30;
 
 const CERTIFICATE_TAG: &str = "CERTIFICATE";
 const PRIVATE_KEY_TAG: &str = "PRIVATE KEY";
@@ -112,19 +111,21 @@ pub fn new_authority(
     Ok(CertificateFiles { certificate: certificate.pem(), key: key_file(&key, &secret) })
 }
 
-/// Returns a warning if a node's certificate that ends at `ends_s` needs renewing at `unix_s`.
-pub fn expiry_warning(ends_s: i64, unix_s: i64) -> Option<String> {
-    let state = expiry_state(ends_s, unix_s)?;
+/// Returns a warning if a node's certificate needs renewing at `unix_s`.
+pub fn expiry_warning(expiry: Expiry, unix_s: i64) -> Option<String> {
+    let state = expiry_state(expiry, unix_s)?;
     Some(format!(
         "the certificate of this node {state}: renew it with `rlnode cert renew`, and reload"
     ))
 }
 
 /// Returns `has expired` or `expires in 9 days`, if [`expiry_warning`] would warn.
-pub(crate) fn expiry_state(ends_s: i64, unix_s: i64) -> Option<String> {
-    match ends_s.saturating_sub(unix_s) {
+pub(crate) fn expiry_state(expiry: Expiry, unix_s: i64) -> Option<String> {
+    match expiry.unix_s.saturating_sub(unix_s) {
         ..=0 => Some("has expired".to_owned()),
-        left_s if left_s > WARNING_DAYS * 86_400 => None,
+        _ if unix_s < expiry.due_s => None,
+        left_s @ ..3_600 => Some(format!("expires in {}", display::count(left_s / 60, "minute"))),
+        left_s @ ..86_400 => Some(format!("expires in {}", display::count(left_s / 3_600, "hour"))),
         left_s => Some(format!("expires in {}", display::count(left_s / 86_400, "day"))),
     }
 }
@@ -273,7 +274,7 @@ fn key_pair(text: &str) -> Result<KeyPair, CertificateError> {
 
 /// Returns the first PEM block in `text` that has `tag`.
 fn block(text: &str, tag: &str) -> Option<Pem> {
-    pem::parse_many(text).ok()?.into_iter().find(|block| block.tag() == tag)
+    pem::parse_many(without_comments(text)).ok()?.into_iter().find(|block| block.tag() == tag)
 }
 
 /// Whether `name` is a valid host name, which a certificate can also carry as a DNS name.

@@ -31,6 +31,7 @@ use crate::listener::timeouts::ConnectionTimeouts;
 use crate::listener::transfer::{ConnectionState, ParkedConnection};
 use crate::listener::{ListenerContext, has_disconnected};
 use crate::node::Node;
+use crate::node::access::CallerId;
 use crate::node::labels::{ListenerFault, ListenerKind};
 
 /// The buffer space reserved for each read.
@@ -88,6 +89,7 @@ impl From<io::Error> for StreamCloseReason {
 pub(super) struct StreamConnection<'n> {
     node: &'n Node,
     origin: FrameOrigin,
+    pub(super) caller: CallerId,
     timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
     input: Vec<u8>,
@@ -104,6 +106,7 @@ impl<'n> StreamConnection<'n> {
         Self {
             node,
             origin,
+            caller: CallerId::LOCAL,
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input,
             output: Vec::new(),
@@ -325,6 +328,7 @@ impl<'n> StreamConnection<'n> {
                 taken += length;
             } else {
                 let answered = answer_frames(self.node, now_ns, &frames, &mut self.output, origin);
+                self.node.count_requests(self.caller, answered.count);
                 self.deferred.extend(answered.deferred);
                 taken += frames[..answered.count].iter().map(|it| it.bytes_len()).sum::<usize>();
             }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{Right, Rights};
+use config::Right;
 use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
@@ -22,7 +22,7 @@ use crate::listener::accept::{Accept, serve_connections};
 use crate::listener::tls::HANDSHAKE_TIMEOUT;
 use crate::listener::when_woken::WhenWoken;
 use crate::listener::write_timeout::WriteTimeout;
-use crate::node::access::{AccessRefusal, ClientOrigin, TokenDigest};
+use crate::node::access::{AccessRefusal, ClientOrigin, Grant, TokenDigest};
 use crate::node::labels::{ListenerFault, ListenerKind};
 use crate::node::{Node, NodeReadiness};
 
@@ -93,7 +93,7 @@ struct Session<'n> {
     node: &'n Node,
     origin: ClientOrigin,
     token: Option<TokenDigest>,
-    rights: Rights,
+    grant: Grant,
 }
 
 impl<'n> Session<'n> {
@@ -110,17 +110,16 @@ impl<'n> Session<'n> {
         let token = (!token.is_empty()).then(|| TokenDigest::of(token));
         input.drain(..length);
         let grant = node.access().grant(&origin, token);
-        let code = match grant
-            .require(Right::Check)
-            .inspect_err(|it| node.report_refusal(TCP, &origin, *it))
-        {
+        let code = match node.admit(TCP, &origin, grant, Right::Check) {
             Err(AccessRefusal::NoCredential) => ErrorCode::NO_CREDENTIAL,
-            Err(AccessRefusal::WrongCredential) => ErrorCode::WRONG_CREDENTIAL,
-            Err(AccessRefusal::NoRight(_)) => ErrorCode::NO_RIGHT,
+            Err(AccessRefusal::WrongCredential | AccessRefusal::Handshake) => {
+                ErrorCode::WRONG_CREDENTIAL
+            }
+            Err(AccessRefusal::NoRight(..)) => ErrorCode::NO_RIGHT,
             Ok(()) if node.readiness() != NodeReadiness::Ready => ErrorCode::Busy,
             Ok(()) => {
                 wire::write_welcome(out, id);
-                return Some(Self { node, origin, token, rights: grant.rights });
+                return Some(Self { node, origin, token, grant });
             }
         };
         wire::write_error(out, id, code);
@@ -133,9 +132,12 @@ impl<'n> Session<'n> {
         input: Vec<u8>,
         mut shutdown: Shutdown,
     ) -> StreamCloseReason {
-        let origin =
-            FrameOrigin { may_refund: self.rights.has(Right::Refund), ..FrameOrigin::known(TCP) };
+        let origin = FrameOrigin {
+            may_refund: self.grant.rights.has(Right::Refund),
+            ..FrameOrigin::known(TCP)
+        };
         let mut connection = StreamConnection::new(self.node, origin, input);
+        connection.caller = self.grant.caller;
         tokio::select! {
             biased;
             () = WhenWoken::new(self.is_over(&mut shutdown)) => {}
@@ -155,12 +157,12 @@ impl<'n> Session<'n> {
         // Clients that have come together must not leave together.
         let lot = random::bytes().map_or(0, u16::from_le_bytes);
         let mut changes = self.node.access_changes();
-        let has_other_rights =
-            |(): &()| self.node.access().grant(&self.origin, self.token).rights != self.rights;
+        let has_other_grant =
+            |(): &()| self.node.access().grant(&self.origin, self.token) != self.grant;
         tokio::select! {
             () = sleep(AGE_MIN + AGE_MIN * u32::from(lot) / (1 << u16::BITS)) => {}
             () = sleep(MOVE_AGE_MIN).then(|()| self.node.goaways().notified()) => {}
-            () = changes.wait_for(has_other_rights).map(drop) => {}
+            () = changes.wait_for(has_other_grant).map(drop) => {}
             () = shutdown.reached(ShutdownPhase::Closing) => {}
         }
     }

@@ -22,21 +22,26 @@ impl<'c> GrpcClient<'c> {
         Self { node, origin, grant: node.access().grant(origin, bearer_tokens(metadata)) }
     }
 
+    /// Counts the call, and refuses it without the `right`.
     pub(super) fn require(&self, right: Right) -> Result<(), Status> {
-        self.grant.require(right).map_err(|refusal| {
-            self.node.report_refusal(ListenerKind::Envoy, self.origin, refusal);
-            match refusal {
-                AccessRefusal::NoRight(_) => Status::permission_denied(refusal.to_string()),
-                _ => Status::unauthenticated(format!(
-                    "{refusal}; send `authorization: Bearer TOKEN`"
-                )),
-            }
-        })
+        self.node.admit(ListenerKind::Envoy, self.origin, self.grant, right).map_err(to_status)
     }
 
     /// Refuses a whole call that has a refund without the right.
     pub(super) fn admit_refunds(&self, call: &RateLimitRequest) -> Result<(), Status> {
-        let has_refund = call.descriptors.iter().any(|it| it.is_negative_hits);
-        if has_refund { self.require(Right::Refund) } else { Ok(()) }
+        match self.grant.require(Right::Refund) {
+            Err(refusal) if call.descriptors.iter().any(|it| it.is_negative_hits) => {
+                self.node.report_refusal(ListenerKind::Envoy, self.origin, refusal);
+                Err(to_status(refusal))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn to_status(refusal: AccessRefusal) -> Status {
+    match refusal {
+        AccessRefusal::NoRight(..) => Status::permission_denied(refusal.to_string()),
+        _ => Status::unauthenticated(format!("{refusal}; send `authorization: Bearer TOKEN`")),
     }
 }

@@ -38,14 +38,16 @@ impl HttpClient {
         Extension(Self { origin: Arc::new(ClientOrigin::Owner), grant: Grant::OPERATOR })
     }
 
-    /// Returns the response if the client lacks `right`.
+    /// Counts the request. Returns the response if the client lacks `right`.
     pub(super) fn refusal(&self, node: &Node, right: Right) -> Option<Response> {
-        let refusal = self.grant.require(right).err()?;
+        node.admit(ListenerKind::Http, &self.origin, self.grant, right).err().map(to_response)
+    }
+
+    /// Returns the response if an admitted request has a refund without the right.
+    pub(super) fn refund_refusal(&self, node: &Node) -> Option<Response> {
+        let refusal = self.grant.require(Right::Refund).err()?;
         node.report_refusal(ListenerKind::Http, &self.origin, refusal);
-        Some(match refusal {
-            AccessRefusal::NoRight(_) => forbidden(&refusal.to_string()),
-            _ => challenge(&format!("{refusal}; send `Authorization: Bearer TOKEN`")),
-        })
+        Some(to_response(refusal))
     }
 
     pub(super) fn audience(&self) -> Audience {
@@ -69,12 +71,8 @@ pub(super) fn gateway_refusal(
     origin: &ClientOrigin,
     headers: &HeaderMap,
 ) -> Option<Response> {
-    let access = node.access();
-    if access.anonymous().has(Right::Check) {
-        return None;
-    }
-    let refusal = access.grant(origin, own_tokens(headers)).require(Right::Check).err()?;
-    node.report_refusal(ListenerKind::Http, origin, refusal);
+    let grant = node.access().grant(origin, own_tokens(headers));
+    let refusal = node.admit(ListenerKind::Http, origin, grant, Right::Check).err()?;
     Some(challenge(&format!("{refusal}; a gateway sends `Rlnode-Token: TOKEN`")))
 }
 
@@ -121,6 +119,13 @@ pub(super) fn cross_site_refusal(node: &Node, headers: &HeaderMap) -> Option<Res
         node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
         forbidden("a page of another site may not write here; send the request from a server")
     })
+}
+
+fn to_response(refusal: AccessRefusal) -> Response {
+    match refusal {
+        AccessRefusal::NoRight(..) => forbidden(&refusal.to_string()),
+        _ => challenge(&format!("{refusal}; send `Authorization: Bearer TOKEN`")),
+    }
 }
 
 fn challenge(detail: &str) -> Response {

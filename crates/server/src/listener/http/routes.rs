@@ -14,7 +14,6 @@ use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Json, Router};
-use config::Right;
 use futures_util::future::join_all;
 use limiter::{Decision, Op, Replaced};
 use member::ForgetFailure;
@@ -106,7 +105,7 @@ pub(super) async fn check(
             CheckBody::One(check) => check.op == Op::Refund,
             CheckBody::Many(checks) => checks.iter().any(|check| check.op == Op::Refund),
         };
-        if has_refund { client.refusal(node, Right::Refund) } else { None }
+        if has_refund { client.refund_refusal(node) } else { None }
     };
     measured(node, async |now_ns| match parse_body(&body) {
         Ok(body) if let Some(refusal) = refusal(&body) => refusal,

@@ -66,6 +66,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         let (now_ns, mut taken) = (self.node.clock().now_ns(), 0);
         let (node, stall) = (self.node, self.session.stall);
         let max_wait = |index: usize| checks[index].0.max_wait.to_max_wait(node, stall, now_ns);
+        let mut answered = 0;
         self.node.submit_batch(
             now_ns,
             &requests,
@@ -75,9 +76,11 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                 let (check, length) = checks[index];
                 self.answer_check(now_ns, check, answer);
                 taken += length;
+                answered += 1;
                 if self.must_write() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             },
         );
+        node.count_requests(self.session.grant.caller, answered);
         taken
     }
 

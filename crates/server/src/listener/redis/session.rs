@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use config::Right;
 use wire::resp::RespVersion;
 
 use super::stall::Stall;
@@ -22,7 +23,7 @@ pub(super) struct RedisSession {
     pub(super) origin: ClientOrigin,
     /// The token of the last `AUTH` that succeeded.
     pub(super) token: Option<TokenDigest>,
-    /// The client has sent the admin token. Unlike a caller's, that lasts as long as the connection.
+    /// A release before 0.5.0 has handed over an operator's connection, without its token.
     pub(super) is_operator: bool,
     /// What these three allow, as of the last [`Self::review`].
     pub(super) grant: Grant,
@@ -55,7 +56,7 @@ impl RedisSession {
 
     pub(super) fn save(self) -> SavedSession {
         let Self { name, token, transaction, .. } = self;
-        let is_operator = self.is_operator || matches!(self.origin, ClientOrigin::Owner);
+        let is_operator = self.is_operator || self.grant.rights.has(Right::Operate);
         SavedSession {
             is_resp3: self.version == RespVersion::V3,
             name,
@@ -68,7 +69,9 @@ impl RedisSession {
     pub(super) fn restore(&mut self, saved: SavedSession) {
         let SavedSession { is_resp3, name, is_operator, token, transaction } = saved;
         self.version = if is_resp3 { RespVersion::V3 } else { RespVersion::V2 };
-        (self.name, self.is_operator, self.transaction) = (name, is_operator, transaction);
+        (self.name, self.transaction) = (name, transaction);
+        self.is_operator =
+            is_operator && token.is_none() && !matches!(self.origin, ClientOrigin::Owner);
         self.token = token;
     }
 

@@ -96,8 +96,8 @@ impl<'n> MessageResponder<'n, '_> {
         let parsed = SpoeMessage::parse(arguments, self.node.settings().paths);
         let message = parsed.map_err(|error| self.report_invalid(error)).ok()?;
         let token = message.token.as_deref().map(TokenDigest::of);
-        let allowed = self.node.access().grant(self.origin, token).require(Right::Check);
-        allowed.map_err(|refusal| self.node.report_refusal(SPOE, self.origin, refusal)).ok()?;
+        let grant = self.node.access().grant(self.origin, token);
+        self.node.admit(SPOE, self.origin, grant, Right::Check).ok()?;
         Some(message)
     }
 

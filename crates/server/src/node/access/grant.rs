@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use config::{Right, Rights};
+use config::{CALLERS_MAX, Right, Rights};
 
 /// What a connection proves by itself.
 #[derive(Clone, Debug)]
@@ -21,40 +21,55 @@ pub(crate) enum ClientOrigin {
     },
 }
 
-/// How far a client has proved who it is.
+/// Who a client has proved to be. A greater id is a better proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Proof {
-    Missing,
-    Wrong,
-    Valid,
+pub(crate) struct CallerId(u16);
+
+impl CallerId {
+    pub(super) const ANONYMOUS: Self = Self(0);
+    /// It has shown credentials, and the node knows none of them.
+    pub(crate) const WRONG: Self = Self(1);
+    /// It is at a unix socket, and needs no credential.
+    pub(crate) const LOCAL: Self = Self(2);
+    pub(super) const ADMIN: Self = Self(3);
+    pub(super) const COUNT: usize = Self::ADMIN.index() + 1 + CALLERS_MAX;
+
+    /// The ids that are left for the tables `[[caller]]`.
+    pub(super) fn of_callers() -> impl Iterator<Item = Self> {
+        (Self::ADMIN.0 + 1..).map(Self).take(CALLERS_MAX)
+    }
+
+    pub(super) const fn index(self) -> usize {
+        self.0 as usize
+    }
 }
 
 /// The rights of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Grant {
     pub(crate) rights: Rights,
-    pub(super) proof: Proof,
+    pub(crate) caller: CallerId,
 }
 
 impl Grant {
-    pub(crate) const OPERATOR: Self = Self { rights: Rights::ALL, proof: Proof::Valid };
+    pub(crate) const OPERATOR: Self = Self { rights: Rights::ALL, caller: CallerId::ADMIN };
 
-    /// Adds a credential, which has no `rights` unless it is valid. A wrong one takes none away: a
+    /// Adds a credential, which has no grant unless it is valid. A wrong one takes no rights away: a
     /// gateway forwards its users' headers, and may let a refused request pass.
-    pub(super) fn with(self, rights: Option<Rights>) -> Self {
-        match rights {
-            Some(rights) => Self { rights: self.rights | rights, proof: Proof::Valid },
-            None => Self { proof: self.proof.max(Proof::Wrong), ..self },
+    pub(super) fn with(self, credential: Option<&Self>) -> Self {
+        match credential {
+            Some(valid) => Self { rights: self.rights | valid.rights, caller: valid.caller },
+            None => Self { caller: self.caller.max(CallerId::WRONG), ..self },
         }
     }
 
     #[inline]
     pub(crate) fn require(self, right: Right) -> Result<(), AccessRefusal> {
-        match self.proof {
+        match self.caller {
             _ if self.rights.has(right) => Ok(()),
-            Proof::Missing => Err(AccessRefusal::NoCredential),
-            Proof::Wrong => Err(AccessRefusal::WrongCredential),
-            Proof::Valid => Err(AccessRefusal::NoRight(right)),
+            CallerId::ANONYMOUS => Err(AccessRefusal::NoCredential),
+            CallerId::WRONG => Err(AccessRefusal::WrongCredential),
+            caller => Err(AccessRefusal::NoRight(caller, right)),
         }
     }
 }
@@ -64,7 +79,19 @@ impl Grant {
 pub(crate) enum AccessRefusal {
     NoCredential,
     WrongCredential,
-    NoRight(Right),
+    /// The node has rejected the client's certificate, or the client that of the node.
+    Handshake,
+    NoRight(CallerId, Right),
+}
+
+impl AccessRefusal {
+    pub(super) fn caller(self) -> CallerId {
+        match self {
+            Self::NoCredential => CallerId::ANONYMOUS,
+            Self::WrongCredential | Self::Handshake => CallerId::WRONG,
+            Self::NoRight(caller, _) => caller,
+        }
+    }
 }
 
 impl fmt::Display for AccessRefusal {
@@ -74,7 +101,8 @@ impl fmt::Display for AccessRefusal {
             Self::WrongCredential => {
                 f.write_str("the node has no caller with this token or certificate")
             }
-            Self::NoRight(right) => write!(
+            Self::Handshake => f.write_str("one side does not accept the other's certificate"),
+            Self::NoRight(_, right) => write!(
                 f,
                 "the caller lacks the right `{}`; add it to `rights` in its [[caller]]",
                 right.as_str()

@@ -1,160 +1,180 @@
 //! Who may do what: the credentials of operators and callers, and their rights.
 //!
 //! A listener only collects what its client has shown, and names the right that a request needs.
+//!
+//! All credential files follow one rule. The node reads each by itself, and if it cannot use one, it
+//! reports a fault and keeps what that file gave it before.
 
+mod callers;
 mod grant;
-mod refusals;
+mod source;
 mod tls;
 mod tokens;
 
-use std::collections::HashMap;
-use std::fs::File;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arc_swap::Guard;
-use config::{AccessConfig, Config, Rights};
+use config::Rights;
+use member::tls::Expiry;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use self::grant::Proof;
-pub(crate) use self::grant::{AccessRefusal, ClientOrigin, Grant};
-pub(super) use self::refusals::RecentRefusals;
+pub(super) use self::callers::CallerActivity;
+pub(crate) use self::grant::{AccessRefusal, CallerId, ClientOrigin, Grant};
+pub use self::source::AccessSource;
+pub(crate) use self::source::FileFault;
 pub(crate) use self::tls::ListenerTls;
 pub(crate) use self::tokens::TokenDigest;
+use self::tokens::TokenFile;
 pub use self::tokens::trim_token;
-use self::tokens::{TokenOwner, read_tokens};
 use super::Node;
-use super::labels::{ListenerAddress, ListenerFault, ListenerKind};
+use super::labels::ListenerAddress;
 use crate::host::certificate::expiry_state;
 use crate::host::clock::unix_s;
-use crate::host::log::Throttle;
 
-const LOG_TARGET: &str = "rlnode::access";
-
-/// The settings from which an [`Access`] is read.
-#[derive(Clone, Debug)]
-pub struct AccessSource {
-    config: AccessConfig,
-    admin: Option<PathBuf>,
-    cluster_ca: Option<PathBuf>,
-}
-
-impl AccessSource {
-    /// Copies the settings.
-    pub fn of(config: &Config) -> Self {
-        let cluster_ca = config.cluster.as_ref().map(|it| it.member.tls.ca.clone());
-        Self { config: config.access.clone(), admin: config.admin.clone(), cluster_ca }
-    }
-
-    /// The files that [`Access::renewed`] reads.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let tokens = self.config.callers.iter().flat_map(|it| &it.token_file).chain(&self.admin);
-        tokens.chain(self.config.tls.iter().flat_map(|tls| {
-            let authorities =
-                [&tls.client_ca, &self.cluster_ca].into_iter().map_while(Option::as_ref);
-            [&tls.cert, &tls.key].into_iter().chain(authorities)
-        }))
-    }
-
-    /// Reads the files of `[tls]` and the callers, and returns warnings about them.
-    ///
-    /// # Errors
-    /// No node could start with them. That is only a warning if one cannot be opened, because the
-    /// configuration may be meant for another host.
-    pub fn validate(mut self) -> Result<Vec<String>, String> {
-        self.admin = None;
-        let (access, mut errors) = Access::default().renewed(&self, &[]);
-        if !errors.is_empty() && self.files().all(|file| File::open(file).is_ok()) {
-            return Err(errors.join("\n"));
-        }
-        let state = access.certificate_ends_s().and_then(|it| expiry_state(it, unix_s()));
-        let flaw = access.tls.and_then(|it| it.flaw.clone());
-        errors.extend(flaw.or(state.map(|state| format!("`cert` in [tls] {state}; replace it"))));
-        Ok(errors)
-    }
-}
+/// Why a protected node does not follow a file that [is open by default](AccessSource::is_open_by_default).
+pub(crate) const WOULD_OPEN: &str = "the configuration has neither a [[caller]] nor `anonymous` any \
+    more, so it may be cut off; to let everybody in, write \
+    `anonymous = [\"check\", \"refund\", \"read\"]` in [access]";
 
 /// The credentials that a node accepts. A renewal replaces them as a whole.
 #[derive(Debug)]
 pub struct Access {
     anonymous: Rights,
-    admin: Vec<TokenDigest>,
-    /// The tokens of each caller, for a renewal that cannot read its file.
-    of_callers: HashMap<String, Vec<TokenDigest>>,
-    by_token: HashMap<TokenDigest, Rights>,
-    by_certificate: HashMap<String, Rights>,
+    admin: Option<TokenFile>,
+    /// The token files by the names of their callers. A file that never was usable has no entry.
+    token_files: HashMap<String, TokenFile>,
+    ids: BTreeMap<String, CallerId>,
+    by_token: HashMap<TokenDigest, Grant>,
+    by_certificate: HashMap<String, Grant>,
     tls: Option<Arc<ListenerTls>>,
     notices: Vec<String>,
 }
 
+/// What a restart must not lose through a bad file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Protection {
+    /// Whether some right needs a credential.
+    pub(crate) is_closed: bool,
+    /// The number of files from which the node has credentials that work.
+    pub(crate) working_files: usize,
+}
+
 impl Default for Access {
     fn default() -> Self {
+        Self::without_credentials(Rights::OPEN)
+    }
+}
+
+impl Access {
+    fn without_credentials(anonymous: Rights) -> Self {
         Self {
-            anonymous: Rights::OPEN,
-            admin: Vec::new(),
-            of_callers: HashMap::new(),
+            anonymous,
+            admin: None,
+            token_files: HashMap::new(),
+            ids: BTreeMap::new(),
             by_token: HashMap::new(),
             by_certificate: HashMap::new(),
             tls: None,
             notices: Vec::new(),
         }
     }
-}
 
-impl Access {
-    /// Reads the files of `source`, for a node with these `listeners`. For an unusable file it keeps
-    /// what it had, and returns an error.
+    /// Reads the files of `source`, for a node that starts with these `listeners`.
+    pub(crate) fn read(
+        source: &AccessSource,
+        listeners: &[ListenerAddress],
+    ) -> (Self, Vec<FileFault>) {
+        let mut closed = Self::without_credentials(Rights::NONE);
+        let names = source.config.callers.iter().map(|it| it.name.clone());
+        closed.token_files = names.map(|name| (name, TokenFile::default())).collect();
+        closed.renewed(source, listeners, 0)
+    }
+
+    /// Reads the files of `[tls]` and the callers, and returns warnings about them.
+    ///
+    /// # Errors
+    /// A file could not work on any host.
+    pub fn validate(source: AccessSource) -> Result<Vec<String>, String> {
+        let (access, faults) = Self::read(&AccessSource { admin: None, ..source }, &[]);
+        let is_invalid = faults.iter().any(|it| it.is_invalid);
+        let mut texts: Vec<_> = faults.into_iter().map(|it| it.text).collect();
+        if is_invalid {
+            return Err(texts.join("\n"));
+        }
+        let expiry = access.certificate_expiry().filter(|it| it.unix_s >= unix_s());
+        let state = expiry.and_then(|it| expiry_state(it, unix_s()));
+        texts.extend(state.map(|state| format!("`cert` in [tls] {state}; replace it")));
+        Ok(texts)
+    }
+
+    /// Reads the files of `source` again, at `now_ns`.
     pub(crate) fn renewed(
         &self,
         source: &AccessSource,
         listeners: &[ListenerAddress],
-    ) -> (Self, Vec<String>) {
-        let (mut new, mut errors, mut config) =
-            (Self::default(), Vec::new(), source.config.clone());
-        let mut read = |file: &PathBuf, owner| {
-            read_tokens(file, owner).map_err(|error| errors.push(error)).ok()
-        };
-        if let Some(file) = &source.admin {
-            new.admin = read(file, TokenOwner::Admin).unwrap_or_else(|| self.admin.clone());
-            new.by_token.extend(new.admin.iter().map(|token| (*token, Rights::ALL)));
+        now_ns: u64,
+    ) -> (Self, Vec<FileFault>) {
+        let mut new = Self::without_credentials(source.config.anonymous);
+        let mut faults = Vec::new();
+        if let Some(path) = &source.admin {
+            let mut file = self.admin.clone().unwrap_or_default();
+            let fault = file.renew(path, now_ns).err();
+            faults.extend(fault.map(|it| FileFault { stops_start: true, ..it }));
+            new.by_token.extend(file.tokens().iter().map(|token| (*token, Grant::OPERATOR)));
+            new.admin = Some(file);
         }
+        new.ids = self.ids_of(&source.config.callers);
         for caller in &source.config.callers {
-            let grant = |rights: &mut Rights| *rights = *rights | caller.rights;
-            if let Some(name) = &caller.certificate {
-                grant(new.by_certificate.entry(tls::comparable(name)).or_insert(Rights::NONE));
-            }
-            let Some(file) = &caller.token_file else { continue };
-            match read(file, TokenOwner::Caller)
-                .or_else(|| self.of_callers.get(&caller.name).cloned())
-            {
-                Some(tokens) => {
-                    tokens
-                        .iter()
-                        .for_each(|it| grant(new.by_token.entry(*it).or_insert(Rights::NONE)));
-                    new.of_callers.insert(caller.name.clone(), tokens);
-                }
-                // Closing the listeners now would lock this caller out.
-                None => config.anonymous = config.anonymous | self.anonymous,
-            }
+            faults.extend(new.add_caller(caller, self, now_ns));
         }
-        new.anonymous = config.anonymous;
         // The listeners serve TLS until a restart, even if the file no longer says so.
-        let tls = self.renewed_tls(source).map_err(|error| errors.push(error));
-        new.tls = tls.ok().flatten().map(Arc::new).or_else(|| self.tls.clone());
+        let tls = ListenerTls::renewed(self.tls.as_deref(), source, &mut faults);
+        new.tls = tls.map(Arc::new).or_else(|| self.tls.clone());
+
+        let config = config::AccessConfig { anonymous: new.anonymous, ..source.config.clone() };
         let notice =
             |it: &ListenerAddress| config.notice(it.listener.as_str(), it.address.parse().ok()?);
         new.notices = listeners.iter().filter_map(notice).collect();
-        (new, errors)
+        (new, faults)
     }
 
-    fn renewed_tls(&self, source: &AccessSource) -> Result<Option<ListenerTls>, String> {
-        let Some(files) = &source.config.tls else { return Ok(None) };
-        let tls = ListenerTls::load(files, source.cluster_ca.as_deref())?;
-        // A flaw stops no start, because the other listeners still work.
-        match (&tls.flaw, &self.tls) {
-            (Some(flaw), Some(active)) if active.flaw.is_none() => Err(flaw.clone()),
-            _ => Ok(Some(tls)),
+    /// A caller keeps its id, and with it its counts.
+    fn ids_of(&self, callers: &[config::Caller]) -> BTreeMap<String, CallerId> {
+        let kept: BTreeSet<_> = callers.iter().filter_map(|it| self.ids.get(&it.name)).collect();
+        let mut free = CallerId::of_callers().filter(|id| !kept.contains(id));
+        let with_id = |caller: &config::Caller| {
+            let id = self.ids.get(&caller.name).copied().or_else(|| free.next());
+            (caller.name.clone(), id.expect("there are as many ids as a file may have callers"))
+        };
+        callers.iter().map(with_id).collect()
+    }
+
+    fn add_caller(
+        &mut self,
+        caller: &config::Caller,
+        previous: &Self,
+        now_ns: u64,
+    ) -> Option<FileFault> {
+        let grant = Grant { rights: caller.rights, caller: self.ids[&caller.name] };
+        let join = |shared: &mut Grant| shared.rights = shared.rights | grant.rights;
+        if let Some(name) = &caller.certificate {
+            self.by_certificate.entry(tls::comparable(name)).and_modify(join).or_insert(grant);
         }
+        let known = previous.token_files.get(&caller.name);
+        let mut file = known.cloned().unwrap_or_default();
+        let fault = file.renew(caller.token_file.as_ref()?, now_ns).err();
+        for token in file.tokens() {
+            self.by_token.entry(*token).and_modify(join).or_insert(grant);
+        }
+        if known.is_none() && fault.is_some() {
+            // A new caller has used the anonymous rights so far, so those are what it keeps.
+            self.anonymous = self.anonymous | previous.anonymous;
+        } else {
+            self.token_files.insert(caller.name.clone(), file);
+        }
+        fault.map(|it| FileFault { text: format!("caller `{}`: {}", caller.name, it.text), ..it })
     }
 
     /// The rights of a client that has sent `tokens`: all that any of its credentials has.
@@ -164,22 +184,21 @@ impl Access {
         origin: &ClientOrigin,
         tokens: impl IntoIterator<Item = TokenDigest>,
     ) -> Grant {
-        let anonymous = Grant { rights: self.anonymous, proof: Proof::Missing };
+        let anonymous = Grant { rights: self.anonymous, caller: CallerId::ANONYMOUS };
         let grant = match origin {
-            ClientOrigin::Owner => return Grant::OPERATOR,
-            ClientOrigin::Local => anonymous.with(Some(Rights::OPEN)),
+            ClientOrigin::Owner => return Grant { rights: Rights::ALL, caller: CallerId::LOCAL },
+            ClientOrigin::Local => Grant { rights: Rights::OPEN, caller: CallerId::LOCAL },
             ClientOrigin::Network { names: None, .. } => anonymous,
             ClientOrigin::Network { names: Some(names), .. } => {
-                let known = names.iter().filter_map(|name| self.by_certificate.get(name).copied());
-                anonymous.with(known.reduce(|all, rights| all | rights))
+                let of_names = names.iter().map(|name| self.by_certificate.get(name));
+                of_names.fold(anonymous.with(None), Grant::with)
             }
         };
-        tokens.into_iter().fold(grant, |grant, token| grant.with(self.rights_of(token)))
+        tokens.into_iter().map(|token| self.by_token.get(&token)).fold(grant, Grant::with)
     }
 
-    /// Returns `None` for a wrong token.
-    pub(crate) fn rights_of(&self, token: TokenDigest) -> Option<Rights> {
-        self.by_token.get(&token).copied()
+    pub(crate) fn accepts(&self, token: TokenDigest) -> bool {
+        self.by_token.contains_key(&token)
     }
 
     /// What a client may do without a credential.
@@ -188,21 +207,30 @@ impl Access {
     }
 
     pub(crate) fn has_tokens(&self) -> bool {
-        !self.admin.is_empty() || !self.of_callers.is_empty()
+        self.admin.is_some() || !self.token_files.is_empty()
     }
 
     pub(crate) fn tls(&self) -> Option<&Arc<ListenerTls>> {
         self.tls.as_ref()
     }
 
-    /// When the certificate of the listeners expires, in seconds of Unix time.
-    pub fn certificate_ends_s(&self) -> Option<i64> {
-        self.tls.as_ref().map(|it| it.ends_s)
+    /// When the certificate of the listeners expires.
+    pub fn certificate_expiry(&self) -> Option<Expiry> {
+        self.tls.as_ref().map(|it| it.expiry())
     }
 
     /// What each listener allows to other hosts without a credential.
     pub fn notices(&self) -> &[String] {
         &self.notices
+    }
+
+    pub(crate) fn protection(&self) -> Protection {
+        let with_tokens = self.token_files.values().filter(|it| !it.tokens().is_empty());
+        let of_tls = self.tls.as_ref().map_or(0, |it| it.working_files());
+        Protection {
+            is_closed: self.anonymous != Rights::OPEN,
+            working_files: with_tokens.count() + of_tls,
+        }
     }
 }
 
@@ -213,6 +241,10 @@ impl Node {
     }
 
     pub(crate) fn set_access(&self, access: Access) {
+        let previous = self.access.load_full();
+        for (_, id) in access.ids.iter().filter(|(name, _)| !previous.ids.contains_key(*name)) {
+            self.callers.forget(*id);
+        }
         self.access.store(Arc::new(access));
         self.access_changes.send_replace(());
     }
@@ -224,41 +256,6 @@ impl Node {
 
     /// Whether an admin token is configured.
     pub fn has_admin_token(&self) -> bool {
-        !self.access().admin.is_empty()
-    }
-
-    /// Counts a refusal, and logs at most one per minute and listener.
-    #[cold]
-    pub(crate) fn report_refusal(
-        &self,
-        listener: ListenerKind,
-        origin: &ClientOrigin,
-        refusal: AccessRefusal,
-    ) {
-        static THROTTLES: [Throttle; ListenerKind::ALL.len()] = [const { Throttle::new() }; _];
-        self.counters().count_fault(listener, ListenerFault::Forbidden);
-        self.record_refusal();
-        if let ClientOrigin::Network { address, names } = origin
-            && let Some(held_back) = THROTTLES[listener as usize].pass(self.clock().now_ns())
-        {
-            tracing::warn!(
-                target: LOG_TARGET,
-                door = listener.as_str(),
-                client = address.map(tracing::field::display),
-                certificate = names.as_ref().map(tracing::field::debug),
-                held_back,
-                "a client was refused: {refusal}"
-            );
-        }
-    }
-
-    /// Notes that a credential or a certificate has kept a client out.
-    pub(crate) fn record_refusal(&self) {
-        self.refusals.record(self.clock().now_ns());
-    }
-
-    /// Whether it has refused many clients in the last minute.
-    pub(crate) fn is_refusing_clients(&self) -> bool {
-        self.refusals.are_frequent(self.clock().now_ns())
+        self.access().admin.is_some()
     }
 }

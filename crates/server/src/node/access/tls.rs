@@ -2,84 +2,111 @@
 //!
 //! No authority may sign for both callers and members, so a caller can never join the cluster.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::ListenerTlsFiles;
-use member::tls::{CredentialsError, Expiry, Fault, read_certificates, read_key};
+use member::tls::{CredentialsError, Expiry, Fault, X509, read_certificates, read_key, shown_path};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
+use super::source::{AccessSource, FileFault};
+use crate::host::clock::unix_s;
 use crate::node::labels::ListenerKind;
+
+type Certificates = Vec<CertificateDer<'static>>;
 
 /// What `[tls]` names, ready for handshakes.
 #[derive(Debug)]
 pub(crate) struct ListenerTls {
+    own: Arc<CertifiedKey>,
+    authorities: Certificates,
+    of_cluster: Certificates,
     config: Arc<ServerConfig>,
     /// gRPC clients insist on agreeing on HTTP/2 in the handshake.
     grpc_config: Arc<ServerConfig>,
-    authorities: Vec<CertificateDer<'static>>,
     /// Verifies a certificate as the members of the cluster do.
     members: Option<Arc<dyn ClientCertVerifier>>,
-    /// The earliest expiry in the node's chain, in seconds of Unix time.
-    pub(super) ends_s: i64,
-    /// Why no client would have accepted the certificate when it was read.
-    pub(super) flaw: Option<String>,
 }
 
 impl ListenerTls {
-    /// Reads the `files`. `cluster_ca` has the authorities of the members.
-    pub(super) fn load(
-        files: &ListenerTlsFiles,
-        cluster_ca: Option<&Path>,
-    ) -> Result<Self, String> {
-        let read =
-            |file: Option<&Path>| file.map_or(Ok(Vec::new()), read_certificates).map_err(describe);
-        let (chain, authorities) = (read(Some(&files.cert))?, read(files.client_ca.as_deref())?);
-        let of_cluster = read(cluster_ca.filter(|_| files.client_ca.is_some()))?;
-        let key = read_key(&files.key).map_err(describe)?;
-        let malformed = |file: &Path| format!("`{}`: {}", file.display(), Fault::NotX509);
-        let expiry = chain.iter().map(Expiry::of).min().flatten();
-        let ends_s = expiry.ok_or_else(|| malformed(&files.cert))?.unix_s;
-        let flaw = flaw_of(&chain[0]).map(|it| format!("`{}` {it}", files.cert.display()));
-        let callers = match &files.client_ca {
-            Some(file) => verifier(&authorities).ok_or_else(|| malformed(file))?,
-            None => WebPkiClientVerifier::no_client_auth(),
+    /// Reads the files of `source`. In place of one with a fault, it takes what is `active`.
+    pub(super) fn renewed(
+        active: Option<&Self>,
+        source: &AccessSource,
+        faults: &mut Vec<FileFault>,
+    ) -> Option<Self> {
+        let files = source.config.tls.as_ref()?;
+        let own = read_own(files);
+        let flaw = |new: &Arc<CertifiedKey>| {
+            let lost = || lost_intermediate(&new.cert, &active?.own.cert);
+            let why = flaw_of_chain(&new.cert).or_else(lost)?;
+            let text = format!("`{}` {why}", files.cert.display());
+            Some(FileFault { text, stops_start: false, is_invalid: false })
         };
+        let own = choose(own, active.map(|it| &it.own), flaw, faults);
+
+        let Some(client_ca) = &files.client_ca else {
+            return Some(Self::new(own?, Vec::new(), Vec::new()));
+        };
+        let of_cluster = source.cluster_ca.as_ref().map_or(Ok(Vec::new()), read_authorities);
+        let of_cluster = choose(of_cluster, active.map(|it| &it.of_cluster), |_| None, faults)?;
+        let authorities = read_authorities(client_ca).and_then(|it| {
+            ensure_apart(&it, &of_cluster).map_err(|why| FileFault::of_node(why, &[]))?;
+            Ok(it)
+        });
+        let flaw = |it: &Certificates| {
+            let why = flaw_of_authorities(it, &of_cluster)?;
+            let text = format!("`{}` {why}", client_ca.display());
+            Some(FileFault { text, stops_start: false, is_invalid: true })
+        };
+        let authorities = choose(authorities, active.map(|it| &it.authorities), flaw, faults)?;
+        // The member refuses a file that takes in the callers' authority, and so keeps its last one.
+        let kept = active.filter(|_| ensure_apart(&authorities, &of_cluster).is_err());
+        Some(Self::new(own?, authorities, kept.map_or(of_cluster, |it| it.of_cluster.clone())))
+    }
+
+    fn new(own: Arc<CertifiedKey>, authorities: Certificates, of_cluster: Certificates) -> Self {
+        let callers = verifier(&authorities).unwrap_or_else(WebPkiClientVerifier::no_client_auth);
         let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
-            .and_then(|it| it.with_client_cert_verifier(callers).with_single_cert(chain, key))
-            .map_err(|error| {
-                let (cert, key) = (files.cert.display(), files.key.display());
-                format!("`{cert}` with `{key}` {}", Fault::Unusable(error.to_string()))
-            })?;
+            .expect("ring has the default versions")
+            .with_client_cert_verifier(callers)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own))));
         // A resumed session would outlive its certificate.
-        (config.session_storage, config.send_tls13_tickets) =
-            (Arc::new(NoServerSessionStorage {}), 0);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
         let mut grpc_config = config.clone();
         grpc_config.alpn_protocols = vec![b"h2".to_vec()];
-        let (config, grpc_config) = (Arc::new(config), Arc::new(grpc_config));
-        let tls =
-            Self { config, grpc_config, authorities, members: verifier(&of_cluster), ends_s, flaw };
-        tls.ensure_apart(&of_cluster).map(|()| tls)
+        Self {
+            members: verifier(&of_cluster),
+            config: Arc::new(config),
+            grpc_config: Arc::new(grpc_config),
+            own,
+            authorities,
+            of_cluster,
+        }
     }
 
     /// Fails if one of the cluster's authorities, each in DER, also signs for callers.
-    pub(crate) fn ensure_apart(&self, of_cluster: &[impl AsRef<[u8]>]) -> Result<(), String> {
-        let key_of = |der: &[u8]| {
-            anchor_from_trusted_cert(&der.into()).ok().map(|it| it.subject_public_key_info.to_vec())
-        };
-        let own: Vec<_> = self.authorities.iter().filter_map(|it| key_of(it)).collect();
-        if of_cluster.iter().filter_map(|it| key_of(it.as_ref())).any(|it| own.contains(&it)) {
-            let why = "`client_ca` in [tls] shares an authority with `ca` in [cluster], so a caller \
-                       could join the cluster; give callers their own, as `rlnode cert caller` does";
-            return Err(why.to_owned());
-        }
-        Ok(())
+    pub(crate) fn ensure_apart(&self, of_cluster: &[Vec<u8>]) -> Result<(), String> {
+        ensure_apart(&self.authorities, of_cluster)
+    }
+
+    pub(super) fn expiry(&self) -> Expiry {
+        Expiry::of_chain(&self.own.cert).expect("`read_own` has parsed the chain")
+    }
+
+    /// Counts `cert` and `client_ca`, unless their active content has a flaw.
+    pub(super) fn working_files(&self) -> usize {
+        usize::from(flaw_of_chain(&self.own.cert).is_none())
+            + usize::from(flaw_of_authorities(&self.authorities, &self.of_cluster).is_none())
     }
 
     pub(crate) fn config(&self, listener: ListenerKind) -> Arc<ServerConfig> {
@@ -108,15 +135,101 @@ impl ListenerTls {
     }
 }
 
-/// webpki tests the dates and the purpose before it looks for an issuer, which only clients know.
-fn flaw_of(certificate: &CertificateDer<'_>) -> Option<&'static str> {
-    let (own, purpose) = (EndEntityCert::try_from(certificate).ok()?, KeyUsage::server_auth());
-    match own.verify_for_usage(&[], &[], &[], UnixTime::now(), purpose, None, None).err()? {
-        webpki::Error::CertExpired { .. } => Some("has expired; replace it"),
-        webpki::Error::CertNotValidYet { .. } => Some("is not valid yet; check the clock"),
-        webpki::Error::RequiredEkuNotFoundContext(_) => Some("is not for servers; replace it"),
-        _ => None,
+/// Chooses between the `new` content of a file and the `active` one. Content with a `flaw` is better
+/// than none, because some clients may still accept it.
+fn choose<T: Clone>(
+    new: Result<T, FileFault>,
+    active: Option<&T>,
+    flaw: impl Fn(&T) -> Option<FileFault>,
+    faults: &mut Vec<FileFault>,
+) -> Option<T> {
+    let Ok(new) = new.map_err(|fault| faults.push(fault)) else { return active.cloned() };
+    let Some(fault) = flaw(&new) else { return Some(new) };
+    faults.push(fault);
+    Some(active.filter(|it| flaw(it).is_none()).map_or(new, T::clone))
+}
+
+fn read_own(files: &ListenerTlsFiles) -> Result<Arc<CertifiedKey>, FileFault> {
+    let fault = |text| FileFault::of_node(text, &[&files.cert, &files.key]);
+    let chain = read_certificates(&files.cert).map_err(describe).map_err(fault)?;
+    let key = read_key(&files.key).map_err(describe).map_err(fault)?;
+    Expiry::of_chain(&chain).ok_or_else(|| fault(malformed(&files.cert)))?;
+    CertifiedKey::from_der(chain, key, &default_provider()).map(Arc::new).map_err(|error| {
+        let why = Fault::Unusable(error.to_string());
+        fault(format!("`{}` with `{}` {why}", files.cert.display(), files.key.display()))
+    })
+}
+
+fn read_authorities(file: &PathBuf) -> Result<Certificates, FileFault> {
+    let fault = |text| FileFault::of_node(text, &[file]);
+    let authorities = read_certificates(file).map_err(describe).map_err(fault)?;
+    verifier(&authorities).map(|_| authorities).ok_or_else(|| fault(malformed(file)))
+}
+
+/// Why clients would reject the node's `chain` now, whichever authority they trust.
+fn flaw_of_chain(chain: &[CertificateDer<'_>]) -> Option<&'static str> {
+    let now_s = unix_s();
+    let mut fields = chain.iter().filter_map(|it| X509::parse(it));
+    match fields.clone().position(|it| it.ends_s < now_s) {
+        Some(0) => Some("has expired; replace it"),
+        Some(_) => Some("has an intermediate that has expired; replace that"),
+        None if fields.any(|it| now_s < it.begins_s) => Some("is not valid yet; check the clock"),
+        None => matches!(objection(&chain[0])?, webpki::Error::RequiredEkuNotFoundContext(_))
+            .then_some("is not for servers; replace it"),
     }
+}
+
+/// A file that ends after its first certificate looks complete, but the `active` chain can show
+/// that the issuer is no root.
+fn lost_intermediate(new: &Certificates, active: &Certificates) -> Option<&'static str> {
+    let own = X509::parse(&new[0])?;
+    let issuer_in = |chain: &Certificates| chain.iter().position(|it| own.is_signed_by(it));
+    let is_needed = !X509::parse(&active[issuer_in(active)?])?.is_root();
+    (is_needed && issuer_in(new).is_none())
+        .then_some("lacks the intermediate that has signed it; append that")
+}
+
+/// Why the node would reject the callers' certificates from these `authorities`.
+fn flaw_of_authorities(
+    authorities: &Certificates,
+    of_cluster: &Certificates,
+) -> Option<&'static str> {
+    let is_below_cluster = |it: X509<'_>| of_cluster.iter().any(|above| it.is_signed_by(above));
+    let can_sign = |it: &CertificateDer<'_>| {
+        X509::parse(it).is_some_and(|it| it.is_root())
+            || objection(it) == Some(webpki::Error::CaUsedAsEndEntity)
+    };
+    if authorities.iter().filter_map(|it| X509::parse(it)).any(is_below_cluster) {
+        Some(
+            "has an authority below `ca` in [cluster], so a caller could join the cluster, and the \
+             node rejects its certificate; give callers their own, as `rlnode cert caller` does",
+        )
+    } else {
+        (!authorities.iter().any(can_sign))
+            .then_some("has no authority; use the certificate that has signed those of the callers")
+    }
+}
+
+/// What webpki has against a server with this `certificate`. It tests the kind and the purpose
+/// before it looks for an issuer, which only clients know.
+fn objection(certificate: &CertificateDer<'_>) -> Option<webpki::Error> {
+    let valid_s = u64::try_from(X509::parse(certificate)?.ends_s).ok()?;
+    let at = UnixTime::since_unix_epoch(Duration::from_secs(valid_s));
+    let own = EndEntityCert::try_from(certificate).ok()?;
+    own.verify_for_usage(&[], &[], &[], at, KeyUsage::server_auth(), None, None).err()
+}
+
+fn ensure_apart(authorities: &Certificates, of_cluster: &[impl AsRef<[u8]>]) -> Result<(), String> {
+    let key_of = |der: &[u8]| {
+        anchor_from_trusted_cert(&der.into()).ok().map(|it| it.subject_public_key_info.to_vec())
+    };
+    let own: Vec<_> = authorities.iter().filter_map(|it| key_of(it)).collect();
+    if of_cluster.iter().filter_map(|it| key_of(it.as_ref())).any(|it| own.contains(&it)) {
+        let why = "`client_ca` in [tls] shares an authority with `ca` in [cluster], so a caller \
+                   could join the cluster; give callers their own, as `rlnode cert caller` does";
+        return Err(why.to_owned());
+    }
+    Ok(())
 }
 
 /// The case of a DNS name does not matter, unlike that of a URI.
@@ -134,10 +247,14 @@ fn verifier(authorities: &[CertificateDer<'static>]) -> Option<Arc<dyn ClientCer
     builder.allow_unauthenticated().clear_root_hint_subjects().build().ok()
 }
 
+fn malformed(file: &Path) -> String {
+    format!("`{}`: {}", file.display(), Fault::NotX509)
+}
+
 fn describe(error: CredentialsError) -> String {
     match error.fault() {
         Fault::Read(why) => {
-            format!("`{}`, which [tls] needs, cannot be read: {why}", error.file().display())
+            format!("`{}`, which [tls] needs, cannot be read: {why}", shown_path(error.file()))
         }
         _ => error.to_string(),
     }

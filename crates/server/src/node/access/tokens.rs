@@ -6,16 +6,22 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use member::tls::shown_path;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use wire::TOKEN_BYTES_MAX;
+
+use super::source::FileFault;
 
 /// Minimum token length in bytes. 16 random letters are too many to guess.
 const TOKEN_BYTES_MIN: usize = 16;
 /// A rotation needs two tokens in a file.
 const TOKENS_MAX: usize = 8;
-/// The node reads this much of a token file: the longest tokens, and room for blank lines.
-const FILE_BYTES_MAX: u64 = 4096;
+/// This leaves room for comments and for many withdrawn tokens.
+const FILE_BYTES_MAX: u64 = 64 * 1024;
+/// How long the tokens outlast their file. A job that rewrites the file empties it first, but a
+/// team that deletes its secret means to withdraw them.
+const GRACE_NS: u64 = 60_000_000_000;
 
 /// The SHA-256 of a token. The node compares only these, so that its timing does not reveal how much
 /// of a token is right.
@@ -34,55 +40,102 @@ impl fmt::Debug for TokenDigest {
     }
 }
 
-/// Whose tokens a file has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TokenOwner {
-    /// The file must have a token, which may begin with any character.
-    Admin,
-    /// Deleting a line or commenting it out withdraws its token, even the last one.
-    Caller,
+/// The tokens that one file gives.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TokenFile {
+    tokens: Vec<TokenDigest>,
+    /// When the node first found the file missing or empty, since it was last usable.
+    absent_since_ns: Option<u64>,
 }
 
-/// Reads the tokens in `file`, one on each line.
-///
-/// # Errors
-/// The file cannot be read, other users may read it, or a token is invalid.
-pub(super) fn read_tokens(file: &Path, owner: TokenOwner) -> Result<Vec<TokenDigest>, String> {
-    let fail = |why: &str| format!("the token file `{}` {why}", file.display());
-    let unreadable = |error: io::Error| fail(&format!("cannot be read: {error}"));
+enum TokenFault {
+    /// The file is missing or empty.
+    Absent(String),
+    Unreadable(io::Error),
+    Invalid(String),
+}
+
+impl TokenFile {
+    pub(super) fn tokens(&self) -> &[TokenDigest] {
+        &self.tokens
+    }
+
+    /// Reads `file` at `now_ns`.
+    ///
+    /// # Errors
+    /// The file is unusable. Its tokens stay, but only for [`GRACE_NS`] if it is missing or empty.
+    pub(super) fn renew(&mut self, file: &Path, now_ns: u64) -> Result<(), FileFault> {
+        let (why, is_invalid) = match read_tokens(file) {
+            Ok(tokens) => {
+                *self = Self { tokens, absent_since_ns: None };
+                return Ok(());
+            }
+            Err(TokenFault::Invalid(why)) => (why, true),
+            Err(TokenFault::Unreadable(error)) => (format!("cannot be read: {error}"), false),
+            Err(TokenFault::Absent(why)) => {
+                if now_ns.saturating_sub(*self.absent_since_ns.get_or_insert(now_ns)) >= GRACE_NS {
+                    self.tokens.clear();
+                }
+                let effect = match self.tokens.is_empty() {
+                    true => "and no token is left to keep",
+                    false => "so its tokens end within a minute",
+                };
+                (format!("{why}, {effect}; write a token into it, or a `#` for none"), false)
+            }
+        };
+        let text = format!("the token file `{}` {why}", shown_path(file));
+        Err(FileFault { text, stops_start: false, is_invalid })
+    }
+}
+
+/// Reads the tokens in `file`, one on each line that is no comment.
+fn read_tokens(file: &Path) -> Result<Vec<TokenDigest>, TokenFault> {
+    let unreadable = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => TokenFault::Absent(format!("cannot be read: {error}")),
+        _ => TokenFault::Unreadable(error),
+    };
     let opened = File::open(file).map_err(unreadable)?;
     let metadata = opened.metadata().map_err(unreadable)?;
     let mode = metadata.mode() & 0o777;
-    if !is_private(mode, metadata.uid(), rustix::process::geteuid().as_raw()) {
-        return Err(fail(&format!(
+    let mut bytes = Vec::new();
+    opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if lines(&bytes).next().is_none() {
+        return Err(TokenFault::Absent("is empty".to_owned()));
+    }
+    let tokens: Vec<_> = token_lines(&bytes).collect();
+    let fits = |token: &&[u8]| (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len());
+    let user_id = rustix::process::geteuid().as_raw();
+    let why = if bytes.len() as u64 > FILE_BYTES_MAX {
+        format!("has more than {FILE_BYTES_MAX} bytes; remove its old comments")
+    } else if !tokens.is_empty() && !is_private(mode, metadata.uid(), user_id) {
+        format!(
             "may be read by others (mode 0o{mode:03o}); run `chmod 600` on it, or give a \
              Kubernetes secret `defaultMode: 0440`"
-        )));
-    }
-    let mut bytes = Vec::new();
-    opened.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(unreadable)?;
-    let is_admin = owner == TokenOwner::Admin;
-    let tokens: Vec<_> = lines(&bytes).filter(|it| is_admin || !it.starts_with(b"#")).collect();
-    let fits = |token: &&[u8]| (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len());
-    if !tokens.iter().copied().flatten().all(u8::is_ascii_graphic) {
-        Err(fail("must contain only printable ASCII without spaces, saved as UTF-8"))
-    } else if (is_admin && tokens.is_empty()) || !tokens.iter().all(fits) {
-        Err(fail(&format!(
+        )
+    } else if !tokens.iter().copied().flatten().all(u8::is_ascii_graphic) {
+        "must contain only printable ASCII without spaces, saved as UTF-8; a comment needs a line \
+         of its own"
+            .to_owned()
+    } else if !tokens.iter().all(fits) {
+        format!(
             "does not have {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} bytes on each line; write a \
              random token, for example with `openssl rand -hex 16`"
-        )))
+        )
     } else if tokens.len() > TOKENS_MAX {
-        Err(fail(&format!("has more than {TOKENS_MAX} tokens; remove the old ones")))
+        format!("has more than {TOKENS_MAX} tokens; remove the old ones")
     } else {
-        Ok(tokens.into_iter().map(TokenDigest::of).collect())
-    }
+        return Ok(tokens.into_iter().map(TokenDigest::of).collect());
+    };
+    Err(TokenFault::Invalid(why))
 }
 
 /// Returns the first token in a file's `content`, which is the one to send.
 pub fn trim_token(content: &[u8]) -> &[u8] {
-    // Only an admin token may look like a comment.
-    let first = lines(content).find(|it| !it.starts_with(b"#"));
-    first.or_else(|| lines(content).next()).unwrap_or_default()
+    token_lines(content).next().unwrap_or_default()
+}
+
+fn token_lines(content: &[u8]) -> impl Iterator<Item = &[u8]> {
+    lines(content).filter(|it| !it.starts_with(b"#"))
 }
 
 /// The lines that are not blank, without byte order marks and surrounding white space.
@@ -115,7 +168,8 @@ mod tests {
         let file = folder.path().join("token");
         fs::write(&file, content).expect("written");
         fs::set_permissions(&file, Permissions::from_mode(mode)).expect("set");
-        read_tokens(&file, TokenOwner::Admin)
+        let mut read = TokenFile::default();
+        read.renew(&file, 0).map(|()| read.tokens).map_err(|fault| fault.text)
     }
 
     #[test]
@@ -133,7 +187,7 @@ mod tests {
             let error = load("0123456789abcdef", mode).expect_err("others may read it");
             assert!(error.contains("chmod 600"), "{error}");
         }
-        for content in ["", "short", &"x".repeat(257), &"x".repeat(5_000)] {
+        for content in ["short", &"x".repeat(257), &"x".repeat(5_000)] {
             let error = load(content, 0o600).expect_err("no token");
             assert!(error.contains("16 to 256 bytes"), "{error}");
         }
@@ -174,9 +228,35 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_named() {
-        let error =
-            read_tokens(Path::new("/nonexistent/token"), TokenOwner::Admin).expect_err("no file");
-        assert!(error.contains("`/nonexistent/token` cannot be read"), "{error}");
+    fn a_comment_is_no_token_and_cuts_none() {
+        let after = |ruler| load(&format!("{}\n0123456789abcdef-end", "#".repeat(ruler)), 0o600);
+        for ruler in [40, 4_078] {
+            assert_eq!(after(ruler), Ok(vec![TokenDigest::of(b"0123456789abcdef-end")]));
+        }
+        assert!(after(65_518).expect_err("too long").contains("more than 65536"));
+        assert_eq!(load("#0123456789abcdef\n # gelöscht", 0o644), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn tokens_outlast_an_invalid_file_and_for_a_minute_a_missing_or_empty_one() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let mut read = TokenFile::default();
+        let token = Some("0123456789abcdef");
+        for (now_s, content, tokens) in [
+            (0, token, 1),
+            (1, Some(""), 1),
+            (50, token, 1),
+            (51, Some("short"), 1),
+            (900, Some("short"), 1),
+            (901, Some("\r\n"), 1),
+            (960, None, 1),
+            (961, None, 0),
+            (962, token, 1),
+        ] {
+            fs::write(&file, content.unwrap_or_default()).expect("written");
+            let path = content.map_or(Path::new("/nonexistent/token"), |_| file.path());
+            let outcome = read.renew(path, now_s * 1_000_000_000);
+            assert_eq!((read.tokens.len(), outcome.is_ok()), (tokens, content == token), "{now_s}");
+        }
     }
 }

@@ -15,6 +15,8 @@ use crate::report::distance::regional_distance_us;
 
 /// A message is cut to this many characters, so that a report always fits in a reply.
 const MESSAGE_CHARS_MAX: usize = 500;
+/// For the same reason, it names only so many unusable credential files.
+const FILE_FAULTS_MAX: usize = 8;
 
 /// The state of one member. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,10 +70,14 @@ pub struct Health {
     pub storage: Option<StorageHealth>,
     /// When its certificate expires, in Unix seconds. A standalone node has none.
     pub certificate_ends_s: Option<i64>,
+    /// When it should be renewed. A release before 0.5.0 does not say.
+    pub certificate_due_s: Option<i64>,
     /// When the certificate of its listeners expires, if it has `[tls]`.
     pub listener_certificate_ends_s: Option<i64>,
-    /// What its listeners allow to other hosts without a credential, and which limits have lately
-    /// denied for `share`.
+    /// When that one should be renewed.
+    pub listener_certificate_due_s: Option<i64>,
+    /// What its listeners allow to other hosts without a credential, whom they have lately refused,
+    /// and which limits have lately denied for `share`.
     pub notices: Vec<String>,
     /// Whether it has refused the credentials or rights of clients 20 times in the last minute.
     pub is_refusing_clients: bool,
@@ -139,7 +145,9 @@ impl Health {
             2 * (it.times.sync_interval_ns + it.round_trip.smoothed_ns) / 1_000_000
         };
         let mut notices: Vec<_> = node.access().notices().iter().map(|it| first_line(it)).collect();
+        notices.extend(node.refusal_notices());
         notices.extend(share_denials::notices(plan.rules(), node.clock().now_ns()));
+        let listener_expiry = node.access().certificate_expiry();
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             region: member.map(|it| it.status.cluster.region.clone()).unwrap_or_default(),
@@ -159,7 +167,12 @@ impl Health {
             failed_reloads: node.reloads().failures(),
             reload_error: file.failure.map(|failure| first_line(&failure.error)),
             needs_restart: file.needs_restart,
-            not_renewed: file.not_renewed.iter().map(|why| first_line(why)).collect(),
+            not_renewed: file
+                .not_renewed
+                .iter()
+                .take(FILE_FAULTS_MAX)
+                .map(|why| first_line(why))
+                .collect(),
             restart_error: node.restarts().status().restart_error.as_deref().map(first_line),
             unreached: unreached.filter_map(|peer| peer.name.clone()).collect(),
             links: status.map(links_of).unwrap_or_default(),
@@ -177,7 +190,9 @@ impl Health {
                 error: it.error.as_deref().map(first_line),
             }),
             certificate_ends_s: member.map(|it| it.status.certificate_expiry.unix_s),
-            listener_certificate_ends_s: node.access().certificate_ends_s(),
+            certificate_due_s: member.map(|it| it.status.certificate_expiry.due_s),
+            listener_certificate_ends_s: listener_expiry.map(|it| it.unix_s),
+            listener_certificate_due_s: listener_expiry.map(|it| it.due_s),
             notices,
             is_refusing_clients: node.is_refusing_clients(),
             entries: usage.entries,

@@ -29,6 +29,12 @@ pub(super) fn encode(
         "Unix time at which the node's certificate expires",
         u64::try_from(member.status.certificate_expiry.unix_s).unwrap_or(0),
     )?;
+    gauge(
+        encoder,
+        "rlnode_cluster_certificate_due_time_seconds",
+        "Unix time by which the node's certificate should be renewed",
+        u64::try_from(member.status.certificate_expiry.due_s).unwrap_or(0),
+    )?;
     let absent: usize = member.status.absent.iter().map(|entry| entry.hosts).sum();
     let is_counted = |entry: &String| member.status.absent.iter().any(|it| it.entry == *entry);
     let unresolved = member.status.unresolved.iter().filter(|(entry, _)| !is_counted(entry));

@@ -1,8 +1,9 @@
 //! Exports the node's metrics for Prometheus.
 //!
-//! Label values are bounded: configured limits, cluster members and the enums in `labels`, but
+//! Label values are bounded: limits, callers, cluster members and the enums in `labels`, but
 //! never a key or an endpoint. Every series starts at 0, so that a rate never begins with a gap.
 
+mod access;
 mod audit;
 mod customers;
 mod exact;
@@ -88,6 +89,7 @@ impl Collector for NodeCollector {
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
         encode_memory(&mut encoder, node)?;
         encode_listeners(&mut encoder, node)?;
+        access::encode(&mut encoder, node)?;
         encode_durations(&mut encoder, node.counters())?;
         reservations::encode(&mut encoder, node)?;
         encode_operations(&mut encoder, node)?;
@@ -103,12 +105,6 @@ impl Collector for NodeCollector {
 fn encode_node(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
     let labels = [("version", env!("CARGO_PKG_VERSION")), ("node", node.name())];
     gauge_family(encoder, "rlnode_build_info", "Version and name of the node", [(labels, 1)])?;
-    gauge(
-        encoder,
-        "rlnode_listener_certificate_end_time_seconds",
-        "Unix time at which the certificate of the listeners expires, or 0 without one",
-        node.access().certificate_ends_s().map_or(0, |ends_s| ends_s.max(1).unsigned_abs()),
-    )?;
     gauge(
         encoder,
         "rlnode_start_time_seconds",

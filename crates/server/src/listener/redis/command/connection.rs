@@ -1,11 +1,10 @@
 //! Connection commands: `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`, `AUTH`, `HELLO` and `CLIENT`.
 
-use config::Right;
 use wire::resp::RespVersion;
 
 use super::super::session::NAME_BYTES_MAX;
 use super::{AfterReply, CommandContext, Execution, is_v3, is_word};
-use crate::node::access::{AccessRefusal, TokenDigest};
+use crate::node::access::{AccessRefusal, CallerId, TokenDigest};
 use crate::node::labels::ListenerKind;
 
 /// The Redis version that the node reports. Clients choose their commands by it.
@@ -76,14 +75,15 @@ fn authenticate(call: &mut CommandContext<'_, '_>, token: &[u8]) -> Result<(), &
         return Err("ERR AUTH called without any password configured: the node's file has no \
                     [admin], and no [[caller]] with a token");
     }
-    let Some(rights) = access.rights_of(token) else {
+    if !access.accepts(token) {
+        call.node.count_requests(CallerId::WRONG, 1);
         let refusal = AccessRefusal::WrongCredential;
         call.node.report_refusal(ListenerKind::Redis, &call.session.origin, refusal);
         return Err("WRONGPASS invalid username-password pair: it is not the token of [admin] or \
                     of a [[caller]]");
-    };
-    call.session.is_operator = rights.has(Right::Operate);
-    call.session.token = Some(token).filter(|_| !call.session.is_operator);
+    }
+    call.session.is_operator = false;
+    call.session.token = Some(token);
     call.session.review(call.node);
     Ok(())
 }

@@ -123,10 +123,11 @@ impl<'n> CommandContext<'_, 'n> {
 
     /// Refuses the command of a client that lacks the right.
     fn deny(&mut self, refusal: AccessRefusal) -> Execution<'n> {
+        self.node.count_requests(self.session.grant.caller, 1);
         self.node.report_refusal(ListenerKind::Redis, &self.session.origin, refusal);
         self.session.transaction.abort();
         self.reply().error(&match refusal {
-            AccessRefusal::NoRight(_) => format!("NOPERM {refusal}"),
+            AccessRefusal::NoRight(..) => format!("NOPERM {refusal}"),
             _ => format!("NOAUTH {refusal}; send AUTH with the token"),
         });
         // A client library sends its new token only on a new connection.
@@ -209,7 +210,12 @@ pub(super) fn execute<'n>(
         return call.queue(bytes);
     }
     match command.handler {
-        RedisHandler::Run(run) => run(&mut call),
+        RedisHandler::Run(run) => {
+            if !command.is_for_strangers() {
+                node.count_requests(call.session.grant.caller, 1);
+            }
+            run(&mut call)
+        }
         RedisHandler::Check(parser) => Execution::Check(parser),
     }
 }

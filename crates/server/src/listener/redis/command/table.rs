@@ -127,14 +127,14 @@ impl RedisCommand {
         match self.kind {
             RedisCommandKind::Key | RedisCommandKind::Settlement => grant.require(Right::Check),
             RedisCommandKind::Refund => grant.require(Right::Refund),
-            // As in Redis, a stranger can only log in or leave.
-            _ if grant.rights != Rights::NONE
-                || ["auth", "hello", "quit", "reset"].contains(&self.name) =>
-            {
-                Ok(())
-            }
+            _ if grant.rights != Rights::NONE || self.is_for_strangers() => Ok(()),
             _ => grant.require(Right::Check),
         }
+    }
+
+    /// As in Redis, a stranger can only log in or leave.
+    pub(super) fn is_for_strangers(&self) -> bool {
+        ["auth", "hello", "quit", "reset"].contains(&self.name)
     }
 
     pub(super) fn is_operator_only(&self) -> bool {

@@ -7,6 +7,7 @@ use std::fmt;
 
 use config::display;
 use limiter::CARRIED;
+use member::tls::Expiry;
 use serde::{Deserialize, Serialize};
 
 use super::links::Links;
@@ -382,14 +383,19 @@ impl Findings {
         }
         if health.is_refusing_clients {
             let problem = "keeps refusing clients, whose requests may pass unchecked";
-            self.add(REFUSED, name, problem, "its log names them and the reason");
+            self.add(REFUSED, name, problem, "its notices and its log name them and the reason");
         }
         let certificates = [
-            (health.certificate_ends_s, CLUSTER_CERTIFICATE),
-            (health.listener_certificate_ends_s, LISTENER_CERTIFICATE),
+            (health.certificate_ends_s, health.certificate_due_s, CLUSTER_CERTIFICATE),
+            (
+                health.listener_certificate_ends_s,
+                health.listener_certificate_due_s,
+                LISTENER_CERTIFICATE,
+            ),
         ];
-        for (ends_s, [kind, what, remedy]) in certificates {
-            let Some(state) = ends_s.and_then(|it| expiry_state(it, unix_s)) else { continue };
+        for (ends_s, due_s, [kind, what, remedy]) in certificates {
+            let expiry = ends_s.map(|it| Expiry::from_report(it, due_s));
+            let Some(state) = expiry.and_then(|it| expiry_state(it, unix_s)) else { continue };
             let severity =
                 if ends_s <= Some(unix_s) { Severity::Critical } else { Severity::Warning };
             self.add((severity, kind), name, format!("{what} {state}"), remedy);

@@ -1,42 +1,106 @@
-//! Reads a certificate's expiry from its DER encoding.
+//! Reads a certificate's dates and signature from its DER encoding.
 //!
-//! `webpki` checks the validity dates but does not expose them. One date does not justify a full
-//! X.509 parser, so this module skips the fields that precede it.
+//! `webpki` checks them but does not expose them. These few fields do not justify a full X.509
+//! parser, so this module skips the others.
 
 use rustls::pki_types::CertificateDer;
+use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert};
 
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
+const BIT_STRING: u8 = 0x03;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 /// The constructed tag `[0]` of the version field, which version 1 omits.
 const VERSION: u8 = 0xa0;
+
+/// A renewal is due at most this long before the expiry.
+const DUE_AHEAD_S_MAX: i64 = 30 * 86_400;
 
 /// Last moment at which a certificate is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Expiry {
     /// Unix time, seconds.
     pub unix_s: i64,
+    /// The Unix time by which it should be renewed: when a quarter of its lifetime is left, and at
+    /// most 30 days. Automatic issuers usually renew when a third is left.
+    pub due_s: i64,
 }
 
 impl Expiry {
     /// Returns `None` if the certificate is not valid X.509.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let mut outer = Der(certificate.as_ref());
-        let mut certificate = Der(outer.expect(SEQUENCE)?);
-        let mut signed = Der(certificate.expect(SEQUENCE)?);
-        if signed.0.first() == Some(&VERSION) {
-            signed.expect(VERSION)?;
+        let X509 { begins_s, ends_s, .. } = X509::parse(certificate)?;
+        let ahead_s = ((ends_s - begins_s) / 4).clamp(0, DUE_AHEAD_S_MAX);
+        Some(Self { unix_s: ends_s, due_s: ends_s - ahead_s })
+    }
+
+    /// The earliest times in a `chain`. Returns `None` if it is empty or has invalid X.509.
+    #[must_use]
+    pub fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
+        let earlier = |a: Option<Self>, b: Option<Self>| {
+            Some(Self { unix_s: a?.unix_s.min(b?.unix_s), due_s: a?.due_s.min(b?.due_s) })
+        };
+        chain.iter().map(Self::of).reduce(earlier)?
+    }
+
+    /// The times that a node has reported. A release before 0.5.0 reports no `due_s`.
+    #[must_use]
+    pub fn from_report(unix_s: i64, due_s: Option<i64>) -> Self {
+        Self { unix_s, due_s: due_s.unwrap_or(unix_s.saturating_sub(DUE_AHEAD_S_MAX)) }
+    }
+}
+
+/// Some fields of a certificate. They serve to find mistakes in files, and never to trust a peer.
+#[derive(Clone, Copy, Debug)]
+pub struct X509<'c> {
+    /// The first moment at which it is valid, in Unix seconds.
+    pub begins_s: i64,
+    /// The last one.
+    pub ends_s: i64,
+    issuer: &'c [u8],
+    subject: &'c [u8],
+    signed: &'c [u8],
+    signature: &'c [u8],
+}
+
+impl<'c> X509<'c> {
+    /// Returns `None` if `der` is not a certificate (RFC 5280, 4.1).
+    #[must_use]
+    pub fn parse(der: &'c [u8]) -> Option<Self> {
+        let content = Der(der).expect(SEQUENCE)?;
+        let mut certificate = Der(content);
+        let mut fields = Der(certificate.expect(SEQUENCE)?);
+        let signed = &content[..content.len() - certificate.0.len()];
+        let _algorithm = certificate.expect(SEQUENCE)?;
+        let (_unused_bits, signature) = certificate.expect(BIT_STRING)?.split_first()?;
+
+        if fields.0.first() == Some(&VERSION) {
+            fields.expect(VERSION)?;
         }
-        // Skip the serial number, the signature algorithm and the issuer.
-        signed.expect(INTEGER)?;
-        signed.expect(SEQUENCE)?;
-        signed.expect(SEQUENCE)?;
-        let mut validity = Der(signed.expect(SEQUENCE)?);
-        validity.element()?;
-        let (tag, text) = validity.element()?;
-        unix_s(tag, text).map(|unix_s| Self { unix_s })
+        let _serial_number = fields.expect(INTEGER)?;
+        let _algorithm = fields.expect(SEQUENCE)?;
+        let issuer = fields.expect(SEQUENCE)?;
+        let mut validity = Der(fields.expect(SEQUENCE)?);
+        let subject = fields.expect(SEQUENCE)?;
+        let mut time = || validity.element().and_then(|(tag, text)| unix_s(tag, text));
+        Some(Self { begins_s: time()?, ends_s: time()?, issuer, subject, signed, signature })
+    }
+
+    /// Whether it names itself as its issuer.
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        self.issuer == self.subject
+    }
+
+    /// Whether the owner of the certificate `issuer` has signed it.
+    #[must_use]
+    pub fn is_signed_by(&self, issuer: &CertificateDer<'_>) -> bool {
+        EndEntityCert::try_from(issuer).is_ok_and(|issuer| {
+            let verifies = |it| issuer.verify_signature(it, self.signed, self.signature).is_ok();
+            issuer.subject() == self.issuer && ALL_VERIFICATION_ALGS.iter().copied().any(verifies)
+        })
     }
 }
 
@@ -131,13 +195,17 @@ mod tests {
     }
 
     #[test]
-    fn reads_the_date_of_a_certificate() {
-        let key = rcgen::KeyPair::generate().unwrap();
-        let mut params = rcgen::CertificateParams::new(vec!["edge-1".to_owned()]).unwrap();
-        params.not_after = rcgen::date_time_ymd(2031, 5, 17);
-        let certificate = params.self_signed(&key).unwrap();
-        let expiry = Expiry::of(certificate.der()).unwrap();
-        assert_eq!(expiry.unix_s, days_since_1970(2031, 5, 17) * 86_400);
+    fn a_renewal_is_due_in_the_last_quarter_of_the_lifetime_or_its_last_30_days() {
+        let since = |year, day| {
+            let mut params = rcgen::CertificateParams::new(vec!["edge-1".to_owned()]).unwrap();
+            params.not_before = rcgen::date_time_ymd(year, 5, day);
+            params.not_after = rcgen::date_time_ymd(2031, 5, 17);
+            params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der().clone()
+        };
+        let unix_s = days_since_1970(2031, 5, 17) * 86_400;
+        let due = |days: i64| Some(Expiry { unix_s, due_s: unix_s - days * 86_400 });
+        assert_eq!(Expiry::of(&since(2031, 9)), due(2));
+        assert_eq!(Expiry::of_chain(&[since(2031, 9), since(2030, 9)]), due(30));
     }
 
     #[test]
