@@ -3,21 +3,13 @@ package rlnode
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"net/netip"
-	"syscall"
 	"time"
 )
 
-const (
-	// Calls wait for a round over TCP until roundGrace after its start, before their time-outs begin.
-	roundGrace = time.Second
-	// Two frozen hosts leave a third one time within the grace. The last address has no successor to
-	// hurry for, and its time covers a lost SYN.
-	addressTimeMax     = 400 * time.Millisecond
-	lastAddressTimeMax = 3 * time.Second
-)
+// Calls wait for a round over TCP until roundGrace after its start, before their time-outs begin.
+const roundGrace = time.Second
 
 // A round opens a link that needs a lookup or a handshake. It runs in a goroutine of its own, so
 // no caller's time-out or context ends it.
@@ -105,40 +97,4 @@ func (d *dialer) reachUDP(ips []netip.Addr) (conn net.Conn, err error) {
 		}
 	}
 	return conn, err
-}
-
-// reachTCP tries each address until one welcomes the client. A refusal outranks other errors.
-func (d *dialer) reachTCP(ips []netip.Addr) (net.Conn, error) {
-	token, config := d.keyring.current(d.address.name)
-	if d.address.network != networkTLS {
-		config = nil
-	}
-	var failure error
-	for i, ip := range inTurn(ips, d.lastIP, nextTurn()) {
-		timeout := addressTimeMax
-		if i == len(ips)-1 {
-			timeout = lastAddressTimeMax
-		}
-		node := netip.AddrPortFrom(ip, d.address.port)
-		s, err := openSession(d.lifetime, node, token, config, timeout)
-		if isCutShort(err) {
-			s, err = openSession(d.lifetime, node, token, config, timeout)
-		}
-		if err == nil {
-			d.lastIP = ip
-			d.spawn(s.flush)
-			return s, nil
-		}
-		if !errors.Is(failure, ErrCredential) {
-			failure = err
-		}
-	}
-	return nil, failure
-}
-
-// isCutShort reports whether the node has ended a connection that it had accepted. The old process
-// of a restart does that, and a second attempt reaches the new one.
-func isCutShort(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
-		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

@@ -34,9 +34,11 @@ type session struct {
 	err     error
 }
 
-// openSession uses TLS unless config is nil. Package net sets TCP_NODELAY and keep-alives.
+// openSession uses TLS unless config is nil. It calls onProgress after the handshakes of TCP and TLS.
+// Package net sets TCP_NODELAY and keep-alives.
 func openSession(
 	ctx context.Context, node netip.AddrPort, token string, config *tls.Config, timeout time.Duration,
+	onProgress func(),
 ) (*session, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -44,6 +46,7 @@ func openSession(
 	if err != nil {
 		return nil, err
 	}
+	onProgress()
 	s := &session{Conn: socket, stream: socket}
 	if config != nil {
 		s.stream = tls.Client(socket, config)
@@ -51,7 +54,7 @@ func openSession(
 	s.reader, s.changed.L = bufio.NewReaderSize(s.stream, frameBytesMax), &s.mu
 
 	disarm := context.AfterFunc(ctx, func() { socket.Close() })
-	if err = s.greet(token); !disarm() {
+	if err = s.greet(token, onProgress); !disarm() {
 		err = ctx.Err()
 	}
 	if err != nil {
@@ -61,9 +64,10 @@ func openSession(
 	return s, nil
 }
 
-func (s *session) greet(token string) error {
+func (s *session) greet(token string, onSent func()) error {
 	// The read fails too if this does. It may find the alert that says why the node has closed.
 	_, _ = s.stream.Write(encodeHello(token))
+	onSent()
 	frame, err := s.nextFrame()
 	if err != nil {
 		return err

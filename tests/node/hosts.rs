@@ -5,10 +5,13 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use testkit::process::skip;
+use testkit::process::{finish_within, report, skip};
 
 pub(crate) const NAME: &str = "limiter.test";
+/// Names the folder of the hosts file, in the second run of a test.
+const HOSTS_VARIABLE: &str = "RLNODE_TEST_HOSTS";
 
 /// Writes the files that give [`NAME`] these addresses. A running process sees the change.
 pub(crate) fn write(folder: &Path, addresses: impl IntoIterator<Item = IpAddr>) {
@@ -33,4 +36,24 @@ pub(crate) fn command(folder: &Path, program: impl AsRef<OsStr>) -> Command {
     // Without this variable, glibc may stop at the first line of a name.
     command.arg(folder.join("hosts")).arg(program).env("RESOLV_MULTI", "on");
     command
+}
+
+/// Runs `test` again in its own namespaces. There, `body` gets the folder for [`write`].
+#[expect(clippy::disallowed_methods, reason = "the test sets this variable for its second run")]
+pub(crate) fn in_namespaces(test: &str, body: impl FnOnce(&Path)) {
+    if let Some(folder) = std::env::var_os(HOSTS_VARIABLE) {
+        return body(folder.as_ref());
+    }
+    if !is_permitted() {
+        return;
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    write(folder.path(), []);
+    let mut command = command(folder.path(), "unshare");
+    command.args(["--net", "sh", "-c", r#"ip link set lo up && exec "$0" "$@""#]);
+    command.arg(std::env::current_exe().expect("the path of this test"));
+    command.args([test, "--include-ignored", "--nocapture"]).env(HOSTS_VARIABLE, folder.path());
+    let ended = finish_within(command, Duration::from_secs(300));
+    report(&ended.stdout);
+    assert!(ended.code == Some(0) && ended.stdout.contains(" 1 passed"), "{}", ended.stderr);
 }

@@ -10,10 +10,15 @@ import { encodeHello } from "./request.js";
 import { failureOf, frameStream, type Transport, type TransportEvents } from "./transport.js";
 import { CheckError } from "./types.js";
 
-export interface Session {
+export interface Session extends SessionEvents {
   address: TcpAddress;
   ip: string;
   keys: Keys;
+}
+
+export interface SessionEvents {
+  /** Fires after the handshakes of TCP and TLS. */
+  handleProgress: () => void;
   /** Fires when the node has welcomed the client, or has not. Only its first call counts. */
   handleGreeting: (result: Greeting) => void;
 }
@@ -25,12 +30,13 @@ export interface Session {
 export type Greeting = "welcomed" | "cut_short" | "overloaded" | "failed" | CheckError;
 
 export function openSession(session: Session, events: TransportEvents): Transport {
-  const { address, ip, keys, handleGreeting } = session;
+  const { address, ip, keys, handleProgress, handleGreeting } = session;
   const socket = openSocket(session).setNoDelay().setKeepAlive(true, KEEP_ALIVE_MS);
   const fail = (refusal: string | undefined) => {
     const node = `the node at \`${ip.includes(":") ? `[${ip}]` : ip}:${address.port}\``;
     handleGreeting(refusal ? new CheckError("credential", `${node} ${refusal}`) : "failed");
   };
+  socket.once("connect", handleProgress).once("secureConnect", handleProgress);
   // The token must not leave before the node's certificate is verified.
   const ready = address.kind === "tls" ? "secureConnect" : "connect";
   socket.once(ready, () => socket.write(encodeHello(keys.token)));

@@ -1,11 +1,12 @@
 // Keeps a link to one of the nodes behind a `tls://` or `tcp://` address. A round finds that node: it
-// looks the host up, and tries each IP address until one welcomes the client. No caller's time-out
+// looks the host up, and races its IP addresses until one welcomes the client. No caller's time-out
 // ends a round.
 
 import type { TcpAddress } from "./address.js";
 import type { Keyring } from "./credentials.js";
 import type { Channel, Grace, Outcome } from "./failover.js";
 import { Link, type LinkSettings } from "./link.js";
+import { Race } from "./race.js";
 import type { EncodedCheck, NeededWait } from "./request.js";
 import { inTurn, Resolver } from "./resolver.js";
 import { type Greeting, openSession } from "./session.js";
@@ -118,7 +119,7 @@ export class TcpDialer implements Channel {
     const { signal } = controller;
     const ended = new Promise<boolean>((resolve) => {
       signal.addEventListener("abort", () => resolve(false));
-      void this.#tryEachIp(signal).then((greeting) => {
+      void this.#runRound(signal).then((greeting) => {
         if (signal.aborted) return;
         [this.#greeting, this.#round] = [greeting, undefined];
         resolve(greeting === "welcomed");
@@ -128,46 +129,29 @@ export class TcpDialer implements Channel {
     return { ended, graceEnded, controller };
   }
 
-  /** A refusal outranks other failures. */
-  async #tryEachIp(signal: AbortSignal): Promise<Greeting> {
+  async #runRound(signal: AbortSignal): Promise<Greeting> {
     const ips = inTurn(await this.#resolver.resolve(), this.#current?.ip);
     if (ips.length === 0 && lookupFailure() === "overloaded") return "overloaded";
-    let failure: Greeting = "failed";
-    for (const ip of ips) {
-      const timeoutMs = ip === ips.at(-1) ? LAST_IP_MS_MAX : IP_MS_MAX;
-      const attempt = async () => (signal.aborted ? "failed" : await this.#tryIp(ip, timeoutMs));
-      let greeting = await attempt();
-      // A restart ends the handshakes of the old process, and a second attempt reaches the new one.
-      if (greeting === "cut_short") greeting = await attempt();
-      if (greeting === "welcomed") return greeting;
-      if (!(failure instanceof CheckError)) failure = greeting;
-    }
-    return failure;
-  }
-
-  async #tryIp(ip: string, timeoutMs: number): Promise<Greeting> {
-    const session = { address: this.#address, ip, keys: this.#keyring.current() };
-    let handleGreeting: (greeting: Greeting) => void;
-    const greeted = new Promise<Greeting>((resolve) => (handleGreeting = resolve));
-    const link = new Link(this.#settings, (events) =>
-      openSession({ ...session, handleGreeting }, events),
-    );
-    this.#links = [...this.#links.filter((it) => !it.isClosed), link];
-    if (this.#links.length > LINKS_MAX) this.#links.shift()?.close();
-
-    const greeting = (await within(timeoutMs, greeted)) ?? "failed";
-    if (greeting === "welcomed") this.#current = { link, ip, isUsed: false };
-    else link.close();
-    return greeting;
+    const race = new Race(ips, {
+      followsFailure: this.#greeting !== "welcomed",
+      signal,
+      nowMs: this.#settings.nowMs,
+      open: (ip, handlers) => {
+        const session = { address: this.#address, ip, keys: this.#keyring.current(), ...handlers };
+        return new Link(this.#settings, (events) => openSession(session, events));
+      },
+      adopt: (ip, link) => {
+        this.#current = { link, ip, isUsed: false };
+        this.#links = [...this.#links.filter((it) => !it.isClosed), link];
+        if (this.#links.length > LINKS_MAX) this.#links.shift()?.close();
+      },
+    });
+    return await race.run();
   }
 }
 
 /** Calls wait for a round until this long after its start, before their time-outs begin. */
 const GRACE_MS = 1000;
-/** Two frozen hosts leave a third one time within the grace. */
-const IP_MS_MAX = 400;
-/** The last address has no successor to hurry for, and this covers a lost SYN. */
-const LAST_IP_MS_MAX = 3000;
 /** After a time-out, a link is left once no reply came in time for longer than a retransmission. */
 const SILENCE_MS_MAX = 500;
 /** A node that is about to stop may send its goaway right after its welcome. */

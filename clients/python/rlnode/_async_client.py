@@ -14,7 +14,7 @@ from ._credentials import Credentials, File
 from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._reservation import AsyncReservation
-from ._session import Dialer
+from ._round import Dialer
 from ._tasks import running_loop
 
 if TYPE_CHECKING:

@@ -21,9 +21,9 @@ from ._connector import CLAIMS_MAX, Claim, Connector, to_connectors
 from ._core import FRAMES_IN_FLIGHT_MAX, Core, refuse_if_busy
 from ._link import Link, TcpLink
 from ._model import Settled, Silence
+from ._round import Dialer
 from ._routing import Exchange, Probes, Route, Steps
 from ._sender import NotAskedError
-from ._session import Dialer
 
 _T = TypeVar("_T")
 

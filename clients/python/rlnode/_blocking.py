@@ -15,7 +15,7 @@ from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled
 from ._pool import Pool
 from ._reservation import Reservation
-from ._session import Dialer
+from ._round import Dialer
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack

@@ -31,10 +31,10 @@ def find_shortage() -> OSError | None:
 class Channel:
     """A connection to a node."""
 
-    def __init__(self, address: Address, ip: str | None = None, wait_s: float = 0) -> None:
+    def __init__(self, address: Address, ip: str | None = None) -> None:
         """Connects, or raises `OSError`. A host name needs its resolved `ip`.
 
-        Only TCP has a handshake, and needs `wait_s`. The other transports succeed or fail at once.
+        The handshake of TCP goes on afterwards. The other transports succeed or fail at once.
         """
         target: str | tuple[str, int]
         if address.has_host:
@@ -54,11 +54,12 @@ class Channel:
             with suppress(OSError):
                 self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
         try:
-            self.socket.settimeout(wait_s)
+            self.socket.setblocking(False)
             self.socket.connect(target)
-        except OSError:
-            self.socket.close()
-            raise
+        except OSError as error:
+            if error.errno != errno.EINPROGRESS:
+                self.socket.close()
+                raise
 
     def seal(self, frame: bytes) -> bytes:
         """Returns the bytes to send. Unless they are `frame` itself, they must be sent next."""

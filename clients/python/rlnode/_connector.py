@@ -12,8 +12,9 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 
 from ._model import NS_PER_S, CredentialError
+from ._round import Dialer
 from ._routing import Exchange, Route
-from ._session import Dialer, Session
+from ._session import Session
 
 # Calls wait this long for a round before their time-out starts.
 _GRACE_S = 1.0
@@ -152,7 +153,7 @@ class Connector:
     def _run_round(self) -> None:
         outcome: Session | CredentialError | OSError = OSError("the round was interrupted")
         try:
-            outcome = self._dialer.run_round()
+            outcome = self._dialer.run_round(follows_failure=bool(self._route.round_error))
         finally:
             self._end_round(outcome)
         self._start_rounds()

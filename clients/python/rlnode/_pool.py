@@ -18,9 +18,10 @@ from ._codec import MalformedError, decode_id, decode_notice
 from ._connector import CLAIMS_MAX, Connector, to_connectors
 from ._core import LATE_S_MAX, Core
 from ._model import Settled, Silence
+from ._round import Dialer
 from ._routing import Exchange, Probes, Route, Steps
 from ._sender import NotAskedError
-from ._session import Dialer, Session
+from ._session import Session
 
 # The idle connections kept per address. It exceeds the threads of a typical server process.
 IDLE_MAX = 64

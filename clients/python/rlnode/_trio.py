@@ -9,8 +9,8 @@ import trio
 from ._core import Core, refuse_if_busy
 from ._model import Settled
 from ._pool import IDLE_MAX, Pool
+from ._round import Dialer
 from ._routing import Route, Steps
-from ._session import Dialer
 
 _T = TypeVar("_T")
 

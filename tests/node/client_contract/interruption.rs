@@ -49,7 +49,7 @@ impl Interruption {
 }
 
 /// Copies in the background, until `from` ends.
-fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
+pub(super) fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
     let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
     thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write)));
     Ok(())

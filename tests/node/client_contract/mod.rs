@@ -14,6 +14,7 @@
 //! | result of a refusal | `error`: `"credential"`, and `message` |
 
 mod interruption;
+mod race;
 mod rust;
 pub(crate) mod tls;
 

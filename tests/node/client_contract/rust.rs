@@ -1,5 +1,6 @@
 //! The adapters of the async and the blocking Rust client.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use client::limiter::Op;
@@ -9,9 +10,11 @@ use client::{
 };
 use serde_json::{Value, json};
 use testkit::Listener;
+use testkit::address::on_loopback;
 use tokio::runtime::Runtime;
 
-use super::{Adapter, Contract};
+use super::{Adapter, Contract, race};
+use crate::hosts;
 
 const TRANSPORTS: [Listener; 3] = [Listener::Udp, Listener::Stream, Listener::Seqpacket];
 
@@ -30,14 +33,25 @@ fn the_async_client_keeps_the_contract() {
 
 #[test]
 fn the_blocking_client_keeps_the_contract() {
-    let open = |settings: &Value| -> Box<dyn Adapter> {
-        let (addresses, options) = parse(settings);
-        Box::new(
-            client::blocking::Client::with_credentials(addresses, options, credentials(settings))
-                .expect("valid options"),
-        )
-    };
-    Contract { open: &open, transports: &TRANSPORTS }.verify();
+    Contract { open: &open_blocking, transports: &TRANSPORTS }.verify();
+}
+
+/// Both clients share their rounds.
+#[test]
+fn a_round_races_its_addresses() {
+    hosts::in_namespaces("a_round_races_its_addresses", |folder| {
+        let ips: Vec<_> = on_loopback(3).iter().map(SocketAddr::ip).collect();
+        hosts::write(folder, ips.clone());
+        race::verify(&ips, &open_blocking);
+    });
+}
+
+fn open_blocking(settings: &Value) -> Box<dyn Adapter> {
+    let (addresses, options) = parse(settings);
+    Box::new(
+        client::blocking::Client::with_credentials(addresses, options, credentials(settings))
+            .expect("valid options"),
+    )
 }
 
 impl Adapter for (Client, Runtime) {

@@ -16,7 +16,7 @@ use testkit::tls::{TestAuthority, write_private};
 use testkit::{Config, Node, pause, wait_until};
 
 use super::interruption::Interruption;
-use super::{Adapter, Contract, LONG_MS, SHORT_MS, assert_has, await_limit, batch, one};
+use super::{Adapter, Contract, LONG_MS, SHORT_MS, assert_has, await_limit, batch, one, race};
 use crate::hosts;
 
 pub(crate) const TOKEN: &str = "the-secret-of-the-shop-0123456789abcdef";
@@ -249,7 +249,8 @@ pub(crate) fn a_name_stands_for_all_its_addresses(
     let start =
         |(at, ip): (usize, &IpAddr)| secrets.start_at("tls://", *ip, &plenty(&format!("n{at}")));
     let mut nodes: Vec<_> = ips.iter().enumerate().map(start).map(Some).collect();
-    hosts::write(folder, ips);
+    hosts::write(folder, ips.clone());
+    race::verify(&ips, open);
     let open = |scheme: &str, timeout_ms: u64| {
         let addresses = [format!("{scheme}://{}:{PORT}", hosts::NAME)];
         let changes =
@@ -279,7 +280,7 @@ pub(crate) fn a_name_stands_for_all_its_addresses(
     }
 }
 
-fn plenty(name: &str) -> String {
+pub(super) fn plenty(name: &str) -> String {
     format!("[[limit]]\nname = '{name}'\nrate = '1/h'\nburst = {PLENTY}\n")
 }
 

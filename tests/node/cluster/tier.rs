@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use client::{Client, Credentials, OnSilence, Options, Source};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
-use testkit::process::{finish_within, report};
+use testkit::process::report;
 use testkit::time::PATIENCE;
 use testkit::tls::{TLS_TABLE, TestAuthority, write_private};
 use testkit::{Fleet, Node, Stopwatch, check, pause, wait_until};
@@ -19,8 +19,6 @@ use tokio::task::JoinSet;
 
 use crate::hosts;
 
-/// Names the folder of the hosts file, in the second run.
-const HOSTS_VARIABLE: &str = "RLNODE_TEST_HOSTS";
 const CLUSTER: &str = "name = 'test'\nwait_for_late_peers = true";
 const TABLES: &str = r#"
 [[caller]]
@@ -58,7 +56,7 @@ fn a_small_tier_checks_every_request() {
         timeout: PATIENCE,
         moved_within: PATIENCE,
     };
-    in_namespaces("a_small_tier_checks_every_request", &scale);
+    hosts::in_namespaces("a_small_tier_checks_every_request", |folder| verify(&scale, folder));
 }
 
 #[test]
@@ -74,26 +72,9 @@ fn five_members_serve_a_thousand_connections() {
         timeout: Duration::from_millis(500),
         moved_within: Duration::from_secs(1),
     };
-    in_namespaces("five_members_serve_a_thousand_connections", &scale);
-}
-
-#[expect(clippy::disallowed_methods, reason = "the test sets this variable for its second run")]
-fn in_namespaces(test: &str, scale: &Scale) {
-    if let Some(folder) = std::env::var_os(HOSTS_VARIABLE) {
-        return verify(scale, folder.as_ref());
-    }
-    if !hosts::is_permitted() {
-        return;
-    }
-    let folder = tempfile::tempdir().expect("a folder");
-    hosts::write(folder.path(), []);
-    let mut command = hosts::command(folder.path(), "unshare");
-    command.args(["--net", "sh", "-c", r#"ip link set lo up && exec "$0" "$@""#]);
-    command.arg(std::env::current_exe().expect("the path of this test"));
-    command.args([test, "--include-ignored", "--nocapture"]).env(HOSTS_VARIABLE, folder.path());
-    let ended = finish_within(command, Duration::from_secs(300));
-    report(&ended.stdout);
-    assert!(ended.code == Some(0) && ended.stdout.contains(" 1 passed"), "{}", ended.stderr);
+    hosts::in_namespaces("five_members_serve_a_thousand_connections", |folder| {
+        verify(&scale, folder);
+    });
 }
 
 fn verify(scale: &Scale, hosts_folder: &Path) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use socket2::{Domain, Socket, Type};
 use wire::{FrameError, SessionFrame};
 
 use super::tls::TlsSession;
@@ -33,17 +34,17 @@ pub(crate) struct TcpConnection {
 }
 
 impl TcpConnection {
-    /// Blocks for up to `wait`. Flushing and receiving then advance the TLS handshake.
-    pub(super) fn connect(
-        peer: SocketAddr,
-        tls: Option<TlsSession>,
-        wait: Duration,
-    ) -> io::Result<Self> {
-        let socket = TcpStream::connect_timeout(&peer, wait)?;
-        socket.set_nodelay(true)?;
+    /// Begins to connect. Once the socket is ready, receiving and flushing advance the handshake.
+    pub(super) fn connect(peer: SocketAddr, tls: Option<TlsSession>) -> io::Result<Self> {
+        let socket = Socket::new(Domain::for_address(peer), Type::STREAM, None)?;
+        socket.set_tcp_nodelay(true)?;
         socket.set_nonblocking(true)?;
+        match socket.connect(&peer.into()) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::INPROGRESS) => {}
+            result => result?,
+        }
         Ok(Self {
-            socket,
+            socket: socket.into(),
             peer,
             tls,
             inbound: Inbound::new(true),
@@ -137,15 +138,16 @@ impl TcpConnection {
     pub(crate) fn receive_within(&mut self, wait: Duration) -> io::Result<()> {
         self.flush()?;
         if !self.tls.as_ref().is_some_and(TlsSession::has_unread) {
-            let mut events = PollFlags::IN;
-            events.set(PollFlags::OUT, self.wants_write());
-            let wait = Timespec::try_from(wait).expect("a wait is at most about a minute");
-            match poll(&mut [PollFd::new(&self.socket, events)], Some(&wait)) {
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
+            await_ready(&mut [self.to_poll_fd()], wait)?;
         }
         self.receive().map(drop)
+    }
+
+    /// Returns the events that the connection waits for.
+    pub(super) fn to_poll_fd(&self) -> PollFd<'_> {
+        let mut events = PollFlags::IN;
+        events.set(PollFlags::OUT, self.wants_write() || !self.queued.is_empty());
+        PollFd::new(&self.socket, events)
     }
 
     /// Returns the next complete frame. It only notes a goaway.
@@ -177,5 +179,14 @@ impl AsRawFd for TcpConnection {
 impl fmt::Debug for TcpConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TcpConnection").field("peer", &self.peer).finish_non_exhaustive()
+    }
+}
+
+/// Blocks for up to `wait`, and returns the index of the first socket that is ready.
+pub(super) fn await_ready(sockets: &mut [PollFd<'_>], wait: Duration) -> io::Result<Option<usize>> {
+    let wait = Timespec::try_from(wait).expect("a wait is at most about a minute");
+    match poll(sockets, Some(&wait)) {
+        Ok(_) | Err(Errno::INTR) => Ok(sockets.iter().position(|it| !it.revents().is_empty())),
+        Err(error) => Err(error.into()),
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::TcpConnection;
-use super::round::{RoundFailure, RoundTarget};
+use super::round::RoundTarget;
+use super::{RoundFailure, TcpConnection};
 use crate::address::TcpAddress;
 use crate::{Backoff, Credentials, clock};
 
@@ -81,8 +81,10 @@ impl Dialer {
             return Err(self.failure);
         }
         let (target, left) = (Arc::clone(&self.target), self.peer);
+        let follows_failure = self.failures > 0;
         let round = move || {
-            deliver(RoundEnd { result: target.connect(left), ended_ns: clock::now_ns() });
+            let result = target.connect(left, follows_failure);
+            deliver(RoundEnd { result, ended_ns: clock::now_ns() });
         };
         let spawned = thread::Builder::new().name("rlnode-connect".into()).spawn(round);
         spawned.map_err(|error| self.back_off(now_ns, error.into()))?;
