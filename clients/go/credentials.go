@@ -1,6 +1,7 @@
 package rlnode
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
@@ -113,7 +114,7 @@ func (k *keyring) readToken() error {
 	text, what := k.source.Token, "the token"
 	if path := k.source.TokenFile; path != "" {
 		what = "the token file `" + path + "`"
-		content, err := os.ReadFile(path)
+		content, err := readText(path)
 		if err != nil {
 			return unusable(what, err)
 		}
@@ -135,7 +136,7 @@ func (k *keyring) readRoots() error {
 		return nil
 	}
 	what := "the CA file `" + k.source.CAFile + "`"
-	content, err := os.ReadFile(k.source.CAFile)
+	content, err := readText(k.source.CAFile)
 	if err != nil {
 		return unusable(what, err)
 	}
@@ -151,12 +152,20 @@ func (k *keyring) readCertificate() error {
 	if k.source.CertFile == "" {
 		return nil
 	}
-	certificate, err := tls.LoadX509KeyPair(k.source.CertFile, k.source.KeyFile)
-	if err != nil {
+	chain, chainErr := readText(k.source.CertFile)
+	key, keyErr := readText(k.source.KeyFile)
+	certificate, err := tls.X509KeyPair(chain, key)
+	if err = cmp.Or(chainErr, keyErr, err); err != nil {
 		return unusable("the certificate `"+k.source.CertFile+"` with the key `"+k.source.KeyFile+"`", err)
 	}
 	k.certificate = certificate
 	return nil
+}
+
+// readText returns a file without byte order marks. Joined files can have several.
+func readText(path string) ([]byte, error) {
+	content, err := os.ReadFile(path)
+	return bytes.ReplaceAll(content, []byte("\ufeff"), nil), err
 }
 
 func unusable(what string, cause error) error {
@@ -165,7 +174,7 @@ func unusable(what string, cause error) error {
 
 // firstToken returns the first line of a token file that is neither empty nor a comment.
 func firstToken(content string) string {
-	for _, line := range strings.Split(strings.TrimPrefix(content, "\ufeff"), "\n") {
+	for _, line := range strings.Split(content, "\n") {
 		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 			return line
 		}

@@ -101,7 +101,9 @@ function contextOf(pem: Pem): SecureContext {
   if (cert !== undefined && !firstCertificate(cert).checkPrivateKey(createPrivateKey(key))) {
     throw new Error("the key belongs to another certificate");
   }
-  return createSecureContext({ ...pem, minVersion: "TLSv1.2" });
+  // Like the other clients, this one trusts each certificate of the CA file, and not only roots.
+  const allowPartialTrustChain = ca !== undefined;
+  return createSecureContext({ ...pem, allowPartialTrustChain, minVersion: "TLSv1.2" });
 }
 
 function firstCertificate(pem: string): X509Certificate {

@@ -75,6 +75,16 @@ impl TestAuthority {
     }
 }
 
+/// Writes `STEM.crt` and `STEM.key` as `openssl req -x509` does: the certificate is its own authority.
+pub fn write_self_signed(folder: &Path, stem: &str, name: &str) {
+    let mut params = CertificateParams::new([name.to_owned()]).expect("a valid name");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let key = KeyPair::generate().expect("a key");
+    let certificate = params.self_signed(&key).expect("a certificate");
+    write_private(&folder.join(format!("{stem}.key")), &key.serialize_pem());
+    write_private(&folder.join(format!("{stem}.crt")), &certificate.pem());
+}
+
 /// Replaces a token or key atomically, with the mode 0600.
 pub fn write_private(file: &Path, text: &str) {
     let mut new =

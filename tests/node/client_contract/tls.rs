@@ -1,5 +1,6 @@
 //! The part of the contract that only TCP has: credentials, rounds and goaways.
 
+use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -12,7 +13,7 @@ use testkit::address::on_loopback;
 use testkit::config::PLENTY;
 use testkit::fleet::left;
 use testkit::time::PATIENCE;
-use testkit::tls::{TestAuthority, write_private};
+use testkit::tls::{TestAuthority, write_private, write_self_signed};
 use testkit::{Config, Node, pause, wait_until};
 
 use super::interruption::Interruption;
@@ -42,6 +43,16 @@ impl Secrets {
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.folder.path().join(file)
+    }
+
+    /// Writes `file` from `parts`, each as an editor on Windows saves it.
+    fn join_from_windows(&self, file: &str, parts: &[&str]) {
+        let save = |part: &&str| format!("\u{feff}{}", self.read(part).replace('\n', "\r\n"));
+        write_private(&self.path(file), &parts.iter().map(save).collect::<String>());
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).expect("a file")
     }
 
     /// Starts a node whose TLS address stays the same after a restart.
@@ -99,6 +110,7 @@ impl Contract<'_> {
         let secrets = &Secrets::new();
         let mut node = secrets.start(&plenty("first"));
         self.valid_credentials_are_welcome(secrets, &node);
+        self.each_certificate_of_the_ca_file_is_trusted();
         self.other_credentials_are_errors(secrets, &node);
         self.a_renewed_certificate_ends_the_errors(secrets, &node);
         self.the_default_time_out_outlasts_a_slow_handshake(secrets, &node);
@@ -112,6 +124,8 @@ impl Contract<'_> {
     fn valid_credentials_are_welcome(&self, secrets: &Secrets, node: &Node) {
         secrets.authority.issue_caller("shop", "shop");
         write_private(&secrets.path("untidy.token"), &format!("\u{feff}\r\n {TOKEN} \r\nnext\r\n"));
+        secrets.join_from_windows("windows.crt", &["shop.crt"]);
+        secrets.join_from_windows("windows.key", &["shop.key"]);
         let plain = secrets.start_at("", on_loopback(1)[0].ip(), &plenty("first"));
         let stranger = Secrets::new();
         let untrusted = stranger.start(&plenty("untrusted"));
@@ -119,12 +133,46 @@ impl Contract<'_> {
             json!({}),
             json!({"token": null, "token_file": secrets.path("untidy.token")}),
             secrets.certificate("shop"),
+            secrets.certificate("windows"),
             json!({"addresses": [format!("tcp://{}", plain.tcp())]}),
             secrets.settings(&[&untrusted, node], json!({})),
         ] {
             let client = &mut *(self.open)(&secrets.settings(&[node], changes.clone()));
             let result = one(client, json!({"key": "k"}));
             assert_eq!(result["limit_name"], "first", "{changes}: {result}");
+        }
+    }
+
+    /// Each of the trusted files but the root was once refused by some of the clients.
+    fn each_certificate_of_the_ca_file_is_trusted(&self) {
+        let issued = &Secrets::new();
+        let folder = issued.folder.path();
+        let issuing = TestAuthority::new(folder, "issuing", Some(&issued.authority));
+        issuing.issue_server("server", &[hosts::NAME]);
+        issuing.issue_server("sibling", &[hosts::NAME]);
+        let own = issued.read("server.crt");
+        write_private(&issued.path("own.crt"), &own);
+        write_private(&issued.path("server.crt"), &(own + &issued.read("issuing.crt")));
+        issued.join_from_windows("joined.crt", &["sibling.crt", "access-ca.crt"]);
+
+        let self_signed = &Secrets::new();
+        write_self_signed(self_signed.folder.path(), "server", hosts::NAME);
+        write_self_signed(self_signed.folder.path(), "sibling", hosts::NAME);
+
+        for (secrets, trusted) in [
+            (issued, &["access-ca.crt", "issuing.crt", "own.crt", "joined.crt"][..]),
+            (self_signed, &["server.crt"]),
+        ] {
+            let node = secrets.start(&plenty("first"));
+            let check = |file: &str, name: &str| {
+                let changes = json!({"ca_file": secrets.path(file), "server_name": name});
+                one(&mut *(self.open)(&secrets.settings(&[&node], changes)), json!({"key": "k"}))
+            };
+            for file in trusted {
+                assert_eq!(check(file, hosts::NAME)["limit_name"], "first", "{file}");
+                assert_eq!(check(file, "other.test")["error"], "credential", "{file}");
+            }
+            assert_eq!(check("sibling.crt", hosts::NAME)["error"], "credential");
         }
     }
 

@@ -64,11 +64,11 @@ fn read_token(source: &TokenSource) -> Result<Token, String> {
     }
 }
 
-/// Returns the text of a file without its byte order mark.
+/// Returns the text of a file without byte order marks. Joined files can have several.
 pub(super) fn read_file(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', ""))
 }

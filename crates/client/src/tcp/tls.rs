@@ -1,4 +1,4 @@
-//! The crate's only module that uses rustls.
+//! The settings and the state of TLS. Only this module and its `verifier` use rustls.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -8,9 +8,10 @@ use std::sync::{Arc, OnceLock};
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, RootCertStore};
+use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection};
 
 use super::keyring::read_file;
+use super::verifier::NodeVerifier;
 use crate::{Credentials, Refusal};
 
 /// The authorities, the client's certificate and the name to verify.
@@ -31,7 +32,8 @@ impl TlsConfig {
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
-            .with_root_certificates(roots);
+            .dangerous()
+            .with_custom_certificate_verifier(roots);
         let mut config = match (&credentials.cert_file, &credentials.key_file) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => builder
@@ -59,26 +61,19 @@ impl TlsConfig {
 }
 
 /// A process reads them once, because they are hundreds of files.
-fn system_roots() -> Result<Arc<RootCertStore>, String> {
-    static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
+fn system_roots() -> Result<Arc<NodeVerifier>, String> {
+    static ROOTS: OnceLock<Arc<NodeVerifier>> = OnceLock::new();
     if let Some(roots) = ROOTS.get() {
         return Ok(Arc::clone(roots));
     }
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() {
-        return Err("the system has no certificate authorities; give a CA file".to_owned());
-    }
-    Ok(Arc::clone(ROOTS.get_or_init(|| Arc::new(roots))))
+    let roots = NodeVerifier::new(rustls_native_certs::load_native_certs().certs)
+        .ok_or("the system has no certificate authorities; give a CA file")?;
+    Ok(Arc::clone(ROOTS.get_or_init(|| roots)))
 }
 
-fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(read_certificates(path)?);
-    if roots.is_empty() {
-        return Err(format!("`{}` has no valid certificate of an authority", path.display()));
-    }
-    Ok(Arc::new(roots))
+fn read_roots(path: &Path) -> Result<Arc<NodeVerifier>, String> {
+    NodeVerifier::new(read_certificates(path)?)
+        .ok_or_else(|| format!("`{}` has no valid certificate of an authority", path.display()))
 }
 
 /// The message leaves out the parser's error, which may quote a secret in a mistaken file.
