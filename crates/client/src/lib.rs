@@ -58,3 +58,7 @@ pub use pacer::{AcquireError, DENIED_MAX, Pacer, PacerError};
 pub use pending::FRAMES_IN_FLIGHT_MAX;
 pub use refusal::Refusal;
 pub use reservation::{SETTLE_ATTEMPTS_MAX, SettleError};
+// For the commands of `rlnode`, which read the same CA file.
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use tcp::verifier::NodeVerifier;

@@ -4,7 +4,7 @@ use server::host::certificate::{AccessAuthority, CertificateUse};
 use server::host::clock::unix_s;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::PATIENCE;
-use testkit::tls::{TLS_TABLE, TestAuthority, write_private};
+use testkit::tls::{TLS_TABLE, TestAuthority, write_private, write_self_signed};
 use testkit::{Config, Ended, Fixture, Fleet, Node, process, wait_until};
 
 use super::operations::TOKEN;
@@ -89,6 +89,10 @@ fn readers_and_operators_work_over_https() {
     // On the node's host, any other port leads to the unix socket, which needs no token.
     expect(&node, &tls, "RLNODE_TOKEN_FILE=gone status", 0, "ready");
     expect(&node, &https["https://".len()..], "status --token-file monitor", 0, "ready");
+
+    write_self_signed(node.fixture().folder(), "server", "127.0.0.1");
+    expect(&node, &tls, "reload", 0, "reloaded");
+    expect(&node, &https, "status --token-file monitor --ca-file server.crt", 0, "ready");
 }
 
 #[test]

@@ -12,7 +12,7 @@ mod round;
 #[cfg_attr(not(feature = "tls"), path = "without_tls.rs")]
 mod tls;
 #[cfg(feature = "tls")]
-mod verifier;
+pub(crate) mod verifier;
 
 pub(crate) use connection::TcpConnection;
 pub(crate) use dialer::{Dialer, ROUND_WAIT_MAX, RoundEnd, RoundWait};

@@ -14,7 +14,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 
 /// Trusts some certificates, and those that they have issued.
 #[derive(Debug)]
-pub(super) struct NodeVerifier {
+pub struct NodeVerifier {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
@@ -22,7 +22,7 @@ pub(super) struct NodeVerifier {
 
 impl NodeVerifier {
     /// Returns `None` if no certificate is well-formed.
-    pub(super) fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Arc<Self>> {
+    pub fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Arc<Self>> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         let algorithms = crypto::ring::default_provider().signature_verification_algorithms;

@@ -5,12 +5,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use client::NodeVerifier;
 use member::tls::{CredentialsError, Fault, read_certificates, read_key};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{self, AlertDescription, CertificateError, ClientConfig};
 
 use super::credentials::TlsChoices;
 
@@ -30,7 +31,9 @@ impl HttpsConnector {
         let name = server_name.as_deref().unwrap_or_else(|| host_of(address));
         let name = ServerName::try_from(name.to_owned())
             .map_err(|_| format!("`{name}` is no DNS name or IP address; give --server-name"))?;
-        let builder = ClientConfig::builder().with_root_certificates(roots(ca_file.as_deref())?);
+        let verifier = verifier(ca_file.as_deref())?;
+        let builder =
+            ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
         let config = match identity {
             None => builder.with_no_client_auth(),
             Some((cert, key)) => {
@@ -84,13 +87,14 @@ pub(super) fn refused_certificate(error: &(dyn Error + 'static)) -> Option<Strin
     })
 }
 
-fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(match ca_file {
+fn verifier(ca_file: Option<&Path>) -> Result<Arc<NodeVerifier>, String> {
+    let trusted = match ca_file {
         Some(file) => read_certificates(file).map_err(describe)?,
         None => rustls_native_certs::load_native_certs().certs,
-    });
-    Ok(roots)
+    };
+    NodeVerifier::new(trusted).ok_or_else(|| {
+        "the node's certificate is not trusted; give its authority with --ca-file".to_owned()
+    })
 }
 
 /// The member's own remedy for a missing file is about the cluster's certificates.
