@@ -25,6 +25,7 @@ listeners:
   udp: false
   redis: false
   envoy: false
+  metrics: false
 ipFamily: IPv4
 memory:
   max: 256MiB

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::io::Read;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpListener, TcpStream};
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::Signal;
 use testkit::fleet::HUNDRED_PER_HOUR;
 use testkit::time::PATIENCE;
 use testkit::{Fleet, run_in, wait_until};
@@ -40,15 +40,36 @@ fn an_expired_or_foreign_certificate_gets_its_alert() {
 
 #[test]
 fn silent_clients_make_room_for_a_caller_and_then_time_out() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("more files");
-    let (node, _) = start(CALLERS);
+    let node = start_small(CALLERS);
     let open = |_| TcpStream::connect(node.tls_address("tcp")).expect("a connection");
-    let silent: Vec<_> = (0..1_100).map(open).collect();
+    let silent: Vec<_> = (0..PLACES + 10).map(open).collect();
     assert_eq!(greet(&mut connect(&node, "tcp", Some("shop")), ""), None);
-    assert!(node.log().wait_for("the oldest of 1024", PATIENCE));
-    wait_until("all to fail", PATIENCE, || node.metrics().errors("tcp", "handshake") == 1_100);
+    assert!(node.log().wait_for("had to make room", PATIENCE));
+    wait_until("all to fail", PATIENCE, || {
+        node.metrics().errors("tcp", "handshake") == PLACES + 10
+    });
     assert!(silent.into_iter().all(|mut it| it.read(&mut [0]).is_ok_and(|length| length == 0)));
+}
+
+/// The node used to sign for such clients, so that a storm of reconnections never ended.
+#[test]
+fn a_client_that_has_left_gets_no_signature() {
+    let (node, _) = start(CALLERS);
+    let recorder = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let _client = tunnel(recorder.local_addr().expect("a port"), node.fixture().folder(), None);
+    let mut hello = [0; 4_096];
+    let length = recorder.accept().and_then(|mut it| it.0.read(&mut hello)).expect("a hello");
+
+    node.suspend();
+    let [mut gone, mut waiting] = [(); 2].map(|()| {
+        let mut stream = TcpStream::connect(node.tls_address("tcp")).expect("a connection");
+        stream.write_all(&hello[..length]).expect("it is sent");
+        stream
+    });
+    gone.shutdown(Shutdown::Write).expect("it is open");
+    node.signal(Signal::CONT);
+    assert_eq!(waiting.read(&mut [0]).ok(), Some(1));
+    assert_eq!(gone.read(&mut [0]).ok(), Some(0));
 }
 
 /// A cluster of one member, with the files of `rlnode cert server` and `rlnode cert caller`.

@@ -5,11 +5,14 @@ mod callers;
 mod files;
 mod handshakes;
 pub(crate) mod manual;
+mod metrics;
 mod rotation;
+mod strangers;
 mod table;
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
+use std::process::Command;
 
 use testkit::client::read_frame;
 use testkit::tls::{TLS_TABLE, TestAuthority, tunnel, write_private};
@@ -21,6 +24,7 @@ http = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 redis = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 envoy = "tls://127.0.0.1:0"
 spoe = "tls://127.0.0.1:0"
+metrics = ["127.0.0.1:0", "tls://127.0.0.1:0"]
 "#;
 
 const CALLERS: &str = r#"
@@ -40,6 +44,8 @@ token_file = "monitor"
 rights = ["read"]
 "#;
 
+const PLACES: u64 = 128;
+
 /// All tokens begin with this.
 const SECRET: &str = "0123456789abcdef";
 
@@ -49,6 +55,19 @@ fn token(owner: &str) -> String {
 
 /// Starts a node with every listener, an admin token and `tables`. It logs all that it can.
 fn start(tables: &str) -> (Node, TestAuthority) {
+    start_with(tables, |fixture| {
+        let mut command = fixture.command();
+        command.env("RLNODE_LOG", "trace");
+        command
+    })
+}
+
+/// Starts a node that has so few file descriptors that strangers get only [`PLACES`].
+fn start_small(tables: &str) -> Node {
+    start_with(tables, |fixture| fixture.command_after(&format!("ulimit -n {}", 4 * PLACES))).0
+}
+
+fn start_with(tables: &str, command: fn(&Fixture) -> Command) -> (Node, TestAuthority) {
     let rest = "[admin]\ntoken_file = \"admin\"\n[[limit]]\nname = \"a\"\nrate = \"100000/h\"";
     let fixture =
         Fixture::new(&Config::new(&format!("{TLS_TABLE}{tables}\n{rest}")).listen(LISTEN));
@@ -58,8 +77,7 @@ fn start(tables: &str) -> (Node, TestAuthority) {
     for owner in ["admin", "shop", "billing", "monitor"] {
         write_private(&fixture.folder().join(owner), &token(owner));
     }
-    let mut command = fixture.command();
-    command.env("RLNODE_LOG", "trace");
+    let command = command(&fixture);
     (Node::spawn(fixture, command), authority)
 }
 

@@ -95,6 +95,7 @@ impl AccessConfig {
     /// how to close it.
     pub fn notice(&self, setting: &str, address: SocketAddr) -> Option<String> {
         let is_open = |right: &Right| match (setting, right) {
+            ("metrics", _) => false,
             ("udp", right) => *right == Right::Check,
             (_, Right::Read) if setting != "http" => false,
             _ => self.anonymous.has(*right),

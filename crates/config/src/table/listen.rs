@@ -53,6 +53,9 @@ pub(crate) const LISTEN: Schema<Listen> = Schema {
         Setting::restart("spoe", r#"spoe = "127.0.0.1:7482""#, |it| {
             hash(&(&it.spoe, &it.tls.spoe))
         }),
+        Setting::restart("metrics", r#"metrics = "127.0.0.1:7483""#, |it| {
+            hash(&(&it.metrics, &it.tls.metrics))
+        }),
     ],
     refused: &[],
 };
@@ -95,6 +98,8 @@ pub struct Listen {
     pub envoy: OptionalListener,
     /// The agent for HAProxy's SPOE.
     pub spoe: OptionalListener,
+    /// Addresses of HTTP with only the metrics and the probes, at most [`ADDRESSES_MAX`].
+    pub metrics: Vec<SocketAddr>,
     /// The addresses that serve TLS. The other fields leave them out.
     pub tls: TlsPorts,
 }
@@ -112,19 +117,28 @@ pub struct TlsPorts {
     pub envoy: Vec<SocketAddr>,
     /// The agent for HAProxy's SPOE.
     pub spoe: Vec<SocketAddr>,
+    /// The metrics and the probes.
+    pub metrics: Vec<SocketAddr>,
 }
 
 impl TlsPorts {
     /// Each address, with the name of its setting.
     pub fn ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        named([&self.http, &self.tcp, &self.redis, &self.envoy, &self.spoe])
+        named([&self.http, &self.tcp, &self.redis, &self.envoy, &self.spoe, &self.metrics])
     }
 }
 
 impl Listen {
     /// Each TCP address without TLS, with the name of its setting.
     pub fn plain_ports(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        named([&self.http, &self.tcp, &self.redis.tcp, &self.envoy.tcp, &self.spoe.tcp])
+        named([
+            &self.http,
+            &self.tcp,
+            &self.redis.tcp,
+            &self.envoy.tcp,
+            &self.spoe.tcp,
+            &self.metrics,
+        ])
     }
 
     /// Whether `setting` has a TCP address, with or without TLS.
@@ -134,8 +148,8 @@ impl Listen {
 }
 
 /// The node binds them in this order, and a command looks for HTTP at the first port of a process.
-fn named(lists: [&Vec<SocketAddr>; 5]) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-    let lists = ["http", "tcp", "redis", "envoy", "spoe"].into_iter().zip(lists);
+fn named(lists: [&Vec<SocketAddr>; 6]) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let lists = ["http", "tcp", "redis", "envoy", "spoe", "metrics"].into_iter().zip(lists);
     lists.flat_map(|(name, list)| list.iter().map(move |address| (name, *address)))
 }
 
@@ -157,6 +171,7 @@ pub(crate) struct RawListen {
     udp: Option<RawPorts>,
     tcp: Option<RawPorts>,
     http: Option<RawPorts>,
+    metrics: Option<RawPorts>,
     unix: Option<RawUnix>,
     mode: Option<u32>,
     group: Option<String>,
@@ -184,6 +199,7 @@ impl RawListen {
         let udp = read_addresses(&mut section, "udp", parse_udp_address, node, problems);
         let tcp = read_addresses(&mut section, "tcp", parse_address, node, problems);
         let http = read_addresses(&mut section, "http", parse_address, node, problems);
+        let metrics = read_addresses(&mut section, "metrics", parse_address, node, problems);
         let redis = read_optional_listener(&mut section, "redis", general.redis, node, problems);
         let envoy = read_optional_listener(&mut section, "envoy", general.envoy, node, problems);
         let spoe = read_optional_listener(&mut section, "spoe", general.spoe, node, problems);
@@ -210,6 +226,7 @@ impl RawListen {
             udp: udp.or(general.udp),
             tcp: tcp.or(general.tcp),
             http: http.or(general.http),
+            metrics: metrics.or(general.metrics),
             unix: unix.or(general.unix),
             mode,
             group,
@@ -258,6 +275,7 @@ impl RawListen {
         let spoe = open("spoe", self.spoe);
         let tcp = self.tcp.unwrap_or_default();
         let http = self.http.unwrap_or_else(|| default(DEFAULT_HTTP));
+        let metrics = self.metrics.unwrap_or_default();
         let listen = Listen {
             redis: redis.0,
             envoy: envoy.0,
@@ -265,12 +283,14 @@ impl RawListen {
             udp: self.udp.unwrap_or_else(|| default(DEFAULT_UDP)).plain,
             tcp: tcp.plain,
             http: http.plain,
+            metrics: metrics.plain,
             tls: TlsPorts {
                 tcp: tcp.tls,
                 http: http.tls,
                 redis: redis.1,
                 envoy: envoy.1,
                 spoe: spoe.1,
+                metrics: metrics.tls,
             },
             unix: path.map(|path| UnixSocket { path, private_folder, mode, group }),
         };

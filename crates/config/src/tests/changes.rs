@@ -25,6 +25,7 @@ fn each_setting_that_differs_is_named_once() {
         (String::new(), "[listen]\nredis = true\n".to_owned(), "listen.redis"),
         (String::new(), "[listen]\nenvoy = true\n".to_owned(), "listen.envoy"),
         (String::new(), "[listen]\nspoe = true\n".to_owned(), "listen.spoe"),
+        (String::new(), "[listen]\nmetrics = \"[::]:1\"\n".to_owned(), "listen.metrics"),
         (String::new(), "[memory]\nmax = \"64MiB\"\n".to_owned(), "memory.max"),
         (String::new(), "[memory]\nmax_entries = 7\n".to_owned(), "memory.max_entries"),
         (String::new(), "[memory]\nwhen_full = \"deny\"\n".to_owned(), "memory.when_full"),

@@ -9,7 +9,7 @@ use super::LOG_TARGET;
 use crate::host::shutdown::{FINISH, ShutdownPhase, Stop};
 use crate::listener::bind::{Bound, ListenError};
 use crate::listener::transfer::{ParkedConnection, Transfers};
-use crate::listener::{CONNECTIONS_MAX, DedicatedThreads, ListenerContext};
+use crate::listener::{CONNECTIONS_MAX, DedicatedThreads, ListenerContext, StrangerBudget};
 use crate::node::Node;
 use crate::node::labels::{ListenerAddress, ListenerKind};
 
@@ -36,6 +36,7 @@ impl RunningListeners {
             shutdown,
             transfers: Arc::clone(transfers),
             threads: DedicatedThreads::new(),
+            strangers: StrangerBudget::new(node),
         };
         let tasks = bound.listeners()?.into_iter().map(|it| it.serve(context.clone())).collect();
         Ok(Self { stop, tasks })

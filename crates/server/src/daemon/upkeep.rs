@@ -87,7 +87,11 @@ async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
         "ready"
     );
     let is_plain = |it: &&ListenerAddress| {
-        !it.has_tls && !matches!(it.listener, ListenerKind::Tcp | ListenerKind::Spoe)
+        !it.has_tls
+            && !matches!(
+                it.listener,
+                ListenerKind::Tcp | ListenerKind::Spoe | ListenerKind::Metrics
+            )
     };
     if let Some(address) = node.addresses().iter().find(is_plain).map(ListenerAddress::to_argument)
     {

@@ -1,17 +1,18 @@
 //! The accept loop that all connection-oriented listeners share.
 //!
-//! It bounds the number of connections, backs off when the process runs out of file descriptors,
-//! and drains the connections at shutdown.
+//! It bounds the number of connections, closes evicted [strangers](super::strangers), backs off when
+//! the process runs out of file descriptors, and drains the connections at shutdown.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::strangers::Standing;
 use super::transfer::{ConnectionState, ParkedConnection};
 use super::{CONNECTIONS_MAX, ListenerContext};
 use crate::host::log::Throttle;
@@ -53,12 +54,12 @@ pub(super) trait Accept: Send + 'static {
     }
 
     /// The inverse of [`Self::detach`], possibly in another process.
-    fn attach(_: OwnedFd) -> io::Result<Accepted<Self>> {
+    fn attach(&self, _: OwnedFd, _: &ConnectionState) -> io::Result<Accepted<Self>> {
         Err(ErrorKind::Unsupported.into())
     }
 }
 
-pub(super) type Accepted<L> = (<L as Accept>::Connection, ClientOrigin);
+pub(super) type Accepted<L> = (<L as Accept>::Connection, ClientOrigin, Standing);
 
 impl Accept for UnixListener {
     type Connection = UnixStream;
@@ -72,7 +73,7 @@ impl Accept for UnixListener {
         connection.into_std().map(OwnedFd::from)
     }
 
-    fn attach(socket: OwnedFd) -> io::Result<Accepted<Self>> {
+    fn attach(&self, socket: OwnedFd, _: &ConnectionState) -> io::Result<Accepted<Self>> {
         UnixStream::from_std(socket.into()).map(with_user)
     }
 }
@@ -80,29 +81,7 @@ impl Accept for UnixListener {
 fn with_user(stream: UnixStream) -> Accepted<UnixListener> {
     let owners = [0, rustix::process::geteuid().as_raw()];
     let is_owner = stream.peer_cred().is_ok_and(|it| owners.contains(&it.uid()));
-    (stream, if is_owner { ClientOrigin::Owner } else { ClientOrigin::Local })
-}
-
-impl Accept for TcpListener {
-    type Connection = TcpStream;
-    const IS_UNIX: bool = false;
-
-    async fn accept(&mut self) -> io::Result<Accepted<Self>> {
-        let (stream, address) = Self::accept(self).await?;
-        // Replies are small and written whole, so Nagle's algorithm would only delay them.
-        stream.set_nodelay(true)?;
-        Ok((stream, ClientOrigin::Network { address: Some(address), names: None }))
-    }
-
-    fn detach(connection: TcpStream) -> io::Result<OwnedFd> {
-        connection.into_std().map(OwnedFd::from)
-    }
-
-    fn attach(socket: OwnedFd) -> io::Result<Accepted<Self>> {
-        let stream = TcpStream::from_std(socket.into())?;
-        let address = stream.peer_addr().ok();
-        Ok((stream, ClientOrigin::Network { address, names: None }))
-    }
+    (stream, if is_owner { ClientOrigin::Owner } else { ClientOrigin::Local }, Standing::CALLER)
 }
 
 /// Accepts or adopts connections and runs `serve` for each, until the shutdown reaches
@@ -121,18 +100,20 @@ pub(super) async fn serve_connections<L, F>(
     let mut connections = JoinSet::new();
     let throttle = Throttle::default();
     let own_shutdown = shutdown.clone();
-    let open = |connections: &mut JoinSet<()>, connection, state| {
+    let open = |connections: &mut JoinSet<()>, (io, origin, standing): Accepted<L>, state| {
         if connections.len() >= CONNECTIONS_MAX {
             node.counters().count_fault(kind, ListenerFault::ConnectionLimit);
             warn_of_limit(kind, &node, &throttle);
             return;
         }
+        let connection = (io, origin, standing.clone());
         // Without the box, the task would store this future twice: captured, and awaited.
         let served = Box::pin(serve(connection, state, Arc::clone(&node), own_shutdown.clone()));
         let (node, transfers) = (Arc::clone(&node), Arc::clone(&transfers));
         connections.spawn(async move {
             let _open = node.counters().open_connection(kind);
-            if let Some(parked) = served.await {
+            if let Some(Some(mut parked)) = standing.unless_evicted(served).await {
+                parked.state.is_stranger = standing.is_stranger();
                 transfers.park(parked);
             }
         });
@@ -144,11 +125,9 @@ pub(super) async fn serve_connections<L, F>(
                 Ok(connection) => open(&mut connections, connection, ConnectionState::default()),
                 Err(error) => recover(error, kind, &node, &throttle).await,
             },
-            ParkedConnection { socket, state, .. } = transfers.next_adopted(kind, L::IS_UNIX),
-                if L::CAN_PARK =>
-            {
-                match L::attach(socket) {
-                    Ok(connection) => open(&mut connections, connection, state),
+            parked = transfers.next_adopted(kind, L::IS_UNIX), if L::CAN_PARK => {
+                match socket.attach(parked.socket, &parked.state) {
+                    Ok(connection) => open(&mut connections, connection, parked.state),
                     Err(error) => recover(error, kind, &node, &throttle).await,
                 }
             }
@@ -248,7 +227,7 @@ mod tests {
             match (self.result)(self.accepted.load(Ordering::Relaxed)) {
                 Some(result) => {
                     self.accepted.fetch_add(1, Ordering::Relaxed);
-                    result.map(|()| ((), ClientOrigin::Local))
+                    result.map(|()| ((), ClientOrigin::Local, Standing::CALLER))
                 }
                 None => std::future::pending().await,
             }

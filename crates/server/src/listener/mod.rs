@@ -12,8 +12,8 @@
 //! `envoy/response.rs` builds the headers for Envoy.
 //!
 //! Every protocol has the entry point `serve`. [`bind`] opens the sockets, so a test
-//! can pass in any. `accept` is the loop that all protocols with connections share, and
-//! `tls` puts TLS below any of them.
+//! can pass in any. `accept` is the loop that all protocols with connections share, `tls` puts
+//! TLS below any of them, and `strangers` bounds the clients that have shown no right.
 
 mod accept;
 mod binary;
@@ -23,6 +23,7 @@ pub mod http;
 pub mod redis;
 mod redis_session;
 pub mod spoe;
+mod strangers;
 mod timeouts;
 mod tls;
 pub(crate) mod transfer;
@@ -42,6 +43,8 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use self::accept::Accept;
 pub(crate) use self::binary::dedicated::DedicatedThreads;
 use self::binary::{seqpacket, stream, tcp, udp};
+use self::strangers::MeteredListener;
+pub(crate) use self::strangers::StrangerBudget;
 pub use self::tls::HandshakeThread;
 use self::tls::TlsListener;
 use self::transfer::Transfers;
@@ -61,6 +64,7 @@ pub(crate) struct ListenerContext {
     pub(crate) shutdown: Shutdown,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) threads: DedicatedThreads,
+    pub(crate) strangers: Arc<StrangerBudget>,
 }
 
 impl ListenerContext {
@@ -68,7 +72,8 @@ impl ListenerContext {
     #[cfg(test)]
     fn for_test(node: &Arc<Node>, shutdown: Shutdown) -> Self {
         let (transfers, threads) = (Arc::new(Transfers::new(&[])), DedicatedThreads::new());
-        Self { node: Arc::clone(node), shutdown, transfers, threads }
+        let strangers = StrangerBudget::new(node);
+        Self { node: Arc::clone(node), shutdown, transfers, threads, strangers }
     }
 }
 
@@ -112,9 +117,13 @@ impl BoundListener {
             Self::Unix(ListenerKind::Stream, socket) => stream::serve(socket, context).await,
             Self::Unix(ListenerKind::Seqpacket, socket) => seqpacket::serve(socket, context).await,
             Self::Unix(kind, socket) => serve_streams(kind, socket, context).await,
-            Self::Tcp(kind, socket, None) => serve_streams(kind, socket, context).await,
-            Self::Tcp(kind, socket, Some(thread)) => {
-                let socket = TlsListener::new(socket, kind, Arc::clone(&context.node), thread);
+            Self::Tcp(kind, socket, thread) => {
+                let budget = Arc::clone(&context.strangers);
+                let socket = MeteredListener { socket, kind, has_tls: thread.is_some(), budget };
+                let Some(thread) = thread else {
+                    return serve_streams(kind, socket, context).await;
+                };
+                let socket = TlsListener::new(socket, Arc::clone(&context.node), thread);
                 serve_streams(kind, socket, context).await;
             }
         }
@@ -128,7 +137,7 @@ where
 {
     match kind {
         ListenerKind::Tcp => tcp::serve(socket, context).await,
-        ListenerKind::Http => http::serve(socket, context).await,
+        ListenerKind::Http | ListenerKind::Metrics => http::serve(socket, kind, context).await,
         ListenerKind::Redis => redis::serve(socket, context).await,
         ListenerKind::Envoy => envoy::serve(socket, context).await,
         ListenerKind::Spoe => spoe::serve(socket, context).await,

@@ -2,45 +2,52 @@
 //!
 //! A handshake costs as much as hundreds of checks, and anybody can start one. All of them therefore
 //! run on one thread of low priority, and a listener sees only the connections that have passed.
+//! Until then they are [strangers](super::strangers), which bounds their number.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rustls::InvalidMessage::InvalidContentType;
-use tokio::net::{TcpListener, TcpStream};
+use rustls::server::Acceptor;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::{AbortHandle, JoinError, JoinSet};
-use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinError, JoinSet, yield_now};
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::accept::Accept;
+use super::accept::{Accept, Accepted};
+use super::strangers::{MeteredListener, MeteredStream};
 use crate::host::log::Throttle;
 use crate::host::shutdown::LINGER;
 use crate::node::Node;
 use crate::node::access::{AccessRefusal, ClientOrigin};
-use crate::node::labels::{ListenerFault, ListenerKind};
+use crate::node::labels::ListenerFault;
 
 const LOG_TARGET: &str = "rlnode::endpoint::tls";
 
 /// A client must have completed its handshake after this long.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most open handshakes per socket. Then the oldest makes room, so silent clients lock nobody out.
-const HANDSHAKES_MAX: usize = 1_024;
-/// It does so only at this age, or none would complete in a storm. New clients wait in the accept queue.
-const HANDSHAKE_TIME_MIN: Duration = Duration::from_millis(250);
 /// On a busy CPU, this leaves handshakes a quarter of the time.
 const NICENESS: i32 = 5;
 
-type Secured = (TlsStream<TcpStream>, ClientOrigin);
+type Secured = Accepted<TlsListener>;
+/// The address of a client, and how its handshake has ended.
+type HandshakeOutcome = (Option<SocketAddr>, io::Result<Secured>);
 
 /// The thread for handshakes. It ends when this is dropped.
 #[derive(Debug)]
-pub struct HandshakeThread(Option<Runtime>);
+pub struct HandshakeThread {
+    runtime: Option<Runtime>,
+    turns: SigningTurns,
+}
 
 impl HandshakeThread {
     pub(super) fn start() -> io::Result<Self> {
@@ -48,70 +55,123 @@ impl HandshakeThread {
         builder.worker_threads(1).thread_name("rlnode-tls").enable_time();
         // Linux applies this to one thread. At the usual priority, handshakes still work.
         builder.on_thread_start(|| _ = rustix::process::nice(NICENESS));
-        builder.build().map(|runtime| Self(Some(runtime)))
+        let runtime = builder.build()?;
+        let turns = SigningTurns::start(runtime.handle());
+        Ok(Self { runtime: Some(runtime), turns })
     }
 
     fn handle(&self) -> &Handle {
-        self.0.as_ref().expect("only the drop takes it").handle()
+        self.runtime.as_ref().expect("only the drop takes it").handle()
     }
 }
 
 impl Drop for HandshakeThread {
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+/// The order in which handshakes get their signature, which is their expensive step.
+///
+/// The host with the fewest waiting handshakes goes first, so a caller overtakes a flood. Among
+/// equals, the newest handshake does. In the order of arrival, a storm makes every client wait until it
+/// is about to give up, so that each signature comes too late and the storm never ends.
+#[derive(Clone, Debug)]
+struct SigningTurns(mpsc::UnboundedSender<TurnRequest>);
+
+struct TurnRequest {
+    host: Option<IpAddr>,
+    turn: oneshot::Sender<()>,
+}
+
+impl SigningTurns {
+    /// Gives out turns until `thread` ends.
+    fn start(thread: &Handle) -> Self {
+        let (sender, requests) = mpsc::unbounded_channel();
+        thread.spawn(Self::give_out(requests));
+        Self(sender)
+    }
+
+    async fn wait(&self, host: Option<IpAddr>) {
+        let (turn, given) = oneshot::channel();
+        // Both fail only when the thread ends, which ends the handshake too.
+        let _ = self.0.send(TurnRequest { host, turn });
+        let _ = given.await;
+    }
+
+    async fn give_out(mut requests: mpsc::UnboundedReceiver<TurnRequest>) {
+        let mut by_host = BTreeMap::<_, VecDeque<_>>::new();
+        let mut arrivals = 0_u64;
+        loop {
+            while by_host.is_empty() || !requests.is_empty() {
+                let Some(TurnRequest { host, turn }) = requests.recv().await else { return };
+                arrivals += 1;
+                by_host.entry(host).or_default().push_back((Reverse(arrivals), turn));
+            }
+            let next = by_host.values_mut().min_by_key(|it| (it.len(), it.back().map(|it| it.0)));
+            let (_, turn) = next.and_then(VecDeque::pop_back).expect("no queue is empty");
+            let _ = turn.send(());
+            // That handshake signs now, and the others take their cheap steps.
+            yield_now().await;
+            by_host.retain(|_, queue| {
+                // The oldest handshakes time out or are evicted.
+                while queue.pop_front_if(|(_, turn)| turn.is_closed()).is_some() {}
+                !queue.is_empty()
+            });
+        }
     }
 }
 
 /// A listening socket whose connections have completed their handshakes.
 pub(super) struct TlsListener {
-    socket: TcpListener,
-    kind: ListenerKind,
+    socket: MeteredListener,
     node: Arc<Node>,
     thread: Arc<HandshakeThread>,
-    tasks: JoinSet<(u64, io::Result<Secured>)>,
-    /// The open handshakes, by the order of their arrival.
-    open: BTreeMap<u64, OpenHandshake>,
-    arrivals: u64,
+    tasks: JoinSet<HandshakeOutcome>,
+    last_arrival_ns: u64,
     throttle: Throttle,
-}
-
-struct OpenHandshake {
-    client: Option<SocketAddr>,
-    began_ns: u64,
-    task: AbortHandle,
 }
 
 impl TlsListener {
     pub(super) fn new(
-        socket: TcpListener,
-        kind: ListenerKind,
+        socket: MeteredListener,
         node: Arc<Node>,
         thread: Arc<HandshakeThread>,
     ) -> Self {
-        let (tasks, open, throttle) = Default::default();
-        Self { socket, kind, node, thread, tasks, open, arrivals: 0, throttle }
+        let (tasks, throttle) = Default::default();
+        Self { socket, node, thread, tasks, last_arrival_ns: 0, throttle }
     }
 
-    fn begin(&mut self, stream: TcpStream) {
-        let tls = Arc::clone(self.node.access().tls().expect("a TLS listener has a certificate"));
-        let (acceptor, address) =
-            (TlsAcceptor::from(tls.config(self.kind)), stream.peer_addr().ok());
+    fn begin(&mut self, (stream, origin, standing): Accepted<MeteredListener>) {
+        let ClientOrigin::Network { address, .. } = origin else { unreachable!("it came by TCP") };
+        let node = Arc::clone(&self.node);
+        let tls = Arc::clone(node.access().tls().expect("a TLS listener has a certificate"));
+        let kind = self.socket.kind;
+        let config = tls.config(kind);
+        let turns = self.thread.turns.clone();
         let handshake = async move {
-            let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??;
+            let secure = pin!(timeout(HANDSHAKE_TIMEOUT, async move {
+                let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+                hello.io.unless_closed(turns.wait(address.map(|it| it.ip()))).await?;
+                hello.into_stream(config).await
+            }));
+            let Some(secured) = standing.unless_evicted(secure).await else {
+                return Err(io::Error::other("it had to make room for newer connections"));
+            };
+            let stream = secured??;
             let names = stream.get_ref().1.peer_certificates().map(|chain| tls.names_in(chain));
-            let names = names.transpose().map_err(io::Error::other)?;
-            Ok((stream, ClientOrigin::Network { address, names }))
+            let record = |_: &_| node.record_refusal(kind, address, AccessRefusal::Handshake);
+            let names = names.transpose().map_err(io::Error::other).inspect_err(record)?;
+            let origin = ClientOrigin::Network { address, names };
+            standing.review(|| node.access().grant(&origin, None).rights);
+            Ok((stream, origin, standing))
         };
-        self.arrivals += 1;
-        let (number, began_ns) = (self.arrivals, self.node.clock().now_ns());
-        let task =
-            self.tasks.spawn_on(async move { (number, handshake.await) }, self.thread.handle());
-        self.open.insert(number, OpenHandshake { client: address, began_ns, task });
+        self.last_arrival_ns = self.node.clock().now_ns();
+        self.tasks.spawn_on(handshake.map(move |it| (address, it)), self.thread.handle());
     }
 
-    fn end(&mut self, ended: Result<(u64, io::Result<Secured>), JoinError>) -> Option<Secured> {
-        let (number, outcome) = ended.ok()?;
-        let client = self.open.remove(&number)?.client;
+    fn end(&self, ended: Result<HandshakeOutcome, JoinError>) -> Option<Secured> {
+        let (client, outcome) = ended.ok()?;
         // Health checks of load balancers only connect and leave.
         let is_fault = |it: &&io::Error| {
             !matches!(it.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
@@ -122,7 +182,7 @@ impl TlsListener {
                     self.report(client, "the client does not use TLS");
                 }
                 Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
-                    self.node.record_refusal(self.kind, client, AccessRefusal::Handshake);
+                    self.node.record_refusal(self.socket.kind, client, AccessRefusal::Handshake);
                     self.report(client, error);
                 }
                 _ => self.report(client, error),
@@ -131,60 +191,56 @@ impl TlsListener {
         outcome.ok()
     }
 
-    /// The time until `handshake` has the `age`.
-    fn until(&self, handshake: &OpenHandshake, age: Duration) -> Duration {
-        let lived_ns = self.node.clock().now_ns().saturating_sub(handshake.began_ns);
-        age.saturating_sub(Duration::from_nanos(lived_ns))
-    }
-
-    /// Makes room for another handshake, or returns how long that takes.
-    fn make_room(&mut self) -> Duration {
-        let oldest = self.open.values().next().filter(|_| self.open.len() >= HANDSHAKES_MAX);
-        let Some(oldest) = oldest else { return Duration::ZERO };
-        let wait = self.until(oldest, HANDSHAKE_TIME_MIN);
-        if wait.is_zero() {
-            oldest.task.abort();
-            self.report(oldest.client, format_args!("it was the oldest of {HANDSHAKES_MAX}"));
-            self.open.pop_first();
-        }
-        wait
-    }
-
     fn report(&self, client: Option<SocketAddr>, why: impl Display) {
-        self.node.counters().count_fault(self.kind, ListenerFault::Handshake);
+        self.node.counters().count_fault(self.socket.kind, ListenerFault::Handshake);
         if let Some(held_back) = self.throttle.pass(self.node.clock().now_ns()) {
-            let (door, client) = (self.kind.as_str(), client.map(tracing::field::display));
+            let (door, client) = (self.socket.kind.as_str(), client.map(tracing::field::display));
             tracing::warn!(target: LOG_TARGET, door, client, held_back, "a TLS handshake failed: {why}");
         }
     }
 }
 
 impl Accept for TlsListener {
-    type Connection = TlsStream<TcpStream>;
+    type Connection = TlsStream<MeteredStream>;
     const IS_UNIX: bool = false;
     const CAN_PARK: bool = false;
 
     async fn accept(&mut self) -> io::Result<Secured> {
         loop {
-            let wait = self.make_room();
             tokio::select! {
                 biased;
                 Some(ended) = self.tasks.join_next() => if let Some(secured) = self.end(ended) {
                     return Ok(secured);
                 },
-                accepted = Accept::accept(&mut self.socket), if wait.is_zero() => self.begin(accepted?.0),
-                () = sleep(wait), if !wait.is_zero() => {}
+                accepted = self.socket.accept() => self.begin(accepted?),
             }
         }
     }
 
     async fn accept_remaining(&mut self, _is_handover: bool) -> Option<Secured> {
         loop {
-            let wait = self.until(self.open.values().next_back()?, LINGER);
+            let waited_ns = self.node.clock().now_ns().saturating_sub(self.last_arrival_ns);
+            let wait = LINGER.saturating_sub(Duration::from_nanos(waited_ns));
             let ended = timeout(wait, self.tasks.join_next()).await.ok()??;
             if let Some(secured) = self.end(ended) {
                 return Some(secured);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::StreamExt;
+    use futures_util::stream::FuturesUnordered;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_newest_handshake_of_the_quietest_host_signs_first() {
+        let turns = SigningTurns::start(&Handle::current());
+        let wait = |(number, host)| turns.wait(Some([10, 0, 0, host].into())).map(move |()| number);
+        let waits: FuturesUnordered<_> = (0..).zip([1, 2, 3, 3, 3]).map(wait).collect();
+        assert_eq!(waits.collect::<Vec<_>>().await, [1, 0, 4, 3, 2]);
     }
 }

@@ -27,11 +27,13 @@ pub enum ListenerKind {
     Tcp,
     /// HAProxy's SPOE on TCP and on a unix socket.
     Spoe,
+    /// HTTP/1.1 on TCP, with only the metrics and the probes.
+    Metrics,
 }
 
 impl ListenerKind {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Udp,
         Self::Stream,
         Self::Seqpacket,
@@ -40,6 +42,7 @@ impl ListenerKind {
         Self::Envoy,
         Self::Tcp,
         Self::Spoe,
+        Self::Metrics,
     ];
 
     /// The name used in logs, metrics and status.
@@ -53,6 +56,7 @@ impl ListenerKind {
             Self::Envoy => "envoy",
             Self::Tcp => "tcp",
             Self::Spoe => "spoe",
+            Self::Metrics => "metrics",
         }
     }
 }
@@ -174,11 +178,13 @@ pub enum ListenerFault {
     Timeout,
     /// A TLS handshake failed, took too long, or had to make room for a newer one.
     Handshake,
+    /// The listener closed a connection because strangers had used up their budget.
+    StrangerLimit,
 }
 
 impl ListenerFault {
     /// All faults, in the order of their discriminants.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Malformed,
         Self::Version,
         Self::UnknownFlags,
@@ -196,6 +202,7 @@ impl ListenerFault {
         Self::ConnectionLimit,
         Self::Timeout,
         Self::Handshake,
+        Self::StrangerLimit,
     ];
 
     /// The name used in metrics.
@@ -218,6 +225,7 @@ impl ListenerFault {
             Self::ConnectionLimit => "connection_limit",
             Self::Timeout => "timeout",
             Self::Handshake => "handshake",
+            Self::StrangerLimit => "stranger_limit",
         }
     }
 }

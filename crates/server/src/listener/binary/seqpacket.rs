@@ -38,7 +38,7 @@ const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Seqpacket);
 /// `socket` must have the type `SOCK_SEQPACKET`.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
     let threads = context.threads.clone();
-    let serve = |(io, _), state, node, shutdown| {
+    let serve = |(io, _, _), state, node, shutdown| {
         serve_connection(io, state, node, shutdown, threads.watch())
     };
     serve_connections(socket, ListenerKind::Seqpacket, context, serve).await;

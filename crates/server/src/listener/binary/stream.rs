@@ -42,7 +42,7 @@ const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Stream);
 /// Serves connections until the shutdown closes them and all received frames are answered.
 pub(crate) async fn serve(socket: UnixListener, context: ListenerContext) {
     let threads = context.threads.clone();
-    let serve = |(io, _), state, node, shutdown| {
+    let serve = |(io, _, _), state, node, shutdown| {
         serve_connection(io, state, node, shutdown, threads.watch())
     };
     serve_connections(socket, ListenerKind::Stream, context, serve).await;

@@ -19,6 +19,7 @@ use crate::host::random;
 use crate::host::shutdown::{DRAIN, FINAL_READ, LINGER, Shutdown, ShutdownPhase};
 use crate::listener::ListenerContext;
 use crate::listener::accept::{Accept, serve_connections};
+use crate::listener::strangers::Standing;
 use crate::listener::tls::HANDSHAKE_TIMEOUT;
 use crate::listener::when_woken::WhenWoken;
 use crate::listener::write_timeout::WriteTimeout;
@@ -39,8 +40,8 @@ pub(in crate::listener) async fn serve<L>(socket: L, context: ListenerContext)
 where
     L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>,
 {
-    serve_connections(socket, TCP, context, |(io, origin), _, node, shutdown| {
-        serve_connection(WriteTimeout::new(io), origin, node, shutdown).map(|()| None)
+    serve_connections(socket, TCP, context, |(io, origin, standing), _, node, shutdown| {
+        serve_connection(WriteTimeout::new(io), origin, standing, node, shutdown).map(|()| None)
     })
     .await;
 }
@@ -55,6 +56,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> FrameStream for WriteTimeout<S> {
 async fn serve_connection(
     mut stream: impl FrameStream,
     origin: ClientOrigin,
+    standing: Standing,
     node: Arc<Node>,
     mut shutdown: Shutdown,
 ) {
@@ -69,6 +71,9 @@ async fn serve_connection(
         Err(_) => return node.counters().count_fault(TCP, ListenerFault::Timeout),
     }
     let session = Session::open(&node, origin, &mut input, &mut output);
+    if let Some(session) = &session {
+        standing.review(|| session.grant.rights);
+    }
     if stream.write_all(&output).await.is_ok()
         && let Some(session) = session
         && let StreamCloseReason::Timeout = session.serve(&mut stream, input, shutdown).await
@@ -183,7 +188,14 @@ mod tests {
         node.set_readiness(readiness);
         let ((io, mut client), mut received) = (duplex(1_024), Vec::new());
         client.write_all(bytes).await.unwrap();
-        serve_connection(WriteTimeout::new(io), ClientOrigin::Local, node, shutdown).await;
+        serve_connection(
+            WriteTimeout::new(io),
+            ClientOrigin::Local,
+            Standing::CALLER,
+            node,
+            shutdown,
+        )
+        .await;
         client.read_to_end(&mut received).await.unwrap();
         (received, virtual_now() - began)
     }
@@ -214,7 +226,13 @@ mod tests {
             assert_eq!(virtual_now() - began, MOVE_AGE_MIN);
             stop.advance(ShutdownPhase::HandingOver);
         };
-        let served = serve_connection(WriteTimeout::new(io), ClientOrigin::Local, node, shutdown);
+        let served = serve_connection(
+            WriteTimeout::new(io),
+            ClientOrigin::Local,
+            Standing::CALLER,
+            node,
+            shutdown,
+        );
         tokio::join!(served, restart_after_goaway);
         assert_eq!(virtual_now() - began, MOVE_AGE_MIN + LINGER);
     }

@@ -14,11 +14,14 @@ use tonic::Status;
 
 use super::STREAMS_MAX;
 use super::descriptor::DESCRIPTORS_MAX;
+use crate::listener::strangers::Standing;
 
 /// The longest message, in bytes. Envoy may fail open on a refusal, and its client controls the
 /// content of the message, so every possible message must fit. Envoy accepts 60 KiB of headers, and
 /// each descriptor may contain all of them. That makes 3.75 MiB, plus the entry names.
 pub(super) const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The longest message of a stranger, who can only name a service in a health check.
+const STRANGER_BYTES_MAX: usize = 1024;
 /// The longest message that needs no permit, in bytes.
 const SHORT_BYTES_MAX: u32 = 256 * 1024;
 /// The maximum number of concurrent long messages per connection.
@@ -53,15 +56,17 @@ impl LongMessagePermits {
     pub(super) async fn read(
         &self,
         mut body: Incoming,
+        standing: &Standing,
     ) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Status> {
+        let bytes_max = if standing.is_stranger() { STRANGER_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let (mut read, mut permit) = (Vec::new(), None);
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
             let frame = frame.map_err(|error| Status::from_error(error.into()))?;
             let Ok(data) = frame.into_data() else { continue };
             read.extend_from_slice(&data);
             let length = declared_length(&read).max(read.len().saturating_sub(PREFIX_BYTES));
-            if length > MESSAGE_BYTES_MAX {
-                let message = format!("the message is longer than {MESSAGE_BYTES_MAX} bytes");
+            if length > bytes_max {
+                let message = format!("the message is longer than {bytes_max} bytes");
                 return Err(Status::out_of_range(message));
             }
             if permit.is_none() && length > SHORT_BYTES_MAX as usize {

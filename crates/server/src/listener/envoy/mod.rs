@@ -34,7 +34,7 @@ use hyper::header::HeaderMap;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tonic::server::{Grpc, ServerStreamingService, UnaryService};
@@ -42,15 +42,16 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::accept::{Accept, serve_connections};
+use super::strangers::Standing;
 use super::when_woken::WhenWoken;
 use super::write_timeout::{WriteTimeout, is_stalled};
-use super::{ListenerContext, timed};
+use super::{ListenerContext, bearer_tokens, timed};
 use crate::host::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use crate::node::Node;
 use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
 use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongMessagePermits};
-use calls::{CallTracker, OpenCall};
+use calls::{CallExecutor, CallTracker, OpenCall, decoded_bytes};
 use frames::Http2Filter;
 use guard::GrpcClient;
 use messages::{HealthCheckRequest, HealthCheckResponse};
@@ -90,7 +91,7 @@ where
 }
 
 async fn serve_connection(
-    (io, origin): (impl AsyncRead + AsyncWrite + Unpin, ClientOrigin),
+    (io, origin, standing): (impl AsyncRead + AsyncWrite + Unpin, ClientOrigin, Standing),
     node: Arc<Node>,
     refusals: RefusalReporter,
     mut shutdown: Shutdown,
@@ -100,15 +101,19 @@ async fn serve_connection(
     let context = Arc::new(CallContext {
         node: Arc::clone(&node),
         origin,
+        standing: standing.clone(),
         permits: LongMessagePermits::default(),
         refusals,
         shutdown: shutdown.clone(),
     });
-    let service = service_fn(|call| {
+    let service = service_fn(|call: Request<Incoming>| {
+        let headers = call.headers();
+        standing.review(|| node.access().grant(&context.origin, bearer_tokens(headers)).rights);
+        let held = standing.hold(|| decoded_bytes(headers));
         // Spawning a call moves its future several times, and the future takes kilobytes.
-        Box::pin(answer(Arc::clone(&context), call, calls.begin())).map(Ok::<_, Infallible>)
+        Box::pin(answer(Arc::clone(&context), call, calls.begin(held))).map(Ok::<_, Infallible>)
     });
-    let connection = http2::Builder::new(TokioExecutor::new())
+    let connection = http2::Builder::new(CallExecutor(standing.clone()))
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
         .max_pending_accept_reset_streams(RESETS_MAX)
@@ -153,6 +158,7 @@ async fn serve_connection(
 struct CallContext {
     node: Arc<Node>,
     origin: ClientOrigin,
+    standing: Standing,
     permits: LongMessagePermits,
     refusals: RefusalReporter,
     shutdown: Shutdown,
@@ -163,7 +169,7 @@ async fn answer(
     call: Request<Incoming>,
     open: OpenCall,
 ) -> Response<Body> {
-    let CallContext { node, origin, permits, refusals, shutdown } = &*context;
+    let CallContext { node, origin, standing, permits, refusals, shutdown } = &*context;
     let client = GrpcClient::new(node, origin, call.headers());
     let node = Arc::clone(node);
     let Some(method) = GrpcMethod::from_path(call.uri().path()) else {
@@ -179,7 +185,7 @@ async fn answer(
         timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| node.wait_needed().min(it / 2));
     let mut answered = std::pin::pin!(async {
         let (head, body) = call.into_parts();
-        let (message, _permit) = match permits.read(body).await {
+        let (message, _permit) = match permits.read(body, standing).await {
             Ok(read) => read,
             Err(status) => return status.into_http(),
         };

@@ -23,30 +23,37 @@ const TOKEN: HeaderName = HeaderName::from_static("rlnode-token");
 /// The client of a request. Every request that reaches the router has it as an extension.
 #[derive(Clone, Debug)]
 pub(super) struct HttpClient {
+    listener: ListenerKind,
     pub(super) origin: Arc<ClientOrigin>,
     pub(super) grant: Grant,
 }
 
 impl HttpClient {
-    pub(super) fn new(node: &Node, origin: &Arc<ClientOrigin>, headers: &HeaderMap) -> Self {
-        let grant = node.access().grant(origin, own_tokens(headers).chain(bearer_tokens(headers)));
-        Self { origin: Arc::clone(origin), grant }
+    pub(super) fn new(
+        node: &Node,
+        listener: ListenerKind,
+        origin: &Arc<ClientOrigin>,
+        headers: &HeaderMap,
+    ) -> Self {
+        let grant = node.access().grant(origin, tokens(headers));
+        Self { listener, origin: Arc::clone(origin), grant }
     }
 
     #[cfg(test)]
     pub(super) fn operator() -> Extension<Self> {
-        Extension(Self { origin: Arc::new(ClientOrigin::Owner), grant: Grant::OPERATOR })
+        let origin = Arc::new(ClientOrigin::Owner);
+        Extension(Self { listener: ListenerKind::Http, origin, grant: Grant::OPERATOR })
     }
 
     /// Counts the request. Returns the response if the client lacks `right`.
     pub(super) fn refusal(&self, node: &Node, right: Right) -> Option<Response> {
-        node.admit(ListenerKind::Http, &self.origin, self.grant, right).err().map(to_response)
+        node.admit(self.listener, &self.origin, self.grant, right).err().map(to_response)
     }
 
     /// Returns the response if an admitted request has a refund without the right.
     pub(super) fn refund_refusal(&self, node: &Node) -> Option<Response> {
         let refusal = self.grant.require(Right::Refund).err()?;
-        node.report_refusal(ListenerKind::Http, &self.origin, refusal);
+        node.report_refusal(self.listener, &self.origin, refusal);
         Some(to_response(refusal))
     }
 
@@ -74,6 +81,10 @@ pub(super) fn gateway_refusal(
     let grant = node.access().grant(origin, own_tokens(headers));
     let refusal = node.admit(ListenerKind::Http, origin, grant, Right::Check).err()?;
     Some(challenge(&format!("{refusal}; a gateway sends `Rlnode-Token: TOKEN`")))
+}
+
+pub(super) fn tokens(headers: &HeaderMap) -> impl Iterator<Item = TokenDigest> {
+    own_tokens(headers).chain(bearer_tokens(headers))
 }
 
 fn own_tokens(headers: &HeaderMap) -> impl Iterator<Item = TokenDigest> {

@@ -1,5 +1,6 @@
 //! The HTTP/1.1 listener, on TCP or a unix socket: checks, reservations, forward authentication
-//! for gateways, operator commands, status, metrics and the live page.
+//! for gateways, operator commands, status, metrics and the live page. The listener `metrics` is
+//! the same with fewer routes.
 //!
 //! This file serves connections and bounds the size of request headers. Every request then enters
 //! at `service.rs`, and must pass `guard.rs`. `auth.rs` answers gateways, and `routes.rs` has the
@@ -56,22 +57,18 @@ use turns::{Turn, TurnStream};
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
 /// Serves connections until the shutdown closes them and all received requests are answered.
-pub(super) async fn serve<L>(socket: L, context: ListenerContext)
+pub(super) async fn serve<L>(socket: L, kind: ListenerKind, context: ListenerContext)
 where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     // The first client builds the router, which keeps that work out of the node's start.
     let service = OnceLock::new();
-    serve_connections(
-        socket,
-        ListenerKind::Http,
-        context,
-        |(io, origin), state, node, shutdown| {
-            let service = service.get_or_init(|| HttpService::new(node)).for_origin(origin);
-            serve_connection::<L>(io, state, service, shutdown, node_ns)
-        },
-    )
+    serve_connections(socket, kind, context, |(io, origin, standing), state, node, shutdown| {
+        let service =
+            service.get_or_init(|| HttpService::new(node)).for_client(kind, origin, standing);
+        serve_connection::<L>(io, state, service, shutdown, node_ns)
+    })
     .await;
 }
 
@@ -88,11 +85,13 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
     let (service, is_last) = (&service, &AtomicBool::new(false));
     let answer = service_fn(|request: Request<Incoming>| {
         timeout.record_request();
+        service.review_standing(request.headers());
         async move {
             let mut response = service.answer(request).await;
             if is_last.load(Ordering::Relaxed) {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
+            service.charge_stranger(&response);
             timeout.record_response();
             Ok::<_, Infallible>(response)
         }
@@ -107,7 +106,7 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
         () = WhenWoken::new(shutdown.reached(ShutdownPhase::Closing)) => None,
         ended = &mut connection => Some(ended),
         () = WhenWoken::new(timeout.expired()) => {
-            service.node.counters().count_fault(ListenerKind::Http, ListenerFault::Timeout);
+            service.node.counters().count_fault(service.listener, ListenerFault::Timeout);
             return None;
         }
     };
@@ -137,15 +136,15 @@ async fn serve_connection<L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>>
         let TurnStream { io, unread, .. } = parts.io.into_inner();
         let input = [&parts.read_buf[..], &unread].concat();
         let state = ConnectionState { input, ..ConnectionState::default() };
-        return ParkedConnection::new(ListenerKind::Http, L::detach(io.into_inner()), state);
+        return ParkedConnection::new(service.listener, L::detach(io.into_inner()), state);
     }
     if let Err(error) = ended {
-        count_failure(&service.node, &error);
+        count_failure(&service.node, service.listener, &error);
     }
     None
 }
 
-fn count_failure(node: &Node, error: &hyper::Error) {
+fn count_failure(node: &Node, listener: ListenerKind, error: &hyper::Error) {
     let fault = if is_stalled(error) {
         ListenerFault::Timeout
     } else if error.is_parse_too_large() {
@@ -156,8 +155,8 @@ fn count_failure(node: &Node, error: &hyper::Error) {
         // The client disconnected during a request, which is not a fault.
         return;
     };
-    node.counters().count_fault(ListenerKind::Http, fault);
-    if fault != ListenerFault::Timeout {
+    node.counters().count_fault(listener, fault);
+    if listener == ListenerKind::Http && fault != ListenerFault::Timeout {
         routes::warn_of_refusal(node, error);
     }
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use axum::body::{Bytes, HttpBody};
-use axum::http::{Method, Request, StatusCode, Version, header};
+use axum::http::{HeaderMap, Method, Request, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Router};
 use hyper::service::Service;
@@ -17,27 +17,52 @@ use super::auth;
 use super::guard::{self, HttpClient};
 use super::problem::ProblemDetails;
 use super::routes::{self, add_common_headers, router};
+use crate::listener::strangers::Standing;
 use crate::node::Node;
 use crate::node::access::ClientOrigin;
 use crate::node::labels::{ListenerFault, ListenerKind};
+
+/// All that the listener `metrics` offers.
+const MONITORING_PATHS: [&str; 4] = ["/metrics", "/livez", "/readyz", "/voterz"];
 
 /// Answers the requests of one connection.
 #[derive(Clone)]
 pub(super) struct HttpService {
     pub(super) node: Arc<Node>,
     router: TowerToHyperService<Router>,
+    pub(super) listener: ListenerKind,
     origin: Arc<ClientOrigin>,
+    standing: Standing,
 }
 
 impl HttpService {
     /// The service for a client whose connection proves nothing.
     pub(super) fn new(node: Arc<Node>) -> Self {
         let origin = Arc::new(ClientOrigin::Network { address: None, names: None });
-        Self { router: TowerToHyperService::new(router(Arc::clone(&node))), node, origin }
+        let router = TowerToHyperService::new(router(Arc::clone(&node)));
+        Self { node, router, listener: ListenerKind::Http, origin, standing: Standing::CALLER }
     }
 
-    pub(super) fn for_origin(&self, origin: ClientOrigin) -> Self {
-        Self { origin: Arc::new(origin), ..self.clone() }
+    pub(super) fn for_client(
+        &self,
+        listener: ListenerKind,
+        origin: ClientOrigin,
+        standing: Standing,
+    ) -> Self {
+        Self { listener, origin: Arc::new(origin), standing, ..self.clone() }
+    }
+
+    pub(super) fn review_standing(&self, headers: &HeaderMap) {
+        self.standing
+            .review(|| self.node.access().grant(&self.origin, guard::tokens(headers)).rights);
+    }
+
+    /// A long response stays in memory if its client does not read, and the socket never sees it.
+    pub(super) fn charge_stranger(&self, response: &Response) {
+        if self.standing.is_stranger() {
+            let length = response.body().size_hint().lower();
+            self.standing.record_traffic(length.try_into().expect("the body is in memory"));
+        }
     }
 
     pub(super) async fn answer<B>(&self, mut request: Request<B>) -> Response
@@ -51,7 +76,8 @@ impl HttpService {
         {
             self.answer_gateway(request).await
         } else {
-            let client = HttpClient::new(&self.node, &self.origin, request.headers());
+            let client =
+                HttpClient::new(&self.node, self.listener, &self.origin, request.headers());
             if let Some(refusal) = self.client_refusal(&client, &request) {
                 refusal
             } else if request.method() == Method::POST && request.uri().path() == "/v1/check" {
@@ -93,16 +119,23 @@ impl HttpService {
         }
     }
 
-    /// Counts and answers a request that must reach no route.
+    /// Answers a request that must reach no route.
     ///
     /// HTTP/1.1 requires exactly one `Host` header. Otherwise a proxy in front may have routed by a
     /// different host.
     fn refusal<B>(&self, request: &Request<B>) -> Option<Response> {
+        if self.listener == ListenerKind::Metrics
+            && !MONITORING_PATHS.contains(&request.uri().path())
+        {
+            let paths = MONITORING_PATHS.join(", ");
+            let detail = format!("this listener has only {paths}; use `http` in [listen]");
+            return Some(ProblemDetails::new(StatusCode::NOT_FOUND, detail).into_response());
+        }
         let hosts = request.headers().get_all(header::HOST).iter().count();
         if hosts == 1 || (hosts == 0 && request.version() < Version::HTTP_11) {
             return None;
         }
-        self.node.counters().count_fault(ListenerKind::Http, ListenerFault::Malformed);
+        self.node.counters().count_fault(self.listener, ListenerFault::Malformed);
         let problem = ProblemDetails::new(
             StatusCode::BAD_REQUEST,
             "an HTTP/1.1 request must have exactly one `Host` header",

@@ -22,6 +22,7 @@ use wire::resp::{Parsed, RespError, RespWriter, parse};
 
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
+use super::strangers::Standing;
 use super::timeouts::ConnectionTimeouts;
 use super::transfer::{ConnectionState, ParkedConnection};
 use super::when_woken::WhenWoken;
@@ -54,11 +55,12 @@ where
         socket,
         ListenerKind::Redis,
         context,
-        |(io, origin), state, node, shutdown| {
+        |(io, origin, standing), state, node, shutdown| {
             let warnings = Arc::clone(&warnings);
             async move {
                 let io = WriteTimeout::new(io);
                 let mut connection = RedisConnection::new(io, &node, origin, &warnings);
+                connection.standing = standing;
                 connection.input = state.input;
                 state.redis.into_iter().for_each(|saved| connection.session.restore(saved));
                 if !connection.run(shutdown).await || !L::CAN_PARK {
@@ -67,7 +69,8 @@ where
                     return None;
                 }
                 let RedisConnection { io, session, input, .. } = connection;
-                let state = ConnectionState { input, redis: Some(session.save()) };
+                let redis = Some(session.save());
+                let state = ConnectionState { input, redis, ..ConnectionState::default() };
                 ParkedConnection::new(ListenerKind::Redis, L::detach(io.into_inner()), state)
             }
         },
@@ -93,6 +96,7 @@ struct RedisConnection<'n, S> {
     io: S,
     node: &'n Node,
     session: RedisSession,
+    standing: Standing,
     timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
     input: Vec<u8>,
@@ -118,6 +122,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
             io,
             node,
             session: RedisSession::new(node, origin),
+            standing: Standing::CALLER,
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input: Vec::new(),
             released: 0,
@@ -278,6 +283,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
             let bytes = &rest[..length];
             let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
             let reply = command::execute(self.node, &mut self.session, arguments, bytes, out);
+            self.standing.review(|| self.session.grant.rights);
             if let Execution::Check(parser) = reply {
                 length = self.execute_checks(parser, arguments, length, rest);
             }

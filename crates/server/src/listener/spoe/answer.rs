@@ -14,6 +14,7 @@ use wire::spop::{AckWriter, Arguments, NotifyId};
 use super::SPOE;
 use super::message::{InvalidMessage, SpoeMessage};
 use crate::host::log::Throttle;
+use crate::listener::strangers::Standing;
 use crate::listener::timed;
 use crate::node::access::{ClientOrigin, TokenDigest};
 use crate::node::labels::{CheckOutcome, ListenerFault};
@@ -33,6 +34,7 @@ pub(super) enum PendingAck<'n> {
 pub(super) struct MessageResponder<'n, 'c> {
     pub(super) node: &'n Node,
     pub(super) origin: &'c ClientOrigin,
+    pub(super) standing: &'c Standing,
     /// Whether the connection has room for another deferred check.
     pub(super) may_defer: bool,
 }
@@ -98,6 +100,7 @@ impl<'n> MessageResponder<'n, '_> {
         let token = message.token.as_deref().map(TokenDigest::of);
         let grant = self.node.access().grant(self.origin, token);
         self.node.admit(SPOE, self.origin, grant, Right::Check).ok()?;
+        self.standing.review(|| grant.rights);
         Some(message)
     }
 

@@ -27,6 +27,7 @@ use self::answer::{MessageResponder, PendingAck};
 pub use self::message::{InvalidMessage, SpoeMessage};
 use super::ListenerContext;
 use super::accept::{Accept, serve_connections};
+use super::strangers::Standing;
 use super::timeouts::ConnectionTimeouts;
 use super::transfer::{ConnectionState, ParkedConnection};
 use super::when_woken::WhenWoken;
@@ -60,8 +61,10 @@ pub(super) async fn serve<L>(socket: L, context: ListenerContext)
 where
     L: Accept<Connection: AsyncRead + AsyncWrite + Unpin>,
 {
-    serve_connections(socket, SPOE, context, |(io, origin), state, node, shutdown| async move {
+    serve_connections(socket, SPOE, context, |accepted, state, node, shutdown| async move {
+        let (io, origin, standing) = accepted;
         let mut connection = SpoeConnection::new(io, &node, origin, state.input);
+        connection.standing = standing;
         if !connection.run(shutdown, L::CAN_PARK).await {
             // TLS announces its end, unless HAProxy has left already.
             let _ = timeout(FINAL_READ, connection.io.shutdown()).await;
@@ -77,6 +80,7 @@ struct SpoeConnection<'n, S> {
     io: WriteTimeout<S>,
     node: &'n Node,
     origin: ClientOrigin,
+    standing: Standing,
     timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
     input: Vec<u8>,
@@ -96,6 +100,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
             io: WriteTimeout::new(io),
             node,
             origin,
+            standing: Standing::CALLER,
             timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input,
             output: Vec::new(),
@@ -208,8 +213,12 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> SpoeConnection<'n, S> {
         match frame {
             SpopFrame::Notify(id, arguments) => {
                 let may_defer = self.deferred.len() < DEFERRED_MAX;
-                let responder =
-                    MessageResponder { node: self.node, origin: &self.origin, may_defer };
+                let responder = MessageResponder {
+                    node: self.node,
+                    origin: &self.origin,
+                    standing: &self.standing,
+                    may_defer,
+                };
                 match responder.answer(id, arguments, &mut self.output) {
                     Some(PendingAck::Queued { delay_ms }) => self.enqueue(id, delay_ms),
                     Some(PendingAck::Deferred(ack)) => self.deferred.push(ack),

@@ -18,6 +18,7 @@ use crate::listener::envoy::messages::{
     DescriptorEntry, HealthCheckRequest, RateLimitDescriptor, RateLimitRequest,
 };
 use crate::listener::envoy::serve_connection;
+use crate::listener::strangers::Standing;
 use crate::node::Node;
 use crate::node::labels::ListenerKind;
 
@@ -88,7 +89,7 @@ impl Client {
         let (io, other) = duplex(256 * 1024);
         let (node, (stop, shutdown)) = (Node::with_burst(100), Stop::new());
         let refusals = RefusalReporter::new(Arc::clone(&node));
-        let other = (other, crate::node::access::ClientOrigin::Local);
+        let other = (other, crate::node::access::ClientOrigin::Local, Standing::CALLER);
         let served = tokio::spawn(serve_connection(other, Arc::clone(&node), refusals, shutdown));
         Self { io, node, served, _stop: stop }
     }
