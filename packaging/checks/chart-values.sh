@@ -143,3 +143,9 @@ rendered NetworkPolicy 'def names: .podSelector | .matchExpressions[0].values //
         [["rlnode"], "shop", [7443, 7442, 6380, 8443, 7444]],
         [["rlnode", "rlnode-voter"], "monitoring", [7443]],
         [["rlnode", "rlnode-voter"], ["rlnode", "rlnode-voter"], [7401]]]'
+
+claim "with a listener for the metrics, monitors and probes use only that"
+render 100/day --values secure.yaml --set podMonitor.enabled=false,listeners.metrics=true
+validate
+rendered NetworkPolicy '[.[].spec.ingress[1].ports[]?.port] == [7445]'
+rendered DaemonSet '.[0].spec.template.spec.containers[0].readinessProbe.httpGet.port == "https-metrics"'

@@ -66,6 +66,9 @@ listeners:
   envoy: false
   # The agent for HAProxy's SPOE, at port 7482, or 7444 with TLS.
   spoe: false
+  # Only the metrics and the probes, at port 7483, or 7445 with TLS. The kubelet, the PodMonitor and
+  # networkPolicy.monitors then use it instead of HTTP.
+  metrics: false
 
 # TLS for clients. The nodes' links to each other always have it, through cluster.tlsSecret.
 tls:
@@ -103,7 +106,7 @@ networkPolicy:
   enabled: false
   # Required: who reaches the listeners.
   clients: []
-  # Who reaches HTTP, on the voters too.
+  # Who reaches the metrics, on the voters too.
   monitors: []
 
 podMonitor:

@@ -21,6 +21,7 @@ that needs other volumes, another node name or a newer image gets a name that on
 {{- range $feature, $isOn := dict
     "udp" .Values.listeners.udp
     "tcp" .Values.listeners.tcp
+    "metrics" .Values.listeners.metrics
     "keepPlain" (.Values.tls).keepPlain
     "anonymous" (and (kindIs "slice" (.Values.access).anonymous) (not (include "rlnode.callers" . | fromYaml)))
     "storage" (.Values.storage).hostPath
@@ -43,7 +44,7 @@ that needs other volumes, another node name or a newer image gets a name that on
 http = {{ include "rlnode.addresses" (list . "http") }}
 {{- /* UDP cannot listen on a wildcard, so the node's name is then the pod's address. */}}
 udp = {{ .Values.listeners.udp | ternary (quote "{node}:7400") "false" }}
-{{- range $listener := list "tcp" "redis" "envoy" "spoe" }}
+{{- range $listener := list "tcp" "redis" "envoy" "spoe" "metrics" }}
 {{- if get $.Values.listeners $listener }}
 {{ $listener }} = {{ include "rlnode.addresses" (list $ $listener) }}
 {{- end }}

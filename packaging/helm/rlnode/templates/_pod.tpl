@@ -24,7 +24,7 @@ spec:
 {{- $listeners := $isVoter | ternary dict .Values.listeners -}}
 {{- $credentials := include "rlnode.credentials" . | fromYamlArray -}}
 {{- $fileVolumes := include "rlnode.fileVolumes" . | fromYamlArray -}}
-{{- $probePort := empty (include "rlnode.isTlsOnly" .) | ternary "port: http" "port: https, scheme: HTTPS" -}}
+{{- $probePort := printf (empty (include "rlnode.isTlsOnly" .) | ternary "port: http%s" "port: https%s, scheme: HTTPS") (include "rlnode.monitorPortSuffix" .) -}}
 {{- /* The voters' disruption budget counts ready pods. Images before 0.4.0 lack their probe. */ -}}
 {{- $hasVoterProbe := and $isVoter (not (regexMatch `^v?0\.3\.` (toString .Values.image.tag))) -}}
 {{- $values := set (omit .Values "priorityClassName") "priorityClassName" (include "rlnode.priorityClassName" .) -}}
@@ -86,7 +86,7 @@ containers:
         value: {{ quote .Values.log }}
     ports:
       {{- range include "rlnode.ports" . | fromYamlArray }}
-      {{- if or (not $isVoter) (eq .listener "http") }}
+      {{- if or (not $isVoter) (eq .listener "http" "metrics") }}
       - { name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }} }
       {{- end }}
       {{- end }}

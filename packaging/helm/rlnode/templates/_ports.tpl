@@ -13,7 +13,8 @@ the new pods of a rollout. TCP avoids UDP's 7400, because Helm 3 merges ports by
     (dict "listener" "tcp" "name" "tcp" "port" 7402 "tlsName" "tls" "tlsPort" 7442)
     (dict "listener" "redis" "name" "redis" "port" 6379 "tlsName" "tls-redis" "tlsPort" 6380)
     (dict "listener" "envoy" "name" "grpc" "port" 8081 "tlsName" "tls-grpc" "tlsPort" 8443)
-    (dict "listener" "spoe" "name" "spoe" "port" 7482 "tlsName" "tls-spoe" "tlsPort" 7444) }}
+    (dict "listener" "spoe" "name" "spoe" "port" 7482 "tlsName" "tls-spoe" "tlsPort" 7444)
+    (dict "listener" "metrics" "name" "http-metrics" "port" 7483 "tlsName" "https-metrics" "tlsPort" 7445) }}
 {{- if or (eq .listener "http") (get $.Values.listeners .listener) }}
 {{- if not (include "rlnode.isTlsOnly" $) }}
 - { listener: {{ .listener }}, name: {{ .name }}, port: {{ .port }}, protocol: TCP, scheme: "" }
@@ -26,6 +27,11 @@ the new pods of a rollout. TCP avoids UDP's 7400, because Helm 3 merges ports by
 {{- if .Values.listeners.udp }}
 - { listener: udp, name: binary, port: 7400, protocol: UDP }
 {{- end }}
+{{- end }}
+
+{{/* What follows `http` or `https` in the name of the port for metrics and probes. */}}
+{{- define "rlnode.monitorPortSuffix" -}}
+{{- if .Values.listeners.metrics }}-metrics{{ end -}}
 {{- end }}
 
 {{/* With a named target, a service skips the pods that lack the port. */}}

@@ -23,7 +23,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       ports:
         {{- range $ports }}
-        {{- if eq .listener "http" }}
+        {{- if eq .listener (empty $.Values.listeners.metrics | ternary "http" "metrics") }}
         - { port: {{ .port }}, protocol: {{ .protocol }} }
         {{- end }}
         {{- end }}

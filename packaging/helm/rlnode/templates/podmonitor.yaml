@@ -1,14 +1,14 @@
 {{- define "rlnode.metricsEndpoint" -}}
 path: /metrics
 {{- with (.Values.tls).secret }}
-port: https
+port: https{{ include "rlnode.monitorPortSuffix" $ }}
 scheme: https
 tlsConfig:
   serverName: {{ printf "%s.%s" (include "rlnode.fullname" $) $.Release.Namespace | quote }}
   ca:
     secret: { name: {{ quote . }}, key: ca.crt }
 {{- else }}
-port: http
+port: http{{ include "rlnode.monitorPortSuffix" $ }}
 {{- end }}
 {{- with (get (include "rlnode.callers" . | fromYaml) (.Values.podMonitor.caller | default "") | default dict).token }}
 authorization:
