@@ -150,7 +150,10 @@ impl AccessConfig {
         };
         let plain = listen.plain_ports().filter(|_| !may_check(false));
         let ports = plain.chain(listen.tls.ports().filter(|_| !may_check(true)));
-        let names: Vec<_> = ports.map(|(name, at)| format!("`{name}` on `{at}`")).collect();
+        let names: Vec<_> = ports
+            .filter(|(name, _)| *name != "metrics")
+            .map(|(name, at)| format!("`{name}` on `{at}`"))
+            .collect();
         (!names.is_empty()).then(|| {
             format!(
                 "nobody may check at {}, so a gateway that asks there may let every request pass; \

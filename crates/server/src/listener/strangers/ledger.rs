@@ -1,6 +1,8 @@
 //! The accounts of the strangers' budget, and the choice of whom to evict. It does no I/O.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
@@ -31,7 +33,7 @@ pub(super) struct StrangerLedger {
     last_arrival: Arrival,
     accounts: HashMap<Arrival, Account>,
     /// The strangers that are not evicted.
-    by_listener: [BTreeSet<Arrival>; ListenerKind::ALL.len()],
+    by_listener: [Crowd; ListenerKind::ALL.len()],
     /// Those of them with more than [`SHARE_BYTES`].
     large: BTreeSet<Arrival>,
     staying_bytes: usize,
@@ -42,6 +44,7 @@ pub(super) struct StrangerLedger {
 #[derive(Debug)]
 struct Account {
     listener: ListenerKind,
+    host: Option<IpAddr>,
     since_ns: u64,
     charge: Charge,
     is_evicted: bool,
@@ -73,7 +76,7 @@ impl StrangerLedger {
     /// Whether `listener` should accept another stranger now.
     pub(super) fn has_room(&self, now_ns: u64, listener: ListenerKind) -> bool {
         !self.is_full()
-            || self.by_listener[listener as usize].len() < self.places / RESERVE_DIVISOR
+            || self.by_listener[listener as usize].len < self.places / RESERVE_DIVISOR
             || self.next_to_make_room(now_ns).is_some()
     }
 
@@ -82,6 +85,7 @@ impl StrangerLedger {
         &mut self,
         now_ns: u64,
         listener: ListenerKind,
+        host: Option<IpAddr>,
         on_eviction: Arc<Notify>,
     ) -> Arrival {
         while self.is_full()
@@ -92,9 +96,9 @@ impl StrangerLedger {
         self.last_arrival += 1;
         let charge = Charge::default();
         let account =
-            Account { listener, since_ns: now_ns, charge, is_evicted: false, on_eviction };
+            Account { listener, host, since_ns: now_ns, charge, is_evicted: false, on_eviction };
         self.accounts.insert(self.last_arrival, account);
-        self.by_listener[listener as usize].insert(self.last_arrival);
+        self.by_listener[listener as usize].change(host, |it| it.insert(self.last_arrival));
         self.last_arrival
     }
 
@@ -126,7 +130,8 @@ impl StrangerLedger {
     pub(super) fn leave(&mut self, arrival: Arrival) {
         self.charge(arrival, |charge| *charge = Charge::default());
         if let Some(account) = self.accounts.remove(&arrival) {
-            self.by_listener[account.listener as usize].remove(&arrival);
+            self.by_listener[account.listener as usize]
+                .change(account.host, |it| it.remove(&arrival));
         }
     }
 
@@ -135,23 +140,53 @@ impl StrangerLedger {
     }
 
     fn is_full(&self) -> bool {
-        self.by_listener.iter().map(BTreeSet::len).sum::<usize>() >= self.places
+        self.by_listener.iter().map(|it| it.len).sum::<usize>() >= self.places
     }
 
-    /// The oldest stranger of the listener that has the most, once it has had its time.
+    /// The oldest stranger of the busiest host at the busiest listener, once it has had its time. A flood
+    /// thus evicts its own connections, however long it delays the handshake of a caller.
     fn next_to_make_room(&self, now_ns: u64) -> Option<Arrival> {
-        let oldest = self.by_listener.iter().max_by_key(|it| it.len())?.first()?;
+        let (_, Reverse(oldest)) = self.by_listener.iter().max_by_key(|it| it.len)?.ranks.last()?;
         (now_ns.saturating_sub(self.accounts[oldest].since_ns) >= GRACE_NS).then_some(*oldest)
     }
 
     fn evict(&mut self, arrival: Arrival) {
         let account = self.accounts.get_mut(&arrival).expect("a listed stranger has an account");
-        self.by_listener[account.listener as usize].remove(&arrival);
+        self.by_listener[account.listener as usize].change(account.host, |it| it.remove(&arrival));
         self.large.remove(&arrival);
         self.staying_bytes -= account.charge.bytes();
         self.evicted_bytes += account.charge.bytes();
         account.is_evicted = true;
         account.on_eviction.notify_one();
+    }
+}
+
+/// The strangers at one listener.
+#[derive(Debug, Default)]
+struct Crowd {
+    len: usize,
+    by_host: HashMap<Option<IpAddr>, BTreeSet<Arrival>>,
+    /// For each host, the number of its strangers and the oldest of them.
+    ranks: BTreeSet<(usize, Reverse<Arrival>)>,
+}
+
+impl Crowd {
+    fn change(
+        &mut self,
+        host: Option<IpAddr>,
+        change: impl FnOnce(&mut BTreeSet<Arrival>) -> bool,
+    ) {
+        let mut arrivals = self.by_host.remove(&host).unwrap_or_default();
+        if let Some(&oldest) = arrivals.first() {
+            self.len -= arrivals.len();
+            self.ranks.remove(&(arrivals.len(), Reverse(oldest)));
+        }
+        change(&mut arrivals);
+        if let Some(&oldest) = arrivals.first() {
+            self.len += arrivals.len();
+            self.ranks.insert((arrivals.len(), Reverse(oldest)));
+            self.by_host.insert(host, arrivals);
+        }
     }
 }
 
@@ -161,7 +196,7 @@ mod tests {
     use super::*;
 
     fn enter(ledger: &mut StrangerLedger, listener: ListenerKind, bytes: usize) -> Arrival {
-        let arrival = ledger.enter(0, listener, Arc::default());
+        let arrival = ledger.enter(0, listener, None, Arc::default());
         ledger.charge(arrival, |it| it.traffic_bytes += bytes);
         arrival
     }
@@ -187,12 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_of_the_fullest_listener_makes_room() {
+    fn the_oldest_of_the_busiest_host_and_listener_makes_room() {
         let mut ledger = StrangerLedger::new(1_024);
         enter(&mut ledger, Redis, 0);
+        ledger.enter(0, Http, Some([10, 0, 0, 1].into()), Arc::default());
         let oldest = enter(&mut ledger, Http, 0);
-        assert_eq!(flood(&mut ledger, Http), 254);
-        ledger.enter(GRACE_NS, Redis, Arc::default());
+        assert_eq!(flood(&mut ledger, Http), 253);
+        ledger.enter(GRACE_NS, Redis, None, Arc::default());
         assert_eq!(evicted(&ledger), [oldest]);
     }
 

@@ -10,6 +10,7 @@
 mod ledger;
 mod socket;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -57,10 +58,10 @@ impl StrangerBudget {
         }
     }
 
-    fn enter(self: &Arc<Self>, listener: ListenerKind) -> Standing {
+    fn enter(self: &Arc<Self>, listener: ListenerKind, host: Option<IpAddr>) -> Standing {
         let changed = Arc::new(Notify::new());
         let now_ns = self.node.clock().now_ns();
-        let arrival = self.ledger.lock().enter(now_ns, listener, Arc::clone(&changed));
+        let arrival = self.ledger.lock().enter(now_ns, listener, host, Arc::clone(&changed));
         let budget = Arc::clone(self);
         let place = Place { budget, listener, arrival, is_vacated: false.into(), changed };
         Standing(Some(Arc::new(place)))

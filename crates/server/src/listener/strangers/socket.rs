@@ -1,6 +1,7 @@
 //! TCP sockets that charge their strangers to the budget. TLS and every protocol run above them.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,8 +31,16 @@ impl MeteredListener {
         self.has_tls || !self.budget.is_caller(self.kind, self.budget.node.access().anonymous())
     }
 
-    fn meter(&self, io: TcpStream, origin: ClientOrigin, is_stranger: bool) -> Accepted<Self> {
-        let standing = if is_stranger { self.budget.enter(self.kind) } else { Standing::CALLER };
+    fn meter(
+        &self,
+        io: TcpStream,
+        address: Option<SocketAddr>,
+        is_stranger: bool,
+    ) -> Accepted<Self> {
+        let origin = ClientOrigin::Network { address, names: None };
+        let host = address.map(|it| it.ip());
+        let standing =
+            if is_stranger { self.budget.enter(self.kind, host) } else { Standing::CALLER };
         (MeteredStream { io, standing: standing.clone() }, origin, standing)
     }
 }
@@ -47,8 +56,7 @@ impl Accept for MeteredListener {
         let (io, address) = self.socket.accept().await?;
         // Replies are small and written whole, so Nagle's algorithm would only delay them.
         io.set_nodelay(true)?;
-        let origin = ClientOrigin::Network { address: Some(address), names: None };
-        Ok(self.meter(io, origin, self.has_strangers()))
+        Ok(self.meter(io, Some(address), self.has_strangers()))
     }
 
     fn detach(connection: MeteredStream) -> io::Result<OwnedFd> {
@@ -57,8 +65,8 @@ impl Accept for MeteredListener {
 
     fn attach(&self, socket: OwnedFd, state: &ConnectionState) -> io::Result<Accepted<Self>> {
         let io = TcpStream::from_std(socket.into())?;
-        let origin = ClientOrigin::Network { address: io.peer_addr().ok(), names: None };
-        let (stream, origin, standing) = self.meter(io, origin, state.is_stranger);
+        let address = io.peer_addr().ok();
+        let (stream, origin, standing) = self.meter(io, address, state.is_stranger);
         standing.record_traffic(state.input.len());
         Ok((stream, origin, standing))
     }
