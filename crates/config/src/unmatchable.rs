@@ -211,8 +211,8 @@ const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OP
 /// A wider network is not the key of one caller. An IPv6 site usually has this prefix at most.
 const CALLER_PREFIX_MIN: u8 = 48;
 
-const NETWORK: &str = "is a network, which matches none of its addresses; write each address \
-                       without `/`, or let the callers send an attribute for the network";
+const NETWORK: &str = "is a network, which matches none of its addresses; list it in `ips` of the \
+                       limit or of an override";
 const NO_ADDRESS: &str =
     "has no address, but the limit counts by `{ip}`; write one like `192.0.2.7`";
 const NO_KEY: &str = "matches only a key with that text, and no attribute `ip`; move it to `ips`";

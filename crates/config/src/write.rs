@@ -93,6 +93,9 @@ impl Toml {
             WhenIsolated::Allow => self.text("when_isolated", "allow"),
             WhenIsolated::Deny => self.text("when_isolated", "deny"),
         }
+        if rule.ipv4_prefix() < 32 {
+            self.value("ipv4_prefix", rule.ipv4_prefix());
+        }
         if limit.ipv6_prefix != default.ipv6_prefix {
             self.value("ipv6_prefix", limit.ipv6_prefix);
         }
@@ -123,15 +126,17 @@ impl Toml {
         units.into_iter().for_each(|units| self.value("overdraft", units));
     }
 
-    fn selector(&mut self, Selector { endpoint, attributes, keys }: &Selector) {
+    fn selector(&mut self, selector: &Selector) {
+        let Selector { endpoint, keys, .. } = selector;
         endpoint.iter().for_each(|endpoint| self.text("endpoint", endpoint));
-        if !attributes.is_empty() {
-            let pair =
-                |(name, value): &(String, String)| format!("{} = {}", string(name), string(value));
-            let pairs: Vec<_> = attributes.iter().map(pair).collect();
+        let pair =
+            |(name, value): &(String, String)| format!("{} = {}", string(name), string(value));
+        let pairs: Vec<_> = selector.exact_attributes().map(pair).collect();
+        if !pairs.is_empty() {
             self.value("attributes", format_args!("{{ {} }}", pairs.join(", ")));
         }
         self.texts("keys", keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+        self.texts("ips", selector.networks().map(|network| network.to_string()));
     }
 
     fn quota(&mut self, quota: &Quota) {
@@ -297,6 +302,13 @@ mod tests {
           { endpoint = "/c", algorithm = "token-bucket", rate = "9/s", burst = 30 },
           { endpoint = "/d", unlimited = true },
         ]
+        [[limit]]
+        name = "networks"
+        key = "{ip}"
+        ipv4_prefix = 24
+        ips = ["10.0.0.0/8", "::/0"]
+        rate = "9/s"
+        override = [{ ips = ["::ffff:10.0.0.7", "::1"], attributes = { a = "b" }, deny = true }]
         [[limit]]
         name = "billed"
         algorithm = "fixed-window"

@@ -166,3 +166,14 @@ fn limits_that_cannot_be_meant_are_refused_with_their_place() {
     assert_eq!((verdict.allowed, verdict.reason), (false, Reason::Unmatched));
     assert_eq!(verdict.retry_after, Wait::NEVER);
 }
+
+#[test]
+fn a_limit_matches_networks_and_counts_by_a_prefix() {
+    let _promise = Promises::new(LOSS);
+    let network: limiter::Network = "10.0.0.0/8".parse().expect("a network");
+    let selector = Selector::default().with_networks([network]);
+    assert!(selector.networks().eq([network]) && selector.exact_attributes().next().is_none());
+    let limit = Limit { selector, key: "{ip}".into(), ..Limit::new("net", bucket(1, HOUR, 1)) };
+    let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a limit");
+    assert_eq!(plan.with_ipv4_prefix("net", 24).expect("a prefix").rules()[0].ipv4_prefix(), 24);
+}

@@ -183,6 +183,7 @@ struct ExplainedRule<'c> {
     quota: &'c Quota,
     on_expiry: OnExpiry,
     is_exact: bool,
+    ipv4_prefix: u8,
     evicts: bool,
     leeway: Leeway,
     lockout: Option<String>,
@@ -233,6 +234,7 @@ impl<'c> ExplainedRule<'c> {
             customers,
             paths,
             is_short,
+            ipv4_prefix: rule.ipv4_prefix(),
         })
     }
 
@@ -283,6 +285,10 @@ impl<'c> ExplainedRule<'c> {
         let apart = self.exception.map_or("", |_| ", separate from the limit's");
         let bits = self.limit.ipv6_prefix;
         let by_prefix = match self.limit.key.contains("{ip}") {
+            true if self.ipv4_prefix < 32 => format!(
+                ", IPv4 addresses by their first {} bits, and IPv6 by their first {bits}",
+                self.ipv4_prefix
+            ),
             true => format!(", IPv6 addresses by their first {bits} bits"),
             false => String::new(),
         };
@@ -414,19 +420,23 @@ fn describe_selector(selector: &Selector, all: &str) -> String {
         };
         parts.push(format!("{what} {}", quoted(endpoint)));
     }
-    for (name, value) in &selector.attributes {
+    for (name, value) in selector.exact_attributes() {
         parts.push(format!("attribute {} is {}", quoted(name), quoted(value)));
     }
-    if !selector.keys.is_empty() {
-        let texts = selector.keys.iter().map(|key| quoted(&String::from_utf8_lossy(key)));
-        let mut keys: Vec<_> = texts.take(KEYS_SHOWN_MAX).collect();
-        match selector.keys.len().saturating_sub(KEYS_SHOWN_MAX) {
-            0 => {}
-            more => keys.push(format!("one of {more} more")),
-        }
-        parts.push(format!("key is {}", keys.join(" or ")));
-    }
+    let networks = selector.networks().map(|network| network.to_string());
+    parts.extend(describe_choice("attribute `ip` is in", networks));
+    let keys = selector.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned());
+    parts.extend(describe_choice("key is", keys));
     if parts.is_empty() { all.into() } else { parts.join(", and ") }
+}
+
+/// Returns `subject` and the first few of `values`, if there are any.
+fn describe_choice(subject: &str, mut values: impl Iterator<Item = String>) -> Option<String> {
+    let mut shown: Vec<_> = values.by_ref().take(KEYS_SHOWN_MAX).map(|it| quoted(&it)).collect();
+    if let more @ 1.. = values.count() {
+        shown.push(format!("one of {more} more"));
+    }
+    (!shown.is_empty()).then(|| format!("{subject} {}", shown.join(" or ")))
 }
 
 #[cfg(test)]

@@ -341,6 +341,11 @@ fn compile(
     let plan = evicting.try_fold(plan, |plan, (read, span)| {
         plan.with_eviction(&read.limit.name).map_err(|why| problems.add(span, why)).ok()
     })?;
+    let mut grouping = limits.iter().filter_map(|read| Some((read, read.ipv4_prefix.as_ref()?)));
+    let plan = grouping.try_fold(plan, |plan, (read, bits)| {
+        let plan = plan.with_ipv4_prefix(&read.limit.name, *bits.get_ref());
+        plan.map_err(|why| problems.add(&bits.span(), why)).ok()
+    })?;
     let mut blocking = limits.iter().filter_map(|read| Some((read, read.lockout.as_ref()?)));
     let plan = blocking.try_fold(plan, |plan, (read, lockout)| {
         let plan = plan.with_lockout(&read.limit.name, lockout.get_ref());

@@ -6,8 +6,7 @@
 use std::path::Path;
 
 use limiter::{
-    Accuracy, Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, Selector,
-    WhenIsolated,
+    Accuracy, Limit, Lockout, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, WhenIsolated,
 };
 use toml::Spanned;
 use toml::de::DeTable;
@@ -20,6 +19,7 @@ use super::overdraft::OverdraftSettings;
 use super::quota::{AlgorithmOptions, read_quota};
 use super::region::{DivideError, RegionPart};
 use super::reservations::ReservationSettings;
+use super::selector::{check_key_settings, read_ipv4_prefix, read_selector};
 use crate::syntax::error::{Problems, SourceSpan, printable, quoted};
 use crate::syntax::schema::{Schema, Setting};
 use crate::syntax::section::ConfigSection;
@@ -31,6 +31,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("endpoint", r#"endpoint = "POST /search""#),
         Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
         Setting::plain("keys", r#"keys = ["vip-1", "vip-2"]"#),
+        Setting::plain("ips", r#"ips = ["10.0.0.0/8", "192.0.2.7"]"#),
         Setting::plain("key", r#"key = "{key}""#),
         Setting::plain("unit", r#"unit = "requests""#),
         Setting::plain("algorithm", r#"algorithm = "token-bucket""#),
@@ -51,6 +52,7 @@ pub(crate) const LIMIT: Schema<()> = Schema {
         Setting::plain("exact", "exact = true"),
         Setting::plain("when_isolated", r#"when_isolated = "split""#),
         Setting::plain("missing", r#"missing = "skip""#),
+        Setting::plain("ipv4_prefix", "ipv4_prefix = 24"),
         Setting::plain("ipv6_prefix", "ipv6_prefix = 64"),
         Setting::plain("shadow", "shadow = true"),
         Setting::plain("evict", "evict = true"),
@@ -73,6 +75,7 @@ pub(crate) const OVERRIDE: Schema<()> = Schema {
         Setting::plain("endpoint", r#"endpoint = "POST /search""#),
         Setting::plain("attributes", r#"attributes = { plan = "pro" }"#),
         Setting::plain("keys", r#"keys = ["vip-1", "vip-2"]"#),
+        Setting::plain("ips", r#"ips = ["10.0.0.0/8", "192.0.2.7"]"#),
         Setting::plain("algorithm", r#"algorithm = "token-bucket""#),
         Setting::plain("rate", r#"rate = "10/s""#),
         Setting::plain("burst", "burst = 100"),
@@ -137,6 +140,7 @@ pub(crate) struct ParsedLimit<'v> {
     pub(crate) exact: Option<SourceSpan>,
     /// The position of `evict = true`.
     pub(crate) evict: Option<SourceSpan>,
+    pub(crate) ipv4_prefix: Option<Spanned<u8>>,
     pub(crate) lockout: Option<Spanned<Lockout>>,
     pub(crate) overdraft: OverdraftSettings,
     pub(crate) span: SourceSpan,
@@ -286,6 +290,7 @@ fn read_limit<'v>(
     let when_isolated = read_when_isolated(&mut section, exact.is_some(), problems);
     let missing_words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
     let missing = section.take_word("missing", &missing_words, problems);
+    let ipv4_prefix = read_ipv4_prefix(&mut section, problems);
     let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
     let evict = section.take_bool("evict", problems).filter(|it| *it.get_ref()).map(|it| it.span());
@@ -324,6 +329,7 @@ fn read_limit<'v>(
         on_expiry: reservations.on_expiry,
         exact,
         evict,
+        ipv4_prefix,
         lockout,
         overdraft,
         span: name.span(),
@@ -349,18 +355,6 @@ fn read_override<'v>(
     Some(Override { name, selector, quota: quota? })
 }
 
-fn read_selector(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Selector {
-    let endpoint = section.take_string("endpoint", problems);
-    let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
-    let keys = section.take_strings("keys", problems).unwrap_or_default();
-    let owned = |text: Spanned<&str>| text.into_inner().to_owned();
-    Selector {
-        endpoint: endpoint.map(owned),
-        attributes: attributes.into_iter().map(|(n, v)| (owned(n), owned(v))).collect(),
-        keys: keys.into_iter().map(|key| key.into_inner().as_bytes().to_vec()).collect(),
-    }
-}
-
 fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Accuracy {
     let words = [
         ("balanced", Ok(Accuracy::Balanced)),
@@ -383,22 +377,4 @@ fn read_when_isolated(
     ];
     let default = if is_exact { WhenIsolated::Deny } else { WhenIsolated::Split };
     section.take_word("when_isolated", &words, problems).unwrap_or(default)
-}
-
-/// Rejects settings that refer to placeholders which the key template lacks.
-fn check_key_settings(section: &ConfigSection<'_, '_>, key: &str, problems: &mut Problems) {
-    let mut parts = key.split('{').skip(1).filter_map(|rest| rest.split('}').next());
-    let key = quoted(key);
-    if let Some(span) = section.name_span("ipv6_prefix")
-        && !parts.clone().any(|part| part == "ip")
-    {
-        let message = format!("`ipv6_prefix` has no effect: the key {key} has no `{{ip}}`");
-        problems.add(&span, format!("{message}; write `key = \"{{ip}}\"`, or drop it"));
-    }
-    if let Some(span) = section.name_span("missing")
-        && !parts.any(|part| part != "key" && part != "endpoint")
-    {
-        let message = format!("`missing` has no effect: the key {key} names no attribute");
-        problems.add(&span, format!("{message}; drop it"));
-    }
 }

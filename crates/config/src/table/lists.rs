@@ -46,40 +46,35 @@ fn read_list(
         let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
         problems.add(section.span(), message);
     }
-    let keys = section.take_strings("keys", problems).unwrap_or_default();
-    let ips = section.take_strings("ips", problems).unwrap_or_default();
-    section.finish(problems);
-    for (written, parse) in [(keys, parse_key as fn(&str) -> _), (ips, parse_network)] {
-        for text in written {
-            match parse(text.get_ref()) {
-                Ok(subject) => add(&mut listed, Spanned::new(text.span(), subject), name, problems),
-                Err(message) => problems.add(&text.span(), message),
-            }
+    for key in section.take_strings("keys", problems).unwrap_or_default() {
+        if (1..=KEY_BYTES_MAX).contains(&key.get_ref().len()) {
+            listed.entry(Subject::Key(key.get_ref().as_bytes().to_vec())).or_insert(key.span());
+        } else {
+            problems.add(&key.span(), format!("this key is not 1 to {KEY_BYTES_MAX} bytes long"));
         }
     }
+    for network in take_networks(&mut section, problems) {
+        listed.entry(Subject::Network(*network.get_ref())).or_insert(network.span());
+    }
+    section.finish(problems);
     listed
 }
 
-fn add(listed: &mut SubjectSpans, subject: Spanned<Subject>, name: &str, problems: &mut Problems) {
-    let at = subject.span();
-    let subject = subject.into_inner();
-    if let Some(other) = listed.get(&subject) {
-        let message = format!("`[{name}]` has {} twice; drop one", shown(&subject));
-        problems.add_pair(&at, other, message);
-        return;
-    }
-    listed.insert(subject, at);
+/// Reads `ips`. Invalid entries are reported and left out.
+pub(super) fn take_networks(
+    section: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> Vec<Spanned<Network>> {
+    let texts = section.take_strings("ips", problems).unwrap_or_default();
+    let parse = |text: Spanned<&str>| {
+        let network = parse_network(text.get_ref()).map_err(|why| problems.add(&text.span(), why));
+        Some(Spanned::new(text.span(), network.ok()?))
+    };
+    texts.into_iter().filter_map(parse).collect()
 }
 
-fn parse_key(text: &str) -> Result<Subject, String> {
-    match text.len() {
-        1..=KEY_BYTES_MAX => Ok(Subject::Key(text.as_bytes().to_vec())),
-        _ => Err(format!("this key is not 1 to {KEY_BYTES_MAX} bytes long")),
-    }
-}
-
-fn parse_network(text: &str) -> Result<Subject, String> {
-    text.parse::<Network>().map(Subject::Network).map_err(|message| match resembles_address(text) {
+fn parse_network(text: &str) -> Result<Network, String> {
+    text.parse().map_err(|message| match resembles_address(text) {
         true => message,
         false => "this entry is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or \
                   `2001:db8::/32`, or list a key under \"keys\""
@@ -137,6 +132,19 @@ mod tests {
         }
     }
 
+    /// Two published lists could not be joined, because a repeated entry was an error.
+    #[test]
+    fn a_repeated_entry_changes_nothing() {
+        for table in ["[allow]", "[ban]", "[[limit]]\nname = 'b'\ndeny = true"] {
+            let hash =
+                |lines| read(&format!("{table}\n{lines}\n")).expect(table).plan.fingerprint();
+            assert_eq!(
+                hash("keys = ['a', 'b', 'a']\nips = ['10.0.0.0/8', '::1', '::ffff:10.0.0.0/104']"),
+                hash("keys = ['a', 'b']\nips = ['::1', '10.0.0.0/8']")
+            );
+        }
+    }
+
     #[test]
     fn explain_shows_both_lists() {
         let many: Vec<_> = (0..7).map(|it| format!("\"k{it}\"")).collect();
@@ -173,15 +181,8 @@ mod tests {
     }
 
     #[test]
-    fn rejects_duplicates_and_names_both_lines() {
+    fn rejects_an_entry_of_both_lists_and_names_both_lines() {
         for (lists, lines, why) in [
-            ("[ban]\nkeys = [\"a\",\n\"b\",\n\"a\"]\n", (4, 2), "`[ban]` has this key twice"),
-            ("[allow]\nips = [\"10.0.0.7\",\n\"10.0.0.7/32\"]\n", (3, 2), "has `10.0.0.7` twice"),
-            (
-                "[allow]\nips = [\"10.0.0.0/8\",\n\"::ffff:10.0.0.0/104\"]\n",
-                (3, 2),
-                "has `10.0.0.0/8` twice",
-            ),
             ("[allow]\nkeys = \"a\"\n[ban]\nkeys = \"a\"\n", (4, 2), "both allowed and banned"),
             ("[ban]\nips = \"::1\"\n[allow]\nips = \"::1\"\n", (2, 4), "both allowed and banned"),
         ] {

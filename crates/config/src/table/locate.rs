@@ -60,7 +60,10 @@ impl RefusedRule<'_> {
     fn faulty_key(&self, keys: &[Vec<u8>]) -> Option<SourceSpan> {
         let index = self.faulty_index(keys, |keys| Selector { keys, ..Selector::default() })?;
         let written = self.table.get("keys")?;
-        Some(written.get_ref().as_array().map_or(written, |list| &list[index]).span())
+        let mut entries = written.get_ref().as_array().into_iter().flat_map(|list| list.iter());
+        let entry =
+            entries.find(|it| it.get_ref().as_str().map(str::as_bytes) == Some(&keys[index]));
+        Some(entry.unwrap_or(written).span())
     }
 
     /// Bisects for the shortest start of `items` that gives the error, and returns its last index.

@@ -23,5 +23,6 @@ pub(crate) mod paths;
 mod quota;
 pub(crate) mod region;
 pub(crate) mod reservations;
+mod selector;
 pub(crate) mod storage;
 pub(crate) mod unix;

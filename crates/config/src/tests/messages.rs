@@ -29,7 +29,7 @@ impl SettingInFile {
             "algorithm" if lines.contains("limit =") => ("rate", ""),
             "algorithm" if !lines.contains("bucket") => ("rate", "limit = \"5 per 15m\""),
             "queue" => (self.name, "algorithm = \"leaky-bucket\""),
-            "missing" | "ipv6_prefix" => (self.name, "key = \"{ip}\""),
+            "missing" | "ipv4_prefix" | "ipv6_prefix" => (self.name, "key = \"{ip}\""),
             "when_late" => (self.name, "overdraft = 8"),
             "unix_group" => (self.name, "unix_mode = 0o660"),
             "lockout_forget_after" => (self.name, "lockout = [\"1m\", \"1h\"]"),
@@ -129,8 +129,11 @@ fn an_error_points_to_the_faulty_one_of_several_values() {
     // `^` marks the expected position.
     for lines in [
         "keys = ['a', ^'', 'b']",
-        "keys = [\n'b',\n'a',\n^'b',\n'c',\n]",
-        "key = '{ip}'\nkeys = ['2001:db8::1', '::1', ^'2001:db8::2']",
+        "keys = [\n'b',\n'a',\n'b',\n^'',\n]",
+        "key = '{ip}'\nkeys = '::1'\nipv4_prefix = ^24",
+        "key = '{ip}'\ncustomers = 'c.csv'\nipv4_prefix = ^24",
+        "^ipv4_prefix = 24",
+        "ips = ['::1', ^'10.1.2.3/8']",
         "key = '*'\nkeys = ^'a'",
         "endpoint = '/a'\nkeys = 'a'\nkey = ^'{a'",
         "attributes = { z = 'a', ^ip = '::1', a = 'b' }",

@@ -1,7 +1,7 @@
-//! Address keys: one form for every spelling of an address, and one key per IPv6 network.
+//! Address keys: one form for every spelling of an address, and one key per counted network.
 
 use std::borrow::Cow;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use smallvec::SmallVec;
 
@@ -16,13 +16,25 @@ const TAG_OPAQUE: u8 = 0;
 const TAG_V4: u8 = 4;
 const TAG_V6: u8 = 6;
 
-/// Maps an address to the [`caller_network`] that has it. Other text stays unchanged. The tag separates the three cases.
+/// The leading bits of an address that form its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Prefixes {
+    pub(crate) v4: u8,
+    pub(crate) v6: u8,
+}
+
+/// Maps an address to the network that it counts in. Other text stays unchanged. The tag separates the three cases.
 ///
 /// Only the last element of a list counts, even if it is not an address, because a client can forge
 /// the others.
-pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
+pub(crate) fn normalise(text: &[u8], prefixes: Prefixes) -> Normalised {
     let mut out = Normalised::new();
-    match parse(text).map(|address| caller_network(address, ipv6_prefix).0) {
+    match parse(text).map(|address| caller_network(address, prefixes.v6).0) {
+        Some(IpAddr::V4(v4)) if prefixes.v4 < 32 => {
+            // Without the length, a reload would give a /16 the usage and blocks of its first /24.
+            let [a, b, c, d] = network_v4(v4, prefixes.v4).octets();
+            out.extend_from_slice(&[TAG_V4, a, b, c, d, prefixes.v4]);
+        }
         Some(IpAddr::V4(v4)) => {
             out.push(TAG_V4);
             out.extend_from_slice(&v4.octets());
@@ -63,8 +75,11 @@ pub(crate) fn normalise_dotted(mut text: &[u8]) -> Option<[u8; 5]> {
 }
 
 /// Like [`normalise`], but readable: `192.0.2.7` or `2001:db8::/64`.
-pub(crate) fn to_text(text: &[u8], ipv6_prefix: u8) -> Cow<'_, [u8]> {
-    match parse(text).map(|address| caller_network(address, ipv6_prefix)) {
+pub(crate) fn to_text(text: &[u8], prefixes: Prefixes) -> Cow<'_, [u8]> {
+    match parse(text).map(|address| caller_network(address, prefixes.v6)) {
+        Some((IpAddr::V4(v4), _)) if prefixes.v4 < 32 => {
+            format!("{}/{}", network_v4(v4, prefixes.v4), prefixes.v4).into_bytes().into()
+        }
         Some((address @ IpAddr::V4(_), _) | (address, 128)) => {
             address.to_string().into_bytes().into()
         }
@@ -87,7 +102,7 @@ pub fn caller_network(address: IpAddr, ipv6_prefix: u8) -> (IpAddr, u8) {
         ([0x64, 0xff9b, 0, 0, 0, 0, ..], [.., a, b, c, d]) => ([a, b, c, d].into(), 32),
         // Each network chooses where these have the IPv4 address.
         ([0x64, 0xff9b, 1, ..], _) => (address, 128),
-        _ => (network(v6, ipv6_prefix).into(), ipv6_prefix),
+        _ => (network_v6(v6, ipv6_prefix).into(), ipv6_prefix),
     }
 }
 
@@ -178,15 +193,28 @@ fn is_port(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<u16>().is_ok()
 }
 
-fn network(address: Ipv6Addr, prefix: u8) -> Ipv6Addr {
-    let host_bits = 128 - u32::from(prefix.min(128));
-    let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
-    Ipv6Addr::from_bits(address.to_bits() & mask)
+pub(super) fn network_v4(address: Ipv4Addr, prefix: u8) -> Ipv4Addr {
+    Ipv4Addr::from_bits(address.to_bits() & !u32::MAX.unbounded_shr(prefix.into()))
+}
+
+pub(super) fn network_v6(address: Ipv6Addr, prefix: u8) -> Ipv6Addr {
+    Ipv6Addr::from_bits(address.to_bits() & !u128::MAX.unbounded_shr(prefix.into()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn normalise(text: &[u8], v6: u8) -> Normalised {
+        super::normalise(text, Prefixes { v4: 32, v6 })
+    }
+
+    /// Peers and stored files identify a bucket by the hash of these bytes.
+    #[test]
+    fn the_form_of_an_ipv4_network_is_frozen() {
+        let form = super::normalise(b"192.0.2.200", Prefixes { v4: 25, v6: 64 });
+        assert_eq!(form[..], [4, 192, 0, 2, 128, 25]);
+    }
 
     fn same(a: &str, b: &str) -> bool {
         let normalise = |text: &str| normalise(text.as_bytes(), 64);
@@ -198,7 +226,7 @@ mod tests {
         fn the_quick_way_takes_exactly_the_bare_ipv4_addresses(
             text in "([12]?[0-9]{1,2}[.]){3}[0-9]{1,3}[.: 0]?|[0-9.]{0,16}"
         ) {
-            let is_bare = text.parse::<std::net::Ipv4Addr>().is_ok();
+            let is_bare = text.parse::<Ipv4Addr>().is_ok();
             let expected = is_bare.then(|| normalise(text.as_bytes(), 64).to_vec());
             assert_eq!(normalise_dotted(text.as_bytes()).map(Vec::from), expected);
         }

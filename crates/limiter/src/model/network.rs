@@ -1,7 +1,7 @@
 //! Networks as text: `192.0.2.7`, `10.0.0.0/8`, `2001:db8::/32`.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use super::ip;
@@ -23,14 +23,8 @@ impl Network {
         let mapped = if canonical == address { 0 } else { 96 };
         let prefix = prefix.checked_sub(mapped)?;
         let address = match canonical {
-            IpAddr::V4(v4) if prefix <= 32 => {
-                let mask = u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0);
-                IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits() & mask))
-            }
-            IpAddr::V6(v6) if prefix <= 128 => {
-                let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0);
-                IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & mask))
-            }
+            IpAddr::V4(v4) if prefix <= 32 => ip::network_v4(v4, prefix).into(),
+            IpAddr::V6(v6) if prefix <= 128 => ip::network_v6(v6, prefix).into(),
             IpAddr::V4(_) | IpAddr::V6(_) => return None,
         };
         Some(Self { address, prefix })

@@ -1,17 +1,21 @@
 //! Validates limits, and compiles them to rules and a matcher.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
 use super::identity::RuleIdentity;
-use super::matching::{Conditions, ListedKeys, Matcher, Pattern, PatternId, Rank};
+use super::matching::{Conditions, ListedKeys, Matcher, NetworkMap, Pattern, PatternId, Rank};
 use super::naming::{check_name, masked_name, override_name};
 use super::rule::{Rule, RuleAt};
 use super::template::KeyTemplate;
 use crate::bucket::Allowance;
 use crate::model::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT,
-    Limit, Quota, RULES_MAX, RuleNumber, Selector, UNIT_BYTES_MAX, VALUE_BYTES_MAX, ip,
+    Limit, Network, Quota, RULES_MAX, RuleNumber, Selector, Subject, UNIT_BYTES_MAX,
+    VALUE_BYTES_MAX,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -101,6 +105,7 @@ impl Compiler {
         let mut base = self.conditions(index, &limit.selector, &template).map_err(refuse)?;
         // Every override outranks its limit, however specific the limit's selector is.
         base.rank = Rank::default();
+        base.limit_networks = base.networks.take();
         let allowance = Allowance::new(&limit.quota, limit.accuracy).map_err(refuse)?;
         self.push(at, limit, &template, &limit.quota, allowance, None, base.clone())?;
 
@@ -113,9 +118,12 @@ impl Compiler {
             let merged = self.merge(&own, &base).map_err(refuse)?;
             if let Some(other) = ties.find(self, &own) {
                 let with = Some(RuleAt { limit: index, override_index: Some(other) });
-                let message = "two overrides could decide the same request and neither is more \
-                               specific; change what one of them matches"
-                    .into();
+                let shared = shared_network(&ties.seen[other], &own);
+                let message = format!(
+                    "two overrides could decide the same request{} and neither is more specific; \
+                     change what one of them matches",
+                    shared.map(|network| format!(" from `{network}`")).unwrap_or_default()
+                );
                 return Err(PlanError { at, with, message });
             }
             ties.add(own);
@@ -179,15 +187,19 @@ impl Compiler {
             rank.endpoint = pattern.rank();
             patterns.push(self.pattern_id(pattern));
         }
-        rank.attributes = selector.attributes.len();
+        rank.attributes = selector.exact_attributes().count();
         rank.keys = !selector.keys.is_empty();
         let keys = key_list(selector, template)?.into_iter().collect();
+        let networks = selector.network_texts().map(|text| Ok((text.parse()?, ())));
+        let networks = networks.collect::<Result<NetworkMap<()>, String>>()?;
         Ok(Conditions {
             limit: u16::try_from(limit).unwrap_or(u16::MAX),
             rank,
             patterns,
             attributes: attributes(selector)?,
             keys,
+            networks: (!networks.entries().is_empty()).then(|| Arc::new(networks)),
+            limit_networks: None,
         })
     }
 
@@ -202,7 +214,8 @@ impl Compiler {
 
     /// Combines the conditions of an override and its limit. Fails if no request can satisfy both.
     fn merge(&self, own: &Conditions, base: &Conditions) -> Result<Conditions, String> {
-        if !self.overlap(own, base) {
+        let networks = own.networks.as_ref().zip(base.limit_networks.as_ref());
+        if !self.overlap(own, base) || networks.is_some_and(|(own, base)| !own.overlaps(base)) {
             return Err(
                 "the override can never match: the limit itself does not apply to what it \
                         selects; widen the limit or move the override"
@@ -210,6 +223,7 @@ impl Compiler {
             );
         }
         let mut merged = own.clone();
+        merged.limit_networks.clone_from(&base.limit_networks);
         merged.patterns.extend(base.patterns.iter().copied());
         merged.keys.extend(base.keys.iter().cloned());
         for (name, value) in &base.attributes {
@@ -220,7 +234,7 @@ impl Compiler {
         Ok(merged)
     }
 
-    /// Whether some request could satisfy both.
+    /// Whether some request could satisfy both, apart from their networks.
     fn overlap(&self, a: &Conditions, b: &Conditions) -> bool {
         let pattern = |id: &PatternId| &self.patterns[usize::from(*id)];
         let endpoints =
@@ -241,48 +255,53 @@ impl Compiler {
 #[derive(Default)]
 struct TieDetector {
     seen: Vec<Conditions>,
-    /// Overrides that list keys can tie only if they share one.
-    by_key: HashMap<Vec<u8>, Vec<usize>>,
-    without_keys: Vec<usize>,
+    /// Overrides can tie only if they share one of their [`Self::subjects`].
+    by_subject: HashMap<Option<Subject>, Vec<usize>>,
 }
 
 impl TieDetector {
     fn find(&self, compiler: &Compiler, own: &Conditions) -> Option<usize> {
-        let tie = |other: &usize| {
+        let is_tie = |other: &usize| {
             let seen = &self.seen[*other];
             seen.rank == own.rank && compiler.overlap(seen, own)
         };
-        if own.keys.is_empty() {
-            return self.without_keys.iter().copied().find(|other| tie(other));
-        }
-        let values = own.keys.iter().flat_map(|list| &list.values);
-        values
-            .filter_map(|value| self.by_key.get(value))
-            .flatten()
-            .copied()
-            .find(|other| tie(other))
+        let sharing = Self::subjects(own).into_iter().filter_map(|it| self.by_subject.get(&it));
+        sharing.flatten().copied().collect::<BTreeSet<_>>().into_iter().find(is_tie)
     }
 
     fn add(&mut self, own: Conditions) {
-        let index = self.seen.len();
-        if own.keys.is_empty() {
-            self.without_keys.push(index);
-        }
-        for value in own.keys.iter().flat_map(|list| &list.values) {
-            self.by_key.entry(value.clone()).or_default().push(index);
+        for subject in Self::subjects(&own) {
+            self.by_subject.entry(subject).or_default().push(self.seen.len());
         }
         self.seen.push(own);
     }
+
+    /// The networks of an override, or else its keys, or else `None`.
+    fn subjects(own: &Conditions) -> Vec<Option<Subject>> {
+        match (&own.networks, own.keys.first()) {
+            (Some(list), _) => {
+                list.entries().keys().map(|it| Some(Subject::Network(*it))).collect()
+            }
+            (None, Some(list)) => list.values.iter().cloned().map(Subject::Key).map(Some).collect(),
+            (None, None) => vec![None],
+        }
+    }
+}
+
+fn shared_network(one: &Conditions, other: &Conditions) -> Option<Network> {
+    let others = other.networks.as_ref()?.entries();
+    one.networks.as_ref()?.entries().keys().copied().filter(|it| others.contains_key(it)).min()
 }
 
 fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
-    if selector.attributes.len() > ATTRIBUTES_MAX {
+    let has_networks = selector.network_texts().next().is_some();
+    if selector.exact_attributes().count() + usize::from(has_networks) > ATTRIBUTES_MAX {
         return Err(format!(
             "more than {ATTRIBUTES_MAX} attributes are named; no request can have that many"
         ));
     }
     let mut seen = HashSet::new();
-    for (name, value) in &selector.attributes {
+    for (name, value) in selector.exact_attributes() {
         if name.is_empty() || name.len() > ATTRIBUTE_NAME_BYTES_MAX {
             return Err(format!(
                 "the attribute name `{name}` is not 1 to {ATTRIBUTE_NAME_BYTES_MAX} bytes"
@@ -293,18 +312,11 @@ fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
                 "the value of the attribute `{name}` is longer than {ATTRIBUTE_VALUE_BYTES_MAX} bytes"
             ));
         }
-        if name == ip::ATTRIBUTE {
-            return Err(
-                "an address is normalised only as a key: list it as `keys` of a limit whose key \
-                 is `{ip}`"
-                    .into(),
-            );
-        }
         if !seen.insert(name) {
             return Err(format!("the attribute `{name}` is named twice"));
         }
     }
-    let pairs = selector.attributes.iter();
+    let pairs = selector.exact_attributes();
     Ok(pairs.map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect())
 }
 
@@ -322,22 +334,9 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<Listed
         if key.is_empty() || key.len() > VALUE_BYTES_MAX {
             return Err(format!("a listed key is not 1 to {VALUE_BYTES_MAX} bytes"));
         }
-        values.push((template.normalise(source, key).as_slice().to_vec(), key));
+        values.push(template.normalise(source, key).as_slice().to_vec());
     }
     values.sort();
-    // A list may also contain a proxy's spelling of an address, such as `[::1]` next to `::1`.
-    let is_duplicate = |one: &[u8], other: &[u8]| {
-        one == other || (ip::parse_plain(one).is_some() && ip::parse_plain(other).is_some())
-    };
-    let twice =
-        values.windows(2).find(|two| two[0].0 == two[1].0 && is_duplicate(two[0].1, two[1].1));
-    if let Some(pair) = twice {
-        // The key may be a secret, so the message gives its place.
-        let again = selector.keys.iter().rposition(|key| key == pair[0].1 || key == pair[1].1);
-        let number = again.expect("the pair comes from the list") + 1;
-        return Err(format!("entry {number} of `keys` is listed twice; drop it"));
-    }
-    let mut values: Vec<_> = values.into_iter().map(|(value, _)| value).collect();
     values.dedup();
     Ok(Some(ListedKeys { template: template.clone(), values }))
 }

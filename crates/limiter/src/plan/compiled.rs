@@ -129,6 +129,25 @@ impl Plan {
         Ok(self)
     }
 
+    /// Lets the limit `name` and its overrides count `{ip}` by the first `bits` of an IPv4 address.
+    ///
+    /// # Errors
+    /// Fails if there is no such limit, or if `bits` is not 1 to 32. Below 32, it also fails if the
+    /// limit has a table or lists keys, because those name single addresses.
+    pub fn with_ipv4_prefix(mut self, name: &str, bits: u8) -> Result<Self, String> {
+        let index = self.limit_index(name)?;
+        let mut rules = self.rules.iter().filter(|rule| rule.at.limit == index);
+        if !(1..=32).contains(&bits) {
+            return Err(format!("`ipv4_prefix` is `{bits}`; write 1 to 32"));
+        } else if bits < 32
+            && rules.any(|it| it.customers.is_some() || !self.keys_of(it).is_empty())
+        {
+            return Err(LISTED_IN_NETWORK.into());
+        }
+        self.rules_of_mut(index).for_each(|rule| rule.template.set_ipv4_prefix(bits));
+        Ok(self)
+    }
+
     pub(super) fn limit_index(&self, name: &str) -> Result<usize, String> {
         let index = self.limits.iter().position(|limit| limit.name == name);
         index.ok_or_else(|| format!("there is no limit `{name}`"))
@@ -152,6 +171,9 @@ impl Plan {
         CustomerTable::builder(limit)?;
         table.plans().iter().try_for_each(|plan| plan.validate(limit))?;
         let first = self.rules.partition_point(|rule| rule.at.limit < index);
+        if self.rules[first].ipv4_prefix() < 32 {
+            return Err(LISTED_IN_NETWORK.into());
+        }
         if self.rules[first].is_exact {
             table.plans().iter().try_for_each(|plan| plan.quota.check_exact())?;
         }
@@ -341,3 +363,6 @@ impl Plan {
         levels.map(TokenBucket::horizon_ns).min().unwrap_or(u64::MAX)
     }
 }
+
+const LISTED_IN_NETWORK: &str = "a limit with `ipv4_prefix` has no bucket for a single address in \
+                                 `keys` or in a table; match addresses with `ips`";

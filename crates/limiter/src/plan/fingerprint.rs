@@ -82,6 +82,10 @@ impl Plan {
                 }
             }
             encoder.leeway(rule.leeway());
+            if rule.ipv4_prefix() < 32 {
+                encoder.number(6);
+                encoder.number(rule.ipv4_prefix().into());
+            }
             encoder.hash()
         };
         self.rules().iter().map(of_rule).collect()

@@ -1,26 +1,16 @@
 //! Looks callers up in the bans and lists, which take precedence over all limits.
 
-use std::net::IpAddr;
-
 use hashbrown::HashMap;
-use smallvec::SmallVec;
 
 use super::long::Digester;
-use crate::model::{Lists, Network, Reason, Request, Subject, Verdict, Wait, ip};
+use super::matching::NetworkMap;
+use crate::model::{Lists, Reason, Request, Subject, Verdict, Wait, ip};
 
 /// A map from keys and networks to values.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Subjects<T> {
     keys: HashMap<Vec<u8>, T>,
-    networks: HashMap<Network, T>,
-    /// The prefix lengths in use for IPv4 and IPv6, longest first.
-    prefixes: [SmallVec<[u8; 8]>; 2],
-}
-
-impl<T> Default for Subjects<T> {
-    fn default() -> Self {
-        Self { keys: HashMap::new(), networks: HashMap::new(), prefixes: Default::default() }
-    }
+    networks: NetworkMap<T>,
 }
 
 impl<T> Subjects<T> {
@@ -28,40 +18,21 @@ impl<T> Subjects<T> {
     pub(crate) fn insert(&mut self, subject: Subject, value: T) -> Option<T> {
         match subject {
             Subject::Key(key) => self.keys.insert(key, value),
-            Subject::Network(network) => {
-                let prefixes = &mut self.prefixes[family(network.address)];
-                let at = prefixes.partition_point(|longer| *longer > network.prefix);
-                if prefixes.get(at) != Some(&network.prefix) {
-                    prefixes.insert(at, network.prefix);
-                }
-                self.networks.insert(network, value)
-            }
+            Subject::Network(network) => self.networks.insert(network, value),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.networks.is_empty()
+        self.keys.is_empty() && !self.has_networks()
     }
 
     fn has_networks(&self) -> bool {
-        !self.networks.is_empty()
+        !self.networks.entries().is_empty()
     }
 
     fn of_key(&self, key: &[u8]) -> Option<&T> {
         self.keys.get(key)
     }
-
-    /// The prefix length and value of the smallest network that contains `address`.
-    fn of_address(&self, address: IpAddr) -> Option<(u8, &T)> {
-        self.prefixes[family(address)].iter().find_map(|prefix| {
-            let value = self.networks.get(&Network::new(address, *prefix)?)?;
-            Some((*prefix, value))
-        })
-    }
-}
-
-fn family(address: IpAddr) -> usize {
-    usize::from(address.is_ipv6())
 }
 
 /// The effect of a ban or list entry on a request.
@@ -106,9 +77,10 @@ impl CompiledLists {
 
     /// All subjects in sorted order, each with whether it is banned.
     pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
-        let Subjects { keys, networks, .. } = &self.subjects;
+        let Subjects { keys, networks } = &self.subjects;
         let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
-        let networks = networks.iter().map(|(network, is)| (Subject::Network(*network), *is));
+        let networks =
+            networks.entries().iter().map(|(network, is)| (Subject::Network(*network), *is));
         let mut all: Vec<_> = keys.chain(networks).collect();
         all.sort_unstable();
         all
@@ -153,9 +125,9 @@ impl Listing {
             return Ok(None);
         };
         let address = ip::parse(text).ok_or(OpaqueAddress)?;
-        let banned = bans.of_address(address);
+        let banned = bans.networks.containing(address).next();
         let banned = banned.and_then(|(prefix, until)| Some((prefix, by_ban(until)?)));
-        let lists = lists.and_then(|lists| lists.subjects.of_address(address));
+        let lists = lists.and_then(|lists| lists.subjects.networks.containing(address).next());
         let lists = lists.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
         Ok(match (banned, lists) {
             (Some((ban, _)), Some((list, listing))) if list > ban => Some(listing),

@@ -24,7 +24,7 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     let Selector { endpoint, attributes, keys } = &over.selector;
     if endpoint.is_none() && attributes.is_empty() && keys.is_empty() {
         return Err("the override matches everything that its limit matches; give it `endpoint`, \
-                    `attributes` or `keys`"
+                    `attributes`, `keys` or `ips`"
             .into());
     }
     if let Some(name) = &over.name {
@@ -53,7 +53,7 @@ const SECRET_WORDS: [&str; 5] = ["key", "token", "secret", "auth", "password"];
 pub(crate) struct MaskedName {
     /// It has the override's position. A hash would let anybody test guesses of the key.
     pub(crate) text: String,
-    /// The name has several keys, so even a caller that matches must not see it.
+    /// The name has several keys or networks, so even a caller that matches must not see it.
     pub(crate) hides_from_caller: bool,
 }
 
@@ -65,10 +65,13 @@ pub(crate) fn masked_name(limit: &Limit, index: usize) -> Option<MaskedName> {
         limit.key.contains(&format!("{{{name}}}"))
             || SECRET_WORDS.iter().any(|it| lower.contains(it))
     };
-    let has_key = !over.selector.keys.is_empty() || over.selector.attributes.iter().any(is_key);
+    let networks = over.selector.network_texts().count();
+    let has_key = !over.selector.keys.is_empty()
+        || networks > 0
+        || over.selector.attributes.iter().any(is_key);
     (over.name.is_none() && has_key).then(|| MaskedName {
         text: format!("{}/~{}", limit.name, index + 1),
-        hides_from_caller: over.selector.keys.len() > 1,
+        hides_from_caller: over.selector.keys.len() > 1 || networks > 1,
     })
 }
 

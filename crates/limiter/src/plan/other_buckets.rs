@@ -4,7 +4,7 @@ use super::compiled::Plan;
 use super::matching::Matched;
 use super::rule::Rule;
 use super::template::KeySource;
-use crate::model::{ATTRIBUTES_MAX, Request, Selector};
+use crate::model::{ATTRIBUTES_MAX, Request, Selector, ip};
 
 /// A limit or override in which a key can have buckets that a request does not reach.
 #[derive(Clone, Debug)]
@@ -100,17 +100,21 @@ impl Plan {
             rule.template.sources().any(is_source)
         };
         request.attributes.retain(|(name, _)| is_counted(name));
-        for (name, value) in self.selectors(rule).flat_map(|it| &it.attributes) {
+        for (name, value) in self.selectors(rule).flat_map(Selector::exact_attributes) {
             set_attribute(&mut request, name.as_bytes(), value.as_bytes());
+        }
+        if let Some(network) = self.selectors(rule).rev().flat_map(Selector::network_texts).next()
+            && !is_counted(ip::ATTRIBUTE.as_bytes())
+        {
+            let address = network.split_once('/').map_or(network, |(address, _)| address);
+            set_attribute(&mut request, ip::ATTRIBUTE.as_bytes(), address.as_bytes());
         }
         if self.selectors(rule).all(|it| it.endpoint.is_none())
             && rule.template.sources().all(|it| *it != KeySource::Endpoint)
         {
             request.endpoint = b"";
         }
-        let deciding =
-            self.matched(&request, &mut Matched::new()).find(|it| it.at.limit == rule.at.limit);
-        match deciding {
+        match self.deciding_in(rule.at.limit, &request) {
             Some(it) if it.id == rule.id => Some(OtherBuckets { rule, request: Some(request) }),
             // An override that lists the key takes all of its requests from this rule.
             Some(it) if self.selectors(it).skip(1).any(|it| !it.keys.is_empty()) => None,
@@ -118,8 +122,15 @@ impl Plan {
         }
     }
 
+    /// The rule that decides `request` for the limit at the index `limit`.
+    #[doc(hidden)]
+    pub fn deciding_in(&self, limit: usize, request: &Request<'_>) -> Option<&Rule> {
+        self.matched(request, &mut Matched::new()).find(|rule| rule.at.limit == limit)
+    }
+
     /// The selector of the rule's limit, and then that of the override if it is one.
-    fn selectors(&self, rule: &Rule) -> impl Iterator<Item = &Selector> + use<'_> {
+    #[doc(hidden)]
+    pub fn selectors(&self, rule: &Rule) -> impl DoubleEndedIterator<Item = &Selector> + use<'_> {
         let limit = &self.limits()[rule.at.limit];
         let own = rule.at.override_index.map(|index| &limit.overrides[index].selector);
         std::iter::once(&limit.selector).chain(own)

@@ -52,7 +52,7 @@ impl Plan {
     }
 
     /// The only keys that `rule` can match, or none if it matches any.
-    fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
+    pub(super) fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
         let limit = self.limits().get(rule.at.limit).filter(|it| it.name == rule.limit_name());
         let Some(limit) = limit else { return &[] };
         let own = rule.at.override_index.map(|index| &limit.overrides[index].selector.keys);

@@ -203,6 +203,11 @@ impl Rule {
         self.template.single_source().is_some() && !self.is_carried()
     }
 
+    /// Returns the bits of an IPv4 address that form its key. See [`crate::Plan::with_ipv4_prefix`].
+    pub fn ipv4_prefix(&self) -> u8 {
+        self.template.prefixes().v4
+    }
+
     /// Returns how many checks passed, and left the key above [`crate::NEAR_LIMIT_PERCENT`].
     pub fn near_limit_count(&self) -> u64 {
         self.counters.as_ref().map_or(0, |it| it.near_limit())

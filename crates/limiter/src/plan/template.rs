@@ -20,10 +20,10 @@ const ATTRIBUTE_VERBATIM_BYTES_MAX: usize = 1 + 256;
 pub(crate) struct KeyTemplate {
     /// Empty for `*`: one bucket for all.
     parts: Vec<KeyPart>,
-    ipv6_prefix: u8,
+    prefixes: ip::Prefixes,
     /// The template is `{key}`.
     is_key: bool,
-    /// The template is `{ip}`.
+    /// The template is `{ip}`, and each IPv4 address has its own bucket.
     is_address: bool,
 }
 
@@ -88,8 +88,9 @@ impl KeyTemplate {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!("the key is longer than {TEXT_BYTES_MAX} bytes"));
         }
+        let prefixes = ip::Prefixes { v4: 32, v6: ipv6_prefix };
         if text == "*" {
-            return Ok(Self { parts: Vec::new(), ipv6_prefix, is_key: false, is_address: false });
+            return Ok(Self { parts: Vec::new(), prefixes, is_key: false, is_address: false });
         }
         let mut parts = Vec::new();
         let mut rest = text;
@@ -128,7 +129,7 @@ impl KeyTemplate {
         if parts.len() > PARTS_MAX {
             return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
         }
-        Ok(Self { parts, ipv6_prefix, is_key: text == "{key}", is_address: text == "{ip}" })
+        Ok(Self { parts, prefixes, is_key: text == "{key}", is_address: text == "{ip}" })
     }
 
     /// The one source of a template that is a single `{name}`.
@@ -208,7 +209,7 @@ impl KeyTemplate {
             KeySource::Key => Cow::Borrowed(request.key),
             KeySource::Endpoint => Cow::Borrowed(request.endpoint),
             KeySource::Attribute(name) => match request.attribute(name) {
-                Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.ipv6_prefix),
+                Some(value) if name == ip::ATTRIBUTE => ip::to_text(value, self.prefixes),
                 Some(value) => Cow::Borrowed(value),
                 None => Cow::Owned(format!("{{{name}}}").into_bytes()),
             },
@@ -241,14 +242,19 @@ impl KeyTemplate {
     pub(crate) fn normalise<'a>(&self, source: &KeySource, value: &'a [u8]) -> Value<'a> {
         match source {
             KeySource::Attribute(name) if name == ip::ATTRIBUTE => {
-                Value::Address(ip::normalise(value, self.ipv6_prefix))
+                Value::Address(ip::normalise(value, self.prefixes))
             }
             _ => Value::Bytes(value),
         }
     }
 
-    pub(crate) fn ipv6_prefix(&self) -> u8 {
-        self.ipv6_prefix
+    pub(crate) fn prefixes(&self) -> ip::Prefixes {
+        self.prefixes
+    }
+
+    pub(super) fn set_ipv4_prefix(&mut self, bits: u8) {
+        self.prefixes.v4 = bits;
+        self.is_address &= bits == 32;
     }
 }
 

@@ -19,6 +19,7 @@ mod lockouts;
 mod long_values;
 mod memory;
 mod model;
+mod networks;
 mod per_request;
 mod plan;
 mod properties;

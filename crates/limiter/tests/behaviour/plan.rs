@@ -85,7 +85,6 @@ fn invalid_limits_are_rejected() {
     listed.key = "{tenant}:{key}".into();
     listed.overrides = vec![over(keys(&["a"]), bucket(1, 1, HOUR))];
     assert!(message(vec![listed]).contains("single `{name}`"));
-    assert!(message(with_overrides(Selector::default(), &[keys(&["a", "a"])])).contains("twice"));
     assert!(message(with_overrides(Selector::default(), &[keys(&[""])])).contains("1 to 262144"));
     let many: Vec<_> = (0..17).map(|n| (format!("a{n}"), "v")).collect();
     let many: Vec<_> = many.iter().map(|(name, value)| (name.as_str(), *value)).collect();
@@ -138,9 +137,8 @@ fn a_listed_key_may_be_as_long_as_a_request_value() {
     }
 }
 
-/// A list may contain both the plain address and a proxy's spelling of it.
 #[test]
-fn an_address_is_listed_twice_only_in_two_plain_spellings() {
+fn a_list_may_repeat_a_key_in_any_spelling() {
     let listed = |spellings: &[&str]| {
         let mut limits = with_overrides(Selector::default(), &[keys(spellings)]);
         limits[0].key = "{ip}".into();
@@ -149,14 +147,8 @@ fn an_address_is_listed_twice_only_in_two_plain_spellings() {
     let both = listed(&["2001:db8::1", "[2001:db8::1]", "192.0.2.7:80", "192.0.2.7"]);
     assert!(Plan::compile(both, Unmatched::Allow).is_ok());
     for twice in [["::ffff:192.0.2.7", "192.0.2.7"], ["[::1]", "[::1]"], ["name", "name"]] {
-        assert!(refusal(listed(&twice)).2.contains("listed twice"), "{twice:?}");
+        assert!(Plan::compile(listed(&twice), Unmatched::Allow).is_ok(), "{twice:?}");
     }
-}
-
-#[test]
-fn an_address_is_not_matched_as_text() {
-    let by_ip = with_overrides(Selector::default(), &[attributes(&[("ip", "192.0.2.1")])]);
-    assert!(refusal(by_ip).2.contains("`{ip}`"));
 }
 
 /// The identity depends on the name, key template, counting and matching.

@@ -271,12 +271,17 @@ impl LeftOutJson {
 }
 
 fn selector_of(plan: &Plan, rule: &Rule) -> ReachedBy {
-    let limit = &plan.limits()[rule.at().limit];
-    let own = rule.at().override_index.map(|index| &limit.overrides[index].selector);
-    let selectors = || own.into_iter().chain([&limit.selector]);
+    let selectors = || plan.selectors(rule).rev();
+    // Any address of the networks will do, unless it also selects the bucket.
+    let is_counted = plan.limits()[rule.at().limit].key.contains("{ip}");
+    let network = selectors().find_map(|it| it.networks().next()).filter(|_| !is_counted);
+    let address = network.map(|it| ("ip".to_owned(), it.address.to_string()));
     ReachedBy {
         endpoint: selectors().find_map(|it| it.endpoint.clone()).unwrap_or_default(),
-        attributes: selectors().flat_map(|it| it.attributes.clone()).collect(),
+        attributes: selectors()
+            .flat_map(|it| it.exact_attributes().cloned())
+            .chain(address)
+            .collect(),
     }
 }
 

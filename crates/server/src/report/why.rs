@@ -305,6 +305,9 @@ fn limit_of(
         };
         let is_secret = name != compiled.name();
         let describe = |lack: &Lack| match lack {
+            Lack::Attribute(name) if name == "ip" => {
+                "the attribute `ip` is in none of the networks that it lists".to_owned()
+            }
             Lack::Attribute(name) if is_secret => {
                 format!("the attribute `{}` has another value", name.escape_debug())
             }

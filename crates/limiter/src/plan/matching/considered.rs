@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 use super::index::Matches;
-use super::matcher::{Conditions, Matcher, RuleIndex};
-use crate::model::{Limit, Request};
+use super::matcher::{Conditions, Matcher, RuleIndex, address_of};
+use crate::model::{Limit, Request, ip};
 
 /// The maximum number of overrides reported per limit. The rest are only counted.
 pub const CONSIDERED_MAX: usize = 16;
@@ -16,7 +16,7 @@ pub const CONSIDERED_MAX: usize = 16;
 pub enum Lack {
     /// The endpoint differs.
     Endpoint,
-    /// This attribute is missing or has another value.
+    /// This attribute is missing or has another value. For `ip`, it is in none of the networks.
     Attribute(String),
     /// The key is not listed.
     Key,
@@ -103,7 +103,8 @@ impl Matcher {
         let matching = considered.iter().filter(|(_, lacks)| lacks.is_empty()).count();
         let left_out = considered.len().saturating_sub(CONSIDERED_MAX.max(matching));
         considered.truncate(considered.len() - left_out);
-        considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank));
+        let address = address_of(request);
+        considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank_at(address)));
         considered.push((limit, Vec::new()));
         let mut is_decided = false;
         let rules = considered.into_iter().map(|(index, lacks)| {
@@ -131,6 +132,9 @@ impl Matcher {
             .iter()
             .filter(|(name, value)| request.attribute(name) != Some(value.as_slice()));
         lacks.extend(lacking.map(|(name, _)| Lack::Attribute(name.clone())));
+        if !rule.covers(address_of(request)) {
+            lacks.push(Lack::Attribute(ip::ATTRIBUTE.into()));
+        }
         if !rule.keys.iter().all(|list| list.contains(request)) {
             lacks.push(Lack::Key);
         }

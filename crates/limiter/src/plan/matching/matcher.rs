@@ -2,16 +2,20 @@
 //! cost no time.
 //!
 //! Each rule is indexed by one *anchor*, a condition that every matching request satisfies. The
-//! anchor is its key list, or else its rarest attribute or endpoint pattern. The matcher looks up
-//! the request's values, and tests only the rules that it finds.
+//! anchor is its networks, or else its key list, or else its rarest attribute or endpoint pattern.
+//! The matcher looks up the request's values, and tests only the rules that it finds.
+
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
 use super::index::{Matches, PatternId};
+use super::networks::NetworkMap;
 use super::pattern::{Pattern, PatternRank};
 use super::spelling::EndpointPatterns;
-use crate::model::Request;
+use crate::model::{Network, Request, caller_network, ip};
 use crate::plan::template::{KeySource, KeyTemplate};
 
 /// A rule's position in configuration order.
@@ -33,7 +37,7 @@ pub(crate) struct Rank {
 pub(crate) struct Conditions {
     /// Index of the limit that the rule belongs to.
     pub(crate) limit: u16,
-    /// Among the matching rules of one limit, the highest rank decides.
+    /// Among the matching rules of one limit, the highest [rank](Self::rank_at) decides.
     pub(crate) rank: Rank,
     /// Patterns that the endpoint must match: the override's first, then the limit's.
     pub(crate) patterns: SmallVec<[PatternId; 2]>,
@@ -41,6 +45,29 @@ pub(crate) struct Conditions {
     pub(crate) attributes: Vec<(String, Vec<u8>)>,
     /// The bucket's key must be in each of these lists.
     pub(crate) keys: SmallVec<[ListedKeys; 1]>,
+    /// The networks of an override, one of which must contain the address.
+    pub(crate) networks: Option<Arc<NetworkMap<()>>>,
+    /// The same for the limit. They do not affect the rank.
+    pub(crate) limit_networks: Option<Arc<NetworkMap<()>>>,
+}
+
+impl Conditions {
+    /// The specificity for a caller at `address`. The smallest network that contains it counts
+    /// right after the listed keys.
+    pub(super) fn rank_at(&self, address: Option<IpAddr>) -> (bool, Option<u8>, Rank) {
+        let smallest = self.networks.as_ref().and_then(|it| it.containing(address?).next());
+        (self.rank.keys, smallest.map(|(prefix, ())| prefix), self.rank)
+    }
+
+    pub(super) fn covers(&self, address: Option<IpAddr>) -> bool {
+        let mut lists = self.networks.iter().chain(&self.limit_networks);
+        lists.all(|list| address.is_some_and(|it| list.containing(it).next().is_some()))
+    }
+}
+
+/// The address that networks match. As in a key, one that stands for an IPv4 address is that one.
+pub(super) fn address_of(request: &Request<'_>) -> Option<IpAddr> {
+    Some(caller_network(ip::parse(request.attribute(ip::ATTRIBUTE)?)?, 128).0)
 }
 
 /// The listed keys of a selector: the bucket's key must be one of them.
@@ -74,6 +101,8 @@ pub(crate) struct Matcher {
     /// By name, then by value.
     by_attribute: HashMap<String, HashMap<Vec<u8>, Vec<RuleIndex>>>,
     by_key: Vec<KeyAnchors>,
+    /// `None` if no rule has networks.
+    by_network: Option<Box<NetworkMap<Vec<RuleIndex>>>>,
 }
 
 /// The rules whose anchor is a key list, for one key source.
@@ -98,9 +127,21 @@ impl Matcher {
     pub(crate) fn new(rules: Vec<Conditions>, patterns: Vec<Pattern>) -> Self {
         let mut matcher = Self { by_pattern: vec![Vec::new(); patterns.len()], ..Self::default() };
         let popularity = Popularity::of(&rules);
+        let mut by_network = HashMap::<Network, Vec<RuleIndex>>::new();
         for (index, rule) in (0..=RuleIndex::MAX).zip(&rules) {
-            matcher.insert(index, rule, &popularity);
+            // Overrides have other anchors, so the index has the networks of a limit only once.
+            let of_limit = rule.limit_networks.as_ref().filter(|_| rule.rank == Rank::default());
+            match rule.networks.as_ref().or(of_limit) {
+                Some(list) => {
+                    for network in list.entries().keys() {
+                        by_network.entry(*network).or_default().push(index);
+                    }
+                }
+                None => matcher.insert(index, rule, &popularity),
+            }
         }
+        matcher.by_network =
+            (!by_network.is_empty()).then(|| Box::new(by_network.into_iter().collect()));
         drop(popularity);
         matcher.index = EndpointPatterns::new(patterns);
         matcher.rules = rules;
@@ -133,7 +174,7 @@ impl Matcher {
         let template = &list.template;
         let at = self.by_key.iter().position(|anchors| {
             anchors.template.single_source() == template.single_source()
-                && anchors.template.ipv6_prefix() == template.ipv6_prefix()
+                && anchors.template.prefixes() == template.prefixes()
         });
         let at = at.unwrap_or_else(|| {
             self.by_key.push(KeyAnchors { template: template.clone(), values: HashMap::new() });
@@ -159,7 +200,7 @@ impl Matcher {
         buffer
     }
 
-    /// The rules that list a key of `request`, whatever their other conditions are.
+    /// The rules that list a key of `request` and no networks, whatever their other conditions are.
     pub(crate) fn listing(&self, request: &Request<'_>) -> impl Iterator<Item = RuleIndex> {
         self.by_key.iter().flat_map(|anchors| anchors.find(request)).copied()
     }
@@ -189,23 +230,44 @@ impl Matcher {
         for anchors in &self.by_key {
             add(anchors.find(request));
         }
-        if found.len() > self.always.len() {
-            self.keep_most_specific(found);
+        if let Some(anchors) = &self.by_network {
+            self.search_networks(anchors, request, &endpoint, found);
+        } else if found.len() > self.always.len() {
+            self.keep_most_specific(found, |rule| rule.rank);
         }
     }
 
-    fn keep_most_specific(&self, found: &mut Matched) {
+    /// Finishes a search in a plan with networks. Other plans do not pay for reading the address.
+    #[inline(never)]
+    fn search_networks(
+        &self,
+        anchors: &NetworkMap<Vec<RuleIndex>>,
+        request: &Request<'_>,
+        endpoint: &Matches,
+        found: &mut Matched,
+    ) {
+        let address = address_of(request);
+        for (_, indices) in address.into_iter().flat_map(|it| anchors.containing(it)) {
+            found.extend(indices.iter().copied().filter(|it| self.applies(*it, request, endpoint)));
+        }
+        found.retain(|index| self.rules[usize::from(*index)].covers(address));
+        self.keep_most_specific(found, |rule| rule.rank_at(address));
+    }
+
+    fn keep_most_specific<R: Ord>(&self, found: &mut Matched, rank: impl Fn(&Conditions) -> R) {
         if found.len() > 1 {
             let rule = |index: RuleIndex| &self.rules[usize::from(index)];
             found.sort_unstable_by(|a, b| {
                 let (one, other) = (rule(*a), rule(*b));
                 // Two overrides tie only if they match different spellings of the endpoint.
-                one.limit.cmp(&other.limit).then(other.rank.cmp(&one.rank)).then(a.cmp(b))
+                one.limit.cmp(&other.limit).then_with(|| rank(other).cmp(&rank(one))).then(a.cmp(b))
             });
             found.dedup_by_key(|index| rule(*index).limit);
         }
     }
 
+    /// Tests all conditions but the networks.
+    #[inline]
     fn applies(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> bool {
         let rule = &self.rules[usize::from(index)];
         rule.patterns.iter().all(|pattern| endpoint.contains(pattern))
@@ -259,6 +321,8 @@ mod tests {
             patterns: patterns.iter().copied().collect(),
             attributes: attributes.iter().map(pair).collect(),
             keys: SmallVec::new(),
+            networks: None,
+            limit_networks: None,
         }
     }
 
