@@ -7,6 +7,7 @@ mod counting;
 mod keys;
 mod long_values;
 mod memory;
+mod networks;
 pub(crate) mod paths;
 mod queues;
 mod suspension;

@@ -3,15 +3,18 @@
 use clap::{Args, Subcommand};
 use config::display::{self, count};
 use config::parse_time;
-use limiter::ATTRIBUTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::Console;
-use super::check::{parse_attribute, parse_positive_units, parse_units};
+use super::check::{parse_positive_units, parse_units};
 use super::http_client::{READ_TIMEOUT, TargetArgs};
-use super::key_buckets::{KeyOutcome, aim_at_limit};
+use super::key_buckets::{BucketArgs, KeyOutcome, SubjectArgs};
 use super::key_notes;
 use crate::exit::Exit;
+
+/// A peek or a refund is a request, which no limit can have for itself.
+const LISTING_LIMIT_HELP: &str =
+    "Limit under which `rlnode top` shows the key; other limits that match take part too";
 
 /// Manage keys across the cluster: peek, reset, grant, refund, ban, override
 #[derive(Debug, Args)]
@@ -23,7 +26,8 @@ pub(crate) struct KeyArgs {
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
     /// Show the units that a key has left in each matching limit; changes nothing
-    Peek(AllBucketArgs),
+    #[command(mut_arg("limit", |limit| limit.help(LISTING_LIMIT_HELP)))]
+    Peek(ScopedBucketArgs),
     /// Clear the usage of a key
     Reset(ScopedBucketArgs),
     /// Add units to the buckets of a key, up to their capacity
@@ -54,25 +58,12 @@ struct NodeAccessArgs {
     json: bool,
 }
 
-/// The arguments that select buckets.
-#[derive(Debug, Args)]
-struct BucketArgs {
-    /// Key that identifies the caller
-    key: String,
-    /// Endpoint, for limits that depend on it
-    #[arg(long, default_value = "")]
-    endpoint: String,
-    /// Attribute of the request, such as plan=pro; may be repeated
-    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
-    attributes: Vec<(String, String)>,
-    #[command(flatten)]
-    node: NodeAccessArgs,
-}
-
 #[derive(Debug, Args)]
 struct AllBucketArgs {
     #[command(flatten)]
     selected: BucketArgs,
+    #[command(flatten)]
+    node: NodeAccessArgs,
     /// Also cover the key's buckets that need another endpoint or other attributes
     #[arg(long)]
     all: bool,
@@ -82,7 +73,7 @@ struct AllBucketArgs {
 struct ScopedBucketArgs {
     #[command(flatten)]
     bucket: AllBucketArgs,
-    /// Apply to this limit only [default: all matching limits]
+    /// Apply to this limit only; the key may then be as `rlnode top` shows it [default: all matching limits]
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
 }
@@ -99,7 +90,11 @@ struct Grant {
 #[derive(Debug, Args)]
 struct Refund {
     #[command(flatten)]
-    bucket: BucketArgs,
+    selected: BucketArgs,
+    #[command(flatten)]
+    node: NodeAccessArgs,
+    #[arg(long, value_name = "NAME", help = LISTING_LIMIT_HELP)]
+    limit: Option<String>,
     /// Cost to refund
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_units)]
     cost: u64,
@@ -108,22 +103,10 @@ struct Refund {
     unit: String,
 }
 
-/// The subject of a ban.
-#[derive(Debug, Args)]
-#[group(id = "subject", required = true, multiple = false)]
-struct BanSubjectArgs {
-    /// Key that identifies the caller
-    #[arg(group = "subject")]
-    key: Option<String>,
-    /// IP address or network, such as 192.0.2.7 or 10.0.0.0/8
-    #[arg(long, value_name = "NETWORK", group = "subject")]
-    ip: Option<String>,
-}
-
 #[derive(Debug, Args)]
 struct Ban {
     #[command(flatten)]
-    subject: BanSubjectArgs,
+    subject: SubjectArgs,
     /// Duration of the ban, such as 15m [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_ns: Option<u64>,
@@ -134,7 +117,7 @@ struct Ban {
 #[derive(Debug, Args)]
 struct Unban {
     #[command(flatten)]
-    subject: BanSubjectArgs,
+    subject: SubjectArgs,
     #[command(flatten)]
     node: NodeAccessArgs,
 }
@@ -143,7 +126,7 @@ struct Unban {
 struct OverrideArgs {
     #[command(flatten)]
     bucket: AllBucketArgs,
-    /// Name of the limit
+    /// Name of the limit; the key may be as `rlnode top` shows it there
     #[arg(long, value_name = "NAME")]
     limit: String,
     #[command(flatten)]
@@ -182,7 +165,7 @@ struct QuotaArgs {
 struct EndOverride {
     #[command(flatten)]
     bucket: AllBucketArgs,
-    /// Name of the limit
+    /// Name of the limit; the key may be as `rlnode top` shows it there
     #[arg(long, value_name = "NAME")]
     limit: String,
 }
@@ -193,8 +176,9 @@ impl KeyArgs {
         let notes = &mut Vec::new();
         let result = match self.command {
             KeyCommand::Peek(bucket) => bucket.send_check("peek", Map::new(), notes),
-            KeyCommand::Refund(Refund { bucket, cost, unit }) => {
-                AllBucketArgs { selected: bucket, all: false }.send_check(
+            KeyCommand::Refund(Refund { selected, node, limit, cost, unit }) => {
+                let bucket = AllBucketArgs { selected, node, all: false };
+                ScopedBucketArgs { bucket, limit }.send_check(
                     "refund",
                     fields([("costs", json!({ unit: cost }))]),
                     notes,
@@ -294,26 +278,7 @@ impl NodeAccessArgs {
     }
 }
 
-impl BucketArgs {
-    fn body(&self) -> Result<JsonFields, String> {
-        if self.attributes.len() > ATTRIBUTES_MAX {
-            let given = self.attributes.len();
-            return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
-        }
-        let mut body = fields([("key", self.key.as_str().into())]);
-        if !self.endpoint.is_empty() {
-            body.extend(fields([("endpoint", self.endpoint.as_str().into())]));
-        }
-        if !self.attributes.is_empty() {
-            let pairs = self.attributes.iter();
-            let pairs = pairs.map(|(name, value)| (name.clone(), value.as_str().into()));
-            body.extend(fields([("attributes", Value::Object(pairs.collect()))]));
-        }
-        Ok(body)
-    }
-}
-
-impl AllBucketArgs {
+impl ScopedBucketArgs {
     /// Sends a peek or a refund, and formats the level of each matching limit.
     fn send_check(
         self,
@@ -321,20 +286,26 @@ impl AllBucketArgs {
         more: JsonFields,
         notes: &mut Vec<String>,
     ) -> Result<String, String> {
-        let mut body = self.selected.body()?;
-        body.extend(more);
+        let AllBucketArgs { selected, node, all } = self.bucket;
+        let operator = node.target.operator()?;
+        let mut buckets = selected.select(&operator, self.limit, all, notes)?;
+        buckets.body.extend(more);
         let path = format!("/v1/keys/{route}");
-        let operator = self.selected.node.target.operator()?;
-        let peek = || operator.post::<Value>("/v1/keys/peek", &json!(body), READ_TIMEOUT).ok();
+        let peek =
+            || operator.post::<Value>("/v1/keys/peek", &json!(buckets.body), READ_TIMEOUT).ok();
+        if route == "refund" {
+            // A refund belongs to one request, so it leaves nothing out.
+            buckets.further.clear();
+        }
         let before = (route == "refund").then(peek).flatten();
         let KeyOutcome { answer, notes: left_out } =
-            KeyOutcome::of(&body, self.all, |body| match route {
+            KeyOutcome::of(buckets, all, |body| match route {
                 "peek" => operator.post(&path, &body.into(), READ_TIMEOUT).map_err(|it| it.message),
                 _ => operator.command(&path, &body.into()),
             })?;
-        *notes = left_out;
+        notes.extend(left_out);
         notes.extend(before.and_then(|before| key_notes::of_refund(&before, &answer)));
-        if self.selected.node.json {
+        if node.json {
             return Ok(display::escaped_json(&answer.to_string()));
         }
         let details = answer.get("details").and_then(Value::as_array).cloned().unwrap_or_default();
@@ -344,36 +315,27 @@ impl AllBucketArgs {
         }
         Ok(details.iter().map(format_level).collect::<Vec<_>>().join("\n"))
     }
-}
 
-impl ScopedBucketArgs {
     fn send(
         self,
         route: &str,
         more: JsonFields,
         notes: &mut Vec<String>,
     ) -> Result<String, String> {
-        let mut body = self.bucket.selected.body()?;
-        if let Some(limit) = self.limit {
-            body.extend(fields([("limit_name", limit.into())]));
-        }
-        body.extend(more);
-        let (node, path) = (&self.bucket.selected.node, format!("/v1/keys/{route}"));
+        let AllBucketArgs { selected, node, all } = self.bucket;
         let operator = node.target.operator()?;
-        if self.bucket.all && body.contains_key("limit_name") {
-            let request = self.bucket.selected.body()?.into();
-            let peek = operator.post("/v1/keys/peek", &request, READ_TIMEOUT);
-            aim_at_limit(&mut body, &peek.map_err(|it| it.message)?);
-        }
-        let outcome =
-            KeyOutcome::of(&body, self.bucket.all, |body| operator.command(&path, &body.into()))?;
+        let mut buckets = selected.select(&operator, self.limit, all, notes)?;
+        buckets.body.extend(buckets.limit.take().map(|name| ("limit_name".into(), name.into())));
+        buckets.body.extend(more);
+        let path = format!("/v1/keys/{route}");
+        let outcome = KeyOutcome::of(buckets, all, |body| operator.command(&path, &body.into()))?;
         notes.extend(key_notes::of_no_change(route, &outcome.answer));
         notes.extend(outcome.notes);
         node.format_changes(route, &outcome.answer)
     }
 }
 
-impl BanSubjectArgs {
+impl SubjectArgs {
     fn body(self) -> JsonFields {
         match (self.key, self.ip) {
             (Some(key), _) => fields([("key", key.into())]),

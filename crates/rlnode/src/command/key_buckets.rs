@@ -1,11 +1,116 @@
-//! Sends a `key` command to the buckets of one key, and says which ones it left out.
+//! Selects the buckets of one key, sends a `key` command to them, and says which ones it left out.
 
+use std::path::Path;
+
+use clap::Args;
+use config::HostContext;
 use config::display::{count, escaped};
+use limiter::{ATTRIBUTES_MAX, Network, Plan};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use server::report::customers::{LeftOutJson, LeftOutRule};
+use server::report::limits::LimitsJson;
 
+use super::check::parse_attribute;
+use super::http_client::{Operator, READ_TIMEOUT};
 use super::key_notes::{self, flags};
+use super::key_target::KeyTarget;
+
+/// The caller that a command is about.
+#[derive(Debug, Args)]
+#[group(id = "subject", required = true, multiple = false)]
+pub(super) struct SubjectArgs {
+    /// Key that identifies the caller
+    #[arg(group = "subject")]
+    pub(super) key: Option<String>,
+    /// IP address or network, such as 192.0.2.7 or 2001:db8::/64
+    #[arg(long, value_name = "NETWORK", group = "subject")]
+    pub(super) ip: Option<String>,
+}
+
+/// The arguments that select buckets.
+#[derive(Debug, Args)]
+pub(super) struct BucketArgs {
+    #[command(flatten)]
+    subject: SubjectArgs,
+    /// Endpoint, for limits that depend on it
+    #[arg(long, default_value = "")]
+    endpoint: String,
+    /// Attribute of the request, such as plan=pro; may be repeated
+    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
+    attributes: Vec<(String, String)>,
+}
+
+/// The buckets that the arguments select.
+pub(super) struct SelectedBuckets {
+    /// The fields of the command, without `limit_name`.
+    pub(super) body: Map<String, Value>,
+    /// The name by which the node knows the limit.
+    pub(super) limit: Option<String>,
+    /// Further buckets of the key. The node names them only in a limit that counts by `{key}`.
+    pub(super) further: Vec<LeftOutRule>,
+}
+
+impl BucketArgs {
+    /// Selects the buckets. For a `limit` or an address, this reads the limits of the node.
+    pub(super) fn select(
+        self,
+        operator: &Operator,
+        mut limit: Option<String>,
+        is_all: bool,
+        notes: &mut Vec<String>,
+    ) -> Result<SelectedBuckets, String> {
+        let Self { subject, endpoint, attributes } = self;
+        if attributes.len() > ATTRIBUTES_MAX {
+            let given = attributes.len();
+            return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
+        }
+        let has_ip = subject.ip.is_some();
+        let key = subject.key.or(subject.ip).expect("the group requires one of them");
+        let mut target = KeyTarget { key, endpoint, attributes: attributes.into_iter().collect() };
+        let mut further = Vec::new();
+        let needs_limits = has_ip || limit.is_some() || target.key.parse::<Network>().is_ok();
+        match (needs_limits.then(|| limits_of(operator)), &mut limit) {
+            (None, _) => {}
+            (Some(Err(error)), _) if has_ip => return Err(error),
+            (Some(Err(error)), _) => {
+                notes.push(format!(
+                    "the key is sent as it is, because the limits are unknown: {error}"
+                ));
+            }
+            (_, Some(name)) if name == limiter::CARRIED => {}
+            (Some(Ok(plan)), Some(name)) => {
+                let rule = plan.rules().iter().find(|it| it.name() == name || it.label() == name);
+                let rule = rule.ok_or_else(|| format!("there is no limit `{}`", escaped(name)))?;
+                further = target.aim(&plan, rule, is_all)?;
+                rule.name().clone_into(name);
+            }
+            (Some(Ok(plan)), None) if has_ip => target = target.with_key_as_address(&plan)?,
+            // Where no limit counts by the key, an address can mean only the attribute.
+            (Some(Ok(plan)), None) => {
+                if !plan.limits().iter().any(|it| it.key.contains("{key}")) {
+                    target = target.clone().with_key_as_address(&plan).unwrap_or(target);
+                }
+            }
+        }
+        let mut body = Map::from_iter([("key".to_owned(), json!(target.key))]);
+        if !target.endpoint.is_empty() {
+            body.insert("endpoint".into(), json!(target.endpoint));
+        }
+        if !target.attributes.is_empty() {
+            body.insert("attributes".into(), json!(target.attributes));
+        }
+        Ok(SelectedBuckets { body, limit, further })
+    }
+}
+
+/// Compiles a copy of the node's limits, without their tables.
+fn limits_of(operator: &Operator) -> Result<Plan, String> {
+    let LimitsJson { toml, .. } = operator.get("/v1/limits", READ_TIMEOUT)?;
+    let host = HostContext { name: "key".into(), environment: client::Environment::default() };
+    let config = config::parse(toml.as_bytes(), Path::new("the node's limits"), &host);
+    Ok(config.map_err(|errors| errors.to_string())?.plan)
+}
 
 /// The outcome of a command for the buckets of one key.
 pub(super) struct KeyOutcome {
@@ -16,18 +121,20 @@ pub(super) struct KeyOutcome {
 }
 
 impl KeyOutcome {
-    /// Sends `body`. If `is_all`, this sends it again for each further bucket that the node names.
+    /// Sends `body`. If `is_all`, this sends it again for each further bucket.
     ///
     /// # Errors
     /// The first request has failed.
     pub(super) fn of(
-        body: &Map<String, Value>,
+        SelectedBuckets { body, mut further, .. }: SelectedBuckets,
         is_all: bool,
         send: impl Fn(Map<String, Value>) -> Result<Value, String>,
     ) -> Result<Self, String> {
         let mut answer = send(body.clone())?;
         // An earlier release names none.
         let mut others = LeftOutJson::deserialize(&answer).unwrap_or_default();
+        further.retain(|it| others.left_out.iter().all(|named| named.limit_name != it.limit_name));
+        others.left_out.extend(further);
         let mut notes = Vec::new();
         others.left_out.retain(|rule| {
             let why = match &rule.reached_by {
@@ -59,26 +166,13 @@ impl KeyOutcome {
             let remedy = key_notes::by_attribute(rule, key).unwrap_or_else(|| remedy(rule));
             format!("`{}` can deny this caller too: {remedy}", escaped(&rule.limit_name))
         }));
-        notes.extend(key_notes::of_address(body));
-        if let Some(left_out) = answer.get_mut("left_out") {
-            *left_out = json!(others.left_out);
+        notes.extend(key_notes::of_address(&body));
+        if let Some(fields) = answer.as_object_mut()
+            && (fields.contains_key("left_out") || !others.left_out.is_empty())
+        {
+            fields.insert("left_out".into(), json!(others.left_out));
         }
         Ok(Self { answer, notes })
-    }
-}
-
-/// Points `body` at a bucket of its limit, if the `peek` of the key shows that it reaches none.
-pub(super) fn aim_at_limit(body: &mut Map<String, Value>, peek: &Value) {
-    let Some(limit) = body.get("limit_name").and_then(Value::as_str) else { return };
-    let is_of_limit = |name: &str| name == limit || name.split('/').next() == Some(limit);
-    let details = peek["details"].as_array().into_iter().flatten();
-    if details.filter_map(|it| it["limit_name"].as_str()).any(is_of_limit) {
-        return;
-    }
-    let others = LeftOutJson::deserialize(peek).unwrap_or_default().left_out.into_iter();
-    if let Some(by) = others.filter(|it| is_of_limit(&it.limit_name)).find_map(|it| it.reached_by) {
-        body.insert("endpoint".into(), json!(by.endpoint));
-        body.insert("attributes".into(), json!(by.attributes));
     }
 }
 

@@ -6,6 +6,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use server::report::customers::{LeftOutJson, LeftOutRule, ReachedBy};
 
+use super::key_target::placeholders;
+
 /// Explains an `answer` to the command `route` that reports no change.
 pub(super) fn of_no_change(route: &str, answer: &Value) -> Option<String> {
     let why = match (route, answer["changed"].as_u64()?, answer["units"].as_u64()?) {
@@ -52,7 +54,7 @@ pub(super) fn of_ban(route: &str, key: &str, answer: &Value) -> Option<String> {
     ))
 }
 
-/// Warns if the attribute `ip` of a command is a network, as `rlnode top` shows for IPv6.
+/// Warns if the attribute `ip` of a command is a network, as `rlnode top` shows it.
 pub(super) fn of_address(body: &Map<String, Value>) -> Option<String> {
     let text = body.get("attributes")?["ip"].as_str().filter(|it| it.contains('/'))?;
     let address = text.parse::<Network>().ok()?.address;
@@ -99,6 +101,5 @@ fn shell_word(text: &str) -> String {
 }
 
 fn attributes_of(rule: &LeftOutRule) -> impl Iterator<Item = &str> {
-    let names = rule.key_template.split('{').filter_map(|part| Some(part.split_once('}')?.0));
-    names.filter(|name| *name != "endpoint")
+    placeholders(&rule.key_template).map(|(name, _)| name).filter(|name| *name != "endpoint")
 }

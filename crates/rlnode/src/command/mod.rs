@@ -33,6 +33,7 @@ pub(crate) mod init;
 pub(crate) mod key;
 mod key_buckets;
 mod key_notes;
+mod key_target;
 mod local_node;
 pub(crate) mod man;
 pub(crate) mod node;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use config::OverrideParameters;
 use limiter::replication::TakeOp;
-use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Rule, Subject};
+use limiter::{CustomerTable, Operated, Operation, OperationError, Quota, Subject};
 
 use super::Node;
 use super::exact::NoLeader;
@@ -133,7 +133,7 @@ impl Node {
         self.ask_leader(TakeOp::Refund, units, &buckets).await.map_err(OperateError::NoLeader)
     }
 
-    /// Returns the quota that results from overriding the limit `name` with `exception`.
+    /// Returns the quota that results from overriding the rule `name` with `exception`.
     ///
     /// # Errors
     /// There is no such limit, or the override is incompatible with it.
@@ -143,13 +143,12 @@ impl Node {
         exception: &OverrideParameters<'_>,
     ) -> Result<Quota, OperationError> {
         let plan = self.limiter().plan();
-        let limit = plan.limits().iter().find(|limit| limit.name == name);
-        let limit = limit.ok_or(OperationError::NoLimit)?;
+        let rule = plan.rules().iter().find(|rule| rule.name() == name && !rule.is_carried());
+        let rule = rule.ok_or(OperationError::NoLimit)?;
         // A plan may have calendar windows although its limit has none, or the reverse.
-        let tables = plan.rules().iter().filter(|it| it.name() == name).filter_map(Rule::customers);
-        let plans = tables.flat_map(CustomerTable::plans).map(|it| &it.quota);
+        let plans = rule.customers().into_iter().flat_map(CustomerTable::plans).map(|it| &it.quota);
         let mut windows = plans.filter(|it| matches!(it, Quota::FixedWindow { .. }));
-        exception.quota(&limit.quota).or_else(|error| {
+        exception.quota(rule.quota()).or_else(|error| {
             windows.find_map(|it| exception.quota(it).ok()).ok_or(OperationError::Quota(error))
         })
     }
