@@ -1,8 +1,9 @@
 //! Finds calls that a given limit, override or plan decides.
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing};
+use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Limit, Missing, Network};
 
 use super::identity::Identity;
 use super::limits::{Call, Limits, TestedRule};
@@ -20,6 +21,10 @@ pub(super) struct Probe<'l> {
     endpoint: String,
     /// The attributes that some limit counts by, and that the selectors leave open.
     counted: Vec<&'l str>,
+    /// The attributes that the selectors ask for.
+    fixed: BTreeSet<&'l (String, String)>,
+    /// The networks to which alone the target applies, if it lists any.
+    networks: Vec<Network>,
     identity: Identity,
 }
 
@@ -31,7 +36,17 @@ impl<'l> Probe<'l> {
         identity: Identity,
     ) -> impl Iterator<Item = Self> {
         let counted = counted_attributes(limits, target);
-        let probe = move |endpoint| Self { target, endpoint, counted: counted.clone(), identity };
+        let mut lists = target.selectors().map(|it| Vec::from_iter(it.networks()));
+        let networks = lists.find(|it| !it.is_empty()).unwrap_or_default();
+        let fixed: BTreeSet<_> = target.selectors().flat_map(|it| it.exact_attributes()).collect();
+        let probe = move |endpoint| Self {
+            target,
+            endpoint,
+            counted: counted.clone(),
+            fixed: fixed.clone(),
+            networks: networks.clone(),
+            identity,
+        };
         endpoints(target).into_iter().map(probe).filter(move |probe| {
             let met = limits.met_by(&probe.call(0, 0, 1));
             let mut others = met.iter().filter(|it| it.rule_number != target.number());
@@ -49,18 +64,15 @@ impl<'l> Probe<'l> {
             |source: &str| match (sources(limit).any(|it| it == source), listed.len() as u64) {
                 (true, 0) => match self.target.plan {
                     Some(plan) => plan.key(caller),
-                    None => self.identity.value(source, caller),
+                    None => self.made_up(source, caller),
                 },
                 (true, count) => {
                     String::from_utf8_lossy(&listed[crate::convert::to_usize(caller % count)])
                         .into_owned()
                 }
-                (false, _) => self.identity.value(source, !serial),
+                (false, _) => self.made_up(source, !serial),
             };
-        let mut attributes: Vec<_> =
-            self.target.selectors().flat_map(|it| it.attributes.clone()).collect();
-        attributes.sort_unstable();
-        attributes.dedup();
+        let mut attributes: Vec<_> = self.fixed.iter().copied().cloned().collect();
         attributes.extend(self.counted.iter().map(|name| ((*name).to_owned(), value(name))));
         attributes.truncate(ATTRIBUTES_MAX);
         let is_listed = !listed.is_empty() || self.target.plan.is_some();
@@ -75,17 +87,37 @@ impl<'l> Probe<'l> {
         }
     }
 
+    /// A value of `source` for the caller with this number. An address is in the target's networks.
+    fn made_up(&self, source: &str, caller: u64) -> String {
+        if source != "ip" || self.networks.is_empty() {
+            return self.identity.value(source, caller);
+        }
+        let count = self.networks.len() as u64;
+        let Network { address, prefix } = self.networks[crate::convert::to_usize(caller % count)];
+        // The low bits come first, so that callers differ even under a short prefix.
+        let host = u128::from(caller / count).reverse_bits().unbounded_shr(prefix.into());
+        match address {
+            IpAddr::V4(it) => (it | Ipv4Addr::from_bits((host >> 96) as u32)).to_string(),
+            IpAddr::V6(it) => (it | Ipv6Addr::from_bits(host)).to_string(),
+        }
+    }
+
     /// The rules in which its calls would share a bucket with real callers.
     pub(super) fn shared_rules(&self, limits: &Limits) -> Vec<u16> {
         let other = Self { identity: self.identity.other(), ..self.clone() };
-        // Each listed key may meet other rules.
-        let callers = 0..self.target.listed_keys().len().max(1) as u64;
+        // Each listed key or network may meet other rules.
+        let callers = 0..self.target.listed_keys().len().max(self.networks.len()).max(1) as u64;
         // The made-up customers of a plan are the same in every run, so the twin is another one.
         let step = u64::from(self.target.plan.is_some());
         let shared = |caller| {
-            shared_rules(limits, &self.call(caller, 0, 1), &other.call(caller + step, 0, 1))
+            shared_rules(
+                limits,
+                &self.call(caller, caller, 1),
+                &other.call(caller + step, caller, 1),
+            )
         };
-        callers.flat_map(shared).collect::<BTreeSet<_>>().into_iter().collect()
+        let by_address = (!self.networks.is_empty()).then(|| self.target.number());
+        callers.flat_map(shared).chain(by_address).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 
@@ -108,11 +140,14 @@ fn sources(limit: &Limit) -> impl Iterator<Item = &str> {
 /// A request has room for few attributes, so those of the target come first, and then those without
 /// which a limit denies.
 fn counted_attributes<'l>(limits: &'l Limits, target: TestedRule<'l>) -> Vec<&'l str> {
-    let fixed = target.selectors().flat_map(|it| &it.attributes).map(|(name, _)| name.as_str());
+    let fixed =
+        target.selectors().flat_map(|it| it.exact_attributes()).map(|(name, _)| name.as_str());
     let mut seen: BTreeSet<_> = fixed.chain(["key", "endpoint"]).collect();
     let demanding = limits.limits().iter().filter(|limit| limit.missing == Missing::Deny);
     let all = std::iter::once(target.limit).chain(demanding).chain(limits.limits());
-    all.flat_map(sources).filter(|name| seen.insert(name)).take(ATTRIBUTES_MAX).collect()
+    let address = target.selectors().find_map(|it| it.networks().next()).map(|_| "ip");
+    let names = address.into_iter().chain(all.flat_map(sources));
+    names.filter(|name| seen.insert(name)).take(ATTRIBUTES_MAX).collect()
 }
 
 /// Endpoints that may match both the limit's pattern and the override's.

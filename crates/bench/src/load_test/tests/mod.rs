@@ -255,6 +255,19 @@ fn a_limit_whose_key_is_a_fixed_attribute_counts_as_shared() {
 }
 
 #[test]
+fn rules_for_networks_are_tested_but_on_running_nodes_only_by_name() {
+    for key in ["key = '{key}'", "key = '{ip}'\nipv4_prefix = 24"] {
+        let office = "{ name = 'office', ips = ['10.0.0.0/8', '192.0.2.7'], rate = '20/s' }";
+        let text = format!("[[limit]]\nname = 'l'\n{key}\nrate = '10/s'\noverride = [{office}]");
+        let verdict = judged(&answered(local_test(&text), &text, 1));
+        assert!(verdict.to_string().starts_with("HOLDS: 2 of 2 limits held\n"), "{verdict}");
+        let limits = Limits::parse(&text).unwrap();
+        let plan = |name| running_test(&limits, &[name]).unwrap().to_string();
+        assert_eq!(["l", "l/office"].map(|it| plan(it).contains("REAL CALLERS")), [false, true]);
+    }
+}
+
+#[test]
 fn every_listed_key_is_checked_for_further_limits() {
     let text = "[[limit]]\nname = 'partners'\nkeys = ['p1', 'p2']\nrate = '9/s'\n\
                 [[limit]]\nname = 'contract'\nkeys = ['p2']\nrate = '20/d'";
