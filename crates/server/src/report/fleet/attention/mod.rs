@@ -1,8 +1,9 @@
 //! Finds what needs an operator's attention in a fleet, and says what to do about it.
 
+mod differences;
+mod network;
 mod voters;
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use config::display;
@@ -11,9 +12,9 @@ use member::tls::Expiry;
 use serde::{Deserialize, Serialize};
 
 use super::links::Links;
-use super::{FleetMember, Health, MemberState};
+use super::{FleetMember, Health};
 use crate::host::certificate::expiry_state;
-use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
+use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
 use crate::report::query::NoReport;
 
@@ -59,18 +60,8 @@ struct Findings(Vec<Attention>);
 /// The severity and the name of a kind of problem.
 type Kind = (Severity, &'static str);
 
-const MISSING: Kind = (Severity::Critical, "missing");
-const ABSENT: Kind = (Severity::Critical, "absent");
-const FORGOTTEN: Kind = (Severity::Warning, "forgotten");
 const NOT_READY: Kind = (Severity::Warning, "not_ready");
-const PARTITION: Kind = (Severity::Critical, "partition");
 const NO_REPORT: Kind = (Severity::Warning, "no_report");
-const VERSION: Kind = (Severity::Warning, "version");
-const LIMITS: Kind = (Severity::Critical, "limits");
-const LISTS: Kind = (Severity::Critical, "lists");
-const GATEWAYS: Kind = (Severity::Critical, "gateways");
-const VOTERS: Kind = (Severity::Critical, "voters");
-const CUSTOMERS: Kind = (Severity::Critical, "customers");
 const VANISHED: Kind = (Severity::Warning, "vanished");
 const RELOAD: Kind = (Severity::Critical, "reload");
 const RESTART: Kind = (Severity::Warning, "restart");
@@ -80,8 +71,6 @@ const STORAGE: Kind = (Severity::Critical, "storage");
 const MEMORY: Kind = (Severity::Warning, "memory");
 const GAP: Kind = (Severity::Warning, "gap");
 const LAG: Kind = (Severity::Warning, "lag");
-const LATE: Kind = (Severity::Warning, "late");
-const DISTANT: Kind = (Severity::Warning, "distant");
 const UNTRACKED: Kind = (Severity::Warning, "untracked");
 const CLOCK: Kind = (Severity::Warning, "clock");
 
@@ -157,174 +146,6 @@ impl Findings {
                 let (kind, subjects) = (kind.to_owned(), vec![subject.to_owned()]);
                 self.0.push(Attention { severity, kind, subjects, problem, remedy });
             }
-        }
-    }
-
-    fn of_links(&mut self, own_name: &str, cluster: &ClusterStatusJson) {
-        let advice = cluster.advice.as_deref().unwrap_or_default();
-        let unreached = || cluster.peers.iter().filter(|peer| !peer.is_reachable());
-        let mut missing = Vec::new();
-        for (peer, name) in unreached().filter_map(|peer| Some((peer, peer.name.clone()?))) {
-            if peer.is_missing() {
-                missing.push(name);
-            } else {
-                let remedy =
-                    "wait until it has joined or resynced; if it flaps, look for packet loss";
-                self.add(NOT_READY, &name, "has a link, but shares no usage yet", remedy);
-            }
-        }
-        match unreached().filter(|peer| peer.name.is_none()).count() {
-            0 => {}
-            1 => missing.push("an expected member".to_owned()),
-            count => missing.push(format!("each of {count} expected members")),
-        }
-        for subject in missing {
-            let remedy = format!("start it, or repair the network. Until then, {advice}");
-            self.add(MISSING, &subject, format!("has no link to {own_name}"), remedy);
-        }
-        for name in cluster.peers.iter().filter(|it| it.clock_off).filter_map(|it| it.name.as_ref())
-        {
-            let problem = format!(
-                "the wall clock is more than {} ms off that of {own_name}, which shifts its windows",
-                cluster::SKEW_MAX_MS
-            );
-            self.add(CLOCK, name, problem, "synchronise both with NTP");
-        }
-        for (entry, why) in &cluster.unresolved {
-            let remedy = "repair the name, or remove it from `peers`";
-            self.add(ABSENT, entry, format!("cannot be looked up: {why}"), remedy);
-        }
-    }
-
-    fn of_broken_links(&mut self, own_name: &str, members: &[FleetMember], links: &Links<'_>) {
-        let is_reachable = |name: &&str| {
-            members.iter().any(|it| it.name == *name && it.state == MemberState::Reachable)
-        };
-        for FleetMember { name, health, .. } in members {
-            let Some(health) = health else { continue };
-            let mut ends = links.indirect(name);
-            ends.extend(health.unreached.iter().map(String::as_str).filter(is_reachable));
-            let witness = if ends.iter().all(is_reachable) { own_name } else { "another member" };
-            let ends = Vec::from_iter(ends).join(", ");
-            let gap = match (ends.is_empty(), health.indirect) {
-                (true, 0) => continue,
-                (true, count) => format!("{}, but its peers do", display::count(count, "node")),
-                (false, _) => format!("{ends}, but {witness} does"),
-            };
-            let problem = format!("does not reach {gap}, so a burst can pass at both ends");
-            let remedy = "open the peer port (UDP) between them, and check routes and `advertise`";
-            self.add(PARTITION, name, problem, remedy);
-        }
-    }
-
-    fn of_slow_members(&mut self, members: &[FleetMember], links: &Links<'_>) {
-        let is_pair = members.iter().filter(|it| it.state == MemberState::Reachable).count() == 2;
-        let hosts = if is_pair { "both hosts, because either can cause this" } else { "its host" };
-        for FleetMember { name, .. } in members {
-            if let Some(percent) = links.late_percent(name) {
-                let problem = format!("is often late, for {percent} % of the recent batches");
-                let remedy =
-                    format!("check CPU quota, steal time, swap and packet loss on {hosts}");
-                self.add(LATE, name, problem, remedy);
-            }
-            if let Some(us) = links.distance_us(name) {
-                let problem = format!(
-                    "is always {} ms from its region, so callers with the default wait are denied",
-                    us / 1_000
-                );
-                let remedy = "check its route, or make it a client of the others; if it must be \
-                              there, let callers opt in to the needed wait and set its `region`";
-                self.add(DISTANT, name, problem, remedy);
-            }
-        }
-    }
-
-    fn of_former_members(&mut self, cluster: &ClusterStatusJson) {
-        let is_member =
-            |name: &String| cluster.peers.iter().any(|it| it.name.as_ref() == Some(name));
-        for AbsentJson { entry, hosts, addresses, nodes, refused } in &cluster.absent {
-            let members = nodes.iter().filter(|it| is_member(it)).count() as u64;
-            if members >= *hosts && refused.is_none() {
-                continue;
-            }
-            let mut place = format!("`{entry}` in `peers`");
-            if *addresses != [entry.as_str()] {
-                place = format!("{} of {place}", addresses.join(", "));
-            }
-            let (problem, remedy) = match refused {
-                None => (
-                    format!("no node answers at {place}"),
-                    match cluster.indirect {
-                        0 => "start it, or remove it from `peers` if it is gone for good",
-                        _ => "repair the link if other members reach it, and otherwise start it",
-                    },
-                ),
-                Some(reason) => (
-                    format!("the link to {place} is refused for `{reason}`"),
-                    "read the log of that node, which names the file or setting to correct",
-                ),
-            };
-            let subjects = if nodes.is_empty() { std::slice::from_ref(entry) } else { nodes };
-            subjects.iter().for_each(|subject| self.add(ABSENT, subject, &problem, remedy));
-        }
-        let is_absent = |name| cluster.absent.iter().any(|it| it.nodes.contains(name));
-        for member in &cluster.forgotten_members {
-            if !is_absent(&member.name) && !is_member(&member.name) {
-                let problem = "went missing in the last hour, and is no longer a member";
-                let remedy = "start it; if it is gone for good, this notice ends by itself";
-                self.add(FORGOTTEN, &member.name, problem, remedy);
-            }
-        }
-    }
-
-    fn of_differences(&mut self, members: &[FleetMember]) {
-        let version = |it: &FleetMember| match &it.health {
-            Some(health) => Some(health.version.clone()),
-            None => (it.no_report? == NoReport::OldRelease).then(|| "before 0.3.0".to_owned()),
-        };
-        let other_versions = outliers(members, version);
-        for (name, own, usual) in &other_versions {
-            let problem = format!("runs another version ({own}) than {usual}");
-            self.add(VERSION, name, problem, "finish the upgrade, one node at a time");
-        }
-        let remedy = "give all nodes the same file; each reloads it by itself";
-        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.limits_digest)) {
-            self.add(LIMITS, name, format!("has other limits than {usual}"), remedy);
-        }
-        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.lists_digest)) {
-            self.add(
-                LISTS,
-                name,
-                format!("has other `[allow]` or `[ban]` lists than {usual}"),
-                remedy,
-            );
-        }
-        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.voters)) {
-            self.add(VOTERS, name, format!("has other `voters` than {usual}"), remedy);
-        }
-        let gateways = |it: &FleetMember| {
-            let is_comparable = other_versions.iter().all(|(name, ..)| *name != it.name);
-            Some(it.health.as_ref().filter(|_| is_comparable)?.gateways_digest.clone())
-        };
-        for (name, _, usual) in outliers(members, gateways) {
-            self.add(
-                GATEWAYS,
-                name,
-                format!("has other `paths` or `[[envoy]]` than {usual}"),
-                remedy,
-            );
-        }
-        let tables = |it: &FleetMember| {
-            let tables = it.health.as_ref()?.customers.iter();
-            Some(
-                tables
-                    .map(|it| (it.limit_name.clone(), it.digest.clone()))
-                    .collect::<BTreeSet<_>>(),
-            )
-        };
-        for (name, _, usual) in outliers(members, tables) {
-            let remedy = "give all nodes the same table and plans; each reloads them by itself";
-            self.add(CUSTOMERS, name, format!("has other customers or plans than {usual}"), remedy);
         }
     }
 
@@ -422,33 +243,12 @@ impl Findings {
     }
 }
 
-/// Returns the members whose `value` differs from the most frequent one. Each comes with its value,
-/// and with words for the members that have the frequent one.
-fn outliers<'m, T: PartialEq>(
-    members: &'m [FleetMember],
-    value: impl Fn(&'m FleetMember) -> Option<T>,
-) -> Vec<(&'m str, T, String)> {
-    let values: Vec<_> = members.iter().filter_map(|it| Some((&*it.name, value(it)?))).collect();
-    let alike = |value: &T| values.iter().filter(|(_, other)| other == value).count();
-    // Of equally large groups, the one with the first name is the usual one.
-    let Some(first) = (0..values.len()).rev().max_by_key(|at| alike(&values[*at].1)) else {
-        return Vec::new();
-    };
-    let usual = match alike(&values[first].1) - 1 {
-        0 => values[first].0.to_owned(),
-        more => format!("{} and {more} more", values[first].0),
-    };
-    let differs: Vec<_> = values.iter().map(|(_, value)| *value != values[first].1).collect();
-    let outliers = values.into_iter().zip(differs).filter(|(_, differs)| *differs);
-    outliers.map(|((name, value), _)| (name, value, usual.clone())).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::cluster_status::{ForgottenJson, PeerStatusJson};
+    use crate::report::cluster_status::{AbsentJson, ForgottenJson, PeerStatusJson};
     use crate::report::customers::CustomersStatus;
-    use crate::report::fleet::StorageHealth;
+    use crate::report::fleet::{MemberState, StorageHealth};
 
     const NOW_S: i64 = 1_800_000_000;
     const DAY_S: i64 = 86_400;

@@ -1,0 +1,88 @@
+//! Finds the members whose version or configuration differs from that of the others.
+
+use std::collections::BTreeSet;
+
+use super::{Findings, Kind, Severity};
+use crate::report::fleet::FleetMember;
+use crate::report::query::NoReport;
+
+const VERSION: Kind = (Severity::Warning, "version");
+const LIMITS: Kind = (Severity::Critical, "limits");
+const LISTS: Kind = (Severity::Critical, "lists");
+const GATEWAYS: Kind = (Severity::Critical, "gateways");
+const VOTERS: Kind = (Severity::Critical, "voters");
+const CUSTOMERS: Kind = (Severity::Critical, "customers");
+
+impl Findings {
+    pub(super) fn of_differences(&mut self, members: &[FleetMember]) {
+        let version = |it: &FleetMember| match &it.health {
+            Some(health) => Some(health.version.clone()),
+            None => (it.no_report? == NoReport::OldRelease).then(|| "before 0.3.0".to_owned()),
+        };
+        let other_versions = outliers(members, version);
+        for (name, own, usual) in &other_versions {
+            let problem = format!("runs another version ({own}) than {usual}");
+            self.add(VERSION, name, problem, "finish the upgrade, one node at a time");
+        }
+        let remedy = "give all nodes the same file; each reloads it by itself";
+        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.limits_digest)) {
+            self.add(LIMITS, name, format!("has other limits than {usual}"), remedy);
+        }
+        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.lists_digest)) {
+            self.add(
+                LISTS,
+                name,
+                format!("has other `[allow]` or `[ban]` lists than {usual}"),
+                remedy,
+            );
+        }
+        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.voters)) {
+            self.add(VOTERS, name, format!("has other `voters` than {usual}"), remedy);
+        }
+        let gateways = |it: &FleetMember| {
+            let is_comparable = other_versions.iter().all(|(name, ..)| *name != it.name);
+            Some(it.health.as_ref().filter(|_| is_comparable)?.gateways_digest.clone())
+        };
+        for (name, _, usual) in outliers(members, gateways) {
+            self.add(
+                GATEWAYS,
+                name,
+                format!("has other `paths` or `[[envoy]]` than {usual}"),
+                remedy,
+            );
+        }
+        let tables = |it: &FleetMember| {
+            let tables = it.health.as_ref()?.customers.iter();
+            Some(
+                tables
+                    .map(|it| (it.limit_name.clone(), it.digest.clone()))
+                    .collect::<BTreeSet<_>>(),
+            )
+        };
+        for (name, _, usual) in outliers(members, tables) {
+            let remedy = "give all nodes the same table and plans; each reloads them by itself";
+            self.add(CUSTOMERS, name, format!("has other customers or plans than {usual}"), remedy);
+        }
+    }
+}
+
+/// Returns the members whose `value` differs from the most frequent one. Each comes with its value,
+/// and with words for the members that have the frequent one.
+fn outliers<'m, T: PartialEq>(
+    members: &'m [FleetMember],
+    value: impl Fn(&'m FleetMember) -> Option<T>,
+) -> Vec<(&'m str, T, String)> {
+    let values: Vec<_> = members.iter().filter_map(|it| Some((&*it.name, value(it)?))).collect();
+    let alike = |value: &T| values.iter().filter(|(_, other)| other == value).count();
+    // Of equally large groups, the one with the first name is the usual one.
+    let Some(first) = (0..values.len()).rev().max_by_key(|at| alike(&values[*at].1)) else {
+        return Vec::new();
+    };
+    let usual = match alike(&values[first].1) - 1 {
+        0 => values[first].0.to_owned(),
+        more => format!("{} and {more} more", values[first].0),
+    };
+    let differs: Vec<_> = values.iter().map(|(_, value)| *value != values[first].1).collect();
+    let outliers = values.into_iter().zip(differs).filter(|(_, differs)| *differs);
+    outliers.map(|((name, value), _)| (name, value, usual.clone())).collect()
+}
