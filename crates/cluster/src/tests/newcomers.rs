@@ -103,3 +103,27 @@ fn the_ends_of_a_broken_link_are_never_synced_and_starve_no_key() {
     net.run(2 * SECOND);
     assert_eq!(states(&net), [Freshness::Synced; 3]);
 }
+
+/// `b` once counted `c` and `d` twice: as the unseen members of `a`, and as its own newcomers.
+#[test]
+fn starting_nodes_that_the_server_of_a_snapshot_has_not_met_count_once() {
+    for expect in 1..=5 {
+        let mut net = Network::new();
+        net.dials = false;
+        net.start("a", config("a", expect), vec![hourly("l")]);
+        net.run(4 * SECOND);
+        for name in ["b", "c", "d"] {
+            net.start(name, config(name, 4), vec![hourly("l")]);
+        }
+        net.dial("b", "c");
+        net.dial("b", "d");
+        net.run(100 * MS);
+        net.dial("b", "a");
+        net.run(100 * MS);
+        net.dials = true;
+        net.run(2 * SECOND);
+        for name in ["a", "b", "c", "d"] {
+            assert_eq!(net.members(name), (4, expect.max(4)), "`a` expects {expect}: {name}");
+        }
+    }
+}

@@ -35,7 +35,7 @@ pub(crate) struct Membership {
     by_link: BTreeMap<LinkId, u8>,
     /// The reachable peers, all of which are linked.
     reachable: Members,
-    /// The newcomers, none of which is reachable.
+    /// The newcomers, none of which is reachable. There are none while a member is unseen.
     newcomers: Members,
     /// When the set of members or of reachable peers last changed.
     changed_ns: u64,
@@ -414,12 +414,13 @@ impl Membership {
                 let _ = self.admit(name, now_ns);
             }
         }
-        // The peer does not list its newcomers, and this node may be one of them.
-        let is_newcomer =
-            |link: &PeerLink| link.is_starting && !names.contains(&link.greeting.node);
-        let newcomers = self.select(|peer| peer.link.as_ref().is_some_and(is_newcomer));
+        // A starting node that the peer does not list is a newcomer, unless it can be one of the
+        // peer's unseen members. It would otherwise count twice as soon as it serves.
+        let is_new = |link: &PeerLink| link.is_starting && !names.contains(&link.greeting.node);
+        let new = self.select(|peer| peer.link.as_ref().is_some_and(is_new));
+        let named = self.select(|peer| peer.name.is_some()).minus(new).len() + 1;
+        let newcomers = new.iter().skip(size.saturating_sub(named)).collect();
         self.version += u64::from(std::mem::replace(&mut self.newcomers, newcomers) != newcomers);
-        let size = size + usize::from(!names.contains(&self.me));
         let removed = unlisted.union(self.resize(size, now_ns));
         if self.version == version {
             return None;

@@ -27,6 +27,7 @@ impl Membership {
         }
         let has_grown = !self.newcomers.intersection(peers).is_empty();
         if has_grown {
+            debug_assert!(self.first_unseen().is_none(), "a new node replaces an unseen member");
             self.newcomers = self.newcomers.minus(peers);
             self.version += 1;
             self.changed_ns = now_ns;
