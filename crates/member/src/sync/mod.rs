@@ -228,9 +228,9 @@ fn cluster_config(
         region: settings.region.clone(),
         secret: store.secret,
         sync_interval_ns: ns(settings.sync_interval),
-        expect: settings.expect.unwrap_or_else(|| {
-            resolved.members(settings.advertise.unwrap_or_else(|| endpoint.local()))
-        }),
+        expect: settings
+            .expect
+            .unwrap_or_else(|| resolved.members(endpoint.local(), settings.advertise)),
         ready_early: settings.ready_early,
         forget_after_ns: ns(settings.forget_after),
         failure_timeout_ns: ns(options.failure_timeout),

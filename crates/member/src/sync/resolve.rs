@@ -22,16 +22,14 @@ pub(super) struct PeerLookup {
     found: BTreeMap<String, BTreeSet<SocketAddr>>,
     /// Names that could not be looked up, each with the reason.
     pub(super) failed: Vec<(String, String)>,
-    /// The number of hosts behind the names, including this node if it is listed.
-    hosts: usize,
 }
 
 impl PeerLookup {
-    /// Returns the expected member count, including this node, which peers reach at `listen`.
-    pub(super) fn members(&self, listen: SocketAddr) -> usize {
-        let mut addresses = self.found.values().flatten();
-        let is_listed = addresses.any(|address| is_own(*address, listen));
-        self.hosts + usize::from(!is_listed)
+    /// Returns the expected member count, including this node. A name that failed is one host.
+    pub(super) fn members(&self, listen: SocketAddr, advertise: Option<SocketAddr>) -> usize {
+        let is_here = |address| advertise == Some(address) || is_own(address, listen);
+        let is_listed = self.found.values().flatten().copied().any(is_here);
+        distinct_hosts(&self.found) + self.failed.len() + usize::from(!is_listed)
     }
 }
 
@@ -55,8 +53,7 @@ impl AddressCache {
     pub(super) fn has_silent_host(&self, has_answered: impl Fn(SocketAddr) -> bool) -> bool {
         let all = self.addresses();
         let answered = all.iter().filter(|address| has_answered(**address)).count();
-        let by_name: usize = self.0.values().map(hosts).sum();
-        answered < by_name.min(all.len())
+        answered < distinct_hosts(&self.0)
     }
 
     /// The entries with fewer hosts than they should have. `node_at` names the node that accounts
@@ -109,24 +106,32 @@ pub(super) async fn resolve(names: Vec<String>) -> PeerLookup {
     while let Some(looked_up) = lookups.join_next().await {
         match looked_up {
             Ok((name, Ok(found))) => {
-                resolved.hosts += hosts(&found);
                 resolved.found.insert(name, found);
             }
-            Ok((name, Err(reason))) => {
-                resolved.hosts += 1;
-                resolved.failed.push((name, reason));
-            }
+            Ok((name, Err(reason))) => resolved.failed.push((name, reason)),
             Err(_) => {}
         }
     }
     resolved.failed.sort();
+    resolved.failed.dedup();
     resolved
+}
+
+/// Estimates the hosts behind all names. A host that several names lead to counts once.
+fn distinct_hosts(found: &BTreeMap<String, BTreeSet<SocketAddr>>) -> usize {
+    let mut seen = BTreeSet::new();
+    let mut count = 0;
+    for addresses in found.values() {
+        count += hosts(addresses) - hosts(&(addresses & &seen));
+        seen.extend(addresses);
+    }
+    count
 }
 
 /// Estimates the hosts behind one name. A dual-stack host counts once.
 fn hosts(addresses: &BTreeSet<SocketAddr>) -> usize {
     let of_ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
-    of_ipv4.max(addresses.len() - of_ipv4).max(1)
+    of_ipv4.max(addresses.len() - of_ipv4)
 }
 
 /// Returns whether `address` leads to this node's own socket.
@@ -171,31 +176,45 @@ mod tests {
     fn a_host_with_two_families_is_one() {
         assert_eq!(hosts(&set(&["192.0.2.1:1", "[2001:db8::1]:1"])), 1);
         assert_eq!(hosts(&set(&["192.0.2.1:1", "192.0.2.2:1", "[2001:db8::1]:1"])), 2);
-        assert_eq!(hosts(&set(&[])), 1);
+    }
+
+    /// Each entry counted, so a new cluster waited for members that did not exist.
+    #[test]
+    fn a_host_counts_once_however_it_is_listed() {
+        let found = [
+            ("127.0.0.1:1".to_owned(), set(&["127.0.0.1:1"])),
+            ("all:1".to_owned(), set(&["127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"])),
+            ("b:1".to_owned(), set(&["127.0.0.2:1", "[::1]:1"])),
+        ];
+        let resolved = PeerLookup { found: found.into(), ..PeerLookup::default() };
+        for (listen, advertise) in [("127.0.0.1:1", "127.0.0.9:1"), ("127.0.0.9:1", "127.0.0.1:1")]
+        {
+            assert_eq!(resolved.members(listen.parse().unwrap(), advertise.parse().ok()), 3);
+        }
     }
 
     #[test]
     fn a_node_that_is_not_listed_counts_too() {
         let found = ["127.0.0.1:7401", "127.0.0.1:7402"];
         let found = found.map(|at| (at.to_owned(), set(&[at]))).into();
-        let resolved = PeerLookup { found, hosts: 2, ..PeerLookup::default() };
-        assert_eq!(resolved.members("127.0.0.1:7401".parse().unwrap()), 2);
-        assert_eq!(resolved.members("127.0.0.1:7403".parse().unwrap()), 3);
-        assert_eq!(resolved.members("0.0.0.0:7402".parse().unwrap()), 2);
-        assert_eq!(resolved.members("0.0.0.0:7403".parse().unwrap()), 3);
+        let resolved = PeerLookup { found, ..PeerLookup::default() };
+        assert_eq!(resolved.members("127.0.0.1:7401".parse().unwrap(), None), 2);
+        assert_eq!(resolved.members("127.0.0.1:7403".parse().unwrap(), None), 3);
+        assert_eq!(resolved.members("0.0.0.0:7402".parse().unwrap(), None), 2);
+        assert_eq!(resolved.members("0.0.0.0:7403".parse().unwrap(), None), 3);
     }
 
     #[tokio::test]
     async fn an_unresolved_name_is_reported_and_counts_as_a_host() {
         let names = ["127.0.0.1:7401", "localhost:7402", "unknown.invalid:7403", "no port"];
         let mut resolved = resolve(names.map(str::to_owned).to_vec()).await;
+        assert_eq!(resolved.members("127.0.0.1:7401".parse().unwrap(), None), 4);
         let mut found = AddressCache::default();
         found.take(&mut resolved);
         assert!(found.addresses().contains(&"127.0.0.1:7401".parse().unwrap()));
         assert!(found.addresses().iter().any(|address| address.port() == 7402));
         let failed: Vec<_> = resolved.failed.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(failed, ["no port", "unknown.invalid:7403"]);
-        assert_eq!(resolved.hosts, 4);
     }
 
     #[test]
