@@ -39,5 +39,7 @@ pub use settings::{
     Clock, DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL,
     FAILURE_TIMEOUT_MAX, Settings, StartError, StartOptions,
 };
-pub use status::{AbsentHosts, AddressState, AddressStatus, ForgottenMember, GossipStatus, Status};
+pub use status::{
+    AbsentHosts, AddressState, AddressStatus, CutOff, ForgottenMember, GossipStatus, Status,
+};
 pub use sync::RenewError;

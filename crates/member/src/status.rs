@@ -1,5 +1,6 @@
 //! The status that a member reports.
 
+use std::fmt;
 use std::net::SocketAddr;
 
 use crate::tls::Expiry;
@@ -35,6 +36,44 @@ pub struct Status {
     /// Why the node is still not ready after its startup wait, and how to fix it. `None` means that
     /// nothing blocks it.
     pub kept_out: Option<String>,
+    /// Why the node has no link to its cluster, if the fault is probably on this host.
+    pub cut_off: Option<CutOff>,
+}
+
+impl Status {
+    /// The status of a member that has not dialled yet.
+    pub(crate) fn new(cluster: cluster::Status, listen: SocketAddr, expiry: Expiry) -> Self {
+        Self {
+            cluster,
+            listen,
+            certificate_expiry: expiry,
+            transport: transport::Snapshot::default(),
+            addresses: Vec::new(),
+            unresolved: Vec::new(),
+            absent: Vec::new(),
+            forgotten: Vec::new(),
+            gossip: Vec::new(),
+            gossip_refused: 0,
+            deferrals_refused: 0,
+            kept_out: None,
+            cut_off: None,
+        }
+    }
+}
+
+/// The one cause for which a node has no link to its cluster, in words for an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CutOff {
+    /// What is wrong.
+    pub problem: String,
+    /// What to do.
+    pub remedy: String,
+}
+
+impl fmt::Display for CutOff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.problem, self.remedy)
+    }
 }
 
 /// The hosts behind one entry of `peers` that have no link to this node.

@@ -108,7 +108,7 @@ fn over_tcp(node: &Node, path: &str) -> testkit::Response {
 
 /// Waits until `node` reports exactly these kinds of problems and subjects, and returns the report.
 #[track_caller]
-fn await_attention(node: &Node, want: &[&str]) -> Value {
+pub(super) fn await_attention(node: &Node, want: &[&str]) -> Value {
     let mut fleet = Value::Null;
     wait_until(&format!("attention to {want:?}"), 2 * PATIENCE, || {
         fleet = over_tcp(node, "/v1/fleet").json();
@@ -234,6 +234,28 @@ fn a_node_sees_a_partition_between_two_others() {
     relay.block(1, 2);
     relay.block(2, 1);
     await_attention(&nodes[0], &["partition b", "partition c"]);
+    // `b` once also advised to start `c`, or to forget it.
+    await_attention(&nodes[1], &["partition b"]);
+}
+
+/// It once logged nothing, listed each healthy peer as a problem, and advised to forget one.
+#[test]
+fn a_host_behind_a_firewall_suspects_itself() {
+    let (fleet, relay) =
+        Fleet::behind_relay(&["a", "b", "c"], "name = \"test\"", HUNDRED_PER_HOUR, 1);
+    let nodes = fleet.start();
+    relay.block(0, 2);
+    relay.block(1, 2);
+    for node in &nodes {
+        await_attention(node, &["missing c"]);
+    }
+    let cause = format!("firewalls must let UDP pass to and from `{}`", fleet.at(2));
+    for words in [&["status"][..], &["status", "--fleet"]] {
+        let text = command(&nodes[2], words).stdout;
+        assert!(text.contains(&cause) && text.contains("1/3 of every limit"), "{text}");
+        assert!(!text.contains("node forget"), "{text}");
+    }
+    assert!(nodes[2].log().wait_for(&cause, PATIENCE), "{}", nodes[2].log().text());
 }
 
 #[test]

@@ -1,9 +1,13 @@
 //! Peer authentication. A cluster refuses foreign nodes, counts the refusals, and keeps working.
 
 use server::host::certificate::Authority;
-use testkit::fleet::{HUNDRED_PER_HOUR, await_all_reachable, await_reachable, drain, left, spend};
+use testkit::fleet::{
+    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_reachable, drain, left, spend,
+};
 use testkit::time::{PATIENCE, unix_ms};
 use testkit::{Fleet, Listener, Node, Refusal, check, run, wait_until};
+
+use super::fleet_views::await_attention;
 
 /// A running pair `a` and `b`, with the configuration for a third node `x` that tries to join.
 struct Pair {
@@ -88,6 +92,9 @@ fn a_node_of_another_authority_stays_starting() {
     let status = run(&["status", "--addr", &x.stream_path().display().to_string()]);
     assert!(status.stdout.contains("** `"), "{status:?}");
     assert!(status.stdout.contains("do not have the same authority as"), "{status:?}");
+    let status = run(&["status", "--fleet", "--addr", &x.stream_path().display().to_string()]);
+    let first = "1 problem needs attention\n\nCRITICAL x: this node stays `starting`";
+    assert!(status.stdout.contains(first), "{status:?}");
 
     for node in [&a, &b] {
         await_all_reachable(node, 2);
@@ -179,7 +186,12 @@ fn an_expired_certificate_is_refused() {
     let x = pair.fleet.spawn("x");
     pair.assert_refuses("authority");
     // The node starts as if partitioned: expiry alone does not cost it its quota.
-    x.await_ready();
+    let x = x.await_ready();
+    // It once listed each peer twice before the cause, and the peers blamed the authority.
+    await_attention(&x, &["certificate x"]);
+    await_cluster(&pair.nodes[0], "names the dates", |it| it["absent"][0]["refused"] == "expired");
+    let report = await_attention(&pair.nodes[0], &[&format!("absent {}", pair.fleet.at(2))]);
+    assert!(!report.to_string().contains("node forget"), "{report}");
 }
 
 /// The node's certificate is valid, but its cluster name differs. It logs the reason.

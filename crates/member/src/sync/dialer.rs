@@ -299,7 +299,8 @@ fn retry_after_close(refusal: Option<RefusalReason>, why: &Failure) -> (u64, Add
 /// Returns the one-word reason for a failure that an operator must fix.
 fn refusal_word(why: &Failure) -> &'static str {
     match why {
-        Failure::Authority(_) | Failure::Dates(_) => "authority",
+        Failure::Authority(_) => "authority",
+        Failure::Dates(_) => "expired",
         Failure::Nameless => "identity",
         Failure::Protocol(_) => "protocol",
         Failure::Malformed(_) => "malformed",

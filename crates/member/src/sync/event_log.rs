@@ -6,10 +6,15 @@ use cluster::ClusterEvent;
 use tracing::{debug, info, warn};
 use wire::peer::RefusalReason;
 
+use crate::status::CutOff;
+
 const LOG_TARGET: &str = "member::sync::journal";
 
 /// The minimum interval between identical warnings.
 const REPEAT_AFTER_NS: u64 = 60_000_000_000;
+
+/// A shorter time without any link is normal while hosts start or restart.
+const CUT_OFF_GRACE_NS: u64 = 3_000_000_000;
 
 /// The maximum number of remembered lines. A full table is cleared.
 const REMEMBERED_MAX: usize = 256;
@@ -18,6 +23,7 @@ const REMEMBERED_MAX: usize = 256;
 pub(super) struct EventLog {
     /// When each line, or kind of line, was last logged.
     logged_at_ns: HashMap<String, u64>,
+    cut_off_since_ns: Option<u64>,
 }
 
 impl EventLog {
@@ -67,6 +73,18 @@ impl EventLog {
         }
     }
 
+    /// Logs once a minute why this node has no link, if that lasts. `None` ends the condition.
+    pub(super) fn cut_off(&mut self, now_ns: u64, cause: Option<&CutOff>) {
+        let since_ns = self.cut_off_since_ns.unwrap_or(now_ns);
+        self.cut_off_since_ns = cause.map(|_| since_ns);
+        if let Some(cause) = cause
+            && now_ns.saturating_sub(since_ns) >= CUT_OFF_GRACE_NS
+            && self.is_new(now_ns, "cut off")
+        {
+            warn!(target: LOG_TARGET, "{cause}");
+        }
+    }
+
     fn is_new(&mut self, now_ns: u64, line: &str) -> bool {
         if self
             .logged_at_ns
@@ -103,5 +121,15 @@ mod tests {
             event_log.is_new(0, &number.to_string());
         }
         assert!(event_log.logged_at_ns.len() <= REMEMBERED_MAX);
+    }
+
+    #[test]
+    fn warns_only_if_the_node_stays_cut_off() {
+        let cause = CutOff { problem: String::new(), remedy: String::new() };
+        let mut event_log = EventLog::default();
+        for (step, is_cut_off) in (0..).zip([true, false, true, true, true]) {
+            event_log.cut_off(step * CUT_OFF_GRACE_NS, is_cut_off.then_some(&cause));
+        }
+        assert_eq!(event_log.logged_at_ns["cut off"], 3 * CUT_OFF_GRACE_NS);
     }
 }

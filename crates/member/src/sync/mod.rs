@@ -4,6 +4,7 @@
 //! handles reach it through two bounded queues and one wake-up signal.
 
 mod contacts;
+mod cut_off;
 mod departures;
 mod dialer;
 mod discovery;

@@ -126,18 +126,8 @@ impl SyncLoop {
         let mut dialer = Dialer::new(parts.incarnation);
         dialer.set_configured(&found.addresses());
         let status = Status {
-            cluster: machine.status(now_ns),
-            listen,
-            certificate_expiry,
-            transport: parts.endpoint.counts().snapshot(),
-            addresses: Vec::new(),
             unresolved: parts.resolved.failed.clone(),
-            absent: Vec::new(),
-            forgotten: Vec::new(),
-            gossip: Vec::new(),
-            gossip_refused: 0,
-            deferrals_refused: 0,
-            kept_out: None,
+            ..Status::new(machine.status(now_ns), listen, certificate_expiry)
         };
         Self {
             shared: Arc::new(MemberShared::new(limiter, clock, status)),

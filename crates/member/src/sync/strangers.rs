@@ -83,11 +83,7 @@ fn describe_own_files(tls: &TlsFiles) -> String {
 fn describe_mismatch(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) -> Option<String> {
     let first = strangers.iter().map(|(_, mismatch)| *mismatch).min()?;
     let alike = strangers.iter().filter(|(_, mismatch)| *mismatch == first);
-    let addresses: Vec<_> = alike.map(|(address, _)| format!("`{address}`")).collect();
-    let mut peers = addresses.iter().take(NAMED_MAX).cloned().collect::<Vec<_>>().join(", ");
-    if addresses.len() > NAMED_MAX {
-        peers.push_str(&format!(" and {} more", addresses.len() - NAMED_MAX));
-    }
+    let peers = list_addresses(&Vec::from_iter(alike.map(|(address, _)| *address)));
     let tls = &settings.tls;
     let (ca, cert, key) = (tls.ca.display(), tls.cert.display(), tls.key.display());
     let what = match first {
@@ -110,6 +106,15 @@ fn describe_mismatch(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) 
         ),
     };
     Some(format!("{what}. If this node is correct, fix the other one or remove it from `peers`"))
+}
+
+/// Names the first few `addresses`, and counts the others.
+pub(super) fn list_addresses(addresses: &[SocketAddr]) -> String {
+    let named: Vec<_> = addresses.iter().take(NAMED_MAX).map(|it| format!("`{it}`")).collect();
+    match addresses.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
 }
 
 #[cfg(test)]

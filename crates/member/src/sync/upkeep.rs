@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster::Readiness;
 
+use super::cut_off::{diagnose, route_mtu};
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
 use super::resolve::{PeerLookup, is_own, resolve};
@@ -52,9 +53,6 @@ impl SyncLoop {
         if now_ns >= self.slow_upkeep_at_ns {
             self.slow_upkeep_at_ns = now_ns + SLOW_UPKEEP_EVERY_NS;
             self.read_wall_clock();
-            if let Some(reason) = self.kept_out(now_ns) {
-                self.event_log.kept_out(now_ns, &reason);
-            }
             self.publish_contacts(now_ns);
             self.update_discovered();
         }
@@ -135,7 +133,7 @@ impl SyncLoop {
         let addresses = self.dialer.status(|node| self.linked.contains(node));
         let cluster = self.machine.status(now_ns);
         self.update_departures(now_ns, &cluster);
-        let status = Status {
+        let mut status = Status {
             absent: self.absent_hosts(&addresses),
             forgotten: self.forgotten.status(now_ns),
             cluster,
@@ -148,7 +146,15 @@ impl SyncLoop {
             gossip_refused: self.gossip.as_ref().map_or(0, Gossip::refused),
             deferrals_refused: self.shared.deferrals_refused(),
             kept_out: self.kept_out(now_ns),
+            cut_off: None,
         };
+        let unix_s = ((self.shared.clock.unix_ns)() / 1_000_000_000).cast_signed();
+        let diagnosis = diagnose(&status, unix_s, route_mtu);
+        match &status.kept_out {
+            Some(reason) => self.event_log.kept_out(now_ns, reason),
+            None => self.event_log.cut_off(now_ns, diagnosis.as_ref().map(|it| &it.cause)),
+        }
+        status.cut_off = diagnosis.filter(|it| it.is_own_fault).map(|it| it.cause);
         self.shared.set_status(Arc::new(status));
     }
 }

@@ -26,21 +26,14 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         let _ = write!(text, "; region {}", cluster.region);
     }
     text.push('\n');
-    for peer in &cluster.peers {
-        let _ = writeln!(text, "member {}", format_peer(peer));
+    for alike in cluster.peers.chunk_by(|a, b| a.name.is_none() && b.name.is_none()) {
+        let members = if alike.len() > 1 { &format!("{} members", alike.len()) } else { "member" };
+        let _ = writeln!(text, "{members} {}", format_peer(&alike[0]));
     }
-    for peer in &cluster.peers {
-        if let Some(warning) = format_clock_skew(peer) {
-            let _ = writeln!(text, "** {warning}");
-        }
-    }
-    if let Some(advice) = &cluster.advice {
-        let _ = writeln!(text, "** {advice}");
+    for warning in link_warnings(cluster) {
+        let _ = writeln!(text, "** {warning}");
     }
     text.push_str(&format_overshoot_causes(cluster));
-    for host in of_former_members(cluster) {
-        let _ = writeln!(text, "** {host}");
-    }
     for warning in &cluster.warnings {
         let _ = writeln!(text, "** {warning}");
     }
@@ -69,14 +62,35 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
             let _ = writeln!(text, "refused{by}: {count} for {reason}");
         }
     }
-    for (peer, why) in &cluster.unresolved {
+    let is_cut_off = cluster.cut_off.is_some();
+    for (peer, why) in cluster.unresolved.iter().filter(|_| !is_cut_off) {
         let _ = writeln!(text, "** `{peer}` cannot be looked up: {why}");
+    }
+    if is_cut_off && cluster.certificate_ends_s <= unix_s {
+        // The first warning has named the certificate.
+        return text;
     }
     let expiry = Expiry::from_report(cluster.certificate_ends_s, cluster.certificate_due_s);
     if let Some(warning) = expiry_warning(expiry, unix_s) {
         let _ = writeln!(text, "** {warning}");
     }
     text
+}
+
+/// Says what is wrong with the links. A node that is cut off names the cause, and blames no peer.
+fn link_warnings(cluster: &ClusterStatusJson) -> Vec<String> {
+    let advice = cluster.advice.iter().cloned();
+    match &cluster.cut_off {
+        // The advice of a node that stays `starting` is the whole diagnosis.
+        Some(it) if cluster.advice.as_ref() == Some(&it.remedy) => advice.collect(),
+        Some(it) => {
+            std::iter::once(format!("{}; {}", it.problem, it.remedy)).chain(advice).collect()
+        }
+        None => {
+            let hosts = of_former_members(cluster).into_iter().map(|it| it.to_string());
+            cluster.peers.iter().filter_map(format_clock_skew).chain(advice).chain(hosts).collect()
+        }
+    }
 }
 
 /// Formats a line for each fault that lets the cluster exceed the ceiling, or has let it.
@@ -198,7 +212,7 @@ member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, diff
  parameters for per-key, does not have login, has 1 limit that this node does not have
 member c: missing for 20 s, round trip 400 us, region eu, different \
  parameters for per-key, does not have login, has 1 limit that this node does not have
-** 2/3 of every limit without `c`; missing members are forgotten in 40 s, or now by `rlnode node forget c`
+** 2/3 of every limit without `c`; missing members are forgotten in 40 s
 shares: 2 deferred now, 0 in total, 0 denied; 0 hot buckets, 0 with unreplicated usage, \
  deepest debt 0 %
 refused: 3 for authority

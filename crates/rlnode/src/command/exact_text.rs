@@ -24,14 +24,15 @@ pub(super) fn format_voters(exact: &ExactJson, unix_ms: u64) -> String {
 }
 
 /// Like [`format_voters`], with this node's requests and with warnings.
-pub(super) fn format_exact(exact: &ExactJson, unix_ms: u64) -> String {
+pub(super) fn format_exact(exact: &ExactJson, is_cut_off: bool, unix_ms: u64) -> String {
     let ExactJson { answered, unanswered, lost, round_trip_us, .. } = exact;
     let mut text = format_voters(exact, unix_ms);
     let _ = writeln!(
         text,
         "  {answered} answered in about {round_trip_us} us, {unanswered} unanswered, {lost} lost"
     );
-    for problem in attention::of_voters(exact, (unix_ms / 1_000).cast_signed()) {
+    let problems = attention::of_voters(exact, (unix_ms / 1_000).cast_signed());
+    for problem in problems.iter().filter(|it| !(is_cut_off && it.follows_from_cut_off())) {
         let _ = writeln!(text, "** {}", escaped(&problem.to_string()));
     }
     text

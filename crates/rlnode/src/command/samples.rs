@@ -34,8 +34,7 @@ pub(super) fn cluster() -> ClusterStatusJson {
         missing_ms: Some(20_000),
         ..a.clone()
     };
-    let advice = "2/3 of every limit without `c`; missing members are forgotten in 40 s, or now by \
-                  `rlnode node forget c`";
+    let advice = "2/3 of every limit without `c`; missing members are forgotten in 40 s";
     ClusterStatusJson {
         name: "edge".into(),
         members: 3,

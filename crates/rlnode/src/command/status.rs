@@ -73,7 +73,8 @@ fn format_status(status: &NodeStatusJson) -> String {
     if let Some(cluster) = &status.cluster {
         text.push_str(&format_cluster(cluster, clock::unix_s()));
     }
-    text.extend(status.exact.iter().map(|it| format_exact(it, clock::unix_ms())));
+    let is_cut_off = status.cluster.as_ref().is_some_and(|it| it.cut_off.is_some());
+    text.extend(status.exact.iter().map(|it| format_exact(it, is_cut_off, clock::unix_ms())));
     text.push_str(&format_reload_warnings(&status.file));
     let _ = writeln!(
         text,

@@ -209,6 +209,7 @@ pub(crate) fn sample() -> MemberReport {
         gossip_refused: 0,
         deferrals_refused: 4,
         kept_out: None,
+        cut_off: None,
     };
     MemberReport {
         status,

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::PeerState;
+use config::display;
 use config::wait::wait_needed;
 use limiter::Plan;
 use member::{AbsentHosts, AddressState};
@@ -44,6 +45,8 @@ pub struct ClusterStatusJson {
     /// The members that were forgotten in the last hour without having left, and are not back.
     #[serde(default)]
     pub forgotten_members: Vec<ForgottenJson>,
+    /// Why this node has no link to its cluster, if the fault is probably on this host.
+    pub cut_off: Option<CutOffJson>,
     /// How the cluster recovers and what the operator can do. `None` means that no member is
     /// missing.
     pub advice: Option<String>,
@@ -67,6 +70,15 @@ pub struct ClusterStatusJson {
     pub refused: BTreeMap<Cow<'static, str>, u64>,
     /// Connections of this node that peers refused, by reason. Zero counts are omitted.
     pub refused_by_peers: BTreeMap<Cow<'static, str>, u64>,
+}
+
+/// The one cause for which a node has no link to its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutOffJson {
+    /// What is wrong.
+    pub problem: String,
+    /// What to do.
+    pub remedy: String,
 }
 
 /// The hosts behind one entry of `peers` that have no link to this node.
@@ -214,7 +226,9 @@ impl ClusterStatusJson {
             forgotten_members: (member.status.forgotten.iter())
                 .map(|it| ForgottenJson { name: it.name.clone(), ago_ms: it.ago_ms })
                 .collect(),
-            advice: member.status.kept_out.clone().or_else(|| advice(status, *times)),
+            cut_off: (member.status.cut_off.clone())
+                .map(|it| CutOffJson { problem: it.problem, remedy: it.remedy }),
+            advice: member.status.kept_out.clone().or_else(|| advice(&member.status, *times)),
             round_trip_us: member.cluster_profile().round_trip_us,
             wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
                 .expect("a wait is a second at most"),
@@ -304,39 +318,45 @@ fn non_zero(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'
 }
 
 /// Explains whether this group recovers automatically, and what the operator can do.
-fn advice(status: &cluster::Status, times: MemberTimes) -> Option<String> {
+fn advice(member: &member::Status, times: MemberTimes) -> Option<String> {
+    let status = &member.cluster;
     let is_missing = |state| matches!(state, PeerState::Missing | PeerState::Unmet);
     let missing: Vec<_> = status.peers.iter().filter(|peer| is_missing(peer.state)).collect();
-    let first = missing.first()?;
-    let named = |peer: &cluster::PeerStatus| match &peer.name {
-        Some(name) => format!("`{name}`"),
-        None => "a member that never connected".to_owned(),
-    };
-    let names = missing.iter().map(|peer| named(peer)).collect::<Vec<_>>().join(", ");
-    let forget = first.name.as_deref().unwrap_or("NAME");
-    let (reached, members) = (status.reached, status.members);
+    let first = missing.first()?.name.as_deref();
+    let mut names: Vec<_> =
+        missing.iter().filter_map(|peer| Some(format!("`{}`", peer.name.as_ref()?))).collect();
+    if let unseen @ 1.. = missing.len() - names.len() {
+        names.push(format!("{} that never connected", display::count(unseen, "member")));
+    }
+    let names = names.join(", ");
+    let part = format!("{}/{} of every limit", status.reached, status.members);
     let missing_ms = missing.iter().filter_map(|peer| peer.missing_ms);
-    if let Some(after_ns) = times.forget_isolated_after_ns.filter(|_| status.isolated) {
-        let left_s =
-            (after_ns / 1_000_000).saturating_sub(missing_ms.min().unwrap_or(0)).div_ceil(1_000);
-        return Some(format!(
-            "isolated: this node stays at {reached}/{members} of every limit without {names}; \
-             missing members are forgotten in about {left_s} s, or now by `rlnode node forget {forget}`"
-        ));
+    let left_s = |after_ns: u64, missing_ms: Option<u64>| {
+        (after_ns / 1_000_000).saturating_sub(missing_ms.unwrap_or(0)).div_ceil(1_000)
+    };
+    let outlook = match (status.isolated, times.forget_isolated_after_ns) {
+        (true, None) => format!("isolated: this node stays at {part} until it reaches {names}"),
+        (true, Some(after_ns)) => format!(
+            "isolated: this node stays at {part} without {names}; missing members are forgotten \
+             in about {} s",
+            left_s(after_ns, missing_ms.min())
+        ),
+        (false, _) => format!(
+            "{part} without {names}; missing members are forgotten in {} s",
+            left_s(times.forget_after_ns, missing_ms.max())
+        ),
+    };
+    // A forgotten member that still runs serves its quota on top of the limit.
+    let answers = member.absent.iter().flat_map(|it| &it.addresses).any(|it| {
+        matches!(it.state, AddressState::Refused(_))
+            && (it.node.is_none() || it.node.as_deref() == first)
+    });
+    if answers || status.indirect > 0 || member.cut_off.is_some() {
+        return Some(outlook);
     }
-    if status.isolated {
-        return Some(format!(
-            "isolated: this node stays at {reached}/{members} of every limit until it reaches \
-             {names}; for a member that will not return, run on this node: \
-             `rlnode node forget {forget}`"
-        ));
-    }
-    let left_s = (times.forget_after_ns / 1_000_000)
-        .saturating_sub(missing_ms.max().unwrap_or(0))
-        .div_ceil(1_000);
+    let name = first.unwrap_or("NAME");
     Some(format!(
-        "{reached}/{members} of every limit without {names}; missing members are forgotten in \
-         {left_s} s, or now by `rlnode node forget {forget}`"
+        "{outlook}; only if `{name}` has stopped for good, run `rlnode node forget {name}`"
     ))
 }
 
@@ -362,8 +382,8 @@ mod tests {
         assert_eq!(
             status.advice.as_deref(),
             Some(
-                "2/3 of every limit without `c`; missing members are forgotten in 40 s, or now by \
-                 `rlnode node forget c`"
+                "2/3 of every limit without `c`; missing members are forgotten in 40 s; only if \
+                 `c` has stopped for good, run `rlnode node forget c`"
             )
         );
     }
@@ -378,9 +398,9 @@ mod tests {
         let want = "isolated: this node stays at 1/2 of every limit until it reaches `a`;";
         assert!(advice.starts_with(want), "{advice}");
         assert!(advice.ends_with("`rlnode node forget a`"), "{advice}");
-        sample.peers = vec![peer(None, PeerState::Unmet)];
+        sample.peers = vec![peer(None, PeerState::Unmet); 4];
         let advice = status_of(&sample).advice.expect("a member is missing");
-        assert!(advice.contains("a member that never connected"), "{advice}");
+        assert!(advice.contains("reaches 4 members that never connected;"), "{advice}");
         sample.peers = vec![peer(Some("a"), PeerState::Counted)];
         assert_eq!(status_of(&sample).advice, None);
     }
@@ -390,5 +410,11 @@ mod tests {
         let status = status_of(&sample().status.cluster);
         let text = serde_json::to_string(&status).expect("JSON");
         assert_eq!(serde_json::from_str::<ClusterStatusJson>(&text).expect("the same"), status);
+    }
+
+    #[test]
+    fn a_member_that_peers_reach_is_not_to_be_forgotten() {
+        let status = status_of(&cluster::Status { indirect: 1, ..sample().status.cluster });
+        assert!(status.advice.expect("a member is missing").ends_with("forgotten in 40 s"));
     }
 }

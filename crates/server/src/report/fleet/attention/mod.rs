@@ -11,6 +11,7 @@ use limiter::CARRIED;
 use member::tls::Expiry;
 use serde::{Deserialize, Serialize};
 
+use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
 use super::{FleetMember, Health};
 use crate::host::certificate::expiry_state;
@@ -45,6 +46,14 @@ pub enum Severity {
     Critical,
     /// Anything else.
     Warning,
+}
+
+impl Attention {
+    /// Whether a node finds this problem merely because it has no link to its cluster.
+    pub fn follows_from_cut_off(&self) -> bool {
+        let kinds = [MISSING, ABSENT, FORGOTTEN, NOT_READY, voters::NO_LEADER];
+        kinds.iter().any(|(_, kind)| self.kind == *kind) || self.problem == voters::SILENT
+    }
 }
 
 impl fmt::Display for Attention {
@@ -95,8 +104,7 @@ pub(super) fn find(
     // A broken link comes first, because it explains why a running host is missing or absent.
     findings.of_broken_links(own_name, members, &links);
     if let Some(cluster) = cluster {
-        findings.of_links(own_name, cluster);
-        findings.of_former_members(cluster);
+        findings.of_links(own_name, cluster, &links);
     }
     if let Some(exact) = exact {
         findings.of_voters(exact, unix_s);
@@ -112,6 +120,9 @@ pub(super) fn find(
         findings.of_files(name, health);
         findings.of_host(name, health, unix_s);
         findings.of_memory(name, health);
+    }
+    if let Some(cluster) = cluster {
+        findings.reduce_to_cause(own_name, cluster, exact, unix_s);
     }
     findings.0.sort_by_key(|it| it.severity);
     findings.0
@@ -246,8 +257,9 @@ impl Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::cluster_status::{AbsentJson, ForgottenJson, PeerStatusJson};
+    use crate::report::cluster_status::{AbsentJson, CutOffJson, ForgottenJson, PeerStatusJson};
     use crate::report::customers::CustomersStatus;
+    use crate::report::exact::VoterJson;
     use crate::report::fleet::{MemberState, StorageHealth};
 
     const NOW_S: i64 = 1_800_000_000;
@@ -373,5 +385,42 @@ mod tests {
         assert_eq!(found(&cluster, &[]), ["absent c"]);
         cluster.absent.clear();
         assert_eq!(found(&cluster, &[]), ["forgotten c"]);
+    }
+
+    #[test]
+    fn a_host_that_never_connected_or_is_refused_is_one_problem() {
+        for name in [None, Some("c".to_owned())] {
+            let absent = AbsentJson {
+                entry: "c".into(),
+                hosts: 1,
+                nodes: name.iter().cloned().collect(),
+                refused: name.as_ref().map(|_| "expired".into()),
+                ..AbsentJson::default()
+            };
+            let cluster = ClusterStatusJson {
+                peers: vec![PeerStatusJson { name, state: "missing".into(), ..Default::default() }],
+                absent: vec![absent],
+                ..ClusterStatusJson::default()
+            };
+            assert_eq!(found(&cluster, &[]), ["absent c"]);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_cut_off_lists_the_cause_and_then_only_unrelated_problems() {
+        let cluster = ClusterStatusJson {
+            members: 3,
+            certificate_ends_s: NOW_S + 1,
+            peers: vec![PeerStatusJson::default(); 2],
+            cut_off: Some(CutOffJson::default()),
+            ..ClusterStatusJson::default()
+        };
+        let voters = vec![VoterJson { state: "silent".into(), ..VoterJson::default() }];
+        let exact = ExactJson { isolated: true, voters, ..ExactJson::default() };
+        let mut own = healthy("a");
+        own.health.as_mut().expect("a report").reload_error = Some("bad".into());
+        let found = find("a", (Some(&cluster), Some(&exact)), &[own], NOW_S);
+        assert_eq!(Vec::from_iter(found.iter().map(|it| &it.kind)), ["missing", "reload"]);
+        assert!(found[0].remedy.contains("`when_isolated`"), "{found:?}");
     }
 }

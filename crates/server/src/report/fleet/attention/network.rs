@@ -2,39 +2,97 @@
 
 use config::display;
 
-use super::{CLOCK, Findings, Kind, NOT_READY, Severity};
+use super::{Attention, CLOCK, CLUSTER_CERTIFICATE, Findings, Kind, NOT_READY, Severity};
 use crate::report::cluster_status::{AbsentJson, ClusterStatusJson};
+use crate::report::exact::ExactJson;
 use crate::report::fleet::links::Links;
 use crate::report::fleet::{FleetMember, MemberState};
 
-const MISSING: Kind = (Severity::Critical, "missing");
-const ABSENT: Kind = (Severity::Critical, "absent");
-const FORGOTTEN: Kind = (Severity::Warning, "forgotten");
+pub(super) const MISSING: Kind = (Severity::Critical, "missing");
+pub(super) const ABSENT: Kind = (Severity::Critical, "absent");
+pub(super) const FORGOTTEN: Kind = (Severity::Warning, "forgotten");
 const PARTITION: Kind = (Severity::Critical, "partition");
 const LATE: Kind = (Severity::Warning, "late");
 const DISTANT: Kind = (Severity::Warning, "distant");
 
+const IF_IT_RUNS: &str = "if it runs, check the firewall for its UDP port, and the MTU";
+
 impl Findings {
-    pub(super) fn of_links(&mut self, own_name: &str, cluster: &ClusterStatusJson) {
-        let advice = cluster.advice.as_deref().unwrap_or_default();
+    /// If the asked node is cut off, puts the cause first, in place of all its consequences.
+    pub(super) fn reduce_to_cause(
+        &mut self,
+        own_name: &str,
+        cluster: &ClusterStatusJson,
+        exact: Option<&ExactJson>,
+        unix_s: i64,
+    ) {
+        let ClusterStatusJson { cut_off: Some(cause), reached, members, .. } = cluster else {
+            return;
+        };
+        let (severity, kind) = match cluster.certificate_ends_s <= unix_s {
+            true => (Severity::Critical, CLUSTER_CERTIFICATE[0]),
+            false if reached < members => MISSING,
+            false => ABSENT,
+        };
+        self.0.retain(|it| !it.follows_from_cut_off() && it.kind != kind);
+        let mut remedy = cause.remedy.clone();
+        if reached < members {
+            remedy += &format!(". This node serves at most {reached}/{members} of every limit");
+        }
+        if exact.is_some_and(|it| it.isolated) {
+            remedy += ". Its exact limits have no leader, so `when_isolated` decides them";
+        }
+        let subjects = vec![own_name.to_owned()];
+        let problem = cause.problem.clone();
+        self.0.insert(0, Attention { severity, kind: kind.to_owned(), subjects, problem, remedy });
+    }
+
+    /// Reports each host without a link once, by the most specific evidence.
+    pub(super) fn of_links(
+        &mut self,
+        own_name: &str,
+        cluster: &ClusterStatusJson,
+        links: &Links<'_>,
+    ) {
+        let mut hosts = Self::default();
+        hosts.of_peers(own_name, cluster);
+        hosts.of_former_members(cluster);
+        // A host that peers reach is running, and its broken link is a finding already.
+        let running = links.indirect(own_name);
+        hosts.0.retain_mut(|it| {
+            it.subjects.retain(|name| !running.contains(name.as_str()));
+            !it.subjects.is_empty()
+        });
+        self.0.append(&mut hosts.0);
+        let first = self.0.iter_mut().find(|it| [MISSING.1, ABSENT.1].contains(&&*it.kind));
+        if let Some((first, advice)) = first.zip(cluster.advice.as_ref()) {
+            first.remedy += &format!(". Until then, {advice}");
+        }
+    }
+
+    fn of_peers(&mut self, own_name: &str, cluster: &ClusterStatusJson) {
         let unreached = || cluster.peers.iter().filter(|peer| !peer.is_reachable());
+        let refused = || cluster.absent.iter().filter(|it| it.refused.is_some() && it.hosts == 1);
         let mut missing = Vec::new();
         for (peer, name) in unreached().filter_map(|peer| Some((peer, peer.name.clone()?))) {
-            if peer.is_missing() {
-                missing.push(name);
-            } else {
+            if !peer.is_missing() {
                 let remedy =
                     "wait until it has joined or resynced; if it flaps, look for packet loss";
                 self.add(NOT_READY, &name, "has a link, but shares no usage yet", remedy);
+            } else if !refused().any(|it| it.nodes.contains(&name)) {
+                missing.push(name);
             }
         }
-        match unreached().filter(|peer| peer.name.is_none()).count() {
+        // An entry of `peers` says more about a member that never connected.
+        let unseen = unreached().filter(|peer| peer.name.is_none()).count() as u64;
+        let absent: u64 = cluster.absent.iter().map(|it| non_members(cluster, it)).sum();
+        match unseen.saturating_sub(absent + cluster.unresolved.len() as u64) {
             0 => {}
             1 => missing.push("an expected member".to_owned()),
             count => missing.push(format!("each of {count} expected members")),
         }
         for subject in missing {
-            let remedy = format!("start it, or repair the network. Until then, {advice}");
+            let remedy = format!("start it; {IF_IT_RUNS}");
             self.add(MISSING, &subject, format!("has no link to {own_name}"), remedy);
         }
         for name in cluster.peers.iter().filter(|it| it.clock_off).filter_map(|it| it.name.as_ref())
@@ -100,40 +158,49 @@ impl Findings {
     }
 
     pub(super) fn of_former_members(&mut self, cluster: &ClusterStatusJson) {
-        let is_member =
-            |name: &String| cluster.peers.iter().any(|it| it.name.as_ref() == Some(name));
-        for AbsentJson { entry, hosts, addresses, nodes, refused } in &cluster.absent {
-            let members = nodes.iter().filter(|it| is_member(it)).count() as u64;
-            if members >= *hosts && refused.is_none() {
+        for absent @ AbsentJson { entry, addresses, nodes, refused, .. } in &cluster.absent {
+            if non_members(cluster, absent) == 0 && refused.is_none() {
                 continue;
             }
             let mut place = format!("`{entry}` in `peers`");
             if *addresses != [entry.as_str()] {
                 place = format!("{} of {place}", addresses.join(", "));
             }
-            let (problem, remedy) = match refused {
-                None => (
-                    format!("no node answers at {place}"),
-                    match cluster.indirect {
-                        0 => "start it, or remove it from `peers` if it is gone for good",
-                        _ => "repair the link if other members reach it, and otherwise start it",
-                    },
-                ),
-                Some(reason) => (
-                    format!("the link to {place} is refused for `{reason}`"),
-                    "read the log of that node, which names the file or setting to correct",
-                ),
+            let problem = match refused {
+                None => format!("no node answers at {place}"),
+                Some(reason) => format!("the link to {place} is refused for `{reason}`"),
+            };
+            let remedy = match refused.as_deref() {
+                None if cluster.indirect > 0 => {
+                    "repair the link if other members reach it, and otherwise start it"
+                }
+                None => &format!("start it, or remove it from `peers` if it is gone; {IF_IT_RUNS}"),
+                Some("expired") => {
+                    "renew the expired certificate with `rlnode cert renew`, and reload; if both \
+                     are valid, check the clocks"
+                }
+                Some(_) => "read the log of that node, which names the file or setting to correct",
             };
             let subjects = if nodes.is_empty() { std::slice::from_ref(entry) } else { nodes };
             subjects.iter().for_each(|subject| self.add(ABSENT, subject, &problem, remedy));
         }
         let is_absent = |name| cluster.absent.iter().any(|it| it.nodes.contains(name));
         for member in &cluster.forgotten_members {
-            if !is_absent(&member.name) && !is_member(&member.name) {
+            if !is_absent(&member.name) && !is_member(cluster, &member.name) {
                 let problem = "went missing in the last hour, and is no longer a member";
                 let remedy = "start it; if it is gone for good, this notice ends by itself";
                 self.add(FORGOTTEN, &member.name, problem, remedy);
             }
         }
     }
+}
+
+/// Counts the `absent` hosts that are not known to be members.
+fn non_members(cluster: &ClusterStatusJson, absent: &AbsentJson) -> u64 {
+    let members = absent.nodes.iter().filter(|name| is_member(cluster, name));
+    absent.hosts.saturating_sub(members.count() as u64)
+}
+
+fn is_member(cluster: &ClusterStatusJson, name: &str) -> bool {
+    cluster.peers.iter().any(|peer| peer.name.as_deref() == Some(name))
 }

@@ -8,7 +8,9 @@ use crate::report::exact::{ExactJson, VoterJson};
 /// A group of voters needs attention for this long after its start.
 const NEW_GROUP_S: i64 = 600;
 
-const NO_LEADER: Kind = (Severity::Critical, "no_leader");
+pub(super) const SILENT: &str = "is a voter, but is not heard";
+
+pub(super) const NO_LEADER: Kind = (Severity::Critical, "no_leader");
 const VOTER: Kind = (Severity::Warning, "voter");
 const NEW_GROUP: Kind = (Severity::Warning, "new_group");
 
@@ -43,10 +45,9 @@ impl Findings {
         }
         for voter in &exact.voters {
             let (problem, remedy) = match (&*voter.state, &voter.fault) {
-                ("silent", _) => (
-                    "is a voter, but is not heard".into(),
-                    "start it with the same file, or replace it in `voters`",
-                ),
+                ("silent", _) => {
+                    (SILENT.into(), "start it with the same file, or replace it in `voters`")
+                }
                 ("failed", Some(fault)) => (
                     format!("cannot vote: {fault}"),
                     "repair its disk or folder; it then votes again by itself",
