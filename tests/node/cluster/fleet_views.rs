@@ -276,6 +276,21 @@ fn a_broken_link_is_named_after_its_ends_have_forgotten_each_other() {
     });
 }
 
+#[test]
+fn every_node_shows_the_values_in_which_the_limits_of_a_host_differ() {
+    let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
+    let text = fs::read_to_string(fleet.folder().join("cluster.toml")).expect("the file");
+    fs::write(fleet.folder().join("c.toml"), text.replace("100/h", "200/h")).expect("a file");
+    let c = process::rlnode_in(fleet.folder(), &["--config", "c.toml", "--node", "c"]);
+    let nodes = [fleet.spawn("a"), fleet.spawn("b"), Node::spawn_unready(fleet.fixture("c"), c)];
+    for node in &nodes.map(Node::await_ready) {
+        wait_until("both rates", PATIENCE, || {
+            let text = command(node, &["status", "--fleet"]).stdout;
+            text.contains(r#"has `rate = "200/1h"` instead of `"100/1h"`"#)
+        });
+    }
+}
+
 /// Each abuser has one check in 500, and sends a third of them to each node.
 #[test]
 fn top_finds_ten_abusers_in_a_flood_of_keys_on_all_nodes() {

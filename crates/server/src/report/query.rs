@@ -12,6 +12,8 @@ use crate::node::Node;
 pub(super) enum Query {
     /// Asks for the peer's part of the fleet's status.
     Member,
+    /// Asks for the settings of the peer's limits, `unless` they have this digest.
+    Limits { unless: String },
     /// Asks for the heavy hitters of the peer alone.
     Top(TopOptions),
     /// Asks whether the peer is new, and how many clients it has on TCP.

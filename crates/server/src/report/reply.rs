@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::balance::Vacancy;
-use super::fleet::MemberReply;
+use super::fleet::{LimitValues, MemberReply};
 use super::query::{Query, to_body};
 use super::top::TopJson;
 use crate::node::Node;
@@ -12,6 +12,9 @@ use crate::node::Node;
 pub(crate) async fn answer(node: &Arc<Node>, body: &[u8]) -> Option<Vec<u8>> {
     match serde_json::from_slice(body).ok()? {
         Query::Member => Some(to_body(&MemberReply::of(node, node.member_report().await.as_ref()))),
+        Query::Limits { unless } => {
+            LimitValues::of(node, Some(&unless)).await.as_ref().map(to_body)
+        }
         Query::Vacancy => Vacancy::of(node).as_ref().map(to_body),
         Query::Top(options) => {
             let node = Arc::clone(node);

@@ -136,7 +136,8 @@ mod tests {
     }
 
     fn named(kind: &str, members: &[FleetMember]) -> String {
-        let found = find("a", (None, None), members, 0).into_iter().filter(|it| it.kind == kind);
+        let found =
+            find("a", (None, None), members, &[], 0).into_iter().filter(|it| it.kind == kind);
         found.flat_map(|it| it.subjects).collect()
     }
 

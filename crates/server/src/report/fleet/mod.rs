@@ -5,6 +5,7 @@
 
 pub mod attention;
 mod health;
+mod limit_values;
 mod links;
 mod share_denials;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::attention::Attention;
 pub use self::health::{Health, LargestLimit, LinkHealth, StorageHealth};
+pub(super) use self::limit_values::LimitValues;
 use super::cluster_status::{AbsentJson, ClusterStatusJson};
 use super::exact::ExactJson;
 use super::query::{NoReport, Query, RankedBy, ask};
@@ -141,6 +143,9 @@ impl FleetJson {
         let (member, at_ms) = (node.member_report().await, clock::unix_ms());
         let cluster = member.as_ref().map(|it| ClusterStatusJson::new(it, &node.limiter().plan()));
         replies.push((node.name().to_owned(), Ok(MemberReply::of(node, member.as_ref()))));
+        let members = list_members(node.name(), cluster.as_ref(), &replies);
+        let exact = ExactJson::of(node);
+        let values = LimitValues::of_fleet(node, &members).await;
 
         let reports = || replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
         let mut recent = limiter::Top::default();
@@ -157,8 +162,6 @@ impl FleetJson {
             denied: it.denials.total,
         });
         let traffic = add_up(reports().flat_map(|report| &report.traffic), at_ms / 1_000);
-        let members = list_members(node.name(), cluster.as_ref(), &replies);
-        let exact = ExactJson::of(node);
         Self {
             node: node.name().to_owned(),
             at_ms,
@@ -167,6 +170,7 @@ impl FleetJson {
                 node.name(),
                 (cluster.as_ref(), exact.as_ref()),
                 &members,
+                &values,
                 clock::unix_s(),
             ),
             exact,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Findings, Kind, Severity};
-use crate::report::fleet::FleetMember;
+use crate::report::fleet::{FleetMember, LimitValues};
 use crate::report::query::NoReport;
 
 const VERSION: Kind = (Severity::Warning, "version");
@@ -14,19 +14,23 @@ const VOTERS: Kind = (Severity::Critical, "voters");
 const CUSTOMERS: Kind = (Severity::Critical, "customers");
 
 impl Findings {
-    pub(super) fn of_differences(&mut self, members: &[FleetMember]) {
+    pub(super) fn of_differences(&mut self, members: &[FleetMember], limits: &[LimitValues]) {
         let version = |it: &FleetMember| match &it.health {
             Some(health) => Some(health.version.clone()),
             None => (it.no_report? == NoReport::OldRelease).then(|| "before 0.3.0".to_owned()),
         };
         let other_versions = outliers(members, version);
-        for (name, own, usual) in &other_versions {
+        for (name, [own, _], usual) in &other_versions {
             let problem = format!("runs another version ({own}) than {usual}");
             self.add(VERSION, name, problem, "finish the upgrade, one node at a time");
         }
         let remedy = "give all nodes the same file; each reloads it by itself";
-        for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.limits_digest)) {
-            self.add(LIMITS, name, format!("has other limits than {usual}"), remedy);
+        let digests = outliers(members, |it| Some(&it.health.as_ref()?.limits_digest));
+        for (name, digests, usual) in digests {
+            let [own, other] = digests.map(|digest| limits.iter().find(|it| it.digest == *digest));
+            let values = own.zip(other).and_then(|(own, other)| own.describe_against(other));
+            let values = values.as_deref().unwrap_or("compare their `GET /v1/limits`");
+            self.add(LIMITS, name, format!("has other limits than {usual}: {values}"), remedy);
         }
         for (name, _, usual) in outliers(members, |it| Some(&it.health.as_ref()?.lists_digest)) {
             self.add(
@@ -66,12 +70,12 @@ impl Findings {
     }
 }
 
-/// Returns the members whose `value` differs from the most frequent one. Each comes with its value,
-/// and with words for the members that have the frequent one.
-fn outliers<'m, T: PartialEq>(
+/// Returns the members whose `value` differs from the most frequent one. Each comes with its value
+/// and the frequent one, and with words for the members that have the latter.
+fn outliers<'m, T: Clone + PartialEq>(
     members: &'m [FleetMember],
     value: impl Fn(&'m FleetMember) -> Option<T>,
-) -> Vec<(&'m str, T, String)> {
+) -> Vec<(&'m str, [T; 2], String)> {
     let values: Vec<_> = members.iter().filter_map(|it| Some((&*it.name, value(it)?))).collect();
     let alike = |value: &T| values.iter().filter(|(_, other)| other == value).count();
     // Of equally large groups, the one with the first name is the usual one.
@@ -82,7 +86,7 @@ fn outliers<'m, T: PartialEq>(
         0 => values[first].0.to_owned(),
         more => format!("{} and {more} more", values[first].0),
     };
-    let differs: Vec<_> = values.iter().map(|(_, value)| *value != values[first].1).collect();
-    let outliers = values.into_iter().zip(differs).filter(|(_, differs)| *differs);
-    outliers.map(|((name, value), _)| (name, value, usual.clone())).collect()
+    let frequent = values[first].1.clone();
+    let outliers = values.into_iter().filter(|(_, value)| *value != frequent);
+    outliers.map(|(name, value)| (name, [value, frequent.clone()], usual.clone())).collect()
 }

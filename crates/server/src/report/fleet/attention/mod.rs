@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use self::network::{ABSENT, FORGOTTEN, MISSING};
 use super::links::Links;
-use super::{FleetMember, Health};
+use super::{FleetMember, Health, LimitValues};
 use crate::host::certificate::expiry_state;
 use crate::report::cluster_status::ClusterStatusJson;
 use crate::report::exact::ExactJson;
@@ -97,6 +97,7 @@ pub(super) fn find(
     own_name: &str,
     (cluster, exact): (Option<&ClusterStatusJson>, Option<&ExactJson>),
     members: &[FleetMember],
+    limits: &[LimitValues],
     unix_s: i64,
 ) -> Vec<Attention> {
     let mut findings = Findings::default();
@@ -109,7 +110,7 @@ pub(super) fn find(
     if let Some(exact) = exact {
         findings.of_voters(exact, unix_s);
     }
-    findings.of_differences(members);
+    findings.of_differences(members, limits);
     findings.of_slow_members(members, &links);
     for FleetMember { name, health, no_report, .. } in members {
         if *no_report == Some(NoReport::Silent) {
@@ -280,7 +281,7 @@ mod tests {
 
     /// The kinds and subjects that `a` finds.
     fn found(cluster: &ClusterStatusJson, members: &[FleetMember]) -> Vec<String> {
-        let attention = find("a", (Some(cluster), None), members, NOW_S);
+        let attention = find("a", (Some(cluster), None), members, &[], NOW_S);
         attention.iter().map(|it| format!("{} {}", it.kind, it.subjects.join("+"))).collect()
     }
 
@@ -349,7 +350,7 @@ mod tests {
         }
         let cluster = ClusterStatusJson::default();
         assert_eq!(found(&cluster, &members), ["lists a+b", "version old", "no_report slow"]);
-        let lists = &find("a", (Some(&cluster), None), &members, NOW_S)[0];
+        let lists = &find("a", (Some(&cluster), None), &members, &[], NOW_S)[0];
         assert!(lists.problem.ends_with("than c and 2 more"), "{lists}");
     }
 
@@ -419,7 +420,7 @@ mod tests {
         let exact = ExactJson { isolated: true, voters, ..ExactJson::default() };
         let mut own = healthy("a");
         own.health.as_mut().expect("a report").reload_error = Some("bad".into());
-        let found = find("a", (Some(&cluster), Some(&exact)), &[own], NOW_S);
+        let found = find("a", (Some(&cluster), Some(&exact)), &[own], &[], NOW_S);
         assert_eq!(Vec::from_iter(found.iter().map(|it| &it.kind)), ["missing", "reload"]);
         assert!(found[0].remedy.contains("`when_isolated`"), "{found:?}");
     }

@@ -1,0 +1,181 @@
+//! The settings of a member's limits, with which the fleet's report shows what differs.
+//!
+//! Members exchange them only while their digests differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use limiter::{Plan, Rule};
+use serde::{Deserialize, Serialize};
+
+use super::FleetMember;
+use crate::node::Node;
+use crate::report::query::{Query, ask};
+
+/// The settings that cannot contain a key or an address. Not only operators read the report.
+const PUBLIC_SETTINGS: &str = "accuracy algorithm burst concurrency deny deny_in_overrides \
+    endpoint evict exact ipv4_prefix ipv6_prefix key lease limit lockout lockout_forget_after \
+    missing on_expiry overdraft queue rate shadow time_zone unit unlimited unmatched week_start \
+    when_isolated when_late";
+/// About 1,000 rules. As JSON, they still fit in a reply.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+/// The most differences that one problem names.
+const SHOWN_MAX: usize = 5;
+
+/// Values as a file writes them, by the name of their setting.
+type Settings = BTreeMap<String, String>;
+
+/// The limits of all members that have the same digest.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::report) struct LimitValues {
+    pub(super) digest: String,
+    /// The settings by the label of their rule. The empty label has those at the top of the file.
+    rules: BTreeMap<String, Settings>,
+    /// Whether all rules have fitted in [`TEXT_BYTES_MAX`].
+    is_complete: bool,
+}
+
+impl LimitValues {
+    /// Collects the values of the `members`, unless they agree. A release before 0.5.0 sends none.
+    pub(super) async fn of_fleet(node: &Node, members: &[FleetMember]) -> Vec<Self> {
+        let unless = digest_of(node);
+        let mut reports = members.iter().filter_map(|it| it.health.as_ref());
+        if reports.all(|it| it.limits_digest == unless) {
+            return Vec::new();
+        }
+        let own = Self::of(node, None).await;
+        let replies = ask::<Self>(node, &Query::Limits { unless }).await;
+        replies.into_iter().filter_map(|(_, reply)| reply.ok()).chain(own).collect()
+    }
+
+    /// Returns `None` if `node` has the digest `unless`, or reloads meanwhile.
+    pub(in crate::report) async fn of(node: &Node, unless: Option<&str>) -> Option<Self> {
+        let digest = Some(digest_of(node)).filter(|it| Some(it.as_str()) != unless)?;
+        let plan = node.limiter().plan();
+        let values = tokio::task::spawn_blocking(move || Self::from_plan(&plan, digest)).await;
+        values.ok().filter(|it| it.digest == digest_of(node))
+    }
+
+    fn from_plan(plan: &Plan, digest: String) -> Self {
+        // The text has one table for each of these rules, in their order.
+        let mut labels = plan.rules().iter().filter(|it| !it.is_carried()).map(Rule::label);
+        let mut rules = BTreeMap::from([(String::new(), Settings::new())]);
+        let mut label = "";
+        let mut bytes = 0;
+        for line in config::write_limits(plan).lines() {
+            if line.starts_with("[[") {
+                if bytes >= TEXT_BYTES_MAX {
+                    return Self { digest, rules, is_complete: false };
+                }
+                label = labels.next().expect("each table has a rule");
+                bytes += label.len();
+            } else if let Some((name, value)) = line.split_once(" = ")
+                && PUBLIC_SETTINGS.split(' ').any(|it| it == name)
+            {
+                bytes += line.len();
+                rules.entry(label.to_owned()).or_default().insert(name.into(), value.into());
+            }
+        }
+        Self { digest, rules, is_complete: true }
+    }
+
+    /// Says how these limits differ from the `usual` ones, if the known settings show it.
+    pub(super) fn describe_against(&self, usual: &Self) -> Option<String> {
+        let mut found = Vec::new();
+        for (label, own, other) in differing(&self.rules, &usual.rules) {
+            match (own, other) {
+                (Some(own), Some(other)) => found.extend(describe_settings(label, own, other)),
+                (Some(_), None) if usual.is_complete => found.push(format!("`{label}` is extra")),
+                (None, Some(_)) if self.is_complete => found.push(format!("`{label}` is missing")),
+                _ => {}
+            }
+        }
+        if let more @ 1.. = found.len().saturating_sub(SHOWN_MAX) {
+            found.truncate(SHOWN_MAX);
+            found.push(format!("and {more} more"));
+        }
+        (!found.is_empty()).then(|| found.join(", "))
+    }
+}
+
+fn digest_of(node: &Node) -> String {
+    format!("{:016x}", node.limiter().plan_digests().limits)
+}
+
+fn describe_settings(label: &str, own: &Settings, usual: &Settings) -> Vec<String> {
+    let rule = if label.is_empty() { "the file".to_owned() } else { format!("`{label}`") };
+    let described = differing(own, usual).map(|(name, own, usual)| {
+        let own = own.map_or_else(|| format!("no `{name}`"), |it| format!("`{name} = {it}`"));
+        let instead = usual.map(|it| format!(" instead of `{it}`")).unwrap_or_default();
+        format!("{rule} has {own}{instead}")
+    });
+    described.collect()
+}
+
+/// Returns each name for which the two maps differ, with both values.
+fn differing<'m, T: PartialEq>(
+    own: &'m BTreeMap<String, T>,
+    usual: &'m BTreeMap<String, T>,
+) -> impl Iterator<Item = (&'m String, Option<&'m T>, Option<&'m T>)> {
+    let names: BTreeSet<_> = own.keys().chain(usual.keys()).collect();
+    names.into_iter().map(|it| (it, own.get(it), usual.get(it))).filter(|(_, a, b)| a != b)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::query::to_body;
+
+    fn values(text: &str) -> LimitValues {
+        let environment = crate::host::environment::of_process();
+        let host = config::HostContext { name: "a".into(), environment };
+        let config = config::parse(text.as_bytes(), "test.toml".as_ref(), &host).expect("a file");
+        LimitValues::from_plan(&config.plan, String::new())
+    }
+
+    #[test]
+    fn names_the_settings_and_the_rules_that_differ() {
+        let own = values(
+            "unmatched = 'deny'
+             limit = [{ name = 'a', rate = '2/s', burst = 9 }, { name = 'b', rate = '1/s' }]",
+        );
+        let usual = values(
+            "limit = [{ name = 'c', rate = '1/s' },
+                      { name = 'a', rate = '1/s', burst = 9, shadow = true }]",
+        );
+        let want = "the file has `unmatched = \"deny\"`, `a` has `rate = \"2/1s\"` instead of \
+                    `\"1/1s\"`, `a` has no `shadow` instead of `true`, `b` is extra, `c` is missing";
+        assert_eq!(own.describe_against(&usual).as_deref(), Some(want));
+    }
+
+    #[test]
+    fn has_no_keys() {
+        let values = values(
+            "ban = { keys = ['secret'] }
+             [[limit]]
+             name = 'a'
+             rate = '1/s'
+             attributes = { tenant = \"\\nrate = secret\" }
+             override = [{ keys = ['secret'], rate = '7/s' },
+                         { attributes = { token = 'secret' }, deny = true }]",
+        );
+        let text = format!("{values:?}");
+        assert!(text.contains("7/1s") && !text.contains("secret"), "{text}");
+    }
+
+    #[test]
+    fn a_long_file_is_cut_and_its_last_rules_do_not_count_as_missing() {
+        let file = |first| {
+            let limit =
+                |at| format!("[[limit]]\nname = 'l{at}'\nendpoint = '/{at}'\nrate = '1/s'\n");
+            values(&(first..1_200).map(limit).collect::<String>())
+        };
+        let long = file(0);
+        assert!(!long.is_complete && to_body(&long).len() < wire::peer::QUERY_BODY_BYTES_MAX);
+        let last = file(1_199);
+        let text = long.describe_against(&last).expect("extra rules");
+        // Neither the top of the file nor the last rule is a difference.
+        let more = long.rules.len() - 1 - SHOWN_MAX;
+        assert!(text.ends_with(&format!("is extra, and {more} more")), "{text}");
+    }
+}
