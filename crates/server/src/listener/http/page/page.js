@@ -222,6 +222,8 @@ function showAnswers(fleet) {
   const gone = concerned(fleet, "missing", "absent", "forgotten", "partition");
   const count = fleet.members.filter((it) => it.state === "reachable").length;
   if (gone.length) answer("whole", "critical", `No: see ${listed(gone)}`);
+  // A node whose certificate has expired reports only that, and not the hosts that refuse it.
+  else if (fleet.absent.length) answer("whole", "critical", `No: see ${fleet.node}`);
   else if (fleet.cluster === null) answer("whole", "good", "Yes, one standalone node");
   else answer("whole", "good", `Yes, ${count} ${count === 1 ? "member" : "members"}`);
 
