@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -136,7 +137,7 @@ func (k *keyring) readRoots() error {
 		return nil
 	}
 	what := "the CA file `" + k.source.CAFile + "`"
-	content, err := readText(k.source.CAFile)
+	content, err := readPEM(k.source.CAFile)
 	if err != nil {
 		return unusable(what, err)
 	}
@@ -152,7 +153,7 @@ func (k *keyring) readCertificate() error {
 	if k.source.CertFile == "" {
 		return nil
 	}
-	chain, chainErr := readText(k.source.CertFile)
+	chain, chainErr := readPEM(k.source.CertFile)
 	key, keyErr := readText(k.source.KeyFile)
 	certificate, err := tls.X509KeyPair(chain, key)
 	if err = cmp.Or(chainErr, keyErr, err); err != nil {
@@ -160,6 +161,16 @@ func (k *keyring) readCertificate() error {
 	}
 	k.certificate = certificate
 	return nil
+}
+
+// readPEM refuses a file that ends within a block. Package pem would silently drop that block.
+func readPEM(path string) ([]byte, error) {
+	content, err := readText(path)
+	last := content[max(bytes.LastIndex(content, []byte("\n-----BEGIN ")), 0):]
+	if block, _ := pem.Decode(last); block == nil && len(last) < len(content) {
+		return nil, errors.New("its last PEM block is incomplete")
+	}
+	return content, err
 }
 
 // readText returns a file without byte order marks. Joined files can have several.

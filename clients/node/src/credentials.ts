@@ -107,6 +107,11 @@ function contextOf(pem: Pem): SecureContext {
 }
 
 function firstCertificate(pem: string): X509Certificate {
+  // Node.js would silently drop the last block of a file that is cut off.
+  const lastAt = pem.lastIndexOf("\n-----BEGIN ");
+  if (lastAt >= 0 && !/-----END [^-]+-----/.test(pem.slice(lastAt))) {
+    throw new Error("its last PEM block is incomplete");
+  }
   try {
     return new X509Certificate(pem);
   } catch (cause) {

@@ -74,17 +74,26 @@ fn only_a_configuration_that_says_so_opens_a_closed_node() {
 #[test]
 fn a_chain_that_clients_would_reject_replaces_no_working_one() {
     let (mut node, root) = start(CALLERS);
-    let issuing = TestAuthority::new(node.fixture().folder(), "issuing", Some(&root));
-    issuing.issue_server("server", &["127.0.0.1"]);
-    let own = read(&node, "server.crt");
-    write(&node, "server.crt", &format!("{own}{}", read(&node, "issuing.crt")));
-    assert_eq!(reload(&node), "[]");
-
-    write(&node, "server.crt", &own);
-    assert!(reload(&node).contains("lacks the intermediate"));
+    let upper = TestAuthority::new(node.fixture().folder(), "upper", Some(&root));
+    let lower = TestAuthority::new(node.fixture().folder(), "lower", Some(&upper));
+    lower.issue_server("server", &["127.0.0.1"]);
     root.issue_expired_caller("expired", "expired");
-    write(&node, "server.crt", &format!("{own}{}", read(&node, "expired.crt")));
-    assert_keeps_its_credentials(&mut node, "an intermediate that has expired");
+    let parts = ["server.crt", "lower.crt", "upper.crt", "expired.crt"].map(|it| read(&node, it));
+    write(&node, "server.crt", &parts[..3].concat());
+    assert_eq!(reload(&node), "[]");
+    for (length, why) in
+        [(1, "lacks the"), (2, "lacks the"), (4, "an intermediate that has expired")]
+    {
+        write(&node, "server.crt", &parts[..length].concat());
+        assert_keeps_its_credentials(&mut node, why);
+    }
+
+    // No client needs the expired certificate, so that chain works too.
+    let fixture = node.fixture().clone();
+    node.stop();
+    let mut node = fixture.start();
+    root.issue_expired_caller("server", "localhost");
+    assert_keeps_its_credentials(&mut node, "replace it");
 }
 
 #[test]
@@ -116,6 +125,7 @@ fn validate_refuses_a_callers_certificate_as_authority_and_quotes_no_secret() {
         (format!("[[caller]]\nname = \"a\"\ntoken = \"{secret}\""), 1, "does not belong"),
         (format!("[[caller]]\nname = \"a\"\ntoken_file = \"{secret}\""), 0, "caller `a`"),
         (format!("admin = \"{secret}\""), 1, "admin"),
+        (format!("[access]\nanonymous = \"{secret}\""), 1, "unknown right"),
         (secret.to_owned(), 1, "c.toml:1"),
     ] {
         let text = format!("{table}\n[[limit]]\nname = \"a\"\nrate = \"1/s\"");

@@ -72,12 +72,13 @@ fn an_unusable_file_keeps_its_last_content_and_holds_up_no_other() {
 
 #[test]
 fn the_first_caller_closes_a_running_node_once_its_token_is_there() {
-    let (node, _) = start("");
+    let (mut node, _) = start("");
     let (file, mut http) = (node.fixture().config_path(), https(&node, None));
     let caller = "\n[[caller]]\nname = \"late\"\ntoken_file = \"late\"";
     write_private(&file, &(fs::read_to_string(&file).expect("a file") + caller));
     let reloaded = node.connection().request("POST", "/v1/reload", &[], b"");
     assert!(reloaded.text().contains("cannot be read"), "{}", reloaded.text());
+    assert_eq!(node.try_restart().code, Some(1));
     assert_eq!(status(&mut http, "late"), 200);
     write_private(&file.with_file_name("late"), &token("late"));
     wait_until("the node to close", PATIENCE, || status(&mut http, "nobody") == 401);

@@ -248,9 +248,13 @@ impl Contract<'_> {
     }
 
     fn a_restart_leaves_no_request_unchecked(&self, secrets: &Secrets, node: &mut Node) {
-        let [mut busy, mut idle] =
-            [(); 2].map(|()| (self.open)(&secrets.settings(&[node], json!({}))));
+        secrets.join_from_windows("bundle.crt", &["other-ca.crt", "access-ca.crt"]);
+        let [mut busy, mut idle] = [json!({}), json!({"ca_file": secrets.path("bundle.crt")})]
+            .map(|changes| (self.open)(&secrets.settings(&[node], changes)));
         await_limit(&mut *idle, "first");
+        // The idle client keeps its authorities when their file is cut off.
+        let bundle = secrets.read("bundle.crt");
+        write_private(&secrets.path("bundle.crt"), &bundle[..bundle.len() - 100]);
         let keys = check_during(&mut *busy, || node.restart());
         let peeks = keys.iter().map(|key| json!({"key": key, "op": "peek"}));
         for peek in batch(&mut *idle, peeks.collect()) {

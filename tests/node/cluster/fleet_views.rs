@@ -79,7 +79,7 @@ impl TroubledFleet {
         });
         let mut nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
         await_connected(&nodes);
-        write("c", "[allow]\nkeys = [\"secret-twice\", \"secret-twice\"]\n");
+        write("c", "[allow]\nkeys = [\"secret-twice\"]\n[ban]\nkeys = [\"secret-twice\"]\n");
         nodes.pop().expect("e").crash();
         nodes.iter().for_each(|node| await_all_reachable(node, 4));
         await_attention(&nodes[0], &TROUBLES);
@@ -153,7 +153,7 @@ fn every_node_names_the_planted_problems_and_who_is_denied() {
         // A busy machine may add a problem for a moment, such as lag.
         " problems need attention",
         "CRITICAL b: has other `[allow]` or `[ban]` lists than a and 2 more",
-        "has this key twice",
+        "both allowed and banned",
         "warning  d: the certificate expires in 8 days",
         "trial: in shadow mode, would have denied",
     ] {

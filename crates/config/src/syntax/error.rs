@@ -2,7 +2,7 @@
 //!
 //! The other modules do the validation.
 
-use super::secrets::{hide_keys, hide_secrets};
+use super::secrets::{hide_keys, hide_secrets, resembles_token};
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
@@ -274,8 +274,9 @@ impl Problems {
     }
 }
 
-/// Puts `value` in backticks for a message, truncated and escaped.
+/// Puts `value` in backticks for a message, truncated and escaped. A token is hidden.
 pub(crate) fn quoted(value: &str) -> String {
+    let value = if resembles_token(value) { "***" } else { value };
     format!("`{}`", printable(value, QUOTED_CHARS_MAX))
 }
 

@@ -67,13 +67,14 @@ fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() || "-_.+/:@~%=$!*&".contains(character)
 }
 
-/// Whether `word` has a long run that mixes letters and digits, unlike a name or a quantity.
-fn resembles_token(word: &str) -> bool {
+/// Whether `word` is a UUID, or has a long run that mixes letters and digits, unlike a name.
+pub(super) fn resembles_token(word: &str) -> bool {
     let is_mixed = |run: &str| {
         run.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).count() > 2
     };
     let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric());
-    runs.any(|run| run.len() >= TOKEN_CHARS_MIN && is_mixed(run))
+    word.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        || runs.any(|run| run.len() >= TOKEN_CHARS_MIN && is_mixed(run))
 }
 
 /// Whether `text` is an address or a network, or would be one without a slip.

@@ -218,7 +218,7 @@ pub fn without_comments(text: &str) -> String {
 }
 
 /// The path of a credential file, for a message. People sometimes write the secret itself in place
-/// of its path, so this hides a part that does not exist and looks random.
+/// of its path, so this hides a part that does not exist and may be one.
 #[must_use]
 pub fn shown_path(file: &Path) -> String {
     let existing = file.ancestors().find(|it| it.exists()).unwrap_or(Path::new(""));
@@ -227,7 +227,8 @@ pub fn shown_path(file: &Path) -> String {
         let is_rare_in_names = |it: &u8| it.is_ascii_digit() || it.is_ascii_uppercase();
         it.len() >= SECRET_LEN_MIN && it.bytes().filter(is_rare_in_names).count() * 4 >= it.len()
     };
-    match rest.split('.').any(looks_random) {
+    let is_long_word = rest.len() >= SECRET_LEN_MIN && !rest.contains(['.', '/']);
+    match is_long_word || rest.split('.').any(looks_random) {
         true => existing.join("***").display().to_string(),
         false => file.display().to_string(),
     }

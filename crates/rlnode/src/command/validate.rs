@@ -39,7 +39,7 @@ impl ValidateArgs {
                 let warnings = config.warnings.iter().map(ToString::to_string);
                 let checked = config.cluster.as_ref().map(|it| credentials::validate(&it.member));
                 let checked =
-                    checked.into_iter().chain([Access::validate(AccessSource::of(&config))]);
+                    checked.into_iter().chain([Access::validate(&AccessSource::of(&config))]);
                 let (of_files, error) = match checked.collect::<Result<Vec<_>, _>>() {
                     Ok(warnings) => (warnings.concat(), None),
                     Err(error) => (Vec::new(), Some(error)),

@@ -17,7 +17,7 @@ use crate::disk::storage::StorageStart;
 use crate::host::{clock, random};
 use crate::listener::bind::Bound;
 use crate::node::Node;
-use crate::node::access::{Access, AccessSource, WOULD_OPEN};
+use crate::node::access::{Access, AccessSource};
 use crate::node::engine::Engine;
 use crate::node::labels::ListenerAddress;
 use crate::node::member_report::MemberTimes;
@@ -71,8 +71,8 @@ fn build(
     exact::unsupported(&config).map_or(Ok(()), |why| Err(ServerError::Unsupported(why)))?;
     let voters = exact::settings_of(&config);
     let Config { node: name, memory, plan, .. } = config;
-    let access =
-        read_access(access, &addresses, inheritance.as_ref()).map_err(ServerError::Access)?;
+    let protection = inheritance.as_ref().map(|it| &it.protection);
+    let access = Access::start(access, &addresses, protection).map_err(ServerError::Access)?;
     let storage = config.storage.map(|dir| match inheritance {
         Some(_) => Ok(StorageStart::inherit(dir)),
         None => StorageStart::read(dir.clone()).map_err(|_| ServerError::Storage(dir)),
@@ -122,23 +122,6 @@ fn build(
         identity,
         restored: restored.unwrap_or_default(),
     })
-}
-
-/// Reads the credentials. A restart fails where a reload would keep those of the `previous` process.
-fn read_access(
-    source: &AccessSource,
-    listeners: &[ListenerAddress],
-    previous: Option<&Inheritance>,
-) -> Result<Access, String> {
-    let (access, faults) = Access::read(source, listeners);
-    let previous = previous.map(|it| &it.protection);
-    if source.is_open_by_default() && previous.is_some_and(|it| it.is_closed) {
-        return Err(WOULD_OPEN.to_owned());
-    }
-    let is_worse = previous.is_some_and(|it| access.protection().working_files < it.working_files);
-    let fatal: Vec<_> =
-        faults.into_iter().filter(|it| it.stops_start || is_worse).map(|it| it.text).collect();
-    if fatal.is_empty() { Ok(access) } else { Err(fatal.join("\n")) }
 }
 
 fn start_engine(

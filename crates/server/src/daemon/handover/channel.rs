@@ -91,7 +91,6 @@ pub(crate) struct Inheritance {
     /// Whether it is a voter that has failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_voter_fault: bool,
-    /// A release before 0.5.0 does not say.
     #[serde(default)]
     pub(crate) protection: Protection,
     /// Whether it is the main process of a systemd service.

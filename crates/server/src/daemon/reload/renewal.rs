@@ -57,7 +57,7 @@ impl Renewal {
         source: AccessSource,
         tls: Option<TlsFiles>,
     ) -> Vec<String> {
-        if source.is_open_by_default() && node.access().protection().is_closed {
+        if source.is_open_by_default() && node.access().is_closed() {
             self.is_kept_closed = true;
         } else {
             *self = Self::new(source);

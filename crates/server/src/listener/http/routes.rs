@@ -505,7 +505,12 @@ mod tests {
         let check = async || send(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
         check().await;
         let before = (node.limiter().counts(), node.limiter().usage());
-        let metrics = get_of(&node, "/metrics").await.body;
+        // The questions count as requests of their caller, and as nothing else.
+        let metrics = async || {
+            let text = get_of(&node, "/metrics").await.body;
+            text.lines().filter(|it| !it.starts_with("rlnode_caller_requests")).collect::<String>()
+        };
+        let metrics_before = metrics().await;
         for key in ["alice", "bob"] {
             let explained = get_of(&node, &format!("/v1/why?endpoint=GET%20/&key={key}")).await;
             assert_eq!(explained.status, StatusCode::OK, "{}", explained.body);
@@ -516,7 +521,7 @@ mod tests {
             assert_eq!(explained.json()["next"]["allowed"], true);
         }
         assert_eq!((node.limiter().counts(), node.limiter().usage()), before);
-        assert_eq!(get_of(&node, "/metrics").await.body, metrics);
+        assert_eq!(metrics().await, metrics_before);
         check().await;
         let explained = get_of(&node, "/v1/why?key=alice").await.json();
         assert_eq!(

@@ -6,8 +6,10 @@
 //! reports a fault and keeps what that file gave it before.
 
 mod callers;
+mod flaw;
 mod grant;
 mod source;
+mod start;
 mod tls;
 mod tokens;
 
@@ -17,13 +19,13 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use config::Rights;
 use member::tls::Expiry;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub(super) use self::callers::CallerActivity;
 pub(crate) use self::grant::{AccessRefusal, CallerId, ClientOrigin, Grant};
 pub use self::source::AccessSource;
-pub(crate) use self::source::FileFault;
+use self::source::FileFault;
+pub(crate) use self::start::Protection;
 pub(crate) use self::tls::ListenerTls;
 pub(crate) use self::tokens::TokenDigest;
 use self::tokens::TokenFile;
@@ -52,15 +54,6 @@ pub struct Access {
     notices: Vec<String>,
 }
 
-/// What a restart must not lose through a bad file.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Protection {
-    /// Whether some right needs a credential.
-    pub(crate) is_closed: bool,
-    /// The number of files from which the node has credentials that work.
-    pub(crate) working_files: usize,
-}
-
 impl Default for Access {
     fn default() -> Self {
         Self::without_credentials(Rights::OPEN)
@@ -82,10 +75,7 @@ impl Access {
     }
 
     /// Reads the files of `source`, for a node that starts with these `listeners`.
-    pub(crate) fn read(
-        source: &AccessSource,
-        listeners: &[ListenerAddress],
-    ) -> (Self, Vec<FileFault>) {
+    fn read(source: &AccessSource, listeners: &[ListenerAddress]) -> (Self, Vec<FileFault>) {
         let mut closed = Self::without_credentials(Rights::NONE);
         let names = source.config.callers.iter().map(|it| it.name.clone());
         closed.token_files = names.map(|name| (name, TokenFile::default())).collect();
@@ -96,12 +86,19 @@ impl Access {
     ///
     /// # Errors
     /// A file could not work on any host.
-    pub fn validate(source: AccessSource) -> Result<Vec<String>, String> {
-        let (access, faults) = Self::read(&AccessSource { admin: None, ..source }, &[]);
+    pub fn validate(source: &AccessSource) -> Result<Vec<String>, String> {
+        let (access, faults) = Self::read(&AccessSource { admin: None, ..source.clone() }, &[]);
         let is_invalid = faults.iter().any(|it| it.is_invalid);
         let mut texts: Vec<_> = faults.into_iter().map(|it| it.text).collect();
         if is_invalid {
             return Err(texts.join("\n"));
+        }
+        if texts.is_empty() {
+            let files = access.ids.keys().filter_map(|name| access.token_files.get_key_value(name));
+            let idle = files.filter(|(_, file)| file.tokens().is_empty());
+            texts.extend(
+                idle.map(|(name, _)| format!("the token file of `{name}` has only comments")),
+            );
         }
         let expiry = access.certificate_expiry().filter(|it| it.unix_s >= unix_s());
         let state = expiry.and_then(|it| expiry_state(it, unix_s()));
@@ -120,8 +117,7 @@ impl Access {
         let mut faults = Vec::new();
         if let Some(path) = &source.admin {
             let mut file = self.admin.clone().unwrap_or_default();
-            let fault = file.renew(path, now_ns).err();
-            faults.extend(fault.map(|it| FileFault { stops_start: true, ..it }));
+            faults.extend(file.renew(path, None, now_ns).err());
             new.by_token.extend(file.tokens().iter().map(|token| (*token, Grant::OPERATOR)));
             new.admin = Some(file);
         }
@@ -164,7 +160,7 @@ impl Access {
         }
         let known = previous.token_files.get(&caller.name);
         let mut file = known.cloned().unwrap_or_default();
-        let fault = file.renew(caller.token_file.as_ref()?, now_ns).err();
+        let fault = file.renew(caller.token_file.as_ref()?, Some(&caller.name), now_ns).err();
         for token in file.tokens() {
             self.by_token.entry(*token).and_modify(join).or_insert(grant);
         }
@@ -174,7 +170,7 @@ impl Access {
         } else {
             self.token_files.insert(caller.name.clone(), file);
         }
-        fault.map(|it| FileFault { text: format!("caller `{}`: {}", caller.name, it.text), ..it })
+        fault
     }
 
     /// The rights of a client that has sent `tokens`: all that any of its credentials has.
@@ -224,13 +220,9 @@ impl Access {
         &self.notices
     }
 
-    pub(crate) fn protection(&self) -> Protection {
-        let with_tokens = self.token_files.values().filter(|it| !it.tokens().is_empty());
-        let of_tls = self.tls.as_ref().map_or(0, |it| it.working_files());
-        Protection {
-            is_closed: self.anonymous != Rights::OPEN,
-            working_files: with_tokens.count() + of_tls,
-        }
+    /// Whether some right needs a credential.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.anonymous != Rights::OPEN
     }
 }
 

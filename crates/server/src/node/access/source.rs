@@ -41,10 +41,21 @@ impl AccessSource {
 pub(crate) struct FileFault {
     /// Names the file, the cause and the remedy.
     pub(crate) text: String,
-    /// Whether a new node cannot start. What concerns only some clients must not stop the others.
-    pub(crate) stops_start: bool,
+    pub(super) affected: Affected,
     /// Whether `rlnode validate` fails, instead of warning.
     pub(super) is_invalid: bool,
+}
+
+/// Who needs a file.
+#[derive(Debug)]
+pub(super) enum Affected {
+    Node,
+    Caller {
+        name: String,
+        has_empty_file: bool,
+    },
+    /// The node can use the file, but some or all TLS clients would fail.
+    TlsClients,
 }
 
 impl FileFault {
@@ -52,6 +63,6 @@ impl FileFault {
     /// because the configuration may be meant for another host.
     pub(super) fn of_node(text: String, files: &[&PathBuf]) -> Self {
         let is_invalid = files.iter().all(|file| File::open(file).is_ok());
-        Self { text, stops_start: true, is_invalid }
+        Self { text, affected: Affected::Node, is_invalid }
     }
 }

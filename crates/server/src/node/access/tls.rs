@@ -4,20 +4,19 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use config::ListenerTlsFiles;
-use member::tls::{CredentialsError, Expiry, Fault, X509, read_certificates, read_key, shown_path};
+use member::tls::{CredentialsError, Expiry, Fault, read_certificates, read_key, shown_path};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
-use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
+use webpki::{EndEntityCert, anchor_from_trusted_cert};
 
-use super::source::{AccessSource, FileFault};
-use crate::host::clock::unix_s;
+use super::flaw::{Flaw, flaw_of_authorities, flaw_of_chain};
+use super::source::{AccessSource, Affected, FileFault};
 use crate::node::labels::ListenerKind;
 
 type Certificates = Vec<CertificateDer<'static>>;
@@ -43,30 +42,23 @@ impl ListenerTls {
         faults: &mut Vec<FileFault>,
     ) -> Option<Self> {
         let files = source.config.tls.as_ref()?;
-        let own = read_own(files);
-        let flaw = |new: &Arc<CertifiedKey>| {
-            let lost = || lost_intermediate(&new.cert, &active?.own.cert);
-            let why = flaw_of_chain(&new.cert).or_else(lost)?;
-            let text = format!("`{}` {why}", files.cert.display());
-            Some(FileFault { text, stops_start: false, is_invalid: false })
-        };
-        let own = choose(own, active.map(|it| &it.own), flaw, faults);
+        let active_chain = active.map_or(&[][..], |it| &it.own.cert);
+        let flaw = |it: &Arc<CertifiedKey>| flaw_of_chain(&it.cert, active_chain);
+        let own = choose(&files.cert, read_own(files), active.map(|it| &it.own), flaw, faults);
 
         let Some(client_ca) = &files.client_ca else {
             return Some(Self::new(own?, Vec::new(), Vec::new()));
         };
         let of_cluster = source.cluster_ca.as_ref().map_or(Ok(Vec::new()), read_authorities);
-        let of_cluster = choose(of_cluster, active.map(|it| &it.of_cluster), |_| None, faults)?;
+        let of_cluster = of_cluster.map_err(|fault| faults.push(fault)).ok();
+        let of_cluster = of_cluster.or_else(|| Some(active?.of_cluster.clone()))?;
         let authorities = read_authorities(client_ca).and_then(|it| {
             ensure_apart(&it, &of_cluster).map_err(|why| FileFault::of_node(why, &[]))?;
             Ok(it)
         });
-        let flaw = |it: &Certificates| {
-            let why = flaw_of_authorities(it, &of_cluster)?;
-            let text = format!("`{}` {why}", client_ca.display());
-            Some(FileFault { text, stops_start: false, is_invalid: true })
-        };
-        let authorities = choose(authorities, active.map(|it| &it.authorities), flaw, faults)?;
+        let flaw = |it: &Certificates| flaw_of_authorities(it, &of_cluster);
+        let authorities =
+            choose(client_ca, authorities, active.map(|it| &it.authorities), flaw, faults)?;
         // The member refuses a file that takes in the callers' authority, and so keeps its last one.
         let kept = active.filter(|_| ensure_apart(&authorities, &of_cluster).is_err());
         Some(Self::new(own?, authorities, kept.map_or(of_cluster, |it| it.of_cluster.clone())))
@@ -103,10 +95,23 @@ impl ListenerTls {
         Expiry::of_chain(&self.own.cert).expect("`read_own` has parsed the chain")
     }
 
-    /// Counts `cert` and `client_ca`, unless their active content has a flaw.
-    pub(super) fn working_files(&self) -> usize {
-        usize::from(flaw_of_chain(&self.own.cert).is_none())
-            + usize::from(flaw_of_authorities(&self.authorities, &self.of_cluster).is_none())
+    /// The node's chain and the callers' authorities.
+    pub(super) fn to_der(&self) -> [Vec<Vec<u8>>; 2] {
+        [&self.own.cert, &self.authorities].map(|all| all.iter().map(|it| it.to_vec()).collect())
+    }
+
+    /// Says why a node that had the `previous` result of [`Self::to_der`] would have kept it.
+    pub(super) fn loss_against(&self, previous: &[Vec<Vec<u8>>; 2]) -> Option<String> {
+        let [chain, authorities]: [Certificates; 2] =
+            previous.clone().map(|all| all.into_iter().map(Into::into).collect());
+        let of_chains = [&self.own.cert, &chain].map(|it| flaw_of_chain(it, &chain));
+        let of_authorities =
+            [&self.authorities, &authorities].map(|it| flaw_of_authorities(it, &self.of_cluster));
+        let describe = |setting, [new, active]: [Option<Flaw>; 2]| {
+            let flaw = new.filter(|it| it.is_worse_than(active))?;
+            Some(format!("`{setting}` in [tls] {}", flaw.text()))
+        };
+        describe("cert", of_chains).or_else(|| describe("client_ca", of_authorities))
     }
 
     pub(crate) fn config(&self, listener: ListenerKind) -> Arc<ServerConfig> {
@@ -135,18 +140,23 @@ impl ListenerTls {
     }
 }
 
-/// Chooses between the `new` content of a file and the `active` one. Content with a `flaw` is better
+/// Chooses between the `new` content of `file` and the `active` one. Content with a `flaw` is better
 /// than none, because some clients may still accept it.
 fn choose<T: Clone>(
+    file: &Path,
     new: Result<T, FileFault>,
     active: Option<&T>,
-    flaw: impl Fn(&T) -> Option<FileFault>,
+    flaw: impl Fn(&T) -> Option<Flaw>,
     faults: &mut Vec<FileFault>,
 ) -> Option<T> {
     let Ok(new) = new.map_err(|fault| faults.push(fault)) else { return active.cloned() };
-    let Some(fault) = flaw(&new) else { return Some(new) };
-    faults.push(fault);
-    Some(active.filter(|it| flaw(it).is_none()).map_or(new, T::clone))
+    let Some(new_flaw) = flaw(&new) else { return Some(new) };
+    faults.push(FileFault {
+        text: format!("`{}` {}", file.display(), new_flaw.text()),
+        affected: Affected::TlsClients,
+        is_invalid: matches!(new_flaw, Flaw::BelowCluster | Flaw::NoAuthority),
+    });
+    Some(active.filter(|it| new_flaw.is_worse_than(flaw(it))).map_or(new, T::clone))
 }
 
 fn read_own(files: &ListenerTlsFiles) -> Result<Arc<CertifiedKey>, FileFault> {
@@ -164,59 +174,6 @@ fn read_authorities(file: &PathBuf) -> Result<Certificates, FileFault> {
     let fault = |text| FileFault::of_node(text, &[file]);
     let authorities = read_certificates(file).map_err(describe).map_err(fault)?;
     verifier(&authorities).map(|_| authorities).ok_or_else(|| fault(malformed(file)))
-}
-
-/// Why clients would reject the node's `chain` now, whichever authority they trust.
-fn flaw_of_chain(chain: &[CertificateDer<'_>]) -> Option<&'static str> {
-    let now_s = unix_s();
-    let mut fields = chain.iter().filter_map(|it| X509::parse(it));
-    match fields.clone().position(|it| it.ends_s < now_s) {
-        Some(0) => Some("has expired; replace it"),
-        Some(_) => Some("has an intermediate that has expired; replace that"),
-        None if fields.any(|it| now_s < it.begins_s) => Some("is not valid yet; check the clock"),
-        None => matches!(objection(&chain[0])?, webpki::Error::RequiredEkuNotFoundContext(_))
-            .then_some("is not for servers; replace it"),
-    }
-}
-
-/// A file that ends after its first certificate looks complete, but the `active` chain can show
-/// that the issuer is no root.
-fn lost_intermediate(new: &Certificates, active: &Certificates) -> Option<&'static str> {
-    let own = X509::parse(&new[0])?;
-    let issuer_in = |chain: &Certificates| chain.iter().position(|it| own.is_signed_by(it));
-    let is_needed = !X509::parse(&active[issuer_in(active)?])?.is_root();
-    (is_needed && issuer_in(new).is_none())
-        .then_some("lacks the intermediate that has signed it; append that")
-}
-
-/// Why the node would reject the callers' certificates from these `authorities`.
-fn flaw_of_authorities(
-    authorities: &Certificates,
-    of_cluster: &Certificates,
-) -> Option<&'static str> {
-    let is_below_cluster = |it: X509<'_>| of_cluster.iter().any(|above| it.is_signed_by(above));
-    let can_sign = |it: &CertificateDer<'_>| {
-        X509::parse(it).is_some_and(|it| it.is_root())
-            || objection(it) == Some(webpki::Error::CaUsedAsEndEntity)
-    };
-    if authorities.iter().filter_map(|it| X509::parse(it)).any(is_below_cluster) {
-        Some(
-            "has an authority below `ca` in [cluster], so a caller could join the cluster, and the \
-             node rejects its certificate; give callers their own, as `rlnode cert caller` does",
-        )
-    } else {
-        (!authorities.iter().any(can_sign))
-            .then_some("has no authority; use the certificate that has signed those of the callers")
-    }
-}
-
-/// What webpki has against a server with this `certificate`. It tests the kind and the purpose
-/// before it looks for an issuer, which only clients know.
-fn objection(certificate: &CertificateDer<'_>) -> Option<webpki::Error> {
-    let valid_s = u64::try_from(X509::parse(certificate)?.ends_s).ok()?;
-    let at = UnixTime::since_unix_epoch(Duration::from_secs(valid_s));
-    let own = EndEntityCert::try_from(certificate).ok()?;
-    own.verify_for_usage(&[], &[], &[], at, KeyUsage::server_auth(), None, None).err()
 }
 
 fn ensure_apart(authorities: &Certificates, of_cluster: &[impl AsRef<[u8]>]) -> Result<(), String> {

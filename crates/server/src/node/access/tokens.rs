@@ -11,7 +11,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use wire::TOKEN_BYTES_MAX;
 
-use super::source::FileFault;
+use super::source::{Affected, FileFault};
 
 /// Minimum token length in bytes. 16 random letters are too many to guess.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -44,13 +44,14 @@ impl fmt::Debug for TokenDigest {
 #[derive(Clone, Debug, Default)]
 pub(super) struct TokenFile {
     tokens: Vec<TokenDigest>,
+    /// The beginnings of the tokens, by which the node recognises a copy that was cut off.
+    cut: Vec<TokenDigest>,
     /// When the node first found the file missing or empty, since it was last usable.
     absent_since_ns: Option<u64>,
 }
 
 enum TokenFault {
-    /// The file is missing or empty.
-    Absent(String),
+    Empty,
     Unreadable(io::Error),
     Invalid(String),
 }
@@ -60,50 +61,67 @@ impl TokenFile {
         &self.tokens
     }
 
-    /// Reads `file` at `now_ns`.
+    /// Reads the `file` of a `caller`, or that of the admin, at `now_ns`.
     ///
     /// # Errors
     /// The file is unusable. Its tokens stay, but only for [`GRACE_NS`] if it is missing or empty.
-    pub(super) fn renew(&mut self, file: &Path, now_ns: u64) -> Result<(), FileFault> {
-        let (why, is_invalid) = match read_tokens(file) {
-            Ok(tokens) => {
-                *self = Self { tokens, absent_since_ns: None };
-                return Ok(());
+    pub(super) fn renew(
+        &mut self,
+        file: &Path,
+        caller: Option<&str>,
+        now_ns: u64,
+    ) -> Result<(), FileFault> {
+        let Err(fault) = read_tokens(file, self).map(|read| *self = read) else { return Ok(()) };
+        let (why, is_absent) = match &fault {
+            TokenFault::Empty => ("is empty".to_owned(), true),
+            TokenFault::Unreadable(error) => {
+                (format!("cannot be read: {error}"), error.kind() == io::ErrorKind::NotFound)
             }
-            Err(TokenFault::Invalid(why)) => (why, true),
-            Err(TokenFault::Unreadable(error)) => (format!("cannot be read: {error}"), false),
-            Err(TokenFault::Absent(why)) => {
-                if now_ns.saturating_sub(*self.absent_since_ns.get_or_insert(now_ns)) >= GRACE_NS {
-                    self.tokens.clear();
-                }
-                let effect = match self.tokens.is_empty() {
-                    true => "and no token is left to keep",
-                    false => "so its tokens end within a minute",
-                };
-                (format!("{why}, {effect}; write a token into it, or a `#` for none"), false)
-            }
+            TokenFault::Invalid(why) => (why.clone(), false),
         };
-        let text = format!("the token file `{}` {why}", shown_path(file));
-        Err(FileFault { text, stops_start: false, is_invalid })
+        let mut text = format!("the token file `{}` {why}", shown_path(file));
+        if is_absent {
+            if now_ns.saturating_sub(*self.absent_since_ns.get_or_insert(now_ns)) >= GRACE_NS {
+                *self = Self::default();
+            }
+            text += match self.tokens.is_empty() {
+                true => ", and no token is left to keep",
+                false => ", so its tokens end within a minute",
+            };
+            text += "; write a token into it, or a `#` for none";
+        }
+        let Some(name) = caller else { return Err(FileFault::of_node(text, &[])) };
+        let has_empty_file = matches!(fault, TokenFault::Empty);
+        Err(FileFault {
+            text: format!("caller `{name}`: {text}"),
+            affected: Affected::Caller { name: name.to_owned(), has_empty_file },
+            is_invalid: matches!(fault, TokenFault::Invalid(_)),
+        })
+    }
+
+    fn of(tokens: &[&[u8]]) -> Self {
+        let cut = tokens.iter().flat_map(|it| (TOKEN_BYTES_MIN..it.len()).map(|end| &it[..end]));
+        Self {
+            tokens: tokens.iter().copied().map(TokenDigest::of).collect(),
+            cut: cut.filter(|it| !tokens.contains(it)).map(TokenDigest::of).collect(),
+            absent_since_ns: None,
+        }
     }
 }
 
 /// Reads the tokens in `file`, one on each line that is no comment.
-fn read_tokens(file: &Path) -> Result<Vec<TokenDigest>, TokenFault> {
-    let unreadable = |error: io::Error| match error.kind() {
-        io::ErrorKind::NotFound => TokenFault::Absent(format!("cannot be read: {error}")),
-        _ => TokenFault::Unreadable(error),
-    };
-    let opened = File::open(file).map_err(unreadable)?;
-    let metadata = opened.metadata().map_err(unreadable)?;
+fn read_tokens(file: &Path, active: &TokenFile) -> Result<TokenFile, TokenFault> {
+    let opened = File::open(file).map_err(TokenFault::Unreadable)?;
+    let metadata = opened.metadata().map_err(TokenFault::Unreadable)?;
     let mode = metadata.mode() & 0o777;
     let mut bytes = Vec::new();
-    opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    opened.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(TokenFault::Unreadable)?;
     if lines(&bytes).next().is_none() {
-        return Err(TokenFault::Absent("is empty".to_owned()));
+        return Err(TokenFault::Empty);
     }
     let tokens: Vec<_> = token_lines(&bytes).collect();
     let fits = |token: &&[u8]| (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len());
+    let is_cut = |it: &&[u8]| bytes.ends_with(it) && active.cut.contains(&TokenDigest::of(it));
     let user_id = rustix::process::geteuid().as_raw();
     let why = if bytes.len() as u64 > FILE_BYTES_MAX {
         format!("has more than {FILE_BYTES_MAX} bytes; remove its old comments")
@@ -123,8 +141,10 @@ fn read_tokens(file: &Path) -> Result<Vec<TokenDigest>, TokenFault> {
         )
     } else if tokens.len() > TOKENS_MAX {
         format!("has more than {TOKENS_MAX} tokens; remove the old ones")
+    } else if tokens.last().is_some_and(is_cut) {
+        "ends in the middle of a token; write it again, with a line break at its end".to_owned()
     } else {
-        return Ok(tokens.into_iter().map(TokenDigest::of).collect());
+        return Ok(TokenFile::of(&tokens));
     };
     Err(TokenFault::Invalid(why))
 }
@@ -169,7 +189,7 @@ mod tests {
         fs::write(&file, content).expect("written");
         fs::set_permissions(&file, Permissions::from_mode(mode)).expect("set");
         let mut read = TokenFile::default();
-        read.renew(&file, 0).map(|()| read.tokens).map_err(|fault| fault.text)
+        read.renew(&file, None, 0).map(|()| read.tokens).map_err(|fault| fault.text)
     }
 
     #[test]
@@ -241,13 +261,13 @@ mod tests {
     fn tokens_outlast_an_invalid_file_and_for_a_minute_a_missing_or_empty_one() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let mut read = TokenFile::default();
-        let token = Some("0123456789abcdef");
+        let token = Some("0123456789abcdef-end");
         for (now_s, content, tokens) in [
             (0, token, 1),
             (1, Some(""), 1),
             (50, token, 1),
             (51, Some("short"), 1),
-            (900, Some("short"), 1),
+            (900, Some("0123456789abcdef-e"), 1),
             (901, Some("\r\n"), 1),
             (960, None, 1),
             (961, None, 0),
@@ -255,7 +275,7 @@ mod tests {
         ] {
             fs::write(&file, content.unwrap_or_default()).expect("written");
             let path = content.map_or(Path::new("/nonexistent/token"), |_| file.path());
-            let outcome = read.renew(path, now_s * 1_000_000_000);
+            let outcome = read.renew(path, None, now_s * 1_000_000_000);
             assert_eq!((read.tokens.len(), outcome.is_ok()), (tokens, content == token), "{now_s}");
         }
     }
