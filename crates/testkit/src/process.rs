@@ -42,6 +42,18 @@ pub fn rlnode(arguments: &[&str]) -> Command {
     command
 }
 
+/// Like [`rlnode`], as the user `uid`. It runs a copy in `folder`, because that user may have no way
+/// into the build directory. Only root can run it.
+pub fn rlnode_as(uid: u32, folder: &Path, arguments: &[&str]) -> Command {
+    let copy = folder.join("rlnode");
+    // If this process wrote the copy, the child of another test could keep it open, and thus busy.
+    let copied = Command::new("install").arg(rlnode_path()).arg(&copy).status();
+    assert!(copied.expect("`install` is a part of coreutils").success());
+    let mut command = Command::new(copy);
+    std::os::unix::process::CommandExt::uid(command.args(arguments).env_clear(), uid);
+    command
+}
+
 /// Runs `rlnode` to completion.
 #[track_caller]
 pub fn run(arguments: &[&str]) -> Ended {

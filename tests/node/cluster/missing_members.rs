@@ -68,9 +68,8 @@ fn another_user_cannot_forget_a_member() {
     fs::set_permissions(fleet.folder(), open).expect("a writable folder");
     let a = fleet.spawn("a").await_ready();
     let address = a.stream_path().display().to_string();
-    let mut command = process::rlnode(&["node", "forget", "b", "--addr", &address]);
-    std::os::unix::process::CommandExt::uid(&mut command, UNPRIVILEGED_UID);
-    let refused = process::finish(command);
+    let arguments = ["node", "forget", "b", "--addr", &address];
+    let refused = process::finish(process::rlnode_as(UNPRIVILEGED_UID, fleet.folder(), &arguments));
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(
         refused.stderr.contains("restricted to the node's user and root"),

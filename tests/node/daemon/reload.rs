@@ -170,7 +170,8 @@ fn an_unreadable_file_changes_nothing() {
         for ours in [fixture.folder(), &path] {
             std::os::unix::fs::chown(ours, Some(UNPRIVILEGED_UID), None).expect("root may");
         }
-        std::os::unix::process::CommandExt::uid(&mut command, UNPRIVILEGED_UID);
+        command = testkit::process::rlnode_as(UNPRIVILEGED_UID, fixture.folder(), &[]);
+        fixture.prepare(&mut command);
     }
     let node = Node::spawn(fixture, command);
     let allow =
