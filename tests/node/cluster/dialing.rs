@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use testkit::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated};
+use testkit::fleet::{HUNDRED_PER_HOUR, await_cluster, await_connected, await_isolated};
 use testkit::network::{Network, command_on};
 use testkit::{Fleet, Stopwatch, pause, process, wait_until};
 
@@ -67,4 +67,27 @@ fn a_host_that_may_bind_any_address_still_expects_its_peer() {
     let node = fleet.spawn("a");
     assert!(node.log().wait_for("listening", PATIENCE));
     assert_eq!(node.cluster()["members"], 2);
+}
+
+/// With a certificate for the whole fleet, the dial to a second address never learns who is there.
+#[test]
+fn a_peer_that_is_linked_through_another_address_is_not_absent() {
+    let Some(network) = Network::open(2) else { return };
+    let fleet = Fleet::on_hosts(&["a", "b"], HUNDRED_PER_HOUR, &network);
+    fleet.run_cert(&["cert", "issue", "--node", "*"]);
+    for kind in ["pem", "key"] {
+        let [from, to] = ["fleet", "a"].map(|it| fleet.folder().join(format!("{it}.{kind}")));
+        std::fs::copy(from, to).unwrap();
+    }
+    let first = fleet.at(0).ip().to_string();
+    let second = format!("{}.200", first.rsplit_once('.').unwrap().0);
+    let file = fleet.folder().join("cluster.toml");
+    let text = std::fs::read_to_string(&file).unwrap().replacen(&first, &second, 1);
+    std::fs::write(file, text.replace(&first, "0.0.0.0")).unwrap();
+    let nodes = [fleet.spawn("b").await_ready(), fleet.spawn("a").await_ready()];
+    await_cluster(&nodes[0], "a link", |it| it["reached"] == 2 && it["absent"][0]["hosts"] == 1);
+
+    let add = ["address", "add", &second, "dev", "lo"];
+    assert!(command_on(network.host_process(0), "ip").args(add).status().unwrap().success());
+    await_cluster(&nodes[0], "no absent host", |it| it["absent"][0].is_null());
 }

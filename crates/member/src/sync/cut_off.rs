@@ -2,6 +2,7 @@
 //!
 //! Several hosts rarely fail in the same way at once, so a node that reaches none suspects itself.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use cluster::Readiness;
@@ -32,7 +33,11 @@ pub(super) fn diagnose(
     let found = |is_own_fault, problem: String, remedy: &str| {
         Some(Diagnosis { cause: CutOff { problem, remedy: remedy.to_owned() }, is_own_fault })
     };
-    let absent_hosts = absent.iter().map(|it| it.hosts).sum();
+    // Several entries of `peers` may lead to one address.
+    let distinct: BTreeSet<_> =
+        absent.iter().flat_map(|it| &it.addresses).map(|it| it.address).collect();
+    let addresses = Vec::from_iter(distinct);
+    let absent_hosts = addresses.len().min(absent.iter().map(|it| it.hosts).sum());
     let hosts = cluster.peers.len().max(absent_hosts).max(unresolved.len());
     let has_link = cluster.peers.iter().any(|peer| peer.heard_ms.is_some());
     let is_leaving = matches!(cluster.readiness, Readiness::Leaving | Readiness::Left);
@@ -58,7 +63,6 @@ pub(super) fn diagnose(
         return found(true, problem, remedy);
     }
     let alone = |why: String| format!("this node reaches no other host: {why}");
-    let addresses = Vec::from_iter(absent.iter().flat_map(|it| &it.addresses).map(|it| it.address));
     if let Some(&address) = addresses.first()
         && let Some(mtu @ ..IPV4_MTU_MIN) = mtu_towards(address)
     {

@@ -42,6 +42,8 @@ struct DialTarget {
     due_ns: u64,
     /// The result of the last dial.
     state: AddressState,
+    /// Whether a node has answered that dial, and refused it for having another connection.
+    is_busy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +113,7 @@ impl Dialer {
             tiebreak: tiebreak.finish(),
             due_ns: 0,
             state: AddressState::Dialing,
+            is_busy: false,
         }))
     }
 
@@ -176,6 +179,7 @@ impl Dialer {
             target.due_ns = due_ns;
             if let Some(state) = state {
                 target.state = state;
+                target.is_busy = false;
             }
         }
         self.drop_unwanted();
@@ -208,6 +212,11 @@ impl Dialer {
         self.targets.get(&address)?.node.as_deref()
     }
 
+    /// Returns whether the node at `address` says that it is linked through another address.
+    pub(super) fn is_busy(&self, address: SocketAddr) -> bool {
+        self.targets.get(&address).is_some_and(|target| target.is_busy)
+    }
+
     pub(super) fn addresses_of(&self, node: &str) -> impl Iterator<Item = SocketAddr> {
         self.targets.keys().copied().filter(move |address| self.node_at(*address) == Some(node))
     }
@@ -229,6 +238,7 @@ impl Dialer {
             target.outbound = None;
             target.due_ns = now_ns + pause_ns;
             target.state = state;
+            target.is_busy = refusal == Some(RefusalReason::Busy);
         }
         self.drop_unwanted();
     }

@@ -145,6 +145,8 @@ impl SyncLoop {
             AddressState::Linked => it.node.as_deref(),
             AddressState::Itself => Some(&self.settings.node),
             _ if is_here(it.address) => Some(&self.settings.node),
+            // Neither that refusal nor a certificate for the whole fleet has the node's name.
+            _ if self.dialer.is_busy(it.address) => Some(""),
             AddressState::Refused(why) if why != RefusalReason::Leaving.as_str() => None,
             _ => self.departures.node_at(it.address),
         })
