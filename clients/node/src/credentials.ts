@@ -131,8 +131,9 @@ function validToken(text: string): string {
   throw new Error(`give 1 to ${TOKEN_BYTES_MAX} bytes of printable ASCII without spaces`);
 }
 
+/** Drops byte order marks. Joined files can have several. */
 function readText(path: string): string {
-  return readFileSync(path, "utf8");
+  return readFileSync(path, "utf8").replaceAll("\uFEFF", "");
 }
 
 const TOKEN_BYTES_MAX = 256;
