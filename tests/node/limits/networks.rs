@@ -86,12 +86,29 @@ fn every_key_command_takes_a_row_of_top() {
         ("reset --ip 192.0.0.0/16", "has several buckets"),
         ("reset 192.0.2.7:a:b:c --limit pair", "in several ways"),
         ("override ann --limit cloud --deny", "counts by `*`"),
+        ("override --ip 192.0.2.0/24 --limit user --deny", "selects no bucket"),
+        ("override --ip ::1:2:3 --limit pair --deny", "selects no bucket"),
         ("peek ann --limit nte", "there is no limit `nte`"),
         ("peek 192.0.2.77 --limit net/office", "does not count this key"),
     ] {
         let ended = command(&node, &format!("key {line}"));
         assert!(ended.code == Some(1) && ended.stderr.contains(why), "{line}: {ended:?}");
     }
+}
+
+#[test]
+fn the_usage_tells_a_row_of_top_from_a_key_that_looks_like_one() {
+    let limit = |name, key| format!("[[limit]]\nname = '{name}'\nkey = '{key}'\nrate = '9/30d'\n");
+    let node =
+        Node::start(&Config::new(&(limit("a", "user:{key}") + &limit("b", "{key}:{endpoint}"))));
+    // The two spaces enclose an empty endpoint.
+    output(&node, "check  ann --cost 2");
+    output(&node, "check  user:ann --cost 3");
+    for (limit, units) in [("a", 3), ("a", 2), ("b", 3)] {
+        let reset = output(&node, &format!("key reset user:ann --limit {limit}"));
+        assert_eq!(reset, format!("1 bucket, {units} units given back\n"));
+    }
+    assert!(command(&node, "key peek user:bob --limit a").stderr.contains("give `bob`"));
 }
 
 #[test]
@@ -119,6 +136,8 @@ fn peers_and_restarted_nodes_keep_the_buckets_of_a_network_apart() {
     assert!(why.contains("in none of the networks") && !why.contains("198.51"), "{why}");
     let notes = command(&nodes[0], "key peek 192.0.2.0/24 --limit net").stderr;
     assert!(notes.contains("left out `net/office`: add --all"), "{notes}");
+    let notes = command(&nodes[0], "key peek --ip 192.0.2.77 --limit net").stderr;
+    assert!(notes.contains("all addresses of 192.0.2.0/24"), "{notes}");
     let reset = output(&nodes[0], "key reset 192.0.2.0/24 --limit net --all");
     assert_eq!(reset, "3 buckets, 8 units given back\n");
 }

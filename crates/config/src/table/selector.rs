@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use limiter::Selector;
+use limiter::{Network, Selector, caller_network};
 use toml::Spanned;
 
 use super::lists::take_networks;
@@ -23,7 +23,12 @@ pub(super) fn read_selector(
     let mut keys = section.take_strings("keys", problems).unwrap_or_default();
     let mut seen = HashSet::new();
     keys.retain(|key| seen.insert(*key.get_ref()));
-    let networks = take_networks(section, problems).into_iter().map(Spanned::into_inner);
+    let networks = take_networks(section, problems);
+    for network in networks.iter().filter(|it| is_nat64(*it.get_ref())) {
+        let message = "a limit sees a NAT64 address as its IPv4 address; write that network";
+        problems.add(&network.span(), message);
+    }
+    let networks = networks.into_iter().map(Spanned::into_inner);
     let owned = |text: Spanned<&str>| text.into_inner().to_owned();
     let selector = Selector {
         endpoint: endpoint.map(owned),
@@ -31,6 +36,10 @@ pub(super) fn read_selector(
         keys: keys.into_iter().map(|key| key.into_inner().as_bytes().to_vec()).collect(),
     };
     selector.with_networks(networks.collect::<BTreeSet<_>>())
+}
+
+fn is_nat64(Network { address, prefix }: Network) -> bool {
+    prefix >= 96 && caller_network(address, prefix).0.is_ipv4()
 }
 
 /// Reads `ipv4_prefix`. The limiter sees a table only later, so this refuses one next to it.
@@ -63,9 +72,12 @@ pub(super) fn check_key_settings(
             problems.add(&span, format!("{message}; write `key = \"{{ip}}\"`, or drop it"));
         }
     }
-    if let Some(span) = section.name_span("missing")
-        && !parts.any(|part| part != "key" && part != "endpoint")
-    {
+    let Some(span) = section.name_span("missing") else { return };
+    if section.has("ips") && parts.clone().any(|part| part == "ip") {
+        let message = "`missing` cannot apply: a request without an address does not match `ips`; \
+                       move `ips` to an override";
+        problems.add(&span, message);
+    } else if !parts.any(|part| part != "key" && part != "endpoint") {
         let message = format!("`missing` has no effect: the key {key} names no attribute");
         problems.add(&span, format!("{message}; drop it"));
     }

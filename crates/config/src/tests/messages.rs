@@ -133,6 +133,8 @@ fn an_error_points_to_the_faulty_one_of_several_values() {
         "key = '{ip}'\nkeys = '::1'\nipv4_prefix = ^24",
         "key = '{ip}'\ncustomers = 'c.csv'\nipv4_prefix = ^24",
         "^ipv4_prefix = 24",
+        "key = '{ip}'\nips = '::/0'\n^missing = 'deny'",
+        "ips = ['::/0', ^'64:ff9b::/96']",
         "ips = ['::1', ^'10.1.2.3/8']",
         "key = '*'\nkeys = ^'a'",
         "endpoint = '/a'\nkeys = 'a'\nkey = ^'{a'",

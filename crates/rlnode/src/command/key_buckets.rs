@@ -1,11 +1,12 @@
 //! Selects the buckets of one key, sends a `key` command to them, and says which ones it left out.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use clap::Args;
 use config::HostContext;
 use config::display::{count, escaped};
-use limiter::{ATTRIBUTES_MAX, Network, Plan};
+use limiter::{ATTRIBUTES_MAX, Network, Plan, Rule};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use server::report::customers::{LeftOutJson, LeftOutRule};
@@ -61,8 +62,8 @@ impl BucketArgs {
         notes: &mut Vec<String>,
     ) -> Result<SelectedBuckets, String> {
         let Self { subject, endpoint, attributes } = self;
-        if attributes.len() > ATTRIBUTES_MAX {
-            let given = attributes.len();
+        let given = attributes.len();
+        if given > ATTRIBUTES_MAX {
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
         }
         let has_ip = subject.ip.is_some();
@@ -82,7 +83,13 @@ impl BucketArgs {
             (Some(Ok(plan)), Some(name)) => {
                 let rule = plan.rules().iter().find(|it| it.name() == name || it.label() == name);
                 let rule = rule.ok_or_else(|| format!("there is no limit `{}`", escaped(name)))?;
-                further = target.aim(&plan, rule, is_all)?;
+                if has_ip {
+                    target = with_address_for(target, &plan, rule)?;
+                }
+                notes.extend(target.shared_network(rule).map(|network| {
+                    format!("this covers all addresses of {network} that share the bucket")
+                }));
+                further = aim_by_usage(&mut target, (&plan, rule), operator, is_all, notes)?;
                 rule.name().clone_into(name);
             }
             (Some(Ok(plan)), None) if has_ip => target = target.with_key_as_address(&plan)?,
@@ -93,15 +100,76 @@ impl BucketArgs {
                 }
             }
         }
-        let mut body = Map::from_iter([("key".to_owned(), json!(target.key))]);
-        if !target.endpoint.is_empty() {
-            body.insert("endpoint".into(), json!(target.endpoint));
+        if limit.is_none() && target.key.contains('/') && target.attributes.len() > given {
+            let note = "a network stands for its first address; for all its buckets, add --limit and --all";
+            notes.push(note.to_owned());
         }
-        if !target.attributes.is_empty() {
-            body.insert("attributes".into(), json!(target.attributes));
-        }
-        Ok(SelectedBuckets { body, limit, further })
+        Ok(SelectedBuckets { body: to_body(&target), limit, further })
     }
+}
+
+/// Reads the value of `--ip`, which is the key of `target`, for one `rule`.
+fn with_address_for(target: KeyTarget, plan: &Plan, rule: &Rule) -> Result<KeyTarget, String> {
+    let template = &plan.limits()[rule.at().limit].key;
+    let is_address = target.key.parse::<IpAddr>().is_ok();
+    match (template.contains("{ip}"), template.contains("{key}")) {
+        _ if template == "{ip}" => Ok(target),
+        (true, false) | (false, true) if is_address => target.with_key_as_address(plan),
+        _ => Err(format!(
+            "this --ip selects no bucket of `{}`, which counts by `{}`; give the key as `rlnode top` shows it",
+            rule.label(),
+            escaped(template)
+        )),
+    }
+}
+
+/// Like [`KeyTarget::aim`]. A caller's own key may look like a row of `top`, and the usage then shows
+/// which of the two is meant.
+fn aim_by_usage(
+    target: &mut KeyTarget,
+    (plan, rule): (&Plan, &Rule),
+    operator: &Operator,
+    is_all: bool,
+    notes: &mut Vec<String>,
+) -> Result<Vec<LeftOutRule>, String> {
+    let template = &plan.limits()[rule.at().limit].key;
+    let has_usage = |target: &KeyTarget| {
+        let peek = operator.post::<Value>("/v1/keys/peek", &to_body(target).into(), READ_TIMEOUT);
+        let is_used = |it: &Value| {
+            let limit = it["limit_name"].as_str().and_then(|name| name.split('/').next());
+            limit == Some(rule.limit_name())
+                && (it["remaining"] != it["limit"] || it["allowed"] == false)
+        };
+        peek.is_ok_and(|it| it["details"].as_array().is_some_and(|all| all.iter().any(is_used)))
+    };
+    let is_ambiguous = template != "{key}" && template.contains("{key}");
+    if is_ambiguous && target.is_counted(plan, rule) && has_usage(target) {
+        return Ok(Vec::new());
+    }
+    if let Some(mut other) = target.other_reading(template) {
+        if let Some(further) = other.aim(plan, rule, is_all).ok().filter(|_| has_usage(&other)) {
+            notes.push(format!(
+                "the key is read as a row of `rlnode top`, for `{}`",
+                escaped(&other.key)
+            ));
+            *target = other;
+            return Ok(further);
+        }
+        let key = escaped(&other.key);
+        notes.push(format!("the key is sent as it is; for the row of `rlnode top`, give `{key}`"));
+    }
+    target.aim(plan, rule, is_all)
+}
+
+fn to_body(target: &KeyTarget) -> Map<String, Value> {
+    let mut body = Map::from_iter([("key".to_owned(), json!(target.key))]);
+    if !target.endpoint.is_empty() {
+        body.insert("endpoint".into(), json!(target.endpoint));
+    }
+    if !target.attributes.is_empty() {
+        body.insert("attributes".into(), json!(target.attributes));
+    }
+    body
 }
 
 /// Compiles a copy of the node's limits, without their tables.

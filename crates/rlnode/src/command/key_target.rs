@@ -37,6 +37,25 @@ impl KeyTarget {
         Ok(self)
     }
 
+    /// Whether `named` counts the target as it is. Unlike an attribute, the endpoint may be missing.
+    pub(super) fn is_counted(&self, plan: &Plan, named: &Rule) -> bool {
+        let mut names = placeholders(&plan.limits()[named.at().limit].key).map(|(name, _)| name);
+        self.deciding(plan, named).is_some()
+            && names.all(|it| it == "endpoint" || self.value(it).is_some())
+    }
+
+    /// The second reading of a target that lacks nothing: for `user:{key}`, `user:ann` may mean `ann`.
+    pub(super) fn other_reading(&self, template: &str) -> Option<Self> {
+        let is_complete = placeholders(template).all(|(name, _)| self.value(name).is_some());
+        self.read_key(template).ok()?.filter(|it| is_complete && it != self)
+    }
+
+    /// The IPv4 network whose bucket in `rule` the target's single address shares.
+    pub(super) fn shared_network(&self, rule: &Rule) -> Option<Network> {
+        let address: Ipv4Addr = self.value("ip").unwrap_or(&self.key).parse().ok()?;
+        Network::new(address.into(), rule.ipv4_prefix()).filter(|it| it.prefix < 32)
+    }
+
     /// Completes the target so that it selects a bucket of the limit or override `named`, and
     /// returns the key's further buckets there. A target that needs nothing stays as it is. With
     /// `is_all`, another one may lose the values that the limit does not count by.
@@ -66,11 +85,7 @@ impl KeyTarget {
             )
         };
         let Some(mut read) = read else {
-            // Unlike an attribute, the endpoint may be missing from a request that is counted.
-            let is_counted = self.deciding(plan, named).is_some()
-                && placeholders(template)
-                    .all(|(it, _)| it == "endpoint" || self.value(it).is_some());
-            return is_counted.then(Vec::new).ok_or_else(uncounted);
+            return self.is_counted(plan, named).then(Vec::new).ok_or_else(uncounted);
         };
         if is_all {
             let is_counted = |name: &str| placeholders(template).any(|(it, _)| it == name);
