@@ -46,8 +46,7 @@ impl KeyTarget {
 
     /// The second reading of a target that lacks nothing: for `user:{key}`, `user:ann` may mean `ann`.
     pub(super) fn other_reading(&self, template: &str) -> Option<Self> {
-        let is_complete = placeholders(template).all(|(name, _)| self.value(name).is_some());
-        self.read_key(template).ok()?.filter(|it| is_complete && it != self)
+        self.read_key(template).ok()?.filter(|it| self.fills(template) && it != self)
     }
 
     /// The IPv4 network whose bucket in `rule` the target's single address shares.
@@ -70,8 +69,7 @@ impl KeyTarget {
     ) -> Result<Vec<LeftOutRule>, String> {
         let template = &plan.limits()[named.at().limit].key;
         // Only the key `*` may lead to the bucket that all callers share.
-        let is_complete =
-            template != "*" && placeholders(template).all(|(name, _)| self.value(name).is_some());
+        let is_complete = template != "*" && self.fills(template);
         if is_complete && self.deciding(plan, named).is_some() {
             return Ok(Vec::new());
         }
@@ -203,6 +201,11 @@ impl KeyTarget {
         request.attributes.extend(attributes.map(|(name, it)| (name.as_bytes(), it.as_bytes())));
         let rule = plan.deciding_in(named.at().limit, &request)?;
         [rule.name(), rule.limit_name()].contains(&named.name()).then_some(rule)
+    }
+
+    /// Whether the target has a value for each placeholder of `template`.
+    fn fills(&self, template: &str) -> bool {
+        placeholders(template).all(|(name, _)| self.value(name).is_some())
     }
 
     /// The value for a placeholder of a key template.

@@ -21,7 +21,7 @@ pub(crate) enum ClientOrigin {
     },
 }
 
-/// Who a client has proved to be. A greater id is a better proof.
+/// Who a client has proved to be. The ids of known clients sort after [`Self::WRONG`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallerId(u16);
 
