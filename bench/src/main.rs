@@ -1,5 +1,5 @@
 //! `rlbench`: benchmarks of real nodes and of the limiter's tables. Each report states its method
-//! along with its figures. The load generator and the local cluster are those of `crates/bench`.
+//! along with its figures. The load generator and the local cluster are those of `crates/tools/load-test`.
 //!
 //! Each module imports only those below it:
 //!

@@ -13,7 +13,7 @@ import (
 
 // This file tests the codec and the normal form against the vectors that all clients share.
 
-const vectorFolder = "../../crates/wire/tests/frame/vectors/"
+const vectorFolder = "../../crates/core/wire/tests/frame/vectors/"
 
 type meanings struct {
 	Requests, Replies, Settlements, Errors []vector

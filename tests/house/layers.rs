@@ -9,10 +9,10 @@ use crate::{Findings, assert_finds, assert_holds};
 /// The roots of the crates that have such a table.
 const ROOTS: [&str; 6] = [
     "crates/limiter/src/lib.rs",
-    "crates/cluster/src/lib.rs",
-    "crates/config/src/lib.rs",
-    "crates/server/src/lib.rs",
-    "crates/bench/src/lib.rs",
+    "crates/core/cluster/src/lib.rs",
+    "crates/daemon/config/src/lib.rs",
+    "crates/daemon/server/src/lib.rs",
+    "crates/tools/load-test/src/lib.rs",
     "bench/src/main.rs",
 ];
 

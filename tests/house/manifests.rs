@@ -398,7 +398,7 @@ fn finds_an_import_in_the_wrong_direction() {
             ("Cargo.toml", root),
             ("crates/limiter/Cargo.toml", limiter),
             ("crates/unlisted/Cargo.toml", unlisted),
-            ("crates/wire/Cargo.toml", wire),
+            ("crates/core/wire/Cargo.toml", wire),
         ],
         &["imports `rlnode`", "to MAY_IMPORT", "imports `rlnode-client`"],
     );

@@ -15,7 +15,7 @@ const LONG_FILES: [(&str, &str); 0] = [];
 
 /// The crates that must not use sockets, files, clocks, threads or the environment.
 const SANS_IO_CRATES: [&str; 3] =
-    ["crates/limiter/src/", "crates/wire/src/", "crates/cluster/src/"];
+    ["crates/limiter/src/", "crates/core/wire/src/", "crates/core/cluster/src/"];
 
 /// Items that [`SANS_IO_CRATES`] may use only in tests.
 const IO_ITEMS: [&str; 12] = [
@@ -225,8 +225,8 @@ fn finds_io_in_a_core_crate() {
                #[cfg(test)]\nmod tests {\n    use std::thread;\n}\n";
     assert_finds(
         core_does_no_io,
-        &[("crates/rlnode/src/a.rs", bad), ("crates/wire/src/a.rs", bad)],
-        &["crates/wire/src/a.rs:1", "crates/wire/src/a.rs:3"],
+        &[("crates/daemon/rlnode/src/a.rs", bad), ("crates/core/wire/src/a.rs", bad)],
+        &["crates/core/wire/src/a.rs:1", "crates/core/wire/src/a.rs:3"],
     );
 }
 

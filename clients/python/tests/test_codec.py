@@ -16,7 +16,7 @@ from rlnode._model import Reserved
 from rlnode._paths import routed_endpoint
 
 ROOT = Path(__file__).parents[3]
-VECTORS = ROOT / "crates/wire/tests/frame/vectors"
+VECTORS = ROOT / "crates/core/wire/tests/frame/vectors"
 MEANINGS = json.loads((VECTORS / "meanings.json").read_bytes())
 RESERVATIONS = json.loads((VECTORS / "reservations.json").read_bytes())
 PATHS = (ROOT / "tests/node/paths.tsv").read_bytes().splitlines()

@@ -1,4 +1,4 @@
-//! `rlnode bench` on real nodes. The judge has its own tests on virtual time, in `crates/bench`.
+//! `rlnode bench` on real nodes. The judge has its own tests on virtual time, in `crates/tools/load-test`.
 
 use std::fs;
 use std::path::Path;

@@ -97,7 +97,7 @@ fn lua_normalises_paths_like_the_node() {
 #[ignore = "needs real clients: scripts/clients"]
 fn lua_decodes_only_valid_replies() {
     let Some(program) = program() else { return };
-    let golden = include_str!("../../../../crates/wire/tests/frame/vectors/reply_allowed.hex");
+    let golden = include_str!("../../../../crates/core/wire/tests/frame/vectors/reply_allowed.hex");
     let golden = golden.lines().filter_map(|line| line.split('#').next());
     let allowed: String = golden.flat_map(str::split_whitespace).collect();
     // A permanent denial: the flags are clear, and the wait is all ones.

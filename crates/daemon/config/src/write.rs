@@ -1,0 +1,349 @@
+//! Writes compiled limits as a configuration file again. Parsing it gives the same fingerprint.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use limiter::{
+    Accuracy, Calendar, CalendarSpan, CustomerPlan, DEFAULT_UNIT, Limit, Missing, OnExpiry,
+    Overdraft, Plan, Quota, Rule, Selector, Subject, Unmatched, WhenIsolated, WhenLate, Window,
+};
+
+use crate::syntax::window::{CalendarUnit, WEEKDAYS};
+use crate::table::customers::BILLING_DAY;
+
+/// The limits, overrides, lists and the `unmatched` policy of `plan`, as TOML. Each quota is
+/// complete, and already divided by the cluster's `share`. Further tables may follow the text.
+///
+/// Billing days and `deny_in_overrides` are part of the fingerprint, and valid only with a table.
+/// A limit with one of them therefore names `customers.csv`, whatever its real file is.
+pub fn write_limits(plan: &Plan) -> String {
+    write_limits_with_plans(plan, |rule| {
+        let needs_table = rule.denies_in_overrides() || has_billing_day(rule.quota());
+        needs_table.then(|| ("customers.csv".into(), Vec::new()))
+    })
+}
+
+/// Like [`write_limits`]. `table_of` may give a limit a file of customers, and named plans for it.
+/// A limit that gets none loses the settings that need a table.
+pub fn write_limits_with_plans<'p>(
+    plan: &Plan,
+    table_of: impl Fn(&Rule) -> Option<(String, Vec<&'p CustomerPlan>)>,
+) -> String {
+    let mut toml = Toml::default();
+    toml.text_if(plan.unmatched() == Unmatched::Deny, "unmatched", "deny");
+    let lists = plan.lists();
+    toml.list("[allow]", &lists.allow);
+    toml.list("[ban]", &lists.ban);
+    for (at, rule) in plan.rules().iter().enumerate().filter(|(_, rule)| !rule.is_carried()) {
+        let limit = &plan.limits()[rule.at().limit];
+        let Some(index) = rule.at().override_index else {
+            toml.limit(limit, rule);
+            let table = table_of(rule);
+            // The file refuses `when_late` unless a quota that it has can pass late.
+            let of_rules = plan.rules()[at..=at + limit.overrides.len()].iter().map(Rule::leeway);
+            let plans = table.iter().flat_map(|(_, plans)| plans);
+            let mut leeways = of_rules.chain(plans.map(|it| rule.leeway_of_plan(it)));
+            toml.text_if(leeways.any(|it| it.when_late == WhenLate::Allow), "when_late", "allow");
+            if let Some((file, plans)) = table {
+                toml.customers(rule, &file, &plans);
+            }
+            continue;
+        };
+        let exception = &limit.overrides[index];
+        toml.table("[[limit.override]]");
+        exception.name.iter().for_each(|name| toml.text("name", name));
+        toml.selector(&exception.selector);
+        toml.quota(&exception.quota);
+        toml.overdraft(rule.overdraft().and_then(|it| it.of_override(index)));
+    }
+    toml.0
+}
+
+#[derive(Default)]
+struct Toml(String);
+
+impl Toml {
+    fn limit(&mut self, limit: &Limit, rule: &Rule) {
+        let default = Limit::new("", Quota::Deny);
+        self.table("[[limit]]");
+        self.text("name", &limit.name);
+        self.selector(&limit.selector);
+        self.text_if(limit.key != default.key, "key", &limit.key);
+        self.text_if(limit.unit != DEFAULT_UNIT, "unit", &limit.unit);
+        self.quota(&limit.quota);
+        self.text_if(limit.missing == Missing::Deny, "missing", "deny");
+        self.text_if(limit.accuracy == Accuracy::Fast, "accuracy", "fast");
+        self.text_if(rule.on_expiry() == OnExpiry::Return, "on_expiry", "return");
+        self.overdraft(rule.overdraft().map(Overdraft::units).filter(|units| *units > 0));
+        if rule.is_exact() {
+            self.value("exact", true);
+        }
+        if rule.evicts() {
+            self.value("evict", true);
+        }
+        if let Some(lockout) = rule.lockout() {
+            let text = |it: &Duration| time(u64::try_from(it.as_nanos()).expect("a year fits"));
+            self.texts("lockout", lockout.steps().iter().map(text));
+            if lockout.steps().len() > 1 {
+                self.text("lockout_forget_after", &text(&lockout.forget_after()));
+            }
+        }
+        match limit.when_isolated {
+            WhenIsolated::Split => self.text_if(rule.is_exact(), "when_isolated", "split"),
+            WhenIsolated::Allow => self.text("when_isolated", "allow"),
+            WhenIsolated::Deny => self.text("when_isolated", "deny"),
+        }
+        if rule.ipv4_prefix() < 32 {
+            self.value("ipv4_prefix", rule.ipv4_prefix());
+        }
+        if limit.ipv6_prefix != default.ipv6_prefix {
+            self.value("ipv6_prefix", limit.ipv6_prefix);
+        }
+        if limit.shadow {
+            self.value("shadow", true);
+        }
+    }
+
+    fn customers(&mut self, rule: &Rule, file: &str, plans: &[&CustomerPlan]) {
+        self.text("customers", file);
+        if plans.iter().map(|it| &it.quota).chain([rule.quota()]).any(has_billing_day) {
+            self.value("columns", format_args!("{{ {BILLING_DAY} = {} }}", string(BILLING_DAY)));
+        }
+        if rule.denies_in_overrides() {
+            self.value("deny_in_overrides", true);
+        }
+        for plan @ CustomerPlan { name, quota } in plans {
+            self.table("[[limit.plan]]");
+            name.iter().for_each(|name| self.text("name", name));
+            self.quota(quota);
+            let own = rule.leeway_of_plan(plan).overdraft;
+            let may_differ = rule.overdraft().is_some() && quota.algorithm().is_some();
+            self.overdraft(may_differ.then_some(own));
+        }
+    }
+
+    fn overdraft(&mut self, units: Option<u32>) {
+        units.into_iter().for_each(|units| self.value("overdraft", units));
+    }
+
+    fn selector(&mut self, selector: &Selector) {
+        let Selector { endpoint, keys, .. } = selector;
+        endpoint.iter().for_each(|endpoint| self.text("endpoint", endpoint));
+        let pair =
+            |(name, value): &(String, String)| format!("{} = {}", string(name), string(value));
+        let pairs: Vec<_> = selector.exact_attributes().map(pair).collect();
+        if !pairs.is_empty() {
+            self.value("attributes", format_args!("{{ {} }}", pairs.join(", ")));
+        }
+        self.texts("keys", keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()));
+        self.texts("ips", selector.networks().map(|network| network.to_string()));
+    }
+
+    fn quota(&mut self, quota: &Quota) {
+        if !matches!(quota, Quota::Concurrency { .. }) {
+            quota.algorithm().iter().for_each(|name| self.text("algorithm", name));
+        }
+        match quota {
+            Quota::Deny => self.value("deny", true),
+            Quota::Unlimited => self.value("unlimited", true),
+            Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
+                self.text("rate", &format!("{}/{}", rate.count, time(rate.period_ns)));
+                self.value("burst", burst);
+            }
+            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+            | Quota::SlidingWindow { limit, period_ns }
+            | Quota::SlidingLog { limit, period_ns } => {
+                self.text("limit", &format!("{limit} per {}", time(*period_ns)));
+            }
+            Quota::FixedWindow { limit, window: Window::Calendar(it) } => self.calendar(*limit, it),
+            Quota::Concurrency { limit, lease_ns } => {
+                self.value("concurrency", limit);
+                self.text("lease", &time(*lease_ns));
+            }
+            Quota::Carried => unreachable!("no file has the per-request limit"),
+        }
+        if let Quota::LeakyBucket { queue, .. } = quota {
+            self.value("queue", queue);
+        }
+    }
+
+    fn calendar(&mut self, limit: u64, calendar: &Calendar) {
+        let unit = match calendar.span() {
+            CalendarSpan::Day => CalendarUnit::Day,
+            CalendarSpan::Month => CalendarUnit::Month,
+            CalendarSpan::Year => CalendarUnit::Year,
+            CalendarSpan::Week(start) => {
+                let day = WEEKDAYS.iter().find(|(_, day)| *day == start);
+                self.text("week_start", day.expect("WEEKDAYS lists every day").0);
+                CalendarUnit::Week
+            }
+        };
+        self.text("limit", &format!("{limit} per {}", unit.as_str()));
+        self.text("time_zone", calendar.zone());
+    }
+
+    fn list(&mut self, table: &str, subjects: &[Subject]) {
+        let (mut keys, mut ips) = (Vec::new(), Vec::new());
+        for subject in subjects {
+            match subject {
+                Subject::Key(key) => keys.push(String::from_utf8_lossy(key).into_owned()),
+                Subject::Network(network) => ips.push(network.to_string()),
+            }
+        }
+        if !subjects.is_empty() {
+            self.table(table);
+            self.texts("keys", keys);
+            self.texts("ips", ips);
+        }
+    }
+
+    fn table(&mut self, heading: &str) {
+        let gap = if self.0.is_empty() { "" } else { "\n" };
+        self.0.extend([gap, heading, "\n"]);
+    }
+
+    fn texts(&mut self, name: &str, texts: impl IntoIterator<Item = String>) {
+        let strings: Vec<_> = texts.into_iter().map(|text| string(&text)).collect();
+        if !strings.is_empty() {
+            self.value(name, format_args!("[{}]", strings.join(", ")));
+        }
+    }
+
+    fn text_if(&mut self, is_wanted: bool, name: &str, text: &str) {
+        if is_wanted {
+            self.text(name, text);
+        }
+    }
+
+    fn text(&mut self, name: &str, text: &str) {
+        self.value(name, string(text));
+    }
+
+    fn value(&mut self, name: &str, value: impl std::fmt::Display) {
+        // Writing to a string does not fail.
+        let _ = writeln!(self.0, "{name} = {value}");
+    }
+}
+
+fn has_billing_day(quota: &Quota) -> bool {
+    quota.calendar().and_then(Calendar::billing_day).is_some()
+}
+
+/// A basic string of TOML.
+fn string(text: &str) -> String {
+    let escaped = text.chars().map(|c| match c {
+        '"' | '\\' => format!("\\{c}"),
+        _ if c.is_control() => format!("\\u{:04X}", u32::from(c)),
+        _ => c.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}
+
+/// A duration in the largest unit that divides it.
+fn time(mut count: u64) -> String {
+    for (unit, per_next) in
+        [("ns", 1000), ("us", 1000), ("ms", 1000), ("s", 60), ("m", 60), ("h", 24)]
+    {
+        if !count.is_multiple_of(per_next) {
+            return format!("{count}{unit}");
+        }
+        count /= per_next;
+    }
+    format!("{count}d")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::table::listen::HostContext;
+
+    const AWKWARD: &str = r#"
+        unmatched = "deny"
+        allow = { keys = ["a\"b\\c\n\u007Fé"], ips = ["10.0.0.0/8", "2001:db8::1"] }
+        ban = { keys = ["[[limit]]"] }
+        [cluster]
+        name = "c"
+        listen = "127.0.0.1:1"
+        peers = ["a:1"]
+        share = "1 of 3"
+        tls = { ca = "ca", cert = "cert", key = "key" }
+        [[limit]]
+        name = "queue"
+        algorithm = "leaky-bucket"
+        queue = true
+        rate = "10/1500us"
+        key = "{ip}"
+        ipv6_prefix = 48
+        missing = "deny"
+        accuracy = "fast"
+        when_isolated = "allow"
+        shadow = true
+        override = [
+          { keys = ["192.0.2.7"], queue = false, rate = "7/w" },
+          { endpoint = "GET /a/*", attributes = { "a.b" = "c d", e = "f" }, deny = true },
+          { name = "slots", endpoint = "/b", concurrency = 9, lease = "90s" },
+          { endpoint = "/c/{id}", algorithm = "sliding-log", limit = "30 per 15m" },
+          { endpoint = "/d", algorithm = "sliding-window", limit = "30 per 1ms" },
+        ]
+        [[limit]]
+        name = "weeks"
+        unit = "tokens"
+        on_expiry = "return"
+        when_isolated = "deny"
+        algorithm = "fixed-window"
+        limit = "900 per calendar-week"
+        week_start = "sunday"
+        time_zone = "Europe/Berlin"
+        override = [
+          { endpoint = "/a", limit = "90 per calendar-month", time_zone = "UTC" },
+          { endpoint = "/b", limit = "90 per 1d" },
+          { endpoint = "/c", algorithm = "token-bucket", rate = "9/s", burst = 30 },
+          { endpoint = "/d", unlimited = true },
+        ]
+        [[limit]]
+        name = "networks"
+        key = "{ip}"
+        ipv4_prefix = 24
+        ips = ["10.0.0.0/8", "::/0"]
+        rate = "9/s"
+        override = [{ ips = ["::ffff:10.0.0.7", "::1"], attributes = { a = "b" }, deny = true }]
+        [[limit]]
+        name = "billed"
+        algorithm = "fixed-window"
+        limit = "900 per calendar-year"
+        customers = "a.csv"
+        columns = { billing_day = "started" }
+        [[limit]]
+        name = "suspending"
+        rate = "9/s"
+        lockout = ["90s", "1h"]
+        lockout_forget_after = "2h"
+        customers = "b.csv"
+        deny_in_overrides = true
+        override = [{ endpoint = "/a", unlimited = true }]
+    "#;
+
+    fn plan_of(text: &str) -> Plan {
+        let host = HostContext { name: "a".into(), environment: client::Environment::default() };
+        let config = crate::file::parse(text.as_bytes(), Path::new("test.toml"), &host);
+        config.unwrap_or_else(|errors| panic!("{errors}\n{text}")).plan
+    }
+
+    #[test]
+    fn written_limits_parse_to_the_same_plan() {
+        for text in
+            [AWKWARD, include_str!("../../../../cluster.toml"), include_str!("tests/full.toml")]
+        {
+            let plan = plan_of(text);
+            let written = write_limits(&plan);
+            assert_eq!(plan_of(&written).fingerprint(), plan.fingerprint(), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_quota_is_written_as_this_cluster_enforces_it() {
+        assert!(write_limits(&plan_of(AWKWARD)).contains("limit = \"300 per calendar-week\"\n"));
+    }
+}

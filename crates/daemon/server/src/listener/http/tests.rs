@@ -1,0 +1,278 @@
+//! Tests that the tables of docs/reference/http.md list exactly the names that the code accepts and
+//! returns.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
+use serde_json::Value;
+use tower::ServiceExt;
+
+use super::header_timeout::HEADER_TIMEOUT;
+use super::reservation_body::{ParsedReserve, ParsedSettlement};
+use super::{HttpService, check, parse_forwarded, routes};
+use crate::node::Node;
+use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::node::scripted::Scripted;
+
+const MANUAL: &str = include_str!("../../../../../../docs/reference/http.md");
+
+/// The names in backticks at the start of the rows under `heading`, up to the next heading.
+fn documented(heading: &str) -> BTreeSet<String> {
+    let (_, rest) = MANUAL.split_once(&format!("\n{heading}\n")).expect(heading);
+    rest.lines()
+        .take_while(|line| !line.starts_with('#'))
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
+        .map(ToOwned::to_owned)
+        .collect()
+}
+
+/// The names that `text` has in backticks.
+fn quoted(text: &str) -> BTreeSet<String> {
+    text.split('`').skip(1).step_by(2).map(ToOwned::to_owned).collect()
+}
+
+/// Collects the field names of `value` and of the elements of its arrays. With `has_paths`, the
+/// latter get the prefix `list[].`.
+fn members(value: &Value, prefix: &str, has_paths: bool, into: &mut BTreeSet<String>) {
+    for (name, member) in value.as_object().into_iter().flatten() {
+        into.insert(format!("{prefix}{name}"));
+        let inner = if has_paths { format!("{prefix}{name}[].") } else { String::new() };
+        for element in member.as_array().into_iter().flatten() {
+            members(element, &inner, has_paths, into);
+        }
+    }
+}
+
+async fn send(node: &Arc<Node>, mut request: Request<Body>) -> (HeaderMap, Value) {
+    request.headers_mut().insert(header::HOST, HeaderValue::from_static("x"));
+    let service = HttpService::new(Arc::clone(node));
+    let (parts, body) = service.answer(request).await.into_parts();
+    let body = to_bytes(body, usize::MAX).await.expect("a body");
+    (parts.headers, serde_json::from_slice(&body).unwrap_or_default())
+}
+
+/// docs/openapi.json must have exactly the paths and methods of this listener.
+#[tokio::test]
+async fn the_contract_has_every_path_and_method_and_no_other() {
+    let contract: Value =
+        serde_json::from_str(include_str!("../../../../../../docs/openapi.json")).expect("json");
+    let paths = contract["paths"].as_object().expect("paths");
+    // An axum router cannot list its routes, so read them from the source.
+    let source = [
+        include_str!("routes.rs"),
+        include_str!("operations.rs"),
+        include_str!("reservations.rs"),
+        include_str!("fleet.rs"),
+    ]
+    .concat();
+    let routed: BTreeSet<_> = source
+        .split(".route(\"")
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next())
+        .map(ToOwned::to_owned)
+        .collect();
+    assert_eq!(paths.keys().cloned().collect::<BTreeSet<_>>(), routed);
+    let node = Node::with_burst(1);
+    for (path, methods) in paths {
+        let methods = methods.as_object().expect("methods");
+        let described: Vec<_> = methods.keys().map(|it| it.to_uppercase()).collect();
+        let uri = path.replace("{name}", "x");
+        let router = routes::router(Arc::clone(&node)).layer(super::guard::HttpClient::operator());
+        let request = Request::builder().method("DELETE").uri(uri).body(Body::empty());
+        let response = router.oneshot(request.expect("a request")).await.expect("an answer");
+        assert_eq!(response.status(), 405, "{path}");
+        let allowed = response.headers()[header::ALLOW].to_str().expect("text");
+        let allowed: Vec<_> = allowed.split(',').filter(|method| *method != "HEAD").collect();
+        assert_eq!(allowed, described, "{path}");
+    }
+    let version = contract["info"]["version"].as_str();
+    assert_eq!(version, Some(env!("CARGO_PKG_VERSION")));
+}
+
+#[tokio::test]
+async fn the_contract_is_served() {
+    let node = Node::with_burst(1);
+    let (headers, served) = get(&node, "/v1/openapi.json").await;
+    assert_eq!(headers[header::CONTENT_TYPE], "application/json");
+    assert_eq!(served["openapi"], "3.1.0");
+}
+
+async fn get(node: &Arc<Node>, path: &str) -> (HeaderMap, Value) {
+    send(node, Request::get(path).body(Body::empty()).expect("a request")).await
+}
+
+#[test]
+fn every_field_of_a_request_is_documented_and_no_other() {
+    let error = check::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
+    let (_, taken) = error.split_once("expected one of ").expect("a list of fields");
+    assert_eq!(documented("### Request fields"), quoted(taken));
+}
+
+#[test]
+fn every_field_of_a_reserve_and_a_settlement_is_documented_and_no_other() {
+    const UNKNOWN: &[u8] = br#"{"?":0}"#;
+    let taken = |error: Option<check::InvalidHttpRequest>| {
+        let error = error.expect("no field").to_string();
+        quoted(error.split_once("expected ").expect("a list of fields").1)
+    };
+    let mut of_reserve = &documented("### Request fields") | &documented("### Reserving");
+    of_reserve.retain(|name| !["op", "checks"].contains(&name.as_str()));
+    assert_eq!(of_reserve, taken(ParsedReserve::from_body(UNKNOWN).err()));
+    let parsers = [
+        ParsedSettlement::from_commit,
+        ParsedSettlement::from_release,
+        ParsedSettlement::from_renew,
+    ];
+    let of_settlements = parsers.iter().flat_map(|parse| taken(parse(UNKNOWN).err()));
+    assert_eq!(documented("### Settling"), of_settlements.collect());
+}
+
+#[test]
+fn every_parameter_of_a_gateway_is_documented_and_no_other() {
+    let error = parse_forwarded("?=0", &HeaderMap::new()).expect_err("no parameter").to_string();
+    let (_, taken) = error.split_once("expected ").expect("a list of parameters");
+    let taken = taken.replace(" and ", ", ").split(", ").map(ToOwned::to_owned).collect();
+    assert_eq!(documented("### Query parameters"), taken);
+}
+
+#[tokio::test]
+async fn every_field_of_an_answer_is_documented_and_no_other() {
+    let node = Node::with_burst(1);
+    let body = r#"{"checks":[{"key":"a","details":true},{"key":""}]}"#;
+    let (_, answer) =
+        send(&node, Request::post("/v1/check").body(body.into()).expect("text")).await;
+    let mut given = BTreeSet::new();
+    members(&answer, "", false, &mut given);
+    assert_eq!(documented("### Response fields"), given);
+}
+
+#[tokio::test]
+async fn every_header_and_field_of_a_denial_is_documented() {
+    let node = Node::with_burst(1);
+    get(&node, "/v1/auth?key=a").await;
+    let (headers, problem) = get(&node, "/v1/auth?key=a").await;
+    let general = [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CACHE_CONTROL];
+    let given = headers.keys().filter(|name| !general.contains(name)).map(HeaderName::to_string);
+    assert_eq!(documented("### Response headers"), given.collect());
+
+    let mut fields = BTreeSet::new();
+    members(&problem, "", false, &mut fields);
+    assert!(fields.len() > 4, "{problem}");
+    let (_, rest) = MANUAL.split_once("### The body of a denial").expect("its section");
+    let section = rest.split("\n#").next().unwrap_or_default();
+    let missing: Vec<_> = fields.difference(&quoted(section)).cloned().collect();
+    assert_eq!(missing, Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn every_field_of_the_status_is_documented_and_no_other() {
+    let node = Node::with_burst(1);
+    let (_, status) = get(&node, "/v1/status").await;
+    let mut given = BTreeSet::new();
+    members(&status, "", true, &mut given);
+    members(&status["file"], "file.", true, &mut given);
+    members(&status["reservations"], "reservations.", true, &mut given);
+    members(&status["process"], "process.", true, &mut given);
+    assert_eq!(documented("## `GET /v1/status`"), given);
+}
+
+#[tokio::test]
+async fn every_field_of_the_cluster_is_documented_and_no_other() {
+    let (node, _) = Scripted::node(1);
+    let (_, status) = get(&node, "/v1/status").await;
+    let mut given = BTreeSet::new();
+    // The keys of these maps are data: metric labels and entries of `peers`.
+    let mut cluster = status["cluster"].clone();
+    for object in ["refused", "refused_by_peers", "unresolved"] {
+        cluster[object] = Value::Null;
+    }
+    members(&cluster, "cluster.", true, &mut given);
+    assert_eq!(documented("### Cluster fields"), given);
+}
+
+#[test]
+fn every_field_of_the_storage_is_documented_and_no_other() {
+    let status =
+        serde_json::to_value(crate::disk::storage::StorageStatus::default()).expect("JSON");
+    let mut given = BTreeSet::new();
+    members(&status, "storage.", true, &mut given);
+    assert_eq!(documented("### Storage fields"), given);
+}
+
+#[test]
+fn every_field_of_the_voters_is_documented_and_no_other() {
+    use crate::report::exact::{ExactJson, VoterJson};
+    let exact = ExactJson { voters: vec![VoterJson::default()], ..ExactJson::default() };
+    let mut given = BTreeSet::new();
+    paths(&serde_json::to_value(exact).expect("JSON"), "exact.", &mut given);
+    assert_eq!(documented("### Exact fields"), given);
+}
+
+/// Collects the full path of every field of `value`, at any depth.
+fn paths(value: &Value, prefix: &str, into: &mut BTreeSet<String>) {
+    for (name, member) in value.as_object().into_iter().flatten() {
+        into.insert(format!("{prefix}{name}"));
+        paths(member, &format!("{prefix}{name}."), into);
+        for element in member.as_array().into_iter().flatten() {
+            paths(element, &format!("{prefix}{name}[]."), into);
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_field_of_why_is_documented_and_no_other() {
+    let (node, _) = Scripted::node(1);
+    let lockout = limiter::Lockout::new(vec![std::time::Duration::from_secs(1)]).unwrap();
+    let limits = node.limiter().plan().limits().to_vec();
+    let plan = limiter::Plan::compile(limits, limiter::Unmatched::Allow).unwrap();
+    node.limiter().replace(0, plan.with_lockout("per-key", &lockout).unwrap()).unwrap();
+    let (_, mut why) = get(&node, "/v1/why?endpoint=GET%20/&key=a").await;
+    // The fields of peers are documented with the status.
+    why["cluster"]["peers"] = Value::Null;
+    why["exact"] = Value::Null;
+    let mut given = BTreeSet::new();
+    paths(&why, "", &mut given);
+    assert_eq!(documented("## `GET /v1/why`"), given);
+}
+
+#[test]
+fn every_enum_value_of_a_response_is_documented() {
+    let words = limiter::Reason::ALL.map(limiter::Reason::as_str).into_iter();
+    let words = words.chain(limiter::Freshness::ALL.map(limiter::Freshness::as_str));
+    let words = words
+        .chain(ListenerKind::ALL.map(ListenerKind::as_str))
+        .chain(CheckOutcome::ALL.map(CheckOutcome::as_str));
+    for word in words {
+        assert!(MANUAL.contains(&format!("`{word}`")), "{word}");
+    }
+}
+
+#[test]
+fn every_documented_error_kind_exists() {
+    let (_, rest) = MANUAL.split_once("\n## Statuses\n").expect("its section");
+    let kinds: BTreeSet<String> = rest
+        .lines()
+        .take_while(|line| !line.starts_with('#'))
+        .filter_map(|line| line.strip_prefix('|')?.strip_suffix('|')?.rsplit('|').next())
+        .flat_map(quoted)
+        .collect();
+    assert!(kinds.contains("malformed"), "{kinds:?}");
+    let known: BTreeSet<String> = ListenerFault::ALL.map(|fault| fault.as_str().to_owned()).into();
+    assert!(kinds.is_subset(&known), "{kinds:?}");
+}
+
+/// If the node closed an idle connection first, it could lose a check that is on its way.
+#[test]
+fn every_recipe_closes_idle_connections_before_the_node() {
+    for (page, setting) in [
+        (include_str!("../../../../../../contrib/nginx/auth-http.conf"), "keepalive_timeout "),
+        (include_str!("../../../../../../docs/connect/recipes/caddy.md"), "keepalive "),
+        (include_str!("../../../../../../docs/connect/recipes/traefik.md"), "idleConnTimeout: "),
+    ] {
+        let value = page.lines().find_map(|line| line.trim().strip_prefix(setting)).expect(setting);
+        let seconds: u64 = value.trim_end_matches(['s', ';']).parse().expect(value);
+        assert!((1..HEADER_TIMEOUT.as_secs()).contains(&seconds), "{setting}{value}");
+    }
+}

@@ -1,0 +1,109 @@
+//! Tests a connection against a scripted member, on virtual time.
+
+use tokio::io::{DuplexStream, duplex};
+
+use super::*;
+use crate::node::labels::CheckOutcome;
+use crate::node::scripted::Scripted;
+
+/// A connection, and HAProxy's end of it.
+fn connect(node: &Node) -> (SpoeConnection<'_, DuplexStream>, DuplexStream) {
+    let (near, far) = duplex(1 << 20);
+    (SpoeConnection::new(near, node, ClientOrigin::Local, Vec::new()), far)
+}
+
+fn frame(kind: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(7 + payload.len()).unwrap().to_be_bytes();
+    [&length[..], &[kind, 0, 0, 0, 1, stream, 1], payload].concat()
+}
+
+fn notify(stream: u8, key: u8) -> Vec<u8> {
+    frame(3, stream, &[&b"\x05check\x01\x03key\x08\x01"[..], &[key]].concat())
+}
+
+/// What `connection` has ready after it has read `input`, with escapes for binary bytes.
+fn exchange(connection: &mut SpoeConnection<'_, DuplexStream>, input: &[u8]) -> String {
+    connection.input.extend_from_slice(input);
+    connection.answer_frames();
+    let mut output = std::mem::take(&mut connection.output);
+    output.extend(connection.farewell.take().into_iter().flatten());
+    output.escape_ascii().to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deferred_check_holds_up_no_other() {
+    let (node, peer) = Scripted::node(10);
+    peer.spend_share(node.clock().now_ns(), b"a");
+    let (mut connection, _far) = connect(&node);
+    let at_once = exchange(&mut connection, &[notify(1, b'a'), notify(2, b'b')].concat());
+    assert!(at_once.matches("verdict").count() == 1 && at_once.contains(";r=9;"), "{at_once}");
+    peer.acknowledge();
+    connection.progress().await.unwrap();
+    let late = exchange(&mut connection, &[]);
+    assert!(late.contains("allowed") && late.contains(";r=4;"), "{late}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_beyond_the_deferred_ones_are_decided_at_once_and_counted() {
+    let (node, peer) = Scripted::node(10);
+    peer.spend_share(node.clock().now_ns(), b"a");
+    let (mut connection, _far) = connect(&node);
+    connection.deferred.extend((1..DEFERRED_MAX).map(|_| std::future::pending().boxed()));
+    let at_once = exchange(&mut connection, &[notify(1, b'a'), notify(2, b'a')].concat());
+    assert!(at_once.matches("verdict").count() == 1 && !at_once.contains("allowed"), "{at_once}");
+    assert_eq!(node.counters().faults(SPOE, ListenerFault::DeferralLimit), 1);
+    // HAProxy's disconnect cancels the deferred check.
+    assert!(exchange(&mut connection, &frame(2, 0, b"")).contains("status-code"));
+    assert_eq!(node.counters().faults(SPOE, ListenerFault::Gone), 1);
+    assert_eq!(node.counters().checks(SPOE, CheckOutcome::Allowed), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_starting_node_fails_the_health_check_and_gives_no_verdict() {
+    let items = b"\x12supported-versions\x08\x032.0\x0emax-frame-size\x03\xfc\xf0\x06\
+        \x0bhealthcheck\x11";
+    let (node, peer) = Scripted::node(10);
+    let (mut connection, _far) = connect(&node);
+    assert!(exchange(&mut connection, &frame(1, 0, items)).contains("pipelining"));
+    peer.set_ready(false);
+    let empty_ack = frame(103, 1, b"").escape_ascii().to_string();
+    assert_eq!(exchange(&mut connection, &notify(1, b'a')), empty_ack);
+    assert!(exchange(&mut connection, &frame(1, 0, items)).contains("not ready"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_delay_is_cut_and_counted() {
+    let node = Node::with_burst(1);
+    let (mut connection, _far) = connect(&node);
+    connection.enqueue(NotifyId { stream: 7, frame: 1 }, u64::MAX);
+    connection.release(node.clock().now_ns());
+    assert!(connection.output.is_empty());
+    connection.release(node.clock().now_ns() + DELAY_MS_MAX * NS_PER_MS);
+    assert_eq!(connection.output, frame(103, 7, b""));
+    assert_eq!(node.counters().faults(SPOE, ListenerFault::DeferralLimit), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_is_idle_or_not_read_times_out() {
+    let node = Node::with_burst(1);
+    let (mut connection, _far) = connect(&node);
+    connection.timeouts = ConnectionTimeouts::new(0);
+    assert_eq!(connection.progress().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    connection.output = vec![0; 2 << 20];
+    let (_stop, shutdown) = crate::host::shutdown::Stop::new();
+    assert!(!connection.run(shutdown, true).await);
+    assert_eq!(node.counters().faults(SPOE, ListenerFault::Timeout), 1);
+}
+
+#[test]
+fn the_shipped_engines_outlast_what_a_connection_holds() {
+    let file = include_str!("../../../../../../contrib/haproxy/spoe.conf");
+    let settings = |name| {
+        let values = file.lines().filter_map(|line| line.trim().strip_prefix(name));
+        values.map(|it| it.trim().trim_end_matches('s').parse().unwrap()).collect::<Vec<u64>>()
+    };
+    let [checks, waits] = settings("max-waiting-frames")[..] else { panic!("not two engines") };
+    assert!(checks > DEFERRED_MAX as u64 && waits > QUEUED_MAX as u64);
+    let [check_s, wait_s] = settings("timeout processing")[..] else { panic!("not two engines") };
+    assert!(check_s > config::wait::MAX_WAIT_MAX.as_secs() && wait_s > DELAY_MS_MAX / 1_000);
+}

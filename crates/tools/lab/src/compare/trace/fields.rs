@@ -1,0 +1,351 @@
+//! Builds a call from the named fields of a line, whatever the format of that line was.
+
+use std::borrow::{Borrow, Cow};
+use std::iter;
+
+use wire::path::{Paths, normal};
+
+use super::address::client_in;
+use super::decimal::Decimal;
+use super::timestamp::{LoggedTime, is_time_of_day};
+use super::{TraceCall, TraceOptions, printable, printable_excerpt};
+
+/// The field that holds each part of a call. With `None`, the reader tries the usual names.
+#[derive(Clone, Debug, Default)]
+pub struct FieldNames {
+    /// The time.
+    pub time: Option<String>,
+    /// The key.
+    pub key: Option<String>,
+    /// The client's address.
+    pub address: Option<String>,
+    /// The HTTP method.
+    pub method: Option<String>,
+    /// The path, the URL or the whole request line.
+    pub path: Option<String>,
+    /// The cost.
+    pub cost: Option<String>,
+}
+
+/// The names and values of one line.
+#[derive(Debug, Default)]
+pub(super) struct LineFields<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+
+/// A call, and how sure the reader is about it.
+#[derive(Debug)]
+pub(super) struct ParsedCall {
+    pub(super) call: TraceCall,
+    pub(super) is_zone_assumed: bool,
+    /// Whether the file itself calls this field `key`.
+    pub(super) is_key_declared: bool,
+    /// Whether the reader had to choose between addresses that could each be the client.
+    pub(super) is_address_ambiguous: bool,
+}
+
+impl FieldNames {
+    /// Whether a column of this name can supply the time.
+    pub(super) fn is_time(&self, name: &str) -> bool {
+        candidates(&self.time, &TIMES).any(|it| is_same_name(it, name))
+    }
+
+    /// Whether a column of this name can supply the key.
+    pub(super) fn is_key(&self, name: &str) -> bool {
+        self.keys().any(|it| is_same_name(it, name))
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &str> {
+        let addresses = candidates(&self.address, &ADDRESSES).filter(|_| self.key.is_none());
+        candidates(&self.key, &[KEY]).chain(addresses)
+    }
+}
+
+impl<'a> LineFields<'a> {
+    pub(super) fn push(&mut self, name: impl Into<Cow<'a, str>>, value: impl Into<Cow<'a, str>>) {
+        self.0.push((name.into(), value.into()));
+    }
+
+    /// Returns the first of `names` that has a value, and that value. Logs write `-` for none.
+    pub(super) fn first<'n>(
+        &self,
+        names: impl IntoIterator<Item = &'n str>,
+    ) -> Option<(&'n str, &str)> {
+        let value = |name| self.value(name).filter(|it| !it.is_empty() && *it != "-");
+        names.into_iter().find_map(|name| Some((name, value(name)?)))
+    }
+
+    /// Returns the name and value of the key. In a key's own field, `-` is a key, as for a node.
+    fn key<'n>(&self, names: &'n FieldNames) -> Option<(&'n str, &str)> {
+        let own = names.key.as_deref().unwrap_or(KEY);
+        match self.value(own) {
+            Some("-") => Some((own, "-")),
+            _ => self.first(names.keys()),
+        }
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        let similar = self.0.iter().filter(|(it, _)| is_same_name(it, name));
+        similar.min_by_key(|(it, _)| it != name).map(|(_, value)| value.as_ref())
+    }
+
+    pub(super) fn to_call(&self, options: &TraceOptions) -> Result<ParsedCall, String> {
+        let names = &options.names;
+        let LoggedTime { unix_ns, is_zone_assumed } = self.time(options)?;
+        let (key_name, key) = self.key(names).ok_or_else(|| self.missing("key", &names.key))?;
+        let is_key_an_address =
+            candidates(&names.address, &ADDRESSES).any(|it| is_same_name(it, key_name));
+        let (key, address) = if is_key_an_address {
+            let client = client_in(key).unwrap_or(key);
+            (client, client)
+        } else {
+            (key, self.address(&names.address, key)?)
+        };
+        let endpoint = self.endpoint(names, options.paths).unwrap_or_default();
+        for (part, len) in [("key", key.len()), ("endpoint", endpoint.len())] {
+            if len > TEXT_BYTES_MAX {
+                return Err(format!("its {part} is longer than {TEXT_BYTES_MAX} bytes"));
+            }
+        }
+        let call = TraceCall {
+            unix_ns,
+            key: key.into(),
+            endpoint,
+            cost: self.cost(&names.cost)?,
+            address: if address.len() <= ADDRESS_BYTES_MAX { address.into() } else { Vec::new() },
+        };
+        let is_address_named = names.address.is_some() || names.key.is_some() && is_key_an_address;
+        let others = OTHER_ADDRESSES.iter().filter_map(|name| self.value(name)).chain([key]);
+        Ok(ParsedCall {
+            call,
+            is_zone_assumed,
+            is_key_declared: is_same_name(key_name, KEY),
+            is_address_ambiguous: !is_address_named
+                && others.filter_map(client_in).any(|it| it != address),
+        })
+    }
+
+    fn time(&self, options: &TraceOptions) -> Result<LoggedTime, String> {
+        let named = &options.names.time;
+        let parse = |time: &str| match self.first(["date"]) {
+            Some((_, date)) if is_time_of_day(time) => {
+                options.times.parse(&format!("{date} {time}"))
+            }
+            _ => options.times.parse(time),
+        };
+        let mut times = candidates(named, &TIMES).filter_map(|it| Some(parse(self.first([it])?.1)));
+        let first = times.next().ok_or_else(|| self.missing("time", named))??;
+        // Next to a field with a date, a small `time` is the duration of the request.
+        let is_dated = |time: &LoggedTime| time.unix_ns >= YEAR_2000_NS;
+        Ok(iter::once(first).chain(times.flatten()).find(is_dated).unwrap_or(first))
+    }
+
+    fn address<'s>(&'s self, named: &Option<String>, key: &'s str) -> Result<&'s str, String> {
+        match self.first(candidates(named, &ADDRESSES)) {
+            // A field that the user did not name may have a street or e-mail address.
+            Some((_, address)) => {
+                let key = || client_in(key).filter(|_| named.is_none());
+                Ok(client_in(address).or_else(key).unwrap_or(address))
+            }
+            None if named.is_some() => Err(self.missing("address", named)),
+            None => Ok(client_in(key).unwrap_or_default()),
+        }
+    }
+
+    fn endpoint(&self, names: &FieldNames, paths: Paths) -> Option<Vec<u8>> {
+        let method = self.first(candidates(&names.method, &METHODS)).map(|(_, it)| it.trim());
+        if names.method.is_none()
+            && names.path.is_none()
+            && let Some(endpoint) = self.first(["endpoint"]).map(|(_, it)| it.trim())
+        {
+            let method = method.filter(|_| endpoint.starts_with('/'));
+            let prefix = method.map(|it| it.to_ascii_uppercase() + " ").unwrap_or_default();
+            return Some((prefix + endpoint).into());
+        }
+        let target = candidates(&names.path, &PATHS).find_map(|name| {
+            let value = self.value(name)?.trim();
+            match split_request(value) {
+                Some((method, path)) => Some((Some(method), path)),
+                None => is_target(value).then_some((None, value)),
+            }
+        });
+        let (request_method, path) = target?;
+        let path = match paths {
+            // Like the node, this still drops the query.
+            Paths::AsSent if path.starts_with('/') => {
+                path.split_once('?').map_or(path, |(path, _)| path).as_bytes().into()
+            }
+            _ => normal(path.as_bytes()),
+        };
+        match request_method.or(method) {
+            Some(method) => Some([method.to_ascii_uppercase().as_bytes(), b" ", &path].concat()),
+            // Without its method, a path escapes `POST /login`. Only the user can accept that.
+            None => (names.path.is_some() && names.method.is_none()).then(|| path.to_vec()),
+        }
+    }
+
+    fn cost(&self, named: &Option<String>) -> Result<u64, String> {
+        match self.value(named.as_deref().unwrap_or("cost")).map(str::trim) {
+            None if named.is_some() => Err(self.missing("cost", named)),
+            None | Some("") => Ok(1),
+            Some(text) => parse_cost(text)
+                .map_err(|why| format!("its cost `{}` {why}", printable_excerpt(text))),
+        }
+    }
+
+    /// Explains that the line lacks the part which the flag `--{flag}` names.
+    fn missing(&self, flag: &str, named: &Option<String>) -> String {
+        let names: Vec<_> = self.0.iter().map(|(name, _)| name.as_ref()).collect();
+        match named {
+            Some(name) if self.value(name).is_some() => format!("its `{name}` is empty"),
+            Some(name) => format!("it has no field `{name}`, only {}", listed(&names)),
+            None => format!("it has no {flag}; `--{flag}` can name one of {}", listed(&names)),
+        }
+    }
+}
+
+/// Lists field names in a message.
+pub(super) fn listed(names: &[impl Borrow<str>]) -> String {
+    printable(&format!("`{}`", names.join("`, `")), LIST_CHARS_MAX)
+}
+
+fn candidates<'n>(named: &'n Option<String>, usual: &'n [&str]) -> impl Iterator<Item = &'n str> {
+    named.as_deref().into_iter().chain(usual.iter().copied().filter(|_| named.is_none()))
+}
+
+/// Compares names as people do: `Client IP` is `client_ip`.
+fn is_same_name(a: &str, b: &str) -> bool {
+    let plain = |it: u8| if matches!(it, b'-' | b' ') { b'_' } else { it.to_ascii_lowercase() };
+    a.len() == b.len() && a.bytes().map(plain).eq(b.bytes().map(plain))
+}
+
+/// Returns the method and the target of a request line such as `GET /search?q=x HTTP/1.1`.
+pub(super) fn split_request(line: &str) -> Option<(&str, &str)> {
+    let mut words = line.split(' ').filter(|word| !word.is_empty());
+    let (method, target) = (words.next()?, words.next()?);
+    let is_method = method.bytes().all(|byte| byte.is_ascii_uppercase())
+        || method.bytes().all(|byte| byte.is_ascii_alphabetic()) && is_target(target);
+    is_method.then_some((method, target))
+}
+
+fn is_target(text: &str) -> bool {
+    text.starts_with('/') || text == "*" || text.contains("://")
+}
+
+fn parse_cost(text: &str) -> Result<u64, &'static str> {
+    if let Some((_, places)) = text.rsplit_once(['.', ','])
+        && places.len() == 3
+        && places.bytes().all(|byte| byte.is_ascii_digit())
+    {
+        return Err("may have decimals or a thousands separator; save it with digits only");
+    }
+    let cost = text.parse().ok().or_else(|| Decimal::parse(text)?.to_whole());
+    cost.ok_or("is not a whole number of at most 64 bits")
+}
+
+/// The longest key or endpoint. It is the longest request line that nginx accepts by default.
+pub(super) const TEXT_BYTES_MAX: usize = 8 << 10;
+/// No real address or host name is longer.
+pub(super) const ADDRESS_BYTES_MAX: usize = 256;
+const LIST_CHARS_MAX: usize = 400;
+const YEAR_2000_NS: u64 = 946_684_800_000_000_000;
+
+// The usual names, in order of preference. A test compares them with docs/tools/traces.md.
+const KEY: &str = "key";
+const TIMES: [&str; 12] = [
+    // Traefik also writes `time`, but that is the end of the request in whole seconds.
+    "StartUTC",
+    "time",
+    "time_iso8601",
+    "timestamp",
+    "@timestamp",
+    "msec",
+    "ts",
+    "time_local",
+    "start_time",
+    "request_date",
+    "datetime",
+    "date",
+];
+const ADDRESSES: [&str; 16] = [
+    "remote_addr",
+    "client_ip",
+    "remote_ip",
+    "request.client_ip",
+    "request.remote_ip",
+    "request.remote_addr",
+    "ClientHost",
+    "ClientAddr",
+    "downstream_remote_address",
+    "c-ip",
+    "address",
+    "ip",
+    "x_forwarded_for",
+    "http_x_forwarded_for",
+    "request.headers.X-Forwarded-For",
+    "last_address",
+];
+/// The last four may name another client than the field before them.
+const OTHER_ADDRESSES: &[&str; 4] = ADDRESSES.last_chunk().expect("the list is longer");
+const METHODS: [&str; 6] =
+    ["request_method", "method", "http_method", "request.method", "RequestMethod", "cs-method"];
+const PATHS: [&str; 14] = [
+    "request",
+    "request_uri",
+    "uri",
+    "path",
+    "request.uri",
+    "request.path",
+    "RequestPath",
+    "x-envoy-origin-path",
+    "cs-uri-stem",
+    "cs-uri",
+    "http_request",
+    "http_uri",
+    "url",
+    "endpoint",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cost_is_a_whole_number_in_any_notation() {
+        for text in ["25", "+25", "25.0", "25,00", "2.5E+01", "2.5e1", "250e-1"] {
+            assert_eq!(parse_cost(text), Ok(25), "{text}");
+        }
+        assert_eq!(parse_cost("18446744073709551615"), Ok(u64::MAX));
+        for text in ["-1", "-", "1.5", "18446744073709551616", "1e99", "NaN", "3 units"] {
+            assert!(parse_cost(text).unwrap_err().contains("whole number"), "{text}");
+        }
+        for text in ["1.000", "1,234", "1,000,000"] {
+            assert!(parse_cost(text).unwrap_err().contains("thousands"), "{text}");
+        }
+    }
+
+    #[test]
+    fn endpoints_have_no_query_and_no_host() {
+        for (request, endpoint) in [
+            ("GET /a/b?c=d#e HTTP/1.1", "GET /a/b"),
+            ("GET http://x.example/a?b HTTP/1.1", "GET /a"),
+            ("GET http://x.example HTTP/1.1", "GET /"),
+            ("get //a/%62 HTTP/1.1", "GET /a/b"),
+            ("OPTIONS * HTTP/1.0", "OPTIONS *"),
+            ("\\x16\\x03\\x01", ""),
+            ("-", ""),
+            ("", ""),
+        ] {
+            let mut fields = LineFields::default();
+            fields.push("request", request);
+            let read = fields.endpoint(&FieldNames::default(), Paths::Normal).unwrap_or_default();
+            assert_eq!(read, endpoint.as_bytes(), "{request}");
+        }
+    }
+
+    #[test]
+    fn the_manual_lists_the_usual_names_in_order() {
+        let manual = include_str!("../../../../../../docs/tools/traces.md");
+        for names in [&TIMES[..], &ADDRESSES, &METHODS, &PATHS] {
+            assert!(manual.contains(&listed(names)), "{}", listed(names));
+        }
+    }
+}
