@@ -1,4 +1,5 @@
-//! The top-level modules of a crate import one way, in the order of the table in its root.
+//! The top-level modules of a crate import one way, in the order of the table in its root, and the
+//! bucket knows no feature.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,24 @@ const ROOTS: [&str; 6] = [
     "crates/daemon/server/src/lib.rs",
     "crates/tools/load-test/src/lib.rs",
     "bench/src/main.rs",
+];
+
+const BUCKET: &str = "crates/limiter/src/bucket/";
+
+/// The words of the features that react to buckets. Their plain data is in `model`, which the bucket
+/// may import, so the order of the modules alone would not keep them out.
+const FEATURE_WORDS: [&str; 11] = [
+    "lockout",
+    "remembered",
+    "gap",
+    "accounts",
+    "reservation",
+    "reserved",
+    "ledger",
+    "keeper",
+    "exact",
+    "leader",
+    "uplink",
 ];
 
 fn layers_hold(tree: &Tree) -> Findings {
@@ -45,6 +64,28 @@ fn modules_import_downwards(tree: &Tree, lib: &str) -> Findings {
                 findings.push(format!(
                     "{path}:{number}: import only modules below `{module}`, as `crate::module`"
                 ));
+            }
+        }
+    }
+    findings
+}
+
+/// Neither the code nor the comments of the bucket name a feature.
+fn bucket_knows_no_feature(tree: &Tree) -> Findings {
+    let mut findings = Findings::new();
+    for (path, text) in tree.ending_in(&[".rs"]).filter(|(path, _)| path.starts_with(BUCKET)) {
+        for (number, line) in (1..).zip(before_tests(text).to_lowercase().lines()) {
+            let (code, comment) = line.split_once("//").unwrap_or((line, ""));
+            let is_named = |word: &&&str| match **word {
+                // Arithmetic can be exact too, and `Vec` has a method with that word.
+                "exact" => {
+                    code.replace("reserve_exact", "").contains("exact")
+                        || comment.replace("limiter", "").contains("exact limit")
+                }
+                word => line.contains(word),
+            };
+            for word in FEATURE_WORDS.iter().filter(is_named) {
+                findings.push(format!("{path}:{number}: let `{word}` react to a `BucketEvent`"));
             }
         }
     }
@@ -83,5 +124,21 @@ fn finds_upward_sideways_and_hidden_imports() {
             ("crates/limiter/src/d.rs", ""),
         ],
         &["b/mod.rs:1", "b/mod.rs:2", "c.rs:1", "c.rs:2", "c.rs:3", "add `d`"],
+    );
+}
+
+#[test]
+fn the_bucket_names_no_feature() {
+    assert_holds(bucket_knows_no_feature);
+}
+
+#[test]
+fn finds_features_in_the_bucket() {
+    let text =
+        "use crate::model::ExactUsage;\n// An exact limiter.\nself.note_gap();\n// For lockouts.\n";
+    assert_finds(
+        bucket_knows_no_feature,
+        &[("crates/limiter/src/bucket/a.rs", text), ("crates/limiter/src/store/a.rs", text)],
+        &["a.rs:1: let `exact`", "a.rs:3: let `gap`", "a.rs:4: let `lockout`"],
     );
 }

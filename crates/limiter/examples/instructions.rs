@@ -115,7 +115,7 @@ fn run(node: Node, limits: Limits) -> Outcome {
         }
         let Some(peer) = &peer else { continue };
         let is_round = batch % BATCHES_PER_ROUND == 0;
-        let is_early = batch % BATCHES_PER_FLUSH == 0 && limiter.sync_state().has_early();
+        let is_early = batch % BATCHES_PER_FLUSH == 0 && limiter.sync_state().flushes.has_early();
         if is_round || is_early || !outcome.deferred.is_empty() {
             counted_sync(&limiter, now_ns, is_round, &mut deltas);
             counted_peer(peer, now_ns, &deltas);

@@ -25,9 +25,12 @@
 //! | `keeper`, `saver` | the settlement and expiry of reservations; saving and loading |
 //! | `check`, `replica`, `operator` | requests, replication, operator commands |
 //! | `state` | the data that those modules share, and reloads |
-//! | `store`, `ledger`, `history`, `top`, `uplink` | shards, tables and the memory cap; reservations; the batches that buckets contain; heavy hitters; the way to the leader of exact limits |
+//! | `reactions` | passes the reports of buckets to the features; gaps |
+//! | `lockout` | blocks keys that exceed a limit |
+//! | `store` | shards, tables, the memory cap and remembered usage |
+//! | `ledger`, `history`, `top`, `uplink` | reservations; the batches that buckets contain; heavy hitters; the way to the leader of exact limits |
 //! | `plan` | compiled limits, matching, key hashing |
-//! | `bucket`, `counters` | one bucket and its operations; statistics |
+//! | `bucket`, `counters`, `repairs` | one bucket and its operations; statistics; the buckets to compare with peers |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
 //! | `model` | plain data: limits, requests, decisions, deltas |
 
@@ -39,10 +42,13 @@ mod history;
 mod keeper;
 mod ledger;
 mod limiter;
+mod lockout;
 mod model;
 mod operator;
 mod plan;
+mod reactions;
 mod released;
+mod repairs;
 mod replica;
 pub mod replication;
 mod saver;

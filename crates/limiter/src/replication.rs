@@ -2,7 +2,7 @@
 //!
 //! A program that decides requests needs none of it, and it may change in any release.
 
-pub use crate::bucket::{QuotaChanges, RequotedBuckets, SyncState};
+pub use crate::bucket::{Conditions, FlushQueue, SharedConditions, SyncState};
 pub use crate::check::leader::TakeClock;
 pub use crate::history::HistoryGuard;
 pub use crate::keeper::{LedgerHandle, SlotRestoration};
@@ -17,6 +17,7 @@ pub use crate::model::{
     member_id, part_of, rendezvous, segment_end, segment_start,
 };
 pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
+pub use crate::repairs::{QuotaChanges, RepairList, RequotedBuckets};
 pub use crate::replica::Replica;
 pub use crate::saver::Saver;
 pub use crate::state::ShareConfig;

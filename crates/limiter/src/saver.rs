@@ -1,6 +1,6 @@
 //! Saves the usage of the buckets, and loads it in a later process or on another node.
 
-use crate::bucket::{Parameters, PublishedUsage, REMEMBERED, Spent};
+use crate::bucket::{Parameters, PublishedUsage, Spent};
 use crate::history::{History, SharedHistory};
 use crate::model::{
     BucketId, LoadCounts, LoadMode, PARTS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
@@ -8,7 +8,7 @@ use crate::model::{
 };
 use crate::replica::push_row;
 use crate::state::PinnedPlan;
-use crate::store::{Filling, LockedShard, OpenBucket, SavedPart};
+use crate::store::{Filling, LockedShard, OpenBucket, REMEMBERED, SavedPart};
 
 /// The buckets that a load visits under one lock at most.
 const LOAD_MAX: usize = 256;
@@ -232,7 +232,7 @@ fn load(
         usage.spent = spent;
         shard.remember_rest((id, parameters, usage), saved, mode == LoadMode::Replace);
     } else {
-        shard.note_gap(bucket);
+        shard.report_dropped(bucket);
     }
     has_room
 }

@@ -16,6 +16,7 @@ use crate::plan::{
     ActivePlan, Bans, BucketHasher, CustomerTable, Listing, Names, OpaqueAddress, Plan,
     ReplaceError, Replaced,
 };
+use crate::reactions::Reactions;
 use crate::store::{LockedShard, Store, StoreBounds};
 use crate::top::HeavyHitters;
 use crate::uplink::Uplink;
@@ -83,6 +84,7 @@ pub(crate) struct LimiterState {
     pub(crate) top: HeavyHitters,
     /// `None` on a standalone node.
     pub(crate) sync: Option<Arc<SyncState>>,
+    pub(crate) reactions: Arc<Reactions>,
     pub(crate) witness: Option<Arc<dyn Witness>>,
     /// Only a member with exact limits uses it.
     pub(crate) uplink: Box<Uplink>,
@@ -91,7 +93,10 @@ pub(crate) struct LimiterState {
 impl LimiterState {
     pub(crate) fn new(plan: Plan, config: StoreConfig, share: Option<ShareConfig>) -> Self {
         let plan = if share.is_some() { plan.for_member() } else { plan };
-        let sync = share.as_ref().map(|it| Arc::new(SyncState::new(it.sync_interval_ns.max(1))));
+        let reactions = Arc::<Reactions>::default();
+        let sync = share
+            .as_ref()
+            .map(|it| Arc::new(SyncState::new(it.sync_interval_ns, reactions.clone())));
         let member = share.as_ref().map(|it| it.view.own_id().unwrap_or(0));
         let cluster = share.map(|it| it.view).zip(sync.clone());
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
@@ -115,6 +120,7 @@ impl LimiterState {
             counters: EventCounters::default(),
             top: HeavyHitters::default(),
             sync,
+            reactions,
             witness: None,
             uplink: Box::default(),
         }
@@ -187,8 +193,8 @@ impl LimiterState {
         self.generation.store(new.generation, Ordering::Relaxed);
         self.store.adopt(now_ns, &new);
         if let Some(sync) = &self.sync {
-            sync.quota_log.extend(&lengthened.unwrap_or_default());
-            sync.forget_debts(new.removed());
+            self.reactions.repairs.extend(&lengthened.unwrap_or_default());
+            self.reactions.statistics.forget_debts(new.removed());
             sync.larger.forget(new.removed());
         }
     }
@@ -230,7 +236,7 @@ impl LimiterState {
 
     #[inline]
     pub(crate) fn freshness(&self) -> (Freshness, u32) {
-        self.sync.as_deref().map_or((Freshness::Alone, 0), SyncState::freshness)
+        self.sync.as_deref().map_or((Freshness::Alone, 0), |it| it.conditions.freshness())
     }
 }
 

@@ -71,7 +71,7 @@ impl Marker {
         members: usize,
         now_ns: u64,
     ) -> Result<MarkerTimes, BenchError> {
-        let round_ns = member.limiter().sync_state().exchange_ns();
+        let round_ns = member.limiter().sync_state().conditions.next_round_ns();
         let key = self.key();
         let request = Request::check(self.endpoint(), &key).with_cost(self.cost(members));
         let answer = member.check(now_ns, &request, false);

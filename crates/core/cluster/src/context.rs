@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use limiter::Limiter;
+use limiter::replication::Conditions;
 
 use crate::config::NodeSettings;
 use crate::output::Outbox;
@@ -18,11 +19,18 @@ pub(crate) struct NodeContext {
     pub(crate) limiter: Arc<Limiter>,
     /// The time of the input that the node is handling.
     pub(crate) now_ns: u64,
+    /// The components fill this in. It takes effect with [`Self::publish_conditions`].
+    pub(crate) conditions: Conditions,
     pub(crate) outbox: Outbox,
     pub(crate) counts: Counts,
 }
 
 impl NodeContext {
+    /// Hands the conditions to the buckets. Every input begins with this, and every poll ends with it.
+    pub(crate) fn publish_conditions(&self) {
+        self.limiter.sync_state().conditions.store(self.conditions);
+    }
+
     /// Returns the time since `since_ns`. It saturates, because the caller reports link activity
     /// with the time of arrival, which may precede an earlier input.
     pub(crate) fn elapsed_ns(&self, since_ns: u64) -> u64 {

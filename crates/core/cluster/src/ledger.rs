@@ -125,11 +125,12 @@ impl LedgerExchange {
     }
 
     /// Tells the keeper whether this node is isolated. It gives up some records while it is.
-    pub(crate) fn renew_lease(&mut self, cx: &NodeContext, members: &Membership) {
-        let sync = cx.limiter.sync_state();
-        self.has_orphans |= !sync.is_connected(cx.now_ns);
+    pub(crate) fn renew_lease(&mut self, cx: &mut NodeContext, members: &Membership) {
+        self.has_orphans |= cx.now_ns >= cx.conditions.connected_until_ns;
         let until_ns = cx.now_ns.saturating_add(cx.timeouts.failure_ns());
-        sync.set_connected_until(if members.is_isolated() { 0 } else { until_ns });
+        cx.conditions.connected_until_ns = if members.is_isolated() { 0 } else { until_ns };
+        // A takeover in this poll depends on it.
+        cx.publish_conditions();
     }
 
     /// Returns when a takeover or a pass over the slots continues. Any poll may begin one.

@@ -24,20 +24,12 @@ pub(crate) struct Lifecycle {
     has_left: bool,
     /// When the node last handled an input.
     ran_ns: u64,
-    /// The freshness and `stale_ms` that the limiter reports.
-    freshness: (Freshness, u64),
 }
 
 impl Lifecycle {
     pub(crate) fn new(cx: &mut NodeContext) -> Self {
-        let mut lifecycle = Self {
-            is_ready: false,
-            leaving_since_ns: None,
-            has_left: false,
-            ran_ns: cx.now_ns,
-            freshness: (Freshness::Starting, 0),
-        };
-        cx.limiter.sync_state().set_freshness(Freshness::Starting, 0);
+        let mut lifecycle =
+            Self { is_ready: false, leaving_since_ns: None, has_left: false, ran_ns: cx.now_ns };
         lifecycle.renew_lease(cx);
         if cx.config.ready_early {
             lifecycle.become_ready(cx);
@@ -65,15 +57,12 @@ impl Lifecycle {
         self.has_left
     }
 
-    pub(crate) fn freshness(&self) -> (Freshness, u64) {
-        self.freshness
-    }
-
     /// Shows the limiter that the node is running. Returns whether the last lease had expired.
-    pub(crate) fn renew_lease(&mut self, cx: &NodeContext) -> bool {
+    pub(crate) fn renew_lease(&mut self, cx: &mut NodeContext) -> bool {
         let has_stalled = cx.elapsed_ns(self.ran_ns) > cx.timeouts.failure_ns();
         self.ran_ns = self.ran_ns.max(cx.now_ns);
-        cx.limiter.sync_state().set_alive_until(cx.now_ns.saturating_add(cx.timeouts.failure_ns()));
+        cx.conditions.alive_until_ns = cx.now_ns.saturating_add(cx.timeouts.failure_ns());
+        cx.publish_conditions();
         has_stalled
     }
 
@@ -88,55 +77,6 @@ impl Lifecycle {
         let is_late = |peer| cx.now_ns >= wait_end_ns(cx, members.link(peer), joining);
         if !self.is_ready && resyncs.synced().minus(members.reachable()).iter().all(is_late) {
             self.become_ready(cx);
-        }
-    }
-
-    /// Passes the condition of the links to the limiter, which reflects it in decisions.
-    pub(crate) fn update_freshness(
-        &mut self,
-        cx: &NodeContext,
-        members: &Membership,
-        replication: &Replication,
-        joining: &Joining,
-    ) {
-        let sender = replication.sender();
-        // The usage of such nodes arrives late, or not at all.
-        let missed_ns = joining.seed_silent_ns(cx).max(replication.vectors.missed_for_ns(cx).max());
-        let (mut silent_ns, mut all_read_earmarks) =
-            (joining.seed_silent_ns(cx).unwrap_or(0), true);
-        let mut slowest = RoundTrip::default();
-        for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer))
-        {
-            silent_ns = silent_ns.max(cx.elapsed_ns(link.heard_ns));
-            let RoundTrip { least_ns, smoothed_ns } = sender.round_trip(peer);
-            slowest.least_ns = slowest.least_ns.max(least_ns);
-            slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
-            all_read_earmarks &= link.greeting.reads_earmarks;
-        }
-        cx.limiter.sync_state().set_keeps_units(all_read_earmarks);
-        cx.limiter.sync_state().set_round_trip(slowest);
-        // Members that are never forgotten may still return, so a client should try again.
-        let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
-        let whole_ns = forget::last_ns(cx, members).map_or(later_ns, |ns| ns.max(cx.now_ns));
-        cx.limiter.sync_state().set_whole_at(whole_ns);
-        // The partition quota ends only when the last shard has heard of that.
-        let is_reuniting =
-            self.freshness.0 == Freshness::Split && cx.limiter.sync_state().is_regrouping();
-        let freshness = if !joining.is_synced() {
-            (Freshness::Starting, 0)
-        } else if !members.is_whole() || is_reuniting {
-            (Freshness::Split, silent_ns / MS)
-        } else if missed_ns.is_some()
-            || silent_ns
-                > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
-        {
-            (Freshness::Stale, silent_ns.max(missed_ns.unwrap_or(0)) / MS)
-        } else {
-            (Freshness::Synced, 0)
-        };
-        if freshness != self.freshness {
-            self.freshness = freshness;
-            cx.limiter.sync_state().set_freshness(freshness.0, freshness.1);
         }
     }
 
@@ -173,6 +113,46 @@ impl Lifecycle {
         self.is_ready = true;
         cx.outbox.push(Effect::Ready);
     }
+}
+
+/// Updates the conditions that follow from the state of the links.
+pub(crate) fn observe_links(
+    cx: &mut NodeContext,
+    members: &Membership,
+    replication: &Replication,
+    joining: &Joining,
+) {
+    let sender = replication.sender();
+    // The usage of such nodes arrives late, or not at all.
+    let missed_ns = joining.seed_silent_ns(cx).max(replication.vectors.missed_for_ns(cx).max());
+    let (mut silent_ns, mut all_read_earmarks) = (joining.seed_silent_ns(cx).unwrap_or(0), true);
+    let mut slowest = RoundTrip::default();
+    for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer)) {
+        silent_ns = silent_ns.max(cx.elapsed_ns(link.heard_ns));
+        let RoundTrip { least_ns, smoothed_ns } = sender.round_trip(peer);
+        slowest.least_ns = slowest.least_ns.max(least_ns);
+        slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
+        all_read_earmarks &= link.greeting.reads_earmarks;
+    }
+    cx.conditions.keeps_units = all_read_earmarks;
+    cx.conditions.round_trip = slowest;
+    // Members that are never forgotten may still return, so a client should try again.
+    let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);
+    let whole_ns = forget::last_ns(cx, members).map_or(later_ns, |ns| ns.max(cx.now_ns));
+    cx.conditions.whole_at_ns = whole_ns;
+    // The partition quota ends only when the last shard has heard of that.
+    let is_reuniting = cx.conditions.freshness == Freshness::Split && cx.limiter.is_regrouping();
+    (cx.conditions.freshness, cx.conditions.stale_ms) = if !joining.is_synced() {
+        (Freshness::Starting, 0)
+    } else if !members.is_whole() || is_reuniting {
+        (Freshness::Split, silent_ns / MS)
+    } else if missed_ns.is_some()
+        || silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
+    {
+        (Freshness::Stale, silent_ns.max(missed_ns.unwrap_or(0)) / MS)
+    } else {
+        (Freshness::Synced, 0)
+    };
 }
 
 /// Returns when a starting node stops waiting for `link` to become reachable. The time that its own

@@ -1,4 +1,4 @@
-//! Memory accounting: what a bucket takes, and what a shard may hold.
+//! The memory that a bucket takes, and what a shard may hold.
 
 use std::ops::{Add, Sub};
 

@@ -117,8 +117,8 @@ impl<'a> LocalBucket<'a> {
         self.parameters.counter().map_or(When::Untimed, |it| it.when(self.spent.count(), self.now))
     }
 
-    /// Returns up to `units` of a reservation, as far as they still count, and says how many. See
-    /// [`crate::replication::BucketHold::when`].
+    /// Returns up to `units` that were spent earlier, as far as they still count, and says how many.
+    /// `when` is their time in a window or log, and the end of their refill in a level.
     pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
         let Some(counter) = self.parameters.counter() else {
             let units = self.parameters.unrefilled(units, when, self.now.ns);

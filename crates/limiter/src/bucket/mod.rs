@@ -8,15 +8,20 @@
 //! | [`ReplicatedBucket`] | peers count too | the same, and `publish`, `acknowledge`, `receive` |
 //! | [`BareBucket`] | the record is only usage, and no share matters | `test`, `spend`, `read` |
 //!
+//! The cluster hands all buckets its [`conditions`], and they report their [`events`]. No feature is
+//! known here: features react to those reports in modules above this one.
+//!
 //! Amounts are in *units* where callers see them, and in *ticks* inside. A tick is the fraction of
 //! a unit in which an algorithm is exact.
 
 mod bare;
 pub mod bound;
+mod conditions;
 mod correction;
 mod demand;
-mod denials;
 mod earmark;
+mod events;
+mod flush_queue;
 mod footprint;
 mod group;
 mod hot;
@@ -25,12 +30,8 @@ mod merge;
 mod parameters;
 mod peer_parameters;
 mod peers;
-mod quota_changes;
-mod recent;
 mod record;
-mod remembered;
 mod replicated;
-mod reserved;
 mod saved;
 mod share;
 mod spent;
@@ -40,7 +41,10 @@ mod ticks;
 mod unreplicated;
 
 pub(crate) use bare::{BareBucket, BareLevel, BareUsage, BareWindow};
+pub use conditions::{Conditions, SharedConditions};
 pub(crate) use earmark::{CheckTurn, PlaceId};
+pub(crate) use events::{BucketEvent, BucketObserver, SyncEvent};
+pub use flush_queue::FlushQueue;
 pub(crate) use footprint::{
     CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Rationing, RowKind, Space,
 };
@@ -50,15 +54,11 @@ pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
 pub(crate) use merge::{MergeSide, PublishedUsage};
 pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
-pub use quota_changes::{QuotaChanges, RequotedBuckets};
 pub(crate) use record::{BucketRecord, BucketUsage};
-pub(crate) use remembered::{REMEMBERED, RememberedUsage};
 pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket, level_excess};
-pub(crate) use reserved::{ReservedBuckets, ReservedGuard};
 pub(crate) use saved::UsageParts;
 pub(crate) use share::{Share, has_plenty};
 pub(crate) use spent::Spent;
-pub(crate) use sync_state::SyncEvent;
 pub use sync_state::SyncState;
 pub(crate) use tally::Tally;
 pub(crate) use ticks::saturated;

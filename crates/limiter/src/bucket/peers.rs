@@ -58,7 +58,7 @@ impl ShardPeers {
     /// Whether checks have the whole limit: no member is missing, and the sync thread runs.
     #[inline(always)]
     pub(crate) fn has_whole_limit(&self, now_ns: u64) -> bool {
-        self.group.is_undisturbed() && self.sync.is_alive(now_ns)
+        self.group.is_undisturbed() && self.sync.conditions.is_alive(now_ns)
     }
 
     /// The hot buckets and tallies of a shard that has `used`.
@@ -76,7 +76,7 @@ impl ShardPeers {
     #[inline]
     pub(crate) fn push_dirty(&mut self, id: BucketId) {
         if self.dirty.is_empty() {
-            self.sync.dirty_shards.fetch_add(1, Ordering::Relaxed);
+            self.sync.flushes.dirty_shards.fetch_add(1, Ordering::Relaxed);
         }
         self.dirty.push(id);
     }
@@ -89,7 +89,7 @@ impl ShardPeers {
     /// Moves the dirty buckets to `out`.
     pub(crate) fn take_dirty(&mut self, out: &mut Vec<BucketId>) {
         if !self.dirty.is_empty() {
-            self.sync.dirty_shards.fetch_sub(1, Ordering::Relaxed);
+            self.sync.flushes.dirty_shards.fetch_sub(1, Ordering::Relaxed);
             out.append(&mut self.dirty);
         }
     }
@@ -140,7 +140,7 @@ impl ShardPeers {
     #[inline]
     pub(crate) fn insert_tally(&mut self, tally: Tally) -> bool {
         if self.tallies.is_empty() {
-            self.sync.dirty_shards.fetch_add(1, Ordering::Relaxed);
+            self.sync.flushes.dirty_shards.fetch_add(1, Ordering::Relaxed);
         }
         let is_full = self.tallies.len() == self.tallies.capacity();
         self.tallies.insert_unique(tally.hash, tally, |it| it.hash);
@@ -152,7 +152,7 @@ impl ShardPeers {
         let entry = self.tallies.get_bucket_entry(index).ok();
         let (tally, _) = entry.expect("the tallies have not changed").remove();
         if self.tallies.is_empty() {
-            self.sync.dirty_shards.fetch_sub(1, Ordering::Relaxed);
+            self.sync.flushes.dirty_shards.fetch_sub(1, Ordering::Relaxed);
         }
         tally
     }

@@ -9,13 +9,13 @@ use super::callers::Callers;
 use super::context::Stages;
 use super::holds::{self, hold_of};
 use super::intent::{Intent, RuleMatch};
-use super::lockout::{block_for_excess, blocked_denial, blocked_reading};
 use super::outcome::Ending;
 use super::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
 use super::ticket::{AskedRule, LeaderQuestion, Ticket, TicketMatch, TicketState, rematch};
 use super::verdicts::verdict;
 use crate::bucket::{BucketDenial, BucketReading, LocalBucket, Spent};
 use crate::counters::RuleEvent;
+use crate::lockout::{Attempt, blocked_denial, blocked_reading};
 use crate::model::{
     BucketHold, BucketId, Op, Reason, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
     TakenBucket, Verdict, Wait, When, WhenIsolated,
@@ -252,11 +252,11 @@ impl AskedRule {
         taken: Option<&TakenBucket>,
     ) {
         let RuleMatch { rule, hash: Some(hash), cost, .. } = matched else { return };
-        let unexplained = stages.state.store.reserved.unexplained();
+        let lockouts = &stages.state.reactions.lockouts;
         let outcome = &mut self.outcome;
         if outcome.denial.is_none() && self.blocked_for == Wait::ZERO {
             // A reservation reaches the ledger only after this.
-            return unexplained.record(hash, stages.now_ns);
+            return lockouts.unexplained.record(hash, stages.now_ns);
         }
         let mut shard = plan.lock(stages.now_ns, hash);
         let mut blocked_for = shard.lockout_standing(rule, hash).blocked_for.max(self.blocked_for);
@@ -268,9 +268,15 @@ impl AskedRule {
                 outcome.denial = LocalBucket { parameters, spent, now: shard.now }.test(cost);
             }
             Some((taken, _)) if blocked_for == Wait::ZERO => {
-                unexplained.record(hash, stages.now_ns.saturating_sub(taken.delay.to_ns()));
-                blocked_for =
-                    block_for_excess(stages.state, &mut shard, (intent, matched), outcome.denial);
+                lockouts
+                    .unexplained
+                    .record(hash, stages.now_ns.saturating_sub(taken.delay.to_ns()));
+                if intent.op == Op::Check {
+                    let is_reservation = intent.is_reservation;
+                    let attempt =
+                        Attempt { rule, hash, cost, is_reservation, denial: outcome.denial };
+                    blocked_for = lockouts.block(&mut shard, attempt, &stages.state.counters);
+                }
             }
             _ => {}
         }

@@ -2,11 +2,12 @@
 
 use super::context::Stages;
 use super::rule_check::{Counting, RuleCheck};
-use crate::bucket::{LocalBucket, RememberedUsage, ReservedGuard, saturated};
+use crate::bucket::{LocalBucket, saturated};
+use crate::ledger::ReservedGuard;
 use crate::model::{BucketHold, BucketId, Spend, SpendKind, Terms, Wait, When};
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
-use crate::store::LockedShard;
+use crate::store::{LockedShard, RememberedUsage};
 
 /// Describes what `rule check` has just spent. Its shard has stayed locked since.
 pub(super) fn hold_of(
@@ -110,7 +111,7 @@ pub(super) fn give_back(
     } else if shard.replicates() {
         shard.with_room(id, 0, |bucket| {
             let returned = bucket.give_back(units, when);
-            bucket.return_remembered(returned, fallen)
+            bucket.return_at_least(returned, fallen)
         })
     } else {
         shard.with(id, |shard, open| {

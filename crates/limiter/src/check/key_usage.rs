@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::context::Stages;
-use super::lockout::blocked_reading;
 use crate::bucket::Allowance;
+use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Quota, Request, Wait};
 use crate::plan::{Listing, Plan, Rule};
 use crate::state::{LimiterState, PinnedPlan};

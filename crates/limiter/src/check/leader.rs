@@ -8,15 +8,14 @@ use smallvec::SmallVec;
 use super::marks;
 use super::rule_check::UNKNOWN_WAIT;
 use crate::algorithm::{Count, Counter, Now};
-use crate::bucket::{
-    Allowance, BucketDenial, LocalBucket, Parameters, REMEMBERED, RememberedUsage, Spent,
-};
+use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
 use crate::model::{
     Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, Op, Quota, Reason, RuleNumber,
     SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
+use crate::store::{REMEMBERED, RememberedUsage};
 
 /// The clocks at the leader's decision.
 #[derive(Clone, Copy, Debug)]

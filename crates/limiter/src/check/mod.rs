@@ -14,7 +14,6 @@ pub(crate) mod holds;
 mod intent;
 pub(crate) mod key_usage;
 pub(crate) mod leader;
-mod lockout;
 mod marks;
 mod outcome;
 mod range;

@@ -7,13 +7,12 @@ use super::callers::Callers;
 use super::intent::RuleMatch;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use super::ticket::{Ticket, TicketState};
-use crate::bucket::{CheckTurn, RefusedCheck, ReplicatedBucket, Share, SyncEvent, SyncState};
+use crate::bucket::{CheckTurn, RefusedCheck, ReplicatedBucket, Share, SyncEvent};
 use crate::model::{BucketId, Reason, WhenIsolated};
 
 /// Handles a refused check on a member. It defers the check if the client can wait and an
 /// acknowledgement may admit it.
 pub(super) fn handle_refusal<'p>(
-    sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
     callers: Callers<'_, '_>,
     rule_checks: &mut [RuleCheck<'p>],
@@ -29,10 +28,10 @@ pub(super) fn handle_refusal<'p>(
             rule_checks.iter_mut().for_each(|rule_check| rule_check.test_place(request));
         }
         if is_worth_waiting(rule_checks) {
-            return Some(defer(sync, request, callers, rule_checks, blocked_in));
+            return Some(defer(request, callers, rule_checks, blocked_in));
         }
     }
-    deny(sync, request, rule_checks);
+    deny(request, rule_checks);
     None
 }
 
@@ -45,7 +44,6 @@ pub(super) fn is_worth_waiting(rule_checks: &[RuleCheck<'_>]) -> bool {
 /// A check that is `blocked_in` a bucket earmarks only in those with a lower hash. All nodes agree
 /// on that order, so two checks never wait for each other.
 fn defer<'p>(
-    sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
     callers: Callers<'_, '_>,
     rule_checks: &mut [RuleCheck<'p>],
@@ -53,7 +51,7 @@ fn defer<'p>(
 ) -> Ticket {
     let intent = *request.intent;
     if !intent.is_retry {
-        sync.count(SyncEvent::Deferred);
+        request.state.reactions.statistics.count(SyncEvent::Deferred);
     }
     let refusing = rule_checks
         .iter()
@@ -78,11 +76,7 @@ fn defer<'p>(
     Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for, question: None }))
 }
 
-fn deny<'p>(
-    sync: &SyncState,
-    request: &mut LockedRequest<'_, 'p>,
-    rule_checks: &mut [RuleCheck<'p>],
-) {
+fn deny<'p>(request: &mut LockedRequest<'_, 'p>, rule_checks: &mut [RuleCheck<'p>]) {
     let may_pass =
         rule_checks.iter().filter(|rule_check| rule_check.refuses()).all(RuleCheck::is_short);
     for rule_check in &mut *rule_checks {
@@ -105,7 +99,7 @@ fn deny<'p>(
         rule_check.matched.rule.counters().add_share_denial(now_ns);
     }
     if short().next().is_some() {
-        sync.count(SyncEvent::ShareDenied);
+        request.state.reactions.statistics.count(SyncEvent::ShareDenied);
     }
 }
 

@@ -252,7 +252,7 @@ fn grant<'l>(
     let (id, ttl) = stages.state.ledger.lock().open(now, new, wanted.ttl);
     if let Some(sync) = stages.state.sync.as_ref().filter(|_| is_urgent) {
         // Without the record, the peers would take its units for spent.
-        sync.request_early();
+        sync.flushes.request_early();
     }
     let granted = wanted.granted.iter().map(|(_, units)| *units).collect();
     ReserveAnswer::Decided(Reserved {

@@ -391,8 +391,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
 
         if is_refused
-            && let Some(sync) = &self.state.sync
-            && let Some(ticket) = handle_refusal(sync, request, callers, rule_checks)
+            && self.state.sync.is_some()
+            && let Some(ticket) = handle_refusal(request, callers, rule_checks)
         {
             rule_checks.iter_mut().for_each(|rule_check| rule_check.close(request));
             return Some(ticket);

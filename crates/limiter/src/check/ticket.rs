@@ -1,7 +1,8 @@
 //! What the caller keeps of a deferred check.
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
-use crate::bucket::{PlaceId, ReservedGuard};
+use crate::bucket::PlaceId;
+use crate::ledger::ReservedGuard;
 use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Terms, Wait};
 use crate::plan::Plan;
 use crate::uplink::PendingReply;

@@ -111,7 +111,8 @@ impl<'a> Bookkeeper<'a> {
     /// gives the record up, and takes it over again once it has the records of all members.
     fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) -> bool {
         let (mut changes, returner) = (Vec::new(), Returner::of(record));
-        let is_connected = self.state.sync.as_ref().is_none_or(|it| it.is_connected(self.now_ns));
+        let is_connected =
+            self.state.sync.as_ref().is_none_or(|it| it.conditions.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
                 changes.extend(self.set_charge(ledger, returner, (rule, hold), 0));
@@ -218,7 +219,7 @@ impl<'a> Bookkeeper<'a> {
     /// Asks the sync thread to send the changes before the next sync round.
     pub(super) fn flush_early(self) {
         if let Some(sync) = &self.state.sync {
-            sync.request_early();
+            sync.flushes.request_early();
         }
     }
 }

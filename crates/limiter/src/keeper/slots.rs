@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::algorithm::Count;
+use crate::bucket::{ReplicatedBucket, Spent};
 use crate::ledger::LedgerEntry;
 use crate::model::{
     BucketId, LedgerPart, PARTS, Quota, ReservationId, ReservationRecord, When, part_of,
@@ -156,7 +158,7 @@ fn restore(
     let booked = times_of(|it| it.is_kept || !it.is_secondhand);
     let (held, has_all_records) = (times_of(|_| true), ledger.counts.dropped == 0);
     let unheld = plan.lock(now_ns, bucket.hash).with_replicated(bucket, |it| {
-        let (mut unheld, lacking) = it.unpaired_slots(&held, DISTANCE_NS_MAX);
+        let (mut unheld, lacking) = unpaired_slots(it, &held);
         let mut lacking = lacking.into_iter();
         // While releases are on their way, an old slot may stand in for that of a new call.
         let is_settled = has_all_records && unheld.iter().all(|ns| suspects.contains(ns));
@@ -173,10 +175,44 @@ fn restore(
             }
             !is_removed
         });
-        it.cover_slots(&booked);
+        cover_slots(it, &booked);
         unheld
     });
     unheld.unwrap_or_default()
+}
+
+/// Pairs each of the `held` times with the nearest slot of the common log, within
+/// [`DISTANCE_NS_MAX`]. Returns the slots and the times that are left, oldest first.
+fn unpaired_slots(bucket: &ReplicatedBucket<'_>, held: &[When]) -> (Vec<u64>, Vec<When>) {
+    let Some(Count::Log(log)) = bucket.usage.spent.count() else { return Default::default() };
+    let (mut slots, mut held): (Vec<_>, _) =
+        (log.newest(bucket.missing()).collect(), held.to_vec());
+    held.retain(|when| {
+        let When::At { ns } = *when else { return false };
+        let later = slots.partition_point(|at_ns| *at_ns <= ns);
+        let near = later.saturating_sub(1)..slots.len().min(later + 1);
+        let nearest = near.map(|at| (slots[at].abs_diff(ns), at)).min();
+        let paired = nearest.filter(|(distance_ns, _)| *distance_ns <= DISTANCE_NS_MAX);
+        // A slot that has taken the place of this one may outlast it.
+        let is_recent = bucket.still_counts(When::At { ns: ns + 2 * DISTANCE_NS_MAX });
+        paired.map(|(_, at)| slots.remove(at)).is_none() && is_recent
+    });
+    (slots, held)
+}
+
+/// Makes the common log count a slot for each of the ascending `times`, and none that is older.
+fn cover_slots(bucket: &mut ReplicatedBucket<'_>, times: &[When]) {
+    let (parameters, now) = (bucket.parameters, bucket.now);
+    let Some(counter) = parameters.counter().filter(|it| it.has_slots()) else { return };
+    let mut count = counter.fresh(now);
+    for when in times.iter().filter(|when| counter.counts(None, **when, now)) {
+        counter.add(&mut count, *when, 1, now);
+    }
+    let lacking = counter.missing(Some(&count), now).saturating_sub(bucket.missing());
+    if bucket.has_room(bucket.usage.growth(parameters, lacking)) {
+        bucket.usage.spent =
+            Spent::Count(count).larger(bucket.usage.spent.clone(), parameters, now);
+    }
 }
 
 /// The bucket and the time of each slot that `record` has.

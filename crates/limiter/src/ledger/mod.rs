@@ -5,7 +5,9 @@
 
 mod feed;
 mod ids;
+mod recent;
 mod record;
+mod reserved;
 mod table;
 
 use std::ops::{Deref, DerefMut};
@@ -13,8 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::bucket::ReservedBuckets;
+pub(crate) use recent::RecentEvents;
 pub(crate) use record::NewReservation;
+pub(crate) use reserved::{ReservedBuckets, ReservedGuard};
 pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable};
 
 /// The table, with the facts that callers read without its lock.

@@ -9,8 +9,8 @@ use hashbrown::HashMap;
 use super::feed::{LedgerFeed, LedgerFeeds};
 use super::ids::IdIssuer;
 use super::record::{NewReservation, cut_ttl_ns, ns};
+use super::reserved::{ReservedBuckets, ReservedGuard};
 use crate::algorithm::Now;
-use crate::bucket::{ReservedBuckets, ReservedGuard};
 use crate::model::{
     Booking, BookingStage, BucketHold, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, LedgerPart,
     LedgerReader, ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX,

@@ -22,7 +22,8 @@ impl Limiter {
     /// leader can answer in time, and need as long as the slower of those.
     #[inline]
     pub fn round_trip(&self) -> RoundTrip {
-        let (peers, leader) = (self.sync_state().round_trip(), self.uplink().round_trip());
+        let (peers, leader) =
+            (self.sync_state().conditions.round_trip(), self.uplink().round_trip());
         RoundTrip {
             least_ns: peers.least_ns.min(leader.least_ns),
             smoothed_ns: peers.smoothed_ns.max(leader.smoothed_ns),

@@ -5,6 +5,7 @@ use crate::bucket::SyncState;
 use crate::history::HistoryGuard;
 use crate::model::{BucketId, BucketState, Freshness, ShareCounts};
 use crate::plan::Plan;
+use crate::repairs::RepairList;
 use crate::replica::Replica;
 use crate::store::OpenBucket;
 
@@ -33,10 +34,20 @@ impl Limiter {
         self.state.sync.as_ref().expect("only a member's limiter replicates")
     }
 
+    /// Returns the buckets that the cluster must compare with its peers.
+    pub fn repairs(&self) -> &RepairList {
+        &self.state.reactions.repairs
+    }
+
+    /// Returns whether some shards have yet to get the latest change of the group.
+    pub fn is_regrouping(&self) -> bool {
+        self.regrouping.lock().is_pending()
+    }
+
     /// Returns whether an early flush was requested since the last call. Call this after a check,
     /// and wake the sync thread if it returns `true`.
     pub fn flush_wanted(&self) -> bool {
-        self.state.sync.as_deref().is_some_and(SyncState::take_flush_wanted)
+        self.state.sync.as_deref().is_some_and(|it| it.flushes.take_flush_wanted())
     }
 
     /// Returns the `freshness` and `stale_ms` that decisions report.
@@ -46,9 +57,10 @@ impl Limiter {
 
     /// Returns the share counters since startup. This visits every shard.
     pub fn share_counts(&self) -> ShareCounts {
-        let Some(sync) = &self.state.sync else { return ShareCounts::default() };
-        let mut counts = sync.counts();
-        self.state.store.count_rows(&mut counts);
+        let mut counts = self.state.reactions.statistics.counts();
+        if self.state.sync.is_some() {
+            self.state.store.count_rows(&mut counts);
+        }
         counts
     }
 
@@ -56,10 +68,7 @@ impl Limiter {
     /// and in units rounded up. Debt comes from overshoot and debits. A standalone node returns
     /// zeros.
     pub fn deepest_debts(&self, plan: &Plan) -> Vec<u64> {
-        match &self.state.sync {
-            Some(sync) => sync.deepest_debts(plan.rules().iter().map(|rule| rule.rule_number)),
-            None => vec![0; plan.rules().len()],
-        }
+        self.state.reactions.statistics.deepest_debts(plan.rules().iter().map(|it| it.rule_number))
     }
 
     /// Returns the state of `bucket` at `now_ns`, or `None` if the rule does not exist or the node

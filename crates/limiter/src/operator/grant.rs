@@ -75,7 +75,7 @@ fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64
     let fallen = shard.add_remembered(id, -saturated(units.into()));
     if shard.replicates() {
         let granted = shard.with_room(id, 0, |bucket| {
-            bucket.grant(units).map(|it| bucket.return_remembered(it, fallen))
+            bucket.grant(units).map(|it| bucket.return_at_least(it, fallen))
         });
         return granted.ok_or(OperationError::NoLimit)?.ok_or(OperationError::NoRoom);
     }

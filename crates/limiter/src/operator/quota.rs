@@ -22,7 +22,7 @@ pub(crate) fn set_quota(
             let new = own.as_deref().and_then(Allowance::parameters).unwrap_or(of_rule);
             sync.larger.handle_override(now_ns, id.rule_number, [of_rule, old, new]);
             if old.per_unit() != new.per_unit() || bucket.record.own.is_some() != own.is_some() {
-                sync.quota_log.add_rescaled(now_ns, id);
+                state.reactions.repairs.add_rescaled(now_ns, id);
             }
         }
         shard.set_own(bucket, own);

@@ -11,8 +11,9 @@ use super::customers::CustomerMoves;
 use super::identity::BucketHasher;
 use super::names::Names;
 use super::rule::Rule;
-use crate::bucket::{Parameters, QuotaChanges, RequotedBuckets, Space};
+use crate::bucket::{Parameters, Space};
 use crate::model::{BucketId, RULES_MAX, RuleNumber};
+use crate::repairs::{QuotaChanges, RequotedBuckets};
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
 #[derive(Debug)]

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Delta, Sender, StorePart};
-use crate::plan::Rule;
 use crate::store::{LockedShard, Visit};
 
 /// A sync round starts loading the shard that comes this much later.
@@ -23,7 +22,7 @@ impl Replica<'_> {
         (from, max): (StorePart, usize),
         out: &mut Vec<Delta>,
     ) -> Option<StorePart> {
-        let is_idle = self.sync.dirty_shards.load(Ordering::Relaxed) == 0;
+        let is_idle = self.sync.flushes.dirty_shards.load(Ordering::Relaxed) == 0;
         let mut shards = from.0..if is_idle { 0 } else { self.plan.store.shards() };
         let mut dirty = Vec::new();
         while !shards.is_empty() {
@@ -47,7 +46,7 @@ impl Replica<'_> {
 
     /// Collects the deltas of the buckets that requested an early flush.
     pub fn collect_early(&self, now_ns: u64, out: &mut Vec<Delta>) {
-        self.collect(now_ns, &self.sync.take_early(), Flush::Early, out);
+        self.collect(now_ns, &self.sync.flushes.take_early(), Flush::Early, out);
     }
 
     /// Collects the deltas of `buckets`, which must be published before an acknowledgement.
@@ -113,18 +112,12 @@ impl Replica<'_> {
         sender: Sender,
         publish: &mut Vec<BucketId>,
     ) {
-        // Before the usage arrives, so that no check takes it for spent.
-        for (_, delta) in self.with_lockouts(deltas).filter(|(_, delta)| delta.spent > 0) {
-            self.reserved.unexplained().record(delta.bucket.hash, now_ns);
-        }
         self.visit(
             now_ns,
             deltas,
             |delta| delta.bucket,
             |shard, delta| {
-                if sender.adds_usage {
-                    shard.add_remembered(delta.bucket, delta.spent);
-                }
+                self.reactions.handle_delta(shard, delta, sender);
                 if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
                     return;
                 }
@@ -137,22 +130,7 @@ impl Replica<'_> {
                 }
             },
         );
-        for (rule, delta) in self.with_lockouts(deltas).filter(|(_, delta)| delta.spent < 0) {
-            let (hash, lag_ns) = (delta.bucket.hash, self.sync.lag_ns());
-            self.sync.denied.forget(hash);
-            // Each member takes back only its own unit, or earlier blocks would go too.
-            if self.sync.own_blocks.has_any_after(hash, now_ns.saturating_sub(lag_ns)) {
-                self.plan.lock(now_ns, hash).revoke_block(rule, hash, lag_ns);
-            }
-        }
-    }
-
-    /// Those of `deltas` whose rule has a lockout.
-    fn with_lockouts<'d>(&self, deltas: &'d [Delta]) -> impl Iterator<Item = (&Rule, &'d Delta)> {
-        let deltas = if self.plan.has_lockouts() { deltas } else { &[] };
-        let rules =
-            deltas.iter().filter_map(|it| Some((self.plan.rule(it.bucket.rule_number)?, it)));
-        rules.filter(|(rule, _)| rule.lockout.is_some())
+        self.reactions.handle_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
     }
 
     /// Clamps a peer's `delta` to the most that one node can admit between two deltas. Only a

@@ -23,7 +23,7 @@ impl Replica<'_> {
     /// Returns a number that grows whenever this node drops usage of an enforced limit.
     pub fn gap_changes(&self, now_ns: u64) -> u64 {
         self.extend_gap(now_ns, 0);
-        self.sync.gaps_taken()
+        self.reactions.gaps.changes()
     }
 
     /// Records that this node has merged all usage of a complete peer.
@@ -38,7 +38,7 @@ impl Replica<'_> {
         let (store, space) = (self.plan.store, self.plan.space);
         let is_nearly_empty =
             || store.room(space) >= store.shards() as u64 * u64::from(space.entries) / 64 * 63;
-        self.sync.freshness().0 == Freshness::Starting && is_nearly_empty()
+        self.sync.conditions.freshness().0 == Freshness::Starting && is_nearly_empty()
     }
 
     /// Lets merges fill the store, even beyond a limit's part of it.
@@ -47,14 +47,7 @@ impl Replica<'_> {
         Self { filling: Filling::Load, ..self }
     }
 
-    /// Extends the gap in the history to `end_ns`, and by what the buckets have dropped since the
-    /// last call. Returns its end.
     pub(super) fn extend_gap(&self, now_ns: u64, end_ns: u64) -> u64 {
-        self.history.with(|history| {
-            let is_enforced =
-                |rule_number| self.plan.rule(rule_number).is_some_and(|it| !it.shadow);
-            let end_ns = self.sync.take_gap_end_ns(is_enforced).map_or(end_ns, |it| it.max(end_ns));
-            history.extend_gap(now_ns, end_ns)
-        })
+        self.reactions.gaps.extend(self.history, &self.plan, now_ns, end_ns)
     }
 }

@@ -4,9 +4,10 @@ use arrayvec::ArrayVec;
 use parking_lot::Mutex;
 
 use super::regroup::Regrouping;
-use crate::bucket::{ReservedBuckets, SyncState};
+use crate::bucket::SyncState;
 use crate::history::SharedHistory;
 use crate::model::BucketId;
+use crate::reactions::Reactions;
 use crate::state::{LimiterState, PinnedPlan};
 use crate::store::{Filling, LockedShard, Visit};
 
@@ -20,7 +21,7 @@ const VISIT_MAX: usize = 32;
 pub struct Replica<'l> {
     pub(super) plan: PinnedPlan<'l>,
     pub(super) sync: &'l SyncState,
-    pub(super) reserved: &'l ReservedBuckets,
+    pub(super) reactions: &'l Reactions,
     pub(super) history: &'l SharedHistory,
     pub(super) regrouping: &'l Mutex<Regrouping>,
     /// See [`LimiterState::has_short_path`].
@@ -36,7 +37,7 @@ impl<'l> Replica<'l> {
     ) -> Self {
         let has_short_path = state.has_short_path();
         Self {
-            reserved: &state.store.reserved,
+            reactions: &state.reactions,
             plan: state.pin(),
             sync,
             history: &state.history,

@@ -77,7 +77,7 @@ impl Replica<'_> {
         let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
         if chunk.scope != ChunkScope::Lacking {
             let all = self.plan.buckets_in(now_ns, parts).into_iter();
-            let is_compared = |id| wanted(id) && !self.sync.quota_log.has_new_ticks(now_ns, id);
+            let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
             ids.extend(all.filter(|id| chunk.scope == ChunkScope::All || is_compared(*id)));
         }
         sort_buckets(&mut ids);
@@ -223,7 +223,7 @@ impl Replica<'_> {
                     let may_lack =
                         !bucket.parameters.is_in(SaveScope::Lasting) && !own_entries.is_empty();
                     let is_doubtful = chunk.scope == ChunkScope::Lasting
-                        && self.sync.quota_log.has_new_ticks(now_ns, *id);
+                        && self.reactions.repairs.has_new_ticks(now_ns, *id);
                     let base = if is_doubtful {
                         MergeBase::Own
                     } else if may_lack && *base == MergeBase::Theirs {

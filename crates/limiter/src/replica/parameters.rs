@@ -3,7 +3,7 @@
 use hashbrown::HashSet;
 
 use super::handle::Replica;
-use crate::bucket::{Parameters, SyncEvent, saturated};
+use crate::bucket::{BucketEvent, BucketObserver, Parameters, SyncEvent, saturated};
 use crate::model::{BucketId, RuleNumber, Terms, TickParameters};
 use crate::plan::Rule;
 
@@ -38,9 +38,15 @@ impl Replica<'_> {
                         shard.set_terms(bucket, terms);
                     }
                     if bucket.terms() != Some(terms) {
-                        self.sync.count(SyncEvent::Dropped);
+                        self.reactions.statistics.count(SyncEvent::Dropped);
                         if terms.make_a_bucket() {
-                            self.sync.note_gap(id(hash), &Parameters::from_terms(terms), shard.now);
+                            let parameters = Parameters::from_terms(terms);
+                            self.reactions.handle(
+                                id(hash),
+                                &parameters,
+                                shard.now,
+                                BucketEvent::Dropped,
+                            );
                         }
                     }
                     shard.await_usage(bucket);
@@ -88,13 +94,18 @@ impl Replica<'_> {
         self.sync.larger.handle_peers(now_ns, rules);
     }
 
+    /// Records the rules for which a linked peer has other parameters or customers.
+    pub fn set_differing_rules(&self, rule_numbers: impl Iterator<Item = RuleNumber>) {
+        *self.reactions.lockouts.differing_rules.lock() = rule_numbers.collect();
+    }
+
     /// Forgets expired larger parameters, of peers or of earlier limits, and clamps the debt that
     /// only they allowed. It forgets nothing while members are missing, because they may return
     /// with usage.
     pub fn expire_larger_parameters(&self, now_ns: u64) {
         if self.sync.larger.is_due(now_ns) {
-            let is_whole =
-                !self.sync.is_regrouping() && self.plan.lock_at(now_ns, 0).peers().group.is_whole();
+            let is_regrouping = self.regrouping.lock().is_pending();
+            let is_whole = !is_regrouping && self.plan.lock_at(now_ns, 0).peers().group.is_whole();
             let rule_numbers = self.sync.larger.expire(now_ns, is_whole);
             if !rule_numbers.is_empty() {
                 self.clamp_debts(now_ns, &rule_numbers);

@@ -28,6 +28,12 @@ pub(crate) struct Regrouping {
     next_shard: usize,
 }
 
+impl Regrouping {
+    pub(crate) fn is_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+}
+
 #[derive(Debug)]
 struct PendingChange {
     group: Arc<GroupView>,
@@ -36,7 +42,7 @@ struct PendingChange {
 }
 
 /// Each change runs one step at once, which is enough unless many buckets are in use. Call
-/// [`Replica::regroup`] for as long as [`crate::replication::SyncState::is_regrouping`] holds.
+/// [`Replica::regroup`] for as long as [`crate::Limiter::is_regrouping`] holds.
 impl Replica<'_> {
     /// Handles the loss of peers.
     ///
@@ -76,7 +82,6 @@ impl Replica<'_> {
             pending.retain(|it| it.shards_left > 0);
             *next_shard = (*next_shard + 1) % self.plan.store.shards();
         }
-        self.sync.set_regrouping(!pending.is_empty());
     }
 
     fn change(&self, now_ns: u64, view: &View, change: GroupChange) {
@@ -94,7 +99,7 @@ impl Replica<'_> {
         let pending = PendingChange { group: Arc::clone(&group), change, shards_left };
         self.regrouping.lock().pending.push_back(pending);
         self.regroup(now_ns);
-        if may_shrink && self.sync.is_regrouping() {
+        if may_shrink && self.regrouping.lock().is_pending() {
             for mut shard in self.plan.lock_each(now_ns) {
                 shard.peers().group = Arc::clone(&group);
             }

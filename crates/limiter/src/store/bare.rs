@@ -38,7 +38,8 @@ impl LockedShard<'_> {
     ) -> Option<FoundBare<'p, B>> {
         let mut found = self.find_bare(id, parameters, algorithm)?;
         if let Some(peers) = self.shard.peers.as_deref().filter(|it| it.replicates()) {
-            self.find_tally(&mut found, cost, cost).filter(|_| peers.sync.is_alive(self.now.ns))?;
+            self.find_tally(&mut found, cost, cost)
+                .filter(|_| peers.sync.conditions.is_alive(self.now.ns))?;
             if let TallyPlace::None = found.tally {
                 found.tally = self.has_tally_row(peers, id).then_some(TallyPlace::New)?;
             }

@@ -132,7 +132,7 @@ impl LockedShard<'_> {
             return false;
         }
         self.with(id, |locked, bucket| {
-            locked.note_gap(bucket);
+            locked.report_dropped(bucket);
             let usage = &mut bucket.record.usage;
             (usage.spent, usage.unreplicated) = (Spent::Nothing, None);
             if usage.hot.is_none() {

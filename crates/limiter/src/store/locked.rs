@@ -10,10 +10,10 @@ use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::room::Filling;
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, SweepStep};
-use crate::algorithm::Now;
+use crate::algorithm::{Count, Now};
 use crate::bucket::{
-    Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
-    Rationing, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
+    Allowance, BucketEvent, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket,
+    Parameters, Rationing, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
 use crate::model::{BucketId, BucketState, Terms};
 use crate::plan::ActivePlan;
@@ -21,9 +21,9 @@ use crate::plan::ActivePlan;
 /// A shard that is locked for one plan at one time.
 pub(crate) struct LockedShard<'s> {
     pub(super) shard: MutexGuard<'s, Shard>,
-    pub(super) store: &'s Store,
+    pub(crate) store: &'s Store,
     pub(super) index: usize,
-    pub(super) plan: &'s ActivePlan,
+    pub(crate) plan: &'s ActivePlan,
     /// The caller's time, or later if the shard has already seen a later one.
     pub(crate) now: Now,
     /// The idle buckets that made room for others under this lock.
@@ -131,6 +131,21 @@ impl<'s> LockedShard<'s> {
     pub(crate) fn has_own_parameters(&self, id: BucketId) -> bool {
         let found = self.shard.table.find(id.hash);
         found.is_some_and(|(_, record)| record.own.and_then(Allowance::parameters).is_some())
+    }
+
+    pub(crate) fn has_record(&self, hash: u64) -> bool {
+        self.shard.table.position(hash).is_some()
+    }
+
+    /// The time of the newest unit in the log `hash`, if it has any.
+    pub(crate) fn newest_logged_ns(&self, hash: u64) -> Option<u64> {
+        let (_, record) = self.shard.table.find(hash)?;
+        let counts = [record.count.as_deref(), record.unreplicated.and_then(Unreplicated::count)];
+        let times = counts.into_iter().filter_map(|count| match count? {
+            Count::Log(log) => log.newest(1).next(),
+            Count::Window(_) => None,
+        });
+        times.max()
     }
 
     pub(crate) fn has_own_quotas(&self) -> bool {
@@ -285,10 +300,10 @@ impl<'s> LockedShard<'s> {
         })
     }
 
-    /// Notes on a member that the usage of `bucket` is lost for want of room.
-    pub(crate) fn note_gap(&self, bucket: &OpenBucket<'_>) {
+    /// Reports on a member that the usage of `bucket` is lost for want of room.
+    pub(crate) fn report_dropped(&self, bucket: &OpenBucket<'_>) {
         if let Some((peers, parameters)) = self.shard.peers.as_ref().zip(bucket.parameters()) {
-            peers.sync.note_gap(bucket.id, parameters, self.now);
+            peers.sync.observer.handle(bucket.id, parameters, self.now, BucketEvent::Dropped);
         }
     }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::bucket::{Allowance, Footprint, Parameters, RememberedUsage};
+use super::remembered::RememberedUsage;
+use crate::bucket::{Allowance, Footprint, Parameters};
 use crate::model::{BucketId, Terms};
 
 /// The cells that a bucket pays for its own quota.

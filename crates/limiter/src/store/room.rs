@@ -170,7 +170,7 @@ impl LockedShard<'_> {
 
     /// Prepares for a bucket that may need a row.
     #[inline]
-    pub(super) fn review_rows(&mut self) {
+    pub(crate) fn review_rows(&mut self) {
         if self.shard.peers.is_some() && !self.has_calm_rows() {
             self.review_scarce_rows();
         }

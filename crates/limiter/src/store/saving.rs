@@ -3,7 +3,8 @@
 use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
-use crate::bucket::{Allowance, HotState, REMEMBERED, UsageParts};
+use super::remembered::REMEMBERED;
+use crate::bucket::{Allowance, HotState, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.

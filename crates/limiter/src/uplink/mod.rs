@@ -5,6 +5,7 @@
 
 mod call;
 mod mirror;
+mod usage;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -98,7 +98,6 @@ pub(crate) fn member_with(plan: Plan) -> Limiter {
     let share = ShareConfig { sync_interval_ns: 200 * MS, view };
     let member = Limiter::new_member(plan, StoreConfig::new(16 << 20, [7; 16]), share);
     member.set_wall(0, UNIX_NS);
-    member.sync_state().set_alive_until(u64::MAX);
     member.uplink().set_isolated(false);
     member
 }

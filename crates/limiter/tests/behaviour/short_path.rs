@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use limiter::replication::{
-    Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
+    Conditions, Delta, LoadMode, Loss, Members, SaveScope, SavedBucket, Sender, ShareConfig,
 };
 use limiter::{
     Accuracy, Answer, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation, Overdraft, Plan,
@@ -222,7 +222,10 @@ impl Fleet {
             }
             2 if self.members > 0 => {
                 let is_stalled = self.rng.chance(300_000);
-                limiter.sync_state().set_alive_until(if is_stalled { now_ns } else { u64::MAX });
+                limiter.sync_state().conditions.store(Conditions {
+                    alive_until_ns: if is_stalled { now_ns } else { u64::MAX },
+                    ..Conditions::default()
+                });
             }
             4 => {
                 let usage =
@@ -246,7 +249,7 @@ impl Fleet {
             } else {
                 replica.regain(self.now_ns, &view(self.members, me, (0..self.members).collect()));
             }
-            while node.limiter.sync_state().is_regrouping() {
+            while node.limiter.is_regrouping() {
                 replica.regroup(self.now_ns);
             }
         }

@@ -198,10 +198,7 @@ fn member(accuracy: Accuracy) -> Limiter {
     let members: Vec<_> = [(0, "a"), (1, "b"), (2, "c")].map(of).into();
     let reachable = (0..3).collect::<Members>();
     let view = View { members, me: 0, reachable, isolated: false };
-    let limiter =
-        Limiter::new_member(plan, store, ShareConfig { sync_interval_ns: 200 * MS, view });
-    limiter.sync_state().set_alive_until(u64::MAX);
-    limiter
+    Limiter::new_member(plan, store, ShareConfig { sync_interval_ns: 200 * MS, view })
 }
 
 #[test]

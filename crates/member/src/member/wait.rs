@@ -12,7 +12,7 @@ impl Member {
     /// for every check.
     #[must_use]
     pub fn round_trip(&self) -> RoundTrip {
-        self.limiter().sync_state().round_trip()
+        self.limiter().sync_state().conditions.round_trip()
     }
 
     /// Returns the `max_wait` that this cluster needs at its current distance and load. A check

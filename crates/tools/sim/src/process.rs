@@ -119,7 +119,7 @@ impl SimProcess {
 
     /// Whether the node may defer a request whose caller waits for `max_wait_ns`.
     pub(crate) fn may_defer(&self, max_wait_ns: u64) -> bool {
-        self.limiter.sync_state().round_trip().fits(max_wait_ns)
+        self.limiter.sync_state().conditions.round_trip().fits(max_wait_ns)
             && self.deferred.len() < DEFERRED_MAX
     }
 

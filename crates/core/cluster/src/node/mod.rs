@@ -11,6 +11,7 @@ mod transitions;
 
 use std::sync::Arc;
 
+use limiter::replication::Conditions;
 use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
@@ -19,7 +20,7 @@ use crate::config::{MS, NodeSettings};
 use crate::context::NodeContext;
 use crate::event::Cause;
 use crate::ledger::LedgerExchange;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::{Lifecycle, observe_links};
 use crate::link::clock::SkewMonitor;
 use crate::link::handshake::Handshakes;
 use crate::link::limits::LimitTables;
@@ -75,9 +76,17 @@ impl ClusterNode {
         incarnation: u64,
         now_ns: u64,
     ) -> Self {
-        let (outbox, counts) = (Outbox::default(), Counts::default());
         let timeouts = PeerTimeouts::new(config.failure_timeout_ns);
-        let mut cx = NodeContext { config, timeouts, incarnation, limiter, now_ns, outbox, counts };
+        let mut cx = NodeContext {
+            config,
+            timeouts,
+            incarnation,
+            limiter,
+            now_ns,
+            conditions: Conditions::default(),
+            outbox: Outbox::default(),
+            counts: Counts::default(),
+        };
         Self {
             members: Membership::new(&cx.config.node, cx.config.expect, now_ns),
             limits: LimitTables::new(&cx.limiter),
@@ -87,7 +96,7 @@ impl ClusterNode {
             handshakes: Handshakes::default(),
             preambles: Preambles::default(),
             replication: Replication::new(timeouts),
-            flushes: FlushSchedule::new(&cx),
+            flushes: FlushSchedule::new(&mut cx),
             requoted: QuotaRepair::default(),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
@@ -127,7 +136,7 @@ impl ClusterNode {
         if self.lifecycle.has_left() {
             return false;
         }
-        let has_stalled = self.lifecycle.renew_lease(&self.cx);
+        let has_stalled = self.lifecycle.renew_lease(&mut self.cx);
         self.limits.refresh(&mut self.cx, &self.members);
         if has_stalled {
             // The peers have probably given up on this node, whatever their queued frames say.
@@ -150,7 +159,8 @@ impl ClusterNode {
             self.poll_leaving();
         }
         let Self { cx, members, replication, .. } = self;
-        self.lifecycle.update_freshness(cx, members, replication, &self.joining);
+        observe_links(cx, members, replication, &self.joining);
+        cx.publish_conditions();
         replication.send_acks(cx, members);
         if self.lifecycle.has_left() { u64::MAX } else { self.due_ns() }
     }
@@ -171,7 +181,7 @@ impl ClusterNode {
     /// Takes the latest change of the group to some more shards.
     fn poll_regrouping(&mut self) {
         let Self { cx, members, .. } = self;
-        if cx.limiter.sync_state().is_regrouping() {
+        if cx.limiter.is_regrouping() {
             cx.limiter.replica().regroup(cx.now_ns);
             members.prolong_change(cx.now_ns);
         }
@@ -179,7 +189,7 @@ impl ClusterNode {
 
     fn poll_replication(&mut self) {
         self.commands.send_changes(&mut self.cx, &self.members);
-        if self.flushes.advance(&self.cx) {
+        if self.flushes.advance(&mut self.cx) {
             self.replication.expire_received(self.cx.now_ns);
         }
         self.lose_slow_peers();
@@ -224,7 +234,7 @@ impl ClusterNode {
             self.clocks.due_ns(),
             self.lifecycle.due_ns(cx, members, &self.joining),
             self.replication.sender().due_ns(cx, members),
-            cx.limiter.sync_state().is_regrouping().then_some(cx.now_ns + REGROUP_EVERY_NS),
+            cx.limiter.is_regrouping().then_some(cx.now_ns + REGROUP_EVERY_NS),
         ];
         let due_ns = deadlines.into_iter().flatten().fold(self.flushes.due_ns(), u64::min);
         // A deadline always lies ahead, so that a virtual clock advances.
@@ -326,7 +336,6 @@ impl ClusterNode {
         let mut peers: Vec<_> =
             members.peers().map(|(index, peer)| self.peer_status(now_ns, index, peer)).collect();
         peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
-        let (freshness, stale_ms) = self.lifecycle.freshness();
         let sent = replication.sender().log();
         let bytes_sent = cx.outbox.bytes_sent();
         Status {
@@ -339,8 +348,8 @@ impl ClusterNode {
             indirect: replication.vectors.missed_for_ns(cx).count(),
             isolated: members.is_isolated(),
             readiness: self.readiness(),
-            freshness,
-            stale_ms,
+            freshness: cx.conditions.freshness,
+            stale_ms: cx.conditions.stale_ms,
             peers,
             deferred,
             log_batches: sent.len() as u64,

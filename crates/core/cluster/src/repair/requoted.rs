@@ -42,7 +42,7 @@ impl QuotaRepair {
         limits: &LimitTables,
         vectors: &VectorExchange,
     ) {
-        for (rule_number, new) in cx.limiter.sync_state().take_quota_changes(cx.now_ns) {
+        for (rule_number, new) in cx.limiter.repairs().take_quota_changes(cx.now_ns) {
             self.0
                 .iter_mut()
                 .for_each(|(_, owed)| owed.entry(rule_number).or_default().extend(&new));

@@ -61,13 +61,13 @@ impl FlowControl {
     /// Chooses the gap and the size of the next step. A lasting queue also holds back the early flushes of new keys.
     pub(super) fn observe(
         &mut self,
-        cx: &NodeContext,
+        cx: &mut NodeContext,
         members: &Membership,
         replication: &Replication,
     ) {
         let is_congested = |for_ns| replication.sender().is_congested(cx.now_ns, members, for_ns);
         let has_slow_peer = replication.sender().has_slow_peer(cx, members, LASTING_NS);
-        cx.limiter.sync_state().set_congested(has_slow_peer || is_congested(LASTING_NS));
+        cx.conditions.is_congested = has_slow_peer || is_congested(LASTING_NS);
         // The last quarter of the interval lets a large round end in time.
         let span_ns = cx.config.sync_interval_ns / 4 * 3;
         let has_time = cx.elapsed_ns(self.round_ns) < span_ns;

@@ -38,17 +38,17 @@ pub(crate) struct FlushSchedule {
 }
 
 impl FlushSchedule {
-    pub(crate) fn new(cx: &NodeContext) -> Self {
+    pub(crate) fn new(cx: &mut NodeContext) -> Self {
         let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
-        cx.limiter.sync_state().set_exchange(pace.next_round_ns);
+        cx.conditions.next_round_ns = pace.next_round_ns;
         Self { pace, round_from: None, last_step_len: 0, flow: FlowControl::default() }
     }
 
     /// Returns whether a sync interval has ended. If so, a round begins.
-    pub(crate) fn advance(&mut self, cx: &NodeContext) -> bool {
+    pub(crate) fn advance(&mut self, cx: &mut NodeContext) -> bool {
         let is_due = self.pace.take_round(cx.now_ns);
         if is_due {
-            cx.limiter.sync_state().set_exchange(self.pace.next_round_ns);
+            cx.conditions.next_round_ns = self.pace.next_round_ns;
             // An unfinished round continues as the new one.
             if self.round_from.is_none() {
                 self.round_from = Some(StorePart::START);
@@ -67,7 +67,7 @@ impl FlushSchedule {
     ) {
         let now_ns = cx.now_ns;
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
-        cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
+        cx.conditions.ack_delay_ns = ack_delay_max_ns(members.size());
         self.flow.observe(cx, members, replication);
         if let Some(from) = self.round_from.filter(|_| self.flow.step_ns() <= now_ns) {
             self.step_round(cx, members, replication, (from, self.flow.step_deltas));
@@ -77,7 +77,7 @@ impl FlushSchedule {
         if self.pace.take_early(now_ns, is_awaited) {
             if flush_early(cx, members, replication) {
                 self.pace.spend_early(now_ns);
-                cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(false));
+                cx.conditions.early_from_ns = self.pace.early_from_ns(false);
             }
             // Some buckets could not go yet, or requested a flush in the meantime.
             self.plan_early(cx, replication);
@@ -101,12 +101,12 @@ impl FlushSchedule {
 
     /// Plans the early flush, if one is needed. Returns whether it is awaited.
     fn plan_early(&mut self, cx: &NodeContext, replication: &Replication) -> bool {
-        let (sync, is_forced) = (cx.limiter.sync_state(), replication.acks.is_withholding());
-        let is_awaited = replication.acks.is_awaited() || sync.is_early_awaited();
-        if is_forced {
+        let flushes = &cx.limiter.sync_state().flushes;
+        let is_awaited = replication.acks.is_awaited() || flushes.is_early_awaited();
+        if replication.acks.is_withholding() {
             // The peer has coalesced its checks already.
             self.pace.request_early(cx.now_ns, is_awaited);
-        } else if sync.has_early() {
+        } else if flushes.has_early() {
             let coalesce_ns = if is_awaited { COALESCE_NS / 2 } else { COALESCE_NS };
             self.pace.request_early(cx.now_ns + coalesce_ns, is_awaited);
         }
@@ -148,7 +148,7 @@ fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Rep
 /// Sends the ledger's changes together with the usage of their buckets, in the order that
 /// [`limiter::replication::LedgerHandle`] requires. Returns whether there were any.
 fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
-    cx.limiter.sync_state().serve_ledger();
+    cx.limiter.sync_state().flushes.clear_request();
     let ledger = cx.limiter.ledger();
     if !ledger.has_changes_for_peers() {
         return false;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::PeerState;
 use limiter::replication::{
-    Members, RoundTrip, ShareConfig, ShareCounts, View, ViewMember, member_id,
+    Conditions, Members, RoundTrip, ShareConfig, ShareCounts, View, ViewMember, member_id,
 };
 use limiter::{
     Answer, Decision, Freshness, Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Ticket,
@@ -59,7 +59,6 @@ impl Scripted {
         };
         let share = ShareConfig { sync_interval_ns: 200_000_000, view };
         let limiter = Limiter::new_member(plan, store, share);
-        limiter.sync_state().set_alive_until(u64::MAX);
         let scripted =
             Arc::new(Self { limiter, is_ready: AtomicBool::new(true), woken: Notify::new() });
         let engine = Engine::Scripted(Arc::clone(&scripted));
@@ -83,7 +82,10 @@ impl Scripted {
     /// Moves the peer `ms` milliseconds away. This delays no acknowledgement.
     pub(crate) fn set_round_trip_ms(&self, ms: u64) {
         let ns = ms * 1_000_000;
-        self.limiter.sync_state().set_round_trip(RoundTrip { least_ns: ns, smoothed_ns: ns });
+        self.limiter.sync_state().conditions.store(Conditions {
+            round_trip: RoundTrip { least_ns: ns, smoothed_ns: ns },
+            ..Conditions::default()
+        });
     }
 
     /// Spends the share of the idle `key`, so that its next checks are deferred.

@@ -2,9 +2,9 @@
 
 use super::level::ReplicatedBucket;
 use crate::bucket::earmark::{CheckTurn, Earmarks, LATE_NS, PlaceId};
+use crate::bucket::events::SyncEvent;
 use crate::bucket::hot::HotState;
 use crate::bucket::share::Share;
-use crate::bucket::sync_state::SyncEvent;
 use crate::model::{Delta, Wait};
 
 /// A check that did not pass, as one of its buckets sees it.
@@ -60,7 +60,7 @@ impl ReplicatedBucket<'_> {
             if !share.has_free(self.parameters.ticks(cost)) {
                 earmarks.release_kept(u64::MAX);
             }
-            self.peers.sync.count(SyncEvent::Earmarked);
+            self.count(SyncEvent::Earmarked);
         }
         self.flush_earmarked();
         Some(place)
@@ -95,7 +95,7 @@ impl ReplicatedBucket<'_> {
 
     fn release(&mut self, place: PlaceId) {
         if self.earmarks().is_some_and(|it| it.release(place)) {
-            self.peers.sync.count(SyncEvent::Released);
+            self.count(SyncEvent::Released);
             self.announce_end();
         }
     }
@@ -114,7 +114,7 @@ impl ReplicatedBucket<'_> {
             earmarks.record_spent(cost);
             self.announce_end();
         } else if share.keeps_cost(cost) {
-            self.peers.sync.count(SyncEvent::Released);
+            self.count(SyncEvent::Released);
             self.announce_end();
         }
         place.inspect(|place| self.leave(*place));
@@ -155,7 +155,7 @@ impl ReplicatedBucket<'_> {
                 it.shrink_to(left.saturating_sub(it.of_peers(|peer| first.contains(peer))))
             };
             if self.earmarks().is_some_and(shrink) {
-                self.peers.sync.count(SyncEvent::Released);
+                self.count(SyncEvent::Released);
             }
         }
         self.usage.hot.as_ref().is_some_and(HotState::needs_publishing)
@@ -172,23 +172,27 @@ impl ReplicatedBucket<'_> {
         // The keys of a flood never return, and their earmarks would hold all rows for seconds.
         let (taken, free) = self.hot_rows();
         let is_flood = self.is_new() && taken > free;
-        self.peers.sync.keeps_units() && !is_flood && (will_return || cost > 1 || is_earmarked)
+        self.conditions().keeps_units() && !is_flood && (will_return || cost > 1 || is_earmarked)
     }
 
     /// Keeps `cost` units, which may be `earmarked` already. Returns the time until every peer
     /// knows of them, and protects them until then.
     fn keep(&mut self, share: &Share, cost: u64, earmarked: Option<PlaceId>) -> Wait {
-        let wait = self.peers.sync.until_acknowledged_early(self.now.ns);
+        let wait = self.conditions().until_acknowledged_early(self.now.ns);
         let Some(hot) = &mut self.usage.hot else { return wait };
         let earmarks = hot.earmarks_or_default();
+        let is_new = earmarked.is_none()
+            && share.may_earmark(self.parameters, cost)
+            && earmarks.keep(cost, self.now.ns);
         if let Some(place) = earmarked {
             earmarks.keep_from(place);
-        } else if share.may_earmark(self.parameters, cost) && earmarks.keep(cost, self.now.ns) {
-            self.peers.sync.count(SyncEvent::Earmarked);
         }
         earmarks.protect_kept(self.now.ns.saturating_add(wait.to_ns() + LATE_NS));
         if earmarks.needs_publishing() {
             self.flush_early();
+        }
+        if is_new {
+            self.count(SyncEvent::Earmarked);
         }
         wait
     }
@@ -199,11 +203,11 @@ impl ReplicatedBucket<'_> {
         if self.earmarks().is_some_and(Earmarks::object) {
             if is_deferred { self.flush_awaited() } else { self.flush_early() }
         }
-        let sync = &self.peers.sync;
+        let conditions = self.conditions();
         Wait::from_ns(
-            2 * sync.until_acknowledged_early(self.now.ns).to_ns()
+            2 * conditions.until_acknowledged_early(self.now.ns).to_ns()
                 + LATE_NS
-                + sync.sync_interval_ns,
+                + conditions.sync_interval_ns,
         )
     }
 }

@@ -15,16 +15,19 @@
 //! - [`level`] has the type, and changes the level.
 //! - [`request`] serves a request: `test`, `record_demand`, `commit`, `read`.
 //! - [`earmarking`] sets units aside for a check that the share cannot cover.
-//! - [`excess`] serves lockouts.
 //! - [`sync`] serves the sync thread: `publish`, `acknowledge`, `receive`.
 //! - [`published`] reads and replaces the usage for a merge.
+//! - [`flush`], [`returns`], [`room`] and [`waits`] have the details of those operations.
 
 mod earmarking;
-mod excess;
+mod flush;
 mod level;
 mod published;
 mod request;
+mod returns;
+mod room;
 mod sync;
+mod waits;
 
 pub(crate) use earmarking::RefusedCheck;
 pub(crate) use level::ReplicatedBucket;

@@ -2,6 +2,7 @@
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Count, Counter};
+use crate::bucket::events::BucketEvent;
 use crate::bucket::merge::{PublishedUsage, TimedTicks, UsageMath};
 use crate::bucket::spent::Spent;
 use crate::bucket::ticks::saturated;
@@ -98,13 +99,13 @@ impl ReplicatedBucket<'_> {
         true
     }
 
-    /// Returns whether `usage` has no room and could be evicted anyway. It is then a gap.
+    /// Returns whether `usage` has no room and could be evicted anyway. It then counts as dropped.
     pub(crate) fn declines_light(&self, usage: &PublishedUsage) -> bool {
         let is_light =
             self.parameters.is_light(usage.total.missing(self.parameters, self.now).into());
         let declines = is_light && !self.has_room(usage.total.footprint());
         if declines {
-            self.peers.sync.note_gap(self.id, self.parameters, self.now);
+            self.report(BucketEvent::Dropped);
         }
         declines
     }
@@ -124,6 +125,35 @@ impl ReplicatedBucket<'_> {
         };
         if moved > 0 && !self.add_unreplicated(moved, when) {
             self.lower(moved, when);
+        }
+    }
+
+    /// Adds `ticks` to the unreplicated usage, even in a whole cluster. Returns `false` if the
+    /// shard has no room.
+    pub(crate) fn add_unreplicated(&mut self, ticks: i128, when: When) -> bool {
+        let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
+        let Some(unreplicated) = self.unreplicated_with_room(ticks) else { return false };
+        if let Some(counter) = parameters.counter() {
+            let units = parameters.within(ticks, missing_max, unreplicated.ticks);
+            unreplicated.change_count(counter, now, |it| counter.add(it, when, units, now));
+        } else {
+            unreplicated.add(ticks, missing_max);
+        }
+        true
+    }
+
+    /// Prepares for `ticks` from a merge. If they exceed the maximum debt, the peer had
+    /// larger parameters in the meantime, so the maximum rises until they have refilled.
+    pub(crate) fn allow_debt(&mut self, ticks: i128) {
+        let total = self.parameters.full() - self.level() + ticks;
+        if total > self.missing_max().into() {
+            let units = u64::try_from(self.parameters.units(total) + 1).unwrap_or(u64::MAX);
+            self.peers.sync.larger.handle_usage(
+                self.now.ns,
+                self.id.rule_number,
+                self.parameters,
+                units,
+            );
         }
     }
 

@@ -2,10 +2,10 @@
 //! deltas of peers.
 
 use super::level::ReplicatedBucket;
+use crate::bucket::events::{BucketEvent, SyncEvent};
 use crate::bucket::hot::{HotFlags, HotState};
 use crate::bucket::parameters::{Parameters, SLACK};
 use crate::bucket::share::has_plenty;
-use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::tally::Tally;
 use crate::bucket::ticks::divide;
 use crate::model::{Delta, Sender, When};
@@ -168,7 +168,9 @@ impl ReplicatedBucket<'_> {
                 ticks @ ..0 => self.return_remote(-ticks, delta.when),
                 ticks => self.charge_remote(ticks, delta.when),
             }
-            self.peers.sync.note_level(self.id.rule_number, self.common_level(), parameters);
+            if let level @ ..0 = self.common_level() {
+                self.report(BucketEvent::InDebt { ticks: level.unsigned_abs() });
+            }
             if let Some(level) =
                 delta.level.filter(|_| sender.is_calm && parameters.level().is_some())
             {
@@ -179,7 +181,7 @@ impl ReplicatedBucket<'_> {
         let claim =
             parameters.scale.convert(delta.demand, delta.shift).min(parameters.scale.fair(1));
         if (claim > 0 || delta.earmarked.is_some_and(|units| units > 0)) && self.heat().is_none() {
-            self.peers.sync.count(SyncEvent::RowsFull);
+            self.count(SyncEvent::RowsFull);
         }
         let is_denial = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs())
             && self.share_in_group().remembers_denial(parameters);
@@ -214,7 +216,7 @@ impl ReplicatedBucket<'_> {
         let before = self.level();
         self.charge_remote(-ticks, when);
         if self.parameters.would_last(ticks - (self.level() - before)) {
-            self.peers.sync.note_cut_return(self.id);
+            self.report(BucketEvent::ReturnCut);
         }
     }
 
@@ -232,7 +234,7 @@ impl ReplicatedBucket<'_> {
             let correction = (excess / CORRECTION_STEP_DIVISOR).min(full / CORRECTION_MAX_DIVISOR);
             if correction > 0 {
                 self.lower(correction, When::Untimed);
-                self.peers.sync.count(SyncEvent::LevelCorrection);
+                self.count(SyncEvent::LevelCorrection);
             }
         }
     }

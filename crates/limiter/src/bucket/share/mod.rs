@@ -5,12 +5,12 @@ mod overdraft;
 mod overload;
 mod waits;
 
+use super::conditions::SharedConditions;
 use super::demand::{DemandFraction, GUARANTEED_PART, IDLE};
 use super::earmark::{Earmarks, OwnEarmarks};
 use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST_FAST};
-use super::sync_state::SyncState;
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
 use crate::model::{Accuracy, View};
@@ -64,7 +64,7 @@ impl Share {
         (level, deduction): (i128, Deduction),
         hot: Option<&HotState>,
         group: &GroupView,
-        sync: &SyncState,
+        conditions: &SharedConditions,
     ) -> Self {
         let capacity = group.quota(parameters, parameters.full(), hash);
         // A refund that missing members lack belongs to this group only in part.
@@ -94,12 +94,12 @@ impl Share {
             has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
             reach: group.reach,
             size: group.size,
-            sync_interval_ns: sync.sync_interval_ns,
-            round_trip_ns: u32::try_from(sync.round_trip().least_ns).unwrap_or(u32::MAX),
+            sync_interval_ns: conditions.sync_interval_ns,
+            round_trip_ns: u32::try_from(conditions.round_trip().least_ns).unwrap_or(u32::MAX),
         };
         if group.reach > 1 {
             if share.has_recent_denial || earmarks.is_some_and(Earmarks::is_overbooked) {
-                share.set_aside(parameters, sync.skipped_peers());
+                share.set_aside(parameters, conditions.skipped_peers());
             }
             share.allowance = share.divide(parameters, &group.view, hash);
             debug_assert!(

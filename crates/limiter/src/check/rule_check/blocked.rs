@@ -1,7 +1,8 @@
 //! The rule check of a limit with a lockout.
 
 use super::{Counting, LockedRequest, RuleCheck};
-use crate::check::lockout::{block_for_excess, blocked_denial};
+use crate::check::intent::RuleMatch;
+use crate::lockout::{Attempt, blocked_denial};
 use crate::model::{Op, Reason, Wait};
 
 impl<'p> RuleCheck<'p> {
@@ -41,43 +42,25 @@ impl<'p> RuleCheck<'p> {
     /// Starts a block if the tested request exceeds the limit.
     #[cold]
     pub(in crate::check) fn judge_excess(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let RuleMatch { rule, hash: Some(hash), cost, .. } = self.matched else { return };
+        let is_reservation = request.intent.is_reservation;
+        let attempt = Attempt { rule, hash, cost, is_reservation, denial: self.denial };
+        let lockouts = &request.state.reactions.lockouts;
+        let shard = &mut request.shards[self.shard];
         let is_whole_limit = match &self.counting {
             _ if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check => false,
             Counting::Local => true,
-            Counting::Replicated(_) => self.exceeds_replicated(request),
+            Counting::Replicated(_) => {
+                lockouts.is_excess(&shard.replicated(&mut self.bucket), attempt)
+            }
             _ => false,
         };
         if is_whole_limit {
-            let shard = &mut request.shards[self.shard];
-            self.blocked_for =
-                block_for_excess(request.state, shard, (request.intent, self.matched), self.denial);
+            self.blocked_for = lockouts.block(shard, attempt, &request.state.counters);
             self.denial = blocked_denial(self.denial, self.blocked_for);
         }
-        if let Some(sync) = request.state.sync.as_ref().filter(|_| self.blocked_for != Wait::ZERO) {
-            sync.denied.forget(self.bucket.id.hash);
-        }
-    }
-
-    /// Whether the tested check shows that a single limiter would have denied its key.
-    fn exceeds_replicated(&mut self, request: &mut LockedRequest<'_, 'p>) -> bool {
-        let bucket = request.shards[self.shard].replicated(&mut self.bucket);
-        let (cost, is_whole) = (self.matched.cost, bucket.peers.group.is_whole());
-        if !is_whole {
-            bucket.forget_denials();
-        }
-        match self.denial {
-            None => {
-                bucket.prolong_denials(cost);
-                false
-            }
-            Some((Reason::Limit, wait)) if wait != Wait::NEVER => {
-                // A denied reservation might have returned its units.
-                let adds_up = is_whole && !request.intent.is_reservation;
-                // An isolated or stalled node may have missed a reset.
-                bucket.peers.sync.is_connected(bucket.now.ns)
-                    && (bucket.is_exceeded_by(cost) || (adds_up && bucket.add_denial(cost)))
-            }
-            Some(_) => false,
+        if self.blocked_for != Wait::ZERO {
+            lockouts.forget_denials(hash);
         }
     }
 }

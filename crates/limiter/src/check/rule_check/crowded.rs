@@ -17,7 +17,7 @@ impl<'p> RuleCheck<'p> {
         shard: &mut LockedShard<'p>,
         intent: &Intent,
     ) -> bool {
-        shard.peers().sync.count(SyncEvent::RowsFull);
+        shard.replicated(&mut self.bucket).count(SyncEvent::RowsFull);
         let is_isolated = shard.peers().group.view.isolated;
         if intent.op != Op::Check
             || (is_isolated && self.matched.rule.when_isolated != WhenIsolated::Split)

@@ -9,14 +9,14 @@ mod weighted;
 use parking_lot::MutexGuard;
 
 use super::intent::{Intent, RuleMatch, RuleOutcome};
-use super::lockout::blocked_reading;
 use crate::bucket::{
-    Allowance, BucketDenial, BucketReading, Committed, Parameters, RememberedUsage, Share,
-    SyncEvent,
+    Allowance, BucketDenial, BucketReading, Committed, Parameters, Share, SyncEvent,
 };
 use crate::counters::LimiterEvent;
+use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenIsolated};
 use crate::plan::ActivePlan;
+use crate::reactions::Reactions;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
 
@@ -277,7 +277,7 @@ impl<'p> RuleCheck<'p> {
             Counting::Replicated(share) => {
                 let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
                 if self.is_late && op == Op::Check {
-                    bucket.peers.sync.count(SyncEvent::PassedLate);
+                    bucket.count(SyncEvent::PassedLate);
                 }
                 bucket.commit(share, op, cost, self.matched.place)
             }
@@ -288,9 +288,9 @@ impl<'p> RuleCheck<'p> {
         };
         self.committed = units;
         let shard = &mut request.shards[self.shard];
-        let fallen = shard.add_remembered_in(&self.bucket, RememberedUsage::change_of(op, cost));
-        if let (1.., Counting::Replicated(_)) = (fallen, &self.counting) {
-            shard.replicated(&mut self.bucket).return_remembered(units, fallen);
+        let freed = Reactions::handle_commit(shard, &self.bucket, op, cost);
+        if let (1.., Counting::Replicated(_)) = (freed, &self.counting) {
+            shard.replicated(&mut self.bucket).return_at_least(units, freed);
         }
         request.state.counters.add(LimiterEvent::DebitClipped, is_clipped.into());
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use limiter::replication::Conditions;
 use limiter::{Answer, Limit, Reason, Request, SpendKind, Witness};
 
 use super::{Group, decided, deferred};
@@ -191,7 +192,10 @@ fn a_check_that_waits_earmarks_when_the_one_before_has_gone() {
     let first = deferred(group.nodes[0].check(START, &large, true).unwrap());
     // The second fits only if the first has gone, or after the refill of a round trip.
     let round_trip = limiter::replication::RoundTrip { least_ns: 100 * MS, ..Default::default() };
-    group.nodes[0].sync_state().set_round_trip(round_trip);
+    group.nodes[0]
+        .sync_state()
+        .conditions
+        .store(Conditions { round_trip, ..Conditions::default() });
     let second = deferred(group.nodes[0].check(START, &alice().with_cost(65), true).unwrap());
     assert_eq!(group.nodes[0].share_counts().earmarked, 1);
     group.nodes[0].abandon(START, first);
@@ -286,7 +290,10 @@ fn a_client_that_cannot_wait_and_goes_from_node_to_node_has_the_last_unit_within
 #[test]
 fn nothing_is_kept_beside_a_peer_that_counts_earmarks_as_spent() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
-    group.nodes[0].sync_state().set_keeps_units(false);
+    group.nodes[0]
+        .sync_state()
+        .conditions
+        .store(Conditions { keeps_units: false, ..Conditions::default() });
     let all = alice().with_cost(100);
     let ticket = deferred(group.nodes[0].check(START, &all, true).unwrap());
     assert!(!group.nodes[0].give_up(START, ticket).verdict.allowed);

@@ -1,6 +1,8 @@
 //! Partitions and resyncs.
 
-use limiter::replication::{BacklogEntry, BatchPlace, ChunkScope, Members, PARTS, When};
+use limiter::replication::{
+    BacklogEntry, BatchPlace, ChunkScope, Conditions, Members, PARTS, When,
+};
 use limiter::{Op, Quota, Request};
 use proptest::prelude::*;
 
@@ -188,7 +190,9 @@ fn a_split_names_the_wait_for_the_whole_limit_if_that_is_shorter() {
             |cost| node.decide(START, &alice.clone().with_cost(cost)).unwrap().verdict.retry_after;
         let in_whole = wait(80);
         partition(&group, START, Members::only(0));
-        node.sync_state().set_whole_at(START + 20 * SECOND);
+        node.sync_state()
+            .conditions
+            .store(Conditions { whole_at_ns: START + 20 * SECOND, ..Conditions::default() });
         assert_eq!([40, 60].map(|cost| wait(cost).to_ns()), [20 * SECOND; 2]);
         assert_eq!([wait(80), wait(101)], [in_whole, limiter::Wait::NEVER]);
     }
@@ -279,10 +283,10 @@ fn overlapping_changes_go_in_bounded_steps_and_keep_all_usage() {
     spend_alone(&group, KEYS);
     node.replica().regain(START, &whole);
     spend_alone(&group, KEYS);
-    assert!(node.sync_state().is_regrouping());
+    assert!(node.is_regrouping());
 
     (0..100).for_each(|_| node.replica().regroup(START));
-    assert!(!node.sync_state().is_regrouping());
+    assert!(!node.is_regrouping());
     assert_eq!(node.share_counts().unreplicated_buckets, 0);
     assert!((0..KEYS).all(|key| group.left(START, &format!("key-{key}"))[0] == 97));
 }
@@ -294,7 +298,7 @@ fn a_smaller_quota_applies_before_a_shard_has_had_its_turn() {
     let node = &group.nodes[0];
     (0..8_000).for_each(|key| _ = group.passes(0, START, &format!("hot-{key}"), 1));
     partition(&group, START, Members::only(0));
-    assert!(node.sync_state().is_regrouping());
+    assert!(node.is_regrouping());
     let flood = |key| group.passes(0, START, &format!("flood-{key}"), 100);
     assert!((0..50).all(|key| flood(key) == 50));
     node.replica().acknowledged(START, &group.due(0, START));

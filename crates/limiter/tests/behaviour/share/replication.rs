@@ -1,6 +1,6 @@
 //! Replication between reachable nodes: usage counts once, and each node keeps to its share.
 
-use limiter::replication::{BatchPlace, ChunkScope, PARTS, Sender};
+use limiter::replication::{BatchPlace, ChunkScope, Conditions, PARTS, Sender};
 use limiter::{Accuracy, Limit, Op, Plan, Quota, Rate, Reason, Request, Terms, Unmatched};
 
 use super::Group;
@@ -132,9 +132,15 @@ fn a_sole_member_behaves_like_a_standalone_node() {
 #[test]
 fn a_node_with_an_expired_lease_keeps_to_its_partition_quota() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
-    group.nodes[0].sync_state().set_alive_until(START);
+    group.nodes[0]
+        .sync_state()
+        .conditions
+        .store(Conditions { alive_until_ns: START, ..Conditions::default() });
     assert_eq!(group.passes(0, START + 1, "alice", 200), 50);
-    group.nodes[0].sync_state().set_alive_until(START + SECOND);
+    group.nodes[0]
+        .sync_state()
+        .conditions
+        .store(Conditions { alive_until_ns: START + SECOND, ..Conditions::default() });
     group.sync_round(START + 1);
     assert_eq!(group.left(START + 1, "alice"), [50, 50]);
 }

@@ -1,6 +1,6 @@
 //! Nodes coordinate only where units are scarce.
 
-use limiter::replication::{Delta, RoundTrip};
+use limiter::replication::{Conditions, Delta, RoundTrip};
 use limiter::{Answer, Limit, Op, Plan, Quota, Reason, Request, Ticket, TogetherAnswer, Unmatched};
 
 use super::{Group, decided, deferred, sender};
@@ -174,7 +174,10 @@ fn waiting_checks_that_another_limit_denies_take_no_units_from_a_later_one() {
 fn passing(limits: &[Limit], round_trip_ns: u64, costs: &[u64]) -> Vec<bool> {
     let group = Group::of_all(3, limits);
     let node = &group.nodes[0];
-    node.sync_state().set_round_trip(RoundTrip { least_ns: round_trip_ns, ..RoundTrip::default() });
+    node.sync_state().conditions.store(Conditions {
+        round_trip: RoundTrip { least_ns: round_trip_ns, ..RoundTrip::default() },
+        ..Conditions::default()
+    });
     passing_in(&group, 0, costs)
 }
 
@@ -255,7 +258,7 @@ fn checks_of_any_costs_wait_for_at_most_two_round_trips() {
         let is_new = |delta: &Delta| first.iter().all(|it| it.bucket != delta.bucket);
         assert!(others.iter().all(is_new), "the later checks share the next delta");
         group.deliver(0, START, &[first, others].concat());
-        assert!(node.sync_state().is_early_awaited());
+        assert!(node.sync_state().flushes.is_early_awaited());
         group.deliver(0, START, &early(&group, 0));
         assert!(tickets.into_iter().all(|it| node.give_up(START, it).verdict.allowed), "{count}");
     }
@@ -504,7 +507,11 @@ fn usage_that_needs_an_early_flush_claims_a_share_beside_a_busy_peer() {
 #[test]
 fn a_skipped_peer_does_not_starve_a_denied_key_with_a_burst_of_one() {
     let group = Group::sharing(3, bucket(1, 1, SECOND));
-    group.nodes.iter().for_each(|node| node.sync_state().set_skipped_peers(1));
+    for node in &group.nodes {
+        node.sync_state()
+            .conditions
+            .store(Conditions { skipped_peers: 1, ..Conditions::default() });
+    }
     let first = (0..3).find(|at| {
         let fresh = Group::sharing(3, bucket(1, 1, SECOND));
         fresh.passes(*at, START, "k", 1) == 1

@@ -148,7 +148,7 @@ impl LimitTables {
 
     fn update_differing_rules(&self, cx: &NodeContext) {
         let rules = self.peers.iter().flat_map(|(_, limits)| limits.rule_map.differing_rules());
-        cx.limiter.sync_state().set_differing_rules(rules.collect());
+        cx.limiter.replica().set_differing_rules(rules);
     }
 }
 

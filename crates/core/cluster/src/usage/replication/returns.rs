@@ -73,7 +73,7 @@ impl ReturnOrder {
         members: &Membership,
         vectors: &VectorExchange,
     ) {
-        for part in cx.limiter.sync_state().take_cut_parts() {
+        for part in cx.limiter.repairs().take_cut_parts() {
             self.to_compare.entry(part).or_insert(cx.now_ns + cx.timeouts.failure_ns());
         }
         if !members.is_whole() {

@@ -310,7 +310,8 @@ impl BatchSender {
         // The buckets must set these peers' part aside before any share is free again.
         let freed_end = end.max(self.log.freed_end());
         let behind = late.iter().filter(|peer| self.peers[*peer].acked < freed_end);
-        cx.limiter.sync_state().set_skipped_peers(parts_aside(cx, members, behind.collect()));
+        cx.conditions.skipped_peers = parts_aside(cx, members, behind.collect());
+        cx.publish_conditions();
 
         self.log.free_acknowledged(self.lowest_ack(members.reachable()), |deltas| free(cx, deltas));
         self.log.free_acknowledged(end, |deltas| {

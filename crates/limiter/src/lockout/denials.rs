@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 
-use super::parameters::Parameters;
+use crate::bucket::Parameters;
 
 const SLOTS: usize = 1 << 13;
 /// A sum ends after this long without a denial, so that rare needless denials never add up.

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use super::locked::LockedShard;
-use crate::algorithm::Count;
-use crate::bucket::Unreplicated;
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op};
 use crate::plan::Rule;
+use crate::store::LockedShard;
 
 /// In all of these, `hash` is the key's bucket in `rule`. That bucket may be open.
 impl LockedShard<'_> {
@@ -18,17 +16,11 @@ impl LockedShard<'_> {
 
     /// The time since the key's latest block of `step` began.
     fn block_age_ns(&self, hash: u64, step: usize) -> Option<u64> {
-        let (_, record) = self.shard.table.find(step_hash(hash, step))?;
-        let counts = [record.count.as_deref(), record.unreplicated.and_then(Unreplicated::count)];
-        let starts = counts.into_iter().filter_map(|count| match count? {
-            Count::Log(log) => log.newest(1).next(),
-            Count::Window(_) => None,
-        });
-        Some(self.now.ns.saturating_sub(starts.max()?))
+        Some(self.now.ns.saturating_sub(self.newest_logged_ns(step_hash(hash, step))?))
     }
 
     /// Starts the key's next block, if the shard has room for it.
-    pub(crate) fn start_block(&mut self, rule: &Rule, hash: u64) {
+    pub(super) fn start_block(&mut self, rule: &Rule, hash: u64) {
         let Some((lockout, log)) = rule.lockout().zip(self.plan.block_log(rule)) else { return };
         let step = self.lockout_standing(rule, hash).step.min(lockout.steps().len() - 1);
         let id = BucketId { rule_number: log.rule_number, hash: step_hash(hash, step) };
@@ -38,7 +30,11 @@ impl LockedShard<'_> {
                 None
             } else if shard.replicates() {
                 shard.review_rows();
-                shard.advance(bucket)?.debit_early(1)
+                let mut bucket = shard.advance(bucket)?;
+                bucket.heat()?;
+                let debited = bucket.commit(&mut bucket.share(), Op::Debit, 1, None);
+                bucket.flush_early();
+                Some(debited.units)
             } else {
                 Some(shard.local(bucket).commit(Op::Debit, 1).units)
             }
@@ -48,7 +44,7 @@ impl LockedShard<'_> {
 
     /// Takes back a block that began within the last `lag_ns`. Call this when a peer returns units
     /// of the key: it may have done so before the block.
-    pub(crate) fn revoke_block(&mut self, rule: &Rule, hash: u64, lag_ns: u64) {
+    pub(super) fn revoke_block(&mut self, rule: &Rule, hash: u64, lag_ns: u64) {
         let Some(log) = self.plan.block_log(rule) else { return };
         for step in 0..LOCKOUT_STEPS_MAX {
             if self.block_age_ns(hash, step).is_some_and(|age_ns| age_ns <= lag_ns) {
@@ -67,7 +63,7 @@ impl LockedShard<'_> {
         for step in 0..LOCKOUT_STEPS_MAX {
             let id = BucketId { rule_number: log.rule_number, hash: step_hash(hash, step) };
             self.add_remembered(id, i64::MIN);
-            let ended = if self.shard.table.find(id.hash).is_none() {
+            let ended = if !self.has_record(id.hash) {
                 0
             } else if self.replicates() {
                 self.with_room(id, 0, |bucket| bucket.grant(u64::MAX))??

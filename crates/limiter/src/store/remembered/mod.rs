@@ -1,12 +1,15 @@
 //! Moves a bucket from one quota to another, and keeps its [`RememberedUsage`].
 
+mod usage;
+
+pub(crate) use self::usage::{REMEMBERED, RememberedUsage};
 use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
 use crate::algorithm::{Counter, Now};
-use crate::bucket::{BucketUsage, Footprint, LocalBucket, Parameters, RememberedUsage, UsageParts};
+use crate::bucket::{BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, UsageParts};
 use crate::counters::RuleEvent;
-use crate::model::{BucketId, SavedUsage};
+use crate::model::{BucketId, Op, SavedUsage};
 use crate::plan::ActivePlan;
 
 /// Remembered usage takes at most this fraction of a shard.
@@ -73,7 +76,9 @@ impl Shard {
             let rest = self.remembered(id).and_then(|it| it.after_recall(parameters, now.ns));
             self.set_remembered(id, rest);
             usage.include(recalled, parameters, now);
-            self.peers.iter().for_each(|it| it.sync.quota_log.add(id));
+            if let Some(peers) = &self.peers {
+                peers.sync.observer.handle(id, parameters, now, BucketEvent::Raised);
+            }
         }
         let Some(offered) = offered else { return };
         let bucket = LocalBucket { parameters, spent: &mut usage.spent, now };
@@ -152,10 +157,11 @@ impl LockedShard<'_> {
         if self.remembers(id) { self.change_remembered(id, units, None) } else { 0 }
     }
 
-    /// The same for a bucket that is open.
+    /// The same for `op` in a bucket that is open.
     #[inline(always)]
-    pub(crate) fn add_remembered_in(&mut self, bucket: &OpenBucket<'_>, units: i64) -> u64 {
+    pub(crate) fn commit_remembered(&mut self, bucket: &OpenBucket<'_>, op: Op, cost: u64) -> u64 {
         if self.remembers(bucket.id) {
+            let units = RememberedUsage::change_of(op, cost);
             self.change_remembered(bucket.id, units, bucket.parameters())
         } else {
             0

@@ -4,11 +4,8 @@
 //! is then remembered for as long as the former quota would have counted it. It
 //! decides nothing until the bucket has a quota that can hold it again.
 
-use super::local::LocalBucket;
-use super::parameters::Parameters;
-use super::spent::Spent;
-use super::ticks::saturated;
 use crate::algorithm::{Algorithm, Count, Counter, Now, WindowCount, WindowCounter};
+use crate::bucket::{LocalBucket, Parameters, Spent, saturated};
 use crate::model::{Op, SavedUsage, When};
 
 const MS: u64 = 1_000_000;

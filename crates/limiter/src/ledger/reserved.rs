@@ -19,7 +19,6 @@ struct SharedState {
     /// The number of guards for each bucket's hash.
     guards: Mutex<HashMap<u64, u32>>,
     ended: RecentEvents,
-    unexplained: RecentEvents,
 }
 
 /// Protects some buckets until it is dropped.
@@ -43,11 +42,6 @@ impl ReservedBuckets {
     /// When a member has seen a reservation end. The units that it returns may arrive later.
     pub(crate) fn ended(&self) -> &RecentEvents {
         &self.0.ended
-    }
-
-    /// When a limit with a lockout has got usage whose reservation, if any, may arrive later.
-    pub(crate) fn unexplained(&self) -> &RecentEvents {
-        &self.0.unexplained
     }
 }
 

@@ -1,4 +1,5 @@
-//! Lists the buckets whose usage a peer may forget, because it gets their quota later.
+//! Lists the buckets whose usage may differ at a peer although it has got every delta: the peer
+//! gets their quota later, or two returns have crossed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +17,14 @@ pub type QuotaChanges = BTreeMap<RuleNumber, RequotedBuckets>;
 
 /// Collects them for the sync thread.
 #[derive(Debug, Default)]
-pub(crate) struct QuotaLog {
+pub struct RepairList {
+    cut_parts: Mutex<BTreeSet<u16>>,
     due: Mutex<QuotaChanges>,
     /// When an override has changed the length of a bucket's ticks. The commands bound its size.
     rescaled: Mutex<BTreeMap<BucketId, u64>>,
 }
 
-impl QuotaLog {
+impl RepairList {
     pub(crate) fn add(&self, id: BucketId) {
         self.due.lock().entry(id.rule_number).or_default().add(id.hash);
     }
@@ -43,7 +45,17 @@ impl QuotaLog {
         self.rescaled.lock().get(&id).is_some_and(|at_ns| now_ns < at_ns + SPREAD_NS)
     }
 
-    pub(super) fn take(&self, now_ns: u64) -> QuotaChanges {
+    pub(crate) fn add_cut_return(&self, id: BucketId) {
+        self.cut_parts.lock().insert(part_of(id.hash));
+    }
+
+    /// Takes the parts in which a peer has returned more units than a bucket counted.
+    pub fn take_cut_parts(&self) -> BTreeSet<u16> {
+        std::mem::take(&mut self.cut_parts.lock())
+    }
+
+    /// Takes the buckets that are due for a comparison, because their quota has changed.
+    pub fn take_quota_changes(&self, now_ns: u64) -> QuotaChanges {
         let mut rescaled = self.rescaled.lock();
         rescaled
             .extract_if(.., |_, at_ns| now_ns >= *at_ns + 2 * SPREAD_NS)

@@ -1,0 +1,49 @@
+//! When a bucket publishes: in the next sync round, or in an early flush.
+
+use super::level::ReplicatedBucket;
+use crate::bucket::hot::HotFlags;
+
+impl ReplicatedBucket<'_> {
+    /// Makes the next sync round visit this hot bucket.
+    #[inline]
+    pub(crate) fn mark_dirty(&mut self) {
+        if self.usage.hot.as_mut().is_some_and(|hot| !hot.flags.replace(HotFlags::IN_ROUND, true)) {
+            self.peers.push_dirty(self.id);
+        }
+    }
+
+    /// Requests an early flush of this hot bucket. The keys of a flood must not evade the flow
+    /// control of the sync round that way.
+    pub(crate) fn flush_early(&mut self) {
+        if self.conditions().is_congested() && self.is_unknown_to_peers() {
+            self.mark_dirty();
+        } else {
+            self.queue_early();
+        }
+    }
+
+    /// Requests an early flush for which a deferred check waits.
+    pub(super) fn flush_awaited(&mut self) {
+        self.queue_early();
+        self.peers.sync.flushes.await_early();
+    }
+
+    #[cold]
+    fn is_unknown_to_peers(&self) -> bool {
+        self.usage.hot.as_ref().is_some_and(|hot| {
+            let used = self.parameters.full() - self.level();
+            hot.own_demand == 0 && used <= self.parameters.signed_ticks(hot.unpublished)
+        })
+    }
+
+    /// While a delta is open, the request waits for the acknowledgement, unless an earmark has
+    /// changed.
+    fn queue_early(&mut self) {
+        let Some(hot) = &mut self.usage.hot else { return };
+        if hot.open_deltas > 0 && !hot.needs_publishing() {
+            hot.postpone_flush();
+        } else if !hot.flags.replace(HotFlags::IN_EARLY, true) {
+            self.peers.sync.flushes.queue_early(self.id);
+        }
+    }
+}

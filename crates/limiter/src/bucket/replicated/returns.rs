@@ -1,0 +1,149 @@
+//! Returns units to a replicated bucket.
+
+use super::level::ReplicatedBucket;
+use crate::algorithm::Counter;
+use crate::bucket::events::{BucketEvent, SyncEvent};
+use crate::bucket::ticks::saturated;
+use crate::model::When;
+
+impl ReplicatedBucket<'_> {
+    /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the
+    /// shard has too many hot buckets.
+    pub(crate) fn grant(&mut self, units: u64) -> Option<u64> {
+        self.report(BucketEvent::Returned);
+        let granted = if let Some(counter) = self.parameters.counter() {
+            self.heat()?;
+            self.refund_count(counter, units)
+        } else {
+            let units = self.units_used().min(saturated(units.into()));
+            if units > 0 {
+                self.heat()?;
+            }
+            -self.spend(-units)
+        };
+        if granted > 0 {
+            self.mark_dirty();
+            self.flush_early();
+        }
+        Some(granted.unsigned_abs())
+    }
+
+    /// Like [`LocalBucket::give_back`](crate::bucket::LocalBucket::give_back). It returns nothing
+    /// if the shard has too many hot buckets.
+    pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
+        if when == When::Untimed || !self.still_counts(when) {
+            return 0;
+        }
+        if self.heat().is_none() {
+            self.count(SyncEvent::RowsFull);
+            return 0;
+        }
+        self.flush_return();
+        let returned = if let Some(counter) = self.parameters.counter() {
+            self.give_back_count(counter, units, when)
+        } else {
+            let units = self.parameters.unrefilled(units, when, self.now.ns);
+            -self.spend(-self.units_used().min(saturated(units.into())))
+        };
+        self.mark_dirty();
+        returned.unsigned_abs()
+    }
+
+    /// Makes the peers free `least` units, even if this bucket has `returned` fewer. The result is
+    /// the larger number.
+    #[inline]
+    pub(crate) fn return_at_least(&mut self, returned: u64, least: u64) -> u64 {
+        if least > returned && self.heat().is_some() {
+            self.spend(-saturated((least - returned).into()));
+            self.mark_dirty();
+        }
+        returned.max(least)
+    }
+
+    /// Reverses [`Self::give_back`], as far as the `units` would still count.
+    pub(crate) fn charge_again(&mut self, units: u64, when: When) {
+        let (parameters, now_ns) = (self.parameters, self.now.ns);
+        let (units, when) = match parameters.counter() {
+            Some(_) => (saturated(units.into()), when),
+            None => (saturated(parameters.unrefilled(units, when, now_ns).into()), When::Untimed),
+        };
+        if units == 0 || !self.still_counts(when) {
+            return;
+        }
+        let Some(hot) = self.heat() else { return self.count(SyncEvent::RowsFull) };
+        hot.spend(parameters.counter(), when, units);
+        self.charge(parameters.signed_ticks(units), when);
+        self.mark_dirty();
+    }
+
+    /// Call this before units come back. If less than half is left, the peers may be denying checks
+    /// that need them, so they go in an early flush.
+    #[cold]
+    pub(super) fn flush_return(&mut self) {
+        self.report(BucketEvent::Returned);
+        if 2 * self.level() < self.parameters.full() {
+            self.flush_early();
+        }
+    }
+
+    fn give_back_count(&mut self, counter: &Counter, units: u64, when: When) -> i64 {
+        let (now, wanted, mut returned) = (self.now, saturated(units.into()), 0);
+        if !self.is_common_slot(counter, when)
+            && let Some(unreplicated) = &mut self.usage.unreplicated
+        {
+            returned =
+                -unreplicated.change_count(counter, now, |it| counter.add(it, when, -wanted, now));
+        }
+        returned += self.take(counter, when, (wanted - returned).unsigned_abs()).cast_signed();
+        if let Some(hot) = self.usage.hot.as_mut().filter(|_| returned > 0) {
+            hot.spend(Some(counter), when, -returned);
+        }
+        returned
+    }
+
+    /// Removes the newest `units` from a window or log, or all for `u64::MAX`. Returns how many.
+    pub(super) fn refund_count(&mut self, counter: &Counter, units: u64) -> i64 {
+        let (now, mut taken) = (self.now, Vec::new());
+        if let Some(unreplicated) = &mut self.usage.unreplicated {
+            taken.extend(
+                unreplicated.change_count(counter, now, |it| counter.refund(it, units, now)),
+            );
+        }
+        let left = match units {
+            u64::MAX => u64::MAX,
+            units => units - taken.iter().map(|(_, units)| units).sum::<u64>(),
+        };
+        if let Some(count) = self.usage.spent.count_mut().filter(|_| left > 0) {
+            taken.extend(counter.refund(count, left, now));
+        }
+        if let Some(hot) = &mut self.usage.hot {
+            for (when, units) in &taken {
+                hot.spend(Some(counter), *when, -saturated((*units).into()));
+            }
+        }
+        self.mark_dirty();
+        saturated(taken.iter().map(|(_, units)| i128::from(*units)).sum())
+    }
+
+    /// The units by which the level is below full, rounded up.
+    pub(super) fn units_used(&self) -> i64 {
+        self.whole_units(self.parameters.full() - self.level() + self.parameters.ticks(1) - 1)
+    }
+
+    /// Whether the slot that was taken at `when` is one that all members have. If its release freed
+    /// a newer slot instead, that call would lose its slot before the end of its lease.
+    pub(super) fn is_common_slot(&self, counter: &Counter, when: When) -> bool {
+        let When::At { ns } = when else { return false };
+        let distance_ns = |count| {
+            counter.nearest_slot_ns(count, when, self.now).map_or(u64::MAX, |it| it.abs_diff(ns))
+        };
+        counter.has_slots()
+            && distance_ns(self.usage.spent.count()) < distance_ns(self.unreplicated_count())
+    }
+
+    /// Removes up to `units` of the time `when` from a common window or log. Returns how many.
+    pub(crate) fn take(&mut self, counter: &Counter, when: When, units: u64) -> u64 {
+        let Some(count) = self.usage.spent.count_mut() else { return 0 };
+        counter.add(count, when, -saturated(units.into()), self.now).unsigned_abs()
+    }
+}
