@@ -37,6 +37,10 @@ pub(crate) enum Count {
 }
 
 impl Count {
+    fn window(&self) -> Option<WindowCount> {
+        if let Self::Window(count) = self { Some(*count) } else { None }
+    }
+
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::Window(_) => 0,
@@ -59,14 +63,6 @@ impl Counter {
         match self {
             Self::Window(window) => window.per_unit(),
             Self::Log(_) => 1,
-        }
-    }
-
-    /// The capacity, in ticks.
-    fn full(&self) -> u64 {
-        match self {
-            Self::Window(window) => window.full(),
-            Self::Log(log) => log.limit(),
         }
     }
 
@@ -93,14 +89,10 @@ impl Counter {
 
     /// Length of the window that `now` lies in.
     pub(crate) fn period_at(&self, count: Option<&Count>, now: Now) -> Wait {
-        match (self, count) {
-            (Self::Window(window), Some(Count::Window(count))) => {
-                let count = window.count_at(Some(*count), now);
-                ms(window.window(&count, now).1)
-            }
-            (Self::Window(window), _) => ms(window.window(&window.count_at(None, now), now).1),
-            (Self::Log(_), _) => self.period(),
-        }
+        let Self::Window(window) = self else { return self.period() };
+        let count = window.count_at(count.and_then(Count::window), now);
+        let (_, length_ms) = window.window(&count, now);
+        Wait::from_ns(length_ms.saturating_mul(1_000_000))
     }
 
     /// The heap bytes that adding `units` would allocate. `None` means an empty count.
@@ -123,13 +115,9 @@ impl Counter {
 
     /// An empty count whose windows end when those of `like` do.
     pub(crate) fn emptied(&self, like: Option<&Count>, now: Now) -> Count {
-        match (self, like) {
-            (Self::Window(window), Some(Count::Window(like))) => {
-                let like = window.count_at(Some(*like), now);
-                Count::Window(WindowCount { previous: 0, current: 0, next: 0, ..like })
-            }
-            _ => self.fresh(now),
-        }
+        let Self::Window(window) = self else { return self.fresh(now) };
+        let like = window.count_at(like.and_then(Count::window), now);
+        Count::Window(WindowCount { previous: 0, current: 0, next: 0, ..like })
     }
 
     /// Whether `when` is the window before the previous one, which a slower clock still counts.
@@ -160,7 +148,7 @@ impl Counter {
 
     /// Whole units left when `missing` ticks are missing; 0 in debt.
     pub(crate) fn remaining(&self, missing: u64) -> u64 {
-        self.full().saturating_sub(missing) / self.per_unit()
+        (self.limit() * self.per_unit()).saturating_sub(missing) / self.per_unit()
     }
 
     /// The smallest wait after which at most `most` ticks are missing if nothing is added.
@@ -184,15 +172,8 @@ impl Counter {
 
     /// The time under which usage at `now` is recorded.
     pub(crate) fn when(&self, count: Option<&Count>, now: Now) -> When {
-        match (self, count) {
-            (Self::Window(window), Some(Count::Window(count))) => {
-                window.when(&window.count_at(Some(*count), now), WindowPart::Current)
-            }
-            (Self::Window(window), _) => {
-                window.when(&window.count_at(None, now), WindowPart::Current)
-            }
-            (Self::Log(_), _) => When::At { ns: now.ns },
-        }
+        let Self::Window(window) = self else { return When::At { ns: now.ns } };
+        window.when(&window.count_at(count.and_then(Count::window), now), WindowPart::Current)
     }
 
     /// Adds `units` at `when`, or removes them if they are negative. Returns the actual change.
@@ -289,12 +270,7 @@ impl Counter {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => {
                 let count = window.count_at(Some(*count), now);
-                let parts = [
-                    (WindowPart::Previous, count.previous),
-                    (WindowPart::Current, count.current),
-                    (WindowPart::Next, count.next),
-                ];
-                let parts = parts.into_iter().filter(|(_, units)| *units > 0);
+                let parts = count.parts().into_iter().filter(|(_, units)| *units > 0);
                 parts.map(|(part, units)| (window.when(&count, part), units)).collect()
             }
             (Self::Log(algorithm), Count::Log(log)) => algorithm
@@ -309,20 +285,9 @@ impl Counter {
     pub(crate) fn counts(&self, count: Option<&Count>, when: When, now: Now) -> bool {
         match (self, when) {
             (Self::Window(window), When::Window { start_ms, length_ms }) => {
-                let count = match count {
-                    Some(Count::Window(count)) => Some(*count),
-                    _ => None,
-                };
-                let count = window.count_at(count, now);
-                if start_ms == count.start_ms {
-                    return true;
-                }
-                match window.when(&count, WindowPart::Previous) {
-                    When::Window { start_ms: oldest_ms, .. } => {
-                        start_ms.saturating_add(length_ms) > oldest_ms
-                    }
-                    When::Untimed | When::At { .. } => true,
-                }
+                let count = window.count_at(count.and_then(Count::window), now);
+                start_ms == count.start_ms
+                    || start_ms.saturating_add(length_ms) > window.previous_start_ms(&count)
             }
             (Self::Log(log), When::At { ns }) => now.ns.saturating_sub(ns) < log.period_ns(),
             _ => true,
@@ -363,8 +328,4 @@ impl Counter {
 /// The time of merged usage. It is the later one, so that no unit expires early.
 pub(crate) fn later(a: When, b: When) -> When {
     a.max(b)
-}
-
-fn ms(ms: u64) -> Wait {
-    Wait::from_ns(ms.saturating_mul(1_000_000))
 }

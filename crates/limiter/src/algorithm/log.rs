@@ -86,17 +86,15 @@ impl SlidingLog {
 
     /// The number of unexpired units.
     pub(crate) fn missing(&self, log: &Log, now_ns: u64) -> u64 {
-        units(log.len() - self.first_unexpired(log, now_ns))
+        (log.len() - self.first_unexpired(log, now_ns)) as u64
     }
 
     /// The smallest wait until at most `most` units count, if none is added.
     pub(crate) fn until(&self, log: &Log, now_ns: u64, most: u64) -> Wait {
-        let first = self.first_unexpired(log, now_ns);
-        let too_many = units(log.len() - first).saturating_sub(most);
-        let Some(before_last) = too_many.checked_sub(1) else {
+        if self.missing(log, now_ns) <= most {
             return Wait::ZERO;
-        };
-        let last = first + usize::try_from(before_last).expect("an index of the log fits");
+        }
+        let last = log.len() - 1 - usize::try_from(most).expect("the log has more units");
         Wait::from_ns(log.times[last].saturating_add(self.period_ns) - now_ns)
     }
 
@@ -247,7 +245,7 @@ impl Log {
 
     /// Returns the number of removed units.
     fn remove(&mut self, range: std::ops::Range<usize>) -> u64 {
-        let removed = units(range.len());
+        let removed = range.len() as u64;
         self.times.drain(range);
         self.shrink();
         removed
@@ -264,10 +262,6 @@ impl Log {
 /// Capacity for `len` times and a quarter more.
 fn padded_capacity(len: usize) -> usize {
     len + len / 4 + 4
-}
-
-fn units(count: usize) -> u64 {
-    count as u64
 }
 
 #[cfg(test)]

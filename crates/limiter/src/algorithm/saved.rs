@@ -139,18 +139,10 @@ fn larger_window(
     now: Now,
 ) -> WindowCount {
     let [mut own, other] = [own, other].map(|count| window.count_at(Some(count), now));
-    let parts = [
-        (WindowPart::Previous, other.previous),
-        (WindowPart::Current, other.current),
-        (WindowPart::Next, other.next),
-    ];
-    for (part, units) in parts {
+    for (part, units) in other.parts() {
         let When::Window { start_ms, length_ms } = window.when(&other, part) else { continue };
-        let own_units = match window.join_window(&mut own, (start_ms, length_ms), units > 0, now) {
-            WindowPart::Previous => &mut own.previous,
-            WindowPart::Current => &mut own.current,
-            WindowPart::Next => &mut own.next,
-        };
+        let part = window.join_window(&mut own, (start_ms, length_ms), units > 0, now);
+        let own_units = own.units_mut(part);
         *own_units = units.max(*own_units);
     }
     own

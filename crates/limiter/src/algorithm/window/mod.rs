@@ -9,9 +9,11 @@
 //! next window, so a clock step never erases usage.
 
 mod billing;
+mod count;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub(crate) use self::count::{WindowCount, WindowPart};
 use super::now::Now;
 use crate::model::{Calendar, CalendarSpan, Rate, Wait, When, Window};
 
@@ -41,39 +43,6 @@ enum WindowGrid {
     Period(u64),
     /// Calendar windows. Every check needs the current one, so it is cached.
     Calendar(Calendar, CachedWindow),
-}
-
-impl WindowGrid {
-    fn is_same(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Period(a), Self::Period(b)) => a == b,
-            (Self::Calendar(a, _), Self::Calendar(b, _)) => a == b,
-            (Self::Period(_), Self::Calendar(..)) | (Self::Calendar(..), Self::Period(_)) => false,
-        }
-    }
-}
-
-/// The usage of one bucket, by this node's windows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WindowCount {
-    /// Start of the current window, in milliseconds of Unix time: its identity.
-    pub(crate) start_ms: u64,
-    /// The end of the current window on the monotonic clock.
-    pub(crate) ends_ns: u64,
-    /// The units in the previous window.
-    pub(crate) previous: u64,
-    /// The units in the current window.
-    pub(crate) current: u64,
-    /// The units in the next window, from peers whose clocks are ahead.
-    pub(crate) next: u64,
-}
-
-/// One of the three windows of a count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WindowPart {
-    Previous,
-    Current,
-    Next,
 }
 
 /// The bounds of a window in Unix time.
@@ -191,7 +160,7 @@ impl WindowCounter {
     /// counts moves into the current window.
     pub(crate) fn count_of(&self, from: &Self, count: &WindowCount, now: Now) -> WindowCount {
         let count = from.count_at(Some(*count), now);
-        if self.grid.is_same(&from.grid) {
+        if self.to_window() == from.to_window() {
             return count;
         }
         if let Some(continued) = self.continue_period(count, from.window(&count, now).1, now) {
@@ -337,19 +306,21 @@ impl WindowCounter {
         length_ms: u64,
     ) -> bool {
         start_ms != count.start_ms
-            && start_ms.saturating_add(length_ms) == self.part(count, WindowPart::Previous).start_ms
+            && start_ms.saturating_add(length_ms) == self.previous_start_ms(count)
+    }
+
+    pub(super) fn previous_start_ms(&self, count: &WindowCount) -> u64 {
+        self.part(count, WindowPart::Previous).start_ms
     }
 
     /// Adds `units` to one window, or removes them if they are negative. The count saturates at 0
     /// and `u64::MAX`. Returns the actual change.
     pub(crate) fn add(&self, count: &mut WindowCount, part: WindowPart, units: i64) -> i64 {
-        let units_there = match part {
-            // A late return does not make a billing period unused.
-            WindowPart::Previous if units < 0 && self.billing_day().is_some() => return 0,
-            WindowPart::Previous => &mut count.previous,
-            WindowPart::Current => &mut count.current,
-            WindowPart::Next => &mut count.next,
-        };
+        // A late return does not make a billing period unused.
+        if part == WindowPart::Previous && units < 0 && self.billing_day().is_some() {
+            return 0;
+        }
+        let units_there = count.units_mut(part);
         let before = *units_there;
         *units_there = before.saturating_add_signed(units);
         let moved = i64::try_from(units_there.abs_diff(before)).unwrap_or(i64::MAX);
