@@ -54,19 +54,21 @@ impl ActivePlan {
         names: &Names,
         hasher: &BucketHasher,
     ) -> Self {
-        for rule in plan.all_rules_mut() {
+        for (rule_number, rule) in (0..=RuleNumber::MAX).zip(plan.all_rules_mut()) {
             rule.name_at = names.intern(rule.answer_name()).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
+            rule.rule_number = rule_number;
             activate(rule, hasher);
         }
-        plan.assign_numbers(&Vec::from_iter((0..=RuleNumber::MAX).take(plan.rules_len())));
+        plan.index_numbers();
         plan.assign_owners();
         Self::unchanged(Arc::new(plan), 0, space)
     }
 
     /// A plan for which no bucket must change.
     fn unchanged(plan: Arc<Plan>, generation: u32, space: Space) -> Self {
-        let horizon_ns = plan.horizon_ns();
+        let levels = plan.all_parameters().filter_map(Parameters::level);
+        let horizon_ns = levels.map(|level| level.horizon_ns()).min().unwrap_or(u64::MAX);
         Self {
             lifetime_ns: plan.all_parameters().map(Parameters::lifetime_ns).max().unwrap_or(0),
             plan,
@@ -95,17 +97,17 @@ impl ActivePlan {
         // old rule's buckets would mistake them for the new rule's.
         let mut free =
             (0..=RuleNumber::MAX).filter(|rule_number| self.rule(*rule_number).is_none());
-        let (mut rule_numbers, mut changes) = (Vec::new(), HashMap::new());
+        let mut changes = HashMap::new();
         let mut moves = CustomerMoves::default();
         for rule in plan.all_rules_mut() {
             rule.name_at = names.intern(rule.answer_name()).ok_or(ReplaceError::Names)?;
             activate(rule, hasher);
             let Some(old) = previous.remove(&rule.id) else {
                 rule.counters = Some(Arc::default());
-                rule_numbers.push(free.next().ok_or(ReplaceError::RuleNumbers)?);
+                rule.rule_number = free.next().ok_or(ReplaceError::RuleNumbers)?;
                 continue;
             };
-            rule_numbers.push(old.rule_number);
+            rule.rule_number = old.rule_number;
             rule.counters.clone_from(&old.counters);
             let has_changed = rule.quota != old.quota || rule.accuracy != old.accuracy;
             if rule.parameters().is_some() {
@@ -121,7 +123,7 @@ impl ActivePlan {
         }
         let replaced = Replaced::between(self, &plan);
         changes.extend(previous.values().map(|rule| (rule.rule_number, RuleChange::Removed)));
-        plan.assign_numbers(&rule_numbers);
+        plan.index_numbers();
         plan.assign_owners();
         moves.sort();
         let next = Self::unchanged(Arc::new(plan), self.generation + 1, space);

@@ -6,23 +6,19 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
-use super::identity::RuleIdentity;
 use super::matching::{Conditions, ListedKeys, Matcher, NetworkMap, Pattern, PatternId, Rank};
-use super::naming::{check_name, masked_name, override_name};
+use super::naming::{check_name, override_name};
 use super::rule::{Rule, RuleAt};
 use super::template::KeyTemplate;
 use crate::bucket::Allowance;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT,
-    Limit, Network, Quota, RULES_MAX, RuleNumber, Selector, Subject, UNIT_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, DEFAULT_UNIT, Limit,
+    Network, RULES_MAX, RuleNumber, Selector, Subject, UNIT_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
 /// overrides.
 pub const OVERRIDES_MAX: usize = 4096;
-/// The algorithm in the identity of a limit that counts nothing.
-const ALGORITHM: &str = "token-bucket";
 
 /// A configuration error that prevents limits from compiling. None of them becomes active.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,32 +47,11 @@ pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanErro
     Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns)))
 }
 
-/// The rule of the per-request limit, which follows `limits` configured ones.
-pub(super) fn per_request_rule(limits: usize, rule_number: RuleNumber) -> Rule {
-    let limit = Limit::new(CARRIED, Quota::Carried);
-    let mut rule = unmatched_rule(&limit, limits, Allowance::PerRequest);
-    rule.rule_number = rule_number;
-    rule
-}
-
 /// A rule that the matcher does not know, for the limit at `index`.
 pub(super) fn unmatched_rule(limit: &Limit, index: usize, allowance: Allowance) -> Rule {
     let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).expect("the default is valid");
     let at = RuleAt { limit: index, override_index: None };
-    let id = rule_id(limit, "", &limit.quota, false);
-    Rule::new(at, 0, (limit.name.clone(), id), limit, template, allowance)
-}
-
-pub(super) fn rule_id(limit: &Limit, override_name: &str, quota: &Quota, exact: bool) -> u64 {
-    let identity = RuleIdentity {
-        name: &limit.name,
-        override_name,
-        key_template: &limit.key,
-        unit: &limit.unit,
-        algorithm: quota.algorithm().unwrap_or(ALGORITHM),
-        exact,
-    };
-    identity.id()
+    Rule::new(at, limit, limit.name.clone(), template, allowance)
 }
 
 /// Accumulates the rules, one limit at a time.
@@ -107,14 +82,15 @@ impl Compiler {
         base.rank = Rank::default();
         base.limit_networks = base.networks.take();
         let allowance = Allowance::new(&limit.quota, limit.accuracy).map_err(refuse)?;
-        self.push(at, limit, &template, &limit.quota, allowance, None, base.clone())?;
+        let rule = Rule::new(at, limit, limit.name.clone(), template.clone(), allowance);
+        self.push(rule, base.clone())?;
 
         let mut ties = TieDetector::default();
         for (override_index, over) in limit.overrides.iter().enumerate() {
             let at = RuleAt { limit: index, override_index: Some(override_index) };
             let refuse = |message| PlanError { at, with: None, message };
             let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
-            let name = override_name(over).map_err(refuse)?;
+            let name = format!("{}/{}", limit.name, override_name(over).map_err(refuse)?);
             let merged = self.merge(&own, &base).map_err(refuse)?;
             if let Some(other) = ties.find(self, &own) {
                 let with = Some(RuleAt { limit: index, override_index: Some(other) });
@@ -128,48 +104,30 @@ impl Compiler {
             }
             ties.add(own);
             let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
-            let masked = masked_name(limit, override_index);
-            self.push(at, limit, &template, &over.quota, allowance, Some(name), merged)?;
-            self.rules.last_mut().expect("the rule is pushed").masked_name = masked;
+            self.push(Rule::new(at, limit, name, template.clone(), allowance), merged)?;
         }
         Ok(())
     }
 
-    #[expect(clippy::too_many_arguments, reason = "a rule is assembled from all of these")]
-    fn push(
-        &mut self,
-        at: RuleAt,
-        limit: &Limit,
-        template: &KeyTemplate,
-        quota: &Quota,
-        allowance: Allowance,
-        override_name: Option<String>,
-        conditions: Conditions,
-    ) -> Result<(), PlanError> {
+    fn push(&mut self, mut rule: Rule, conditions: Conditions) -> Result<(), PlanError> {
+        let Rule { at, ref name, ref unit, .. } = rule;
         if self.rules.len() >= RULES_MAX {
             let message = format!("there are more than {RULES_MAX} limits and overrides");
             return Err(PlanError { at, with: None, message });
         }
-        if matches!(quota, Quota::Concurrency { .. }) && limit.unit != DEFAULT_UNIT {
+        if rule.has_slots() && unit != DEFAULT_UNIT {
             let message = format!(
-                "a concurrency limit counts calls, not `{}`; remove the unit, or make it a limit \
-                 of its own",
-                limit.unit
+                "a concurrency limit counts calls, not `{unit}`; remove the unit, or make it a limit \
+                 of its own"
             );
             return Err(PlanError { at, with: None, message });
         }
-        let id = rule_id(limit, override_name.as_deref().unwrap_or_default(), quota, false);
-        let name = match &override_name {
-            Some(override_name) => format!("{}/{override_name}", limit.name),
-            None => limit.name.clone(),
-        };
         if let Some(other) = self.names.insert(name.clone(), at) {
             let message = format!("the name `{name}` is given twice; give one another `name`");
             return Err(PlanError { at, with: Some(other), message });
         }
-        let rule_number = RuleNumber::try_from(self.rules.len()).expect("`RULES_MAX` fits");
-        let rule = Rule::new(at, rule_number, (name, id), limit, template.clone(), allowance);
-        self.rules.push(rule.with_quota(quota));
+        rule.rule_number = RuleNumber::try_from(self.rules.len()).expect("`RULES_MAX` fits");
+        self.rules.push(rule);
         self.conditions.push(conditions);
         Ok(())
     }
@@ -226,11 +184,8 @@ impl Compiler {
         merged.limit_networks.clone_from(&base.limit_networks);
         merged.patterns.extend(base.patterns.iter().copied());
         merged.keys.extend(base.keys.iter().cloned());
-        for (name, value) in &base.attributes {
-            if !merged.attributes.iter().any(|(n, _)| n == name) {
-                merged.attributes.push((name.clone(), value.clone()));
-            }
-        }
+        let inherited = base.attributes.iter().filter(|pair| !own.attributes.contains(pair));
+        merged.attributes.extend(inherited.cloned());
         Ok(merged)
     }
 
@@ -242,11 +197,7 @@ impl Compiler {
         let attributes = a.attributes.iter().all(|(name, value)| {
             b.attributes.iter().all(|(other, wanted)| name != other || value == wanted)
         });
-        let keys = a.keys.iter().all(|x| {
-            b.keys
-                .iter()
-                .all(|y| x.values.iter().any(|value| y.values.binary_search(value).is_ok()))
-        });
+        let keys = a.keys.iter().all(|x| b.keys.iter().all(|y| x.overlaps(y)));
         endpoints && attributes && keys
     }
 }

@@ -3,17 +3,16 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::compile::{PlanError, compile, per_request_rule};
+use super::compile::{PlanError, compile, unmatched_rule};
 use super::customers::{CustomerTable, Customers};
 use super::identity::BucketHasher;
 use super::lists::CompiledLists;
 use super::matching::{Consideration, Matched, Matcher, RuleIndex};
 use super::rule::Rule;
-use crate::algorithm::TokenBucket;
-use crate::bucket::Parameters;
+use crate::bucket::{Allowance, Parameters};
 use crate::model::{
-    BucketId, Limit, Lists, OnExpiry, Op, Quota, RULES_MAX, Request, RequestError, RuleNumber,
-    Unmatched,
+    BucketId, CARRIED, Limit, Lists, OnExpiry, Op, Quota, RULES_MAX, Request, RequestError,
+    RuleNumber, Selector, Unmatched,
 };
 
 /// An immutable set of compiled limits.
@@ -21,7 +20,7 @@ use crate::model::{
 pub struct Plan {
     limits: Vec<Limit>,
     /// See [`Self::rules`] for the order.
-    rules: Vec<Rule>,
+    pub(super) rules: Vec<Rule>,
     /// The [block logs](super::lockout), in the order of their limits.
     pub(super) block_logs: Vec<Rule>,
     /// Indices into [`Self::all_rules`]. Block logs get their numbers when the plan becomes active.
@@ -78,7 +77,10 @@ impl Plan {
     pub fn with_carried(mut self) -> Self {
         if self.per_request.is_none() && self.rules_len() < RULES_MAX {
             let index = RuleIndex::try_from(self.rules.len()).expect("`RULES_MAX` fits");
-            self.rules.push(per_request_rule(self.limits.len(), index));
+            let limit = Limit::new(CARRIED, Quota::Carried);
+            let mut rule = unmatched_rule(&limit, self.limits.len(), Allowance::PerRequest);
+            rule.rule_number = index;
+            self.rules.push(rule);
             self.by_number.push(Some(index));
             self.per_request = Some(index);
         }
@@ -219,11 +221,8 @@ impl Plan {
 
     /// Whether `rule` is an override that needs no endpoint and no attribute.
     pub(crate) fn only_lists_keys(&self, rule: &Rule) -> bool {
-        let selector = |index: usize| &self.limits[rule.at.limit].overrides[index].selector;
-        rule.at
-            .override_index
-            .map(selector)
-            .is_some_and(|it| it.endpoint.is_none() && it.attributes.is_empty())
+        let is_only_keys = |it: &Selector| it.endpoint.is_none() && it.attributes.is_empty();
+        rule.at.override_index.is_some() && self.selectors(rule).skip(1).all(is_only_keys)
     }
 
     /// The per-request limit, if any.
@@ -297,21 +296,22 @@ impl Plan {
         request: &Request<'_>,
         buffer: &'a mut Matched,
     ) -> Result<&'a [RuleIndex], RequestError> {
-        let indices = match request.terms {
+        Ok(match request.terms {
             None => self.matcher.matched(request, buffer),
             Some(terms) if self.per_request.is_some() && terms.make_a_bucket() => {
                 self.per_request.as_slice()
             }
             Some(_) => return Err(RequestError::Terms),
-        };
-        Ok(indices)
+        })
     }
 
     /// Returns the limits that apply to `request` or name its endpoint or key, in configuration
     /// order, and the number of other limits. This evaluates every rule, so use it only for
     /// diagnostics.
     pub fn consider(&self, request: &Request<'_>) -> (Vec<Consideration>, usize) {
-        self.matcher.consider_all(&self.limits, request)
+        let found = self.matcher.consider_all(request);
+        let others = self.limits.len() - found.len();
+        (found, others)
     }
 
     pub(crate) fn rule_at(&self, index: RuleIndex) -> &Rule {
@@ -324,21 +324,14 @@ impl Plan {
         self.rules.get(index).or_else(|| self.block_logs.get(index - self.rules.len()))
     }
 
-    pub(crate) fn rules_mut(&mut self) -> &mut [Rule] {
-        &mut self.rules
-    }
-
-    /// Assigns `rule_numbers` to [`Self::all_rules`].
-    pub(crate) fn assign_numbers(&mut self, rule_numbers: &[RuleNumber]) {
-        let most =
-            rule_numbers.iter().map(|rule_number| usize::from(*rule_number) + 1).max().unwrap_or(0);
-        self.by_number = vec![None; most];
-        let rules = self.rules.iter_mut().chain(&mut self.block_logs);
-        for (index, (rule, rule_number)) in rules.zip(rule_numbers).enumerate() {
-            rule.rule_number = *rule_number;
-            let index = RuleIndex::try_from(index).expect("`RULES_MAX` fits");
-            self.by_number[usize::from(*rule_number)] = Some(index);
+    /// Lets [`Self::rule`] find the rules by the numbers that they have now.
+    pub(super) fn index_numbers(&mut self) {
+        let len = self.all_rules().map(|rule| usize::from(rule.rule_number) + 1).max();
+        let mut by_number = vec![None; len.unwrap_or(0)];
+        for (index, rule) in (0..=RuleIndex::MAX).zip(self.all_rules()) {
+            by_number[usize::from(rule.rule_number)] = Some(index);
         }
+        self.by_number = by_number;
     }
 
     /// The parameters of the rule at `rule_number`, if it exists and has any.
@@ -355,12 +348,6 @@ impl Plan {
     /// The parameters of all rules, and of all plans in their tables.
     pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &Parameters> {
         self.all_rules().flat_map(Rule::all_parameters)
-    }
-
-    /// Longest time for which a shard may go unswept: see [`TokenBucket::horizon_ns`].
-    pub(crate) fn horizon_ns(&self) -> u64 {
-        let levels = self.all_parameters().filter_map(Parameters::level);
-        levels.map(TokenBucket::horizon_ns).min().unwrap_or(u64::MAX)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Marks limits as exact, and says which quotas can be.
 
-use super::compile::{PlanError, rule_id};
+use super::compile::PlanError;
 use super::compiled::Plan;
+use super::identity::RuleIdentity;
 use super::overdraft::EXACT_OVERDRAFT;
 use super::owners::EXACT_EVICTION;
 use super::rule::RuleAt;
@@ -17,14 +18,9 @@ impl Plan {
     /// Fails if there is no such limit, if it evicts or has an overdraft, or if one of its quotas
     /// fails [`Quota::check_exact`].
     pub fn with_exact(mut self, name: &str) -> Result<Self, PlanError> {
-        let Some(index) = self.limits().iter().position(|limit| limit.name == name) else {
-            let at = RuleAt { limit: self.limits().len(), override_index: None };
-            return Err(PlanError {
-                at,
-                with: None,
-                message: format!("there is no limit `{name}`"),
-            });
-        };
+        let at = RuleAt { limit: self.limits().len(), override_index: None };
+        let index =
+            self.limit_index(name).map_err(|message| PlanError { at, with: None, message })?;
         let limit = self.limits()[index].clone();
         for rule in self.rules_of_mut(index) {
             let evicts = rule.evicts.then_some(EXACT_EVICTION);
@@ -35,15 +31,16 @@ impl Plan {
             let checked =
                 plans.map(|plan| &plan.quota).chain([&rule.quota]).try_for_each(Quota::check_exact);
             checked.map_err(|message| PlanError { at: rule.at, with: None, message })?;
-            let override_name = rule.name.get(name.len() + 1..).unwrap_or_default();
-            (rule.id, rule.is_exact) = (rule_id(&limit, override_name, &rule.quota, true), true);
+            let identity = RuleIdentity::new(&limit, &rule.name, &rule.quota);
+            rule.id = RuleIdentity { exact: true, ..identity }.id();
+            rule.is_exact = true;
         }
         Ok(self)
     }
 
     /// Leaves the buckets of the exact limits to the leader.
     pub(crate) fn for_member(mut self) -> Self {
-        self.rules_mut().iter_mut().for_each(|rule| rule.is_remote = rule.is_exact);
+        self.rules.iter_mut().for_each(|rule| rule.is_remote = rule.is_exact);
         self
     }
 }

@@ -53,19 +53,14 @@ impl Plan {
             let mut encoder = SettingsEncoder::default();
             let at = rule.at();
             // The per-request limit is not among the configured limits.
-            let limit = self.limits().get(at.limit);
-            encoder.number(of_limits.get(at.limit).copied().unwrap_or_default());
-            let exception =
-                at.override_index.and_then(|index| limit.and_then(|it| it.overrides.get(index)));
-            match (exception, limit) {
-                (Some(Override { name, selector, quota }), _) => {
-                    encoder.bytes(name.as_deref().unwrap_or_default().as_bytes());
-                    encoder.selector(selector);
-                    encoder.quota(quota);
-                }
-                (None, Some(limit)) => encoder.quota(&limit.quota),
-                (None, None) => {}
+            let Some(limit) = self.limits().get(at.limit) else { return 0 };
+            encoder.number(of_limits[at.limit]);
+            if let Some(index) = at.override_index {
+                let Override { name, selector, .. } = &limit.overrides[index];
+                encoder.bytes(name.as_deref().unwrap_or_default().as_bytes());
+                encoder.selector(selector);
             }
+            encoder.quota(&rule.quota);
             // The default adds nothing, so that nodes of all versions agree on a file without it.
             if rule.on_expiry() == OnExpiry::Return {
                 encoder.number(1);

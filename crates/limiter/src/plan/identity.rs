@@ -6,7 +6,10 @@ use siphasher::sip::SipHasher13;
 
 use super::long::Digester;
 use super::template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};
-use crate::model::{DEFAULT_UNIT, Request};
+use crate::model::{DEFAULT_UNIT, Limit, Quota, Request};
+
+/// The algorithm in the identity of a limit that counts nothing.
+const ALGORITHM: &str = "token-bucket";
 
 /// The inputs of a rule's identity. They exclude rate, burst, period and mode, because those do not
 /// change the meaning of usage.
@@ -22,7 +25,19 @@ pub(crate) struct RuleIdentity<'a> {
     pub(crate) exact: bool,
 }
 
-impl RuleIdentity<'_> {
+impl<'a> RuleIdentity<'a> {
+    /// The rule of `limit` with this [name](super::Rule::name) and `quota`, while it is not exact.
+    pub(super) fn new(limit: &'a Limit, rule_name: &'a str, quota: &Quota) -> Self {
+        Self {
+            name: &limit.name,
+            override_name: rule_name.get(limit.name.len() + 1..).unwrap_or_default(),
+            key_template: &limit.key,
+            unit: &limit.unit,
+            algorithm: quota.algorithm().unwrap_or(ALGORITHM),
+            exact: false,
+        }
+    }
+
     /// The unkeyed SipHash-1-3 of the parts, each prefixed with its length as a little-endian u64,
     /// and one byte for `exact`. All versions must compute the same value.
     pub(crate) fn id(&self) -> u64 {

@@ -29,10 +29,6 @@ impl<T> Subjects<T> {
     fn has_networks(&self) -> bool {
         !self.networks.entries().is_empty()
     }
-
-    fn of_key(&self, key: &[u8]) -> Option<&T> {
-        self.keys.get(key)
-    }
 }
 
 /// The effect of a ban or list entry on a request.
@@ -49,14 +45,11 @@ pub(crate) enum Listing {
 pub(crate) struct OpaqueAddress;
 
 /// The allow and ban lists of a plan. The value `true` means banned.
-#[derive(Debug, Default)]
-pub(crate) struct CompiledLists {
-    subjects: Subjects<bool>,
-}
+pub(crate) type CompiledLists = Subjects<bool>;
 
 impl CompiledLists {
     pub(super) fn new(lists: Lists) -> Result<Self, String> {
-        let mut subjects = Subjects::default();
+        let mut subjects = Self::default();
         for subject in lists.allow {
             subjects.insert(subject, false);
         }
@@ -68,16 +61,12 @@ impl CompiledLists {
                 ));
             }
         }
-        Ok(Self { subjects })
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.subjects.is_empty()
+        Ok(subjects)
     }
 
     /// All subjects in sorted order, each with whether it is banned.
     pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
-        let Subjects { keys, networks } = &self.subjects;
+        let Self { keys, networks } = self;
         let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
         let networks =
             networks.entries().iter().map(|(network, is)| (Subject::Network(*network), *is));
@@ -112,22 +101,18 @@ impl Listing {
             true => Self::Banned(Wait::NEVER),
             false => Self::Allowed,
         };
-        let of_key = bans
-            .of_key(&digester.name(request.key))
-            .and_then(by_ban)
-            .or_else(|| lists.and_then(|lists| lists.subjects.of_key(request.key)).map(by_list));
-        if of_key.is_some() {
-            return Ok(of_key);
+        let banned = bans.keys.get(&*digester.name(request.key)).and_then(by_ban);
+        if let Some(listing) = banned.or_else(|| lists?.keys.get(request.key).map(by_list)) {
+            return Ok(Some(listing));
         }
-        let has_networks =
-            bans.has_networks() || lists.is_some_and(|lists| lists.subjects.has_networks());
+        let has_networks = bans.has_networks() || lists.is_some_and(Subjects::has_networks);
         let Some(text) = request.attribute(ip::ATTRIBUTE).filter(|_| has_networks) else {
             return Ok(None);
         };
         let address = ip::parse(text).ok_or(OpaqueAddress)?;
         let banned = bans.networks.containing(address).next();
         let banned = banned.and_then(|(prefix, until)| Some((prefix, by_ban(until)?)));
-        let lists = lists.and_then(|lists| lists.subjects.networks.containing(address).next());
+        let lists = lists.and_then(|lists| lists.networks.containing(address).next());
         let lists = lists.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
         Ok(match (banned, lists) {
             (Some((ban, _)), Some((list, listing))) if list > ban => Some(listing),

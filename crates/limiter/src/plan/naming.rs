@@ -80,8 +80,7 @@ fn printable(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for byte in bytes {
         match byte {
-            b'"' | b'\\' | b'%' | b',' | b';' | b'=' => out.push_str(&format!("%{byte:02X}")),
-            b' '..=b'~' => out.push(char::from(*byte)),
+            b' '..=b'~' if !b"\"\\%,;=".contains(byte) => out.push(char::from(*byte)),
             _ => out.push_str(&format!("%{byte:02X}")),
         }
     }

@@ -41,15 +41,10 @@ impl Plan {
         let matched: Vec<_> =
             self.matched(request, &mut Matched::new()).map(|rule| rule.at.limit).collect();
         let is_unreached = |rule: &&Rule| {
-            let attributes = || {
-                rule.template.sources().filter_map(|source| match source {
-                    KeySource::Attribute(name) => Some(request.attribute(name)),
-                    _ => None,
-                })
-            };
             let is_matched = matched.contains(&rule.at.limit);
+            let mut attributes = rule.template.attributes();
             rule.template.sources().all(|it| *it != KeySource::Key)
-                && attributes().any(|value| value.is_none() || !is_matched)
+                && attributes.any(|name| !is_matched || request.attribute(name).is_none())
                 && self.find_other(rule, request, is_matched).is_none()
         };
         let counting = self.rules().iter().filter(|it| it.parameters().is_some() && !it.shadow);
@@ -94,11 +89,7 @@ impl Plan {
                 selector.endpoint.as_ref().map_or(request.endpoint, |it| it.as_bytes());
         }
         // An attribute that the operator gave may select another override of the same limit.
-        let is_counted = |name: &[u8]| {
-            let is_source =
-                |it: &KeySource| matches!(it, KeySource::Attribute(own) if own.as_bytes() == name);
-            rule.template.sources().any(is_source)
-        };
+        let is_counted = |name: &[u8]| rule.template.attributes().any(|it| it.as_bytes() == name);
         request.attributes.retain(|(name, _)| is_counted(name));
         for (name, value) in self.selectors(rule).flat_map(Selector::exact_attributes) {
             set_attribute(&mut request, name.as_bytes(), value.as_bytes());

@@ -41,7 +41,7 @@ impl Plan {
             if rule.at.override_index.is_none() {
                 limit = rule.rule_number;
             }
-            self.rules_mut()[index].owner = match self.keys_of(rule) {
+            self.rules[index].owner = match self.keys_of(rule) {
                 _ if rule.shadow => BucketOwner::Shadow,
                 [] => BucketOwner::Limit(limit),
                 _ => BucketOwner::Listed,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::customers::{CustomerPlan, CustomerTable, Customers};
-use super::identity::unit_id;
-use super::naming::MaskedName;
+use super::identity::{RuleIdentity, unit_id};
+use super::naming::{MaskedName, masked_name};
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
@@ -72,24 +72,25 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Creates a rule with the settings and quota of `limit`.
-    pub(crate) fn new(
+    /// Compiles `limit`, or its override if `at` names one.
+    pub(super) fn new(
         at: RuleAt,
-        rule_number: RuleNumber,
-        (name, id): (String, u64),
         limit: &Limit,
+        name: String,
         template: KeyTemplate,
         allowance: Allowance,
     ) -> Self {
+        let quota = at.override_index.map_or(&limit.quota, |index| &limit.overrides[index].quota);
+        let has_slots = matches!(quota, Quota::Concurrency { .. });
         Self {
+            id: RuleIdentity::new(limit, &name, quota).id(),
             name,
-            masked_name: None,
+            masked_name: at.override_index.and_then(|index| masked_name(limit, index)),
             name_at: 0,
-            rule_number,
+            rule_number: 0,
             counters: None,
             at,
-            quota: limit.quota.clone(),
-            id,
+            quota: quota.clone(),
             allowance,
             customers: None,
             template,
@@ -107,19 +108,10 @@ impl Rule {
             denies_in_overrides: false,
             always_counts: false,
             suits_short_path: false,
-            owner: BucketOwner::Limit(rule_number),
+            owner: BucketOwner::Limit(0),
             unit_id: unit_id(limit.unit.as_bytes()),
-            default_cost: u64::from(limit.unit == DEFAULT_UNIT),
+            default_cost: u64::from(limit.unit == DEFAULT_UNIT && !has_slots),
         }
-    }
-
-    /// Replaces the limit's quota by that of an override.
-    pub(crate) fn with_quota(mut self, quota: &Quota) -> Self {
-        self.quota = quota.clone();
-        if self.has_slots() {
-            self.default_cost = 0;
-        }
-        self
     }
 
     /// Sums up the settings that every check asks for, once they are final.

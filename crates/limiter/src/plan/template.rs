@@ -94,30 +94,21 @@ impl KeyTemplate {
         }
         let mut parts = Vec::new();
         let mut rest = text;
-        while !rest.is_empty() {
-            let Some(open) = rest.find('{') else {
-                parts.push(KeyPart::Literal(rest.into()));
-                break;
-            };
-            let (literal, from_open) = rest.split_at(open);
-            if !literal.is_empty() {
-                parts.push(KeyPart::Literal(literal.into()));
-            }
-            let Some(close) = from_open.find('}') else {
+        let literal = |text: &str| (!text.is_empty()).then(|| KeyPart::Literal(text.into()));
+        while let Some((before, opened)) = rest.split_once('{') {
+            let Some((name, after)) = opened.split_once('}') else {
                 return Err(format!("the key `{text}` has a `{{` without its `}}`"));
             };
-            let part = KeyPart::KeySource(source(text, &from_open[1..close])?);
+            let part = KeyPart::KeySource(source(text, name)?);
             if parts.contains(&part) {
-                return Err(format!("the key `{text}` names `{}` twice", &from_open[..=close]));
+                return Err(format!("the key `{text}` names `{{{name}}}` twice"));
             }
+            parts.extend(literal(before));
             parts.push(part);
-            rest = &from_open[close + 1..];
+            rest = after;
         }
-        let literals_closed = parts.iter().all(|part| match part {
-            KeyPart::Literal(literal) => !literal.contains(&b'}'),
-            KeyPart::KeySource(_) => true,
-        });
-        if !literals_closed {
+        parts.extend(literal(rest));
+        if parts.iter().any(|part| matches!(part, KeyPart::Literal(it) if it.contains(&b'}'))) {
             return Err(format!("the key `{text}` has a `}}` without its `{{`"));
         }
         if !parts.iter().any(|part| matches!(part, KeyPart::KeySource(_))) {
@@ -140,11 +131,25 @@ impl KeyTemplate {
         }
     }
 
+    /// The value of the [single source](Self::single_source) in `request`.
+    #[inline]
+    pub(crate) fn single_value<'a>(&self, request: &Request<'a>) -> Option<Value<'a>> {
+        self.value(self.single_source()?, request)
+    }
+
     /// The sources of all parts.
     pub(crate) fn sources(&self) -> impl Iterator<Item = &KeySource> {
         self.parts.iter().filter_map(|part| match part {
             KeyPart::KeySource(source) => Some(source),
             KeyPart::Literal(_) => None,
+        })
+    }
+
+    /// The names of the attributes among them.
+    pub(crate) fn attributes(&self) -> impl Iterator<Item = &str> {
+        self.sources().filter_map(|source| match source {
+            KeySource::Attribute(name) => Some(name.as_str()),
+            KeySource::Key | KeySource::Endpoint => None,
         })
     }
 
@@ -228,7 +233,7 @@ impl KeyTemplate {
     }
 
     /// The value of `source` in `request`, or `None` if the attribute is missing.
-    pub(crate) fn value<'a>(&self, source: &KeySource, request: &Request<'a>) -> Option<Value<'a>> {
+    fn value<'a>(&self, source: &KeySource, request: &Request<'a>) -> Option<Value<'a>> {
         match source {
             KeySource::Key => Some(Value::Bytes(request.key)),
             KeySource::Endpoint => Some(Value::Bytes(request.endpoint)),

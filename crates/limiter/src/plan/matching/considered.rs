@@ -2,11 +2,10 @@
 //! module.
 
 use std::cmp::Reverse;
-use std::ops::Range;
 
 use super::index::Matches;
 use super::matcher::{Conditions, Matcher, RuleIndex, address_of};
-use crate::model::{Limit, Request, ip};
+use crate::model::{Request, ip};
 
 /// The maximum number of overrides reported per limit. The rest are only counted.
 pub const CONSIDERED_MAX: usize = 16;
@@ -61,34 +60,23 @@ impl Consideration {
 }
 
 impl Matcher {
-    pub(crate) fn consider_all(
-        &self,
-        limits: &[Limit],
-        request: &Request<'_>,
-    ) -> (Vec<Consideration>, usize) {
+    /// See [`crate::Plan::consider`].
+    pub(crate) fn consider_all(&self, request: &Request<'_>) -> Vec<Consideration> {
         let endpoint = self.index.matches(request);
-        let (mut found, mut others, mut from) = (Vec::new(), 0, 0);
-        for limit in limits {
-            let end = from + 1 + limit.overrides.len();
-            match self.consider(from..end, request, &endpoint) {
-                Some(consideration) => found.push(consideration),
-                None => others += 1,
-            }
-            from = end;
-        }
-        (found, others)
+        let indices: Vec<_> = (0..=RuleIndex::MAX).take(self.rules.len()).collect();
+        let limits = indices.chunk_by(|a, b| self.rule(*a).limit == self.rule(*b).limit);
+        limits.filter_map(|indices| self.consider(indices, request, &endpoint)).collect()
     }
 
     /// Evaluates one limit, whose rule is the first of `indices`. Returns `None` if it does not
     /// apply and names neither the endpoint nor the key of `request`.
     fn consider(
         &self,
-        indices: Range<usize>,
+        indices: &[RuleIndex],
         request: &Request<'_>,
         endpoint: &Matches,
     ) -> Option<Consideration> {
-        let mut indices = indices.filter_map(|index| RuleIndex::try_from(index).ok());
-        let limit = indices.next()?;
+        let (&limit, overrides) = indices.split_first()?;
         let lacks = self.lacks(limit, request, endpoint);
         if !lacks.is_empty() {
             let rules = vec![Considered { index: limit, fit: Fit::Lacks(lacks) }];
@@ -97,7 +85,7 @@ impl Matcher {
                 .then_some(Consideration { rules, left_out: 0 });
         }
         let mut considered: Vec<_> =
-            indices.map(|index| (index, self.lacks(index, request, endpoint))).collect();
+            overrides.iter().map(|&index| (index, self.lacks(index, request, endpoint))).collect();
         // Keep the nearest misses, which the user most likely expected to match.
         considered.sort_by_key(|(_, lacks)| lacks.len());
         let matching = considered.iter().filter(|(_, lacks)| lacks.is_empty()).count();
@@ -106,14 +94,12 @@ impl Matcher {
         let address = address_of(request);
         considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank_at(address)));
         considered.push((limit, Vec::new()));
-        let mut is_decided = false;
+        let mut decides = Some(Fit::Decides);
         let rules = considered.into_iter().map(|(index, lacks)| {
-            let fit = match (lacks.is_empty(), is_decided) {
-                (false, _) => Fit::Lacks(lacks),
-                (true, false) => Fit::Decides,
-                (true, true) => Fit::LessSpecific,
+            let fit = match lacks.is_empty() {
+                true => decides.take().unwrap_or(Fit::LessSpecific),
+                false => Fit::Lacks(lacks),
             };
-            is_decided |= fit == Fit::Decides;
             Considered { index, fit }
         });
         Some(Consideration { rules: rules.collect(), left_out })

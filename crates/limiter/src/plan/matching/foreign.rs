@@ -173,12 +173,7 @@ fn meaning(segment: &str, is_last: bool) -> ForeignSegment<'_> {
 fn router_syntax(segment: &str, is_last: bool) -> Option<ForeignSegment<'_>> {
     // Express, Rails, Sinatra: `:id`, `:id(\d+)`, `:rest*`.
     if let Some(named) = segment.strip_prefix(':').filter(|named| starts_with_name(named)) {
-        let is_rest = named.ends_with(['*', '+']);
-        return Some(if is_rest {
-            ForeignSegment::Rest
-        } else {
-            ForeignSegment::Any(name_of(named))
-        });
+        return Some(variable(named, named.ends_with(['*', '+'])));
     }
     if segment.strip_prefix('*').is_some_and(|rest| rest == "*" || is_name(rest)) {
         return Some(ForeignSegment::Rest);
@@ -186,17 +181,13 @@ fn router_syntax(segment: &str, is_last: bool) -> Option<ForeignSegment<'_>> {
     // Flask and Django: `<id>`, `<int:id>`, `<path:rest>`.
     if let Some(inner) = segment.strip_prefix('<').and_then(|it| it.strip_suffix('>')) {
         let (kind, name) = inner.split_once(':').unwrap_or(("", inner));
-        return Some(if kind == "path" {
-            ForeignSegment::Rest
-        } else {
-            ForeignSegment::Any(name_of(name))
-        });
+        return Some(variable(name, kind == "path"));
     }
     // `in_braces` handles a regular expression that constrains a variable: `{id:[0-9]+}`.
     let is_regex =
         !segment.starts_with('{') && REGEX_MARKS.iter().any(|mark| segment.contains(mark));
     let is_rest = is_last && matches!(segment, "(.*)" | "(.+)");
-    is_regex.then_some(if is_rest { ForeignSegment::Rest } else { ForeignSegment::Any(UNNAMED) })
+    is_regex.then_some(variable(UNNAMED, is_rest))
 }
 
 /// Translates `{id:[0-9]+}`, `{id?}`, `{rest...}`, `{*rest}`, `{rest:path}` and `{proxy+}`.
@@ -206,13 +197,8 @@ fn in_braces(inner: &str) -> ForeignSegment<'_> {
         || ["...", "*", "+"].iter().any(|end| name.ends_with(end))
         || kind == "path"
         || [".*", ".+", "*"].iter().any(|start| kind.starts_with(start));
-    if is_rest {
-        ForeignSegment::Rest
-    } else if name.len() < inner.len() || name.ends_with('?') {
-        ForeignSegment::Any(name_of(name))
-    } else {
-        ForeignSegment::Native
-    }
+    let is_foreign = is_rest || name.len() < inner.len() || name.ends_with('?');
+    if is_foreign { variable(name, is_rest) } else { ForeignSegment::Native }
 }
 
 fn is_name_char(letter: char) -> bool {
@@ -227,10 +213,10 @@ fn is_name(text: &str) -> bool {
     starts_with_name(text) && text.chars().all(is_name_char)
 }
 
-/// The name that `text` begins with.
-fn name_of(text: &str) -> &str {
-    let end = text.find(|letter| !is_name_char(letter)).unwrap_or(text.len());
-    if end == 0 { UNNAMED } else { text.split_at(end).0 }
+/// The rest of the path, or else one segment with the name that `text` begins with.
+fn variable(text: &str, is_rest: bool) -> ForeignSegment<'_> {
+    let name = text.split(|letter| !is_name_char(letter)).next().filter(|it| !it.is_empty());
+    if is_rest { ForeignSegment::Rest } else { ForeignSegment::Any(name.unwrap_or(UNNAMED)) }
 }
 
 #[cfg(test)]

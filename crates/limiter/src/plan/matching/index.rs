@@ -1,6 +1,8 @@
 //! Finds the patterns that an endpoint matches, without trying each: exact paths by hash, templates
 //! by a tree of segments, prefixes by one binary search.
 
+use std::collections::BTreeMap;
+
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
@@ -40,33 +42,27 @@ struct Prefix {
 impl EndpointIndex {
     pub(crate) fn new(patterns: Vec<Pattern>) -> Self {
         let mut index = Self::default();
-        let mut prefixes: Vec<(Vec<u8>, PatternId)> = Vec::new();
+        let mut prefixes = BTreeMap::<_, Vec<_>>::new();
         for (id, pattern) in (0..=PatternId::MAX).zip(&patterns) {
             match &pattern.path {
                 PathPattern::Exact(path) => index.exact.entry(path.clone()).or_default().push(id),
                 PathPattern::Template(segments) => index.templates.insert(segments, id),
-                PathPattern::Prefix(prefix) => prefixes.push((prefix.clone(), id)),
+                PathPattern::Prefix(prefix) => prefixes.entry(prefix.clone()).or_default().push(id),
             }
         }
-        prefixes.sort();
-        for (bytes, id) in prefixes {
-            index.insert_prefix(bytes, id);
+        for (bytes, ids) in prefixes {
+            index.push_prefix(bytes, ids);
         }
-        index.patterns = patterns;
-        index
+        Self { patterns, ..index }
     }
 
-    fn insert_prefix(&mut self, bytes: Vec<u8>, id: PatternId) {
-        if let Some(last) = self.prefixes.last_mut().filter(|last| last.bytes == bytes) {
-            last.ids.push(id);
-            return;
-        }
+    fn push_prefix(&mut self, bytes: Vec<u8>, ids: Vec<PatternId>) {
         // In sorted order, every prefix of `bytes` is the last entry or one of its ancestors.
         let mut parent = self.prefixes.len().checked_sub(1);
         while let Some(at) = parent.filter(|at| !bytes.starts_with(&self.prefixes[*at].bytes)) {
             parent = self.prefixes[at].parent;
         }
-        self.prefixes.push(Prefix { bytes, parent, ids: vec![id] });
+        self.prefixes.push(Prefix { bytes, parent, ids });
     }
 
     /// Every pattern that `endpoint` matches.

@@ -16,7 +16,7 @@ use super::networks::NetworkMap;
 use super::pattern::{Pattern, PatternRank};
 use super::spelling::EndpointPatterns;
 use crate::model::{Network, Request, caller_network, ip};
-use crate::plan::template::{KeySource, KeyTemplate};
+use crate::plan::template::KeyTemplate;
 
 /// A rule's position in configuration order.
 pub(crate) type RuleIndex = u16;
@@ -51,7 +51,19 @@ pub(crate) struct Conditions {
     pub(crate) limit_networks: Option<Arc<NetworkMap<()>>>,
 }
 
+/// An anchor that many rules may have in common.
+#[derive(PartialEq, Eq, Hash)]
+enum Anchor<'r> {
+    Attribute(&'r (String, Vec<u8>)),
+    Pattern(PatternId),
+}
+
 impl Conditions {
+    fn anchors(&self) -> impl Iterator<Item = Anchor<'_>> {
+        let patterns = self.patterns.iter().copied().map(Anchor::Pattern);
+        self.attributes.iter().map(Anchor::Attribute).chain(patterns)
+    }
+
     /// The specificity for a caller at `address`. The smallest network that contains it counts
     /// right after the listed keys.
     pub(super) fn rank_at(&self, address: Option<IpAddr>) -> (bool, Option<u8>, Rank) {
@@ -79,14 +91,15 @@ pub(crate) struct ListedKeys {
 }
 
 impl ListedKeys {
-    fn source(&self) -> Option<&KeySource> {
-        self.template.single_source()
-    }
-
     pub(super) fn contains(&self, request: &Request<'_>) -> bool {
-        self.source().and_then(|source| self.template.value(source, request)).is_some_and(|value| {
+        self.template.single_value(request).is_some_and(|value| {
             self.values.binary_search_by(|v| v.as_slice().cmp(value.as_slice())).is_ok()
         })
+    }
+
+    /// Whether some key is in both.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.values.iter().any(|value| other.values.binary_search(value).is_ok())
     }
 }
 
@@ -108,7 +121,6 @@ pub(crate) struct Matcher {
 /// The rules whose anchor is a key list, for one key source.
 #[derive(Debug)]
 struct KeyAnchors {
-    /// Any template with this source and normal form.
     template: KeyTemplate,
     values: HashMap<Vec<u8>, Vec<RuleIndex>>,
 }
@@ -116,8 +128,7 @@ struct KeyAnchors {
 impl KeyAnchors {
     #[inline]
     fn find(&self, request: &Request<'_>) -> &[RuleIndex] {
-        let source = self.template.single_source();
-        let value = source.and_then(|source| self.template.value(source, request));
+        let value = self.template.single_value(request);
         value.and_then(|value| self.values.get(value.as_slice())).map_or(&[], Vec::as_slice)
     }
 }
@@ -126,56 +137,44 @@ impl Matcher {
     /// Indexes `rules`, which must be in configuration order.
     pub(crate) fn new(rules: Vec<Conditions>, patterns: Vec<Pattern>) -> Self {
         let mut matcher = Self { by_pattern: vec![Vec::new(); patterns.len()], ..Self::default() };
-        let popularity = Popularity::of(&rules);
+        let mut popularity = HashMap::<_, usize>::new();
+        for anchor in rules.iter().flat_map(Conditions::anchors) {
+            *popularity.entry(anchor).or_default() += 1;
+        }
         let mut by_network = HashMap::<Network, Vec<RuleIndex>>::new();
         for (index, rule) in (0..=RuleIndex::MAX).zip(&rules) {
             // Overrides have other anchors, so the index has the networks of a limit only once.
             let of_limit = rule.limit_networks.as_ref().filter(|_| rule.rank == Rank::default());
-            match rule.networks.as_ref().or(of_limit) {
-                Some(list) => {
-                    for network in list.entries().keys() {
-                        by_network.entry(*network).or_default().push(index);
-                    }
+            if let Some(list) = rule.networks.as_ref().or(of_limit) {
+                for network in list.entries().keys() {
+                    by_network.entry(*network).or_default().push(index);
                 }
-                None => matcher.insert(index, rule, &popularity),
+            } else if let Some(list) = rule.keys.first() {
+                matcher.insert_by_key(index, list);
+            } else {
+                matcher.insert(index, rule.anchors().min_by_key(|anchor| popularity[anchor]));
             }
         }
-        matcher.by_network =
-            (!by_network.is_empty()).then(|| Box::new(by_network.into_iter().collect()));
         drop(popularity);
-        matcher.index = EndpointPatterns::new(patterns);
-        matcher.rules = rules;
-        matcher
+        let by_network =
+            (!by_network.is_empty()).then(|| Box::new(by_network.into_iter().collect()));
+        Self { rules, index: EndpointPatterns::new(patterns), by_network, ..matcher }
     }
 
-    fn insert(&mut self, index: RuleIndex, rule: &Conditions, popularity: &Popularity<'_>) {
-        if let Some(list) = rule.keys.first() {
-            self.insert_by_key(index, list);
-            return;
-        }
-        let attribute = rule.attributes.iter().min_by_key(|pair| popularity.of_attribute(pair));
-        let pattern = rule.patterns.iter().min_by_key(|id| popularity.of_pattern(**id));
-        match (attribute, pattern) {
-            (Some(pair), Some(id))
-                if popularity.of_pattern(*id) < popularity.of_attribute(pair) =>
-            {
-                self.by_pattern[usize::from(*id)].push(index);
-            }
-            (Some((name, value)), _) => {
+    fn insert(&mut self, index: RuleIndex, anchor: Option<Anchor<'_>>) {
+        match anchor {
+            Some(Anchor::Attribute((name, value))) => {
                 let values = self.by_attribute.entry(name.clone()).or_default();
                 values.entry(value.clone()).or_default().push(index);
             }
-            (None, Some(id)) => self.by_pattern[usize::from(*id)].push(index),
-            (None, None) => self.always.push(index),
+            Some(Anchor::Pattern(id)) => self.by_pattern[usize::from(id)].push(index),
+            None => self.always.push(index),
         }
     }
 
     fn insert_by_key(&mut self, index: RuleIndex, list: &ListedKeys) {
         let template = &list.template;
-        let at = self.by_key.iter().position(|anchors| {
-            anchors.template.single_source() == template.single_source()
-                && anchors.template.prefixes() == template.prefixes()
-        });
+        let at = self.by_key.iter().position(|anchors| anchors.template == *template);
         let at = at.unwrap_or_else(|| {
             self.by_key.push(KeyAnchors { template: template.clone(), values: HashMap::new() });
             self.by_key.len() - 1
@@ -276,36 +275,6 @@ impl Matcher {
                 .iter()
                 .all(|(name, value)| request.attribute(name) == Some(value.as_slice()))
             && rule.keys.iter().all(|list| list.contains(request))
-    }
-}
-
-/// How many rules name each attribute with its value, and each pattern.
-#[derive(Default)]
-struct Popularity<'r> {
-    attributes: HashMap<&'r (String, Vec<u8>), usize>,
-    patterns: HashMap<PatternId, usize>,
-}
-
-impl<'r> Popularity<'r> {
-    fn of(rules: &'r [Conditions]) -> Self {
-        let mut popularity = Self::default();
-        for rule in rules {
-            for pair in &rule.attributes {
-                *popularity.attributes.entry(pair).or_default() += 1;
-            }
-            for id in &rule.patterns {
-                *popularity.patterns.entry(*id).or_default() += 1;
-            }
-        }
-        popularity
-    }
-
-    fn of_attribute(&self, pair: &(String, Vec<u8>)) -> usize {
-        self.attributes[&pair]
-    }
-
-    fn of_pattern(&self, id: PatternId) -> usize {
-        self.patterns[&id]
     }
 }
 

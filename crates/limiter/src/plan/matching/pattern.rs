@@ -99,10 +99,7 @@ impl Pattern {
 
     /// Whether some endpoint matches both.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        let methods_meet = match (&self.method, &other.method) {
-            (Some(a), Some(b)) => a == b,
-            _ => true,
-        };
+        let methods_meet = other.method.is_none() || self.takes_method(other.method.as_deref());
         methods_meet && self.path.overlaps(&other.path)
     }
 }
@@ -200,8 +197,7 @@ fn segment_matches(segment: &Segment, part: &[u8]) -> bool {
 
 fn segments_meet(a: &Segment, b: &Segment) -> bool {
     match (a, b) {
-        (Segment::Literal(a), b) => segment_matches(b, a),
-        (Segment::Any, Segment::Literal(b)) => !b.is_empty(),
+        (Segment::Literal(it), other) | (other, Segment::Literal(it)) => segment_matches(other, it),
         (Segment::Any, Segment::Any) => true,
     }
 }
@@ -209,16 +205,11 @@ fn segments_meet(a: &Segment, b: &Segment) -> bool {
 fn template_meets_prefix(segments: &[Segment], prefix: &[u8]) -> bool {
     let parts: Vec<&[u8]> = prefix.split(|b| *b == b'/').collect();
     let (last, whole) = parts.split_last().expect("`split` yields at least one part");
-    if segments.len() < parts.len() {
-        return false;
-    }
-    let whole_meet =
-        whole.iter().zip(segments).all(|(part, segment)| segment_matches(segment, part));
-    let last_meets = match &segments[whole.len()] {
+    let last_meets = segments.get(whole.len()).is_some_and(|segment| match segment {
         Segment::Literal(literal) => literal.starts_with(last),
         Segment::Any => true,
-    };
-    whole_meet && last_meets
+    });
+    last_meets && whole.iter().zip(segments).all(|(part, segment)| segment_matches(segment, part))
 }
 
 #[cfg(test)]
