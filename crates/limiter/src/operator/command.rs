@@ -51,27 +51,21 @@ pub enum KeyParameters {
 
 impl KeyParameters {
     pub(super) fn of(quota: &Quota) -> Option<Self> {
-        let level = |rate: &Rate, burst: u64| {
-            let Rate { count, period_ns } = *rate;
-            Self::Level { count, period_ns, burst }
-        };
-        let count = |limit, period_ns| Self::Count { limit, period_ns };
-        Some(match quota {
+        Some(match *quota {
             Quota::Deny => Self::Deny,
             Quota::Unlimited => Self::Unlimited,
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
-                level(rate, *burst)
+                Self::Level { count: rate.count, period_ns: rate.period_ns, burst }
             }
-            Quota::FixedWindow { limit, window } => match window {
-                Window::Period(period_ns) => count(*limit, Some(*period_ns)),
-                Window::Calendar(it) => {
-                    Self::Calendar { limit: *limit, span: it.span().to_number() }
-                }
-            },
-            Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
-                count(*limit, Some(*period_ns))
+            Quota::FixedWindow { limit, window: Window::Calendar(ref calendar) } => {
+                Self::Calendar { limit, span: calendar.span().to_number() }
             }
-            Quota::Concurrency { limit, .. } => count(*limit, None),
+            Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+            | Quota::SlidingWindow { limit, period_ns }
+            | Quota::SlidingLog { limit, period_ns } => {
+                Self::Count { limit, period_ns: Some(period_ns) }
+            }
+            Quota::Concurrency { limit, .. } => Self::Count { limit, period_ns: None },
             Quota::Carried => return None,
         })
     }

@@ -2,7 +2,6 @@
 //! in whatever order they receive the commands.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -39,17 +38,34 @@ struct Registers {
     changes: u64,
     /// The highest version seen.
     version: u64,
+    /// The checks do not see the present bans yet.
+    have_bans_changed: bool,
 }
 
 impl Registers {
-    fn is_full(&self, target: &CommandTarget) -> bool {
-        let live =
-            self.rows.iter().filter(|(it, row)| is_same_kind(it, target) && row.effect.is_some());
-        live.count() >= OPERATIONS_MAX
+    /// The commands that no operator has ended.
+    fn active(&self) -> impl Iterator<Item = (&CommandTarget, &ActiveEffect)> {
+        self.rows.iter().filter_map(|(target, row)| Some((target, row.effect.as_ref()?)))
     }
 
-    /// Overwrites a register. The caller has checked that `version` is newer.
-    fn set(&mut self, target: CommandTarget, version: u64, effect: Option<ActiveEffect>) {
+    fn is_active(&self, target: &CommandTarget) -> bool {
+        self.rows.get(target).is_some_and(|row| row.effect.is_some())
+    }
+
+    /// Applies a command that is newer than its register. Returns `false` if too many of its kind
+    /// are active.
+    fn write(&mut self, state: &LimiterState, now_ns: u64, command: OperatorCommand) -> bool {
+        let OperatorCommand { target, version, effect } = command;
+        let active = || self.active().filter(|(it, _)| is_same_kind(it, &target));
+        if effect.is_some() && !self.is_active(&target) && active().count() >= OPERATIONS_MAX {
+            return false;
+        }
+        let effect = effect.map(|effect| ActiveEffect {
+            until_ns: effect.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
+            parameters: effect.parameters,
+        });
+        apply_override(state, now_ns, &target, effect.as_ref());
+        self.have_bans_changed |= matches!(target, CommandTarget::Ban(_));
         self.changes += 1;
         self.version = self.version.max(version);
         self.rows.insert(target.clone(), Register { version, changed: self.changes, effect });
@@ -60,11 +76,7 @@ impl Registers {
             let oldest = ended.min_by_key(|(_, row)| row.version).map(|(target, _)| target.clone());
             oldest.map(|target| self.rows.remove(&target));
         }
-    }
-
-    fn due_ns(&self) -> u64 {
-        let due = self.rows.values().filter_map(|row| row.effect.as_ref()?.until_ns);
-        due.min().unwrap_or(u64::MAX)
+        true
     }
 }
 
@@ -101,18 +113,19 @@ impl ActiveCommands {
     }
 
     /// Makes the contents of `registers` visible to checks and to the sync thread.
-    fn publish(&self, state: &LimiterState, registers: &Registers, has_bans_changed: bool) {
-        if has_bans_changed {
+    fn publish(&self, state: &LimiterState, registers: &mut Registers) {
+        if std::mem::take(&mut registers.have_bans_changed) {
             let mut subjects = Bans::default();
-            for (target, row) in &registers.rows {
-                if let (CommandTarget::Ban(subject), Some(active)) = (target, &row.effect) {
+            for (target, active) in registers.active() {
+                if let CommandTarget::Ban(subject) = target {
                     subjects.insert(subject.clone(), active.until_ns);
                 }
             }
             state.set_bans(subjects);
         }
         self.changes.store(registers.changes, Ordering::Release);
-        self.due_ns.store(registers.due_ns(), Ordering::Relaxed);
+        let due_ns = registers.active().filter_map(|(_, active)| active.until_ns).min();
+        self.due_ns.store(due_ns.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Returns the number of changes to bans and key overrides since startup. It serves as a cursor
@@ -138,7 +151,7 @@ impl ActiveCommands {
             target: target.clone(),
             version: row.version,
             effect: row.effect.as_ref().map(|active| CommandEffect {
-                for_ns: active.until_ns.map(|until| until.saturating_sub(now_ns).max(1)),
+                for_ns: active.left_ns(now_ns).map(|ns| ns.max(1)),
                 parameters: active.parameters.clone(),
             }),
         };
@@ -154,26 +167,13 @@ impl ActiveCommands {
         commands: Vec<OperatorCommand>,
     ) -> usize {
         let mut registers = self.registers.lock();
-        let (mut dropped, mut has_bans_changed) = (0, false);
+        let mut dropped = 0;
         for command in commands {
-            let known = registers.rows.get(&command.target);
-            if known.is_some_and(|row| row.version >= command.version) {
-                continue;
+            if registers.rows.get(&command.target).is_none_or(|row| row.version < command.version) {
+                dropped += usize::from(!registers.write(state, now_ns, command));
             }
-            let active = known.is_some_and(|row| row.effect.is_some());
-            if command.effect.is_some() && !active && registers.is_full(&command.target) {
-                dropped += 1;
-                continue;
-            }
-            has_bans_changed |= matches!(command.target, CommandTarget::Ban(_));
-            let effect = command.effect.map(|effect| ActiveEffect {
-                until_ns: effect.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
-                parameters: effect.parameters,
-            });
-            apply_override(state, now_ns, &command.target, effect.as_ref());
-            registers.set(command.target, command.version, effect);
         }
-        self.publish(state, &registers, has_bans_changed);
+        self.publish(state, &mut registers);
         dropped
     }
 
@@ -186,23 +186,16 @@ impl ActiveCommands {
         effect: Option<CommandEffect>,
     ) -> Result<bool, OperationError> {
         let mut registers = self.registers.lock();
-        let active = registers.rows.get(&target).is_some_and(|row| row.effect.is_some());
-        match &effect {
-            None if !active => return Ok(false),
-            Some(_) if !active && registers.is_full(&target) => return Err(OperationError::Full),
-            _ => {}
+        if effect.is_none() && !registers.is_active(&target) {
+            return Ok(false);
         }
-        let effect = effect.map(|effect| ActiveEffect {
-            until_ns: effect.for_ns.map(|ns| now_ns.saturating_add(ns.min(OPERATION_NS_MAX))),
-            parameters: effect.parameters,
-        });
         let unix_ms = state.store.now(now_ns).unix_ns / 1_000_000;
         let time = unix_ms.max((registers.version >> 16) + 1).min(u64::MAX >> 16);
         let version = time << 16 | u64::from(self.node_tag);
-        apply_override(state, now_ns, &target, effect.as_ref());
-        let has_bans_changed = matches!(target, CommandTarget::Ban(_));
-        registers.set(target, version, effect);
-        self.publish(state, &registers, has_bans_changed);
+        if !registers.write(state, now_ns, OperatorCommand { target, version, effect }) {
+            return Err(OperationError::Full);
+        }
+        self.publish(state, &mut registers);
         Ok(true)
     }
 
@@ -212,64 +205,50 @@ impl ActiveCommands {
             return;
         }
         let mut registers = self.registers.lock();
-        let is_due = |row: &Register| {
-            row.effect
-                .as_ref()
-                .and_then(|active| active.until_ns)
-                .is_some_and(|until| until <= now_ns)
-        };
-        let due = registers.rows.iter().filter(|(_, row)| is_due(row));
-        let due: Vec<CommandTarget> = due.map(|(target, _)| target.clone()).collect();
-        for target in &due {
-            apply_override(state, now_ns, target, None);
-            // The command expires on every node, so it needs no tombstone.
-            registers.rows.remove(target);
+        let is_due = |row: &Register| row.effect.as_ref().is_some_and(|it| it.has_expired(now_ns));
+        // A command expires on every node, so it needs no tombstone.
+        for (target, _) in registers.rows.extract_if(.., |_, row| is_due(row)) {
+            apply_override(state, now_ns, &target, None);
         }
-        self.publish(state, &registers, true);
+        registers.have_bans_changed = true;
+        self.publish(state, &mut registers);
     }
 
     /// Applies all key overrides again after a reload.
     pub(crate) fn reapply(&self, state: &LimiterState, now_ns: u64) {
-        let registers = self.registers.lock();
-        let first = CommandTarget::Override { rule: 0, hash: 0 };
-        for (target, row) in registers.rows.range((Bound::Included(first), Bound::Unbounded)) {
-            if row.effect.is_some() {
-                apply_override(state, now_ns, target, row.effect.as_ref());
-            }
+        for (target, active) in self.registers.lock().active() {
+            apply_override(state, now_ns, target, Some(active));
         }
     }
 
     /// Returns the active bans.
     pub(crate) fn bans(&self, now_ns: u64) -> Vec<Banned> {
         let registers = self.registers.lock();
-        let ban = |(target, row): (&CommandTarget, &Register)| match (target, &row.effect) {
-            (CommandTarget::Ban(subject), Some(active)) => {
-                Some(Banned { subject: subject.clone(), for_ns: active.left_ns(now_ns)? })
-            }
-            _ => None,
-        };
-        registers.rows.iter().filter_map(ban).collect()
+        let running = registers.active().filter(|(_, active)| !active.has_expired(now_ns));
+        let bans = running.filter_map(|(target, active)| {
+            let CommandTarget::Ban(subject) = target else { return None };
+            Some(Banned { subject: subject.clone(), for_ns: active.left_ns(now_ns) })
+        });
+        bans.collect()
     }
 
     /// Returns the active key overrides.
     pub(crate) fn overridden(&self, plan: &Plan, now_ns: u64) -> Vec<Overridden> {
         let registers = self.registers.lock();
-        let overridden = |(target, row): (&CommandTarget, &Register)| {
-            let (CommandTarget::Override { rule, hash }, Some(active)) = (target, &row.effect)
-            else {
-                return None;
-            };
+        let running = registers.active().filter(|(_, active)| !active.has_expired(now_ns));
+        let overridden = running.filter_map(|(target, active)| {
+            let CommandTarget::Override { rule, hash } = target else { return None };
             let rule = plan.rules().iter().find(|it| it.id() == *rule)?;
             let (key, parameters) = active.parameters.clone()?;
             let quota = parameters.quota(rule, *hash)?;
             let limit = rule.name().to_owned();
-            Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns)? })
-        };
-        registers.rows.iter().filter_map(overridden).collect()
+            Some(Overridden { key, limit, quota, for_ns: active.left_ns(now_ns) })
+        });
+        overridden.collect()
     }
 }
 
-/// Starts or ends the key override `about`, if this node has its rule.
+/// Starts or ends the key override `target`, if this node has its rule.
 fn apply_override(
     state: &LimiterState,
     now_ns: u64,
@@ -288,12 +267,12 @@ fn apply_override(
 }
 
 impl ActiveEffect {
-    /// The remaining duration. `None` means expired, and `Some(None)` means permanent.
-    #[expect(clippy::option_option, reason = "expired and permanent are different results")]
-    fn left_ns(&self, now_ns: u64) -> Option<Option<u64>> {
-        match self.until_ns {
-            None => Some(None),
-            Some(until) => until.checked_sub(now_ns).filter(|left| *left > 0).map(Some),
-        }
+    /// The remaining duration. `None` means until an operator ends it.
+    fn left_ns(&self, now_ns: u64) -> Option<u64> {
+        self.until_ns.map(|until_ns| until_ns.saturating_sub(now_ns))
+    }
+
+    fn has_expired(&self, now_ns: u64) -> bool {
+        self.left_ns(now_ns) == Some(0)
     }
 }

@@ -38,13 +38,8 @@ pub(crate) fn operate(
             // An invalid quota must not become a command that peers replicate.
             quota::compile(&state.plan(), id, Some(quota)).map_err(OperationError::Quota)?;
             let key = state.hasher.digester().name(request.key).into_owned();
-            (
-                target,
-                Some(CommandEffect {
-                    for_ns: *for_ns,
-                    parameters: KeyParameters::of(quota).map(|parameters| (key, parameters)),
-                }),
-            )
+            let parameters = KeyParameters::of(quota).map(|parameters| (key, parameters));
+            (target, Some(CommandEffect { for_ns: *for_ns, parameters }))
         }
         Operation::EndOverride { request, limit } => (override_of(state, request, limit)?.1, None),
     };
@@ -72,8 +67,6 @@ fn override_of(
         .ok_or(OperationError::NoLimit)?;
     let (hash, _) =
         state.hasher.hash(rule.id, &rule.template, request).map_err(|_| OperationError::NoLimit)?;
-    Ok((
-        BucketId { rule_number: rule.rule_number, hash },
-        CommandTarget::Override { rule: rule.id, hash },
-    ))
+    let id = BucketId { rule_number: rule.rule_number, hash };
+    Ok((id, CommandTarget::Override { rule: rule.id, hash }))
 }
