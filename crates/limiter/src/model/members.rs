@@ -1,5 +1,6 @@
 //! Sets of members, and their ranking for a bucket.
 
+use rng::Rng;
 use siphasher::sip::SipHasher13;
 
 /// The maximum number of members, including this node. A full mesh does not suit larger clusters.
@@ -89,9 +90,6 @@ pub fn member_id(name: &str) -> u64 {
 /// Returns a member's rendezvous score for a bucket. The higher score ranks first, and the higher
 /// [`member_id`] breaks a tie. All versions must compute the same value.
 pub fn rendezvous(member_id: u64, bucket_hash: u64) -> u64 {
-    // The finalizer of SplitMix64. Both halves of its input are hashes already.
-    let mut z = (member_id ^ bucket_hash).wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+    // One step of SplitMix64 is enough, because both inputs are hashes already.
+    Rng::new(member_id ^ bucket_hash).next_u64()
 }

@@ -79,7 +79,7 @@ impl FromStr for Network {
         };
         let network = Self::new(address, prefix)
             .ok_or_else(|| refuse("is wider than the IPv4 addresses that it maps"))?;
-        if network.address != Self::new(address, bits).map_or(address, |it| it.address) {
+        if network.address != address.to_canonical() {
             return Err(refuse(&format!("has host bits set; write `{network}`")));
         }
         Ok(network)

@@ -174,11 +174,11 @@ impl Minute {
         let names = has_keys.then_some(names);
         for (name, summary) in &self.checks.by_limit {
             let limit = limits.entry(name.clone()).or_default();
-            (limit.checks, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow());
+            (limit.checks, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow);
         }
         for (name, summary) in &self.denials.by_limit {
             let limit = limits.entry(name.clone()).or_default();
-            (limit.denials, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow());
+            (limit.denials, limit.is_shadow) = (summary.to_ranking(names), summary.is_shadow);
         }
         for (name, summary) in &self.units.by_limit {
             let limit = limits.entry(name.clone()).or_default();
@@ -202,7 +202,7 @@ impl Summaries {
         }
         let summary = self.by_limit.entry_ref(limit).or_default();
         summary.add(occurrence);
-        one_in(summary.events())
+        one_in(summary.events)
     }
 }
 

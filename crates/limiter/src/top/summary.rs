@@ -26,10 +26,11 @@ pub(super) struct Summary {
     /// The largest cell.
     unlisted_max: u64,
     total: u64,
-    events: u64,
+    /// The sum of all weights.
+    pub(super) events: u64,
     weight_max: u64,
     size_max: u64,
-    is_shadow: bool,
+    pub(super) is_shadow: bool,
 }
 
 #[derive(Debug)]
@@ -96,15 +97,6 @@ impl Summary {
         let cell = &mut self.cells[cell_of(hash)];
         *cell = count_max.max(*cell);
         self.unlisted_max = self.unlisted_max.max(count_max);
-    }
-
-    /// The sum of all weights.
-    pub(super) fn events(&self) -> u64 {
-        self.events
-    }
-
-    pub(super) fn is_shadow(&self) -> bool {
-        self.is_shadow
     }
 
     /// Frees the cells, which only [`Self::add`] needs.
