@@ -69,8 +69,6 @@ pub(crate) struct LimiterState {
     pin: RecursiveRwLock<()>,
     /// Only one reload runs at a time.
     reloading: Mutex<()>,
-    /// Whether the capacity of the shards allows for buckets of the per-request limit.
-    has_per_request_space: AtomicBool,
     bans: ArcSwap<Bans>,
     has_bans: AtomicBool,
     pub(crate) names: Names,
@@ -100,11 +98,10 @@ impl LimiterState {
         let member = share.as_ref().map(|it| it.view.own_id().unwrap_or(0));
         let cluster = share.map(|it| it.view).zip(sync.clone());
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
-        let (space, names) = (store.space_for(&plan), Names::default());
+        let names = Names::default();
         let hasher = BucketHasher::new(&config.secret);
-        let plan = store.with_budget(ActivePlan::first(plan, space, &names, &hasher), &hasher);
+        let plan = store.with_budget(ActivePlan::first(plan, &names, &hasher), &hasher);
         Self {
-            has_per_request_space: AtomicBool::new(plan.uses_per_request()),
             plan: ArcSwap::from_pointee(plan),
             generation: AtomicU32::new(0),
             pin: RecursiveRwLock::new(()),
@@ -152,8 +149,7 @@ impl LimiterState {
         if old.uses_per_request() {
             plan.mark_per_request_used();
         }
-        let (uses_per_request, space) = (plan.uses_per_request(), self.store.space_for(&plan));
-        let (new, replaced) = old.next(plan, space, &self.names, &self.hasher)?;
+        let (new, replaced) = old.next(plan, &self.names, &self.hasher)?;
         if let Some(sync) = &self.sync {
             let kept = old.rules().iter().filter_map(|old| Some((old, new.rule(old.rule_number)?)));
             let kept = kept.flat_map(|(old, new)| {
@@ -169,19 +165,16 @@ impl LimiterState {
             sync.larger.handle_reload(now_ns, kept);
         }
         self.activate(now_ns, new);
-        self.has_per_request_space.store(uses_per_request, Ordering::Relaxed);
         Ok(replaced)
     }
 
     /// Sets memory aside for the per-request limit, once it has had its first request.
     pub(crate) fn make_space_on_demand(&self, now_ns: u64) {
-        if !self.has_per_request_space.load(Ordering::Relaxed)
-            && self.plan().uses_per_request()
-            && let Some(_reloading) = self.reloading.try_lock()
-        {
-            let plan = self.plan();
-            self.has_per_request_space.store(plan.uses_per_request(), Ordering::Relaxed);
-            self.activate(now_ns, plan.with_space(self.store.space_for(&plan)));
+        let plan = self.plan();
+        let is_due = plan.uses_per_request() && !plan.budget.has_per_request;
+        if is_due && let Some(_reloading) = self.reloading.try_lock() {
+            // A reload may have replaced `plan` before the lock was free.
+            self.activate(now_ns, self.plan().renewed());
         }
     }
 

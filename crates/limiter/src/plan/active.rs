@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
 
-use super::budget::MemoryBudget;
 use super::compiled::Plan;
 use super::customers::CustomerMoves;
 use super::identity::BucketHasher;
 use super::names::Names;
+use super::owners::MemoryBudget;
 use super::rule::Rule;
 use crate::bucket::{Parameters, Space};
 use crate::model::{BucketId, RULES_MAX, RuleNumber};
@@ -27,9 +27,9 @@ pub(crate) struct ActivePlan {
     pub(crate) previous_horizon_ns: u64,
     /// The longest time that the usage of any rule can count.
     pub(crate) lifetime_ns: u64,
-    /// The capacity of each shard, which depends on the algorithms in use.
+    /// The capacity of each shard, which depends on the algorithms in use. The store sets it.
     pub(crate) space: Space,
-    /// How the owners of the buckets divide that. The store sets it.
+    /// How the owners of the buckets divide that. The store sets it too.
     pub(crate) budget: MemoryBudget,
     /// The rules of the previous plan whose buckets must change.
     pub(crate) changes: HashMap<RuleNumber, RuleChange>,
@@ -48,12 +48,7 @@ pub(crate) enum RuleChange {
 }
 
 impl ActivePlan {
-    pub(crate) fn first(
-        mut plan: Plan,
-        space: Space,
-        names: &Names,
-        hasher: &BucketHasher,
-    ) -> Self {
+    pub(crate) fn first(mut plan: Plan, names: &Names, hasher: &BucketHasher) -> Self {
         for (rule_number, rule) in (0..=RuleNumber::MAX).zip(plan.all_rules_mut()) {
             rule.name_at = names.intern(rule.answer_name()).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
@@ -62,11 +57,11 @@ impl ActivePlan {
         }
         plan.index_numbers();
         plan.assign_owners();
-        Self::unchanged(Arc::new(plan), 0, space)
+        Self::unchanged(Arc::new(plan), 0)
     }
 
     /// A plan for which no bucket must change.
-    fn unchanged(plan: Arc<Plan>, generation: u32, space: Space) -> Self {
+    fn unchanged(plan: Arc<Plan>, generation: u32) -> Self {
         let levels = plan.all_parameters().filter_map(Parameters::level);
         let horizon_ns = levels.map(|level| level.horizon_ns()).min().unwrap_or(u64::MAX);
         Self {
@@ -75,7 +70,7 @@ impl ActivePlan {
             generation,
             horizon_ns,
             previous_horizon_ns: horizon_ns,
-            space,
+            space: Space::default(),
             budget: MemoryBudget::default(),
             changes: HashMap::new(),
             moves: CustomerMoves::default(),
@@ -88,7 +83,6 @@ impl ActivePlan {
     pub(crate) fn next(
         &self,
         mut plan: Plan,
-        space: Space,
         names: &Names,
         hasher: &BucketHasher,
     ) -> Result<(Self, Replaced), ReplaceError> {
@@ -126,13 +120,13 @@ impl ActivePlan {
         plan.index_numbers();
         plan.assign_owners();
         moves.sort();
-        let next = Self::unchanged(Arc::new(plan), self.generation + 1, space);
+        let next = Self::unchanged(Arc::new(plan), self.generation + 1);
         Ok((Self { previous_horizon_ns: self.horizon_ns, changes, moves, ..next }, replaced))
     }
 
-    /// The successor of this plan that differs only in the capacity of the shards.
-    pub(crate) fn with_space(&self, space: Space) -> Self {
-        Self::unchanged(Arc::clone(&self.plan), self.generation + 1, space)
+    /// The successor of this plan with the same rules, for another capacity of the shards.
+    pub(crate) fn renewed(&self) -> Self {
+        Self::unchanged(Arc::clone(&self.plan), self.generation + 1)
     }
 
     /// The rule with this [`Rule::id`].

@@ -92,6 +92,11 @@ impl BucketHasher {
         }
     }
 
+    /// Like [`Self::hash`], for a `key` that a selector or table lists.
+    pub(crate) fn hash_listed(&self, id: u64, template: &KeyTemplate, key: &[u8]) -> u64 {
+        self.hash(id, template, &template.request_of(key)).expect("the key is the only source").0
+    }
+
     /// A single part starts at a word boundary, where SipHash needs half the instructions.
     #[inline(never)]
     fn hash_key(&self, id: u64, key: &[u8]) -> u64 {

@@ -1,7 +1,6 @@
 //! The compiled limits: which rules apply to a request, and which bucket each rule counts it in.
 
 mod active;
-mod budget;
 mod compile;
 mod compiled;
 mod customers;
@@ -22,7 +21,6 @@ mod template;
 
 pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
-pub(crate) use budget::MemoryBudget;
 pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
 pub use customers::{
@@ -36,5 +34,6 @@ pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoin
 pub(crate) use matching::{Matched, RuleIndex};
 pub(crate) use names::Names;
 pub use other_buckets::OtherBuckets;
+pub(crate) use owners::MemoryBudget;
 pub use rule::{Rule, RuleAt};
 pub(crate) use template::{HasOpaqueAddress, MissingAttribute};

@@ -1,9 +1,9 @@
-//! Says who owns the memory of each bucket, and which limits may evict.
+//! Says who owns the memory of each bucket, and which limits may evict. `store/accounts/` divides the
+//! memory among those owners.
 
 use super::compiled::Plan;
-use super::identity::BucketHasher;
 use super::rule::Rule;
-use crate::bucket::{Footprint, Parameters, Spent};
+use crate::bucket::{Footprint, Space};
 use crate::model::{BucketId, BucketOwner};
 
 impl Plan {
@@ -52,50 +52,42 @@ impl Plan {
     }
 
     /// The only keys that `rule` can match, or none if it matches any.
-    pub(super) fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
+    pub(crate) fn keys_of(&self, rule: &Rule) -> &[Vec<u8>] {
         let limit = self.limits().get(rule.at.limit).filter(|it| it.name == rule.limit_name());
         let Some(limit) = limit else { return &[] };
         let own = rule.at.override_index.map(|index| &limit.overrides[index].selector.keys);
         own.filter(|keys| !keys.is_empty()).unwrap_or(&limit.selector.keys)
     }
-
-    /// The rules that may have buckets in this node's store.
-    pub(crate) fn stored_rules(&self) -> impl Iterator<Item = &Rule> {
-        self.all_rules().filter(|rule| match rule.is_carried() {
-            true => self.uses_per_request(),
-            false => rule.parameters().is_some() && !rule.is_remote,
-        })
-    }
-
-    /// Passes the hash of each listed key's bucket to `visit`, with what it takes when it is spent.
-    pub(crate) fn visit_listed(
-        &self,
-        hasher: &BucketHasher,
-        mut visit: impl FnMut(u64, Footprint),
-    ) {
-        for rule in self.stored_rules().filter(|rule| !rule.shadow) {
-            let hash_of = |key: &Vec<u8>| {
-                let hashed = hasher.hash(rule.id, &rule.template, &rule.template.request_of(key));
-                hashed.expect("the request has the key's only source").0
-            };
-            let in_table = rule.customers.iter().flat_map(|it| it.hashes());
-            for hash in self.keys_of(rule).iter().map(hash_of).chain(in_table) {
-                visit(hash, spent_footprint(rule.allowance_of(hash).parameters()));
-            }
-        }
-    }
-
-    /// The number of the listed buckets of `rule`, by what each takes when it is spent. The plan
-    /// need not be active.
-    pub(crate) fn listed_in(&self, rule: &Rule) -> Vec<(usize, Footprint)> {
-        let in_table = rule.customers.iter().flat_map(|it| it.plan_sizes());
-        let all = in_table.chain([(self.keys_of(rule).len(), rule.parameters())]);
-        all.map(|(keys, parameters)| (keys, spent_footprint(parameters))).collect()
-    }
 }
 
-fn spent_footprint(parameters: Option<&Parameters>) -> Footprint {
-    parameters.map_or(Footprint::NONE, |it| Spent::Nothing.growth(it, it.capacity()))
+/// The owners that compete for the shards, and the load below which none can be short.
+#[derive(Debug, Default)]
+pub(crate) struct MemoryBudget {
+    /// Whether the capacity of the shards allows for buckets of the per-request limit.
+    pub(crate) has_per_request: bool,
+    /// The enforced limits whose keys the callers choose.
+    pub(crate) limits: usize,
+    /// Whether there are several owners, or an enforced limit evicts.
+    pub(crate) is_contested: bool,
+    /// What each shard sets aside for listed keys. It is empty without any.
+    pub(crate) listed: Box<[Space]>,
+    /// A shard that holds no more than this needs no accounts.
+    pub(crate) calm: Space,
+    /// The same for its rows.
+    pub(crate) calm_rows: usize,
+}
+
+impl MemoryBudget {
+    /// What the shard at `index` sets aside.
+    pub(crate) fn listed(&self, index: usize) -> Space {
+        self.listed.get(index).copied().unwrap_or_default()
+    }
+
+    /// Whether every owner may have another row, in a shard that has `used` and `hot_rows`.
+    #[inline(always)]
+    pub(crate) fn has_calm_rows(&self, used: Footprint, hot_rows: usize) -> bool {
+        hot_rows.max(used.unreplicated.into()) < self.calm_rows && used.has_few_hot_bytes()
+    }
 }
 
 pub(super) const EXACT_EVICTION: &str =

@@ -1,6 +1,7 @@
 //! Brings all buckets of a shard up to date at once: after a reload, or after a long pause.
 
 use super::Store;
+use super::accounts::ShardAccounts;
 use super::own::horizon_ns;
 use super::shard::Shard;
 use crate::algorithm::{Now, TokenBucket};
@@ -18,9 +19,7 @@ pub(super) fn adopt(
 ) {
     let previous = shard.accounts.take();
     convert(shard, (store, index), now, plan);
-    if previous.is_some() {
-        shard.open_accounts((plan, index), previous.as_deref());
-    }
+    shard.accounts = previous.map(|it| Box::new(ShardAccounts::new(shard, plan, index, Some(&it))));
 }
 
 fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &ActivePlan) {

@@ -7,8 +7,7 @@ use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::Shard;
 use super::table::{POSITION_BYTES, POSITIONS_MAX, entries_of};
 use crate::bucket::{CELL_BYTES, COUNT_CELLS, Parameters, Space};
-use crate::model::{EXACT_LISTED_PERCENT, ExactUsage};
-use crate::plan::{MemoryBudget, Plan, Rule};
+use crate::plan::{Plan, Rule};
 
 const SHARD_ENTRIES_MAX: usize = entries_of(POSITIONS_MAX);
 /// Smaller shards would fill unevenly.
@@ -53,28 +52,6 @@ impl StoreBounds {
         let entries = cells.min((self.entries() / shards).max(1));
         let [entries, cells] = [entries, cells].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
         Space { entries, cells }
-    }
-
-    /// See [`crate::StoreConfig::listed_percent`]. It adds 5 % for uneven shards.
-    pub(crate) fn listed_percent(self, plan: &Plan) -> u64 {
-        let shards = self.shards(plan);
-        let most = MemoryBudget::listed_max(self.space(plan, shards));
-        let (mut entries, mut cells, mut exact_bytes) = (0, 0, 0);
-        for rule in plan.stored_rules().filter(|rule| !rule.shadow) {
-            for (keys, each) in plan.listed_in(rule) {
-                if rule.is_exact && self.is_member {
-                    // The voters store each time of a log with its units.
-                    let row = ExactUsage::NOTHING.table_bytes() + 2 * each.heap_bytes as usize;
-                    exact_bytes += (keys * row) as u64 * u64::from(each.entries);
-                } else {
-                    entries += keys as u64 * u64::from(each.entries);
-                    cells += keys as u64 * each.all_cells();
-                }
-            }
-        }
-        let of_voters = exact_bytes * 100 / (self.memory_bytes / 100 * EXACT_LISTED_PERCENT).max(1);
-        let percent = |need: u64, most: u32| need * 105 / (u64::from(most) * shards as u64).max(1);
-        percent(entries, most.entries).max(percent(cells, most.cells)).max(of_voters)
     }
 
     fn entries(self) -> usize {

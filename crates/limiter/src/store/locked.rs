@@ -5,9 +5,9 @@ use std::sync::Arc;
 use parking_lot::MutexGuard;
 
 use super::Store;
+use super::accounts::Filling;
 use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
-use super::room::Filling;
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, SweepStep};
 use crate::algorithm::{Count, Now};

@@ -11,20 +11,16 @@ mod accounts;
 mod addresses;
 mod adopt;
 mod bare;
-mod by_owner;
 mod changes;
 mod entry;
-mod evict;
 mod layout;
 mod locked;
-mod occupancy;
 mod overflow;
 mod own;
 mod pool;
 mod pools;
 mod prefetch;
 mod remembered;
-mod room;
 mod saving;
 mod shard;
 mod sweep;
@@ -44,16 +40,16 @@ use crate::algorithm::Now;
 use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
 use crate::ledger::ReservedBuckets;
 use crate::model::{PARTS, ShareCounts, View};
-use crate::plan::{ActivePlan, BucketHasher, MemoryBudget, Plan, Rule};
+use crate::plan::{ActivePlan, Plan, Rule};
+pub(crate) use accounts::Filling;
+pub use accounts::Occupancy;
 use addresses::ShardAddresses;
 pub(crate) use bare::FoundBare;
 pub(crate) use layout::StoreBounds;
 use layout::rows_of;
 pub(crate) use locked::LockedShard;
-pub use occupancy::Occupancy;
 pub(crate) use overflow::OverflowBuckets;
 pub(crate) use remembered::{REMEMBERED, RememberedUsage};
-pub(crate) use room::Filling;
 pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;
@@ -280,18 +276,6 @@ impl Store {
         let per_part = (entries * self.shards() / usize::from(PARTS)).max(1);
         let end = end.min((entries_max / per_part).max(1).saturating_add(part.into()));
         u16::try_from(end).expect("the last shard ends with the last part")
-    }
-
-    /// The capacity of each shard under `plan`.
-    pub(crate) fn space_for(&self, plan: &Plan) -> Space {
-        self.bounds.space(plan, self.shards())
-    }
-
-    /// Completes `plan` with its budget for these shards.
-    pub(crate) fn with_budget(&self, mut plan: ActivePlan, hasher: &BucketHasher) -> ActivePlan {
-        let shards = (self.shards(), plan.space, self.rows_max.into());
-        plan.budget = MemoryBudget::new((&plan, hasher), shards, |hash| self.shard_of(hash));
-        plan
     }
 
     /// How many more levels fit, if each shard has `space`.

@@ -1,8 +1,8 @@
-//! One shard: a table of buckets, and the account of their memory.
+//! One shard: a table of buckets, and the sum of their memory.
 
 use std::sync::Arc;
 
-use super::accounts::{Holdings, ShardAccounts};
+use super::accounts::ShardAccounts;
 use super::changes::ShardChanges;
 use super::own::OwnQuotas;
 use super::table::BucketTable;
@@ -12,7 +12,6 @@ use crate::bucket::{
     Parameters, ShardPeers, Space, Tally, Unreplicated,
 };
 use crate::model::{BucketId, RuleNumber, Terms};
-use crate::plan::{ActivePlan, Plan};
 
 /// With its lock, a shard takes two cache lines.
 #[derive(Debug, Default)]
@@ -127,34 +126,6 @@ impl Shard {
             accounts.record(id, self.used, used);
         }
         self.used = used;
-    }
-
-    /// See [`ShardAccounts::new`].
-    pub(super) fn open_accounts(
-        &mut self,
-        (plan, index): (&ActivePlan, usize),
-        previous: Option<&ShardAccounts>,
-    ) {
-        let accounts = ShardAccounts::new(
-            (plan, index),
-            (self.used, &self.holdings(plan)),
-            (previous, self.now_ns),
-        );
-        self.accounts = Some(Box::new(accounts));
-    }
-
-    pub(super) fn holdings(&self, plan: &Plan) -> Holdings {
-        let mut holdings = Holdings::new();
-        for (id, footprint) in self.footprints() {
-            let held = holdings.entry(plan.owner_of(id)).or_default();
-            *held = *held + footprint;
-        }
-        holdings
-    }
-
-    /// What each bucket takes that is not open.
-    pub(super) fn footprints(&self) -> impl Iterator<Item = (BucketId, Footprint)> {
-        self.table.records().map(|(id, record)| (id, record.footprint()))
     }
 
     /// Notes that an open bucket may have changed. One that was and stays full has not.

@@ -71,8 +71,7 @@ impl Customers {
         let plan_digests: Vec<_> = self.ages_by.iter().enumerate().map(with_ageing).collect();
         let (mut index, mut digest) = (CustomerIndex::new(self.table.len()), 0_u64);
         for (key, plan) in self.table.rows() {
-            let hashed = hasher.hash(id, template, &template.request_of(key));
-            let (hash, _) = hashed.expect("the request has the key's only source");
+            let hash = hasher.hash_listed(id, template, key);
             index.insert(hash, plan);
             digest = digest.wrapping_add(hasher.hash_row(hash, plan_digests[plan.index()]));
         }
@@ -107,12 +106,12 @@ impl Customers {
     }
 
     /// The hashes of all listed buckets.
-    pub(super) fn hashes(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = u64> {
         self.index.entries().map(|(hash, _)| hash)
     }
 
     /// The number of keys in each plan, with its parameters if it counts.
-    pub(super) fn plan_sizes(&self) -> impl Iterator<Item = (usize, Option<&Parameters>)> {
+    pub(crate) fn plan_sizes(&self) -> impl Iterator<Item = (usize, Option<&Parameters>)> {
         self.table.plan_sizes().into_iter().zip(self.allowances.iter().map(Allowance::parameters))
     }
 

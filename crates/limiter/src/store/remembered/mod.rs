@@ -7,7 +7,9 @@ use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
 use crate::algorithm::{Counter, Now};
-use crate::bucket::{BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, UsageParts};
+use crate::bucket::{
+    BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, Rationing, UsageParts,
+};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, Op, SavedUsage};
 use crate::plan::ActivePlan;
@@ -95,8 +97,7 @@ impl Shard {
         let rows = self.own.as_ref().map_or(0, |it| it.remembered.len());
         let rows_max = (plan.space.cells / REMEMBERED_ROW.cells) as usize / REMEMBERED_PART;
         let after = self.used + REMEMBERED_ROW;
-        let is_granted =
-            self.accounts.as_ref().is_none_or(|it| it.admits(plan.owner_of(id), self.used, after));
+        let is_granted = self.accounts.as_ref().is_none_or(|it| it.grants(id, self.used, after));
         if self.remembered(id).is_some()
             || (rows < rows_max && after.fits(plan.space) && is_granted)
         {

@@ -1,12 +1,12 @@
-//! Finds room for a bucket that grows, within the rules of the [accounts](super::accounts).
+//! Finds room for a bucket that grows, within the rules of the [accounts](super).
 
-use super::accounts::{ROWS_PER_FREE, ShardAccounts, amounts, largest_limit};
 use super::evict::Victims;
-use super::locked::LockedShard;
-use super::shard::{OpenBucket, Shard};
-use super::sweep::{self, EVICTION_POSITIONS};
+use super::{ROWS_PER_FREE, Resource, ShardAccounts, amounts, holdings, largest_limit};
 use crate::bucket::{Footprint, ShardPeers, Tally};
 use crate::model::{BucketId, BucketOwner};
+use crate::store::locked::LockedShard;
+use crate::store::shard::{OpenBucket, Shard};
+use crate::store::sweep::{self, EVICTION_POSITIONS};
 
 /// The least time between two coolings of a shard that is short of hot rows.
 const REVIEW_ROWS_NS: u64 = 50_000_000;
@@ -41,7 +41,7 @@ impl LockedShard<'_> {
 
     /// Whether the bucket `id` can grow without any work. [`Self::book`] may succeed anyway.
     #[inline(always)]
-    pub(super) fn has_room(&self, id: BucketId, growth: Footprint) -> bool {
+    pub(in crate::store) fn has_room(&self, id: BucketId, growth: Footprint) -> bool {
         match self.shard.accounts {
             None => (self.shard.used + growth).fits(self.plan.budget.calm),
             Some(_) => self.has_rationed_room(id, growth),
@@ -60,17 +60,14 @@ impl LockedShard<'_> {
         }
         self.open_accounts();
         let owner = self.plan.owner_of(id);
+        let evicting = [self.evicts(id).then_some(owner), self.accounts().donor(owner)];
         self.admits(owner, growth)
             || sweep::could_evict(&self.shard, self.now.ns, self.plan)
-            || (self.evicts(id) && !self.accounts().backoff.contains_key(&owner))
-            || self
-                .accounts()
-                .donor(owner)
-                .is_some_and(|it| !self.accounts().backoff.contains_key(&it))
+            || evicting.iter().flatten().any(|it| !self.accounts().backoff.contains_key(it))
     }
 
     /// Returns whether the bucket `id` can grow, after dropping other buckets if necessary.
-    pub(super) fn make_room(&mut self, id: BucketId, growth: Footprint) -> bool {
+    pub(in crate::store) fn make_room(&mut self, id: BucketId, growth: Footprint) -> bool {
         if growth == Footprint::NONE {
             return true;
         }
@@ -103,7 +100,7 @@ impl LockedShard<'_> {
             self.evict(donor, Victims::Light, |it| {
                 amounts(it.shard.used + ample).iter().zip(used).all(|(now, before)| *now <= before)
             });
-            self.accounts().pass_on((donor, added), owner);
+            self.accounts().pass_on(donor, added, owner);
         }
         let may_shed = self.filling == Filling::Load && self.plan.budget.is_contested;
         if may_shed && owner != BucketOwner::Shadow && !self.admits(owner, growth) {
@@ -116,7 +113,7 @@ impl LockedShard<'_> {
     /// largest limit is the likely cause.
     fn shed_load(&mut self, room: Footprint) {
         let is_backing_off = self.accounts().has_overflowed && !self.accounts().backoff.is_empty();
-        let holdings = (!is_backing_off).then(|| self.shard.holdings(self.plan));
+        let holdings = (!is_backing_off).then(|| holdings(&self.shard, self.plan));
         let Some(owner) = holdings.as_ref().and_then(largest_limit) else { return };
         self.accounts().has_overflowed = true;
         self.shed += self.evict(owner, Victims::Any, |it| it.admits(owner, room));
@@ -162,7 +159,7 @@ impl LockedShard<'_> {
 
     /// Whether the bucket `id` can have a tally without any work.
     #[inline(always)]
-    pub(super) fn has_tally_row(&self, peers: &ShardPeers, id: BucketId) -> bool {
+    pub(in crate::store) fn has_tally_row(&self, peers: &ShardPeers, id: BucketId) -> bool {
         let rows = peers.hot_rows(self.shard.used);
         rows < self.plan.budget.calm_rows
             || (!self.is_short_of_rows() && self.plan.owner_of(id) != BucketOwner::Shadow)
@@ -205,7 +202,7 @@ impl LockedShard<'_> {
     }
 
     #[inline(always)]
-    pub(super) fn has_calm_rows(&self) -> bool {
+    fn has_calm_rows(&self) -> bool {
         self.plan.budget.has_calm_rows(self.shard.used, self.shard.hot_rows())
     }
 
@@ -222,7 +219,8 @@ impl LockedShard<'_> {
 impl LockedShard<'_> {
     fn open_accounts(&mut self) {
         if self.shard.accounts.is_none() {
-            self.shard.open_accounts((self.plan, self.index), None);
+            let accounts = ShardAccounts::new(&self.shard, self.plan, self.index, None);
+            self.shard.accounts = Some(Box::new(accounts));
         }
     }
 
@@ -232,9 +230,10 @@ impl LockedShard<'_> {
 
     /// Closes accounts that the shard no longer needs. Otherwise the limits that evict give up
     /// what exceeds their parts.
-    pub(super) fn review_accounts(&mut self) {
+    pub(in crate::store) fn review_accounts(&mut self) {
         self.shard.accounts.iter_mut().for_each(|it| it.age(self.now.ns));
-        let has_reclaimable = self.shard.accounts.as_ref().is_some_and(|it| it.has_reclaimable());
+        let mut resources = self.shard.accounts.iter().flat_map(|it| &it.resources);
+        let has_reclaimable = resources.any(Resource::has_reclaimable);
         if !has_reclaimable && self.shard.used.fits(self.plan.budget.calm) && self.has_calm_rows() {
             self.shard.accounts = None;
             return;
@@ -243,10 +242,7 @@ impl LockedShard<'_> {
         self.accounts().backoff.clear();
         let step = self.accounts().eviction_step() + Footprint::LEVEL;
         for owner in self.accounts().overdrawn() {
-            let BucketOwner::Limit(rule_number) = owner else { continue };
-            if self.plan.rule(rule_number).is_some_and(|rule| rule.evicts) {
-                self.evict(owner, Victims::Light, |it| it.admits(owner, step));
-            }
+            self.evict(owner, Victims::Light, |it| it.admits(owner, step));
         }
     }
 }

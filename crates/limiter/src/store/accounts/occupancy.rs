@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::Store;
-use super::accounts::{amounts, capacities};
+use super::{Resource, amounts, capacities};
 use crate::model::BucketOwner;
 use crate::plan::ActivePlan;
+use crate::store::Store;
 
 /// Hashes spread evenly, so the shards with this many buckets stand for all.
 const SAMPLE_BUCKETS: usize = 8_192;
@@ -29,18 +29,21 @@ impl Store {
         for (index, shard) in self.shards.iter().enumerate() {
             let shard = shard.lock();
             add(&mut used, amounts(shard.used));
-            shard.accounts.iter().for_each(|it| add(&mut used, it.withheld()));
+            if let Some(accounts) = &shard.accounts {
+                add(&mut used, accounts.resources.each_ref().map(Resource::withheld));
+            }
             add(&mut set_aside, capacities(plan.budget.listed(index)));
             if buckets >= SAMPLE_BUCKETS {
                 continue;
             }
             sampled += 1;
-            for (id, footprint) in shard.footprints() {
+            for (id, record) in shard.table.records() {
                 let Some(rule) = plan.rule(id.rule_number) else { continue };
                 buckets += 1;
-                *by_limit.entry(rule.limit_name()).or_default() += footprint.bytes() as u64;
+                *by_limit.entry(rule.limit_name()).or_default() +=
+                    record.footprint().bytes() as u64;
                 if rule.owner_of(id.hash) == BucketOwner::Listed {
-                    add(&mut listed, amounts(footprint));
+                    add(&mut listed, amounts(record.footprint()));
                 }
             }
         }

@@ -16,13 +16,26 @@
 //!
 //! Rows for replication change hands within moments, so they follow a *dynamic threshold*, as the
 //! buffers of a switch do: an owner may hold a multiple of what is free.
+//!
+//! The store [reports](ShardAccounts::record) what each bucket takes and frees. Before a bucket
+//! grows, it asks [`room`], which may [`evict`] others. A bucket sees the accounts only as
+//! [`Rationing`]. [`budget`] works out once per plan when a shard needs them.
+
+mod budget;
+mod evict;
+mod occupancy;
+mod resource;
+mod room;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rng::Rng;
 
-use super::by_owner::ByOwner;
+pub use self::occupancy::Occupancy;
+use self::resource::{ByOwner, Resource};
+pub(crate) use self::room::Filling;
+use super::shard::Shard;
 use crate::bucket::{Footprint, Rationing, RowKind, Space};
 use crate::model::{BucketId, BucketOwner};
 use crate::plan::{ActivePlan, Plan};
@@ -33,14 +46,14 @@ const MARGIN_PART: i64 = 8;
 /// With more limits than this, the parts overlap. Smaller ones would hold too few keys.
 const PARTS_MAX: i64 = 16;
 /// An owner may hold this many times the free rows, which is seven eighths of all if it is alone.
-pub(super) const ROWS_PER_FREE: usize = 7;
+const ROWS_PER_FREE: usize = 7;
 /// It may always hold this many, because the hot states of others can outgrow their memory.
 const ROWS_GRANTED: usize = 32;
 /// Shadow limits cannot give rows back. They get one only while this many are free per taken one.
 const FREE_PER_SHADOW_ROW: usize = 3;
 
 /// What each owner holds in one shard.
-pub(super) type Holdings = BTreeMap<BucketOwner, Footprint>;
+type Holdings = BTreeMap<BucketOwner, Footprint>;
 
 /// The accounts of one shard under one plan.
 #[derive(Debug)]
@@ -50,67 +63,30 @@ pub(super) struct ShardAccounts {
     resources: [Resource; 2],
     unreplicated_rows: BTreeMap<BucketOwner, i64>,
     /// The result of the last count, because tallies come and go too often to follow them.
-    pub(super) hot_rows: BTreeMap<BucketOwner, usize>,
+    hot_rows: BTreeMap<BucketOwner, usize>,
     /// The time and the sum of that count.
-    pub(super) last_count: Option<(u64, usize)>,
+    last_count: Option<(u64, usize)>,
     /// For an owner that had little to evict: the requests to refuse before it searches again.
-    pub(super) backoff: BTreeMap<BucketOwner, usize>,
+    backoff: BTreeMap<BucketOwner, usize>,
     /// Picks the positions that eviction probes. All keys of a batch have the same time, so a
     /// generator seeded with that would probe the positions that it has just emptied.
-    pub(super) lots: Rng,
+    lots: Rng,
     /// A load has not fitted. Its rest must leave the other limits their parts.
-    pub(super) has_overflowed: bool,
+    has_overflowed: bool,
     /// The number of the current period of [`PEAK_NS`].
     period: u64,
 }
 
-/// The division of the entries or of the bytes. A count misses the buckets that are open, so sums
-/// can be slightly negative.
-#[derive(Debug)]
-struct Resource {
-    capacity: i64,
-    set_aside: i64,
-    /// Where the margin begins.
-    start: i64,
-    part: i64,
-    listed: i64,
-    shadow: i64,
-    /// What each owner has added in the margin, less what it has freed there.
-    added: ByOwner<i64>,
-    sizes: ByOwner<LimitSize>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct LimitSize {
-    held: i64,
-    /// The most that it has held in the current period, and in the one before.
-    peaks: [i64; 2],
-    /// Whether it has run out of room in those periods.
-    was_full: [bool; 2],
-}
-
-impl LimitSize {
-    fn set(&mut self, held: i64) {
-        (self.held, self.peaks[0]) = (held, self.peaks[0].max(held));
-    }
-
-    /// What it may take back from a limit that holds `other`. A flood earns nothing.
-    fn reclaimable(&self, other: i64) -> i64 {
-        if self.was_full.contains(&true) {
-            return 0;
-        }
-        (self.peaks[0].max(self.peaks[1]).min(other) - self.held).max(0)
-    }
-}
-
 impl ShardAccounts {
-    /// The accounts of the shard at `index`. They continue the `previous` ones of another plan. The
-    /// part of the margin that those do not explain goes to the largest limit.
+    /// The accounts of the `shard` at `index`. They continue the `previous` ones of another plan.
+    /// The part of the margin that those do not explain goes to the largest limit.
     pub(super) fn new(
-        (plan, index): (&ActivePlan, usize),
-        (used, holdings): (Footprint, &Holdings),
-        (previous, now_ns): (Option<&Self>, u64),
+        shard: &Shard,
+        plan: &ActivePlan,
+        index: usize,
+        previous: Option<&Self>,
     ) -> Self {
+        let holdings = holdings(shard, plan);
         let held = |owner| amounts(holdings.get(&owner).copied().unwrap_or_default());
         let parts = i64::try_from(plan.budget.limits).expect("a plan is small").clamp(1, PARTS_MAX);
         let resources = [0, 1].map(|at| {
@@ -135,29 +111,27 @@ impl ShardAccounts {
                 shadow: held(BucketOwner::Shadow)[at],
                 added: ByOwner(added.filter(|(owner, _)| holdings.contains_key(owner)).collect()),
             };
-            if let Some(owner) = largest_limit(holdings) {
-                resource.settle(owner, amounts(used)[at]);
+            if let Some(owner) = largest_limit(&holdings) {
+                resource.settle(owner, amounts(shard.used)[at]);
             }
             resource
         });
+        let rows = holdings.iter().map(|(owner, held)| (*owner, held.unreplicated.into()));
         Self {
             plan: Arc::clone(&plan.plan),
             resources,
-            unreplicated_rows: holdings
-                .iter()
-                .map(|(of, it)| (*of, it.unreplicated.into()))
-                .collect(),
+            unreplicated_rows: rows.collect(),
             hot_rows: BTreeMap::new(),
             last_count: None,
             backoff: BTreeMap::new(),
-            lots: Rng::new(now_ns),
+            lots: Rng::new(shard.now_ns),
             has_overflowed: false,
-            period: previous.map_or(now_ns / PEAK_NS, |it| it.period),
+            period: previous.map_or(shard.now_ns / PEAK_NS, |it| it.period),
         }
     }
 
     /// Forgets old peaks.
-    pub(super) fn age(&mut self, now_ns: u64) {
+    fn age(&mut self, now_ns: u64) {
         let periods = now_ns / PEAK_NS - std::mem::replace(&mut self.period, now_ns / PEAK_NS);
         for _ in 0..periods.min(2) {
             let sizes = self.resources.iter_mut().flat_map(|it| it.sizes.values_mut());
@@ -168,50 +142,38 @@ impl ShardAccounts {
         }
     }
 
-    pub(super) fn note_full(&mut self, owner: BucketOwner) {
+    fn note_full(&mut self, owner: BucketOwner) {
         let sizes = self.resources.iter_mut().filter_map(|it| it.sizes.get_mut(owner));
         sizes.for_each(|size| size.was_full[0] = true);
     }
 
     /// The limit that must evict for `owner`, if any.
-    pub(super) fn donor(&self, owner: BucketOwner) -> Option<BucketOwner> {
+    fn donor(&self, owner: BucketOwner) -> Option<BucketOwner> {
         let [_, bytes] = &self.resources;
         let least = bytes.sizes.get(owner).map_or(0, |it| it.held) + bytes.part;
         let donors = bytes.sizes.0.iter().filter(|(other, size)| {
-            let BucketOwner::Limit(rule_number) = *other else { return false };
-            size.held > least
-                && size.was_full.contains(&true)
-                && self.plan.rule(rule_number).is_some_and(|rule| rule.evicts)
+            size.held > least && size.was_full.contains(&true) && self.evicts(*other)
         });
         donors.max_by_key(|it| it.1.held).map(|it| it.0).filter(|_| owner != BucketOwner::Shadow)
     }
 
-    pub(super) fn added_by(&self, owner: BucketOwner) -> [i64; 2] {
+    fn evicts(&self, owner: BucketOwner) -> bool {
+        let BucketOwner::Limit(rule_number) = owner else { return false };
+        self.plan.rule(rule_number).is_some_and(|rule| rule.evicts)
+    }
+
+    fn added_by(&self, owner: BucketOwner) -> [i64; 2] {
         self.resources.each_ref().map(|it| it.added.get(owner).copied().unwrap_or(0))
     }
 
     /// Credits `owner` with what `donor` has freed in the margin since it had `added` so much.
-    pub(super) fn pass_on(&mut self, (donor, added): (BucketOwner, [i64; 2]), owner: BucketOwner) {
+    fn pass_on(&mut self, donor: BucketOwner, added: [i64; 2], owner: BucketOwner) {
         for (resource, before) in self.resources.iter_mut().zip(added) {
             if let Some(now) = resource.added.get_mut(donor) {
                 let freed = before - std::mem::replace(now, before);
                 *resource.added.or_default(owner) -= freed;
             }
         }
-    }
-
-    /// The free entries and bytes that some limit must leave to the others.
-    pub(super) fn withheld(&self) -> [i64; 2] {
-        self.resources
-            .each_ref()
-            .map(|it| it.sizes.values().map(|size| it.withheld_from(size)).max().unwrap_or(0))
-    }
-
-    /// Whether some limit may take back more than its part.
-    pub(super) fn has_reclaimable(&self) -> bool {
-        self.resources
-            .iter()
-            .any(|it| it.sizes.values().any(|size| size.reclaimable(i64::MAX) > it.part))
     }
 
     /// Records that the bucket `id` has taken the shard's footprint from `before` to `after`.
@@ -232,13 +194,13 @@ impl ShardAccounts {
     }
 
     /// Whether `owner` may take the shard's footprint from `before` to `after`.
-    pub(super) fn admits(&self, owner: BucketOwner, before: Footprint, after: Footprint) -> bool {
+    fn admits(&self, owner: BucketOwner, before: Footprint, after: Footprint) -> bool {
         let (before, after) = (amounts(before), amounts(after));
         (0..).zip(&self.resources).all(|(at, it)| it.admits(owner, before[at], after[at]))
     }
 
     /// Whether shadow limits must give way before the shard has the footprint `used`.
-    pub(super) fn displaces_shadow(&self, used: Footprint) -> bool {
+    fn displaces_shadow(&self, used: Footprint) -> bool {
         self.resources
             .iter()
             .zip(amounts(used))
@@ -246,12 +208,12 @@ impl ShardAccounts {
     }
 
     /// Whether the footprint `used` takes at most one part of the margin.
-    pub(super) fn is_within_one_part(&self, used: Footprint) -> bool {
+    fn is_within_one_part(&self, used: Footprint) -> bool {
         self.resources.iter().zip(amounts(used)).all(|(it, used)| it.depth(used) <= it.part)
     }
 
     /// Charges all that `used` takes of the margin to `owner`.
-    pub(super) fn charge_all(&mut self, owner: BucketOwner, used: Footprint) {
+    fn charge_all(&mut self, owner: BucketOwner, used: Footprint) {
         for (resource, used) in self.resources.iter_mut().zip(amounts(used)) {
             resource.added.0.clear();
             resource.sizes.values_mut().for_each(|size| size.peaks = [size.held; 2]);
@@ -259,17 +221,17 @@ impl ShardAccounts {
         }
     }
 
-    /// The owners that a load or reload has left with more than their part.
-    pub(super) fn overdrawn(&self) -> Vec<BucketOwner> {
-        let of = |it: &Resource| {
-            Vec::from_iter(it.added.0.iter().filter(|(_, added)| *added > it.part).map(|it| it.0))
-        };
-        self.resources.iter().flat_map(of).collect()
+    /// The limits that evict, and that a load or reload has left with more than their part.
+    fn overdrawn(&self) -> Vec<BucketOwner> {
+        let resources = self.resources.iter();
+        let above =
+            resources.flat_map(|it| it.added.0.iter().filter(|(_, added)| *added > it.part));
+        above.map(|(owner, _)| *owner).filter(|owner| self.evicts(*owner)).collect()
     }
 
     /// The spare room that one eviction makes, so that many new keys share its search. With more
     /// than a part, another flooded limit could take what it frees.
-    pub(super) fn eviction_step(&self) -> Footprint {
+    fn eviction_step(&self) -> Footprint {
         let step = |it: &Resource| u32::try_from(it.step()).expect("a shard is small");
         let [entries, heap_bytes] = self.resources.each_ref().map(step);
         Footprint { entries, heap_bytes, ..Footprint::NONE }
@@ -294,105 +256,28 @@ impl Rationing for ShardAccounts {
     }
 }
 
-impl Resource {
-    /// How much of `used` lies outside the room that is set aside.
-    fn common(&self, used: i64) -> i64 {
-        used - self.listed.min(self.set_aside)
+/// What the buckets take that are not open.
+fn holdings(shard: &Shard, plan: &Plan) -> Holdings {
+    let mut holdings = Holdings::new();
+    for (id, record) in shard.table.records() {
+        let held = holdings.entry(plan.owner_of(id)).or_default();
+        *held = *held + record.footprint();
     }
-
-    /// How far `used` reaches into the margin.
-    fn depth(&self, used: i64) -> i64 {
-        (self.common(used) - self.start).max(0)
-    }
-
-    /// A reload that sets more aside can leave a limit above its part. That excess must not shrink
-    /// the other parts.
-    fn overdraft(&self) -> i64 {
-        self.added.values().map(|it| (it - self.part).max(0)).sum()
-    }
-
-    fn step(&self) -> i64 {
-        (self.part / 2).min(self.capacity / 32)
-    }
-
-    fn admits(&self, owner: BucketOwner, before: i64, after: i64) -> bool {
-        let is_within_part = || {
-            let added = self.added.get(owner).copied().unwrap_or(0);
-            added + self.depth(after) - self.depth(before) <= self.part
-                && self.common(after) - self.overdraft() <= self.capacity - self.set_aside
-        };
-        after <= before
-            || (after <= self.capacity
-                && match owner {
-                    BucketOwner::Listed => true,
-                    BucketOwner::Limit(_) => {
-                        is_within_part()
-                            && self.leaves_reclaimable(owner, after)
-                            && self.leaves_small_limits(owner, after)
-                    }
-                    // They would otherwise take back at once what they have just given up.
-                    BucketOwner::Shadow => self.common(after) + self.step() <= self.start,
-                })
-    }
-
-    /// Whether `owner` would be within its part at `used`, if the others took back what they may.
-    fn leaves_reclaimable(&self, owner: BucketOwner, used: i64) -> bool {
-        let withheld = self.sizes.get(owner).map_or(0, |size| self.withheld_from(size));
-        let added = self.added.0.iter().filter(|it| it.0 != owner).map(|it| it.1.max(0));
-        self.common(used) + withheld - added.sum::<i64>() <= self.start + self.part
-    }
-
-    /// Whether `owner` is small itself, or every other limit could still grow to a part at `used`.
-    fn leaves_small_limits(&self, owner: BucketOwner, used: i64) -> bool {
-        let held: i64 = self.sizes.values().map(|it| it.held.min(self.part)).sum();
-        self.sizes.get(owner).is_none_or(|it| it.held < self.part)
-            || self.depth(used) - self.overdraft().min(self.set_aside) <= held
-    }
-
-    fn withheld_from(&self, limit: &LimitSize) -> i64 {
-        let each = self.sizes.values().map(|size| size.reclaimable(limit.held));
-        if limit.was_full.contains(&true) { each.sum() } else { 0 }
-    }
-
-    fn record(&mut self, owner: BucketOwner, before: i64, after: i64) {
-        let depth_before = self.depth(before);
-        match owner {
-            BucketOwner::Listed => self.listed += after - before,
-            BucketOwner::Shadow => self.shadow += after - before,
-            BucketOwner::Limit(_) => {
-                let size = self.sizes.or_default(owner);
-                size.set(size.held + after - before);
-            }
-        }
-        self.add(owner, self.depth(after) - depth_before, after);
-    }
-
-    /// Makes the additions sum up to the depth of `used`, at the expense of `owner`.
-    fn settle(&mut self, owner: BucketOwner, used: i64) {
-        self.add(owner, self.depth(used) - self.added.values().sum::<i64>(), used);
-    }
-
-    fn add(&mut self, owner: BucketOwner, amount: i64, used: i64) {
-        if self.depth(used) == 0 {
-            self.added.0.clear();
-        } else {
-            *self.added.or_default(owner) += amount;
-        }
-    }
+    holdings
 }
 
 /// The enforced limit that holds the most memory.
-pub(super) fn largest_limit(holdings: &Holdings) -> Option<BucketOwner> {
+fn largest_limit(holdings: &Holdings) -> Option<BucketOwner> {
     let limits = holdings.iter().filter(|(owner, _)| matches!(owner, BucketOwner::Limit(_)));
     limits.max_by_key(|(_, held)| held.bytes()).map(|(owner, _)| *owner)
 }
 
 /// The entries and the bytes of `footprint`.
-pub(super) fn amounts(footprint: Footprint) -> [i64; 2] {
+fn amounts(footprint: Footprint) -> [i64; 2] {
     [footprint.entries.into(), (footprint.bytes() as u64).cast_signed()]
 }
 
 /// The entries and the bytes that fit into `space`.
-pub(super) fn capacities(Space { entries, cells }: Space) -> [i64; 2] {
+fn capacities(Space { entries, cells }: Space) -> [i64; 2] {
     amounts(Footprint { entries, cells, ..Footprint::NONE })
 }

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::locked::LockedShard;
-use super::pools::RecordPeek;
 use crate::algorithm::{Algorithm, TokenBucket};
 use crate::bucket::{Allowance, Spent};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, BucketOwner};
+use crate::store::locked::LockedShard;
+use crate::store::pools::RecordPeek;
 
 /// After a search that finds too little, the owner skips one request per this many positions. A
 /// flood of spent keys then costs about as much as without eviction.
@@ -57,7 +57,7 @@ impl LockedShard<'_> {
         let table = &self.shard.table;
         let positions = table.positions();
         let candidates =
-            table.records().filter_map(|(id, it)| self.candidate(id, &it, (owner, victims)));
+            table.records().filter_map(|(id, it)| self.candidate(id, &it, owner, victims));
         let mut candidates: BinaryHeap<_> = candidates.map(Reverse).collect();
         while !is_enough(self) {
             let Some(Reverse((_, id))) = candidates.pop() else {
@@ -79,7 +79,7 @@ impl LockedShard<'_> {
             let position = self.accounts().lots.index(positions);
             let found = self.shard.table.peek(position);
             let victim =
-                found.and_then(|(id, it)| self.candidate(id, &it, (owner, Victims::Lightest)));
+                found.and_then(|(id, it)| self.candidate(id, &it, owner, Victims::Lightest));
             match victim.is_some_and(|(_, id)| self.drop_unreserved(owner, id)) {
                 true => (evicted, misses) = (evicted + 1, 0),
                 false => misses += 1,
@@ -93,7 +93,8 @@ impl LockedShard<'_> {
         &self,
         id: BucketId,
         record: &RecordPeek<'_>,
-        (owner, victims): (BucketOwner, Victims),
+        owner: BucketOwner,
+        victims: Victims,
     ) -> Option<Candidate> {
         let rule = self.plan.rule(id.rule_number).filter(|rule| rule.owner == owner)?;
         let has_operator_quota = record.own.is_some() && !rule.is_carried();
