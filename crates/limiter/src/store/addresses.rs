@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::entry::TableEntry;
 use super::pools::RecordPools;
-use super::prefetch::{TableAddress, prefetch};
+use super::prefetch::{TableAddress, prefetch, prefetch_value};
 use super::shard::Shard;
+use super::{Store, Visit};
 use crate::bucket::{ShardPeers, Tally};
+use crate::plan::Rule;
 
 /// These lists stay in the cache, so a shard and its data can load at the same time.
 #[derive(Debug)]
@@ -28,6 +30,84 @@ struct OtherAddresses {
     tallies: AtomicU64,
     /// A Bloom filter of the hot buckets that were checked since the last sweep.
     hot: AtomicU64,
+}
+
+impl Store {
+    /// Starts loading what a check of the bucket `hash` in `rule` reads first. Returns whether it
+    /// may be hot, so that [`Self::prefetch_record`] is worthwhile.
+    #[inline(always)]
+    pub(crate) fn prefetch_in(&self, rule: &Rule, hash: u64) -> bool {
+        if let Some(customers) = &rule.customers {
+            prefetch(customers.address(hash));
+        }
+        let index = self.shard_of(hash);
+        prefetch_value(&self.shards[index]);
+        let table = TableAddress(self.addresses.tables[index].load(Ordering::Relaxed));
+        table.prefetch::<TableEntry>(hash);
+        if rule.parameters().is_some_and(|it| it.counter().is_some()) {
+            self.addresses.others[index].prefetch_pools(offset_of!(RecordPools, bounds));
+        }
+        if !self.bounds.is_member {
+            return false;
+        }
+        let others = &self.addresses.others[index];
+        prefetch(others.peers.load(Ordering::Relaxed));
+        if let Some(tallies) = others.tallies() {
+            tallies.prefetch::<Tally>(hash);
+        }
+        let may_be_hot = others.may_be_hot(hash);
+        if may_be_hot {
+            // These lead to the shard's list of dirty buckets, and to its hot levels.
+            prefetch(others.peers.load(Ordering::Relaxed) + size_of::<ShardPeers>() - 1);
+            others.prefetch_pools(offset_of!(RecordPools, hot_levels));
+        }
+        may_be_hot
+    }
+
+    /// Starts loading what a check of a hot bucket touches beyond its entry, unless the shard is
+    /// busy. It follows pointers that [`Self::prefetch_in`] should have loaded by now.
+    #[inline]
+    pub(crate) fn prefetch_record(&self, hash: u64) {
+        if let Some(shard) = self.shards[self.shard_of(hash)].try_lock() {
+            shard.peers.iter().for_each(|peers| prefetch(peers.dirty_end()));
+            shard.table.prefetch_record(hash);
+            shard.table.prefetch_free_row();
+        }
+    }
+
+    /// Starts loading the entries and tallies of `hashes`, which are all in a member's shard at
+    /// `index`. This takes no lock.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, index: usize, hashes: impl Iterator<Item = u64>, visit: Visit) {
+        prefetch_value(&self.shards[index]);
+        let others = &self.addresses.others[index];
+        prefetch(others.peers.load(Ordering::Relaxed));
+        let table = TableAddress(self.addresses.tables[index].load(Ordering::Relaxed));
+        let tallies = others.tallies();
+        let wants_entries = visit == Visit::Buckets || tallies.is_none();
+        for hash in hashes {
+            if wants_entries {
+                table.prefetch::<TableEntry>(hash);
+            }
+            if let Some(tallies) = tallies {
+                tallies.prefetch::<Tally>(hash);
+            }
+        }
+    }
+
+    /// Starts loading what a sync round reads in the shard at `index`, if there is one.
+    #[inline]
+    pub(crate) fn prefetch_round(&self, index: usize) {
+        let Some(shard) = self.shards.get(index) else { return };
+        prefetch_value(shard);
+        let others = &self.addresses.others[index];
+        let peers = others.peers.load(Ordering::Relaxed);
+        prefetch(peers);
+        prefetch(peers + size_of::<ShardPeers>() - 1);
+        if let Some(tallies) = others.tallies() {
+            tallies.prefetch_first::<Tally>(32);
+        }
+    }
 }
 
 impl ShardAddresses {
@@ -52,100 +132,41 @@ impl ShardAddresses {
         }
     }
 
-    #[inline(always)]
-    pub(super) fn prefetch_entry(&self, index: usize, hash: u64) {
-        TableAddress(self.tables[index].load(Ordering::Relaxed)).prefetch::<TableEntry>(hash);
-    }
-
-    #[inline(always)]
-    pub(super) fn prefetch_bounds(&self, index: usize) {
-        match self.others[index].pools.load(Ordering::Relaxed) {
-            0 => {}
-            address => prefetch(address + offset_of!(RecordPools, bounds)),
-        }
-    }
-
-    /// Starts loading what leads to the shard's hot levels, and to its list of dirty buckets.
-    #[inline(always)]
-    pub(super) fn prefetch_hot(&self, index: usize) {
-        let others = &self.others[index];
-        prefetch(others.peers.load(Ordering::Relaxed) + size_of::<ShardPeers>() - 1);
-        match others.pools.load(Ordering::Relaxed) {
-            0 => {}
-            address => prefetch(address + offset_of!(RecordPools, hot_levels)),
-        }
-    }
-
-    /// Whether a member's bucket is probably hot, or about to be.
-    #[inline(always)]
-    pub(super) fn may_be_hot(&self, index: usize, hash: u64) -> bool {
-        self.others[index].hot.load(Ordering::Relaxed) & filter_bit(hash) != 0
-    }
-
     /// The caller holds the lock of the shard, so there is no other writer.
     #[inline(always)]
     pub(super) fn note_hot(&self, index: usize, hash: u64) {
-        if !self.may_be_hot(index, hash) {
-            let hot = &self.others[index].hot;
+        let others = &self.others[index];
+        if !others.may_be_hot(hash) {
             // Without tallies, the limits are so small that any key will be hot.
-            let bits = if self.has_tallies(index) { filter_bit(hash) } else { u64::MAX };
-            hot.store(hot.load(Ordering::Relaxed) | bits, Ordering::Relaxed);
+            let bits = if others.tallies().is_some() { filter_bit(hash) } else { u64::MAX };
+            others.hot.store(others.hot.load(Ordering::Relaxed) | bits, Ordering::Relaxed);
         }
     }
 
     pub(super) fn forget_hot(&self, index: usize) {
         self.others[index].hot.store(0, Ordering::Relaxed);
     }
+}
 
+impl OtherAddresses {
     #[inline(always)]
-    pub(super) fn prefetch_tally(&self, index: usize, hash: u64) {
-        let others = &self.others[index];
-        prefetch(others.peers.load(Ordering::Relaxed));
-        match others.tallies.load(Ordering::Relaxed) {
+    fn prefetch_pools(&self, offset: usize) {
+        match self.pools.load(Ordering::Relaxed) {
             0 => {}
-            address => TableAddress(address).prefetch::<Tally>(hash),
+            address => prefetch(address + offset),
         }
     }
 
-    /// Like [`Self::prefetch_tally`] and perhaps [`Self::prefetch_entry`], for many buckets.
+    /// The table of tallies, if the shard has had any lately. Few of its buckets are hot then.
     #[inline(always)]
-    pub(super) fn prefetch_all(
-        &self,
-        index: usize,
-        hashes: impl Iterator<Item = u64>,
-        wants_entries: bool,
-    ) {
-        let others = &self.others[index];
-        prefetch(others.peers.load(Ordering::Relaxed));
-        let [table, tallies] = [&self.tables[index], &others.tallies]
-            .map(|it| TableAddress(it.load(Ordering::Relaxed)));
-        for hash in hashes {
-            if wants_entries {
-                table.prefetch::<TableEntry>(hash);
-            }
-            if tallies.0 != 0 {
-                tallies.prefetch::<Tally>(hash);
-            }
-        }
+    fn tallies(&self) -> Option<TableAddress> {
+        Some(TableAddress(self.tallies.load(Ordering::Relaxed))).filter(|it| it.0 != 0)
     }
 
-    /// Starts loading the shard's replication state, and its first tallies.
-    #[inline]
-    pub(super) fn prefetch_news(&self, index: usize) {
-        let others = &self.others[index];
-        let peers = others.peers.load(Ordering::Relaxed);
-        prefetch(peers);
-        prefetch(peers + size_of::<ShardPeers>() - 1);
-        match others.tallies.load(Ordering::Relaxed) {
-            0 => {}
-            address => TableAddress(address).prefetch_first::<Tally>(32),
-        }
-    }
-
-    /// Whether the shard has had tallies lately. Few of its buckets are hot then.
+    /// Whether a member's bucket is probably hot, or about to be.
     #[inline(always)]
-    pub(super) fn has_tallies(&self, index: usize) -> bool {
-        self.others[index].tallies.load(Ordering::Relaxed) != 0
+    fn may_be_hot(&self, hash: u64) -> bool {
+        self.hot.load(Ordering::Relaxed) & filter_bit(hash) != 0
     }
 }
 

@@ -40,7 +40,7 @@ use crate::algorithm::Now;
 use crate::bucket::{GroupView, ShardPeers, Space, SyncState, saturated};
 use crate::ledger::ReservedBuckets;
 use crate::model::{PARTS, ShareCounts, View};
-use crate::plan::{ActivePlan, Plan, Rule};
+use crate::plan::{ActivePlan, Plan};
 pub(crate) use accounts::Filling;
 pub use accounts::Occupancy;
 use addresses::ShardAddresses;
@@ -122,59 +122,6 @@ impl Store {
     #[expect(clippy::cast_possible_truncation, reason = "the result is below the shard count")]
     pub(crate) fn shard_of(&self, hash: u64) -> usize {
         ((u128::from(hash.rotate_left(32)) * self.shards.len() as u128) >> 64) as usize
-    }
-
-    /// Starts loading the entries and tallies of `hashes`, which are all in a member's shard at
-    /// `index`. This takes no lock.
-    #[inline(always)]
-    pub(crate) fn prefetch(&self, index: usize, hashes: impl Iterator<Item = u64>, visit: Visit) {
-        prefetch::prefetch_value(&self.shards[index]);
-        let wants_entries = visit == Visit::Buckets || !self.addresses.has_tallies(index);
-        self.addresses.prefetch_all(index, hashes, wants_entries);
-    }
-
-    /// Starts loading what a check of the bucket `hash` in `rule` reads first. Returns whether it
-    /// may be hot, so that [`Self::prefetch_record`] is worthwhile.
-    #[inline(always)]
-    pub(crate) fn prefetch_in(&self, rule: &Rule, hash: u64) -> bool {
-        if let Some(customers) = &rule.customers {
-            prefetch::prefetch(customers.address(hash));
-        }
-        let index = self.shard_of(hash);
-        prefetch::prefetch_value(&self.shards[index]);
-        self.addresses.prefetch_entry(index, hash);
-        if rule.parameters().is_some_and(|it| it.counter().is_some()) {
-            self.addresses.prefetch_bounds(index);
-        }
-        if !self.bounds.is_member {
-            return false;
-        }
-        self.addresses.prefetch_tally(index, hash);
-        let may_be_hot = self.addresses.may_be_hot(index, hash);
-        if may_be_hot {
-            self.addresses.prefetch_hot(index);
-        }
-        may_be_hot
-    }
-
-    /// Starts loading what a sync round reads in the shard at `index`, if there is one.
-    #[inline]
-    pub(crate) fn prefetch_round(&self, index: usize) {
-        if let Some(shard) = self.shards.get(index) {
-            prefetch::prefetch_value(shard);
-            self.addresses.prefetch_news(index);
-        }
-    }
-
-    /// Starts loading what a check of a hot bucket touches beyond its entry, unless the shard is
-    /// busy. It follows pointers that [`Self::prefetch_in`] should have loaded by now.
-    #[inline]
-    pub(crate) fn prefetch_record(&self, hash: u64) {
-        if let Some(shard) = self.shards[self.shard_of(hash)].try_lock() {
-            shard.peers.iter().for_each(|peers| prefetch::prefetch(peers.dirty_end()));
-            shard.table.prefetch_record(hash);
-            shard.table.prefetch_free_row();
-        }
     }
 
     /// Locks the shard at `index`.
