@@ -187,15 +187,10 @@ impl Saver<'_> {
                     SavedHistory::Origin(origin, runs) => history.origins.load(*origin, runs),
                     SavedHistory::Clear(part) => history.clear_part(*part),
                     SavedHistory::Row(rule, row) => {
-                        let place =
-                            self.plan.rule_by_id(*rule).zip(history.origins.index(row.origin));
-                        if let Some((rule, index)) = place {
-                            let row = TailRow {
-                                bucket: BucketId { rule_number: rule.rule_number, ..row.bucket },
-                                ..*row
-                            };
-                            push_row(&self.plan, history, now_ns, (index, &row));
-                        }
+                        let Some(rule) = self.plan.rule_by_id(*rule) else { continue };
+                        let Some(index) = history.origins.index(row.origin) else { continue };
+                        let bucket = BucketId { rule_number: rule.rule_number, ..row.bucket };
+                        push_row(&self.plan, history, now_ns, (index, &TailRow { bucket, ..*row }));
                     }
                 }
             }

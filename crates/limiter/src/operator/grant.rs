@@ -83,11 +83,8 @@ fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64
         open.parameters().ok_or(OperationError::NoLimit)?;
         let mut bucket = shard.local(open);
         let granted = bucket.commit(Op::Refund, units).units;
-        if bucket
-            .parameters
-            .level()
-            .is_some_and(|it| bucket.spent.missing_of_level(it, bucket.now.ns) == 0)
-        {
+        let level = bucket.parameters.level();
+        if level.is_some_and(|it| bucket.spent.missing_of_level(it, bucket.now.ns) == 0) {
             *bucket.spent = Spent::Nothing;
         }
         Ok(granted.max(fallen))

@@ -11,18 +11,13 @@ use crate::plan::{ActivePlan, RuleChange};
 
 /// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units.
 #[cold]
-pub(super) fn adopt(
-    shard: &mut Shard,
-    (store, index): (&Store, usize),
-    now: Now,
-    plan: &ActivePlan,
-) {
+pub(super) fn adopt(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &ActivePlan) {
     let previous = shard.accounts.take();
-    convert(shard, (store, index), now, plan);
+    convert(shard, store, index, now, plan);
     shard.accounts = previous.map(|it| Box::new(ShardAccounts::new(shard, plan, index, Some(&it))));
 }
 
-fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &ActivePlan) {
+fn convert(shard: &mut Shard, store: &Store, index: usize, now: Now, plan: &ActivePlan) {
     shard.generation = plan.generation;
     if !plan.changes.is_empty() {
         shard.expand_tallies();
@@ -35,7 +30,7 @@ fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &
     for (id, from) in plan.moves.in_shard(index, |hash| store.shard_of(hash)) {
         // A change of the whole rule converts the bucket below.
         if !plan.changes.contains_key(&id.rule_number) {
-            move_customer(shard, now, (id, from), plan);
+            move_customer(shard, now, id, from, plan);
         }
     }
     if plan.changes.is_empty() {
@@ -56,7 +51,7 @@ fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &
                 record.usage = BucketUsage::default();
                 shard.replace_own(id, record, None);
             }),
-            Some(RuleChange::From(_)) if follows_rule(shard, id) => {
+            Some(RuleChange::From(_)) if shard.own_parameters(id).is_none() => {
                 shard.update(id, |shard, record| {
                     let both = plan.previous_parameters(id).zip(plan.parameters_of(id));
                     let (from, to) = both.expect("a changed rule still counts");
@@ -68,19 +63,10 @@ fn convert(shard: &mut Shard, (store, index): (&Store, usize), now: Now, plan: &
     }
 }
 
-fn follows_rule(shard: &Shard, id: BucketId) -> bool {
-    shard.table.find(id.hash).is_none_or(|(_, it)| it.own.and_then(Allowance::parameters).is_none())
-}
-
 /// Converts the bucket of a customer whose plan has changed, if it has usage.
-fn move_customer(
-    shard: &mut Shard,
-    now: Now,
-    (id, from): (BucketId, &Parameters),
-    plan: &ActivePlan,
-) {
+fn move_customer(shard: &mut Shard, now: Now, id: BucketId, from: &Parameters, plan: &ActivePlan) {
     let has_usage = shard.table.position(id.hash).is_some() || shard.remembered(id).is_some();
-    if !has_usage || !follows_rule(shard, id) {
+    if !has_usage || shard.own_parameters(id).is_some() {
         return;
     }
     let to = plan.parameters_of(id).expect("a rule with moves still counts");

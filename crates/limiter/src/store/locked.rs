@@ -9,7 +9,7 @@ use super::accounts::Filling;
 use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
-use super::sweep::{self, SweepStep};
+use super::sweep;
 use crate::algorithm::{Count, Now};
 use crate::bucket::{
     Allowance, BucketEvent, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket,
@@ -43,7 +43,7 @@ impl<'s> LockedShard<'s> {
         now: Now,
     ) -> Self {
         if shard.generation != plan.generation {
-            adopt(&mut shard, (store, index), now, plan);
+            adopt(&mut shard, store, index, now, plan);
         }
         let horizon_ns =
             shard.own.as_ref().map_or(plan.horizon_ns, |own| own.horizon_ns.min(plan.horizon_ns));
@@ -124,13 +124,11 @@ impl<'s> LockedShard<'s> {
 
     /// The parameters of the bucket `id`, which may be its own.
     pub(crate) fn parameters_of(&self, id: BucketId) -> Option<&Parameters> {
-        let own = self.shard.table.find(id.hash).and_then(|(_, record)| record.own?.parameters());
-        own.or_else(|| self.plan.parameters_of(id))
+        self.shard.own_parameters(id).or_else(|| self.plan.parameters_of(id))
     }
 
     pub(crate) fn has_own_parameters(&self, id: BucketId) -> bool {
-        let found = self.shard.table.find(id.hash);
-        found.is_some_and(|(_, record)| record.own.and_then(Allowance::parameters).is_some())
+        self.shard.own_parameters(id).is_some()
     }
 
     pub(crate) fn has_record(&self, hash: u64) -> bool {
@@ -414,10 +412,6 @@ impl<'s> LockedShard<'s> {
     /// Ages all unreplicated usage up to now.
     pub(crate) fn drain(&mut self) {
         sweep::drain(&mut self.shard, self.now, self.plan);
-    }
-
-    pub(super) fn sweep(&mut self, positions: usize) -> SweepStep {
-        sweep::sweep(&mut self.shard, positions, self.now, self.plan)
     }
 
     /// Fades the demand of all hot buckets up to now.

@@ -56,12 +56,8 @@ impl OverflowBuckets {
                 return None;
             }
         }
-        Some(
-            self.by_terms
-                .entry(terms)
-                .or_insert_with(|| new(Parameters::from_terms(terms)))
-                .at(now),
-        )
+        let entry = self.by_terms.entry(terms);
+        Some(entry.or_insert_with(|| new(Parameters::from_terms(terms))).at(now))
     }
 
     /// Moves all buckets to `plan`. They keep their usage in units.

@@ -52,13 +52,9 @@ impl LockedShard<'_> {
             return;
         };
         out.push(saved);
-        let usage = self.shard.remembered(id).map(|it| it.save(self.now.ns));
-        out.extend(usage.map(|usage| SavedBucket {
-            rule: rule ^ REMEMBERED,
-            hash,
-            terms: None,
-            usage,
-        }));
+        if let Some(usage) = self.shard.remembered(id).map(|it| it.save(self.now.ns)) {
+            out.push(SavedBucket { rule: rule ^ REMEMBERED, hash, terms: None, usage });
+        }
     }
 
     /// Appends every bucket of `scope` that is not full.
@@ -80,10 +76,9 @@ impl LockedShard<'_> {
         }
         // Only peers of releases before 0.3.0 get the common part.
         if part != SavedPart::Common {
-            self.shard
-                .remembered_ids()
-                .into_iter()
-                .for_each(|id| self.save_with_remembered(id, part, out));
+            for id in self.shard.remembered_ids() {
+                self.save_with_remembered(id, part, out);
+            }
         }
     }
 

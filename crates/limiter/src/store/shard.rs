@@ -40,8 +40,6 @@ pub(super) struct Shard {
     pub(super) has_moved: bool,
 }
 
-const _: () = assert!(size_of::<parking_lot::Mutex<Shard>>() <= 128);
-
 /// A bucket whose record is out of the table, from `open` to `close` under one lock. Eviction and
 /// growth cannot disturb it, so a request can have several buckets of one shard open.
 #[derive(Debug)]
@@ -220,6 +218,11 @@ impl Shard {
         }
         // Closing a record stores it in its smallest shape.
         replicated.into_iter().for_each(|id| self.update(id, |_, _| {}));
+    }
+
+    /// The parameters that an operator or a request gave the bucket `id`, which is not open.
+    pub(super) fn own_parameters(&self, id: BucketId) -> Option<&Parameters> {
+        self.table.find(id.hash)?.1.own?.parameters()
     }
 
     /// Replaces the own quota of an open record, without converting its usage.

@@ -88,7 +88,8 @@ impl LockedShard<'_> {
         }
         if !self.admits(owner, growth) {
             self.accounts().note_full(owner);
-            self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
+            let step = sweep::sweep(&mut self.shard, EVICTION_POSITIONS, self.now, self.plan);
+            self.evicted += step.dropped;
         }
         if !self.admits(owner, growth) && self.evicts(id) {
             self.evict(owner, Victims::Light, |it| it.admits(owner, ample));

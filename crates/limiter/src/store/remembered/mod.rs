@@ -40,23 +40,17 @@ impl Shard {
         usage.convert(from, to, self.group(), now);
         // A reload also comes here for customers whose quota has stayed.
         if from.level() != to.level() {
-            self.impose_debt((id, usage), to, now);
+            self.impose_debt(id, usage, to, now);
         }
         let before = RememberedUsage::of((&saved, 0), life_ns_max, to, now.ns);
         self.reconcile((id, usage), (before, to), (plan, now));
     }
 
     /// See [`RememberedUsage::to_debt`].
-    fn impose_debt(
-        &self,
-        (id, usage): (BucketId, &mut BucketUsage),
-        parameters: &Parameters,
-        now: Now,
-    ) {
+    fn impose_debt(&self, id: BucketId, usage: &mut BucketUsage, to: &Parameters, now: Now) {
         let members = self.group().map(|it| it.size);
-        if let Some(debt) = self.remembered(id).and_then(|it| it.to_debt(parameters, members, now))
-        {
-            usage.include(debt, parameters, now);
+        if let Some(debt) = self.remembered(id).and_then(|it| it.to_debt(to, members, now)) {
+            usage.include(debt, to, now);
         }
     }
 
@@ -72,11 +66,10 @@ impl Shard {
             return;
         }
         let members = self.group().map(|it| it.size);
-        if let Some(recalled) =
-            self.remembered(id).and_then(|it| it.recall(parameters, members, now))
+        if let Some(&remembered) = self.remembered(id)
+            && let Some(recalled) = remembered.recall(parameters, members, now)
         {
-            let rest = self.remembered(id).and_then(|it| it.after_recall(parameters, now.ns));
-            self.set_remembered(id, rest);
+            self.set_remembered(id, remembered.after_recall(parameters, now.ns));
             usage.include(recalled, parameters, now);
             if let Some(peers) = &self.peers {
                 peers.sync.observer.handle(id, parameters, now, BucketEvent::Raised);
@@ -204,7 +197,7 @@ impl LockedShard<'_> {
             if let Some((parameters, usage)) = bucket.split() {
                 it.shard.remember(id, loaded, it.plan);
                 if usage.spent.is_nothing() {
-                    it.shard.impose_debt((id, usage), parameters, it.now);
+                    it.shard.impose_debt(id, usage, parameters, it.now);
                 }
                 it.shard.reconcile((id, usage), (None, parameters), (it.plan, it.now));
             }

@@ -47,11 +47,8 @@ impl RememberedUsage {
             SavedUsage::Nothing => return None,
             SavedUsage::Level { missing, per_ns, per_unit } => {
                 let missing = missing.checked_sub(age_ns.checked_mul(per_ns)?)?;
-                (
-                    missing.div_ceil(per_unit.max(1)),
-                    0,
-                    missing.checked_div(per_ns)?.min(life_ns_max),
-                )
+                let life_ns = missing.checked_div(per_ns)?.min(life_ns_max);
+                (missing.div_ceil(per_unit.max(1)), 0, life_ns)
             }
             SavedUsage::Window { start_ms, length_ms, left_ns, units: [_, current, _] }
                 if let Some(Counter::Window(window)) = parameters.counter()
