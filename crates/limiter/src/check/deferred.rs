@@ -12,7 +12,7 @@ use crate::state::{LimiterState, PinnedPlan};
 
 /// How a deferred request goes on. Rules that a reload has removed no longer apply.
 #[expect(clippy::large_enum_variant, reason = "the caller takes it apart at once")]
-pub(super) enum Resumed<'l, 'p> {
+pub(crate) enum Resumed<'l, 'p> {
     /// It has waited for the leader, and is decided.
     Concluded(Vec<ConcludedRule<'l, 'p>>),
     /// It takes the stages again, from locking on. Bans and lists were applied when it arrived.
@@ -20,7 +20,7 @@ pub(super) enum Resumed<'l, 'p> {
 }
 
 /// Takes up a deferred request of any kind. The retry at the deadline clears `may_defer`.
-pub(super) fn resume<'l: 'p, 'p>(
+pub(crate) fn resume<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
     plan: &'p PinnedPlan<'_>,
     ticket: &mut Ticket,
