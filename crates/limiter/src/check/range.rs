@@ -3,7 +3,6 @@
 use super::context::Stages;
 use super::intent::Intent;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
-use super::why::find_counting;
 use crate::store::LockedShard;
 
 /// The locked buckets of a reservation that has a minimum in one unit.
@@ -55,7 +54,7 @@ impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
         let values = rule_checks.filter_map(|rule_check| {
             let mut probe = RuleCheck::new(rule_check.matched);
             (probe.shard, probe.terms) = (rule_check.shard, rule_check.terms);
-            find_counting(&mut probe, locked, rule_check.terms.is_some());
+            probe.probe(locked, rule_check.terms.is_some());
             let value = read(&mut probe, locked);
             probe.close(locked);
             value

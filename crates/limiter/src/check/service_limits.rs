@@ -11,7 +11,6 @@ use super::short::RULES_MAX;
 use super::stages::RuleChecks;
 use super::ticket::Answer;
 use super::verdicts::{Verdicts, verdict};
-use super::why::find_counting;
 use crate::model::{Op, Reason, Request, RequestError, Verdict, Wait};
 use crate::plan::{ActivePlan, Rule};
 use crate::state::LimiterState;
@@ -109,7 +108,7 @@ fn read_all<'l: 'p, 'p>(
         &mut LockedRequest { state, plan, intent: &intent, shards: &mut shards, overflow: None };
     for rule_check in &mut rule_checks {
         // A request's own parameters must not reach the stored bucket.
-        find_counting(rule_check, locked, request.terms.is_some());
+        rule_check.probe(locked, request.terms.is_some());
         if !deciding.allowed {
             rule_check.test(locked);
         }

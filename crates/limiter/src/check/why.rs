@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::context::Stages;
 use super::intent::{Intent, RuleMatches};
 use super::refusal::is_worth_waiting;
-use super::rule_check::{Counting, LockedRequest, RuleCheck};
+use super::rule_check::LockedRequest;
 use super::stages::RuleChecks;
 use super::verdicts::{Verdicts, verdict};
-use crate::model::{BucketId, BucketState, Decision, Reason, Request, RequestError, Verdict};
+use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Plan};
 use crate::state::LimiterState;
 use crate::store::LockedShards;
@@ -114,8 +114,7 @@ pub(crate) fn explain<'l>(
         LockedRequest { state, plan: &plan, intent: &intent, shards: &mut shards, overflow: None };
     let (mut results, mut verdicts) = (Vec::new(), Verdicts::new(false));
     for rule_check in &mut rule_checks {
-        let (rule, counted) =
-            (rule_check.matched.rule, find_counting(rule_check, &mut locked, true));
+        let (rule, counted) = (rule_check.matched.rule, rule_check.probe(&mut locked, true));
         rule_check.test(&mut locked);
         let delay = rule_check.queue_delay(&mut locked);
         let verdict = Verdict {
@@ -173,59 +172,4 @@ fn consider(plan: &Plan, request: &Request<'_>) -> (Vec<Consideration>, usize) {
     };
     let rules = vec![Considered { index, fit: Fit::Decides }];
     (vec![Consideration { rules, left_out: 0 }], plan.limits().len())
-}
-
-/// Like [`RuleCheck::open`], but only estimates whether there is room. Unless the rule check
-/// `is_copy`, the caller must close it.
-pub(super) fn find_counting<'p>(
-    rule_check: &mut RuleCheck<'p>,
-    request: &mut LockedRequest<'_, 'p>,
-    is_copy: bool,
-) -> Counted {
-    if rule_check.matched.hash.is_none() {
-        return rule_check
-            .matched
-            .rule
-            .parameters()
-            .map_or(Counted::Nothing, |_| Counted::MissingAttribute);
-    }
-    if rule_check.matched.rule.is_remote {
-        rule_check.open_mirrored(request);
-        let state = request.shards[rule_check.shard].local_state(&rule_check.bucket);
-        return match (state, &rule_check.counting) {
-            (None, _)
-            | (_, Counting::Unlimited | Counting::Blocked { denial: (Reason::Deny, _), .. }) => {
-                Counted::Nothing
-            }
-            (Some(state), _) => Counted::Bucket(rule_check.bucket.id, state),
-        };
-    }
-    let (shard, id) = (&mut request.shards[rule_check.shard], rule_check.bucket.id);
-    rule_check.look_up(shard);
-    if is_copy {
-        rule_check.detach(shard);
-    }
-    if rule_check.follow_operator() {
-        return Counted::Nothing;
-    }
-    let mut state = shard.state(&mut rule_check.bucket);
-    if let Some(terms) = rule_check.terms(request.intent) {
-        shard.assume_terms(&mut rule_check.bucket, terms);
-        state = state.or_else(|| shard.state(&mut rule_check.bucket));
-    }
-    rule_check.find_share(shard);
-    let (state, parameters) = state.zip(rule_check.bucket.parameters()).expect("the bucket counts");
-    let has_room = (state.has_entry
-        || shard.could_book(id, rule_check.bucket.record.usage.growth(parameters, 1)))
-        && (!shard.replicates()
-            || rule_check.matched.rule.may_evict(id.hash)
-            || shard.replicated(&mut rule_check.bucket).can_be_hot());
-    if has_room || rule_check.terms(request.intent).is_some() {
-        return Counted::Bucket(id, state);
-    }
-    rule_check.fall_back(request);
-    match rule_check.counting {
-        Counting::Overflow { .. } => Counted::Overflow(id),
-        _ => Counted::NoRoom(id),
-    }
 }

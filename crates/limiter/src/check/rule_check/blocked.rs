@@ -3,15 +3,13 @@
 use super::{Counting, LockedRequest, RuleCheck};
 use crate::check::intent::RuleMatch;
 use crate::lockout::{Attempt, blocked_denial};
-use crate::model::{Op, Reason, Wait};
+use crate::model::{Op, Wait};
 
 impl<'p> RuleCheck<'p> {
     /// Lets a running block deny the tested request.
     #[cold]
     pub(super) fn test_block(&mut self, request: &LockedRequest<'_, 'p>) {
-        if let Counting::Unlimited | Counting::Blocked { denial: (Reason::Deny, _), .. } =
-            self.counting
-        {
+        if self.counting.is_unconditional() {
             return;
         }
         let shard = &request.shards[self.shard];

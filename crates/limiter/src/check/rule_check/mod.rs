@@ -1,9 +1,10 @@
-//! One rule's part in a request: it finds out what counts the request, and passes each stage on to
-//! that bucket.
+//! One rule's part in a request. [`open`] finds out what counts the request, and this file passes
+//! each later stage on to that bucket.
 
 mod blocked;
 mod crowded;
 mod mirrored;
+mod open;
 mod weighted;
 
 use parking_lot::MutexGuard;
@@ -82,6 +83,11 @@ pub(super) enum Counting {
 }
 
 impl Counting {
+    /// Whether the rule or an operator admits or denies the key, whatever its usage is.
+    fn is_unconditional(&self) -> bool {
+        matches!(self, Self::Unlimited | Self::Blocked { denial: (Reason::Deny, _), .. })
+    }
+
     fn denied(limit: u64) -> Self {
         Self::Blocked { limit, denial: (Reason::Deny, Wait::NEVER) }
     }
@@ -101,7 +107,6 @@ impl<'p> RuleCheck<'p> {
         let allowance = hash.map_or(&rule.allowance, |hash| rule.allowance_of(hash));
         let bucket =
             OpenBucket::new(id, allowance.parameters().or_else(|| rule.parameters_of(id.hash)));
-        let (denial, terms) = (None, None);
         Self {
             matched,
             shard: 0,
@@ -109,11 +114,11 @@ impl<'p> RuleCheck<'p> {
             allowance,
             is_open: false,
             counting,
-            denial,
+            denial: None,
             is_late: false,
             blocked_for: Wait::ZERO,
             committed: 0,
-            terms,
+            terms: None,
             least: u64::MAX,
         }
     }
@@ -128,45 +133,6 @@ impl<'p> RuleCheck<'p> {
     #[inline(always)]
     fn only_tests_slots(&self) -> bool {
         self.matched.cost == 0 && self.matched.rule.has_slots()
-    }
-
-    /// Looks the bucket up, and books the memory that a commit would need.
-    #[inline(always)]
-    pub(super) fn open(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        if self.matched.hash.is_none() {
-            return;
-        } else if self.matched.rule.is_remote {
-            return self.open_mirrored(request);
-        }
-        let (shard, intent) = (&mut request.shards[self.shard], request.intent);
-        self.look_up(shard);
-        let is_denied = || matches!(self.allowance(), Allowance::Deny);
-        if !(intent.is_settlement && is_denied()) && self.follow_operator() {
-            return;
-        }
-        if let Some(terms) = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms))
-        {
-            if !self.could_change(intent.op, terms) {
-                // Such a request is answered by its own parameters, but leaves the bucket's alone.
-                self.detach(shard);
-                shard.assume_terms(&mut self.bucket, terms);
-                return self.find_share(shard);
-            }
-            shard.set_terms(&mut self.bucket, terms);
-        }
-        if !(self.book(shard, intent)
-            && (shard.group().is_none() || self.open_replicated(shard, intent)))
-        {
-            request.state.counters.add(LimiterEvent::Full, 1);
-            self.fall_back(request);
-        }
-    }
-
-    /// Takes the bucket's record out of the table, until [`Self::close`].
-    #[inline(always)]
-    pub(super) fn look_up(&mut self, shard: &mut LockedShard<'p>) {
-        shard.open(&mut self.bucket);
-        self.is_open = true;
     }
 
     /// Finds whether this rule denies the request. It changes no bucket.
@@ -361,12 +327,6 @@ impl<'p> RuleCheck<'p> {
         }
     }
 
-    /// Continues with a copy of the open bucket, so that nothing changes it.
-    pub(super) fn detach(&mut self, shard: &mut LockedShard<'p>) {
-        shard.detach(&mut self.bucket);
-        self.is_open = false;
-    }
-
     /// Whether this rule stops the request. A shadow limit never does.
     pub(super) fn refuses(&self) -> bool {
         self.denial.is_some() && !self.matched.rule.shadow
@@ -380,91 +340,5 @@ impl<'p> RuleCheck<'p> {
     /// Whether an acknowledgement may lift this rule's denial.
     pub(super) fn is_worth_waiting(&self) -> bool {
         self.is_short() && self.bucket.parameters().is_some_and(Parameters::may_wait)
-    }
-
-    /// The key's quota. An operator's comes before that of the table.
-    #[inline]
-    fn allowance(&self) -> &Allowance {
-        self.bucket.record.own.as_deref().unwrap_or(self.allowance)
-    }
-
-    /// Applies the `deny` or `unlimited` that an operator or the table gives this key. Returns
-    /// whether there is one.
-    #[inline]
-    pub(super) fn follow_operator(&mut self) -> bool {
-        self.counting = match self.allowance() {
-            Allowance::Deny => Counting::denied(0),
-            Allowance::Unlimited => Counting::Unlimited,
-            _ => return false,
-        };
-        true
-    }
-
-    /// Whether a request with the parameters `terms` could change the bucket.
-    fn could_change(&self, op: Op, terms: Terms) -> bool {
-        match op {
-            Op::Peek => false,
-            Op::Check => (1..=terms.burst).contains(&self.matched.cost),
-            Op::Debit => self.matched.cost > 0,
-            Op::Refund | Op::Reset => self.bucket.record.own.is_some(),
-        }
-    }
-
-    /// The most units that the request can add to the bucket.
-    fn units_added(&self, op: Op, parameters: &Parameters) -> u64 {
-        if op == Op::Debit || (op == Op::Check && parameters.can_admit(self.matched.cost)) {
-            self.matched.cost.min(parameters.debit_max())
-        } else {
-            0
-        }
-    }
-
-    /// Books memory for the request's usage. Returns `false` if the key's bucket cannot count it.
-    #[inline(always)]
-    fn book(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
-        let Some(parameters) = self.bucket.parameters() else { return false };
-        let growth =
-            self.bucket.record.usage.growth(parameters, self.units_added(intent.op, parameters));
-        // An exhausted log needs no memory to deny. In the overflow bucket its key could pass.
-        shard.book(&mut self.bucket, growth)
-            || (intent.op == Op::Check
-                && !self.bucket.record.usage.spent.is_nothing()
-                && shard.local(&mut self.bucket).test(self.matched.cost).is_some())
-    }
-
-    /// Computes this node's share, and books the replication state. Returns `false` without room.
-    fn open_replicated(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
-        self.find_share(shard);
-        let (Counting::Replicated(share), cost) = (&self.counting, self.matched.cost) else {
-            return true;
-        };
-        // A reset returns units whatever its cost is.
-        if intent.is_peek || (cost == 0 && intent.op != Op::Reset) {
-            return true;
-        }
-        if !shard.heat(&mut self.bucket) {
-            return self.open_without_row(shard, intent);
-        }
-        let bucket = shard.replicated(&mut self.bucket);
-        let adds = || {
-            intent.op == Op::Debit
-                || (intent.op == Op::Check && share.group_has(bucket.parameters.ticks(cost)))
-        };
-        if !bucket.peers.group.is_whole() && adds() {
-            // Without room for this, the usage counts in the common level, which is booked already.
-            let growth = bucket.unreplicated_growth(cost.min(bucket.parameters.debit_max()));
-            shard.book(&mut self.bucket, growth);
-        }
-        true
-    }
-
-    /// Computes this node's share, if the cluster has other members.
-    #[inline(always)]
-    pub(super) fn find_share(&mut self, shard: &mut LockedShard<'p>) {
-        if let Some(bucket) = shard.advance(&mut self.bucket)
-            && bucket.peers.replicates()
-        {
-            self.counting = Counting::Replicated(bucket.share());
-        }
     }
 }

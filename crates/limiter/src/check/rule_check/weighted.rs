@@ -7,7 +7,7 @@ use crate::model::{Reason, WhenFull};
 impl<'p> RuleCheck<'p> {
     /// Applies `when_full`. An exact limit admits nothing that its bucket does not count.
     #[cold]
-    pub(in crate::check) fn fall_back(&mut self, request: &mut LockedRequest<'_, 'p>) {
+    pub(super) fn fall_back(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let limit = self.terms(request.intent).map(|terms| terms.burst);
         let limit = limit
             .or(self.matched.rule.parameters().map(Parameters::capacity))
@@ -56,11 +56,7 @@ impl<'p> RuleCheck<'p> {
 
     fn find_overflow<'r>(&self, request: &'r mut LockedRequest<'_, 'p>) -> Option<LocalBucket<'r>> {
         let buckets = request.overflow.get_or_insert_with(|| request.state.store.lock_overflow());
-        buckets.bucket(
-            request.plan,
-            self.matched.rule,
-            self.terms(request.intent),
-            request.shards[self.shard].now,
-        )
+        let now = request.shards[self.shard].now;
+        buckets.bucket(request.plan, self.matched.rule, self.terms(request.intent), now)
     }
 }
