@@ -124,17 +124,10 @@ pub(super) fn ask<'p>(
         is_shadow: it.matched.rule.shadow,
     });
     let mut rules: Vec<_> = rules.collect();
-    // A hold may need the lock of the overflow buckets.
-    request.overflow = None;
-    for (rule_check, rule) in rule_checks.iter().zip(&mut rules) {
+    for (rule_check, rule) in rule_checks.iter_mut().zip(&mut rules) {
         if intent.op == Op::Check && rule_check.matched.hash.is_some() {
             let reset_after = rule.outcome.reading.map_or(Wait::ZERO, |it| it.reset_after);
-            rule.hold = Some(hold_of(
-                stages,
-                rule_check,
-                &mut request.shards[rule_check.shard],
-                reset_after,
-            ));
+            rule.hold = Some(hold_of(rule_check, request, reset_after));
         }
     }
     let matches = rule_checks.iter().map(|it| {
@@ -142,7 +135,7 @@ pub(super) fn ask<'p>(
         callers.to_ticket_match(stages.state, stages.plan, matched, it.terms)
     });
     let matches = matches.collect();
-    let guard = holds::protect(stages, rule_checks.iter().filter(|it| it.committed > 0));
+    let guard = holds::protect(request.state, rule_checks);
     let question = Some(LeaderQuestion { reply, rules, _guard: guard });
     Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })))
 }
@@ -288,9 +281,12 @@ impl AskedRule {
     fn keep(&mut self, stages: Stages<'_, '_>, plan: &PinnedPlan<'_>, rule: &Rule, units: u64) {
         let Some(hold) = self.hold.as_mut().filter(|hold| hold.granted > units) else { return };
         if !rule.is_remote {
-            let returned = holds::undo(stages, plan, (rule, hold), hold.granted - units);
-            if let Some(reading) = &mut self.outcome.reading {
-                reading.remaining = reading.remaining.saturating_add(returned).min(reading.limit);
+            let mut shard = plan.lock(stages.now_ns, hold.hash);
+            let refund = holds::give_back(stages, &mut shard, rule, hold, hold.granted - units);
+            drop(shard);
+            holds::tell_witness(stages.state, refund);
+            if let Some(BucketReading { remaining, limit, .. }) = &mut self.outcome.reading {
+                *remaining = remaining.saturating_add(refund.units).min(*limit);
             }
         }
         hold.granted = units;

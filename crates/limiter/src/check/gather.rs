@@ -1,13 +1,12 @@
-//! Matches several requests that are decided as one, and locks their buckets.
+//! Matches several requests that are decided as one.
 
 use smallvec::SmallVec;
 
 use super::context::Stages;
 use super::intent::{KeyFaults, RuleMatch, RuleMatches};
-use super::stages::RuleChecks;
+use super::rule_check::RuleCheck;
 use crate::model::{Op, Request, RequestError, Terms};
 use crate::plan::{Listing, Matched};
-use crate::store::{LockedShards, StalePlan};
 
 /// The rules of several requests. Each bucket appears once.
 #[derive(Default)]
@@ -67,18 +66,8 @@ impl<'p> GatheredRules<'p> {
         matches!(decided_by, DecidedBy::Rules(own) if own.iter().all(|at| self.matches[*at].rule.shadow))
     }
 
-    /// Stage 3 for all requests.
-    pub(super) fn lock<'l: 'p>(
-        &self,
-        stages: Stages<'l, 'p>,
-        rule_checks: &mut RuleChecks<'p>,
-        shards: &mut LockedShards<'p>,
-    ) -> Result<(), StalePlan> {
-        stages.lock(&self.matches, rule_checks, shards)?;
-        rule_checks
-            .iter_mut()
-            .zip(&self.terms)
-            .for_each(|(rule_check, terms)| rule_check.terms = *terms);
-        Ok(())
+    /// Gives the rule check of each match the parameters of its request.
+    pub(super) fn pass_terms(&self, rule_checks: &mut [RuleCheck<'p>]) {
+        rule_checks.iter_mut().zip(&self.terms).for_each(|(it, terms)| it.terms = *terms);
     }
 }

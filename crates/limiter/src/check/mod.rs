@@ -14,6 +14,7 @@ pub(crate) mod holds;
 mod intent;
 pub(crate) mod key_usage;
 pub(crate) mod leader;
+mod locks;
 mod marks;
 mod outcome;
 mod range;

@@ -11,21 +11,20 @@ use super::deferred::{self, Resumed};
 use super::exact::ConcludedRule;
 use super::gather::{DecidedBy, GatheredRules};
 use super::holds::{hold_of, protect};
-use super::intent::Intent;
+use super::intent::{Intent, RuleMatch};
 use super::range::RangeCut;
 use super::rule_check::{RuleCheck, UNKNOWN_WAIT};
-use super::stages::RuleChecks;
 use super::ticket::Ticket;
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
-use crate::ledger::NewReservation;
+use crate::ledger::{cut_ttl_ns, ns};
 use crate::model::{
-    BucketId, COSTS_MAX, Costs, Decision, Reason, Request, RequestError, Reservation,
-    ReserveOptions, Reserved, Unmatched, Verdict, validate_costs,
+    BucketHold, BucketId, COSTS_MAX, Costs, DEFAULT_TTL, Decision, HOLDS_MAX, Reason, Request,
+    RequestError, Reservation, ReserveOptions, Reserved, TTL_MAX, Unmatched, Verdict, Wait,
+    validate_costs,
 };
 use crate::plan::{Listing, Rule, unit_id};
 use crate::state::LimiterState;
-use crate::store::LockedShards;
 use crate::uplink::PendingReply;
 
 /// The result of a reservation that may be deferred.
@@ -41,26 +40,26 @@ pub enum ReserveAnswer<'p> {
 /// The state needed to retry a deferred reservation.
 #[derive(Debug)]
 #[must_use = "a ticket may stand for an earmark: retry it or abandon it"]
-pub struct ReserveTicket(Box<DeferredReserve>);
+pub struct ReserveTicket {
+    ticket: Ticket,
+    wanted: Box<WantedUnits>,
+}
 
 impl ReserveTicket {
     /// Returns the bucket whose acknowledgement may let the reservation pass.
     pub fn bucket(&self) -> BucketId {
-        self.0.ticket.bucket()
+        self.ticket.bucket()
     }
 
     /// See [`Ticket::leader_reply`].
     #[doc(hidden)]
     pub fn leader_reply(&self) -> Option<&PendingReply> {
-        self.0.ticket.leader_reply()
+        self.ticket.leader_reply()
     }
 }
 
-#[derive(Debug)]
-struct DeferredReserve {
-    ticket: Ticket,
-    wanted: WantedUnits,
-}
+/// What a reservation has spent in the bucket of each rule.
+type Holds<'p> = SmallVec<[(&'p Rule, BucketHold); 4]>;
 
 /// What the caller asks for, apart from the costs in each bucket. Units are named by their ids.
 #[derive(Debug)]
@@ -99,39 +98,36 @@ pub(crate) fn check<'l>(
     let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
     let (minimums, unsettled) = (by_id(&options.min_costs), unsettled(requests, &parts, &rules));
     let wanted = WantedUnits { ttl: options.ttl, granted, minimums, unsettled };
-    let (callers, mut listed) = (Callers::Requests(requests), None);
+    let without_holds = |decision| Ok(answer(stages, decision, Holds::new(), &wanted));
+    let callers = Callers::Requests(requests);
+    let mut listed = None;
     for (at, part) in parts.iter().enumerate() {
         if let DecidedBy::Listing(listing) = part {
             let decision = stages.answer_listed(*listing);
             if matches!(listing, Listing::Banned(_)) {
-                return Ok(denied(decision));
+                return without_holds(decision);
             }
             listed = Some(decision);
         } else if rules.is_unmatched(part) {
             state.counters.add(LimiterEvent::Unmatched, 1);
             if plan.unmatched() == Unmatched::Deny {
                 callers.count_refusal(state, at, Reason::Unmatched);
-                return Ok(denied(stages.decision(Verdict::uncounted("", Reason::Unmatched))));
+                return without_holds(stages.decision(Verdict::uncounted("", Reason::Unmatched)));
             }
         }
     }
     if state.ledger.refuses() {
         callers.count_refusal(state, 0, Reason::Full);
         let full = Verdict { retry_after: UNKNOWN_WAIT, ..Verdict::uncounted("", Reason::Full) };
-        return Ok(denied(stages.decision(full)));
+        return without_holds(stages.decision(full));
     }
     if let Some(decision) = listed.filter(|_| rules.matches.is_empty()) {
-        return Ok(grant(stages, decision, NewReservation::default(), &wanted));
+        return without_holds(decision);
     }
     rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
     let details = requests.first().is_some_and(|first| first.details);
-    Ok(decide(
-        stages,
-        Intent { details, may_defer, is_reservation: true, ..Intent::CHECK },
-        callers,
-        &rules,
-        wanted,
-    ))
+    let intent = Intent { details, may_defer, is_reservation: true, ..Intent::CHECK };
+    Ok(decide(stages, intent, callers, &rules, wanted))
 }
 
 /// The buckets of several requests that count another unit than their request's first. A commit
@@ -158,42 +154,31 @@ pub(crate) fn retry(
     ticket: ReserveTicket,
     may_defer: bool,
 ) -> ReserveAnswer<'_> {
-    let DeferredReserve { mut ticket, wanted } = *ticket.0;
+    let ReserveTicket { mut ticket, mut wanted } = ticket;
     let plan = state.pin();
     let stages = Stages { state, plan: &plan, now_ns };
     match deferred::resume(stages, &plan, &mut ticket, may_defer) {
-        Resumed::Concluded(rules) => conclude(stages, &ticket.0.intent, rules, wanted),
+        Resumed::Concluded(rules) => {
+            let intent = &ticket.0.intent;
+            let verdicts = Verdicts::of(intent.details, rules.iter().map(|it| it.verdict));
+            let mut holds = Holds::new();
+            for ConcludedRule { matched, hold, .. } in rules {
+                let Some(RuleMatch { rule, cost, .. }) = matched else { continue };
+                if rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == rule.unit_id) {
+                    wanted.cut(rule.unit_id, cost);
+                }
+                holds.extend(hold.map(|hold| (rule, hold)));
+            }
+            answer(stages, stages.answer(intent, verdicts), holds, &wanted)
+        }
         Resumed::Again(intent, rules) => {
-            decide(stages, intent, Callers::Deferred(&ticket), &rules, wanted)
+            decide(stages, intent, Callers::Deferred(&ticket), &rules, *wanted)
         }
     }
-}
-
-/// Grants or denies a reservation that has asked the leader.
-fn conclude<'l: 'p, 'p>(
-    stages: Stages<'l, 'p>,
-    intent: &Intent,
-    rules: Vec<ConcludedRule<'l, 'p>>,
-    mut wanted: WantedUnits,
-) -> ReserveAnswer<'l> {
-    let (mut verdicts, mut new) = (Verdicts::new(intent.details), NewReservation::default());
-    for ConcludedRule { matched, verdict, hold } in rules {
-        verdicts.add(verdict);
-        let Some(matched) = matched else { continue };
-        let unit = matched.rule.unit_id;
-        if matched.rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == unit) {
-            wanted.cut(unit, matched.cost);
-        }
-        if let Some(hold) = hold.filter(|hold| !wanted.unsettled.contains(&hold.hash)) {
-            new.add(matched.rule, hold);
-        }
-    }
-    let decision = stages.answer(intent, verdicts);
-    if decision.verdict.allowed { grant(stages, decision, new, &wanted) } else { denied(decision) }
 }
 
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: ReserveTicket) {
-    deferred::abandon(state, now_ns, ticket.0.ticket);
+    deferred::abandon(state, now_ns, ticket.ticket);
 }
 
 /// Stages 3 to 6. The buckets stay locked from the cut of a range until their holds are read.
@@ -204,63 +189,69 @@ fn decide<'l: 'p, 'p>(
     rules: &GatheredRules<'p>,
     mut wanted: WantedUnits,
 ) -> ReserveAnswer<'l> {
-    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
-    rules.lock(stages, &mut rule_checks, &mut shards).expect("the plan is pinned");
-    for (unit, minimum) in wanted.minimums.clone() {
-        let range =
-            &mut RangeCut { stages, rule_checks: &mut rule_checks, shards: &mut shards, unit };
-        wanted.cut(unit, range.fit(minimum, intent.may_defer));
-    }
-
-    let (mut verdicts, mut all) = (Verdicts::new(intent.details), SmallVec::<[_; 4]>::new());
-    let report = &mut |verdict| all.push(verdict);
-    let ticket =
-        stages.test_and_commit(&intent, callers, &mut rule_checks, &mut shards, false, report);
-    let mut new = NewReservation::default();
-    if !rule_checks.iter().any(RuleCheck::refuses) {
-        let is_held = |hash| !wanted.unsettled.contains(&hash);
-        for (rule_check, verdict) in rule_checks.iter().zip(&all) {
-            if rule_check.matched.hash.is_some_and(is_held) {
-                new.add(
-                    rule_check.matched.rule,
-                    hold_of(stages, rule_check, &mut shards[rule_check.shard], verdict.reset_after),
-                );
+    let mut verdicts = SmallVec::<[_; 4]>::new();
+    let mut holds = Holds::new();
+    let locked = stages.with_locks(&intent, &rules.matches, |request, rule_checks| {
+        rules.pass_terms(rule_checks);
+        for (unit, minimum) in wanted.minimums.clone() {
+            let counts = |rule: &Rule| rule.unit_id == unit && !rule.has_slots();
+            let rule_checks = rule_checks.iter_mut().filter(|it| counts(it.matched.rule)).collect();
+            let request = stages.locked(&Intent::CHECK, request.shards);
+            wanted.cut(unit, RangeCut { request, rule_checks }.fit(minimum, intent.may_defer));
+        }
+        let report = &mut |verdict| verdicts.push(verdict);
+        let ticket = stages.test_and_commit(request, callers, rule_checks, false, report);
+        if !rule_checks.iter().any(RuleCheck::refuses) {
+            let decided = rule_checks.iter_mut().zip(&verdicts);
+            for (it, verdict) in decided.filter(|(it, _)| it.matched.hash.is_some()) {
+                holds.push((it.matched.rule, hold_of(it, request, verdict.reset_after)));
             }
         }
-    }
-    // The ledger protects the buckets only from the grant on.
-    let _guard = protect(stages, rule_checks.iter().filter(|it| it.committed > 0));
-    stages.unlock(intent.op, &rule_checks, shards);
-
+        // The ledger protects the buckets only from the grant on.
+        (ticket, protect(stages.state, rule_checks))
+    });
+    let (ticket, _guard) = locked.expect("the plan is pinned");
     if let Some(ticket) = ticket {
-        let deferred = DeferredReserve { ticket, wanted };
-        return ReserveAnswer::Deferred(ReserveTicket(Box::new(deferred)));
+        return ReserveAnswer::Deferred(ReserveTicket { ticket, wanted: Box::new(wanted) });
     }
-    all.into_iter().for_each(|verdict| verdicts.add(verdict));
-    let decision = stages.answer(&intent, verdicts);
-    if decision.verdict.allowed { grant(stages, decision, new, &wanted) } else { denied(decision) }
+    answer(stages, stages.answer(&intent, Verdicts::of(intent.details, verdicts)), holds, &wanted)
 }
 
-fn grant<'l>(
+fn answer<'l>(
     stages: Stages<'l, '_>,
     decision: Decision<'l>,
-    new: NewReservation,
+    holds: Holds<'_>,
     wanted: &WantedUnits,
 ) -> ReserveAnswer<'l> {
-    let now = stages.state.store.now(stages.now_ns);
-    let is_urgent = new.is_urgent;
-    let (id, ttl) = stages.state.ledger.lock().open(now, new, wanted.ttl);
-    if let Some(sync) = stages.state.sync.as_ref().filter(|_| is_urgent) {
-        // Without the record, the peers would take its units for spent.
+    let reservation = decision.verdict.allowed.then(|| grant(stages, holds, wanted));
+    ReserveAnswer::Decided(Reserved { decision, reservation })
+}
+
+/// Records an admitted reservation in the ledger, with this node as its keeper.
+fn grant(stages: Stages<'_, '_>, mut holds: Holds<'_>, wanted: &WantedUnits) -> Reservation {
+    let Stages { state, now_ns, .. } = stages;
+    holds.retain(|(_, hold)| !wanted.unsettled.contains(&hold.hash));
+    holds.truncate(HOLDS_MAX);
+    let lease_ns = holds.iter().filter_map(|(rule, _)| rule.enforced_lease_ns()).min();
+    let ttl_max_ns = lease_ns.unwrap_or(ns(TTL_MAX));
+    let ttl_ns = cut_ttl_ns(wanted.ttl, lease_ns.unwrap_or(ns(DEFAULT_TTL)), ttl_max_ns);
+    // Usage within an overdraft waits for the sync round, and any flush takes the record along.
+    let is_urgent = holds.iter().any(|(rule, hold)| {
+        rule.lockout.is_some()
+            && rule.parameters_of(hold.hash).is_none_or(|it| it.leeway.overdraft == 0)
+    });
+
+    let mut ledger = state.ledger.lock();
+    for (rule, hold) in holds.iter().filter(|(rule, _)| !rule.is_remote) {
+        ledger.feeds.add_bucket(BucketId { rule_number: rule.rule_number, hash: hold.hash });
+    }
+    let holds = holds.into_iter().map(|(_, hold)| hold).collect();
+    let id = ledger.open(state.store.now(now_ns), holds, ttl_ns);
+    drop(ledger);
+    if let Some(sync) = state.sync.as_ref().filter(|_| is_urgent) {
+        // Without the record, the peers would take its units for spent, and could start a block.
         sync.flushes.request_early();
     }
     let granted = wanted.granted.iter().map(|(_, units)| *units).collect();
-    ReserveAnswer::Decided(Reserved {
-        decision,
-        reservation: Some(Reservation { id, ttl, granted }),
-    })
-}
-
-fn denied(decision: Decision<'_>) -> ReserveAnswer<'_> {
-    ReserveAnswer::Decided(Reserved { decision, reservation: None })
+    Reservation { id, ttl: Wait::from_ns(ttl_ns), granted }
 }

@@ -5,16 +5,14 @@
 use arrayvec::ArrayVec;
 
 use super::context::Stages;
-use super::intent::{Intent, RuleMatches};
-use super::rule_check::LockedRequest;
+use super::intent::{Intent, RuleMatch, RuleMatches};
 use super::short::RULES_MAX;
-use super::stages::RuleChecks;
 use super::ticket::Answer;
 use super::verdicts::{Verdicts, verdict};
 use crate::model::{Op, Reason, Request, RequestError, Verdict, Wait};
 use crate::plan::{ActivePlan, Rule};
 use crate::state::LimiterState;
-use crate::store::{LockedShards, StalePlan};
+use crate::store::StalePlan;
 
 /// The draft's unit for a concurrency limit.
 const SLOTS_UNIT: &str = "concurrent-requests";
@@ -69,7 +67,7 @@ pub(crate) fn check<'l>(
     limits.reserve(matches.len());
     for (matched, (own, next_unit)) in matches.iter().zip(&results) {
         if !own.shadow {
-            add(limits, (matched.rule, own), &decision.verdict, |_| *next_unit);
+            add(limits, matched.rule, own, &decision.verdict, |_| *next_unit);
         }
     }
     Ok(Answer::Decided(decision))
@@ -95,38 +93,32 @@ fn read_all<'l: 'p, 'p>(
     request: &Request<'_>,
     deciding: &Verdict<'l>,
 ) -> Result<Vec<ServiceLimit<'l>>, StalePlan> {
-    let (Stages { state, plan, .. }, mut matches) = (stages, RuleMatches::new());
+    let mut matches = RuleMatches::new();
     if stages.match_rules(request, |matched| matches.push(matched)).is_err() {
         return Ok(Vec::new());
     }
     matches.retain(|it| !it.rule.shadow);
     let mut limits = Vec::with_capacity(matches.len());
     let intent = Intent { op: Op::Peek, ..Intent::of(request, false) };
-    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
-    stages.lock(&matches, &mut rule_checks, &mut shards)?;
-    let locked =
-        &mut LockedRequest { state, plan, intent: &intent, shards: &mut shards, overflow: None };
-    for rule_check in &mut rule_checks {
-        // A request's own parameters must not reach the stored bucket.
-        rule_check.probe(locked, request.terms.is_some());
-        if !deciding.allowed {
-            rule_check.test(locked);
+    stages.with_locks(&intent, &matches, |locked, rule_checks| {
+        for rule_check in rule_checks {
+            // A request's own parameters must not reach the stored bucket.
+            rule_check.probe(locked, request.terms.is_some());
+            if !deciding.allowed {
+                rule_check.test(locked);
+            }
+            let RuleMatch { rule, cost, .. } = rule_check.matched;
+            let name = stages.state.names.get(rule.name_at);
+            let current = verdict(name, false, rule_check.denial, rule_check.read(locked));
+            let own = if current.limit_name == deciding.limit_name { deciding } else { &current };
+            if cost > 0 || rule.has_slots() || !own.allowed || intent.is_peek {
+                let until_available = |units| rule_check.until_available(locked, units);
+                add(&mut limits, rule, own, deciding, until_available);
+            }
+            rule_check.close(locked);
         }
-        let current = verdict(
-            state.names.get(rule_check.matched.rule.name_at),
-            rule_check.matched.rule.shadow,
-            rule_check.denial,
-            rule_check.read(locked),
-        );
-        let matched = rule_check.matched;
-        let own = if current.limit_name == deciding.limit_name { deciding } else { &current };
-        if matched.cost > 0 || matched.rule.has_slots() || !own.allowed || intent.is_peek {
-            let until_available = |units| rule_check.until_available(locked, units);
-            add(&mut limits, (matched.rule, own), deciding, until_available);
-        }
-        rule_check.close(locked);
-    }
-    Ok(limits)
+        limits
+    })
 }
 
 /// Adds the service limit of a `rule` with the verdict `own`, if it has a capacity.
@@ -134,7 +126,8 @@ fn read_all<'l: 'p, 'p>(
 #[inline]
 fn add<'l>(
     limits: &mut Vec<ServiceLimit<'l>>,
-    (rule, own): (&Rule, &Verdict<'l>),
+    rule: &Rule,
+    own: &Verdict<'l>,
     deciding: &Verdict<'l>,
     until_available: impl FnOnce(u64) -> Wait,
 ) {

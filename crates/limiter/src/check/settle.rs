@@ -2,9 +2,8 @@
 
 use super::callers::Callers;
 use super::context::Stages;
-use super::holds::{give_back, hold_of, witness_return};
+use super::holds::{give_back, hold_of, tell_witness};
 use super::intent::{Intent, RuleMatch};
-use super::rule_check::RuleCheck;
 use crate::counters::RuleEvent;
 use crate::model::{BucketHold, Op, Verdict, When};
 use crate::plan::Rule;
@@ -37,38 +36,25 @@ pub(crate) fn change(
     HoldChange { returned, debited }: HoldChange,
 ) -> ChangedHold {
     let stages = Stages { state, plan, now_ns };
-    let mut shards = [plan.lock(now_ns, hold.hash)];
-    let units = give_back(stages, &mut shards[0], (rule, hold), returned);
-    let at_ns = shards[0].now.ns;
-
+    let terms = hold.terms.as_deref().copied();
+    let intent = Intent { op: Op::Debit, is_settlement: true, terms, ..Intent::CHECK };
     let matched = RuleMatch { rule, hash: Some(hold.hash), cost: debited, place: None };
-    let mut rule_checks = [RuleCheck::new(matched)];
-    let mut changed = ChangedHold { returned: units, when: When::Untimed, overflow_weight: 0 };
-    if debited > 0 {
-        rule_checks[0].terms = hold.terms.as_deref().copied();
-        let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
-        let mut reset_after = None;
-        let report = &mut |it: Verdict<'_>| reset_after = Some(it.reset_after);
-        let ticket = stages.test_and_commit(
-            &intent,
-            Callers::Requests(&[]),
-            &mut rule_checks,
-            &mut shards,
-            false,
-            report,
-        );
-        debug_assert!(ticket.is_none(), "a debit is never deferred");
-        let new = hold_of(
-            stages,
-            &rule_checks[0],
-            &mut shards[0],
-            reset_after.expect("one rule reports"),
-        );
-        (changed.when, changed.overflow_weight) = (new.when, new.overflow_weight);
-    }
-    stages.unlock(Op::Debit, &rule_checks, shards);
-
-    rule.counters().add(RuleEvent::Refund, (units > 0).into());
-    witness_return(state, at_ns, (rule, hold), units);
-    changed
+    let mut changed = ChangedHold { returned: 0, when: When::Untimed, overflow_weight: 0 };
+    let refund = stages.with_locks(&intent, &[matched], |request, rule_checks| {
+        let refund = give_back(stages, &mut request.shards[0], rule, hold, returned);
+        if debited > 0 {
+            let mut reset_after = None;
+            let report = &mut |it: Verdict<'_>| reset_after = Some(it.reset_after);
+            stages.test_and_commit(request, Callers::Requests(&[]), rule_checks, false, report);
+            let reset_after = reset_after.expect("a debit is never deferred");
+            let new = hold_of(&mut rule_checks[0], request, reset_after);
+            changed.when = new.when;
+            changed.overflow_weight = new.overflow_weight;
+        }
+        refund
+    });
+    let refund = refund.expect("the plan is pinned");
+    rule.counters().add(RuleEvent::Refund, (refund.units > 0).into());
+    tell_witness(state, refund);
+    ChangedHold { returned: refund.units, ..changed }
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 1. match | `match_rules` | The plan finds the rules that apply. |
 //! | 2. hash | `hash` | Each rule names a bucket. A ban or list may then end the request. |
-//! | 3. lock | `lock` | The shards of those buckets are locked. |
+//! | 3. lock | `with_locks` | The shards of those buckets are locked. |
 //! | 4. test | `test_and_commit` | Every bucket is tested. A member may defer the check here. |
 //! | 5. commit | `test_and_commit` | All buckets spend, or none. |
 //! | 6. answer | `answer` | The strictest rule's verdict becomes the decision. |
@@ -13,8 +13,6 @@
 //! stages 3 to 5 directly on the stored records.
 
 use std::hint::cold_path;
-
-use smallvec::SmallVec;
 
 use super::callers::Callers;
 use super::context::Stages;
@@ -29,14 +27,13 @@ use super::verdicts::Verdicts;
 use crate::bucket::Allowance;
 use crate::counters::LimiterEvent;
 use crate::model::{
-    Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
-    Wait,
+    Decision, Missing, Op, Reason, Request, RequestError, Unmatched, Verdict, Wait,
 };
 use crate::plan::{
     HasOpaqueAddress, Listing, Matched, MissingAttribute, OpaqueAddress, Rule, RuleIndex,
 };
 use crate::state::LimiterState;
-use crate::store::{LockedShard, LockedShards, StalePlan};
+use crate::store::StalePlan;
 
 /// Takes one request through all stages. `convert` turns the answer into the caller's type.
 /// Converting here saves copies of the answer.
@@ -68,9 +65,6 @@ pub(crate) fn check<'l, A>(
     cold_path();
     stages().finish(request, may_defer, matched.as_slice(), faults).map(convert)
 }
-
-/// A rule check is one rule's part in a request: its open bucket, and the results so far.
-pub(super) type RuleChecks<'p> = SmallVec<[RuleCheck<'p>; 4]>;
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
     /// Stages 1 and 2: calls `found` with each matching rule and its bucket. This changes nothing.
@@ -275,11 +269,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let is_unmatched = matches.iter().all(|it| it.rule.shadow);
         let is_refused = is_unmatched && self.plan.unmatched() == Unmatched::Deny;
         let mut verdicts = Verdicts::new(intent.details);
-        if let Some(ticket) =
-            self.transact(intent, callers, matches, is_refused, &mut |verdict| {
-                verdicts.add(verdict);
-            })?
-        {
+        let report = &mut |verdict| verdicts.add(verdict);
+        if let Some(ticket) = self.transact(intent, callers, matches, is_refused, report)? {
             return Ok(Answer::Held(ticket));
         }
         self.state.counters.add(LimiterEvent::Unmatched, is_unmatched.into());
@@ -291,7 +282,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
     /// Stages 3 to 5. Passes each rule's verdict to `report`, or returns the ticket of a deferred
     /// check. `is_refused` means that the request fails whatever its buckets say.
-    pub(super) fn transact(
+    fn transact(
         &self,
         intent: &Intent,
         callers: Callers<'_, '_>,
@@ -299,75 +290,32 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         is_refused: bool,
         report: &mut dyn FnMut(Verdict<'l>),
     ) -> Result<Option<Ticket>, StalePlan> {
-        if let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches {
-            let store = &self.state.store;
-            let mut rule_checks = [RuleCheck::new(matched)];
-            let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
-            let ticket = self.test_and_commit(
-                intent,
-                callers,
-                &mut rule_checks,
-                &mut shards,
-                is_refused,
-                report,
-            );
-            self.unlock(intent.op, &rule_checks, shards);
-            return Ok(ticket);
-        }
-        let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
-        self.lock(matches, &mut rule_checks, &mut shards)?;
-        let ticket = self.test_and_commit(
-            intent,
-            callers,
-            &mut rule_checks,
-            &mut shards,
-            is_refused,
-            report,
-        );
-        self.unlock(intent.op, &rule_checks, shards);
-        Ok(ticket)
-    }
-
-    /// Stage 3: locks the shards in ascending order, and makes a rule check for each rule.
-    pub(super) fn lock(
-        &self,
-        matches: &[RuleMatch<'p>],
-        rule_checks: &mut RuleChecks<'p>,
-        shards: &mut LockedShards<'p>,
-    ) -> Result<(), StalePlan> {
+        let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches else {
+            return self.with_locks(intent, matches, |request, rule_checks| {
+                self.test_and_commit(request, callers, rule_checks, is_refused, report)
+            });
+        };
+        // A single bucket needs neither an order nor lists.
         let store = &self.state.store;
-        let mut order = SmallVec::<[(usize, usize); 16]>::new();
-        for (rule_check, matched) in matches.iter().enumerate() {
-            rule_checks.push(RuleCheck::new(*matched));
-            if let Some(hash) = matched.hash {
-                order.push((store.shard_of(hash), rule_check));
-            }
-        }
-        order.sort_unstable_by_key(|(shard, _)| *shard);
-        let distinct = order.chunk_by(|a, b| a.0 == b.0).enumerate().map(|(locked, same)| {
-            same.iter().for_each(|(_, rule_check)| rule_checks[*rule_check].shard = locked);
-            same[0].0
-        });
-        store.lock_many(distinct, self.now_ns, self.plan, shards)
+        let rule_checks = &mut [RuleCheck::new(matched)];
+        let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
+        let mut request = self.locked(intent, &mut shards);
+        let ticket = self.test_and_commit(&mut request, callers, rule_checks, is_refused, report);
+        drop(request);
+        self.unlock(intent.op, rule_checks, shards);
+        Ok(ticket)
     }
 
     /// Stages 4 and 5.
     pub(super) fn test_and_commit(
         &self,
-        intent: &Intent,
+        request: &mut LockedRequest<'_, 'p>,
         callers: Callers<'_, '_>,
         rule_checks: &mut [RuleCheck<'p>],
-        shards: &mut [LockedShard<'p>],
         mut is_refused: bool,
         report: &mut dyn FnMut(Verdict<'l>),
     ) -> Option<Ticket> {
-        let request = &mut LockedRequest {
-            state: self.state,
-            plan: self.plan,
-            intent,
-            shards,
-            overflow: None,
-        };
+        let intent = request.intent;
         let mut needs_leader = false;
         for rule_check in &mut *rule_checks {
             rule_check.open(request);
@@ -406,36 +354,6 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         None
     }
 
-    /// Releases the locks. Only then may the audit's observer, the witness, learn of the usage.
-    #[inline(always)]
-    pub(super) fn unlock(
-        &self,
-        op: Op,
-        rule_checks: &[RuleCheck<'p>],
-        shards: impl AsRef<[LockedShard<'p>]>,
-    ) {
-        let at_ns = shards.as_ref().first().map_or(self.now_ns, |shard| shard.now.ns);
-        let evicted = shards.as_ref().iter().map(|shard| shard.evicted).sum();
-        drop(shards);
-        self.state.counters.add(LimiterEvent::Evicted, evicted);
-        let Some(witness) = &self.state.witness else { return };
-        let kind = match op {
-            Op::Check | Op::Peek => SpendKind::Check,
-            Op::Debit => SpendKind::Debit,
-            Op::Refund | Op::Reset => SpendKind::Refund,
-        };
-        for rule_check in rule_checks.iter().filter(|rule_check| rule_check.committed > 0) {
-            let (id, units) = (rule_check.bucket.id, rule_check.committed);
-            witness.handle_spend(Spend {
-                at_ns,
-                rule_number: id.rule_number,
-                hash: id.hash,
-                kind,
-                units,
-            });
-        }
-    }
-
     /// Stage 6: the strictest verdict decides. Without one, the setting `unmatched` does.
     #[inline(always)]
     pub(super) fn answer(&self, intent: &Intent, verdicts: Verdicts<'l>) -> Decision<'l> {
@@ -468,10 +386,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     pub(super) fn answer_listed(&self, listing: Listing) -> Decision<'l> {
-        let event = if listing == Listing::Allowed {
-            LimiterEvent::AllowListed
-        } else {
-            LimiterEvent::Banned
+        let event = match listing {
+            Listing::Allowed => LimiterEvent::AllowListed,
+            Listing::Banned(_) => LimiterEvent::Banned,
         };
         self.state.counters.add(event, 1);
         self.decision(listing.verdict())

@@ -7,14 +7,13 @@ use super::context::Stages;
 use super::deferred::{self, Resumed};
 use super::gather::{DecidedBy, GatheredRules};
 use super::intent::Intent;
-use super::stages::RuleChecks;
 use super::ticket::{Ticket, rematch};
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
 use crate::model::{BucketId, Decision, Reason, Request, RequestError, Unmatched, Verdict};
 use crate::plan::Listing;
 use crate::state::LimiterState;
-use crate::store::{LockedShards, StalePlan};
+use crate::store::StalePlan;
 use crate::uplink::PendingReply;
 
 /// The result of several checks that may be deferred as one.
@@ -125,18 +124,11 @@ fn attempt<'l: 'p, 'p>(
         || intent.is_retry
         || stages.decide_short(callers, &rules.matches, false, |it, _| all.push(it)).is_none()
     {
-        let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
-        rules.lock(stages, &mut rule_checks, &mut shards)?;
         let report = &mut |verdict| all.push(verdict);
-        let ticket = stages.test_and_commit(
-            &intent,
-            callers,
-            &mut rule_checks,
-            &mut shards,
-            is_refused,
-            report,
-        );
-        stages.unlock(intent.op, &rule_checks, shards);
+        let ticket = stages.with_locks(&intent, &rules.matches, |request, rule_checks| {
+            rules.pass_terms(rule_checks);
+            stages.test_and_commit(request, callers, rule_checks, is_refused, report)
+        })?;
         if let Some(ticket) = ticket {
             return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, checks }));
         }
@@ -159,9 +151,7 @@ fn answer<'l>(
     let decisions = checks.iter().map(|check| match check {
         DecidedBy::Listing(listing) => stages.answer_listed(*listing),
         DecidedBy::Rules(own) => {
-            let mut verdicts = Verdicts::new(false);
-            own.iter().for_each(|at| verdicts.add(all[*at]));
-            stages.answer(intent, verdicts)
+            stages.answer(intent, Verdicts::of(false, own.iter().map(|at| all[*at])))
         }
     });
     TogetherAnswer::Decided(decisions.collect())

@@ -38,6 +38,12 @@ impl<'l> Verdicts<'l> {
         Self { strictest: None, delay: Wait::ZERO, details: has_details.then(Vec::new) }
     }
 
+    pub(super) fn of(has_details: bool, all: impl IntoIterator<Item = Verdict<'l>>) -> Self {
+        let mut verdicts = Self::new(has_details);
+        all.into_iter().for_each(|verdict| verdicts.add(verdict));
+        verdicts
+    }
+
     #[inline(always)]
     pub(super) fn add(&mut self, verdict: Verdict<'l>) {
         if let Some(details) = &mut self.details {

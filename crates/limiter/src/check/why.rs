@@ -4,15 +4,12 @@
 use std::sync::Arc;
 
 use super::context::Stages;
-use super::intent::{Intent, RuleMatches};
+use super::intent::{Intent, RuleMatch, RuleMatches};
 use super::refusal::is_worth_waiting;
-use super::rule_check::LockedRequest;
-use super::stages::RuleChecks;
 use super::verdicts::{Verdicts, verdict};
 use crate::model::{BucketId, BucketState, Decision, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Plan};
 use crate::state::LimiterState;
-use crate::store::LockedShards;
 
 /// An explanation of the decision that a request would get.
 #[derive(Debug)]
@@ -85,13 +82,11 @@ pub(crate) fn applied_rules(
     state: &LimiterState,
     request: &Request<'_>,
 ) -> Result<Vec<AppliedRule>, RequestError> {
-    let (plan, mut applied) = (state.pin(), Vec::new());
-    Stages { state, plan: &plan, now_ns: 0 }.match_rules(request, |it| {
-        applied.push(AppliedRule {
-            rule_number: it.rule.rule_number,
-            cost: it.cost,
-            bucket: it.hash,
-        });
+    let plan = state.pin();
+    let mut applied = Vec::new();
+    Stages { state, plan: &plan, now_ns: 0 }.match_rules(request, |matched| {
+        let RuleMatch { rule, hash, cost, .. } = matched;
+        applied.push(AppliedRule { rule_number: rule.rule_number, cost, bucket: hash });
     })?;
     let is_listed = matches!(state.listing(0, &plan, request), Ok(Some(_)));
     Ok(if is_listed { Vec::new() } else { applied })
@@ -108,29 +103,20 @@ pub(crate) fn explain<'l>(
     stages.match_rules(request, |matched| matches.push(matched))?;
 
     let intent = Intent { terms: request.terms, ..Intent::CHECK };
-    let (mut rule_checks, mut shards) = (RuleChecks::new(), LockedShards::new());
-    stages.lock(&matches, &mut rule_checks, &mut shards).expect("the plan is pinned");
-    let mut locked =
-        LockedRequest { state, plan: &plan, intent: &intent, shards: &mut shards, overflow: None };
-    let (mut results, mut verdicts) = (Vec::new(), Verdicts::new(false));
-    for rule_check in &mut rule_checks {
-        let (rule, counted) = (rule_check.matched.rule, rule_check.probe(&mut locked, true));
-        rule_check.test(&mut locked);
-        let delay = rule_check.queue_delay(&mut locked);
-        let verdict = Verdict {
-            delay,
-            ..verdict(
-                state.names.get(rule.name_at),
-                rule.shadow,
-                rule_check.denial,
-                rule_check.read(&mut locked),
-            )
-        };
-        verdicts.add(verdict);
-        results.push((rule.rule_number, counted, verdict));
-    }
-    drop(locked);
-    drop(shards);
+    let mut results = Vec::new();
+    let may_wait = stages.with_locks(&intent, &matches, |locked, rule_checks| {
+        for rule_check in &mut *rule_checks {
+            let rule = rule_check.matched.rule;
+            let counted = rule_check.probe(locked, true);
+            rule_check.test(locked);
+            let name = state.names.get(rule.name_at);
+            let delay = rule_check.queue_delay(locked);
+            let verdict = verdict(name, rule.shadow, rule_check.denial, rule_check.read(locked));
+            results.push((rule.rule_number, counted, Verdict { delay, ..verdict }));
+        }
+        is_worth_waiting(rule_checks)
+    });
+    let verdicts = Verdicts::of(false, results.iter().map(|(.., verdict)| *verdict));
 
     // Both lists are in configuration order, but skipped rules have no result.
     let (considerations, others) = consider(&plan, request);
@@ -159,7 +145,7 @@ pub(crate) fn explain<'l>(
         plan: Arc::clone(&(*plan).plan),
         limits: limits.collect(),
         others,
-        may_wait: listing.is_none() && is_worth_waiting(&rule_checks),
+        may_wait: may_wait.expect("the plan is pinned") && listing.is_none(),
         next: listing
             .map_or_else(|| stages.answer(&intent, verdicts), |it| stages.decision(it.verdict())),
     })

@@ -246,7 +246,8 @@ fn merged(
     record: ReservationRecord,
 ) -> Option<(Box<LedgerEntry>, Option<ChangeOrigin>)> {
     let Some(mut entry) = ledger.take(now_ns, record.id) else {
-        if record.forgotten_ns() <= now_ns || ledger.has_issued(record.id) {
+        // A reservation that this process has issued, and no longer knows, has ended.
+        if record.forgotten_ns() <= now_ns || ledger.ids.is_own(record.id) {
             return None;
         }
         if record.is_open() && ledger.is_full() {

@@ -15,8 +15,8 @@ pub use slots::SlotRestoration;
 use self::booking::Bookkeeper;
 use crate::ledger::{ChangeOrigin, LedgerEntry};
 use crate::model::{
-    Booking, BookingStage, RequestError, ReservationExpiry, ReservationId, ReservationRecord,
-    SettleOutcome, Settled, Settlement, Wait, validate_costs,
+    BookingStage, RequestError, ReservationId, SettleOutcome, Settled, Settlement, Wait,
+    validate_costs,
 };
 use crate::plan::Rule;
 use crate::state::LimiterState;
@@ -35,7 +35,7 @@ pub(crate) fn settle(
     }
     let plan = state.pin();
     let (keeper, mut ledger) = (Bookkeeper { state, plan: &plan, now_ns }, state.ledger.lock());
-    let unseen = || LedgerEntry::new(bare_record(now_ns, id, BookingStage::Unseen));
+    let unseen = || LedgerEntry::blank(id, BookingStage::Unseen, now_ns);
     let Some(mut entry) =
         ledger.take(now_ns, id).or_else(|| ledger.may_be_on_its_way(id).then(unseen))
     else {
@@ -97,21 +97,10 @@ pub(crate) fn handle_reload(state: &LimiterState) {
 /// See [`crate::Limiter::remember_once`].
 pub(crate) fn remember_once(state: &LimiterState, now_ns: u64, name: &[u8]) -> bool {
     let mut ledger = state.ledger.lock();
-    let id = ledger.id_of_name(name);
+    let id = ledger.ids.of_name(name);
     let known = ledger.take(now_ns, id);
     let is_first = known.is_none();
-    let settled = || LedgerEntry::new(bare_record(now_ns, id, BookingStage::Settled));
+    let settled = || LedgerEntry::blank(id, BookingStage::Settled, now_ns);
     ledger.put(now_ns, known.unwrap_or_else(settled), is_first.then_some(ChangeOrigin::Here));
     is_first
-}
-
-fn bare_record(now_ns: u64, id: ReservationId, stage: BookingStage) -> ReservationRecord {
-    let expiry = ReservationExpiry { at_ns: now_ns, ..ReservationExpiry::default() };
-    ReservationRecord {
-        id,
-        booking: Booking { stage, ..Booking::default() },
-        expiry,
-        closing: None,
-        amendments: Box::default(),
-    }
 }

@@ -12,7 +12,7 @@ const RUN_BYTES: usize = 6;
 const TAG_AT: usize = 10;
 
 #[derive(Debug)]
-pub(super) struct IdIssuer {
+pub(crate) struct IdIssuer {
     keyed: SipHasher13,
     run: [u8; RUN_BYTES],
     /// The next serial number. A new run begins at 0.
@@ -43,12 +43,12 @@ impl IdIssuer {
     }
 
     /// Whether this process has issued the genuine `id`.
-    pub(super) fn is_own(&self, id: ReservationId) -> bool {
+    pub(crate) fn is_own(&self, id: ReservationId) -> bool {
         id.to_bytes().starts_with(&self.run)
     }
 
     /// The id under which the ledger remembers `name`. It is not genuine.
-    pub(super) fn of_name(&self, name: &[u8]) -> ReservationId {
+    pub(crate) fn of_name(&self, name: &[u8]) -> ReservationId {
         // The second hash has 16 bytes of input, so no name can reveal a tag or a run.
         ReservationId::from_bytes(self.keyed.hash(&self.keyed.hash(name).as_bytes()).as_bytes())
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use recent::RecentEvents;
-pub(crate) use record::NewReservation;
+pub(crate) use record::{cut_ttl_ns, ns};
 pub(crate) use reserved::{ReservedBuckets, ReservedGuard};
 pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable};
 

@@ -2,47 +2,19 @@
 
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
 use crate::algorithm::Now;
 use crate::model::{
-    AMENDMENTS_MAX, Amendment, BookingStage, BucketHold, BucketId, Closing, DEFAULT_TTL, HOLDS_MAX,
-    REMEMBERED_FOR, ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
+    AMENDMENTS_MAX, Amendment, BookingStage, BucketHold, Closing, DEFAULT_TTL, REMEMBERED_FOR,
+    ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
 };
 use crate::plan::{ActivePlan, Rule, unit_id};
 
-/// What an admitted reservation has spent.
-#[derive(Debug, Default)]
-pub(crate) struct NewReservation {
-    pub(super) holds: SmallVec<[BucketHold; 4]>,
-    pub(super) buckets: SmallVec<[BucketId; 4]>,
-    /// The shortest lease of its slots, if it has any.
-    pub(super) lease_ns: Option<u64>,
-    /// Its usage may reach the peers at once, and they could start a block for it.
-    pub(crate) is_urgent: bool,
-}
-
-impl NewReservation {
-    pub(crate) fn add(&mut self, rule: &Rule, hold: BucketHold) {
-        if self.holds.len() < HOLDS_MAX {
-            self.lease_ns = self.lease_ns.into_iter().chain(rule.enforced_lease_ns()).min();
-            let id = BucketId { rule_number: rule.rule_number(), hash: hold.hash };
-            self.buckets.extend((!rule.is_remote).then_some(id));
-            // Usage within an overdraft waits for the sync round, and any flush takes the record along.
-            let has_overdraft =
-                || rule.parameters_of(id.hash).is_some_and(|it| it.leeway.overdraft > 0);
-            self.is_urgent |= rule.lockout.is_some() && !has_overdraft();
-            self.holds.push(hold);
-        }
-    }
-}
-
 /// The time to live for a caller who wants `ttl`.
-pub(super) fn cut_ttl_ns(ttl: Option<Duration>, default_ns: u64, max_ns: u64) -> u64 {
+pub(crate) fn cut_ttl_ns(ttl: Option<Duration>, default_ns: u64, max_ns: u64) -> u64 {
     ttl.filter(|it| !it.is_zero()).map_or(default_ns, |it| ns(it.min(TTL_MAX))).min(max_ns)
 }
 
-pub(super) fn ns(duration: Duration) -> u64 {
+pub(crate) fn ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).expect("the times of a reservation are hours")
 }
 

@@ -2,19 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::time::Duration;
 
 use hashbrown::HashMap;
 
 use super::feed::{LedgerFeed, LedgerFeeds};
 use super::ids::IdIssuer;
-use super::record::{NewReservation, cut_ttl_ns, ns};
 use super::reserved::{ReservedBuckets, ReservedGuard};
 use crate::algorithm::Now;
 use crate::model::{
-    Booking, BookingStage, BucketHold, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, LedgerPart,
-    LedgerReader, ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX,
-    Wait,
+    Booking, BookingStage, BucketHold, DEFAULT_RESERVATIONS_MAX, LedgerPart, LedgerReader,
+    ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord,
 };
 
 /// The most ended reservations beyond the bound that wait for a reader, such as a stalled disk.
@@ -29,7 +26,7 @@ pub(crate) struct LedgerTable {
     open: BTreeSet<(u64, ReservationId)>,
     /// All others, by the time at which they ended.
     ended: BTreeSet<(u64, ReservationId)>,
-    ids: IdIssuer,
+    pub(crate) ids: IdIssuer,
     reserved: ReservedBuckets,
     /// While the other process of a restart is the keeper: the reservations with a settlement that
     /// waits for this one. See [`crate::replication::LedgerHandle::pause`].
@@ -66,6 +63,13 @@ impl LedgerEntry {
     pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
         Box::new(Self { record, is_kept: false, is_secondhand: false, place_ns: None, guard: None })
     }
+
+    /// An entry without holds or a keeper, which expires at `at_ns`.
+    pub(crate) fn blank(id: ReservationId, stage: BookingStage, at_ns: u64) -> Box<Self> {
+        let booking = Booking { stage, ..Booking::default() };
+        let expiry = ReservationExpiry { at_ns, ..ReservationExpiry::default() };
+        Self::new(ReservationRecord { id, booking, expiry, closing: None, amendments: [].into() })
+    }
 }
 
 impl LedgerTable {
@@ -93,30 +97,18 @@ impl LedgerTable {
         self.member.unwrap_or(0)
     }
 
-    /// Records a reservation that this node has granted. Returns its id and its time to live.
-    pub(crate) fn open(
-        &mut self,
-        now: Now,
-        new: NewReservation,
-        ttl: Option<Duration>,
-    ) -> (ReservationId, Wait) {
-        let (keeper, ttl_max_ns) = (self.keeper(), new.lease_ns.unwrap_or(ns(TTL_MAX)));
-        let ttl_ns = cut_ttl_ns(ttl, new.lease_ns.unwrap_or(ns(DEFAULT_TTL)), ttl_max_ns);
-        let (id, holds) = (self.ids.issue(keeper, now), new.holds.into_boxed_slice());
-        let stage = BookingStage::Open;
-        let mut entry = LedgerEntry::new(ReservationRecord {
-            id,
-            booking: Booking { stage, keeper, holds, ..Booking::default() },
-            expiry: ReservationExpiry { version: 0, at_ns: now.ns.saturating_add(ttl_ns), ttl_ns },
-            closing: None,
-            amendments: Box::default(),
-        });
+    /// Records a reservation that this node has granted.
+    pub(crate) fn open(&mut self, now: Now, holds: Vec<BucketHold>, ttl_ns: u64) -> ReservationId {
+        let id = self.ids.issue(self.keeper(), now);
+        let mut entry = LedgerEntry::blank(id, BookingStage::Open, now.ns.saturating_add(ttl_ns));
+        entry.record.booking.keeper = self.keeper();
+        entry.record.booking.holds = holds.into();
+        entry.record.expiry.ttl_ns = ttl_ns;
         entry.is_kept = true;
-        new.buckets.into_iter().for_each(|bucket| self.feeds.add_bucket(bucket));
         self.feeds.add_new(id);
         self.counts.granted += 1;
         self.put(now.ns, entry, None);
-        (id, Wait::from_ns(ttl_ns))
+        id
     }
 
     /// Takes an entry out of the table. [`Self::put`] must follow.
@@ -265,14 +257,5 @@ impl LedgerTable {
     /// Whether a peer may have issued `id`, which is not in the table.
     pub(crate) fn may_be_on_its_way(&self, id: ReservationId) -> bool {
         self.member.is_some() && self.ids.is_genuine(id) && !self.ids.is_own(id)
-    }
-
-    /// Whether this process has issued `id`. If it is not in the table, it has ended.
-    pub(crate) fn has_issued(&self, id: ReservationId) -> bool {
-        self.ids.is_own(id)
-    }
-
-    pub(crate) fn id_of_name(&self, name: &[u8]) -> ReservationId {
-        self.ids.of_name(name)
     }
 }

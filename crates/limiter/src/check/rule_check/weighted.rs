@@ -44,7 +44,7 @@ impl<'p> RuleCheck<'p> {
 
     /// The overflow bucket, or the copy from the mirror.
     #[cold]
-    pub(super) fn weighted<'r>(
+    pub(in crate::check) fn weighted<'r>(
         &'r mut self,
         request: &'r mut LockedRequest<'_, 'p>,
     ) -> LocalBucket<'r> {
