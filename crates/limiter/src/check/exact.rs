@@ -22,12 +22,12 @@ use crate::model::{
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
-use crate::uplink::Call;
+use crate::uplink::{Call, PendingReply};
 
 /// The wait after a check without an answer: half of a change of the leader.
 const UNANSWERED_WAIT: Wait = Wait::from_ns(250_000_000);
 
-impl<'p> RuleCheck<'p> {
+impl RuleCheck<'_> {
     fn to_take(&self, op: Op) -> TakeBucket {
         let RuleMatch { rule, cost, .. } = self.matched;
         let hash = self.bucket.id.hash;
@@ -38,42 +38,19 @@ impl<'p> RuleCheck<'p> {
         };
         TakeBucket { rule: rule.id, hash, cost, least, is_shadow: rule.shadow }
     }
-}
 
-/// Decides the tested rules that need the leader, if the request cannot wait for it. Returns whether
-/// that refuses the request.
-#[cold]
-pub(super) fn decide_without_wait(
-    request: &LockedRequest<'_, '_>,
-    rule_checks: &mut [RuleCheck<'_>],
-) -> bool {
-    let (intent, uplink) = (request.intent, &request.state.uplink);
-    let buckets = rule_checks.iter().filter(|it| it.needs_leader(intent)).count();
-    if !intent.can_be_denied()
-        || is_trial(intent, rule_checks)
-        || (intent.may_defer && buckets <= TAKE_BUCKETS_MAX && uplink.has_room())
-    {
-        return false;
-    }
-    uplink.count_unanswered();
-    for rule_check in rule_checks.iter_mut().filter(|it| it.needs_leader(intent)) {
-        rule_check.denial = match unanswered(request.state, rule_check.matched.rule) {
-            Some(_) if buckets > TAKE_BUCKETS_MAX => Some((Reason::Full, Wait::NEVER)),
-            denial => blocked_denial(denial, rule_check.blocked_for),
+    /// Decides a rule whose request cannot wait for the leader. `fits` says whether one take could
+    /// hold all its buckets.
+    fn decide_unanswered(&mut self, state: &LimiterState, fits: bool) {
+        self.denial = match unanswered(state, self.matched.rule) {
+            Some(_) if !fits => Some((Reason::Full, Wait::NEVER)),
+            denial => blocked_denial(denial, self.blocked_for),
         };
-        if rule_check.denial.is_none() {
-            let limit =
-                rule_check.bucket.parameters().expect("a mirrored bucket counts").capacity();
-            rule_check.counting = Counting::Uncounted { limit };
+        if self.denial.is_none() {
+            let limit = self.bucket.parameters().expect("a mirrored bucket counts").capacity();
+            self.counting = Counting::Uncounted { limit };
         }
     }
-    rule_checks.iter().any(RuleCheck::refuses)
-}
-
-/// Whether the request is a check for which only shadow limits need the leader. It does not wait.
-fn is_trial(intent: &Intent, rule_checks: &[RuleCheck<'_>]) -> bool {
-    intent.op == Op::Check
-        && rule_checks.iter().all(|it| it.matched.rule.shadow || !it.needs_leader(intent))
 }
 
 /// How `rule` denies a check for which it has no answer of the leader.
@@ -85,18 +62,18 @@ fn unanswered(state: &LimiterState, rule: &Rule) -> Option<BucketDenial> {
     }
 }
 
-/// Sends the rules that need the leader. If the request waits for the answer, this also commits its
-/// other rules, and closes all.
+/// Sends the tested rules that need the leader, and returns a ticket if the request waits for the
+/// answer. Otherwise those rules may now deny.
 #[cold]
 pub(super) fn ask<'p>(
-    stages: Stages<'_, 'p>,
     request: &mut LockedRequest<'_, 'p>,
     callers: Callers<'_, '_>,
     rule_checks: &mut [RuleCheck<'p>],
 ) -> Option<Ticket> {
-    let (intent, uplink) = (*request.intent, &stages.state.uplink);
+    let intent = *request.intent;
+    let uplink = &request.state.uplink;
     let asked = rule_checks.iter().filter(|it| it.needs_leader(&intent));
-    let (waits_for, is_owed) = (asked.clone().next()?.bucket.id, !intent.can_be_denied());
+    let waits_for = asked.clone().next()?.bucket.id;
     let buckets: Vec<_> = asked.map(|it| it.to_take(intent.op)).collect();
     let op = match intent.op {
         Op::Check => TakeOp::Check,
@@ -105,18 +82,41 @@ pub(super) fn ask<'p>(
         Op::Refund | Op::Reset => TakeOp::Refund,
     };
     let takes = || buckets.chunks(TAKE_BUCKETS_MAX).map(|it| Take::new(op, it.to_vec()));
-    let may_wait =
-        intent.may_defer && !uplink.is_isolated() && buckets.iter().any(|it| !it.is_shadow);
-    if is_trial(&intent, rule_checks) {
+    let is_owed = !intent.can_be_denied();
+    let is_enforced = buckets.iter().any(|it| !it.is_shadow);
+    let fits = buckets.len() <= TAKE_BUCKETS_MAX;
+    let expects_answer =
+        || if is_owed { is_enforced && !uplink.is_isolated() } else { uplink.has_room() };
+    if intent.op == Op::Check && !is_enforced {
         takes().for_each(|take| uplink.send_trial(take));
-        return None;
-    } else if is_owed && (!may_wait || buckets.len() > TAKE_BUCKETS_MAX) {
+    } else if intent.may_defer && fits && expects_answer() {
+        let reply = uplink.send(Take::new(op, buckets), is_owed);
+        let question = Some(spend_meanwhile(request, rule_checks, reply));
+        let matches = rule_checks.iter().map(|it| {
+            let matched = RuleMatch { place: None, ..it.matched };
+            callers.to_ticket_match(request.state, request.plan, matched, it.terms)
+        });
+        let matches = matches.collect();
+        return Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })));
+    } else if is_owed {
         takes().for_each(|take| drop(uplink.send(take, is_owed)));
-        return None;
+    } else {
+        uplink.count_unanswered();
+        let asked = rule_checks.iter_mut().filter(|it| it.needs_leader(&intent));
+        asked.for_each(|it| it.decide_unanswered(request.state, fits));
     }
-    let reply = uplink.send(Take::new(op, buckets), is_owed);
+    None
+}
+
+/// Commits the rules that do not need the leader, and closes all.
+fn spend_meanwhile<'p>(
+    request: &mut LockedRequest<'_, 'p>,
+    rule_checks: &mut [RuleCheck<'p>],
+    reply: PendingReply,
+) -> LeaderQuestion {
+    let intent = request.intent;
     let rules = rule_checks.iter_mut().map(|it| AskedRule {
-        is_asked: it.needs_leader(&intent),
+        is_asked: it.needs_leader(intent),
         blocked_for: it.blocked_for,
         outcome: it.apply(request, false),
         hold: None,
@@ -130,14 +130,7 @@ pub(super) fn ask<'p>(
             rule.hold = Some(hold_of(rule_check, request, reset_after));
         }
     }
-    let matches = rule_checks.iter().map(|it| {
-        let matched = RuleMatch { place: None, ..it.matched };
-        callers.to_ticket_match(stages.state, stages.plan, matched, it.terms)
-    });
-    let matches = matches.collect();
-    let guard = holds::protect(request.state, rule_checks);
-    let question = Some(LeaderQuestion { reply, rules, _guard: guard });
-    Some(Ticket(Box::new(TicketState { intent, matches, waits_for, question })))
+    LeaderQuestion { reply, rules, _guard: holds::protect(request.state, rule_checks) }
 }
 
 /// The result of one rule in a request that has asked the leader.

@@ -332,10 +332,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         is_refused &= intent.op == Op::Check;
 
         if needs_leader && !is_refused {
-            is_refused = exact::decide_without_wait(request, rule_checks) && intent.op == Op::Check;
-            if !is_refused && let Some(ticket) = exact::ask(*self, request, callers, rule_checks) {
+            if let Some(ticket) = exact::ask(request, callers, rule_checks) {
                 return Some(ticket);
             }
+            is_refused = intent.op == Op::Check && rule_checks.iter().any(RuleCheck::refuses);
         }
 
         if is_refused
