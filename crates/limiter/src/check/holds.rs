@@ -1,6 +1,7 @@
 //! Describes what a request has spent in one bucket, and returns those units.
 
 use super::context::Stages;
+use super::exact::presumed_when;
 use super::rule_check::{Counting, LockedRequest, RuleCheck};
 use crate::bucket::saturated;
 use crate::ledger::ReservedGuard;
@@ -46,14 +47,6 @@ pub(super) fn protect(state: &LimiterState, checks: &[RuleCheck<'_>]) -> Option<
     let mut needy = matches.filter(|it| it.rule.evicts || it.rule.lockout.is_some()).peekable();
     needy.peek()?;
     Some(state.store.reserved.protect(needy.filter_map(|it| it.hash)))
-}
-
-/// Where the leader will count `units` of an exact bucket, for a caller that does not wait to learn it.
-pub(crate) fn presumed_when(shard: &LockedShard<'_>, id: BucketId, units: u64) -> When {
-    shard.parameters_of(id).map_or(When::Untimed, |parameters| match parameters.counter() {
-        Some(counter) => counter.when(None, shard.now),
-        None => When::At { ns: shard.now.ns.saturating_add(parameters.refill_ns(units)) },
-    })
 }
 
 /// Returns up to `units` of `hold`. The result says how many, and is due to the witness.

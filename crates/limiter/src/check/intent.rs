@@ -52,7 +52,7 @@ impl Intent {
 
 /// One rule that applies to a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RuleMatch<'p> {
+pub(crate) struct RuleMatch<'p> {
     pub(super) rule: &'p Rule,
     /// The hash of the bucket. `None` means that the rule decides without one.
     pub(super) hash: Option<u64>,

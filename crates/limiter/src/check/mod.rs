@@ -1,7 +1,7 @@
 //! Decides requests. Start with [`stages`], which takes one request from matching to its answer.
 //!
 //! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`settle`]
-//! are other ways into the same stages. For exact limits, [`exact`] asks and [`leader`] decides.
+//! are other ways into the same stages. Exact limits branch off to [`exact`].
 //! Every request that is decided ends in [`outcome`].
 
 pub(crate) mod batch;
@@ -13,9 +13,7 @@ mod gather;
 pub(crate) mod holds;
 mod intent;
 pub(crate) mod key_usage;
-pub(crate) mod leader;
 mod locks;
-mod marks;
 mod outcome;
 mod range;
 mod refusal;

@@ -1,9 +1,9 @@
 //! What the caller keeps of a deferred check.
 
-use super::intent::{Intent, RuleMatch, RuleOutcome};
+use super::exact::LeaderQuestion;
+use super::intent::{Intent, RuleMatch};
 use crate::bucket::PlaceId;
-use crate::ledger::ReservedGuard;
-use crate::model::{BucketHold, BucketId, Decision, RuleNumber, Terms, Wait};
+use crate::model::{BucketId, Decision, RuleNumber, Terms};
 use crate::plan::Plan;
 use crate::uplink::PendingReply;
 
@@ -48,31 +48,6 @@ pub(super) struct TicketState {
     pub(super) matches: Vec<TicketMatch>,
     pub(super) waits_for: BucketId,
     pub(super) question: Option<LeaderQuestion>,
-}
-
-/// What a request has asked the leader, and what it has done in its other limits meanwhile.
-#[derive(Debug)]
-pub(super) struct LeaderQuestion {
-    pub(super) reply: PendingReply,
-    /// For each match of the ticket.
-    pub(super) rules: Vec<AskedRule>,
-    /// Covers the units in the other limits, which a denial returns.
-    pub(super) _guard: Option<ReservedGuard>,
-}
-
-/// A rule's result so far.
-#[derive(Debug)]
-pub(super) struct AskedRule {
-    /// Whether the rule's bucket is in the take.
-    pub(super) is_asked: bool,
-    /// The rest of the key's block when it was asked.
-    pub(super) blocked_for: Wait,
-    pub(super) outcome: RuleOutcome,
-    /// What a check has in the rule's bucket.
-    pub(super) hold: Option<BucketHold>,
-    /// These two outlast a reload that removes the rule.
-    pub(super) name_at: usize,
-    pub(super) is_shadow: bool,
 }
 
 /// A [`RuleMatch`] that can outlive its plan.

@@ -1,7 +1,6 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
-use super::exact::{self, Returner};
-use crate::check::holds::presumed_when;
+use crate::check::exact::{self, Returner, presumed_when};
 use crate::check::settle::{self, ChangedHold, HoldChange};
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{

@@ -5,7 +5,6 @@
 //! wherever it arrives. [`booking`] has the keeper's steps, and [`handle`] the exchange of records.
 
 mod booking;
-mod exact;
 mod handle;
 mod slots;
 

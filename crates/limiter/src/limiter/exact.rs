@@ -1,8 +1,7 @@
 //! The calls through which our own crates connect exact limits to the leader.
 
 use super::Limiter;
-use crate::check::exact;
-use crate::check::leader::{self, TakeClock};
+use crate::check::exact::{self, TakeClock};
 use crate::model::{
     BucketId, ExactTable, Request, RoundTrip, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
     TakenBucket,
@@ -40,7 +39,7 @@ impl Limiter {
     pub fn add_quotas(&self, now_ns: u64, call: &mut Call) -> bool {
         let plan = self.state.pin();
         let quotas = call.take().buckets.iter().map(|asked| {
-            let (rule, parameters) = leader::rule_of(&plan, now_ns, asked)?;
+            let (rule, parameters) = exact::rule_of(&plan, now_ns, asked)?;
             Some((parameters.algorithm.to_quota(rule.is_queue()), rule.unit_id))
         });
         quotas.collect::<Option<_>>().is_some_and(|quotas| call.add_quotas(quotas))
@@ -54,7 +53,7 @@ impl Limiter {
         take: &Take,
         table: &mut dyn ExactTable,
     ) -> Option<Vec<TakenBucket>> {
-        leader::decide(&self.state, clock, take, table)
+        exact::decide(&self.state, clock, take, table)
     }
 
     /// Returns the buckets that the leader has for a valid `request`, or only that of `limit`.

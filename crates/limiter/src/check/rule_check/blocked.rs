@@ -21,22 +21,6 @@ impl<'p> RuleCheck<'p> {
         }
     }
 
-    /// The mirror may show units that were returned since, so only the leader can confirm an excess.
-    /// And without a copy, only the leader knows whether the usage outlasts a block.
-    fn leaves_denial_to_leader(&self, request: &LockedRequest<'_, 'p>) -> bool {
-        let uplink = &request.state.uplink;
-        let can_ask = matches!(self.counting, Counting::Mirrored { is_part: false, .. })
-            && !self.matched.rule.shadow
-            && request.intent.may_defer;
-        can_ask
-            && match self.blocked_for {
-                Wait::ZERO => request.intent.op == Op::Check,
-                _ => {
-                    !uplink.mirror.is_fresh(self.bucket.id.hash, request.shards[self.shard].now.ns)
-                }
-            }
-    }
-
     /// Starts a block if the tested request exceeds the limit.
     #[cold]
     pub(in crate::check) fn judge_excess(&mut self, request: &mut LockedRequest<'_, 'p>) {

@@ -3,7 +3,6 @@
 
 mod blocked;
 mod crowded;
-mod mirrored;
 mod open;
 mod weighted;
 

@@ -1,13 +1,16 @@
 //! Tells the leader what a keeper changes in the bucket of an exact limit.
 
 use crate::counters::RuleEvent;
-use crate::model::{BucketHold, ReservationRecord, Take, TakeBucket, TakeNote, TakeOp, When};
+use crate::model::{
+    BucketHold, BucketId, ReservationRecord, Take, TakeBucket, TakeNote, TakeOp, When,
+};
 use crate::plan::{Rule, unkeyed_hash};
+use crate::store::LockedShard;
 use crate::uplink::Uplink;
 
 /// What the leader needs to know of the reservation that returns units.
 #[derive(Clone, Copy)]
-pub(super) struct Returner {
+pub(crate) struct Returner {
     tag: u64,
     forgotten_ns: u64,
     is_first_keeper: bool,
@@ -15,7 +18,7 @@ pub(super) struct Returner {
 
 impl Returner {
     /// Returns units of the estimate of `record`.
-    pub(super) fn of(record: &ReservationRecord) -> Self {
+    pub(crate) fn of(record: &ReservationRecord) -> Self {
         Self {
             tag: unkeyed_hash(&record.id.to_bytes()),
             forgotten_ns: record.forgotten_ns(),
@@ -24,12 +27,12 @@ impl Returner {
     }
 
     /// Returns what `keeper` has debited on top of the estimate. Those units have a mark of their own.
-    pub(super) fn of_debit(record: &ReservationRecord, keeper: u64) -> Self {
+    pub(crate) fn of_debit(record: &ReservationRecord, keeper: u64) -> Self {
         let returner = Self::of(record);
         Self { tag: returner.tag ^ keeper, is_first_keeper: false, ..returner }
     }
 
-    pub(super) fn give_back(
+    pub(crate) fn give_back(
         self,
         uplink: &Uplink,
         now_ns: u64,
@@ -45,14 +48,14 @@ impl Returner {
     }
 
     /// Takes back the return of `hold`, as far as the leader has applied it.
-    pub(super) fn charge_again(self, uplink: &Uplink, hold: &BucketHold) {
+    pub(crate) fn charge_again(self, uplink: &Uplink, hold: &BucketHold) {
         let note = TakeNote::Undoes(self.tag ^ hold.hash);
         owe(uplink, (TakeOp::Debit, Some(note)), hold, hold.granted);
     }
 }
 
 /// Charges `units` on top of `hold`.
-pub(super) fn debit(uplink: &Uplink, (rule, hold): (&Rule, &BucketHold), units: u64) {
+pub(crate) fn debit(uplink: &Uplink, (rule, hold): (&Rule, &BucketHold), units: u64) {
     if units > 0 {
         rule.counters().add(RuleEvent::Debit, 1);
         rule.counters().add(RuleEvent::Units, units);
@@ -64,4 +67,12 @@ fn owe(uplink: &Uplink, (op, note): (TakeOp, Option<TakeNote>), hold: &BucketHol
     let bucket =
         TakeBucket { rule: hold.rule, hash: hold.hash, cost, least: cost, is_shadow: false };
     uplink.send(Take { op, buckets: vec![bucket], notes: Vec::from_iter(note) }, true);
+}
+
+/// Where the leader will count `units` of an exact bucket, for a caller that does not wait to learn it.
+pub(crate) fn presumed_when(shard: &LockedShard<'_>, id: BucketId, units: u64) -> When {
+    shard.parameters_of(id).map_or(When::Untimed, |parameters| match parameters.counter() {
+        Some(counter) => counter.when(None, shard.now),
+        None => When::At { ns: shard.now.ns.saturating_add(parameters.refill_ns(units)) },
+    })
 }

@@ -6,9 +6,9 @@
 use smallvec::SmallVec;
 
 use super::marks;
-use super::rule_check::UNKNOWN_WAIT;
 use crate::algorithm::{Count, Counter, Now};
 use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
+use crate::check::rule_check::UNKNOWN_WAIT;
 use crate::model::{
     Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, Op, Quota, Reason, RuleNumber,
     SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,

@@ -1,8 +1,8 @@
 //! The rule check of an exact limit on a member. It works on a copy of the bucket from the mirror.
 
-use super::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
 use crate::check::intent::Intent;
-use crate::model::{Reason, WhenIsolated};
+use crate::check::rule_check::{Counting, LockedRequest, RuleCheck, UNKNOWN_WAIT};
+use crate::model::{Op, Reason, Wait, WhenIsolated};
 
 impl<'p> RuleCheck<'p> {
     /// Like [`Self::open`], with a copy of the bucket from the mirror.
@@ -41,9 +41,28 @@ impl<'p> RuleCheck<'p> {
             && self.denial.is_none()
     }
 
+    /// The mirror may show units that were returned since, so only the leader can confirm an excess.
+    /// And without a copy, only the leader knows whether the usage outlasts a block.
+    pub(in crate::check) fn leaves_denial_to_leader(
+        &self,
+        request: &LockedRequest<'_, 'p>,
+    ) -> bool {
+        let uplink = &request.state.uplink;
+        let can_ask = matches!(self.counting, Counting::Mirrored { is_part: false, .. })
+            && !self.matched.rule.shadow
+            && request.intent.may_defer;
+        can_ask
+            && match self.blocked_for {
+                Wait::ZERO => request.intent.op == Op::Check,
+                _ => {
+                    !uplink.mirror.is_fresh(self.bucket.id.hash, request.shards[self.shard].now.ns)
+                }
+            }
+    }
+
     /// Keeps the leader's word in the mirror recent, if it has denied the check.
     #[inline(always)]
-    pub(super) fn refresh_copy(&self, request: &LockedRequest<'_, 'p>) {
+    pub(in crate::check) fn refresh_copy(&self, request: &LockedRequest<'_, 'p>) {
         if let (Counting::Mirrored { is_part: false, .. }, Some((Reason::Limit, _))) =
             (&self.counting, self.denial)
         {
@@ -53,7 +72,7 @@ impl<'p> RuleCheck<'p> {
     }
 
     /// Stores what a commit has done to this node's part.
-    pub(super) fn save_part(&self, request: &LockedRequest<'_, 'p>) {
+    pub(in crate::check) fn save_part(&self, request: &LockedRequest<'_, 'p>) {
         let (parameters, now) = (self.bucket.parameters(), request.shards[self.shard].now);
         let usage = self.bucket.record.usage.spent.to_exact(parameters.expect("it has spent"), now);
         request.state.uplink.mirror.write(self.bucket.id.hash, usage, now.ns, false);

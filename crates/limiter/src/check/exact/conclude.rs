@@ -1,0 +1,169 @@
+//! Decides a request that has asked the leader. After a denial, it returns the other limits' units.
+
+use super::ask::{AskedRule, LeaderQuestion, UNANSWERED_WAIT, unanswered};
+use crate::bucket::{BucketReading, LocalBucket, Spent};
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::holds;
+use crate::check::intent::{Intent, RuleMatch};
+use crate::check::outcome::Ending;
+use crate::check::ticket::{Ticket, TicketMatch, rematch};
+use crate::check::verdicts::verdict;
+use crate::counters::RuleEvent;
+use crate::lockout::{Attempt, blocked_denial, blocked_reading};
+use crate::model::{BucketHold, BucketId, Op, Reason, TakenBucket, Verdict, Wait};
+use crate::plan::Rule;
+use crate::state::PinnedPlan;
+
+/// The result of one rule in a request that has asked the leader.
+pub(crate) struct ConcludedRule<'l, 'p> {
+    /// `None` if a reload has removed the rule meanwhile.
+    pub(crate) matched: Option<RuleMatch<'p>>,
+    pub(crate) verdict: Verdict<'l>,
+    pub(crate) hold: Option<BucketHold>,
+}
+
+/// Decides a request that has asked the leader, whether the answer has come or not. A rule that
+/// a reload has removed still has its say, because its successor has not counted the request.
+pub(in crate::check) fn conclude<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    plan: &'p PinnedPlan<'_>,
+    ticket: &Ticket,
+    LeaderQuestion { reply, rules, _guard }: LeaderQuestion,
+) -> Vec<ConcludedRule<'l, 'p>> {
+    let (state, intent, taken) = (stages.state, &ticket.0.intent, reply.take());
+    if taken.is_none() && intent.can_be_denied() {
+        state.uplink.count_unanswered();
+    }
+    let (mut taken, mut cuts) = (taken.into_iter().flatten(), Vec::new());
+    let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
+        let taken = asked.is_asked.then(|| taken.next()).flatten();
+        let matched = rematch(plan, matched);
+        match &taken {
+            Some(taken) => {
+                let cut = matched.filter(|it| intent.op == Op::Check && taken.units < it.cost);
+                cuts.extend(cut.map(|it| (it.rule.unit_id, taken.units)));
+                asked.adopt(taken, intent.can_be_denied());
+            }
+            None if asked.is_asked && intent.can_be_denied() => {
+                asked.outcome.denial = matched
+                    .map_or(Some((Reason::Share, UNANSWERED_WAIT)), |it| {
+                        unanswered(state, it.rule)
+                    });
+            }
+            None => {}
+        }
+        if let Some(matched) = matched.filter(|it| it.rule.lockout.is_some()) {
+            asked.apply_lockout(stages, plan, (intent, matched), taken.as_ref());
+        }
+        (matched, asked)
+    });
+    let rules: Vec<_> = rules.collect();
+    let refuses = |(_, asked): &(_, AskedRule)| asked.outcome.denial.is_some() && !asked.is_shadow;
+    let is_refused = intent.op == Op::Check && rules.iter().any(refuses);
+    let ending = Ending { intent, callers: Callers::Deferred(ticket), is_refused };
+
+    let conclude = |(matched, mut asked): (Option<RuleMatch<'p>>, AskedRule)| {
+        let Some(mut matched) = matched else {
+            let (name, outcome) = (state.names.get(asked.name_at), asked.outcome);
+            let verdict = verdict(name, asked.is_shadow, outcome.denial, outcome.reading);
+            return ConcludedRule { matched: None, verdict, hold: None };
+        };
+        let rule = matched.rule;
+        let cut = cuts.iter().find(|(unit, _)| *unit == rule.unit_id && !rule.has_slots());
+        matched.cost = cut.map_or(matched.cost, |(_, units)| matched.cost.min(*units));
+        asked.keep(stages, plan, rule, if is_refused { 0 } else { matched.cost });
+        let mut outcome = asked.outcome;
+        if let Some((reason, _)) = outcome.denial {
+            outcome.delay = Wait::ZERO;
+            let is_short = reason == Reason::Share && !rule.shadow;
+            rule.counters().add(RuleEvent::ShareDenied, is_short.into());
+        }
+        let verdict = ending.record(stages, matched, &outcome);
+        ConcludedRule { matched: Some(matched), verdict, hold: asked.hold }
+    };
+    rules.into_iter().map(conclude).collect()
+}
+
+/// Returns what a request that no longer waits for the leader has spent in its other limits.
+pub(in crate::check) fn abandon(
+    stages: Stages<'_, '_>,
+    plan: &PinnedPlan<'_>,
+    matches: &[TicketMatch],
+    question: LeaderQuestion,
+) {
+    for (matched, mut asked) in matches.iter().zip(question.rules) {
+        if let Some(matched) = rematch(plan, matched) {
+            asked.keep(stages, plan, matched.rule, 0);
+        }
+    }
+}
+
+impl AskedRule {
+    fn adopt(&mut self, taken: &TakenBucket, can_be_denied: bool) {
+        let TakenBucket { reason, limit, remaining, reset_after, window, .. } = *taken;
+        self.outcome.denial =
+            (reason != Reason::Ok && can_be_denied).then_some((reason, taken.retry_after));
+        self.outcome.reading = Some(BucketReading { limit, remaining, reset_after, window });
+        self.outcome.delay = taken.delay;
+        if let Some(hold) = &mut self.hold {
+            (hold.when, hold.is_charged) = (taken.when, reason == Reason::Ok);
+        }
+    }
+
+    /// Starts or reports a block, after the leader has answered with `taken`.
+    fn apply_lockout(
+        &mut self,
+        stages: Stages<'_, '_>,
+        plan: &PinnedPlan<'_>,
+        (intent, matched): (&Intent, RuleMatch<'_>),
+        taken: Option<&TakenBucket>,
+    ) {
+        let RuleMatch { rule, hash: Some(hash), cost, .. } = matched else { return };
+        let lockouts = &stages.state.reactions.lockouts;
+        let outcome = &mut self.outcome;
+        if outcome.denial.is_none() && self.blocked_for == Wait::ZERO {
+            // A reservation reaches the ledger only after this.
+            return lockouts.unexplained.record(hash, stages.now_ns);
+        }
+        let mut shard = plan.lock(stages.now_ns, hash);
+        let mut blocked_for = shard.lockout_standing(rule, hash).blocked_for.max(self.blocked_for);
+        let parameters = shard.parameters_of(BucketId { rule_number: rule.rule_number, hash });
+        match taken.zip(parameters) {
+            Some((taken, parameters)) if self.blocked_for != Wait::ZERO => {
+                // The leader has not seen the real cost.
+                let spent = &mut Spent::from_exact((&taken.usage, 0), parameters, shard.now);
+                outcome.denial = LocalBucket { parameters, spent, now: shard.now }.test(cost);
+            }
+            Some((taken, _)) if blocked_for == Wait::ZERO => {
+                lockouts
+                    .unexplained
+                    .record(hash, stages.now_ns.saturating_sub(taken.delay.to_ns()));
+                if intent.op == Op::Check {
+                    let is_reservation = intent.is_reservation;
+                    let attempt =
+                        Attempt { rule, hash, cost, is_reservation, denial: outcome.denial };
+                    blocked_for = lockouts.block(&mut shard, attempt, &stages.state.counters);
+                }
+            }
+            _ => {}
+        }
+        outcome.denial = blocked_denial(outcome.denial, blocked_for);
+        outcome.reading = outcome.reading.map(|it| blocked_reading(it, blocked_for));
+    }
+
+    /// Lowers a check's cost in this rule to `units`. The leader has done that in its buckets.
+    fn keep(&mut self, stages: Stages<'_, '_>, plan: &PinnedPlan<'_>, rule: &Rule, units: u64) {
+        let Some(hold) = self.hold.as_mut().filter(|hold| hold.granted > units) else { return };
+        if !rule.is_remote {
+            let mut shard = plan.lock(stages.now_ns, hold.hash);
+            let refund = holds::give_back(stages, &mut shard, rule, hold, hold.granted - units);
+            drop(shard);
+            holds::tell_witness(stages.state, refund);
+            if let Some(BucketReading { remaining, limit, .. }) = &mut self.outcome.reading {
+                *remaining = remaining.saturating_add(refund.units).min(*limit);
+            }
+        }
+        hold.granted = units;
+    }
+}

@@ -1,0 +1,28 @@
+//! Exact limits on a member, whose buckets the leader of the voters has. Their queue of calls and
+//! their mirror are in [`crate::uplink`].
+//!
+//! A request comes here only for a rule that `is_remote`:
+//!
+//! 1. [`mirrored`] opens a copy of the bucket from the mirror. The stages test that copy, so a key
+//!    that is known to be spent is denied at once.
+//! 2. [`ask()`] spends in the other limits, queues one take for the exact ones, and defers.
+//! 3. [`leader`] decides the take on the leading voter, and [`calls`] receives the answer.
+//! 4. [`conclude()`] joins the results when the request is retried.
+//!
+//! [`owed`] sends what a reservation changes later, and [`marks`] lets that count only once.
+
+mod ask;
+mod calls;
+mod conclude;
+mod leader;
+mod marks;
+mod mirrored;
+mod owed;
+
+pub(super) use ask::{LeaderQuestion, ask};
+pub(crate) use calls::finish;
+pub(crate) use conclude::ConcludedRule;
+pub(super) use conclude::{abandon, conclude};
+pub use leader::TakeClock;
+pub(crate) use leader::{decide, rule_of};
+pub(crate) use owed::{Returner, debit, presumed_when};
