@@ -22,13 +22,13 @@
 //! |---|---|
 //! | `released` | former names |
 //! | `limiter`, [`replication`] | the public handle; the items that only a cluster needs |
-//! | `keeper`, `saver` | the settlement and expiry of reservations; saving and loading |
-//! | `check`, `replica`, `operator` | requests, replication, operator commands |
+//! | `reservations`, `saver` | the grant, settlement and expiry of reservations; saving and loading |
+//! | `check`, `replica`, `operator` | requests, with exact limits in `check/exact/`; replication; operator commands |
 //! | `state` | the data that those modules share, and reloads |
 //! | `reactions` | passes the reports of buckets to the features; gaps |
 //! | `lockout` | blocks keys that exceed a limit |
 //! | `store` | shards, tables, the memory cap and remembered usage |
-//! | `ledger`, `history`, `top`, `uplink` | reservations; the batches that buckets contain; heavy hitters; the way to the leader of exact limits |
+//! | `ledger`, `history`, `top`, `uplink` | the table of reservations; the batches that buckets contain; heavy hitters; the way to the leader of exact limits |
 //! | `plan` | compiled limits, matching, key hashing |
 //! | `bucket`, `counters`, `repairs` | one bucket and its operations; statistics; the buckets to compare with peers |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
@@ -39,7 +39,6 @@ mod bucket;
 mod check;
 mod counters;
 mod history;
-mod keeper;
 mod ledger;
 mod limiter;
 mod lockout;
@@ -51,6 +50,7 @@ mod released;
 mod repairs;
 mod replica;
 pub mod replication;
+mod reservations;
 mod saver;
 mod state;
 mod store;
@@ -66,7 +66,7 @@ pub use check::service_limits::ServiceLimit;
 #[doc(hidden)]
 pub use check::why::AppliedRule;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
-pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
+pub use check::{Answer, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, NEAR_LIMIT_PERCENT, RuleCounts};
 pub use limiter::{Limiter, PlanDigests, Usage};
 pub use model::{
@@ -90,6 +90,7 @@ pub use plan::{
 };
 #[doc(hidden)]
 pub use released::*;
+pub use reservations::{ReserveAnswer, ReserveTicket};
 pub use state::StoreConfig;
 pub use store::Occupancy;
 pub use top::{KeyCount, KeyRanking, LimitTop, TOP_MINUTES_MAX, Top};

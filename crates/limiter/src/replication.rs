@@ -5,7 +5,6 @@
 pub use crate::bucket::{Conditions, FlushQueue, SharedConditions, SyncState};
 pub use crate::check::exact::TakeClock;
 pub use crate::history::HistoryGuard;
-pub use crate::keeper::{LedgerHandle, SlotRestoration};
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
     BucketOwner, ChunkScope, Closing, Delta, EXACT_LISTED_PERCENT, EXACT_LOG_MAX, ExactTable,
@@ -19,6 +18,7 @@ pub use crate::model::{
 pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
 pub use crate::repairs::{QuotaChanges, RepairList, RequotedBuckets};
 pub use crate::replica::Replica;
+pub use crate::reservations::{LedgerHandle, SlotRestoration};
 pub use crate::saver::Saver;
 pub use crate::state::ShareConfig;
 pub use crate::uplink::{CALLS_MAX, Call, PendingReply, Uplink, UplinkCounts};

@@ -12,7 +12,7 @@ use crate::top::SampledCheck;
 
 /// Where the keys of a decision's rules come from.
 #[derive(Clone, Copy)]
-pub(super) enum Callers<'a, 'r> {
+pub(crate) enum Callers<'a, 'r> {
     /// The requests that are decided together.
     Requests(&'a [Request<'r>]),
     /// The requests are gone, and their ticket has kept the keys.
@@ -43,7 +43,7 @@ impl<'a, 'r> Callers<'a, 'r> {
 
     /// Counts that the request at `index` is denied, although no limit denies it.
     #[cold]
-    pub(super) fn count_refusal(self, state: &LimiterState, index: usize, reason: Reason) {
+    pub(crate) fn count_refusal(self, state: &LimiterState, index: usize, reason: Reason) {
         if let Self::Requests(requests) = self
             && let Some(request) = requests.get(index).filter(|it| !it.is_peek())
             && let Some(sample) = state.top.refusals.add_denied(RuleEvent::Denied)

@@ -7,10 +7,10 @@ use crate::state::LimiterState;
 
 /// The [stages](super::stages) for one plan and one time.
 #[derive(Clone, Copy)]
-pub(super) struct Stages<'l, 'p> {
-    pub(super) state: &'l LimiterState,
-    pub(super) plan: &'p ActivePlan,
-    pub(super) now_ns: u64,
+pub(crate) struct Stages<'l, 'p> {
+    pub(crate) state: &'l LimiterState,
+    pub(crate) plan: &'p ActivePlan,
+    pub(crate) now_ns: u64,
 }
 
 impl<'l, 'p> Stages<'l, 'p> {
@@ -28,7 +28,7 @@ impl<'l, 'p> Stages<'l, 'p> {
     }
 
     #[inline(always)]
-    pub(super) fn decision(&self, verdict: Verdict<'l>) -> Decision<'l> {
+    pub(crate) fn decision(&self, verdict: Verdict<'l>) -> Decision<'l> {
         let (freshness, stale_ms) = self.state.freshness();
         Decision { verdict, freshness, stale_ms, details: Vec::new() }
     }

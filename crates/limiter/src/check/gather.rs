@@ -10,15 +10,15 @@ use crate::plan::{Listing, Matched};
 
 /// The rules of several requests. Each bucket appears once.
 #[derive(Default)]
-pub(super) struct GatheredRules<'p> {
-    pub(super) matches: RuleMatches<'p>,
+pub(crate) struct GatheredRules<'p> {
+    pub(crate) matches: RuleMatches<'p>,
     /// For each match, the parameters that came with its request.
     pub(super) terms: SmallVec<[Option<Terms>; 4]>,
 }
 
 /// What decides one of the requests.
 #[derive(Debug)]
-pub(super) enum DecidedBy {
+pub(crate) enum DecidedBy {
     Listing(Listing),
     /// Indices into the matches of all requests.
     Rules(SmallVec<[usize; 4]>),
@@ -27,7 +27,7 @@ pub(super) enum DecidedBy {
 impl<'p> GatheredRules<'p> {
     /// Adds the rules of a valid `request`. For a bucket that is already there, `combine` gives the
     /// cost of both requests.
-    pub(super) fn add<'l: 'p>(
+    pub(crate) fn add<'l: 'p>(
         &mut self,
         stages: Stages<'l, 'p>,
         request: &Request<'_>,
@@ -62,12 +62,12 @@ impl<'p> GatheredRules<'p> {
     }
 
     /// Whether no enforced limit applies to the request that `decided_by` belongs to.
-    pub(super) fn is_unmatched(&self, decided_by: &DecidedBy) -> bool {
+    pub(crate) fn is_unmatched(&self, decided_by: &DecidedBy) -> bool {
         matches!(decided_by, DecidedBy::Rules(own) if own.iter().all(|at| self.matches[*at].rule.shadow))
     }
 
     /// Gives the rule check of each match the parameters of its request.
-    pub(super) fn pass_terms(&self, rule_checks: &mut [RuleCheck<'p>]) {
+    pub(crate) fn pass_terms(&self, rule_checks: &mut [RuleCheck<'p>]) {
         rule_checks.iter_mut().zip(&self.terms).for_each(|(it, terms)| it.terms = *terms);
     }
 }

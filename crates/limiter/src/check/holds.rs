@@ -1,4 +1,5 @@
-//! Describes what a request has spent in one bucket, and returns those units.
+//! Describes what a request has spent in one bucket, and returns those units. A reservation needs
+//! that, and so does a check that waits for the leader.
 
 use super::context::Stages;
 use super::exact::presumed_when;
@@ -11,7 +12,7 @@ use crate::state::LimiterState;
 use crate::store::{LockedShard, RememberedUsage};
 
 /// Describes what `rule_check` has just spent.
-pub(super) fn hold_of<'p>(
+pub(crate) fn hold_of<'p>(
     rule_check: &mut RuleCheck<'p>,
     request: &mut LockedRequest<'_, 'p>,
     reset_after: Wait,
@@ -42,7 +43,7 @@ pub(super) fn hold_of<'p>(
 }
 
 /// Keeps eviction and lockouts from buckets whose new units may yet be returned.
-pub(super) fn protect(state: &LimiterState, checks: &[RuleCheck<'_>]) -> Option<ReservedGuard> {
+pub(crate) fn protect(state: &LimiterState, checks: &[RuleCheck<'_>]) -> Option<ReservedGuard> {
     let matches = checks.iter().filter(|it| it.committed > 0).map(|it| it.matched);
     let mut needy = matches.filter(|it| it.rule.evicts || it.rule.lockout.is_some()).peekable();
     needy.peek()?;
@@ -50,7 +51,7 @@ pub(super) fn protect(state: &LimiterState, checks: &[RuleCheck<'_>]) -> Option<
 }
 
 /// Returns up to `units` of `hold`. The result says how many, and is due to the witness.
-pub(super) fn give_back(
+pub(crate) fn give_back(
     stages: Stages<'_, '_>,
     shard: &mut LockedShard<'_>,
     rule: &Rule,
@@ -88,7 +89,7 @@ pub(super) fn give_back(
 }
 
 /// Tells the witness of `spend`, if that has any units. No shard may be locked.
-pub(super) fn tell_witness(state: &LimiterState, spend: Spend) {
+pub(crate) fn tell_witness(state: &LimiterState, spend: Spend) {
     if let Some(witness) = state.witness.as_ref().filter(|_| spend.units > 0) {
         witness.handle_spend(spend);
     }

@@ -8,25 +8,25 @@ use crate::plan::Rule;
 
 /// What a request wants from all of its rules.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Intent {
-    pub(super) op: Op,
+pub(crate) struct Intent {
+    pub(crate) op: Op,
     /// The request is a peek, or a check that costs nothing.
-    pub(super) is_peek: bool,
-    pub(super) details: bool,
-    pub(super) may_defer: bool,
+    pub(crate) is_peek: bool,
+    pub(crate) details: bool,
+    pub(crate) may_defer: bool,
     /// The check was deferred before, and has been counted.
-    pub(super) is_retry: bool,
+    pub(crate) is_retry: bool,
     /// It could not wait, because too many checks of its limit did.
-    pub(super) has_no_place: bool,
+    pub(crate) has_no_place: bool,
     /// The debit belongs to a call that has passed, so it counts even if an operator denies the key.
-    pub(super) is_settlement: bool,
+    pub(crate) is_settlement: bool,
     /// The check is that of a reservation.
-    pub(super) is_reservation: bool,
-    pub(super) terms: Option<Terms>,
+    pub(crate) is_reservation: bool,
+    pub(crate) terms: Option<Terms>,
 }
 
 impl Intent {
-    pub(super) const CHECK: Self = Self {
+    pub(crate) const CHECK: Self = Self {
         op: Op::Check,
         is_peek: false,
         details: false,
@@ -53,13 +53,13 @@ impl Intent {
 /// One rule that applies to a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RuleMatch<'p> {
-    pub(super) rule: &'p Rule,
+    pub(crate) rule: &'p Rule,
     /// The hash of the bucket. `None` means that the rule decides without one.
-    pub(super) hash: Option<u64>,
+    pub(crate) hash: Option<u64>,
     /// The request's cost in the rule's unit.
-    pub(super) cost: u64,
+    pub(crate) cost: u64,
     /// The check's place in the bucket's queue, if it was deferred.
-    pub(super) place: Option<PlaceId>,
+    pub(crate) place: Option<PlaceId>,
 }
 
 /// The rules that apply to a request, in configuration order.

@@ -14,7 +14,7 @@ type RuleChecks<'p> = SmallVec<[RuleCheck<'p>; 4]>;
 impl<'l: 'p, 'p> Stages<'l, 'p> {
     /// Runs `act` while the buckets of `matches` are locked. It gets a rule check for each match.
     #[inline(always)]
-    pub(super) fn with_locks<R>(
+    pub(crate) fn with_locks<R>(
         &self,
         intent: &Intent,
         matches: &[RuleMatch<'p>],
@@ -52,7 +52,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     #[inline(always)]
-    pub(super) fn locked<'a>(
+    pub(crate) fn locked<'a>(
         &self,
         intent: &'a Intent,
         shards: &'a mut [LockedShard<'p>],

@@ -307,7 +307,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Stages 4 and 5.
-    pub(super) fn test_and_commit(
+    pub(crate) fn test_and_commit(
         &self,
         request: &mut LockedRequest<'_, 'p>,
         callers: Callers<'_, '_>,
@@ -356,7 +356,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
     /// Stage 6: the strictest verdict decides. Without one, the setting `unmatched` does.
     #[inline(always)]
-    pub(super) fn answer(&self, intent: &Intent, verdicts: Verdicts<'l>) -> Decision<'l> {
+    pub(crate) fn answer(&self, intent: &Intent, verdicts: Verdicts<'l>) -> Decision<'l> {
         let Verdicts { strictest, delay, details } = verdicts;
         let verdict = match strictest {
             Some(verdict) if verdict.allowed => Verdict { delay, ..verdict },
@@ -385,7 +385,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         })
     }
 
-    pub(super) fn answer_listed(&self, listing: Listing) -> Decision<'l> {
+    pub(crate) fn answer_listed(&self, listing: Listing) -> Decision<'l> {
         let event = match listing {
             Listing::Allowed => LimiterEvent::AllowListed,
             Listing::Banned(_) => LimiterEvent::Banned,

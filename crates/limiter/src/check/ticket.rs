@@ -20,7 +20,7 @@ pub enum Answer<'p> {
 /// The state needed to retry a deferred check. It takes no units, except through an earmark.
 #[derive(Debug)]
 #[must_use = "a ticket may stand for an earmark: retry it or abandon it"]
-pub struct Ticket(pub(super) Box<TicketState>);
+pub struct Ticket(pub(crate) Box<TicketState>);
 
 impl Ticket {
     /// Returns the bucket whose acknowledgement may let the check pass.
@@ -43,8 +43,8 @@ impl Ticket {
 }
 
 #[derive(Debug)]
-pub(super) struct TicketState {
-    pub(super) intent: Intent,
+pub(crate) struct TicketState {
+    pub(crate) intent: Intent,
     pub(super) matches: Vec<TicketMatch>,
     pub(super) waits_for: BucketId,
     pub(super) question: Option<LeaderQuestion>,

@@ -26,7 +26,7 @@ pub(super) fn verdict(
 }
 
 /// Collects the verdicts of one request.
-pub(super) struct Verdicts<'l> {
+pub(crate) struct Verdicts<'l> {
     pub(super) strictest: Option<Verdict<'l>>,
     /// A call waits in all of its queues at once, so the longest delay counts.
     pub(super) delay: Wait,
@@ -38,7 +38,7 @@ impl<'l> Verdicts<'l> {
         Self { strictest: None, delay: Wait::ZERO, details: has_details.then(Vec::new) }
     }
 
-    pub(super) fn of(has_details: bool, all: impl IntoIterator<Item = Verdict<'l>>) -> Self {
+    pub(crate) fn of(has_details: bool, all: impl IntoIterator<Item = Verdict<'l>>) -> Self {
         let mut verdicts = Self::new(has_details);
         all.into_iter().for_each(|verdict| verdicts.add(verdict));
         verdicts

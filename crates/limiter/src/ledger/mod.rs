@@ -1,4 +1,4 @@
-//! The table of reservations. It knows no buckets: `keeper` applies its records to them.
+//! The table of reservations. It knows no buckets: `reservations` applies its records to them.
 //!
 //! One lock guards it, which plain checks never take. The order of locks is the plan's pin, the
 //! ledger, and then shards.
@@ -6,7 +6,6 @@
 mod feed;
 mod ids;
 mod recent;
-mod record;
 mod reserved;
 mod table;
 
@@ -16,9 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use recent::RecentEvents;
-pub(crate) use record::{cut_ttl_ns, ns};
 pub(crate) use reserved::{ReservedBuckets, ReservedGuard};
-pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable};
+pub(crate) use table::{ChangeOrigin, LedgerEntry, LedgerTable, ns};
 
 /// The table, with the facts that callers read without its lock.
 #[derive(Debug)]

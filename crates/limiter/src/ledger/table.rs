@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::time::Duration;
 
 use hashbrown::HashMap;
 
@@ -11,7 +12,7 @@ use super::reserved::{ReservedBuckets, ReservedGuard};
 use crate::algorithm::Now;
 use crate::model::{
     Booking, BookingStage, BucketHold, DEFAULT_RESERVATIONS_MAX, LedgerPart, LedgerReader,
-    ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord,
+    REMEMBERED_FOR, ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord,
 };
 
 /// The most ended reservations beyond the bound that wait for a reader, such as a stalled disk.
@@ -258,4 +259,29 @@ impl LedgerTable {
     pub(crate) fn may_be_on_its_way(&self, id: ReservationId) -> bool {
         self.member.is_some() && self.ids.is_genuine(id) && !self.ids.is_own(id)
     }
+}
+
+impl ReservationRecord {
+    /// After this time no node acts on the record, so a copy that returns late repeats nothing.
+    pub(crate) fn forgotten_ns(&self) -> u64 {
+        self.expiry.at_ns.saturating_add(ns(REMEMBERED_FOR))
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.booking.stage == BookingStage::Open
+    }
+
+    /// When the reservation last changed, as far as its record tells.
+    fn changed_ns(&self) -> u64 {
+        let ReservationExpiry { at_ns, ttl_ns, .. } = self.expiry;
+        if self.booking.stage == BookingStage::Expired {
+            at_ns
+        } else {
+            at_ns.saturating_sub(ttl_ns)
+        }
+    }
+}
+
+pub(crate) fn ns(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).expect("the times of a reservation are hours")
 }

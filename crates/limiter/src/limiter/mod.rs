@@ -19,13 +19,13 @@ use crate::check::{
     Answer, Ticket, TogetherAnswer, TogetherTicket, batch, deferred, stages, together,
 };
 use crate::counters::LimiterEvent;
-use crate::keeper;
 use crate::model::{
     BucketId, Decision, Operated, Operation, OperationError, Quota, Request, RequestError, Witness,
 };
 use crate::operator::{self, ActiveCommands, Banned, OperatorCommand, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
 use crate::replica::Regrouping;
+use crate::reservations::settle;
 use crate::saver::Saver;
 use crate::state::{LimiterState, ShareConfig, StoreConfig};
 
@@ -109,7 +109,7 @@ impl Limiter {
             self.replica().drop_removed_rows(&before);
         }
         self.commands.reapply(&self.state, now_ns);
-        keeper::handle_reload(&self.state);
+        settle::handle_reload(&self.state);
         Ok(replaced)
     }
 }
@@ -310,7 +310,7 @@ impl Limiter {
     pub fn sweep(&self, now_ns: u64, buckets: usize) {
         self.commands.expire(&self.state, now_ns);
         self.state.make_space_on_demand(now_ns);
-        keeper::sweep(&self.state, now_ns);
+        settle::sweep(&self.state, now_ns);
         self.state.top.advance(now_ns, &self.state.plan());
         let expired = self.state.store.sweep(now_ns, buckets, &self.state.pin());
         self.state.counters.add(LimiterEvent::Expired, expired);

@@ -1,12 +1,13 @@
 //! The public calls for reservations.
 
 use super::Limiter;
-use crate::check::reserve::{self, ReserveAnswer, ReserveTicket};
-use crate::keeper::{self, LedgerHandle};
 use crate::model::{
     Request, RequestError, ReservationCounts, ReservationId, ReserveOptions, Reserved, Settled,
     Settlement,
 };
+use crate::reservations::grant::{self, ReserveAnswer, ReserveTicket};
+use crate::reservations::handle::LedgerHandle;
+use crate::reservations::settle;
 
 /// # Reservations
 impl Limiter {
@@ -41,8 +42,8 @@ impl Limiter {
         options: &ReserveOptions<'_>,
         may_defer: bool,
     ) -> Result<ReserveAnswer<'_>, RequestError> {
-        keeper::expire(&self.state, now_ns);
-        reserve::check(&self.state, now_ns, requests, options, may_defer)
+        settle::expire(&self.state, now_ns);
+        grant::check(&self.state, now_ns, requests, options, may_defer)
     }
 
     /// Like [`Limiter::retry`], for a deferred reservation.
@@ -52,12 +53,12 @@ impl Limiter {
         ticket: ReserveTicket,
         is_last: bool,
     ) -> ReserveAnswer<'_> {
-        reserve::retry(&self.state, now_ns, ticket, !is_last)
+        grant::retry(&self.state, now_ns, ticket, !is_last)
     }
 
     /// Cancels a deferred reservation without spending anything.
     pub fn abandon_reserve(&self, now_ns: u64, ticket: ReserveTicket) {
-        reserve::abandon(&self.state, now_ns, ticket);
+        grant::abandon(&self.state, now_ns, ticket);
     }
 
     /// Commits, releases or renews the reservation `id`, which any member may have granted.
@@ -71,13 +72,13 @@ impl Limiter {
         id: ReservationId,
         settlement: &Settlement<'_>,
     ) -> Result<Settled, RequestError> {
-        keeper::settle(&self.state, now_ns, id, settlement)
+        settle::settle(&self.state, now_ns, id, settlement)
     }
 
     /// Returns whether `name` is new, and remembers it like an ended reservation. Peers learn of it
     /// in the next sync round. This makes a debit safe to repeat.
     pub fn remember_once(&self, now_ns: u64, name: &[u8]) -> bool {
-        keeper::remember_once(&self.state, now_ns, name)
+        settle::remember_once(&self.state, now_ns, name)
     }
 
     /// Bounds the open reservations that this limiter knows, and separately the ended ones. The

@@ -21,31 +21,31 @@ use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
 
 /// The wait for a denial whose end the node cannot know: a full store, or isolation.
-pub(super) const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
+pub(crate) const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
 
 /// A request while it holds the locks of all its buckets.
-pub(super) struct LockedRequest<'a, 'p> {
+pub(crate) struct LockedRequest<'a, 'p> {
     pub(super) state: &'p LimiterState,
     pub(super) plan: &'p ActivePlan,
     pub(super) intent: &'a Intent,
-    pub(super) shards: &'a mut [LockedShard<'p>],
+    pub(crate) shards: &'a mut [LockedShard<'p>],
     /// Locked on first use.
     pub(super) overflow: Option<MutexGuard<'p, OverflowBuckets>>,
 }
 
 /// One matched rule on its way through the stages.
-pub(super) struct RuleCheck<'p> {
-    pub(super) matched: RuleMatch<'p>,
+pub(crate) struct RuleCheck<'p> {
+    pub(crate) matched: RuleMatch<'p>,
     /// The index of the bucket's shard in [`LockedRequest::shards`].
-    pub(super) shard: usize,
-    pub(super) bucket: OpenBucket<'p>,
+    pub(crate) shard: usize,
+    pub(crate) bucket: OpenBucket<'p>,
     /// The quota that the rule or its table gives the key.
     allowance: &'p Allowance,
     /// The bucket's record must go back into the table.
     is_open: bool,
-    pub(super) counting: Counting,
+    pub(crate) counting: Counting,
     /// The result of the test.
-    pub(super) denial: Option<BucketDenial>,
+    pub(crate) denial: Option<BucketDenial>,
     /// Only `when_late` has let the check pass the test.
     is_late: bool,
     /// The rest of the key's block in a lockout, as the test has found it.
@@ -53,16 +53,16 @@ pub(super) struct RuleCheck<'p> {
     /// The units that the commit took or returned.
     pub(super) committed: u64,
     /// The request's own parameters, if the intent covers several requests.
-    pub(super) terms: Option<Terms>,
+    pub(crate) terms: Option<Terms>,
     /// The leader may cut the cost to this, for a reservation with a minimum.
-    pub(super) least: u64,
+    pub(crate) least: u64,
 }
 
 /// What counts the request for one rule.
 // An explicit tag is cheaper to test than a niche.
 #[repr(u8)]
 #[expect(clippy::large_enum_variant, reason = "a box would allocate for every check of a member")]
-pub(super) enum Counting {
+pub(crate) enum Counting {
     /// The key's bucket, which this node counts alone.
     Local,
     /// The key's bucket, of which this node has a share.
@@ -94,7 +94,7 @@ impl Counting {
 
 impl<'p> RuleCheck<'p> {
     #[inline(always)]
-    pub(super) fn new(matched: RuleMatch<'p>) -> Self {
+    pub(crate) fn new(matched: RuleMatch<'p>) -> Self {
         let RuleMatch { rule, hash, .. } = matched;
         let counting = match (hash, &rule.allowance) {
             (Some(_), _) => Counting::Local,
@@ -136,7 +136,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Finds whether this rule denies the request. It changes no bucket.
     #[inline(always)]
-    pub(super) fn test(&mut self, request: &mut LockedRequest<'_, 'p>) {
+    pub(crate) fn test(&mut self, request: &mut LockedRequest<'_, 'p>) {
         let only_tests_slots = self.only_tests_slots();
         let cost = if only_tests_slots { 1 } else { self.matched.cost };
         self.denial = match &self.counting {
@@ -262,7 +262,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Reads the values for the verdict. `None` means that there is no capacity to report.
     #[inline(always)]
-    pub(super) fn read(&mut self, request: &mut LockedRequest<'_, 'p>) -> Option<BucketReading> {
+    pub(crate) fn read(&mut self, request: &mut LockedRequest<'_, 'p>) -> Option<BucketReading> {
         let fixed = |limit, remaining, reset_after| BucketReading {
             limit,
             remaining,
@@ -320,14 +320,14 @@ impl<'p> RuleCheck<'p> {
     }
 
     #[inline(always)]
-    pub(super) fn close(&mut self, request: &mut LockedRequest<'_, 'p>) {
+    pub(crate) fn close(&mut self, request: &mut LockedRequest<'_, 'p>) {
         if self.is_open {
             request.shards[self.shard].close(&mut self.bucket);
         }
     }
 
     /// Whether this rule stops the request. A shadow limit never does.
-    pub(super) fn refuses(&self) -> bool {
+    pub(crate) fn refuses(&self) -> bool {
         self.denial.is_some() && !self.matched.rule.shadow
     }
 
@@ -337,7 +337,7 @@ impl<'p> RuleCheck<'p> {
     }
 
     /// Whether an acknowledgement may lift this rule's denial.
-    pub(super) fn is_worth_waiting(&self) -> bool {
+    pub(crate) fn is_worth_waiting(&self) -> bool {
         self.is_short() && self.bucket.parameters().is_some_and(Parameters::may_wait)
     }
 }

@@ -52,11 +52,7 @@ impl<'p> RuleCheck<'p> {
 
     /// Like [`Self::open`], but only estimates whether there is room. Unless the rule check
     /// `is_copy`, the caller must close it.
-    pub(in crate::check) fn probe(
-        &mut self,
-        request: &mut LockedRequest<'_, 'p>,
-        is_copy: bool,
-    ) -> Counted {
+    pub(crate) fn probe(&mut self, request: &mut LockedRequest<'_, 'p>, is_copy: bool) -> Counted {
         let rule = self.matched.rule;
         let id = self.bucket.id;
         if self.matched.hash.is_none() {

@@ -5,19 +5,20 @@ use std::time::Duration;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
-use super::callers::Callers;
-use super::context::Stages;
-use super::deferred::{self, Resumed};
-use super::exact::ConcludedRule;
-use super::gather::{DecidedBy, GatheredRules};
-use super::holds::{hold_of, protect};
-use super::intent::{Intent, RuleMatch};
 use super::range::RangeCut;
-use super::rule_check::{RuleCheck, UNKNOWN_WAIT};
-use super::ticket::Ticket;
-use super::verdicts::Verdicts;
+use super::record::cut_ttl_ns;
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::deferred::{self, Resumed};
+use crate::check::exact::ConcludedRule;
+use crate::check::gather::{DecidedBy, GatheredRules};
+use crate::check::holds::{hold_of, protect};
+use crate::check::intent::{Intent, RuleMatch};
+use crate::check::rule_check::{RuleCheck, UNKNOWN_WAIT};
+use crate::check::ticket::Ticket;
+use crate::check::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
-use crate::ledger::{cut_ttl_ns, ns};
+use crate::ledger::ns;
 use crate::model::{
     BucketHold, BucketId, COSTS_MAX, Costs, DEFAULT_TTL, Decision, HOLDS_MAX, Reason, Request,
     RequestError, Reservation, ReserveOptions, Reserved, TTL_MAX, Unmatched, Verdict, Wait,

@@ -1,7 +1,7 @@
 //! Passes the records of reservations to peers, the storage and the next process, and takes them
 //! back.
 
-use super::booking::Bookkeeper;
+use super::keeper::Bookkeeper;
 use super::slots::SlotRestoration;
 use crate::ledger::{ChangeOrigin, LedgerEntry, LedgerTable};
 use crate::model::{

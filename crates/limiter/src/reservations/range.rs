@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::rule_check::{Counting, LockedRequest, RuleCheck};
+use crate::check::rule_check::{Counting, LockedRequest, RuleCheck};
 
 /// The locked buckets of a reservation that count a unit in which it has a minimum.
 pub(super) struct RangeCut<'a, 'p> {

@@ -1,7 +1,7 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
+use super::change::{self, ChangedHold, HoldChange};
 use crate::check::exact::{self, Returner, presumed_when};
-use crate::check::settle::{self, ChangedHold, HoldChange};
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
     Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
@@ -194,7 +194,7 @@ impl<'a> Bookkeeper<'a> {
             return ChangedHold { returned: change.returned, when, overflow_weight: 0 };
         }
         ledger.feeds.add_bucket(id);
-        settle::change(self.state, self.plan, self.now_ns, hold, change)
+        change::change(self.state, self.plan, self.now_ns, hold, change)
     }
 
     /// Pairs each hold with its rule. A rule that a reload has removed, or that no longer counts,

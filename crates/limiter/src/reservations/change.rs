@@ -1,9 +1,9 @@
 //! Changes what a reservation has in one bucket. The keeper decides when.
 
-use super::callers::Callers;
-use super::context::Stages;
-use super::holds::{give_back, hold_of, tell_witness};
-use super::intent::{Intent, RuleMatch};
+use crate::check::callers::Callers;
+use crate::check::context::Stages;
+use crate::check::holds::{give_back, hold_of, tell_witness};
+use crate::check::intent::{Intent, RuleMatch};
 use crate::counters::RuleEvent;
 use crate::model::{BucketHold, Op, Verdict, When};
 use crate::plan::Rule;
@@ -11,24 +11,24 @@ use crate::state::{LimiterState, PinnedPlan};
 
 /// A change to one bucket. No other request sees a state between its two steps.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HoldChange {
+pub(super) struct HoldChange {
     /// Units of the hold to return, as far as they still count.
-    pub(crate) returned: u64,
+    pub(super) returned: u64,
     /// Units to debit afterwards.
-    pub(crate) debited: u64,
+    pub(super) debited: u64,
 }
 
 /// What a [`HoldChange`] has done.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ChangedHold {
-    pub(crate) returned: u64,
+pub(super) struct ChangedHold {
+    pub(super) returned: u64,
     /// Where the debited units count, as in a [`BucketHold`].
-    pub(crate) when: When,
-    pub(crate) overflow_weight: u8,
+    pub(super) when: When,
+    pub(super) overflow_weight: u8,
 }
 
 /// Applies `change` to the bucket of `hold`.
-pub(crate) fn change(
+pub(super) fn change(
     state: &LimiterState,
     plan: &PinnedPlan<'_>,
     now_ns: u64,

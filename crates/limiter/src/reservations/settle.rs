@@ -2,16 +2,9 @@
 //!
 //! Any node notes a settlement in the ledger, but only the reservation's keeper changes the buckets.
 //! Those changes replicate as ordinary usage, so a settlement counts exactly once however often and
-//! wherever it arrives. [`booking`] has the keeper's steps, and [`handle`] the exchange of records.
+//! wherever it arrives.
 
-mod booking;
-mod handle;
-mod slots;
-
-pub use handle::LedgerHandle;
-pub use slots::SlotRestoration;
-
-use self::booking::Bookkeeper;
+use super::keeper::Bookkeeper;
 use crate::ledger::{ChangeOrigin, LedgerEntry};
 use crate::model::{
     BookingStage, RequestError, ReservationId, SettleOutcome, Settled, Settlement, Wait,

@@ -3,49 +3,27 @@
 use std::time::Duration;
 
 use crate::algorithm::Now;
+use crate::ledger::ns;
 use crate::model::{
-    AMENDMENTS_MAX, Amendment, BookingStage, BucketHold, Closing, DEFAULT_TTL, REMEMBERED_FOR,
-    ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
+    AMENDMENTS_MAX, Amendment, BookingStage, BucketHold, Closing, DEFAULT_TTL, ReservationExpiry,
+    ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
 };
 use crate::plan::{ActivePlan, Rule, unit_id};
 
 /// The time to live for a caller who wants `ttl`.
-pub(crate) fn cut_ttl_ns(ttl: Option<Duration>, default_ns: u64, max_ns: u64) -> u64 {
+pub(super) fn cut_ttl_ns(ttl: Option<Duration>, default_ns: u64, max_ns: u64) -> u64 {
     ttl.filter(|it| !it.is_zero()).map_or(default_ns, |it| ns(it.min(TTL_MAX))).min(max_ns)
 }
 
-pub(crate) fn ns(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).expect("the times of a reservation are hours")
-}
-
 impl ReservationRecord {
-    /// After this time no node acts on the record, so a copy that returns late repeats nothing.
-    pub(crate) fn forgotten_ns(&self) -> u64 {
-        self.expiry.at_ns.saturating_add(ns(REMEMBERED_FOR))
-    }
-
-    pub(crate) fn is_open(&self) -> bool {
-        self.booking.stage == BookingStage::Open
-    }
-
     /// The longest time to live: the shortest lease that its slots have in `plan`.
-    pub(crate) fn ttl_max_ns(&self, plan: &ActivePlan) -> u64 {
+    pub(super) fn ttl_max_ns(&self, plan: &ActivePlan) -> u64 {
         let rules = self.booking.holds.iter().filter_map(|hold| plan.rule_by_id(hold.rule));
         rules.filter_map(Rule::enforced_lease_ns).fold(ns(TTL_MAX), u64::min)
     }
 
-    /// When the reservation last changed, as far as its record tells.
-    pub(super) fn changed_ns(&self) -> u64 {
-        let ReservationExpiry { at_ns, ttl_ns, .. } = self.expiry;
-        if self.booking.stage == BookingStage::Expired {
-            at_ns
-        } else {
-            at_ns.saturating_sub(ttl_ns)
-        }
-    }
-
     /// Notes `settlement` for the keeper. The low bits of `member` tag a renewal.
-    pub(crate) fn note(
+    pub(super) fn note(
         &mut self,
         plan: &ActivePlan,
         now: Now,
@@ -89,7 +67,7 @@ impl ReservationRecord {
     }
 
     /// Takes over what `other` knows better. Returns whether anything changed.
-    pub(crate) fn merge(&mut self, other: Self) -> bool {
+    pub(super) fn merge(&mut self, other: Self) -> bool {
         let (mine, theirs) = (self.progress(), other.progress());
         let newest_version = self.expiry.version.max(other.expiry.version);
         let is_first_booking = mine.0 == BookingStage::Unseen && theirs > mine;
@@ -141,14 +119,14 @@ impl ReservationRecord {
     }
 
     /// Adds an amendment that this node has applied, as the next step of its change.
-    pub(crate) fn add_amendment(&mut self, amendment: Amendment) {
+    pub(super) fn add_amendment(&mut self, amendment: Amendment) {
         let known = self.amendments.iter().filter(|it| it.change() == amendment.change()).count();
         self.amend(vec![Amendment { step: u8::try_from(known).unwrap_or(u8::MAX), ..amendment }]);
     }
 
     /// Returns a step that makes some change count as the booking says: once, or not at all if it
     /// is overruled. Its author and its number are yet to be set.
-    pub(crate) fn due_correction(&self) -> Option<Amendment> {
+    pub(super) fn due_correction(&self) -> Option<Amendment> {
         if self.amendments.len() >= AMENDMENTS_MAX {
             return None;
         }
@@ -165,7 +143,7 @@ impl ReservationRecord {
     }
 
     /// Orders the bookings of one reservation.
-    pub(crate) fn progress(&self) -> (BookingStage, u32, u64) {
+    pub(super) fn progress(&self) -> (BookingStage, u32, u64) {
         (self.booking.stage, self.booking.revision, self.booking.keeper)
     }
 }

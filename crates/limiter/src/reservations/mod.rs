@@ -1,0 +1,21 @@
+//! Reservations: checks whose costs are settled later. Their records are in [`crate::ledger`].
+//!
+//! 1. [`grant`] takes the estimate through the stages of a check, after [`range`] has cut it.
+//! 2. [`settle`] notes a commit, release or renewal in the [`record`], on any node.
+//! 3. The [`keeper`] applies it, with a [`change`] in each bucket.
+//!
+//! [`handle`] exchanges the records with peers and the storage, and [`slots`] restores the slots of
+//! concurrency limits from them.
+
+mod change;
+pub(crate) mod grant;
+pub(crate) mod handle;
+mod keeper;
+mod range;
+mod record;
+pub(crate) mod settle;
+mod slots;
+
+pub use grant::{ReserveAnswer, ReserveTicket};
+pub use handle::LedgerHandle;
+pub use slots::SlotRestoration;
