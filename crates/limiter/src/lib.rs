@@ -21,9 +21,11 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `released` | former names |
-//! | `limiter`, [`replication`] | the public handle; the items that only a cluster needs |
+//! | `limiter`, [`replication`] | the ordinary methods of [`Limiter`]; the items that only a cluster needs |
 //! | `reservations`, `saver` | the grant, settlement and expiry of reservations; saving and loading |
-//! | `check`, `replica`, `operator` | requests, with exact limits in `check/exact/`; replication; operator commands |
+//! | `check` | requests, with exact limits in `check/exact/` |
+//! | `handle` | the type [`Limiter`], to which the modules above add methods |
+//! | `replica`, `operator` | replication; operator commands |
 //! | `state` | the data that those modules share, and reloads |
 //! | `reactions` | passes the reports of buckets to the features; gaps |
 //! | `lockout` | blocks keys that exceed a limit |
@@ -38,6 +40,7 @@ mod algorithm;
 mod bucket;
 mod check;
 mod counters;
+mod handle;
 mod history;
 mod ledger;
 mod limiter;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::context::Stages;
 use crate::bucket::Allowance;
+use crate::handle::Limiter;
 use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Quota, Request, Wait};
 use crate::plan::{Listing, Plan, Rule};
@@ -50,14 +51,19 @@ pub struct UsageReader<'l> {
     index: usize,
 }
 
-impl<'l> UsageReader<'l> {
-    pub(crate) fn new(state: &'l LimiterState, name: &str) -> Option<Self> {
-        let plan = state.pin();
+/// # Usage by key
+impl Limiter {
+    /// Returns the handle that reads the usage of keys in the limit or override `name`. `None` means
+    /// that there is no such rule, or that it is not [by a single key](crate::Rule::is_by_single_key).
+    pub fn usage_reader(&self, name: &str) -> Option<UsageReader<'_>> {
+        let plan = self.state.pin();
         let is_named = |rule: &Rule| rule.name() == name && rule.is_by_single_key();
         let index = plan.rules().iter().position(is_named)?;
-        Some(Self { state, plan, index })
+        Some(UsageReader { state: &self.state, plan, index })
     }
+}
 
+impl UsageReader<'_> {
     /// The active plan.
     pub fn plan(&self) -> &Arc<Plan> {
         &(*self.plan).plan

@@ -21,7 +21,7 @@ pub(crate) mod service_limits;
 mod short;
 pub(crate) mod stages;
 pub(crate) mod ticket;
-pub(crate) mod together;
+mod together;
 pub(crate) mod verdicts;
 pub(crate) mod why;
 

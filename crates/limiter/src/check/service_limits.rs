@@ -9,9 +9,9 @@ use super::intent::{Intent, RuleMatch, RuleMatches};
 use super::short::RULES_MAX;
 use super::ticket::Answer;
 use super::verdicts::{Verdicts, verdict};
-use crate::model::{Op, Reason, Request, RequestError, Verdict, Wait};
+use crate::handle::Limiter;
+use crate::model::{Decision, Op, Reason, Request, RequestError, Verdict, Wait};
 use crate::plan::{ActivePlan, Rule};
-use crate::state::LimiterState;
 use crate::store::StalePlan;
 
 /// The draft's unit for a concurrency limit.
@@ -38,54 +38,70 @@ pub struct ServiceLimit<'p> {
     pub more_after: Option<Wait>,
 }
 
-/// See [`crate::Limiter::check_with_limits`].
-pub(crate) fn check<'l>(
-    state: &'l LimiterState,
-    now_ns: u64,
-    request: &Request<'_>,
-    may_defer: bool,
-    limits: &mut Vec<ServiceLimit<'l>>,
-) -> Result<Answer<'l>, RequestError> {
-    limits.clear();
-    let plan = state.plan();
-    let stages = Stages { state, plan: &plan, now_ns };
-    let mut matches = RuleMatches::new();
-    let faults = stages.match_rules(request, |matched| matches.push(matched))?;
-    stages.prefetch(&matches);
-    let mut results = ArrayVec::<_, RULES_MAX>::new();
-    let report = |verdict, next_unit| results.push((verdict, next_unit));
-    if stages.check_short(request, (&matches, faults), true, report).is_none() {
-        let answer = stages.finish(request, may_defer, &matches, faults)?;
-        if let Answer::Decided(decision) = &answer {
-            *limits = find(state, now_ns, request, &decision.verdict);
+/// # Quotas for response headers
+impl Limiter {
+    /// Like [`Limiter::check`]. If that decides, it replaces `limits` by the decision's
+    /// [`Limiter::service_limits`]. A deferred check leaves `limits` empty.
+    ///
+    /// This is faster than the two calls, because it usually reads each bucket once.
+    ///
+    /// # Errors
+    /// See [`Limiter::decide`].
+    pub fn check_with_limits<'l>(
+        &'l self,
+        now_ns: u64,
+        request: &Request<'_>,
+        may_defer: bool,
+        limits: &mut Vec<ServiceLimit<'l>>,
+    ) -> Result<Answer<'l>, RequestError> {
+        limits.clear();
+        let plan = self.state.plan();
+        let stages = Stages { state: &self.state, plan: &plan, now_ns };
+        let mut matches = RuleMatches::new();
+        let faults = stages.match_rules(request, |matched| matches.push(matched))?;
+        stages.prefetch(&matches);
+        let mut results = ArrayVec::<_, RULES_MAX>::new();
+        let report = |verdict, next_unit| results.push((verdict, next_unit));
+        if stages.check_short(request, (&matches, faults), true, report).is_none() {
+            let answer = stages.finish(request, may_defer, &matches, faults)?;
+            if let Answer::Decided(decision) = &answer {
+                *limits = self.service_limits(now_ns, request, decision);
+            }
+            return Ok(answer);
         }
-        return Ok(answer);
-    }
-    let mut verdicts = Verdicts::new(request.details);
-    results.iter().for_each(|(verdict, _)| verdicts.add(*verdict));
-    let decision = stages.answer(&Intent::CHECK, verdicts);
-    limits.reserve(matches.len());
-    for (matched, (own, next_unit)) in matches.iter().zip(&results) {
-        if !own.shadow {
-            add(limits, matched.rule, own, &decision.verdict, |_| *next_unit);
+        let mut verdicts = Verdicts::new(request.details);
+        results.iter().for_each(|(verdict, _)| verdicts.add(*verdict));
+        let decision = stages.answer(&Intent::CHECK, verdicts);
+        limits.reserve(matches.len());
+        for (matched, (own, next_unit)) in matches.iter().zip(&results) {
+            if !own.shadow {
+                add(limits, matched.rule, own, &decision.verdict, |_| *next_unit);
+            }
         }
+        Ok(Answer::Decided(decision))
     }
-    Ok(Answer::Decided(decision))
-}
 
-pub(crate) fn find<'l>(
-    state: &'l LimiterState,
-    now_ns: u64,
-    request: &Request<'_>,
-    deciding: &Verdict<'l>,
-) -> Vec<ServiceLimit<'l>> {
-    // A ban or list decided, or no limit has a capacity.
-    if deciding.limit.is_none() {
-        return Vec::new();
+    /// Returns the caller's quota in each limit that `request` used, for the `RateLimit` headers.
+    /// Call it right after the `decision` on that request. It spends and counts nothing.
+    ///
+    /// A request uses the enforced limits in which it has a cost, and those that deny it. A peek
+    /// uses all that apply. The deciding limit comes first, then the others in configuration order.
+    pub fn service_limits<'l>(
+        &'l self,
+        now_ns: u64,
+        request: &Request<'_>,
+        decision: &Decision<'l>,
+    ) -> Vec<ServiceLimit<'l>> {
+        let state = &self.state;
+        let deciding = &decision.verdict;
+        // A ban or list decided, or no limit has a capacity.
+        if deciding.limit.is_none() {
+            return Vec::new();
+        }
+        let read = |plan: &ActivePlan| read_all(Stages { state, plan, now_ns }, request, deciding);
+        let unpinned = read(&state.plan());
+        unpinned.or_else(|StalePlan| read(&state.pin())).expect("no reload overtakes a pinned plan")
     }
-    let read = |plan: &ActivePlan| read_all(Stages { state, plan, now_ns }, request, deciding);
-    let unpinned = read(&state.plan());
-    unpinned.or_else(|StalePlan| read(&state.pin())).expect("no reload overtakes a pinned plan")
 }
 
 fn read_all<'l: 'p, 'p>(

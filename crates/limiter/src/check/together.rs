@@ -10,9 +10,9 @@ use super::intent::Intent;
 use super::ticket::{Ticket, rematch};
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
+use crate::handle::Limiter;
 use crate::model::{BucketId, Decision, Reason, Request, RequestError, Unmatched, Verdict};
 use crate::plan::Listing;
-use crate::state::LimiterState;
 use crate::store::StalePlan;
 use crate::uplink::PendingReply;
 
@@ -52,59 +52,92 @@ impl TogetherTicket {
     }
 }
 
-pub(crate) fn check<'l>(
-    state: &'l LimiterState,
-    now_ns: u64,
-    requests: &[Request<'_>],
-    may_defer: bool,
-) -> Result<TogetherAnswer<'l>, RequestError> {
-    requests.iter().try_for_each(Request::validate)?;
-    loop {
-        let plan = state.plan();
-        let (stages, mut rules) = (Stages { state, plan: &plan, now_ns }, GatheredRules::default());
-        let checks = requests.iter().map(|it| rules.add(stages, it, u64::saturating_add));
-        let checks = checks.collect::<Result<Vec<_>, _>>()?;
-        let is_peek = rules.matches.iter().all(|it| it.cost == 0);
-        let intent = Intent { is_peek, may_defer, ..Intent::CHECK };
-        if let Ok(answer) = attempt(stages, intent, Callers::Requests(requests), &rules, checks) {
-            return Ok(answer);
-        }
+/// # Deciding several checks as one
+impl Limiter {
+    /// Decides `requests` atomically at `now_ns`: if a limit denies one, none spends anything.
+    ///
+    /// Each request is treated as a check, regardless of its operation. A bucket that several
+    /// requests match must cover their total cost. Each decision reflects only its own request's
+    /// limits, so it can say `allowed` although another request caused all to be denied.
+    ///
+    /// This never waits. A check that could be deferred is denied with [`crate::Reason::Share`].
+    ///
+    /// # Errors
+    /// Reports the first request that violates a bound. Nothing has changed.
+    pub fn decide_together(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+    ) -> Result<Vec<Decision<'_>>, RequestError> {
+        Ok(match self.check_together(now_ns, requests, false)? {
+            TogetherAnswer::Decided(decisions) => decisions,
+            TogetherAnswer::Deferred(_) => unreachable!("the checks may not be deferred"),
+        })
     }
-}
 
-/// Like [`deferred::retry`].
-pub(crate) fn retry(
-    state: &LimiterState,
-    now_ns: u64,
-    TogetherTicket { mut ticket, mut checks }: TogetherTicket,
-    may_defer: bool,
-) -> TogetherAnswer<'_> {
-    let plan = state.pin();
-    let stages = Stages { state, plan: &plan, now_ns };
-    match deferred::resume(stages, &plan, &mut ticket, may_defer) {
-        Resumed::Concluded(rules) => {
-            let all: Vec<_> = rules.iter().map(|it| it.verdict).collect();
-            answer(stages, &ticket.0.intent, &checks, &all)
-        }
-        Resumed::Again(intent, rules) => {
-            // A reload may have removed some rules, which moves the others.
-            let mut next = 0..;
-            let places =
-                ticket.0.matches.iter().map(|it| rematch(&plan, it).and_then(|_| next.next()));
-            let places: Vec<_> = places.collect();
-            for check in &mut checks {
-                if let DecidedBy::Rules(own) = check {
-                    *own = own.iter().filter_map(|at| places[*at]).collect();
-                }
+    /// Like [`Limiter::decide_together`], but a member defers the checks if `may_defer` is set and
+    /// its peers must acknowledge first.
+    ///
+    /// # Errors
+    /// Reports the first request that violates a bound. Nothing has changed.
+    pub fn check_together(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        may_defer: bool,
+    ) -> Result<TogetherAnswer<'_>, RequestError> {
+        requests.iter().try_for_each(Request::validate)?;
+        loop {
+            let plan = self.state.plan();
+            let stages = Stages { state: &self.state, plan: &plan, now_ns };
+            let mut rules = GatheredRules::default();
+            let checks = requests.iter().map(|it| rules.add(stages, it, u64::saturating_add));
+            let checks = checks.collect::<Result<Vec<_>, _>>()?;
+            let is_peek = rules.matches.iter().all(|it| it.cost == 0);
+            let intent = Intent { is_peek, may_defer, ..Intent::CHECK };
+            let callers = Callers::Requests(requests);
+            if let Ok(answer) = attempt(stages, intent, callers, &rules, checks) {
+                return Ok(answer);
             }
-            attempt(stages, intent, Callers::Deferred(&ticket), &rules, checks)
-                .expect("the plan is pinned")
         }
     }
-}
 
-pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: TogetherTicket) {
-    deferred::abandon(state, now_ns, ticket.ticket);
+    /// Like [`Limiter::retry`], for checks that were deferred together.
+    pub fn retry_together(
+        &self,
+        now_ns: u64,
+        ticket: TogetherTicket,
+        is_last: bool,
+    ) -> TogetherAnswer<'_> {
+        let TogetherTicket { mut ticket, mut checks } = ticket;
+        let plan = self.state.pin();
+        let stages = Stages { state: &self.state, plan: &plan, now_ns };
+        match deferred::resume(stages, &plan, &mut ticket, !is_last) {
+            Resumed::Concluded(rules) => {
+                let all: Vec<_> = rules.iter().map(|it| it.verdict).collect();
+                answer(stages, &ticket.0.intent, &checks, &all)
+            }
+            Resumed::Again(intent, rules) => {
+                // A reload may have removed some rules, which moves the others.
+                let mut next = 0..;
+                let places =
+                    ticket.0.matches.iter().map(|it| rematch(&plan, it).and_then(|_| next.next()));
+                let places: Vec<_> = places.collect();
+                for check in &mut checks {
+                    if let DecidedBy::Rules(own) = check {
+                        *own = own.iter().filter_map(|at| places[*at]).collect();
+                    }
+                }
+                attempt(stages, intent, Callers::Deferred(&ticket), &rules, checks)
+                    .expect("the plan is pinned")
+            }
+        }
+    }
+
+    /// Like [`Limiter::abandon`], for checks that were deferred together.
+    pub fn abandon_together(&self, now_ns: u64, ticket: TogetherTicket) {
+        deferred::abandon(&self.state, now_ns, ticket.ticket);
+    }
 }
 
 fn attempt<'l: 'p, 'p>(

@@ -3,7 +3,7 @@
 use super::Limiter;
 use crate::bucket::SyncState;
 use crate::history::HistoryGuard;
-use crate::model::{BucketId, BucketState, Freshness, ShareCounts};
+use crate::model::{BucketId, BucketState, Freshness, RoundTrip, ShareCounts};
 use crate::plan::Plan;
 use crate::repairs::RepairList;
 use crate::replica::Replica;
@@ -42,6 +42,19 @@ impl Limiter {
     /// Returns whether some shards have yet to get the latest change of the group.
     pub fn is_regrouping(&self) -> bool {
         self.regrouping.lock().is_pending()
+    }
+
+    /// Returns the round trip by which a member's requests wait. They may wait if the peers or the
+    /// leader can answer in time, and need as long as the slower of those.
+    #[doc(hidden)]
+    #[inline]
+    pub fn round_trip(&self) -> RoundTrip {
+        let (peers, leader) =
+            (self.sync_state().conditions.round_trip(), self.uplink().round_trip());
+        RoundTrip {
+            least_ns: peers.least_ns.min(leader.least_ns),
+            smoothed_ns: peers.smoothed_ns.max(leader.smoothed_ns),
+        }
     }
 
     /// Returns whether an early flush was requested since the last call. Call this after a check,

@@ -1,10 +1,7 @@
-//! The public handle. Each method hands over to the module that does the work.
+//! The ordinary methods of the public handle. Each hands over to the module that does the work.
 
-mod exact;
 mod insight;
-mod key_usage;
 mod member;
-mod reservations;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,29 +10,17 @@ use parking_lot::Mutex;
 
 pub use self::insight::PlanDigests;
 use crate::bucket::Spent;
-use crate::check::service_limits::{self, ServiceLimit};
-use crate::check::why::{self, AppliedRule, Why};
-use crate::check::{
-    Answer, Ticket, TogetherAnswer, TogetherTicket, batch, deferred, stages, together,
-};
+use crate::check::{Answer, Ticket, batch, deferred, stages};
 use crate::counters::LimiterEvent;
+pub use crate::handle::Limiter;
 use crate::model::{
     BucketId, Decision, Operated, Operation, OperationError, Quota, Request, RequestError, Witness,
 };
 use crate::operator::{self, ActiveCommands, Banned, OperatorCommand, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
-use crate::replica::Regrouping;
-use crate::reservations::settle;
+use crate::reservations;
 use crate::saver::Saver;
 use crate::state::{LimiterState, ShareConfig, StoreConfig};
-
-/// A rate limiter on one node. Threads share it by reference.
-#[derive(Debug)]
-pub struct Limiter {
-    state: LimiterState,
-    commands: ActiveCommands,
-    regrouping: Mutex<Regrouping>,
-}
 
 /// The occupancy of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,22 +37,16 @@ pub struct Usage {
 impl Limiter {
     /// Creates a standalone limiter with every bucket full.
     pub fn new(plan: Plan, config: StoreConfig) -> Self {
-        Self {
-            state: LimiterState::new(plan, config, None),
-            commands: ActiveCommands::new(None),
-            regrouping: Mutex::default(),
-        }
+        let state = LimiterState::new(plan, config, None);
+        Self { state, commands: ActiveCommands::new(None), regrouping: Mutex::default() }
     }
 
     /// Creates a cluster member's limiter with every bucket full. It uses only its own partition
     /// quota until the cluster state machine drives its replication methods.
     pub fn new_member(plan: Plan, config: StoreConfig, share: ShareConfig) -> Self {
         let commands = ActiveCommands::new(share.view.own_id());
-        Self {
-            state: LimiterState::new(plan, config, Some(share)),
-            commands,
-            regrouping: Mutex::default(),
-        }
+        let state = LimiterState::new(plan, config, Some(share));
+        Self { state, commands, regrouping: Mutex::default() }
     }
 
     /// Sets an observer that is notified of all local usage.
@@ -109,7 +88,7 @@ impl Limiter {
             self.replica().drop_removed_rows(&before);
         }
         self.commands.reapply(&self.state, now_ns);
-        settle::handle_reload(&self.state);
+        reservations::handle_reload(&self.state);
         Ok(replaced)
     }
 }
@@ -177,56 +156,6 @@ impl Limiter {
         batch::check(&self.state, now_ns, requests, may_defer, answer);
     }
 
-    /// Decides `requests` atomically at `now_ns`: if a limit denies one, none spends anything.
-    ///
-    /// Each request is treated as a check, regardless of its operation. A bucket that several
-    /// requests match must cover their total cost. Each decision reflects only its own request's
-    /// limits, so it can say `allowed` although another request caused all to be denied.
-    ///
-    /// This never waits. A check that could be deferred is denied with [`crate::Reason::Share`].
-    ///
-    /// # Errors
-    /// Reports the first request that violates a bound. Nothing has changed.
-    pub fn decide_together(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-    ) -> Result<Vec<Decision<'_>>, RequestError> {
-        Ok(match self.check_together(now_ns, requests, false)? {
-            TogetherAnswer::Decided(decisions) => decisions,
-            TogetherAnswer::Deferred(_) => unreachable!("the checks may not be deferred"),
-        })
-    }
-
-    /// Like [`Limiter::decide_together`], but a member defers the checks if `may_defer` is set and
-    /// its peers must acknowledge first.
-    ///
-    /// # Errors
-    /// Reports the first request that violates a bound. Nothing has changed.
-    pub fn check_together(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-        may_defer: bool,
-    ) -> Result<TogetherAnswer<'_>, RequestError> {
-        together::check(&self.state, now_ns, requests, may_defer)
-    }
-
-    /// Like [`Limiter::retry`], for checks that were deferred together.
-    pub fn retry_together(
-        &self,
-        now_ns: u64,
-        ticket: TogetherTicket,
-        is_last: bool,
-    ) -> TogetherAnswer<'_> {
-        together::retry(&self.state, now_ns, ticket, !is_last)
-    }
-
-    /// Like [`Limiter::abandon`], for checks that were deferred together.
-    pub fn abandon_together(&self, now_ns: u64, ticket: TogetherTicket) {
-        together::abandon(&self.state, now_ns, ticket);
-    }
-
     /// Retries a deferred check after its bucket was acknowledged. At the deadline, set `is_last`
     /// to force a decision.
     pub fn retry(&self, now_ns: u64, ticket: Ticket, is_last: bool) -> Answer<'_> {
@@ -241,56 +170,6 @@ impl Limiter {
     /// Cancels a deferred check without spending anything.
     pub fn abandon(&self, now_ns: u64, ticket: Ticket) {
         deferred::abandon(&self.state, now_ns, ticket);
-    }
-
-    /// Returns the caller's quota in each limit that `request` used, for the `RateLimit` headers.
-    /// Call it right after the `decision` on that request. It spends and counts nothing.
-    ///
-    /// A request uses the enforced limits in which it has a cost, and those that deny it. A peek
-    /// uses all that apply. The deciding limit comes first, then the others in configuration order.
-    pub fn service_limits<'l>(
-        &'l self,
-        now_ns: u64,
-        request: &Request<'_>,
-        decision: &Decision<'l>,
-    ) -> Vec<ServiceLimit<'l>> {
-        service_limits::find(&self.state, now_ns, request, &decision.verdict)
-    }
-
-    /// Like [`Limiter::check`]. If that decides, it replaces `limits` by the decision's
-    /// [`Limiter::service_limits`]. A deferred check leaves `limits` empty.
-    ///
-    /// This is faster than the two calls, because it usually reads each bucket once.
-    ///
-    /// # Errors
-    /// See [`Limiter::decide`].
-    pub fn check_with_limits<'l>(
-        &'l self,
-        now_ns: u64,
-        request: &Request<'_>,
-        may_defer: bool,
-        limits: &mut Vec<ServiceLimit<'l>>,
-    ) -> Result<Answer<'l>, RequestError> {
-        service_limits::check(&self.state, now_ns, request, may_defer, limits)
-    }
-
-    /// Explains how a check with the costs of `request` would be decided at `now_ns`. This
-    /// evaluates every rule, and changes no bucket or counter.
-    ///
-    /// # Errors
-    /// Fails if the request violates a bound.
-    pub fn why(&self, now_ns: u64, request: &Request<'_>) -> Result<Why<'_>, RequestError> {
-        why::explain(&self.state, now_ns, request)
-    }
-
-    /// Returns the rules that would decide `request`, or none if a list decides it. It is much
-    /// faster than [`Limiter::why`], and serves our own tools.
-    ///
-    /// # Errors
-    /// Fails if the request violates a bound.
-    #[doc(hidden)]
-    pub fn applied_rules(&self, request: &Request<'_>) -> Result<Vec<AppliedRule>, RequestError> {
-        why::applied_rules(&self.state, request)
     }
 }
 
@@ -310,7 +189,7 @@ impl Limiter {
     pub fn sweep(&self, now_ns: u64, buckets: usize) {
         self.commands.expire(&self.state, now_ns);
         self.state.make_space_on_demand(now_ns);
-        settle::sweep(&self.state, now_ns);
+        reservations::sweep(&self.state, now_ns);
         self.state.top.advance(now_ns, &self.state.plan());
         let expired = self.state.store.sweep(now_ns, buckets, &self.state.pin());
         self.state.counters.add(LimiterEvent::Expired, expired);

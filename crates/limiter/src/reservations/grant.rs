@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::range::RangeCut;
 use super::record::cut_ttl_ns;
+use super::settle::expire;
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
 use crate::check::deferred::{self, Resumed};
@@ -18,6 +19,7 @@ use crate::check::rule_check::{RuleCheck, UNKNOWN_WAIT};
 use crate::check::ticket::Ticket;
 use crate::check::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
+use crate::handle::Limiter;
 use crate::ledger::ns;
 use crate::model::{
     BucketHold, BucketId, COSTS_MAX, Costs, DEFAULT_TTL, Decision, HOLDS_MAX, Reason, Request,
@@ -25,7 +27,6 @@ use crate::model::{
     validate_costs,
 };
 use crate::plan::{Listing, Rule, unit_id};
-use crate::state::LimiterState;
 use crate::uplink::PendingReply;
 
 /// The result of a reservation that may be deferred.
@@ -80,55 +81,124 @@ impl WantedUnits {
     }
 }
 
-pub(crate) fn check<'l>(
-    state: &'l LimiterState,
-    now_ns: u64,
-    requests: &[Request<'_>],
-    options: &ReserveOptions<'_>,
-    may_defer: bool,
-) -> Result<ReserveAnswer<'l>, RequestError> {
-    requests.iter().try_for_each(Request::validate)?;
-    validate_costs(&options.min_costs)?;
-    let plan = state.pin();
-    let (stages, mut rules) = (Stages { state, plan: &plan, now_ns }, GatheredRules::default());
-    // Requests that name the same bucket describe one call, so their costs do not add up.
-    let parts = requests.iter().map(|it| rules.add(stages, it, u64::max));
-    let parts = parts.collect::<Result<SmallVec<[_; 1]>, _>>()?;
+/// # Reserving
+impl Limiter {
+    /// Decides `requests` like one check. If it passes, its costs stay reserved until
+    /// [`Limiter::settle_reservation`] or their expiry, and it has a slot in each concurrency limit.
+    ///
+    /// Several requests describe one call, as the descriptors of a gateway do. They get one decision
+    /// and one id, and each is settled only in the unit of its first cost. This never waits, like [`Limiter::decide`].
+    ///
+    /// # Errors
+    /// Fails without changing anything if a request or a minimum violates a bound.
+    pub fn reserve(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        options: &ReserveOptions<'_>,
+    ) -> Result<Reserved<'_>, RequestError> {
+        match self.check_reserve(now_ns, requests, options, false)? {
+            ReserveAnswer::Decided(reserved) => Ok(reserved),
+            ReserveAnswer::Deferred(_) => unreachable!("the reservation may not be deferred"),
+        }
+    }
 
-    let by_id = |costs: &Costs<'_>| costs.iter().map(|(unit, it)| (unit_id(unit), *it)).collect();
-    let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
-    let (minimums, unsettled) = (by_id(&options.min_costs), unsettled(requests, &parts, &rules));
-    let wanted = WantedUnits { ttl: options.ttl, granted, minimums, unsettled };
-    let without_holds = |decision| Ok(answer(stages, decision, Holds::new(), &wanted));
-    let callers = Callers::Requests(requests);
-    let mut listed = None;
-    for (at, part) in parts.iter().enumerate() {
-        if let DecidedBy::Listing(listing) = part {
-            let decision = stages.answer_listed(*listing);
-            if matches!(listing, Listing::Banned(_)) {
-                return without_holds(decision);
+    /// Like [`Limiter::reserve`], but may defer the reservation as [`Limiter::check`] does.
+    ///
+    /// # Errors
+    /// See [`Limiter::reserve`].
+    pub fn check_reserve(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        options: &ReserveOptions<'_>,
+        may_defer: bool,
+    ) -> Result<ReserveAnswer<'_>, RequestError> {
+        let state = &self.state;
+        expire(state, now_ns);
+        requests.iter().try_for_each(Request::validate)?;
+        validate_costs(&options.min_costs)?;
+        let plan = state.pin();
+        let stages = Stages { state, plan: &plan, now_ns };
+        let mut rules = GatheredRules::default();
+        // Requests that name the same bucket describe one call, so their costs do not add up.
+        let parts = requests.iter().map(|it| rules.add(stages, it, u64::max));
+        let parts = parts.collect::<Result<SmallVec<[_; 1]>, _>>()?;
+
+        let by_id =
+            |costs: &Costs<'_>| costs.iter().map(|(unit, it)| (unit_id(unit), *it)).collect();
+        let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
+        let minimums = by_id(&options.min_costs);
+        let unsettled = unsettled(requests, &parts, &rules);
+        let wanted = WantedUnits { ttl: options.ttl, granted, minimums, unsettled };
+        let without_holds = |decision| Ok(answer(stages, decision, Holds::new(), &wanted));
+        let callers = Callers::Requests(requests);
+        let refuse = |at, reason, retry_after| {
+            callers.count_refusal(state, at, reason);
+            let verdict = Verdict { retry_after, ..Verdict::uncounted("", reason) };
+            without_holds(stages.decision(verdict))
+        };
+        let mut listed = None;
+        for (at, part) in parts.iter().enumerate() {
+            if let DecidedBy::Listing(listing) = part {
+                let decision = stages.answer_listed(*listing);
+                if matches!(listing, Listing::Banned(_)) {
+                    return without_holds(decision);
+                }
+                listed = Some(decision);
+            } else if rules.is_unmatched(part) {
+                state.counters.add(LimiterEvent::Unmatched, 1);
+                if plan.unmatched() == Unmatched::Deny {
+                    return refuse(at, Reason::Unmatched, Wait::NEVER);
+                }
             }
-            listed = Some(decision);
-        } else if rules.is_unmatched(part) {
-            state.counters.add(LimiterEvent::Unmatched, 1);
-            if plan.unmatched() == Unmatched::Deny {
-                callers.count_refusal(state, at, Reason::Unmatched);
-                return without_holds(stages.decision(Verdict::uncounted("", Reason::Unmatched)));
+        }
+        if state.ledger.refuses() {
+            return refuse(0, Reason::Full, UNKNOWN_WAIT);
+        }
+        if let Some(decision) = listed.filter(|_| rules.matches.is_empty()) {
+            return without_holds(decision);
+        }
+        rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
+        let details = requests.first().is_some_and(|first| first.details);
+        let intent = Intent { details, may_defer, is_reservation: true, ..Intent::CHECK };
+        Ok(decide(stages, intent, callers, &rules, wanted))
+    }
+
+    /// Like [`Limiter::retry`], for a deferred reservation.
+    pub fn retry_reserve(
+        &self,
+        now_ns: u64,
+        ticket: ReserveTicket,
+        is_last: bool,
+    ) -> ReserveAnswer<'_> {
+        let ReserveTicket { mut ticket, mut wanted } = ticket;
+        let plan = self.state.pin();
+        let stages = Stages { state: &self.state, plan: &plan, now_ns };
+        match deferred::resume(stages, &plan, &mut ticket, !is_last) {
+            Resumed::Concluded(rules) => {
+                let intent = &ticket.0.intent;
+                let verdicts = Verdicts::of(intent.details, rules.iter().map(|it| it.verdict));
+                let mut holds = Holds::new();
+                for ConcludedRule { matched, hold, .. } in rules {
+                    let Some(RuleMatch { rule, cost, .. }) = matched else { continue };
+                    if rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == rule.unit_id) {
+                        wanted.cut(rule.unit_id, cost);
+                    }
+                    holds.extend(hold.map(|hold| (rule, hold)));
+                }
+                answer(stages, stages.answer(intent, verdicts), holds, &wanted)
+            }
+            Resumed::Again(intent, rules) => {
+                decide(stages, intent, Callers::Deferred(&ticket), &rules, *wanted)
             }
         }
     }
-    if state.ledger.refuses() {
-        callers.count_refusal(state, 0, Reason::Full);
-        let full = Verdict { retry_after: UNKNOWN_WAIT, ..Verdict::uncounted("", Reason::Full) };
-        return without_holds(stages.decision(full));
+
+    /// Cancels a deferred reservation without spending anything.
+    pub fn abandon_reserve(&self, now_ns: u64, ticket: ReserveTicket) {
+        deferred::abandon(&self.state, now_ns, ticket.ticket);
     }
-    if let Some(decision) = listed.filter(|_| rules.matches.is_empty()) {
-        return without_holds(decision);
-    }
-    rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
-    let details = requests.first().is_some_and(|first| first.details);
-    let intent = Intent { details, may_defer, is_reservation: true, ..Intent::CHECK };
-    Ok(decide(stages, intent, callers, &rules, wanted))
 }
 
 /// The buckets of several requests that count another unit than their request's first. A commit
@@ -146,40 +216,6 @@ fn unsettled(requests: &[Request<'_>], parts: &[DecidedBy], rules: &GatheredRule
     let others = rules.matches.iter().enumerate();
     let others = others.filter(|(at, it)| !it.rule.has_slots() && !is_settled(*at, it.rule));
     others.filter_map(|(_, it)| it.hash).collect()
-}
-
-/// Like [`deferred::retry`].
-pub(crate) fn retry(
-    state: &LimiterState,
-    now_ns: u64,
-    ticket: ReserveTicket,
-    may_defer: bool,
-) -> ReserveAnswer<'_> {
-    let ReserveTicket { mut ticket, mut wanted } = ticket;
-    let plan = state.pin();
-    let stages = Stages { state, plan: &plan, now_ns };
-    match deferred::resume(stages, &plan, &mut ticket, may_defer) {
-        Resumed::Concluded(rules) => {
-            let intent = &ticket.0.intent;
-            let verdicts = Verdicts::of(intent.details, rules.iter().map(|it| it.verdict));
-            let mut holds = Holds::new();
-            for ConcludedRule { matched, hold, .. } in rules {
-                let Some(RuleMatch { rule, cost, .. }) = matched else { continue };
-                if rule.is_remote && wanted.minimums.iter().any(|(of, _)| *of == rule.unit_id) {
-                    wanted.cut(rule.unit_id, cost);
-                }
-                holds.extend(hold.map(|hold| (rule, hold)));
-            }
-            answer(stages, stages.answer(intent, verdicts), holds, &wanted)
-        }
-        Resumed::Again(intent, rules) => {
-            decide(stages, intent, Callers::Deferred(&ticket), &rules, *wanted)
-        }
-    }
-}
-
-pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: ReserveTicket) {
-    deferred::abandon(state, now_ns, ticket.ticket);
 }
 
 /// Stages 3 to 6. The buckets stay locked from the cut of a range until their holds are read.

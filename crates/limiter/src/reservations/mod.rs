@@ -8,14 +8,15 @@
 //! concurrency limits from them.
 
 mod change;
-pub(crate) mod grant;
-pub(crate) mod handle;
+mod grant;
+mod handle;
 mod keeper;
 mod range;
 mod record;
-pub(crate) mod settle;
+mod settle;
 mod slots;
 
 pub use grant::{ReserveAnswer, ReserveTicket};
 pub use handle::LedgerHandle;
+pub(crate) use settle::{handle_reload, sweep};
 pub use slots::SlotRestoration;

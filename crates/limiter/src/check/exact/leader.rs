@@ -9,12 +9,13 @@ use super::marks;
 use crate::algorithm::{Count, Counter, Now};
 use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
 use crate::check::rule_check::UNKNOWN_WAIT;
+use crate::handle::Limiter;
 use crate::model::{
     Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, Op, Quota, Reason, RuleNumber,
     SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
 };
 use crate::plan::Rule;
-use crate::state::{LimiterState, PinnedPlan};
+use crate::state::PinnedPlan;
 use crate::store::{REMEMBERED, RememberedUsage};
 
 /// The clocks at the leader's decision.
@@ -46,31 +47,37 @@ struct LoadedBucket {
     denial: Option<BucketDenial>,
 }
 
-/// See [`crate::Limiter::decide_take`].
-pub(crate) fn decide(
-    state: &LimiterState,
-    clock: TakeClock,
-    take: &Take,
-    table: &mut dyn ExactTable,
-) -> Option<Vec<TakenBucket>> {
-    let plan = state.pin();
-    let quotas = take
-        .notes
-        .iter()
-        .filter_map(|it| if let TakeNote::Quotas(all) = it { Some(all) } else { None });
-    let mut quotas = quotas.flatten();
-    let buckets =
-        take.buckets.iter().map(|it| LoadedBucket::new(&plan, clock, (*it, quotas.next()), table));
-    let mut buckets = buckets.collect::<Option<SmallVec<[_; 1]>>>()?;
-    buckets.iter_mut().for_each(|bucket| bucket.follow_quota(table));
-    if take.op == TakeOp::Check {
-        cut_to_fit(&mut buckets);
+#[doc(hidden)]
+impl Limiter {
+    /// Decides `take` as the leader, on the usage in `table`. `None` means that this node lacks one
+    /// of its limits and the take has no quotas. Then nothing has changed.
+    pub fn decide_take(
+        &self,
+        clock: TakeClock,
+        take: &Take,
+        table: &mut dyn ExactTable,
+    ) -> Option<Vec<TakenBucket>> {
+        let plan = self.state.pin();
+        let quotas = take
+            .notes
+            .iter()
+            .filter_map(|it| if let TakeNote::Quotas(all) = it { Some(all) } else { None });
+        let mut quotas = quotas.flatten();
+        let buckets = take
+            .buckets
+            .iter()
+            .map(|it| LoadedBucket::new(&plan, clock, (*it, quotas.next()), table));
+        let mut buckets = buckets.collect::<Option<SmallVec<[_; 1]>>>()?;
+        buckets.iter_mut().for_each(|bucket| bucket.follow_quota(table));
+        if take.op == TakeOp::Check {
+            cut_to_fit(&mut buckets);
+        }
+        if matches!(take.op, TakeOp::Check | TakeOp::Peek) {
+            buckets.iter_mut().for_each(|bucket| bucket.test(table));
+        }
+        let is_refused = buckets.iter().any(|it| it.denial.is_some() && !it.asked.is_shadow);
+        Some(buckets.iter_mut().map(|bucket| bucket.finish(take, is_refused, table)).collect())
     }
-    if matches!(take.op, TakeOp::Check | TakeOp::Peek) {
-        buckets.iter_mut().for_each(|bucket| bucket.test(table));
-    }
-    let is_refused = buckets.iter().any(|it| it.denial.is_some() && !it.asked.is_shadow);
-    Some(buckets.iter_mut().map(|bucket| bucket.finish(take, is_refused, table)).collect())
 }
 
 /// Lowers the costs that have a range to what all enforced buckets of their unit have left.
@@ -86,7 +93,7 @@ fn cut_to_fit(buckets: &mut [LoadedBucket]) {
 }
 
 /// This node's rule and parameters for a bucket of a take, if it has that limit.
-pub(crate) fn rule_of<'p>(
+pub(super) fn rule_of<'p>(
     plan: &'p PinnedPlan<'_>,
     now_ns: u64,
     asked: &TakeBucket,

@@ -20,9 +20,7 @@ mod mirrored;
 mod owed;
 
 pub(super) use ask::{LeaderQuestion, ask};
-pub(crate) use calls::finish;
 pub(crate) use conclude::ConcludedRule;
 pub(super) use conclude::{abandon, conclude};
 pub use leader::TakeClock;
-pub(crate) use leader::{decide, rule_of};
 pub(crate) use owed::{Returner, debit, presumed_when};
