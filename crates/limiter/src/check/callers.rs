@@ -63,15 +63,8 @@ impl<'a, 'r> Callers<'a, 'r> {
     ) -> TicketMatch {
         let RuleMatch { rule, hash, cost, place } = matched;
         let key = self.key_of(state, plan, &matched).unwrap_or_default().into();
-        TicketMatch {
-            rule_number: rule.rule_number,
-            rule_id: rule.id,
-            hash,
-            cost,
-            place,
-            terms,
-            key,
-        }
+        let Rule { rule_number, id: rule_id, .. } = *rule;
+        TicketMatch { rule_number, rule_id, hash, cost, place, terms, key }
     }
 
     /// The filled-in key template of `matched`. `None` means that nobody keeps heavy hitters.

@@ -268,12 +268,9 @@ fn merged(
     let has_settlement = entry.record.booking.stage != BookingStage::Settled
         && (entry.record.closing != closing || entry.record.expiry.version > version);
     entry.is_kept &= entry.record.booking.keeper == ledger.keeper();
-    let change = match (is_outdated || (has_changed && has_settlement), has_changed) {
-        (true, _) => Some(ChangeOrigin::Here),
-        (false, true) => Some(ChangeOrigin::Elsewhere),
-        (false, false) => None,
-    };
-    Some((entry, change))
+    let is_passed_on = is_outdated || (has_changed && has_settlement);
+    let origin = if is_passed_on { ChangeOrigin::Here } else { ChangeOrigin::Elsewhere };
+    Some((entry, (is_outdated || has_changed).then_some(origin)))
 }
 
 /// Whether `entry` needs a takeover or a correction, and no peer is its keeper.

@@ -1,7 +1,7 @@
 //! The keeper's steps: it applies closings, renewals and expiries to the buckets.
 
-use super::change::{self, ChangedHold, HoldChange};
-use crate::check::exact::{self, Returner, presumed_when};
+use super::change::{ChangedHold, HoldChange};
+use crate::check::exact::Returner;
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
     Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
@@ -56,10 +56,9 @@ impl<'a> Bookkeeper<'a> {
     pub(super) fn correct(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
         while let Some((mut correction, author)) = record.due_correction().zip(ledger.member) {
             let change = record.amendments.iter().find(|it| it.change() == correction.change());
-            let returner = match change.filter(|it| it.hold.is_charged) {
-                Some(debit) => Returner::of_debit(record, debit.keeper),
-                None => Returner::of(record),
-            };
+            let debit = change.filter(|it| it.hold.is_charged);
+            let returner = Returner::of(record, self.now_ns);
+            let returner = debit.map_or(returner, |it| returner.for_debit(it.keeper));
             for (rule, hold) in self.with_rules(std::slice::from_mut(&mut correction.hold)) {
                 if hold.is_charged && rule.is_remote {
                     returner.charge_again(&self.state.uplink, hold);
@@ -72,7 +71,7 @@ impl<'a> Bookkeeper<'a> {
                     });
                 } else {
                     let change = HoldChange { returned: hold.granted, debited: 0 };
-                    self.change(ledger, returner, (rule, hold), change);
+                    self.change(ledger, returner, rule, hold, change);
                 }
             }
             let known = record.amendments.len();
@@ -85,7 +84,8 @@ impl<'a> Bookkeeper<'a> {
     }
 
     fn close(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
-        let (mut changes, returner) = (Vec::new(), Returner::of(record));
+        let returner = Returner::of(record, self.now_ns);
+        let mut changes = Vec::new();
         for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
             let cost = match &record.closing {
                 Some(Closing::Commit(costs)) if !rule.has_slots() => {
@@ -94,7 +94,7 @@ impl<'a> Bookkeeper<'a> {
                 }
                 _ => 0,
             };
-            let change = self.set_charge(ledger, returner, (rule, hold), cost);
+            let change = self.set_charge(ledger, returner, rule, hold, cost);
             changes.extend(change.filter(|_| record.booking.takeovers() > 0));
         }
         record.booking.settle();
@@ -109,12 +109,13 @@ impl<'a> Bookkeeper<'a> {
     /// An isolated node returns no units, because another keeper may have applied a commit. It
     /// gives the record up, and takes it over again once it has the records of all members.
     fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) -> bool {
-        let (mut changes, returner) = (Vec::new(), Returner::of(record));
+        let returner = Returner::of(record, self.now_ns);
+        let mut changes = Vec::new();
         let is_connected =
             self.state.sync.as_ref().is_none_or(|it| it.conditions.is_connected(self.now_ns));
         for (rule, hold) in self.with_rules(&mut record.booking.holds) {
             if rule.has_slots() || (is_connected && rule.on_expiry() == OnExpiry::Return) {
-                changes.extend(self.set_charge(ledger, returner, (rule, hold), 0));
+                changes.extend(self.set_charge(ledger, returner, rule, hold, 0));
                 hold.is_charged = false;
             }
         }
@@ -130,13 +131,14 @@ impl<'a> Bookkeeper<'a> {
 
     /// Moves each slot to now, where its lease begins again.
     fn renew(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
-        let (max_ns, returner) = (record.ttl_max_ns(self.plan), Returner::of(record));
+        let returner = Returner::of(record, self.now_ns);
+        let max_ns = record.ttl_max_ns(self.plan);
         let (booking, expiry) = (&mut record.booking, &mut record.expiry);
         for (rule, hold) in self.with_rules(&mut booking.holds) {
             if rule.has_slots() && hold.is_charged {
                 let change = HoldChange { returned: 1, debited: 1 };
                 let ChangedHold { when, overflow_weight, .. } =
-                    self.change(ledger, returner, (rule, hold), change);
+                    self.change(ledger, returner, rule, hold, change);
                 (hold.when, hold.overflow_weight) = (when, overflow_weight);
             }
         }
@@ -156,7 +158,8 @@ impl<'a> Bookkeeper<'a> {
         self,
         ledger: &mut LedgerTable,
         returner: Returner,
-        (rule, hold): (&Rule, &BucketHold),
+        rule: &Rule,
+        hold: &BucketHold,
         cost: u64,
     ) -> Option<BucketHold> {
         let charged = if hold.is_charged { hold.granted } else { 0 };
@@ -165,7 +168,7 @@ impl<'a> Bookkeeper<'a> {
         }
         let (returned, debited) = (charged.saturating_sub(cost), cost.saturating_sub(charged));
         let ChangedHold { returned, when, overflow_weight } =
-            self.change(ledger, returner, (rule, hold), HoldChange { returned, debited });
+            self.change(ledger, returner, rule, hold, HoldChange { returned, debited });
         if rule.has_slots() {
             // Calls on other nodes may be waiting for the slot.
             self.flush_early();
@@ -177,24 +180,6 @@ impl<'a> Bookkeeper<'a> {
             BucketHold { granted: returned, is_charged: false, ..hold.clone() }
         };
         (changed.granted > 0 && changed.overflow_weight == 0).then_some(changed)
-    }
-
-    fn change(
-        self,
-        ledger: &mut LedgerTable,
-        returner: Returner,
-        hold: (&Rule, &BucketHold),
-        change: HoldChange,
-    ) -> ChangedHold {
-        let id = BucketId { rule_number: hold.0.rule_number(), hash: hold.1.hash };
-        if hold.0.is_remote {
-            returner.give_back(&self.state.uplink, self.now_ns, hold, change.returned);
-            exact::debit(&self.state.uplink, hold, change.debited);
-            let when = presumed_when(&self.plan.lock(self.now_ns, id.hash), id, change.debited);
-            return ChangedHold { returned: change.returned, when, overflow_weight: 0 };
-        }
-        ledger.feeds.add_bucket(id);
-        change::change(self.state, self.plan, self.now_ns, hold, change)
     }
 
     /// Pairs each hold with its rule. A rule that a reload has removed, or that no longer counts,

@@ -126,7 +126,7 @@ impl RuleCheck<'_> {
     /// Decides a rule whose request cannot wait for the leader. `fits` says whether one take could
     /// hold all its buckets.
     fn decide_unanswered(&mut self, state: &LimiterState, fits: bool) {
-        self.denial = match unanswered(state, self.matched.rule) {
+        self.denial = match unanswered(state, Some(self.matched.rule)) {
             Some(_) if !fits => Some((Reason::Full, Wait::NEVER)),
             denial => blocked_denial(denial, self.blocked_for),
         };
@@ -137,14 +137,14 @@ impl RuleCheck<'_> {
     }
 }
 
-/// How `rule` denies a check for which it has no answer of the leader.
-pub(super) fn unanswered(state: &LimiterState, rule: &Rule) -> Option<BucketDenial> {
-    match (state.uplink.is_isolated(), rule.when_isolated) {
-        (true, WhenIsolated::Allow) => None,
-        (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
+/// How `rule` denies a check for which it has no answer of the leader. A reload may have removed it.
+pub(super) fn unanswered(state: &LimiterState, rule: Option<&Rule>) -> Option<BucketDenial> {
+    match (state.uplink.is_isolated(), rule.map(|it| it.when_isolated)) {
+        (true, Some(WhenIsolated::Allow)) => None,
+        (true, Some(WhenIsolated::Deny)) => Some((Reason::Isolated, UNKNOWN_WAIT)),
         _ => Some((Reason::Share, UNANSWERED_WAIT)),
     }
 }
 
 /// The wait after a check without an answer: half of a change of the leader.
-pub(super) const UNANSWERED_WAIT: Wait = Wait::from_ns(250_000_000);
+const UNANSWERED_WAIT: Wait = Wait::from_ns(250_000_000);

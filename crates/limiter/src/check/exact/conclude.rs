@@ -1,6 +1,6 @@
 //! Decides a request that has asked the leader. After a denial, it returns the other limits' units.
 
-use super::ask::{AskedRule, LeaderQuestion, UNANSWERED_WAIT, unanswered};
+use super::ask::{AskedRule, LeaderQuestion, unanswered};
 use crate::bucket::{BucketReading, LocalBucket, Spent};
 use crate::check::callers::Callers;
 use crate::check::context::Stages;
@@ -39,19 +39,12 @@ pub(in crate::check) fn conclude<'l: 'p, 'p>(
     let rules = ticket.0.matches.iter().zip(rules).map(|(matched, mut asked)| {
         let taken = asked.is_asked.then(|| taken.next()).flatten();
         let matched = rematch(plan, matched);
-        match &taken {
-            Some(taken) => {
-                let cut = matched.filter(|it| intent.op == Op::Check && taken.units < it.cost);
-                cuts.extend(cut.map(|it| (it.rule.unit_id, taken.units)));
-                asked.adopt(taken, intent.can_be_denied());
-            }
-            None if asked.is_asked && intent.can_be_denied() => {
-                asked.outcome.denial = matched
-                    .map_or(Some((Reason::Share, UNANSWERED_WAIT)), |it| {
-                        unanswered(state, it.rule)
-                    });
-            }
-            None => {}
+        if let Some(taken) = &taken {
+            let cut = matched.filter(|it| intent.op == Op::Check && taken.units < it.cost);
+            cuts.extend(cut.map(|it| (it.rule.unit_id, taken.units)));
+            asked.adopt(taken, intent.can_be_denied());
+        } else if asked.is_asked && intent.can_be_denied() {
+            asked.outcome.denial = unanswered(state, matched.map(|it| it.rule));
         }
         if let Some(matched) = matched.filter(|it| it.rule.lockout.is_some()) {
             asked.apply_lockout(stages, plan, (intent, matched), taken.as_ref());

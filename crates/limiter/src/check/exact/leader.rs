@@ -58,16 +58,12 @@ impl Limiter {
         table: &mut dyn ExactTable,
     ) -> Option<Vec<TakenBucket>> {
         let plan = self.state.pin();
-        let quotas = take
-            .notes
-            .iter()
-            .filter_map(|it| if let TakeNote::Quotas(all) = it { Some(all) } else { None });
-        let mut quotas = quotas.flatten();
-        let buckets = take
-            .buckets
-            .iter()
-            .map(|it| LoadedBucket::new(&plan, clock, (*it, quotas.next()), table));
-        let mut buckets = buckets.collect::<Option<SmallVec<[_; 1]>>>()?;
+        let mut quotas = take.notes.iter().flat_map(|note| match note {
+            TakeNote::Quotas(all) => all.as_slice(),
+            _ => &[],
+        });
+        let load = |asked: &_| LoadedBucket::new(&plan, clock, *asked, quotas.next(), table);
+        let mut buckets = take.buckets.iter().map(load).collect::<Option<SmallVec<[_; 1]>>>()?;
         buckets.iter_mut().for_each(|bucket| bucket.follow_quota(table));
         if take.op == TakeOp::Check {
             cut_to_fit(&mut buckets);
@@ -108,7 +104,8 @@ impl LoadedBucket {
     fn new(
         plan: &PinnedPlan<'_>,
         clock: TakeClock,
-        (asked, sent): (TakeBucket, Option<&(Quota, u64)>),
+        asked: TakeBucket,
+        sent: Option<&(Quota, u64)>,
         table: &dyn ExactTable,
     ) -> Option<Self> {
         let (parameters, unit_id, is_queue, owner) =
@@ -117,11 +114,8 @@ impl LoadedBucket {
             } else {
                 let (quota, unit_id) = sent.filter(|(quota, _)| quota.check_exact().is_ok())?;
                 let theirs = Allowance::new(quota, Accuracy::Balanced).ok()?.parameters()?.clone();
-                let owner = if asked.is_shadow {
-                    BucketOwner::Shadow
-                } else {
-                    BucketOwner::Limit(RuleNumber::MAX)
-                };
+                let unknown_limit = BucketOwner::Limit(RuleNumber::MAX);
+                let owner = if asked.is_shadow { BucketOwner::Shadow } else { unknown_limit };
                 (theirs, *unit_id, matches!(quota, Quota::LeakyBucket { queue: true, .. }), owner)
             };
         let (now, stored) =
