@@ -20,6 +20,15 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         matches: &[RuleMatch<'p>],
         act: impl FnOnce(&mut LockedRequest<'_, 'p>, &mut [RuleCheck<'p>]) -> R,
     ) -> Result<R, StalePlan> {
+        if let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches {
+            // A single bucket needs neither an order nor lists.
+            let store = &self.state.store;
+            let mut rule_checks = [RuleCheck::new(matched)];
+            let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
+            let result = act(&mut self.locked(intent, &mut shards), &mut rule_checks);
+            self.unlock(intent.op, &rule_checks, shards);
+            return Ok(result);
+        }
         let mut rule_checks = RuleChecks::new();
         let mut shards = LockedShards::new();
         self.lock(matches, &mut rule_checks, &mut shards)?;
@@ -62,12 +71,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
     /// Releases the locks. Only then may the audit's observer, the witness, learn of the usage.
     #[inline(always)]
-    pub(super) fn unlock(
-        &self,
-        op: Op,
-        rule_checks: &[RuleCheck<'p>],
-        shards: impl AsRef<[LockedShard<'p>]>,
-    ) {
+    fn unlock(&self, op: Op, rule_checks: &[RuleCheck<'p>], shards: impl AsRef<[LockedShard<'p>]>) {
         let at_ns = shards.as_ref().first().map_or(self.now_ns, |shard| shard.now.ns);
         let evicted = shards.as_ref().iter().map(|shard| shard.evicted).sum();
         drop(shards);

@@ -270,7 +270,10 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let is_refused = is_unmatched && self.plan.unmatched() == Unmatched::Deny;
         let mut verdicts = Verdicts::new(intent.details);
         let report = &mut |verdict| verdicts.add(verdict);
-        if let Some(ticket) = self.transact(intent, callers, matches, is_refused, report)? {
+        let ticket = self.with_locks(intent, matches, |request, rule_checks| {
+            self.test_and_commit(request, callers, rule_checks, is_refused, report)
+        })?;
+        if let Some(ticket) = ticket {
             return Ok(Answer::Held(ticket));
         }
         self.state.counters.add(LimiterEvent::Unmatched, is_unmatched.into());
@@ -280,33 +283,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         Ok(Answer::Decided(self.answer(intent, verdicts)))
     }
 
-    /// Stages 3 to 5. Passes each rule's verdict to `report`, or returns the ticket of a deferred
+    /// Stages 4 and 5. Passes each rule's verdict to `report`, or returns the ticket of a deferred
     /// check. `is_refused` means that the request fails whatever its buckets say.
-    fn transact(
-        &self,
-        intent: &Intent,
-        callers: Callers<'_, '_>,
-        matches: &[RuleMatch<'p>],
-        is_refused: bool,
-        report: &mut dyn FnMut(Verdict<'l>),
-    ) -> Result<Option<Ticket>, StalePlan> {
-        let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches else {
-            return self.with_locks(intent, matches, |request, rule_checks| {
-                self.test_and_commit(request, callers, rule_checks, is_refused, report)
-            });
-        };
-        // A single bucket needs neither an order nor lists.
-        let store = &self.state.store;
-        let rule_checks = &mut [RuleCheck::new(matched)];
-        let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
-        let mut request = self.locked(intent, &mut shards);
-        let ticket = self.test_and_commit(&mut request, callers, rule_checks, is_refused, report);
-        drop(request);
-        self.unlock(intent.op, rule_checks, shards);
-        Ok(ticket)
-    }
-
-    /// Stages 4 and 5.
     pub(crate) fn test_and_commit(
         &self,
         request: &mut LockedRequest<'_, 'p>,
