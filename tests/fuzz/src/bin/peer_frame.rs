@@ -8,11 +8,10 @@ use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
-    write_answer, write_clock, write_commands, write_credits, write_done, write_forget,
-    write_hello, write_leave, write_ledger_step, write_limits, write_ping, write_receipts,
-    write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request,
-    write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_backlog,
-    write_timed_snapshot,
+    write_answer, write_clock, write_commands, write_done, write_forget, write_hello, write_leave,
+    write_ledger_step, write_limits, write_ping, write_receipts, write_refused, write_resync,
+    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
+    write_stored_part, write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
 };
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
@@ -103,10 +102,6 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Commands(commands) => {
             assert_eq!(write_commands(&mut out, commands), commands.len())
         }
-        PeerFrame::Credits(credits) => {
-            let list: Vec<_> = credits.credits().collect();
-            assert_eq!(write_credits(&mut out, credits.of, &credits.positions, &list), list.len());
-        }
         PeerFrame::Stored(StoredFrame::Part(buckets)) => {
             assert_eq!(write_stored_part(&mut out, buckets), buckets.len());
         }
@@ -162,11 +157,6 @@ fn describe(frame: &PeerFrame<'_>) -> String {
             let snapshot_entries: Vec<SnapshotEntry> = chunk.snapshot_entries().collect();
             assert_eq!(snapshot_entries.len(), chunk.snapshot_entries().len());
             format!("chunk {:?} {snapshot_entries:?}", chunk.head)
-        }
-        PeerFrame::Credits(it) => {
-            let credits: Vec<_> = it.credits().collect();
-            assert_eq!(credits.len(), it.len());
-            format!("credits {:?} {:?} {credits:?}", it.of, it.positions)
         }
         PeerFrame::Merge(frame) => format!("{:?}", frame.step(NOW_NS)),
         other => format!("{other:?}"),

@@ -89,8 +89,6 @@ impl ClusterNode {
             PeerFrame::Merge(frame) => self.handle_merge(peer, frame)?,
             PeerFrame::TimedBacklog(frame) => preambles.add_backlog(cx.now_ns, peer, frame)?,
             PeerFrame::TimedSnapshot(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
-            // An old peer's reset counts like any return of units.
-            PeerFrame::Credits(_) => {}
             PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
             PeerFrame::Terms(frame) => {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);

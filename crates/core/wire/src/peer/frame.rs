@@ -4,7 +4,6 @@ use limiter::replication::OperatorCommand;
 
 use super::batch::BatchFrame;
 use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
-use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
 use super::merge::MergeFrame;
@@ -24,7 +23,7 @@ use crate::cursor::ByteReader;
 /// A node refuses the connection on an unknown type from this value up, and skips one below it.
 const MUST_UNDERSTAND: u8 = 0x80;
 
-/// The first byte of a header.
+/// The first byte of a header. `06` is taken: releases before 0.3.0 send it, and later ones skip it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum FrameType {
@@ -35,7 +34,6 @@ pub(super) enum FrameType {
     Limits = 0x05,
     Commands = 0x07,
     Parameters = 0x08,
-    Credits = 0x06,
     Stored = 0x09,
     Reservations = 0x0a,
     Query = 0x0b,
@@ -57,7 +55,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 26] = [
+    const ALL: [Self; 25] = [
         Self::Ping,
         Self::TimedBacklog,
         Self::TimedSnapshot,
@@ -65,7 +63,6 @@ impl FrameType {
         Self::Limits,
         Self::Commands,
         Self::Parameters,
-        Self::Credits,
         Self::Stored,
         Self::Reservations,
         Self::Query,
@@ -102,7 +99,6 @@ impl FrameType {
             | Self::TimedBacklog
             | Self::TimedSnapshot
             | Self::Limits
-            | Self::Credits
             | Self::Commands
             | Self::Stored
             | Self::Reservations
@@ -166,8 +162,6 @@ pub enum PeerFrame<'b> {
     TimedBacklog(TimedBacklog<'b>),
     /// States of windows and logs, which belong to the next snapshot chunk on the stream.
     TimedSnapshot(TimedSnapshot<'b>),
-    /// The buckets of the next batch, resync frame or chunk where an operator returned units.
-    Credits(CreditsFrame<'b>),
     /// The sender's wall clock. The receiver uses it only to report skew.
     Clock {
         /// Milliseconds of Unix time.
@@ -305,7 +299,6 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),
         FrameType::Parameters => PeerFrame::Terms(limits::read_terms(payload)?),
         FrameType::Commands => PeerFrame::Commands(commands::read(payload)?),
-        FrameType::Credits => PeerFrame::Credits(CreditsFrame::read(payload)?),
         FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
         FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
         FrameType::Merge => PeerFrame::Merge(MergeFrame::read(payload)?),

@@ -13,7 +13,6 @@ mod batch;
 mod codec;
 mod commands;
 mod control;
-mod credit;
 mod error;
 mod exact;
 mod frame;
@@ -35,7 +34,6 @@ pub use control::{
     RefusedFrame, SnapshotRequest, write_answer, write_done, write_hello, write_refused,
     write_snapshot_request,
 };
-pub use credit::{CREDITS_MAX, CreditsFrame, CreditsOf, write_credits};
 pub use error::{PeerFrameError, PeerWriteError};
 pub use exact::{is_exact, write_exact};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};

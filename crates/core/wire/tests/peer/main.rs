@@ -14,8 +14,8 @@ use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, When};
 use wire::peer::{
     BatchWriter, Hello, LimitParameters, PeerDecoded, PeerFrame, PeerFrameError, Position,
     SnapshotHead, StoredFrame, decode_peer, write_ack, write_answer, write_clock, write_commands,
-    write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step,
-    write_limits, write_ping, write_receipts, write_refused, write_resync, write_resync_ack,
+    write_done, write_forget, write_hello, write_leave, write_ledger_step, write_limits,
+    write_ping, write_receipts, write_refused, write_resync, write_resync_ack,
     write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part,
     write_stored_taken, write_terms, write_timed_backlog, write_timed_snapshot,
 };
@@ -91,10 +91,6 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Commands(commands) => {
             assert_eq!(write_commands(&mut out, commands), commands.len());
-        }
-        PeerFrame::Credits(credits) => {
-            let list: Vec<_> = credits.credits().collect();
-            write_credits(&mut out, credits.of, &credits.positions, &list);
         }
         PeerFrame::Stored(StoredFrame::Part(buckets)) => {
             assert_eq!(write_stored_part(&mut out, buckets), buckets.len());

@@ -6,12 +6,11 @@ use limiter::replication::{
 };
 use limiter::{BucketId, Rate, Subject, Terms};
 use wire::peer::{
-    BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, HelloAnswer, LimitParameters,
-    PeerFrame, Position, RefusalReason, SnapshotRequest, peer_frame_length, write_ack,
-    write_answer, write_clock, write_commands, write_credits, write_done, write_forget,
-    write_hello, write_leave, write_limits, write_ping, write_refused, write_resync,
-    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_terms,
-    write_timed_backlog, write_timed_snapshot,
+    BatchFrame, BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitParameters, PeerFrame,
+    RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_answer, write_clock,
+    write_commands, write_done, write_forget, write_hello, write_leave, write_limits, write_ping,
+    write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request,
+    write_terms, write_timed_backlog, write_timed_snapshot,
 };
 
 use crate::{
@@ -49,7 +48,7 @@ pub(crate) const EXACT: &str = include_str!("vectors/exact.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 27] = [
+pub(crate) const WRITTEN: [&str; 26] = [
     EXACT,
     QUERY,
     MERGE_REPORT,
@@ -76,7 +75,6 @@ pub(crate) const WRITTEN: [&str; 27] = [
     COMMANDS,
     LIMITS,
     PARAMETERS,
-    CREDITS,
 ];
 
 /// Parses a vector: hexadecimal bytes, with comments after `#`.
@@ -381,7 +379,6 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
         COMMANDS,
         LIMITS,
         PARAMETERS,
-        CREDITS,
         MERGE_REPORT,
         MERGE_ROWS,
         MERGE_CHUNK,
@@ -476,16 +473,9 @@ fn changed_limits_and_parameters_are_written_and_read() {
 }
 
 #[test]
-fn credits_are_written_and_read() {
-    let positions = [Position { name: "edge-2".to_owned(), incarnation: 5, next: 7 }];
-    let credits = [(BucketId { rule_number: 3, hash: 17 }, 0)];
-    let of = CreditsOf::Spends(9);
-    let vector = bytes(CREDITS);
-    let write = |out: &mut Vec<u8>| assert_eq!(write_credits(out, of, &positions, &credits), 1);
-    assert_eq!(written(write), vector);
-    let PeerFrame::Credits(read) = frame(&vector) else { panic!("no credits") };
-    assert_eq!((read.of, &read.positions[..]), (of, &positions[..]));
-    assert_eq!(read.credits().collect::<Vec<_>>(), credits);
+fn the_credits_of_an_old_peer_are_skipped() {
+    use wire::peer::{PeerDecoded, decode_peer};
+    assert!(matches!(decode_peer(&bytes(CREDITS)), Ok(PeerDecoded::Skipped(0x06))));
 }
 
 #[test]
