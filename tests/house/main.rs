@@ -7,6 +7,7 @@
 mod documents;
 mod examples;
 mod layers;
+mod legacy;
 mod manifests;
 mod sources;
 mod tree;

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use limiter::replication::View;
 use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 
-use crate::config::{Identity, LinkId, NodeSettings};
+use crate::config::{Identity, LinkId, NodeSettings, Restored};
 use crate::link::membership::{ForgetError, Membership};
 use crate::node::ClusterNode;
 use crate::output::{Effect, Output};
 use crate::repair::formation::Mismatch;
-use crate::repair::legacy::Restored;
 use crate::status::{LinkedPeer, Readiness, Status};
 use crate::usage::deferred::WaiterQueue;
 
@@ -224,7 +223,7 @@ impl<W> Cluster<W> {
     pub fn linked_peers(&self) -> impl Iterator<Item = LinkedPeer<'_>> {
         self.node.members().peers().filter_map(|(_, peer)| {
             let (name, link) = (peer.name.as_deref()?, peer.link.as_ref()?);
-            Some(LinkedPeer { name, link: link.id, is_old: !link.greeting.merges })
+            Some(LinkedPeer { name, link: link.id, is_old: peer.is_old })
         })
     }
 

@@ -63,6 +63,18 @@ impl fmt::Debug for NodeSettings {
     }
 }
 
+/// What a node brings from an earlier process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Restored {
+    /// The random id of the node's storage folder, or 0 if it has none.
+    pub folder: u64,
+    /// How long ago the usage in the limiter was saved. `None` means that none was loaded.
+    pub age_ns: Option<u64>,
+    /// Whether the rest of the cluster may have lacked that usage. See
+    /// [`Cluster::has_unshared_usage`](crate::cluster::Cluster::has_unshared_usage).
+    pub is_unshared: bool,
+}
+
 /// Identifies one transport connection. An id is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);

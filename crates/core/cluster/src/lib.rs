@@ -16,7 +16,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `cluster` | the public API |
-//! | `node` | routing, and the order of the steps that span components |
+//! | `node` | routing, and the order of the steps that span components; `node/legacy` translates for earlier releases |
 //! | `lifecycle` | readiness, freshness and leaving |
 //! | `partition`, `repair` | What may a group use in a partition? How do nodes repair a difference? |
 //! | `usage` | **The normal path.** How much may a node spend unseen? How does usage arrive once? |
@@ -46,14 +46,13 @@ mod timeouts;
 mod usage;
 
 pub use cluster::Cluster;
-pub use config::{DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings};
+pub use config::{DEFAULT_KEEP_FOR_NS, Identity, LinkId, NodeSettings, Restored};
 pub use event::{Cause, ClusterEvent};
 pub use link::clock::SKEW_MAX_MS;
 pub use link::hello::is_name_byte;
 pub use link::membership::ForgetError;
 pub use output::{Channel, Output};
 pub use repair::formation::Mismatch;
-pub use repair::legacy::Restored;
 pub use status::{Counts, LinkedPeer, PeerState, PeerStatus, Readiness, Refusals, Status};
 pub use timeouts::{DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX};
 pub use usage::deferred::DEFERRED_CHECKS_MAX;

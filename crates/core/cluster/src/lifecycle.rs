@@ -125,16 +125,14 @@ pub(crate) fn observe_links(
     let sender = replication.sender();
     // The usage of such nodes arrives late, or not at all.
     let missed_ns = joining.seed_silent_ns(cx).max(replication.vectors.missed_for_ns(cx).max());
-    let (mut silent_ns, mut all_read_earmarks) = (joining.seed_silent_ns(cx).unwrap_or(0), true);
+    let mut silent_ns = joining.seed_silent_ns(cx).unwrap_or(0);
     let mut slowest = RoundTrip::default();
     for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer)) {
         silent_ns = silent_ns.max(cx.elapsed_ns(link.heard_ns));
         let RoundTrip { least_ns, smoothed_ns } = sender.round_trip(peer);
         slowest.least_ns = slowest.least_ns.max(least_ns);
         slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
-        all_read_earmarks &= link.greeting.reads_earmarks;
     }
-    cx.conditions.keeps_units = all_read_earmarks;
     cx.conditions.round_trip = slowest;
     // Members that are never forgotten may still return, so a client should try again.
     let later_ns = cx.now_ns.saturating_add(cx.config.forget_after_ns);

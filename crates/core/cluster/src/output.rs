@@ -64,7 +64,6 @@ pub(crate) enum Effect {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     effects: VecDeque<Effect>,
-    bytes_sent: u64,
 }
 
 impl Outbox {
@@ -74,7 +73,6 @@ impl Outbox {
     }
 
     pub(crate) fn send_frame(&mut self, link: LinkId, channel: Channel, frame: Arc<[u8]>) {
-        self.bytes_sent += frame.len() as u64;
         self.push(Effect::Send { link, channel, frame });
     }
 
@@ -121,10 +119,6 @@ impl Outbox {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.effects.is_empty()
-    }
-
-    pub(crate) fn bytes_sent(&self) -> u64 {
-        self.bytes_sent
     }
 }
 

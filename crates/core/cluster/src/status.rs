@@ -247,8 +247,6 @@ pub struct Counts {
     pub resyncs_sent: u64,
     /// Rows and backlog entries sent.
     pub entries_sent: u64,
-    /// Resync frames received.
-    pub resyncs_received: u64,
     /// Rows and backlog entries received.
     pub entries_received: u64,
     /// Bans and key overrides sent.
@@ -281,14 +279,10 @@ pub struct Counts {
     pub join_overflows: u64,
     /// Buckets loaded from snapshots.
     pub buckets_taken: u64,
-    /// Chunks received for abandoned snapshots.
-    pub chunks_ignored: u64,
     /// Times that a peer's wall clock skew became too large.
     pub clock_alarms: u64,
     /// Snapshots begun for a peer.
     pub snapshots_served: u64,
-    /// Requests for a snapshot that a peer had to repeat.
-    pub snapshots_deferred: u64,
     /// Buckets sent in snapshots.
     pub buckets_given: u64,
     /// Returns of units that went ahead of the usage that they cancel, because too many came at

@@ -55,8 +55,6 @@ struct HelloClaims {
 pub(crate) struct OwnState<'n> {
     pub(crate) members: &'n Membership,
     pub(crate) limits: &'n LimitTables,
-    /// The id of this node's storage folder.
-    pub(crate) folder: u64,
     /// Whether this node has stored usage without a history.
     pub(crate) has_stored: bool,
     pub(crate) is_synced: bool,
@@ -308,7 +306,7 @@ impl OwnState<'_> {
             unix_ms: self.unix_ms.unwrap_or(0),
             size: self.members.wire_size(),
             origin: Some(HelloOrigin {
-                folder: self.folder,
+                folder: cx.folder,
                 cluster_age_ms: self.formed_ns.map_or(0, |ns| cx.elapsed_ns(ns) / MS),
                 has_stored: self.has_stored,
             }),
@@ -343,7 +341,7 @@ impl OwnState<'_> {
         let Some(folder) = greeting.folder() else { return Ok(()) };
         let is_first =
             (self.is_synced, cx.incarnation) > (greeting.is_synced, greeting.incarnation);
-        let own = (folder == self.folder && is_first).then_some(&cx.config.node);
+        let own = (folder == cx.folder && is_first).then_some(&cx.config.node);
         let linked = self.members.links().map(|(_, link)| &link.greeting);
         let mut same = linked.filter(|it| it.folder() == Some(folder) && it.node != greeting.node);
         let Some(first) = own.or(same.next().map(|it| &it.node)) else { return Ok(()) };

@@ -50,7 +50,7 @@ impl VectorExchange {
 
     /// Returns whether `peer` lacks usage that it had no room for, once it has reported.
     pub(crate) fn has_gap(&self, cx: &NodeContext, peer: u8) -> Option<bool> {
-        let PeerVector { vector, position, .. } = self.of(peer);
+        let PeerVector { vector, position, .. } = self.peers.get(peer)?;
         position.map(|_| cx.limiter.replica().is_gap_in(cx.now_ns, vector))
     }
 
@@ -195,13 +195,15 @@ impl VectorExchange {
     /// Returns the place of the batch `seq` of `peer`, which is its next frame.
     pub(crate) fn place_batch(
         &mut self,
-        (peer, origin): (u8, u64),
+        members: &Membership,
+        peer: u8,
         seq: u64,
     ) -> Result<BatchPlace, LinkRefusal> {
         let (position, end) = (&mut self.peers[peer].position, seq.saturating_add(1));
         let previous = position
             .replace(end)
             .ok_or_else(|| LinkRefusal::malformed("a batch before the report"))?;
+        let origin = members.link(peer).greeting.incarnation;
         Ok(BatchPlace { origin, previous, positions: seq..end })
     }
 

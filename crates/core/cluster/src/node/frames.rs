@@ -1,9 +1,7 @@
 //! Routes connection events and incoming frames to the components.
 
 use limiter::replication::Members;
-use wire::peer::{
-    BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, ResyncFrame, decode_peer, write_refused,
-};
+use wire::peer::{BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, decode_peer, write_refused};
 
 use super::ClusterNode;
 use crate::commands;
@@ -13,8 +11,8 @@ use crate::event::{Cause, ClusterEvent};
 use crate::link::handshake::{Handshakes, OwnState};
 use crate::link::membership::forget;
 use crate::output::LinkRefusal;
-use crate::repair::legacy;
 use crate::status::Readiness;
+use crate::usage::replication::IncomingBatch;
 
 impl ClusterNode {
     pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, identity: Identity) {
@@ -45,59 +43,37 @@ impl ClusterNode {
             return Ok(());
         };
         match self.members.index_of_link(link) {
-            Some(peer) => self.route_linked(link, peer, frame),
+            Some(peer) => match self.translate_incoming(peer, frame)? {
+                Some(frame) => self.route_linked(peer, frame),
+                None => Ok(()),
+            },
             None if self.handshakes.contains(link) => self.route_handshake(link, frame),
             // This node has closed the connection already.
             None => Ok(()),
         }
     }
 
-    fn route_linked(
-        &mut self,
-        link: LinkId,
-        peer: u8,
-        frame: PeerFrame<'_>,
-    ) -> Result<(), LinkRefusal> {
-        let Self { cx, members, limits, preambles, replication, .. } = self;
+    fn route_linked(&mut self, peer: u8, frame: PeerFrame<'_>) -> Result<(), LinkRefusal> {
+        let Self { cx, members, limits, replication, .. } = self;
         match frame {
             // The owner of the connections answers queries.
             PeerFrame::Ping | PeerFrame::Query(_) | PeerFrame::Exact(_) => {}
             PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
-            PeerFrame::Ack { next } => replication.handle_ack(cx, members, peer, next),
             PeerFrame::Receipts(frame) => replication.handle_receipts(cx, members, peer, &frame),
-            PeerFrame::Resync(frame) => self.handle_resync(peer, frame)?,
+            PeerFrame::Resync(frame) if frame.last => self.handle_resync(peer, frame.seq),
             PeerFrame::ResyncAck { seq } => {
                 if self.resyncs.handle_ack(peer, seq) {
                     self.promote_resynced();
                 }
             }
-            PeerFrame::SnapshotRequest(request) => {
-                // An old peer trusts the cursors, which may be ahead of the buckets during a merge.
-                let behind = self.merges.behind().union(self.old_peers.behind());
-                let has_all = self.joining.is_synced()
-                    && self.resyncs.synced().minus(behind) == self.resyncs.synced();
-                self.snapshots.handle_request(
-                    cx,
-                    members,
-                    replication,
-                    has_all,
-                    peer,
-                    request.positions,
-                );
-            }
-            PeerFrame::SnapshotChunk(chunk) => self.handle_old_chunk(peer, chunk)?,
             PeerFrame::Merge(frame) => self.handle_merge(peer, frame)?,
-            PeerFrame::TimedBacklog(frame) => preambles.add_backlog(cx.now_ns, peer, frame)?,
-            PeerFrame::TimedSnapshot(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
+            PeerFrame::TimedSnapshot(frame) => {
+                let download = self.merges.download(cx.now_ns, peer);
+                download.states.add(frame.first, frame.snapshot_entries(cx.now_ns))?;
+            }
             PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
             PeerFrame::Terms(frame) => {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
-            }
-            PeerFrame::Stored(frame) => {
-                self.stored.handle_frame(cx, members, peer, frame)?;
-                if self.joining.is_synced() {
-                    self.begin_resyncs();
-                }
             }
             PeerFrame::Commands(commands) => commands::apply(cx, commands),
             PeerFrame::Reservations(frame) => {
@@ -111,60 +87,29 @@ impl ClusterNode {
                     self.remove_members(missing, false);
                 }
             }
-            PeerFrame::Refused(frame) => self.handle_refused(link, frame),
-            PeerFrame::Hello(_) | PeerFrame::Answer(_) | PeerFrame::Done(_) => {
-                return Err(LinkRefusal::malformed("a handshake on a linked connection"));
-            }
+            PeerFrame::Refused(frame) => self.handle_refused(self.members.link(peer).id, frame),
+            _ => return Err(LinkRefusal::malformed("a frame that does not belong on this link")),
         }
         Ok(())
     }
 
     /// Applies usage from a peer.
     fn handle_batch(&mut self, peer: u8, frame: BatchFrame<'_>) -> Result<(), LinkRefusal> {
-        let Self { cx, members, replication, .. } = self;
-        let greeting = &members.link(peer).greeting;
-        let (merges, origin) = (greeting.merges, greeting.incarnation);
-        let place = match merges {
-            true => replication.vectors.place_batch((peer, origin), frame.seq)?,
-            false => legacy::place_of(origin, frame.seq),
-        };
-        let batch = match replication.accept_batch(
-            cx,
-            members,
-            self.limits.rule_map(peer),
-            (peer, place),
-            frame,
-        ) {
-            Some(batch) if !merges => self.old_peers.admit(cx, batch)?,
-            batch => batch,
-        };
-        let Some(batch) = batch else { return Ok(()) };
-        // Every deferred check makes an earmark, or objects to one.
-        let is_awaited = batch.deltas.iter().any(|delta| delta.earmarked.is_some());
-        let urgent = replication.apply_batch(cx, members, batch);
-        replication.acks.withhold(peer, &urgent, is_awaited);
-        self.lose_slow_peers();
+        let Self { cx, members, limits, replication, .. } = self;
+        let place = replication.vectors.place_batch(members, peer, frame.seq)?;
+        if replication.accept_batch(cx, members, peer, frame.seq) {
+            let deltas = limits.to_local_deltas(cx, peer, frame);
+            replication.apply_batch(cx, members, IncomingBatch { peer, place, deltas });
+        }
         Ok(())
     }
 
-    fn handle_resync(&mut self, peer: u8, frame: ResyncFrame<'_>) -> Result<(), LinkRefusal> {
-        let Self { cx, members, .. } = self;
-        let timed = self.preambles.take_backlog(peer, frame.seq)?;
-        if members.advance_cursor(peer, frame.seq) && !members.link(peer).greeting.merges {
-            let backlog_entries =
-                self.limits.to_local_backlog(cx, peer, frame.backlog_entries().chain(timed));
-            self.old_peers.handle_resync(
-                cx,
-                (peer, members.link(peer).greeting.incarnation),
-                &frame,
-                &backlog_entries,
-            );
-        }
-        if self.resyncs.handle_frame(cx, members, peer, &frame) {
+    fn handle_resync(&mut self, peer: u8, seq: u64) {
+        self.members.advance_cursor(peer, seq);
+        if self.resyncs.handle_frame(self.cx.now_ns, peer, seq) {
             self.merges.recheck(peer);
         }
         self.promote_resynced();
-        Ok(())
     }
 
     fn route_handshake(&mut self, link: LinkId, frame: PeerFrame<'_>) -> Result<(), LinkRefusal> {
@@ -183,13 +128,13 @@ impl ClusterNode {
                     self.handshake(|it, cx, own| it.check_answer(cx, own, link, answer.hello))?;
                 let new = self.handshake(|it, cx, own| it.finish_outgoing(cx, own, link, greeting));
                 if let Some(new) = new? {
-                    self.add_link(new, answer.cursor);
+                    self.open_link(new, answer.cursor);
                 }
             }
             PeerFrame::Done(done) => {
                 let new = self.handshake(|it, cx, own| it.finish_incoming(cx, own, link));
                 if let Some(new) = new? {
-                    self.add_link(new, done.cursor);
+                    self.open_link(new, done.cursor);
                 }
             }
             PeerFrame::Refused(frame) => self.handle_refused(link, frame),
@@ -206,8 +151,7 @@ impl ClusterNode {
         let own = OwnState {
             members: &self.members,
             limits: &self.limits,
-            folder: self.stored.folder(),
-            has_stored: self.stored.has_offer(),
+            has_stored: self.legacy.stored.has_offer(),
             is_synced: self.joining.is_synced(),
             formed_ns: self.joining.formed_ns(),
             has_formed_alone: self.joining.has_formed_alone(),

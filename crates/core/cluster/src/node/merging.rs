@@ -1,7 +1,7 @@
 //! Runs joins and merges: which peers this node merges from, and what follows from their frames.
 
-use limiter::replication::{ChunkScope, MergeBase, MergeChunk};
-use wire::peer::{MergeFrame, MergeStep, SnapshotChunk};
+use limiter::replication::{ChunkScope, Members, MergeChunk};
+use wire::peer::{MergeFrame, MergeStep};
 
 use super::ClusterNode;
 use crate::event::ClusterEvent;
@@ -12,7 +12,6 @@ use crate::output::LinkRefusal;
 impl ClusterNode {
     pub(super) fn poll_merges(&mut self) {
         let Self { cx, members, replication, merges, .. } = self;
-        self.stored.poll(cx, members);
         let is_synced = self.joining.is_synced();
         self.retention.end_first_retention(cx, members, &self.joining);
         if self.retention.poll(cx, members, replication)
@@ -26,15 +25,14 @@ impl ClusterNode {
         if is_synced {
             // A starting peer first merges this node's usage, and then has the sum to offer.
             merges.poll(cx, members, &mut replication.vectors, self.resyncs.synced());
-        } else if self.stored.busy().is_empty() {
+        } else if !self.legacy.stored.is_busy() {
             self.poll_join();
         }
-        self.old_peers.poll(
-            &mut self.cx,
-            &self.members,
-            &mut self.replication,
-            self.joining.is_synced(),
-        );
+    }
+
+    /// Returns the linked peers whose usage this node may lack.
+    pub(super) fn behind(&self) -> Members {
+        self.merges.behind().union(self.legacy.behind())
     }
 
     /// Asks a synced peer for a snapshot, or forms a cluster when that is due.
@@ -42,21 +40,14 @@ impl ClusterNode {
         let Self { cx, members, replication, merges, .. } = self;
         let synced = self.resyncs.synced();
         let server = self.joining.choose_server(cx, (members, &replication.vectors), synced);
-        if let Some(server) =
-            server.filter(|_| merges.busy().is_empty() && self.old_peers.snapshot.is_none())
-        {
-            self.stored.version(cx, members);
-            let base = self.stored.snapshot_base(members, server);
-            match members.link(server).greeting.merges {
-                true => merges.join(cx, members, &mut replication.vectors, (server, base)),
-                false => self.old_peers.request(server, base.unwrap_or(MergeBase::Fork)),
-            }
+        if let Some(server) = server.filter(|_| merges.busy().is_empty()) {
+            self.request_first_snapshot(server);
         }
         if !synced.is_empty() || self.formation_ns().is_none_or(|due_ns| self.cx.now_ns < due_ns) {
             return;
         }
         let Self { cx, members, replication, merges, .. } = self;
-        self.stored.version(cx, members);
+        self.legacy.stored.version(cx, members);
         merges.poll(cx, members, &mut replication.vectors, members.linked());
         if merges.behind().is_empty() {
             self.joining.form(cx, members);
@@ -65,27 +56,13 @@ impl ClusterNode {
     }
 
     /// Returns when a starting node forms a cluster, unless it finds a synced peer first.
-    fn formation_ns(&self) -> Option<u64> {
+    pub(super) fn formation_ns(&self) -> Option<u64> {
         self.startup().map(|(formation, group)| formation.due_ns(group))
-    }
-
-    pub(super) fn merges_due_ns(&self) -> Option<u64> {
-        let deadlines = [
-            self.stored.due_ns(self.cx.now_ns),
-            self.joining.due_ns(&self.cx),
-            // After that time the node waits for merges, whose frames cause a poll.
-            self.formation_ns().filter(|due_ns| *due_ns > self.cx.now_ns),
-            self.old_peers.snapshot.as_ref().and_then(|snapshot| snapshot.due_ns()),
-        ];
-        deadlines.into_iter().flatten().min()
     }
 
     /// Returns when any transfer of usage last advanced, or 0.
     pub(super) fn merged_ns(&self) -> u64 {
-        let old_ns = self.old_peers.snapshot.as_ref().map_or(0, |snapshot| snapshot.progress_ns);
-        [self.merges.progress_ns(), self.uploads.progress_ns(), self.stored.progress_ns()]
-            .into_iter()
-            .fold(old_ns, u64::max)
+        self.merges.progress_ns().max(self.uploads.progress_ns()).max(self.legacy.progress_ns())
     }
 
     pub(super) fn handle_merge(
@@ -94,8 +71,8 @@ impl ClusterNode {
         frame: MergeFrame<'_>,
     ) -> Result<(), LinkRefusal> {
         let Self { cx, members, limits, replication, .. } = self;
-        let (download, vectors) =
-            (self.merges.download(cx.now_ns, peer)?, &mut replication.vectors);
+        let download = self.merges.download(cx.now_ns, peer);
+        let vectors = &mut replication.vectors;
         match frame.step(cx.now_ns) {
             MergeStep::Report { changes, retain_until_ns } => {
                 vectors.handle_report(cx, members, peer, (changes, retain_until_ns))?;
@@ -105,7 +82,7 @@ impl ClusterNode {
             MergeStep::Taken => self.uploads.handle_taken(cx.now_ns, peer),
             MergeStep::Rows(rows) => download.add_rows(cx, limits.rule_map(peer), &rows)?,
             MergeStep::Chunk { parts, changes, scope, is_requested } => {
-                let states = self.preambles.take_entries(peer, parts.start.into())?;
+                let states = download.states.take(parts.start.into())?;
                 let states = limits.to_local_entries(cx, peer, states.into_iter());
                 let mut vector = vectors.of(peer).vector.clone();
                 vector.0.extend(changes);
@@ -130,42 +107,23 @@ impl ClusterNode {
                     cx.outbox.event(ClusterEvent::JoinedWithGap);
                 }
                 if finished.scope != ChunkScope::Lasting {
-                    self.finish_merge(
-                        peer,
-                        finished.scope == ChunkScope::All,
-                        (size.into(), &names),
-                    );
+                    self.finish_merge(peer, finished.scope == ChunkScope::All, size.into(), &names);
                 }
             }
         }
         Ok(())
     }
 
-    pub(super) fn handle_old_chunk(
+    /// Handles the end of a merge with `peer`, whose cluster has `size` members with these `names`.
+    pub(super) fn finish_merge(
         &mut self,
         peer: u8,
-        chunk: SnapshotChunk<'_>,
-    ) -> Result<(), LinkRefusal> {
-        let Self { cx, members, limits, .. } = self;
-        let head = &chunk.head;
-        let timed = self.preambles.take_entries(peer, head.first)?;
-        let Some(snapshot) = self.old_peers.snapshot.as_mut().filter(|it| it.expects(peer, head))
-        else {
-            cx.counts.chunks_ignored += 1;
-            return Ok(());
-        };
-        let entries = limits.to_local_entries(cx, peer, chunk.snapshot_entries().chain(timed));
-        if snapshot.load(cx, members, limits.rule_map(peer), (head, entries)) {
-            self.old_peers.snapshot = None;
-            self.finish_merge(peer, true, (head.size as usize, &head.members));
-        }
-        Ok(())
-    }
-
-    /// Handles the end of a merge with `peer`, whose cluster has `size` members with these `names`.
-    fn finish_merge(&mut self, peer: u8, is_snapshot: bool, (size, names): (usize, &[String])) {
+        is_snapshot: bool,
+        size: usize,
+        names: &[String],
+    ) {
         if is_snapshot {
-            self.old_peers.handle_snapshot();
+            self.legacy.handle_snapshot();
         }
         let joins =
             !self.joining.is_synced() && is_snapshot && self.resyncs.synced().contains(peer);
@@ -177,7 +135,7 @@ impl ClusterNode {
             self.adopt_members(size, names);
         }
         if joins {
-            self.stored.handle_snapshot(&self.members);
+            self.legacy.stored.handle_join(&self.members);
             self.joining.finish(&self.cx, &self.members, peer);
             self.begin_resyncs();
         }

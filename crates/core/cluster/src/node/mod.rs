@@ -3,9 +3,10 @@
 //!
 //! This file has the timers, the operator's calls and the status. `frames.rs` routes incoming
 //! frames, `merging.rs` runs joins and merges, and `transitions.rs` passes membership changes to
-//! every component that they affect.
+//! every component that they affect. `legacy` is the edge that translates for earlier releases.
 
 mod frames;
+mod legacy;
 mod merging;
 mod transitions;
 
@@ -15,8 +16,9 @@ use limiter::replication::Conditions;
 use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
+use self::legacy::Legacy;
 use crate::commands::CommandFeed;
-use crate::config::{MS, NodeSettings};
+use crate::config::{MS, NodeSettings, Restored};
 use crate::context::NodeContext;
 use crate::event::Cause;
 use crate::ledger::LedgerExchange;
@@ -30,9 +32,7 @@ use crate::partition::detect::{FailureDetector, silent_peers};
 use crate::partition::resync::Resyncs;
 use crate::repair::formation::{Formation, StartingGroup};
 use crate::repair::join::Joining;
-use crate::repair::legacy::{OldPeers, Restored, SnapshotServer, StoredUsage};
 use crate::repair::merge::{MergeUploads, Merges};
-use crate::repair::preamble::Preambles;
 use crate::repair::requoted::QuotaRepair;
 use crate::repair::retention::TailRetention;
 use crate::status::{Counts, PeerState, PeerStatus, Readiness, Status};
@@ -51,21 +51,18 @@ pub(crate) struct ClusterNode {
     limits: LimitTables,
     commands: CommandFeed,
     clocks: SkewMonitor,
-    stored: StoredUsage,
     handshakes: Handshakes,
-    preambles: Preambles,
     replication: Replication,
     flushes: FlushSchedule,
     requoted: QuotaRepair,
     retention: TailRetention,
     merges: Merges,
     uploads: MergeUploads,
-    old_peers: OldPeers,
+    legacy: Legacy,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
     formation: Formation,
     joining: Joining,
-    snapshots: SnapshotServer,
     lifecycle: Lifecycle,
 }
 
@@ -81,6 +78,9 @@ impl ClusterNode {
             config,
             timeouts,
             incarnation,
+            folder: 0,
+            skips_late_peers: false,
+            has_segment_per_batch: false,
             limiter,
             now_ns,
             conditions: Conditions::default(),
@@ -92,21 +92,18 @@ impl ClusterNode {
             limits: LimitTables::new(&cx.limiter),
             commands: CommandFeed::default(),
             clocks: SkewMonitor::default(),
-            stored: StoredUsage::default(),
             handshakes: Handshakes::default(),
-            preambles: Preambles::default(),
             replication: Replication::new(timeouts),
             flushes: FlushSchedule::new(&mut cx),
             requoted: QuotaRepair::default(),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
             uploads: MergeUploads::default(),
-            old_peers: OldPeers::default(),
+            legacy: Legacy::default(),
             ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),
             formation: Formation::default(),
             joining: Joining::new(now_ns),
-            snapshots: SnapshotServer::default(),
             lifecycle: Lifecycle::new(&mut cx),
             cx,
         }
@@ -114,7 +111,8 @@ impl ClusterNode {
 
     /// Begins the startup again with usage from an earlier process. No peer is connected yet.
     pub(crate) fn restore(&mut self, restored: Restored) {
-        self.stored = StoredUsage::new(&self.cx, restored);
+        self.cx.folder = restored.folder;
+        self.legacy.stored.restore(&self.cx, restored);
         self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
     }
 
@@ -153,7 +151,6 @@ impl ClusterNode {
         self.poll_replication();
         let Self { cx, members, replication, .. } = self;
         self.uploads.poll(cx, members, &replication.vectors);
-        self.snapshots.poll(cx, members, replication);
         self.clocks.poll(cx, members, |peer| replication.sender().rtt_ns(peer));
         if self.lifecycle.is_leaving() {
             self.poll_leaving();
@@ -171,6 +168,7 @@ impl ClusterNode {
             self.lose(peers, cause);
         }
         self.poll_merges();
+        self.poll_legacy();
         if self.joining.is_synced() {
             self.remove_members(forget::overdue(&self.cx, &self.members), false);
         }
@@ -225,11 +223,13 @@ impl ClusterNode {
         let deadlines = [
             self.handshakes.due_ns(),
             self.detector().due_ns(),
-            self.merges_due_ns(),
+            self.joining.due_ns(cx),
+            // After that time the node waits for merges, whose frames cause a poll.
+            self.formation_ns().filter(|due_ns| *due_ns > cx.now_ns),
             forget::due_ns(cx, members).filter(|_| self.joining.is_synced()),
             self.resyncs.due_ns(cx, members),
             self.uploads.due_ns(members),
-            self.snapshots.due_ns(),
+            self.legacy.due_ns(cx.now_ns),
             self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
             self.lifecycle.due_ns(cx, members, &self.joining),
@@ -258,8 +258,14 @@ impl ClusterNode {
     pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
         if self.cx.outbox.is_empty() {
             self.replication.send_acks(&mut self.cx, &self.members);
+            self.legacy.dialects.retain_linked(&self.members);
         }
-        self.cx.outbox.pop()
+        let mut effect = self.cx.outbox.pop()?;
+        if let Effect::Send { link, frame, .. } = &mut effect {
+            self.legacy.dialects.translate(self.cx.now_ns, *link, frame);
+            self.cx.counts.bytes_sent += frame.len() as u64;
+        }
+        Some(effect)
     }
 
     pub(crate) fn operate(
@@ -337,7 +343,6 @@ impl ClusterNode {
             members.peers().map(|(index, peer)| self.peer_status(now_ns, index, peer)).collect();
         peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
         let sent = replication.sender().log();
-        let bytes_sent = cx.outbox.bytes_sent();
         Status {
             node: cx.config.node.clone(),
             cluster: cx.config.cluster.clone(),
@@ -358,7 +363,7 @@ impl ClusterNode {
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
             has_gap: cx.limiter.replica().has_gap(now_ns),
             retains_tail: now_ns < self.retention.retain_until_ns(),
-            counts: Counts { bytes_sent, ..cx.counts },
+            counts: cx.counts,
             shares: cx.limiter.share_counts(),
         }
     }

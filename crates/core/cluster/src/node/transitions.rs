@@ -11,7 +11,7 @@
 //! it may serve checks. If it loses its link before that, it is removed at once.
 
 use limiter::replication::Members;
-use wire::peer::{Cursor, Done, write_done};
+use wire::peer::{Done, write_done};
 
 use super::ClusterNode;
 use crate::config::LinkId;
@@ -19,14 +19,13 @@ use crate::event::Cause;
 use crate::link::handshake::NewLink;
 
 impl ClusterNode {
-    /// Links a peer that has received this node's usage up to `received`.
-    pub(super) fn add_link(&mut self, new: NewLink, received: Cursor) {
+    /// Links a peer, and returns its index. [`Self::begin_merging`] follows.
+    pub(super) fn add_link(&mut self, new: NewLink) -> u8 {
         self.lose_old_link(&new.greeting.node);
         let Self { cx, members, replication, .. } = self;
-        let is_synced = self.joining.is_synced();
         let name = &new.greeting.node;
         // A starting node learns from its snapshot which of its peers are newcomers.
-        let may_be_newcomer = is_synced && new.greeting.is_starting;
+        let may_be_newcomer = self.joining.is_synced() && new.greeting.is_starting;
         let newcomer = may_be_newcomer.then(|| members.admit_newcomer(name, cx.now_ns)).flatten();
         let (peer, is_new_member) = match newcomer {
             Some(peer) => (peer, false),
@@ -38,7 +37,6 @@ impl ClusterNode {
         self.limits.add_link(cx, members, peer);
         self.commands.add_link(peer);
         self.clocks.add_link(members, peer);
-        self.preambles.add_link(peer);
         self.resyncs.add_link(members, peer);
         if is_new_member {
             cx.limiter.replica().resize(cx.now_ns, &members.view());
@@ -50,17 +48,17 @@ impl ClusterNode {
         }
         self.commands.send_changes(cx, members);
         self.ledgers.add_link(cx, members, peer);
-        self.stored.version(cx, members);
+        peer
+    }
+
+    /// Tells a new peer what this node has, so that each can merge what it lacks.
+    pub(super) fn begin_merging(&mut self, peer: u8) {
+        let Self { cx, members, replication, .. } = self;
         self.retention.update(cx, members, replication);
-        if members.link(peer).greeting.merges {
-            replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
-            self.merges.add_link(peer);
-            self.requoted.add_link(&self.limits, peer);
-        } else {
-            self.stored.add_link(cx, members, peer);
-            self.old_peers.add_link(cx, members, replication, (peer, received), is_synced);
-        }
-        if is_synced && !self.stored.sending().contains(peer) {
+        replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
+        self.merges.add_link(peer);
+        self.requoted.add_link(&self.limits, peer);
+        if self.joining.is_synced() {
             self.resyncs.begin(cx, members, replication, peer);
         }
     }
@@ -69,7 +67,7 @@ impl ClusterNode {
     /// first.
     pub(super) fn begin_resyncs(&mut self) {
         self.replication.vectors.report_vector(&mut self.cx, &self.members);
-        for peer in self.resyncs.unsent().minus(self.stored.sending()).iter() {
+        for peer in self.resyncs.unsent().minus(self.legacy.stored.sending()).iter() {
             self.resyncs.begin(&mut self.cx, &self.members, &mut self.replication, peer);
         }
         self.promote_resynced();
@@ -77,20 +75,16 @@ impl ClusterNode {
 
     /// Makes the resynced peers reachable, and this node ready, as soon as possible.
     pub(super) fn promote_resynced(&mut self) {
+        let behind = self.behind();
         let Self { cx, members, resyncs, .. } = self;
-        let progress =
-            (self.joining.is_synced(), self.merges.behind().union(self.old_peers.behind()));
-        let Some(peers) = resyncs.poll_reachable(cx, members, progress) else { return };
+        let is_synced = self.joining.is_synced();
+        let Some(peers) = resyncs.poll_reachable(cx, members, is_synced, behind) else { return };
         if !peers.is_empty() {
             members.promote(cx, peers);
             self.replication.handle_reachable(cx, members);
             self.joining.handle_reachable(members);
         }
-        // A whole cluster of one may still meet nodes that it did not expect.
-        if members.reaches_all() && members.size() > 1 {
-            self.stored.withdraw();
-        }
-        if self.stored.busy().is_empty() {
+        if !self.legacy.stored.is_busy() {
             self.lifecycle.update_readiness(cx, members, resyncs, &self.joining);
         }
     }
@@ -184,13 +178,10 @@ impl ClusterNode {
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);
         self.ledgers.remove_links(peers);
-        self.stored.remove_links(peers);
-        self.preambles.remove_links(peers);
         self.resyncs.remove_links(peers);
         self.merges.remove_links(peers);
         self.uploads.remove_links(peers);
-        self.old_peers.remove_links(peers);
-        self.snapshots.remove_links(peers);
+        self.remove_legacy_links(peers);
         self.replication.vectors.report_links(&mut self.cx, &self.members);
     }
 }

@@ -4,7 +4,7 @@
 //! peer's usage. Peers that return together then become reachable in one step.
 
 use limiter::replication::Members;
-use wire::peer::{ResyncFrame, write_resync, write_resync_ack};
+use wire::peer::{write_resync, write_resync_ack};
 
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PerLink};
@@ -21,9 +21,9 @@ pub(crate) struct Resyncs {
 struct ResyncProgress {
     /// When this node learned that the peer is synced.
     synced_ns: Option<u64>,
-    /// Whether this node has acknowledged the peer's last resync frame.
+    /// Whether this node has acknowledged the peer's resync frame.
     is_received: bool,
-    /// The number of this node's last resync frame, once it is sent.
+    /// The number of this node's resync frame, once it is sent.
     sent_seq: Option<u64>,
     is_acknowledged: bool,
     /// The acknowledgement to send once this node has the peer's usage, and its probation has
@@ -65,33 +65,22 @@ impl Resyncs {
         replication: &mut Replication,
         peer: u8,
     ) {
-        let (seq, upto) = replication.number_resync();
+        let (seq, upto) = replication.sender.number_resync();
         cx.outbox.send(members.link(peer).id, |out| _ = write_resync(out, (seq, upto), true, &[]));
         cx.counts.resyncs_sent += 1;
         self.peers[peer].sent_seq = Some(seq);
     }
 
     /// Records a resync frame. Returns whether it shows that the peer has become synced.
-    pub(crate) fn handle_frame(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        peer: u8,
-        frame: &ResyncFrame<'_>,
-    ) -> bool {
-        cx.counts.resyncs_received += 1;
-        if !frame.last {
-            cx.outbox.send(members.link(peer).id, |out| write_resync_ack(out, frame.seq));
-            return false;
-        }
+    pub(crate) fn handle_frame(&mut self, now_ns: u64, peer: u8, seq: u64) -> bool {
         let progress = &mut self.peers[peer];
         let is_new = progress.synced_ns.is_none();
-        progress.synced_ns.get_or_insert(cx.now_ns);
-        progress.withheld_ack = Some(frame.seq);
+        progress.synced_ns.get_or_insert(now_ns);
+        progress.withheld_ack = Some(seq);
         is_new
     }
 
-    /// Returns whether this acknowledgement is the one for this node's last resync frame.
+    /// Returns whether this acknowledgement is the one for this node's resync frame.
     pub(crate) fn handle_ack(&mut self, peer: u8, seq: u64) -> bool {
         let progress = &mut self.peers[peer];
         progress.sent_seq == Some(seq) && !std::mem::replace(&mut progress.is_acknowledged, true)
@@ -103,7 +92,8 @@ impl Resyncs {
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
-        (is_synced, behind): (bool, Members),
+        is_synced: bool,
+        behind: Members,
     ) -> Option<Members> {
         let mut resynced = Members::EMPTY;
         // If only one side saw the other as reachable, their partition quotas would overlap.

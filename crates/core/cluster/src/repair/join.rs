@@ -127,12 +127,12 @@ impl Joining {
         self.since_ns = cx.now_ns;
         let rank = |peer: &u8| {
             let greeting = &members.link(*peer).greeting;
-            let may_lack = greeting.merges && vectors.has_gap(cx, *peer) != Some(false);
+            let may_lack = vectors.has_gap(cx, *peer) != Some(false);
             let is_tried = self.tried.contains(&greeting.incarnation);
             // An earlier release hides its gaps, and in a flood they affect every limit.
             [
                 is_tried,
-                !greeting.merges,
+                !vectors.merging().contains(*peer),
                 !greeting.reports_gaps(),
                 may_lack,
                 greeting.region != cx.config.region,

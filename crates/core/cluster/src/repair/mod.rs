@@ -7,13 +7,11 @@
 //! | [`requoted`] | usage that a peer has forgotten under another quota |
 //! | [`join`] | the first merge, by which a node gets the usage of its cluster |
 //! | [`formation`] | a start that finds no cluster to join |
-//! | [`legacy`] | peers and stored usage of the releases before 0.3.0 |
 //! | [`merge`] | the repair of any usage that this node lacks |
 //! | [`preamble`] | frames that belong to a later chunk |
 
 pub(crate) mod formation;
 pub(crate) mod join;
-pub(crate) mod legacy;
 pub(crate) mod merge;
 pub(crate) mod preamble;
 pub(crate) mod requoted;

@@ -55,15 +55,15 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
     }
 }
 
-/// Removes the capability for receipts from a frame of the handshake.
-fn hide_receipts(frame: Arc<[u8]>) -> Arc<[u8]> {
+/// Removes `capabilities` from a frame of the handshake.
+fn hide(capabilities: u64, frame: Arc<[u8]>) -> Arc<[u8]> {
     match decode_peer(&frame) {
         Ok(PeerDecoded::Frame(PeerFrame::Hello(mut hello))) => {
-            hello.capabilities &= !RECEIPTS;
+            hello.capabilities &= !capabilities;
             encode(|out| write_hello(out, &hello).unwrap())
         }
         Ok(PeerDecoded::Frame(PeerFrame::Answer(mut answer))) => {
-            answer.hello.capabilities &= !RECEIPTS;
+            answer.hello.capabilities &= !capabilities;
             encode(|out| write_answer(out, &answer).unwrap())
         }
         _ => frame,
@@ -234,6 +234,8 @@ pub(super) struct Network {
     pub(super) lost: Vec<(&'static str, u8)>,
     /// A node whose links have no receipts, as if it ran release 0.3.0.
     pub(super) without_receipts: Option<&'static str>,
+    /// All that those links lack.
+    pub(super) hidden_capabilities: u64,
     /// A connection whose frames wait.
     pub(super) stalled: Option<LinkId>,
     /// Frames that arrived: the receiver and the frame's type.
@@ -257,6 +259,7 @@ impl Network {
             authorities: BTreeMap::new(),
             lost: Vec::new(),
             without_receipts: None,
+            hidden_capabilities: RECEIPTS,
             stalled: None,
             arrived: Vec::new(),
         }
@@ -640,7 +643,7 @@ impl Network {
                 Item::Frame(bytes) if self.lost.contains(&(to, bytes[0])) => {}
                 Item::Frame(mut bytes) => {
                     if self.without_receipts.is_some_and(|it| it == from || it == to) {
-                        bytes = hide_receipts(bytes);
+                        bytes = hide(self.hidden_capabilities, bytes);
                     }
                     node.busy_until_ns = now_ns + node.ns_per_byte * bytes.len() as u64;
                     self.arrived.push((to, bytes[0]));

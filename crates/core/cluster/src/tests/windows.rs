@@ -335,36 +335,3 @@ fn nodes_with_different_window_parameters_share_usage() {
     run_to(&mut net, 31_000);
     assert_eq!([net.remaining("a"), net.remaining("b")], [250, 200]);
 }
-
-#[test]
-fn a_preamble_without_its_frame_ends_the_link() {
-    let entry = limiter::replication::BacklogEntry {
-        bucket: limiter::BucketId { rule_number: 0, hash: 1 },
-        ticks: 1,
-        when: limiter::replication::When::At { ns: 0 },
-    };
-    let backlog_of = |seq: u64| {
-        let mut bytes = Vec::new();
-        assert_eq!(wire::peer::write_timed_backlog(&mut bytes, seq, 0, &[entry]), 1);
-        bytes
-    };
-    let resync_of = |seq: u64| {
-        let mut bytes = Vec::new();
-        wire::peer::write_resync(&mut bytes, (seq, seq), true, &[]);
-        bytes
-    };
-    for (frames, is_valid) in [
-        ([backlog_of(1 << 40), backlog_of(1 << 40), resync_of(1 << 40)], true),
-        ([backlog_of(1 << 40), backlog_of(1 << 41), resync_of(1 << 41)], false),
-        ([backlog_of(1 << 40), backlog_of(1 << 40), resync_of(1 << 41)], false),
-    ] {
-        let mut net = three(&log(60, 3_600 * SECOND), [0; 3]);
-        let link = net.link_of("a", "b");
-        for frame in frames {
-            net.inject("a", link, &frame);
-        }
-        assert_eq!(net.members("a"), if is_valid { (3, 3) } else { (2, 3) });
-        let refused = net.counts("a").refused.of(wire::peer::RefusalReason::Malformed);
-        assert_eq!(refused, u64::from(!is_valid));
-    }
-}

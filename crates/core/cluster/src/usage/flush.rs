@@ -155,7 +155,7 @@ fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Re
     }
     let new = ledger.take_new(LedgerReader::Peers);
     let deltas = collect_urgent(cx, &ledger.take_buckets());
-    let [before, after] = match deltas.is_empty() || members.has_old_peers() {
+    let [before, after] = match deltas.is_empty() {
         true => [LedgerStep::Changes; 2],
         false => [LedgerStep::BeforeUsage, LedgerStep::AfterUsage],
     };

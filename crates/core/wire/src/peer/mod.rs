@@ -40,7 +40,7 @@ pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
 pub use merge::{MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows};
 pub use query::{QUERY_BODY_BYTES_MAX, QueryFrame, is_query, write_query};
-pub use receipts::{Receipt, ReceiptsFrame, write_receipts};
+pub use receipts::{Receipt, ReceiptsFrame, is_receipts, write_receipts};
 pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
 pub use resync::{BacklogEntries, ResyncFrame, write_resync};
 pub use signal::{write_ack, write_clock, write_forget, write_leave, write_ping, write_resync_ack};

@@ -2,9 +2,11 @@
 
 mod translate;
 
-use limiter::replication::{BacklogEntry, Members, SnapshotEntry};
+use limiter::replication::{Delta, Members, SnapshotEntry};
 use limiter::{BucketId, Limiter};
-use wire::peer::{LIMITS_PART_MAX, LimitParameters, LimitsFrame, write_limits, write_terms};
+use wire::peer::{
+    BatchFrame, LIMITS_PART_MAX, LimitParameters, LimitsFrame, write_limits, write_terms,
+};
 
 use self::translate::OwnLimits;
 pub(crate) use self::translate::RuleMap;
@@ -100,19 +102,27 @@ impl LimitTables {
         Ok(())
     }
 
-    /// Translates a peer's backlog to local rule numbers and ticks, and drops unknown limits.
-    pub(crate) fn to_local_backlog(
+    /// Translates a peer's batch to local rule numbers, and drops unknown limits.
+    pub(crate) fn to_local_deltas(
         &self,
         cx: &mut NodeContext,
         peer: u8,
-        backlog_entries: impl Iterator<Item = BacklogEntry>,
-    ) -> Vec<BacklogEntry> {
+        frame: BatchFrame<'_>,
+    ) -> Vec<Delta> {
         let rule_map = self.rule_map(peer);
-        let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
-        collect_known(
-            backlog_entries.map(|entry| rule_map.sum(entry, has_own)),
-            &mut cx.counts.unknown_limits,
-        )
+        let theirs = frame.deltas(cx.now_ns);
+        let len = theirs.len();
+        let mut deltas = Vec::with_capacity(len);
+        deltas.extend(theirs.filter_map(|delta| rule_map.delta(delta)));
+        cx.counts.deltas_received += len as u64;
+        cx.counts.unknown_limits += (len - deltas.len()) as u64;
+        cx.counts.sections_skipped += u64::from(frame.skipped);
+        let replica = cx.limiter.replica();
+        // A return needs no bound, because it can at most fill its bucket.
+        for delta in deltas.iter_mut().filter(|it| it.spent > 0) {
+            *delta = replica.bounded(*delta);
+        }
+        deltas
     }
 
     /// Translates a peer's snapshot entries to local rule numbers and ticks, and drops unknown
@@ -126,7 +136,10 @@ impl LimitTables {
         let rule_map = self.rule_map(peer);
         let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
         let entries = entries.map(|entry| rule_map.snapshot_entry(entry, has_own));
-        collect_known(entries, &mut cx.counts.unknown_limits)
+        entries
+            .inspect(|it| cx.counts.unknown_limits += u64::from(it.is_none()))
+            .flatten()
+            .collect()
     }
 
     fn report_differences(&self, cx: &mut NodeContext, members: &Membership, peer: u8) {
@@ -176,8 +189,4 @@ fn send_table(cx: &mut NodeContext, link: LinkId, limits: &[LimitParameters]) {
         cx.outbox
             .send(link, |out| write_limits(out, first, end == limits.len(), &limits[start..end]));
     }
-}
-
-fn collect_known<T>(entries: impl Iterator<Item = Option<T>>, unknown: &mut u64) -> Vec<T> {
-    entries.inspect(|entry| *unknown += u64::from(entry.is_none())).flatten().collect()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use limiter::replication::{BacklogEntry, Delta, SnapshotEntry, TickParameters};
+use limiter::replication::{Delta, SnapshotEntry, TickParameters};
 use limiter::{BucketId, Plan};
 use wire::peer::{LIMITS_MAX, LimitParameters};
 
@@ -149,17 +149,6 @@ impl RuleMap {
     }
 
     /// `has_own` reports whether a bucket has its own parameters, which are equal on all nodes.
-    pub(super) fn sum(
-        &self,
-        entry: BacklogEntry,
-        has_own: impl Fn(BucketId) -> bool,
-    ) -> Option<BacklogEntry> {
-        let (bucket, scale) = self.lookup(entry.bucket)?;
-        let scale = scale.filter(|_| !has_own(bucket));
-        Some(BacklogEntry { bucket, ticks: rescale(entry.ticks, scale), when: entry.when })
-    }
-
-    /// See [`RuleMap::entry`] for `has_own`.
     pub(super) fn snapshot_entry(
         &self,
         entry: SnapshotEntry,
@@ -205,8 +194,16 @@ mod tests {
         OwnLimits::of(&Plan::compile(limits.collect(), Unmatched::Allow).unwrap())
     }
 
-    fn sum(rule_number: u16, ticks: i64) -> BacklogEntry {
-        BacklogEntry { bucket: BucketId { rule_number, hash: 5 }, ticks, when: When::Untimed }
+    fn sum(rule_number: u16, ticks: i64) -> SnapshotEntry {
+        let bucket = BucketId { rule_number, hash: 5 };
+        SnapshotEntry {
+            bucket,
+            missing: ticks,
+            unreplicated: ticks,
+            others: 0,
+            shift: 0,
+            when: When::Untimed,
+        }
     }
 
     #[test]
@@ -214,10 +211,10 @@ mod tests {
         let (own, theirs) =
             (plan(&[("a", 60), ("b", 60)]), plan(&[("b", 60), ("a", 60), ("c", 60)]));
         let map = RuleMap::new(&own, &theirs.parameters);
-        assert_eq!(map.sum(sum(0, 9), |_| false), Some(sum(1, 9)));
-        assert_eq!(map.sum(sum(1, 9), |_| false), Some(sum(0, 9)));
-        assert_eq!(map.sum(sum(2, 9), |_| false), None);
-        assert_eq!(map.sum(sum(3, 9), |_| false), None);
+        assert_eq!(map.snapshot_entry(sum(0, 9), |_| false), Some(sum(1, 9)));
+        assert_eq!(map.snapshot_entry(sum(1, 9), |_| false), Some(sum(0, 9)));
+        assert_eq!(map.snapshot_entry(sum(2, 9), |_| false), None);
+        assert_eq!(map.snapshot_entry(sum(3, 9), |_| false), None);
         assert_eq!(
             (map.unknown_here, map.differing_limits.len(), map.unknown_there.len()),
             (1, 0, 0)
@@ -230,12 +227,15 @@ mod tests {
         let (own, theirs) = (plan(&[("a", 7)]), plan(&[("a", 60)]));
         let map = RuleMap::new(&own, &theirs.parameters);
         assert_eq!(map.differing_limits, ["a"]);
-        assert_eq!(map.sum(sum(0, 2_000_000_000), |_| false), Some(sum(0, 120_000_000_000)));
+        assert_eq!(
+            map.snapshot_entry(sum(0, 2_000_000_000), |_| false),
+            Some(sum(0, 120_000_000_000))
+        );
         let back = RuleMap::new(&theirs, &own.parameters);
-        assert_eq!(back.sum(sum(0, 61), |_| false), Some(sum(0, 2)));
-        assert_eq!(back.sum(sum(0, -61), |_| false), Some(sum(0, -1)));
+        assert_eq!(back.snapshot_entry(sum(0, 61), |_| false), Some(sum(0, 2)));
+        assert_eq!(back.snapshot_entry(sum(0, -61), |_| false), Some(sum(0, -1)));
         // A key's own parameters are equal on both sides.
-        assert_eq!(back.sum(sum(0, 61), |_| true), Some(sum(0, 61)));
+        assert_eq!(back.snapshot_entry(sum(0, 61), |_| true), Some(sum(0, 61)));
         let level = Some(7);
         let bucket = BucketId { rule_number: 0, hash: 1 };
         let delta = Delta {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use limiter::replication::{MEMBERS_MAX, Members, View, ViewMember, member_id};
-use wire::peer::{Cursor, Position};
+use wire::peer::Cursor;
 
 pub use self::forget::ForgetError;
 pub(crate) use self::peer::{PROBATION_NS, Peer, PeerLink};
@@ -240,20 +240,10 @@ impl Membership {
         self.peer(index).reachable_incarnation == Some(self.link(index).greeting.incarnation)
     }
 
-    /// Returns whether any member is of a release that cannot merge.
-    pub(crate) fn has_old_peers(&self) -> bool {
-        self.peers().any(|(_, peer)| peer.is_old)
-    }
-
     /// Returns how much has arrived from the node `name`, whether or not it is a member.
     pub(crate) fn cursor_for(&self, name: &str) -> Cursor {
         let former = || self.former_position(name).map(|at| self.former[at].1);
         self.by_name(name).map(|peer| peer.cursor).or_else(former).unwrap_or_default()
-    }
-
-    /// Returns how much has arrived from each known peer.
-    pub(crate) fn positions(&self) -> Vec<Position> {
-        self.peers().filter_map(|(_, peer)| peer.position()).collect()
     }
 
     /// Sends `frame` to every linked peer on the ordered stream.

@@ -1,6 +1,6 @@
 //! The records of one peer. Other components read them, and only `Membership` changes them.
 
-use wire::peer::{Cursor, Position};
+use wire::peer::Cursor;
 
 use crate::config::{LinkId, SECOND};
 use crate::link::hello::Greeting;
@@ -24,7 +24,7 @@ pub(crate) struct Peer {
     pub(crate) missing_since_ns: u64,
     pub(crate) link: Option<PeerLink>,
     /// Whether the peer's last link was to a release that cannot merge.
-    pub(super) is_old: bool,
+    pub(crate) is_old: bool,
     /// The times of the latest flaps, oldest first.
     flaps_ns: Vec<u64>,
 }
@@ -87,12 +87,5 @@ impl Peer {
             self.missing_since_ns = now_ns;
         }
         link
-    }
-
-    /// Returns the cursor with the peer's name, once both are known.
-    pub(super) fn position(&self) -> Option<Position> {
-        let Cursor { incarnation, next } = self.cursor;
-        let name = self.name.clone().filter(|_| incarnation != 0)?;
-        Some(Position { name, incarnation, next })
     }
 }

@@ -1,6 +1,6 @@
 //! Receives the chunks of one peer, and merges them into the limiter.
 
-use limiter::replication::{ChunkScope, MergeBase, MergeChunk, TailRow};
+use limiter::replication::{ChunkScope, MergeBase, MergeChunk, SnapshotEntry, TailRow};
 use wire::peer::MergeStep;
 
 use super::upload::count_buckets;
@@ -11,11 +11,12 @@ use crate::link::limits::RuleMap;
 use crate::link::membership::Membership;
 use crate::link::vectors::send_step;
 use crate::output::LinkRefusal;
-use crate::repair::preamble::CHUNK_ENTRIES_MAX;
+use crate::repair::preamble::{CHUNK_ENTRIES_MAX, Preamble};
 
 #[derive(Debug, Default)]
 pub(crate) struct MergeDownload {
-    /// The rows of the next chunk.
+    /// The states and the rows of the next chunk.
+    pub(crate) states: Preamble<SnapshotEntry, CHUNK_ENTRIES_MAX>,
     rows: Vec<TailRow>,
     request: Option<MergeRequest>,
 }

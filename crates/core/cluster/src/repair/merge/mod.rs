@@ -20,7 +20,6 @@ use crate::context::NodeContext;
 use crate::event::ClusterEvent;
 use crate::link::membership::{Membership, PerLink};
 use crate::link::vectors::VectorExchange;
-use crate::output::LinkRefusal;
 
 /// The merges that this node asks for.
 #[derive(Debug, Default)]
@@ -80,19 +79,12 @@ impl Merges {
     }
 
     /// Returns the download from `peer`, for one of its frames.
-    pub(crate) fn download(
-        &mut self,
-        now_ns: u64,
-        peer: u8,
-    ) -> Result<&mut MergeDownload, LinkRefusal> {
-        if !self.links.members().contains(peer) {
-            return Err(LinkRefusal::malformed("a merge without the capability"));
-        }
+    pub(crate) fn download(&mut self, now_ns: u64, peer: u8) -> &mut MergeDownload {
         let download = &mut self.links[peer].download;
         if download.urgent().is_some() {
             self.progress_ns = now_ns;
         }
-        Ok(download)
+        download
     }
 
     /// Handles the end of the download from `peer`.
@@ -115,7 +107,8 @@ impl Merges {
         cx: &mut NodeContext,
         members: &Membership,
         vectors: &mut VectorExchange,
-        (peer, base): (u8, Option<MergeBase>),
+        peer: u8,
+        base: Option<MergeBase>,
     ) {
         self.request(cx, members, vectors, (peer, ChunkScope::All), base);
     }

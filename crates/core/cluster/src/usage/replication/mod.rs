@@ -6,33 +6,30 @@
 mod acks;
 mod lateness;
 mod missed;
-mod prepaid;
 mod receipts;
 mod received;
 mod returns;
 mod sender;
 mod sent;
 
-use limiter::BucketId;
 use limiter::replication::{BatchPlace, Delta, Loss, Members, PartSet, Sender, segment_start};
-use wire::peer::{BatchFrame, LedgerStep, ReceiptsFrame};
+use wire::peer::{LedgerStep, ReceiptsFrame};
 
 use self::acks::PendingAcks;
 use self::missed::{LossEvidence, MissedUsage, mark_replicated};
 use self::received::ReceivedLog;
 use self::returns::ReturnOrder;
-pub(crate) use self::sender::{BatchSender, FIRST_POSITION};
+pub(crate) use self::sender::{BatchSender, FIRST_POSITION, encode_batch};
 use crate::context::NodeContext;
 use crate::event::Cause;
 use crate::ledger;
-use crate::link::limits::RuleMap;
 use crate::link::membership::{LostPeers, Membership};
 use crate::link::vectors::VectorExchange;
 use crate::timeouts::PeerTimeouts;
 
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
-    sender: BatchSender,
+    pub(crate) sender: BatchSender,
     received: ReceivedLog,
     returns: ReturnOrder,
     pub(crate) vectors: VectorExchange,
@@ -86,7 +83,7 @@ impl Replication {
             self.missed_by = self.missed_by.union(members.unlinked());
         }
         ledger::send_changed(cx, members, LedgerStep::Changes);
-        let seqs = self.sender.record(cx, members, &deltas);
+        let seqs = self.sender.record(cx, &deltas);
         self.returns.send_causes(cx, members, &self.vectors, &deltas);
         self.sender.send(cx, members, &seqs, deltas);
         true
@@ -117,21 +114,6 @@ impl Replication {
         self.returns.send_comparisons(cx, members, &self.vectors);
     }
 
-    /// Returns the number for a resync frame, and the number after the last batch.
-    pub(crate) fn number_resync(&mut self) -> (u64, u64) {
-        self.sender.number_resync()
-    }
-
-    pub(crate) fn handle_ack(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        peer: u8,
-        next: u64,
-    ) {
-        self.sender.handle_ack(cx, members, peer, next);
-    }
-
     pub(crate) fn handle_receipts(
         &mut self,
         cx: &mut NodeContext,
@@ -147,68 +129,53 @@ impl Replication {
         self.sender.poll(cx, members);
     }
 
-    /// Decodes a peer's batch and schedules its acknowledgement. Returns `None` for a duplicate.
+    /// Schedules the acknowledgement of a peer's batch `seq`. Returns `false` for a duplicate.
     pub(crate) fn accept_batch(
         &mut self,
         cx: &mut NodeContext,
         members: &mut Membership,
-        rule_map: &RuleMap,
-        (peer, place): (u8, BatchPlace),
-        frame: BatchFrame<'_>,
-    ) -> Option<IncomingBatch> {
+        peer: u8,
+        seq: u64,
+    ) -> bool {
         self.acks.add(peer);
         cx.counts.batches_received += 1;
-        cx.counts.sections_skipped += u64::from(frame.skipped);
-        if !members.advance_cursor(peer, frame.seq) {
+        if !members.advance_cursor(peer, seq) {
             cx.counts.duplicates += 1;
-            return None;
+            return false;
         }
         self.sender.receipts.handle_batch(members, peer);
-        let theirs = frame.deltas(cx.now_ns);
-        let len = theirs.len();
-        let mut deltas = Vec::with_capacity(len);
-        deltas.extend(theirs.filter_map(|delta| rule_map.delta(delta)));
-        cx.counts.deltas_received += len as u64;
-        cx.counts.unknown_limits += (len - deltas.len()) as u64;
-        let replica = cx.limiter.replica();
-        // A return needs no bound, because it can at most fill its bucket.
-        deltas
-            .iter_mut()
-            .filter(|it| it.spent > 0)
-            .for_each(|delta| *delta = replica.bounded(*delta));
-        Some(IncomingBatch { peer, place, deltas })
+        true
     }
 
-    /// Applies a peer's batch. Returns the buckets whose local usage must be published before the
-    /// acknowledgement, because both nodes could otherwise use the same share.
+    /// Enters a peer's batch into the history and the buckets.
     pub(crate) fn apply_batch(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         batch: IncomingBatch,
-    ) -> Vec<BucketId> {
+    ) {
         let IncomingBatch { peer, place, mut deltas } = batch;
-        // A deferred check may be waiting for the end of a peer's earmark.
         let earmarked = deltas.iter().filter(|delta| delta.earmarked.is_some());
         let earmarked: Vec<_> = earmarked.map(|delta| delta.bucket).collect();
-        cx.outbox.wake(earmarked);
 
-        let (replica, mut urgent) = (cx.limiter.replica(), Vec::new());
+        let replica = cx.limiter.replica();
         let sender = Sender { index: peer, is_calm: self.is_stable(cx, members), adds_usage: true };
+        let mut urgent = Vec::new();
         let parts = replica.record(cx.now_ns, &place, &deltas);
         if parts != PartSet::ALL {
-            // The peer relies on its claims and earmarks, wherever the usage comes from.
+            // A merge brings the usage of the other parts. Their claims and earmarks still count.
             let others: Vec<_> = deltas.extract_if(.., |delta| !parts.has(delta.bucket)).collect();
-            replica.receive(
-                cx.now_ns,
-                &others,
-                Sender { adds_usage: false, ..sender },
-                &mut urgent,
-            );
+            let without_usage = Sender { adds_usage: false, ..sender };
+            replica.receive(cx.now_ns, &others, without_usage, &mut urgent);
         }
         replica.receive(cx.now_ns, &deltas, sender, &mut urgent);
         self.received.push(cx.now_ns, peer, &deltas, !members.is_whole());
-        urgent
+
+        // The local usage of the urgent buckets must precede the acknowledgement, or both nodes
+        // could use the same share. An earmark shows that a check at the peer is waiting for that.
+        self.acks.withhold(peer, &urgent, !earmarked.is_empty());
+        // A check at this node may be waiting for the end of the peer's earmark.
+        cx.outbox.wake(earmarked);
     }
 
     /// Sends one acknowledgement to each peer whose batches have arrived, unless it is withheld.

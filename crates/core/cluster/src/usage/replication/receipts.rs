@@ -5,7 +5,7 @@
 //! of its rival. That one does not skip.
 
 use limiter::replication::{MEMBERS_MAX, Members};
-use wire::peer::{Cursor, Receipt, ReceiptsFrame, write_ack, write_receipts};
+use wire::peer::{Cursor, Receipt, ReceiptsFrame, write_receipts};
 
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PerLink};
@@ -13,7 +13,6 @@ use crate::link::membership::{Membership, PerLink};
 #[derive(Debug, Default)]
 pub(super) struct ReceiptExchange {
     progress: PerLink<PeerProgress>,
-    /// Only the peers that have the capability.
     tables: PerLink<Box<ReceiptTables>>,
 }
 
@@ -37,14 +36,11 @@ struct ReceiptTables {
 
 impl ReceiptExchange {
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8) {
-        let greeting = &members.link(peer).greeting;
-        let origin = greeting.incarnation;
+        let origin = members.link(peer).greeting.incarnation;
         self.progress.insert(peer, PeerProgress { origin, here: 0, elsewhere: 0 });
-        if greeting.sends_receipts {
-            let sent = [Cursor::default(); MEMBERS_MAX];
-            let received = sent.map(|row| (row, 0));
-            self.tables.insert(peer, Box::new(ReceiptTables { sent, received }));
-        }
+        let sent = [Cursor::default(); MEMBERS_MAX];
+        let received = sent.map(|row| (row, 0));
+        self.tables.insert(peer, Box::new(ReceiptTables { sent, received }));
     }
 
     pub(super) fn remove_links(&mut self, peers: Members) {
@@ -61,9 +57,6 @@ impl ReceiptExchange {
     pub(super) fn send_ack(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {
         let link = members.link(peer).id;
         let next = members.peer(peer).cursor.next;
-        if !self.tables.members().contains(peer) {
-            return cx.outbox.send(link, |out| write_ack(out, next));
-        }
         let sent = &mut self.tables[peer].sent;
         let others = self.progress.iter().filter(|(row, _)| *row != peer);
         let receipts = others.filter_map(|(row, &PeerProgress { origin, here, .. })| {
@@ -78,11 +71,8 @@ impl ReceiptExchange {
         cx.outbox.send(link, |out| write_receipts(out, next, receipts));
     }
 
-    /// Takes in the receipts of `peer`, if it has announced that it sends any.
+    /// Takes in the receipts of `peer`.
     pub(super) fn handle_frame(&mut self, peer: u8, frame: &ReceiptsFrame<'_>) {
-        if !self.tables.members().contains(peer) {
-            return;
-        }
         for Receipt { row, origin, advance } in frame.receipts() {
             let (cursor, index) = &mut self.tables[peer].received[usize::from(row)];
             if let Some(incarnation) = origin {
@@ -97,11 +87,6 @@ impl ReceiptExchange {
             let progress = &mut self.progress[*index];
             progress.elsewhere = progress.elsewhere.max(cursor.next);
         }
-    }
-
-    /// Returns whether every reachable peer would say what this node lacks.
-    pub(super) fn is_complete(&self, members: &Membership) -> bool {
-        members.reachable().minus(self.tables.members()).is_empty()
     }
 
     /// Returns whether a third node has a batch of `peer` that this node lacks.

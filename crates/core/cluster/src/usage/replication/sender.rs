@@ -10,7 +10,6 @@ use limiter::replication::{BatchPlace, Delta, Members, RoundTrip, segment_end};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
 use super::lateness::{LateTally, REACTION_NS, patience_ns};
-use super::prepaid::Prepaid;
 use super::receipts::ReceiptExchange;
 use super::sent::SentLog;
 use crate::context::NodeContext;
@@ -60,8 +59,6 @@ struct PeerAcks {
     /// The shortest such time, or that of the handshake.
     least_rtt_ns: u64,
     tally: LateTally,
-    /// Present if the peer cannot decode earmarks.
-    prepaid: Option<Prepaid>,
 }
 
 impl BatchSender {
@@ -117,7 +114,7 @@ impl BatchSender {
     }
 
     /// Skips the peers that have become late, or whose missing batch has arrived.
-    pub(super) fn poll(&mut self, cx: &mut NodeContext, members: &Membership) {
+    pub(crate) fn poll(&mut self, cx: &mut NodeContext, members: &Membership) {
         if self.has_waiting() && !self.late(cx.now_ns, members).is_empty() {
             self.free_acknowledged(cx, members);
         }
@@ -182,13 +179,9 @@ impl BatchSender {
     }
 
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
-        let prepaid = (!members.link(peer).greeting.reads_earmarks).then(Prepaid::default);
         let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
         let tally = LateTally::new(members.link(peer).since_ns);
-        self.peers.insert(
-            peer,
-            PeerAcks { acked, acked_ns: 0, rtt_ns: None, least_rtt_ns, tally, prepaid },
-        );
+        self.peers.insert(peer, PeerAcks { acked, acked_ns: 0, rtt_ns: None, least_rtt_ns, tally });
         self.receipts.add_link(members, peer);
     }
 
@@ -204,15 +197,8 @@ impl BatchSender {
     }
 
     /// Divides `deltas` into batches, records those in the history, and returns their numbers.
-    pub(super) fn record(
-        &mut self,
-        cx: &NodeContext,
-        members: &Membership,
-        deltas: &[Delta],
-    ) -> Vec<u64> {
-        // The backlog of an old peer may begin at any batch, so none may share its rows with
-        // another.
-        let is_apart = members.has_old_peers();
+    pub(super) fn record(&mut self, cx: &NodeContext, deltas: &[Delta]) -> Vec<u64> {
+        let is_apart = cx.has_segment_per_batch;
         let record = |batch| {
             let seq = if is_apart { segment_end(self.next_seq) } else { self.next_seq };
             (self.next_seq, self.batches_end) = (seq + 1, seq + 1);
@@ -232,7 +218,7 @@ impl BatchSender {
         deltas: Vec<Delta>,
     ) {
         for (seq, batch) in seqs.iter().zip(deltas.chunks(BATCH_DELTAS_MAX)) {
-            self.send_batch(cx, members, *seq, batch);
+            send_batch(cx, members, *seq, batch);
         }
         cx.counts.deltas_sent += deltas.len() as u64;
         let is_unreplicated = !members.is_whole();
@@ -249,7 +235,7 @@ impl BatchSender {
     }
 
     /// Moves on to the next segment.
-    pub(super) fn skip_segment(&mut self, cx: &NodeContext) {
+    pub(crate) fn skip_segment(&mut self, cx: &NodeContext) {
         let positions = self.next_seq..segment_end(self.next_seq + 1);
         self.next_seq = positions.end;
         cx.limiter.replica().record(
@@ -260,12 +246,12 @@ impl BatchSender {
     }
 
     /// Returns the number for a resync frame, and the number after the last batch.
-    pub(super) fn number_resync(&mut self) -> (u64, u64) {
+    pub(crate) fn number_resync(&mut self) -> (u64, u64) {
         self.next_seq += 1;
         (self.next_seq - 1, self.batches_end)
     }
 
-    pub(super) fn handle_ack(
+    pub(crate) fn handle_ack(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
@@ -323,7 +309,7 @@ impl BatchSender {
 
     /// Returns how many peers a batch may skip. The rest, with this node, stay a majority.
     fn spare_peers(&self, cx: &NodeContext, members: &Membership) -> usize {
-        let may_skip = !cx.config.waits_for_late_peers && self.receipts.is_complete(members);
+        let may_skip = cx.skips_late_peers;
         if may_skip { members.reached().saturating_sub(members.size() / 2 + 1) } else { 0 }
     }
 
@@ -346,31 +332,16 @@ impl BatchSender {
     fn lowest_ack(&self, peers: Members) -> u64 {
         self.acked_by(peers).map(|(_, acked)| acked).fold(u64::MAX, u64::min)
     }
+}
 
-    /// Sends a batch with its parameters to every linked peer.
-    fn send_batch(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        seq: u64,
-        deltas: &[Delta],
-    ) {
-        let now_ns = cx.now_ns;
-        let links = members.links().map(|(_, link)| link.id);
-        send_parameters(cx, links, Channel::Ordered, deltas.iter().map(|delta| delta.bucket));
-        let mut shared = None;
-        for (peer, acks) in self.peers.iter_mut() {
-            let frame = match &mut acks.prepaid {
-                Some(prepaid) if deltas.iter().any(|delta| delta.earmarked.is_some()) => {
-                    let deltas: Vec<_> = deltas.iter().map(|it| prepaid.translate(*it)).collect();
-                    encode_batch(seq, now_ns, &deltas)
-                }
-                _ => Arc::clone(shared.get_or_insert_with(|| encode_batch(seq, now_ns, deltas))),
-            };
-            cx.outbox.send_frame(members.link(peer).id, Channel::Ordered, frame);
-        }
-        cx.counts.batches_sent += 1;
+/// Sends a batch with its parameters to every linked peer.
+fn send_batch(cx: &mut NodeContext, members: &Membership, seq: u64, deltas: &[Delta]) {
+    let links = members.links().map(|(_, link)| link.id);
+    send_parameters(cx, links, Channel::Ordered, deltas.iter().map(|delta| delta.bucket));
+    if !members.linked().is_empty() {
+        members.broadcast(cx, &encode_batch(seq, cx.now_ns, deltas));
     }
+    cx.counts.batches_sent += 1;
 }
 
 /// Returns for how many members a denied key leaves a part of its burst alone.
@@ -389,7 +360,7 @@ fn free(cx: &mut NodeContext, deltas: &[Delta]) {
     cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
 }
 
-fn encode_batch(seq: u64, now_ns: u64, deltas: &[Delta]) -> Arc<[u8]> {
+pub(crate) fn encode_batch(seq: u64, now_ns: u64, deltas: &[Delta]) -> Arc<[u8]> {
     encode(|out| {
         let mut writer = BatchWriter::new(out, seq, now_ns);
         assert_eq!(writer.spends(deltas), deltas.len(), "`BATCH_DELTAS_MAX` deltas always fit");

@@ -4,22 +4,24 @@ use limiter::replication::{
     ChunkScope, MergeBase, MergeChunk, OriginVersion, PARTS, SnapshotEntry, VersionVector, part_of,
     segment_end,
 };
-use wire::peer::{SnapshotHead, SnapshotRequest, write_snapshot_request};
+use wire::peer::{SnapshotChunk, SnapshotHead, SnapshotRequest, write_snapshot_request};
 
-use super::position_of;
+use super::ClusterNode;
+use super::backlog::position_of;
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
 use crate::link::limits::RuleMap;
 use crate::link::membership::Membership;
+use crate::output::LinkRefusal;
 use crate::repair::merge::count_buckets;
 
 /// A busy server ignores a request.
 const REQUEST_EVERY_NS: u64 = 20 * MS;
 
 #[derive(Debug)]
-pub(crate) struct OldSnapshot {
-    pub(crate) server: u8,
+pub(super) struct OldSnapshot {
+    pub(super) server: u8,
     /// The snapshot must have the server's batches before this position.
     required: u64,
     base: MergeBase,
@@ -31,7 +33,34 @@ pub(crate) struct OldSnapshot {
     /// A chunk may end within a part. These are the part's entries so far, and their vector.
     unfinished: Option<(Vec<SnapshotEntry>, VersionVector)>,
     buckets: u64,
-    pub(crate) progress_ns: u64,
+    pub(super) progress_ns: u64,
+}
+
+impl ClusterNode {
+    /// Merges a chunk, if it continues the snapshot that is under way.
+    pub(super) fn handle_old_chunk(
+        &mut self,
+        peer: u8,
+        chunk: SnapshotChunk<'_>,
+    ) -> Result<(), LinkRefusal> {
+        let Self { cx, members, limits, legacy, .. } = self;
+        let head = &chunk.head;
+        let timed = legacy.links[peer].states.take(head.first)?;
+        let Some(snapshot) = legacy.snapshot.as_mut().filter(|it| it.expects(peer, head)) else {
+            return Ok(());
+        };
+        let entries = limits.to_local_entries(cx, peer, chunk.snapshot_entries().chain(timed));
+        let vector = vector_of(cx, members.link(peer).greeting.incarnation, head);
+        snapshot.load(cx, limits.rule_map(peer), head, vector, entries);
+        if head.last == u64::MAX {
+            let buckets = snapshot.buckets;
+            cx.counts.buckets_taken += buckets;
+            cx.outbox.event(ClusterEvent::Joined { from: members.name(peer), buckets });
+            legacy.snapshot = None;
+            self.finish_merge(peer, true, head.size as usize, &head.members);
+        }
+        Ok(())
+    }
 }
 
 impl OldSnapshot {
@@ -59,29 +88,30 @@ impl OldSnapshot {
         }
     }
 
-    pub(crate) fn due_ns(&self) -> Option<u64> {
+    pub(super) fn due_ns(&self) -> Option<u64> {
         (self.next_first == 0).then_some(self.request_at_ns)
     }
 
     /// Returns whether a chunk from `peer` continues the snapshot.
-    pub(crate) fn expects(&self, peer: u8, head: &SnapshotHead) -> bool {
+    fn expects(&self, peer: u8, head: &SnapshotHead) -> bool {
         (peer, head.first) == (self.server, self.next_first)
             && position_of(head.own_next) >= self.required
     }
 
-    /// Merges an expected chunk, and returns whether it was the last.
-    pub(crate) fn load(
+    /// Merges an expected chunk, which contains `vector`.
+    fn load(
         &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
+        cx: &NodeContext,
         rule_map: &RuleMap,
-        (head, entries): (&SnapshotHead, Vec<SnapshotEntry>),
-    ) -> bool {
-        let (next_first, shared) = (head.last.checked_add(1), rule_map.shared());
+        head: &SnapshotHead,
+        vector: VersionVector,
+        entries: Vec<SnapshotEntry>,
+    ) {
+        let shared = rule_map.shared();
         let part = |rotated: u64| part_of(rotated.rotate_right(32));
-        let (mut start, end) = (part(head.first), next_first.map_or(PARTS, part));
+        let mut start = part(head.first);
+        let end = head.last.checked_add(1).map_or(PARTS, part);
         self.buckets += count_buckets(&entries);
-        let vector = vector_of(cx, members.link(self.server).greeting.incarnation, head);
         let (mut states, first_vector) =
             self.unfinished.take().unwrap_or_else(|| (Vec::new(), vector.clone()));
         states.extend(entries);
@@ -97,26 +127,12 @@ impl OldSnapshot {
             let replica = cx.limiter.replica();
             let is_first = *self.is_first_state.get_or_insert_with(|| replica.awaits_first_state());
             let replica = if is_first { replica.loading_whole() } else { replica };
-            replica.merge(
-                cx.now_ns,
-                chunk,
-                |rule_number| shared.contains(&rule_number),
-                |_| Some(self.base),
-            );
+            replica.merge(cx.now_ns, chunk, |it| shared.contains(&it), |_| Some(self.base));
         }
         self.progress_ns = cx.now_ns;
-        let Some(next_first) = next_first else {
-            cx.counts.buckets_taken += self.buckets;
-            cx.outbox.event(ClusterEvent::Joined {
-                from: members.name(self.server),
-                buckets: self.buckets,
-            });
-            return true;
-        };
         self.unfinished =
             Some((states, if end == part(head.first) { first_vector } else { vector }));
-        self.next_first = next_first;
-        false
+        self.next_first = head.last.saturating_add(1);
     }
 }
 

@@ -12,7 +12,7 @@ use limiter::replication::{
 };
 use wire::peer::{StoredFrame, write_stored_end, write_stored_part, write_stored_taken};
 
-use crate::config::{LinkId, MS};
+use crate::config::{LinkId, MS, Restored};
 use crate::context::NodeContext;
 use crate::link::membership::{Membership, PerLink};
 use crate::output::{Channel, LinkRefusal};
@@ -22,27 +22,14 @@ const STEP_BUCKETS: usize = 2_048;
 /// A transfer pauses while the peer has this many parts to apply.
 const OPEN_PARTS_MAX: usize = 8;
 
-/// What a node brings from an earlier process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Restored {
-    /// The random id of the node's storage folder, or 0 if it has none.
-    pub folder: u64,
-    /// How long ago the usage in the limiter was saved. `None` means that none was loaded.
-    pub age_ns: Option<u64>,
-    /// Whether the rest of the cluster may have lacked that usage. See
-    /// [`Cluster::has_unshared_usage`](crate::cluster::Cluster::has_unshared_usage).
-    pub is_unshared: bool,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct StoredUsage {
-    folder: u64,
     /// `None` once every member has the usage, or if there was none.
     offer: Option<StoredOffer>,
     /// Whether a peer's stored usage has arrived that other members may lack.
     has_received: bool,
     /// Whether the limiter has usage that its history does not know of yet.
-    is_unversioned: bool,
+    pub(super) is_unversioned: bool,
     transfers: PerLink<StoredTransfer>,
 }
 
@@ -67,19 +54,15 @@ struct StoredTransfer {
 }
 
 impl StoredUsage {
-    pub(crate) fn new(cx: &NodeContext, restored: Restored) -> Self {
-        let offer = restored.age_ns.map(|age_ns| StoredOffer {
+    pub(crate) fn restore(&mut self, cx: &NodeContext, restored: Restored) {
+        self.offer = restored.age_ns.map(|age_ns| StoredOffer {
             saved_ns: cx.now_ns.saturating_sub(age_ns),
             is_unshared: restored.is_unshared,
             delivered: Box::new([0; MEMBERS_MAX]),
         });
         let has_history = !cx.limiter.replica().vector().0.is_empty();
-        let is_unversioned = offer.is_some() && !has_history && cx.limiter.usage().entries > 0;
-        Self { folder: restored.folder, offer, is_unversioned, ..Self::default() }
-    }
-
-    pub(crate) fn folder(&self) -> u64 {
-        self.folder
+        self.is_unversioned =
+            self.offer.is_some() && !has_history && cx.limiter.usage().entries > 0;
     }
 
     pub(crate) fn has_offer(&self) -> bool {
@@ -95,18 +78,15 @@ impl StoredUsage {
         }
     }
 
-    /// Returns the base for a starting node's snapshot, unless the vectors decide.
-    pub(crate) fn snapshot_base(&self, members: &Membership, server: u8) -> Option<MergeBase> {
-        if members.link(server).greeting.merges {
-            return self.is_unversioned.then_some(MergeBase::Theirs);
-        }
+    /// Returns the base for a starting node's snapshot from an old peer.
+    pub(super) fn old_snapshot_base(&self, members: &Membership) -> MergeBase {
         // The server may still be waiting for a transfer that has reached this node.
         let has_news = self.has_received || (self.has_offer() && !self.is_outdated(members));
-        Some(if has_news { MergeBase::Fork } else { MergeBase::Theirs })
+        if has_news { MergeBase::Fork } else { MergeBase::Theirs }
     }
 
     /// Records that the node has joined. A cluster that is older than its usage needs no offer.
-    pub(crate) fn handle_snapshot(&mut self, members: &Membership) {
+    pub(crate) fn handle_join(&mut self, members: &Membership) {
         self.is_unversioned = false;
         if self.is_outdated(members) {
             self.withdraw();
@@ -123,11 +103,11 @@ impl StoredUsage {
     }
 
     /// Ends the offer, because every member has the usage or a snapshot has replaced it.
-    pub(crate) fn withdraw(&mut self) {
+    fn withdraw(&mut self) {
         (self.offer, self.has_received) = (None, false);
     }
 
-    pub(crate) fn add_link(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {
+    pub(super) fn add_link(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {
         let link = members.link(peer);
         let greeting = &link.greeting;
         let offer = self.offer.as_ref().filter(|_| greeting.origin.is_some());
@@ -143,13 +123,13 @@ impl StoredUsage {
         self.transfers.insert(peer, transfer);
     }
 
-    pub(crate) fn remove_links(&mut self, peers: Members) {
+    pub(super) fn remove_links(&mut self, peers: Members) {
         self.transfers.remove(peers);
     }
 
-    /// Returns the peers with which a transfer is in progress.
-    pub(crate) fn busy(&self) -> Members {
-        self.transfers.select(|it| it.is_sending || it.is_receiving)
+    /// Returns whether a transfer is in progress. A starting node waits for its end.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.transfers.iter().any(|(_, it)| it.is_sending || it.is_receiving)
     }
 
     /// Returns the peers that have yet to apply this node's stored usage.
@@ -158,12 +138,16 @@ impl StoredUsage {
     }
 
     /// Returns when any transfer last advanced, or 0.
-    pub(crate) fn progress_ns(&self) -> u64 {
+    pub(super) fn progress_ns(&self) -> u64 {
         self.transfers.iter().map(|(_, it)| it.progress_ns).max().unwrap_or(0)
     }
 
     /// Sends the next parts to each peer that is ready for them.
-    pub(crate) fn poll(&mut self, cx: &mut NodeContext, members: &Membership) {
+    pub(super) fn poll(&mut self, cx: &mut NodeContext, members: &Membership) {
+        // A whole cluster of one may still meet nodes that it did not expect.
+        if members.reaches_all() && members.size() > 1 {
+            self.withdraw();
+        }
         for (peer, transfer) in self.transfers.iter_mut() {
             if let Some(from) = transfer.next_part() {
                 transfer.send_parts(cx, members.link(peer).id, from);
@@ -171,20 +155,17 @@ impl StoredUsage {
         }
     }
 
-    pub(crate) fn due_ns(&self, now_ns: u64) -> Option<u64> {
+    pub(super) fn due_ns(&self, now_ns: u64) -> Option<u64> {
         self.transfers.iter().find_map(|(_, it)| it.next_part()).map(|_| now_ns + MS)
     }
 
-    pub(crate) fn handle_frame(
+    pub(super) fn handle_frame(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
         frame: StoredFrame,
     ) -> Result<(), LinkRefusal> {
-        if members.link(peer).greeting.merges {
-            return Err(LinkRefusal::malformed("stored usage from a peer that merges"));
-        }
         let (transfer, link) = (&mut self.transfers[peer], members.link(peer));
         match frame {
             StoredFrame::Part(buckets) if transfer.is_receiving => {

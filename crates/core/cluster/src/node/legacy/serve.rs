@@ -1,7 +1,5 @@
 //! Serves snapshots to old peers, one chunk at a time.
 
-use std::ops::RangeInclusive;
-
 use limiter::BucketId;
 use limiter::replication::{ChunkScope, Members, PARTS, SnapshotEntry, When};
 use wire::peer::{
@@ -9,13 +7,13 @@ use wire::peer::{
     write_timed_snapshot,
 };
 
+use super::ClusterNode;
 use crate::config::{LinkId, MS};
 use crate::context::NodeContext;
 use crate::link::limits::send_parameters;
-use crate::link::membership::Membership;
+use crate::link::membership::{Membership, Peer};
 use crate::output::Channel;
 use crate::repair::merge::count_buckets;
-use crate::usage::replication::Replication;
 
 /// The maximum number of concurrent snapshots. Each takes bandwidth and locks the store's shards.
 const UPLOADS_MAX: usize = 2;
@@ -25,7 +23,7 @@ const CHUNK_EVERY_NS: u64 = MS;
 const CHUNK_ENTRIES: usize = 8_192;
 
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotServer {
+pub(super) struct SnapshotServer {
     uploads: Vec<SnapshotUpload>,
 }
 
@@ -39,27 +37,24 @@ struct SnapshotUpload {
     required: Vec<Position>,
 }
 
-impl SnapshotServer {
+impl ClusterNode {
     /// Starts a snapshot if this node has the `required` usage. Otherwise the peer will retry.
-    pub(crate) fn handle_request(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        replication: &Replication,
-        has_all_usage: bool,
-        peer: u8,
-        required: Vec<Position>,
-    ) {
+    pub(super) fn handle_old_request(&mut self, peer: u8, required: Vec<Position>) {
+        // An old peer trusts the cursors, which may be ahead of the buckets during a merge.
+        let lacking = self.behind().intersection(self.resyncs.synced());
+        let has_all = self.joining.is_synced() && lacking.is_empty();
+        let Self { cx, members, replication, .. } = self;
+        let server = &mut self.legacy.server;
         // A finished upload stays for a while, because a repeated request may cross its chunks.
-        self.uploads.retain(|it| {
+        server.uploads.retain(|it| {
             let round_trip_ns = replication.sender().round_trip(it.peer).smoothed_ns;
             it.from.is_some() || cx.elapsed_ns(it.due_ns) < cx.timeouts.chunk_ns(round_trip_ns)
         });
-        if self.uploads.iter().any(|upload| upload.peer == peer && upload.required == required) {
+        if server.uploads.iter().any(|upload| upload.peer == peer && upload.required == required) {
             return;
         }
         // Different positions mean that the peer has a new link and has started again.
-        self.remove_links(Members::only(peer));
+        server.remove_links(Members::only(peer));
         let own = Cursor { incarnation: cx.incarnation, next: replication.sender().next_seq() };
         let has_reached = |position: &Position| {
             let cursor = match members.is_me(&position.name) {
@@ -70,50 +65,44 @@ impl SnapshotServer {
                 at.incarnation == position.incarnation && at.next >= position.next
             })
         };
-        if has_all_usage && required.iter().all(has_reached) && self.active().count() < UPLOADS_MAX
-        {
+        if has_all && required.iter().all(has_reached) && server.active().count() < UPLOADS_MAX {
             cx.counts.snapshots_served += 1;
             let from = Some(0);
-            self.uploads.push(SnapshotUpload { peer, from, due_ns: cx.now_ns, required });
-        } else {
-            cx.counts.snapshots_deferred += 1;
+            server.uploads.push(SnapshotUpload { peer, from, due_ns: cx.now_ns, required });
         }
     }
+}
 
-    pub(crate) fn remove_links(&mut self, peers: Members) {
+impl SnapshotServer {
+    pub(super) fn remove_links(&mut self, peers: Members) {
         self.uploads.retain(|upload| !peers.contains(upload.peer));
     }
 
-    /// Sends the next part of every snapshot that is due.
-    pub(crate) fn poll(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        replication: &Replication,
-    ) {
+    /// Sends the next part of every snapshot that is due. `own_next` numbers the next batch.
+    pub(super) fn poll(&mut self, cx: &mut NodeContext, members: &Membership, own_next: u64) {
         for upload in &mut self.uploads {
             let Some(from) = upload.from.filter(|_| cx.now_ns >= upload.due_ns) else { continue };
-            let replica = cx.limiter.replica();
-            let chunk = replica.read_chunk(
-                cx.now_ns,
-                (from..PARTS, CHUNK_ENTRIES),
-                &replica.vector(),
-                ChunkScope::All,
-            );
-            drop(replica);
+            let vector = cx.limiter.replica().vector();
+            let step = (from..PARTS, CHUNK_ENTRIES);
+            let chunk = cx.limiter.replica().read_chunk(cx.now_ns, step, &vector, ChunkScope::All);
             let mut entries = chunk.states;
             upload.from = Some(chunk.parts.end).filter(|end| *end < PARTS);
             upload.due_ns = cx.now_ns + CHUNK_EVERY_NS;
             cx.counts.buckets_given += count_buckets(&entries);
-            let link = members.link(upload.peer).id;
-            let range = (first_key(from), upload.from.map_or(u64::MAX, |end| first_key(end) - 1));
-            for_each_chunk(range, &mut entries, |range, entries| {
-                send_chunk(cx, members, replication, link, range, entries);
-            });
+            let head = SnapshotHead {
+                first: first_key(from),
+                last: upload.from.map_or(u64::MAX, |end| first_key(end) - 1),
+                end: upload.from.is_none(),
+                own_next,
+                cursors: members.peers().filter_map(|(_, peer)| position_of(peer)).collect(),
+                size: members.wire_size(),
+                members: members.names(),
+            };
+            send_range(cx, members.link(upload.peer).id, head, &mut entries);
         }
     }
 
-    pub(crate) fn due_ns(&self) -> Option<u64> {
+    pub(super) fn due_ns(&self) -> Option<u64> {
         self.active().map(|upload| upload.due_ns).min()
     }
 
@@ -122,11 +111,19 @@ impl SnapshotServer {
     }
 }
 
-/// Divides a range of keys and its entries into chunks that fit in a frame.
-fn for_each_chunk(
-    (mut first, last): (u64, u64),
+/// Returns the cursor with the peer's name, once both are known.
+fn position_of(peer: &Peer) -> Option<Position> {
+    let Cursor { incarnation, next } = peer.cursor;
+    let name = peer.name.clone().filter(|_| incarnation != 0)?;
+    Some(Position { name, incarnation, next })
+}
+
+/// Divides the range in `head` and its entries into chunks that fit in a frame.
+fn send_range(
+    cx: &mut NodeContext,
+    link: LinkId,
+    mut head: SnapshotHead,
     entries: &mut [SnapshotEntry],
-    mut send: impl FnMut(RangeInclusive<u64>, &[SnapshotEntry]),
 ) {
     let key = |entry: &SnapshotEntry| snapshot_key(entry.bucket);
     if entries.len() > SNAPSHOT_ENTRIES_MAX {
@@ -141,36 +138,22 @@ fn for_each_chunk(
             len => len,
         };
         let Some(next_first) = rest.get(len).map(key) else { break };
-        send(first..=next_first - 1, &rest[..len]);
-        (first, rest) = (next_first, &rest[len..]);
+        let before = SnapshotHead { last: next_first - 1, end: false, ..head.clone() };
+        send_chunk(cx, link, &before, &rest[..len]);
+        head.first = next_first;
+        rest = &rest[len..];
     }
-    send(first..=last, rest);
+    send_chunk(cx, link, &head, rest);
 }
 
-fn send_chunk(
-    cx: &mut NodeContext,
-    members: &Membership,
-    replication: &Replication,
-    link: LinkId,
-    range: RangeInclusive<u64>,
-    entries: &[SnapshotEntry],
-) {
-    let head = SnapshotHead {
-        first: *range.start(),
-        last: *range.end(),
-        end: *range.end() == u64::MAX,
-        own_next: replication.sender().next_seq(),
-        cursors: members.positions(),
-        size: members.wire_size(),
-        members: members.names(),
-    };
+fn send_chunk(cx: &mut NodeContext, link: LinkId, head: &SnapshotHead, entries: &[SnapshotEntry]) {
     let (untimed, timed) = split_timed(entries);
     send_parameters(cx, [link], Channel::Bulk, untimed.iter().map(|entry| entry.bucket));
     cx.outbox.send_list(link, Channel::Bulk, &timed, |out, entries| {
         write_timed_snapshot(out, head.first, cx.now_ns, entries)
     });
     let mut bytes = Vec::new();
-    match write_snapshot_chunk(&mut bytes, &head, &untimed) {
+    match write_snapshot_chunk(&mut bytes, head, &untimed) {
         Ok(_) => cx.outbox.send_frame(link, Channel::Bulk, bytes.into()),
         Err(error) => debug_assert!(false, "a chunk is within the bounds of its frame: {error}"),
     }
