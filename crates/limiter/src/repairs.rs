@@ -12,27 +12,23 @@ const BUCKETS_MAX: usize = 16_384;
 /// An override reaches all linked nodes within this time.
 const SPREAD_NS: u64 = 2_000_000_000;
 
-/// Those buckets, by the number of their rule.
-pub type QuotaChanges = BTreeMap<RuleNumber, RequotedBuckets>;
-
-/// Collects them for the sync thread.
+/// Collects them for the sync thread, which compares them with each peer. The larger usage wins.
 #[derive(Debug, Default)]
 pub struct RepairList {
-    cut_parts: Mutex<BTreeSet<u16>>,
-    due: Mutex<QuotaChanges>,
+    due: Mutex<BucketSet>,
+    /// The buckets in which a peer has returned more than they counted: the newer and the older.
+    cut: Mutex<[BucketSet; 2]>,
     /// When an override has changed the length of a bucket's ticks. The commands bound its size.
     rescaled: Mutex<BTreeMap<BucketId, u64>>,
 }
 
 impl RepairList {
     pub(crate) fn add(&self, id: BucketId) {
-        self.due.lock().entry(id.rule_number).or_default().add(id.hash);
+        self.due.lock().add(id);
     }
 
-    pub(crate) fn extend(&self, changes: &QuotaChanges) {
-        for (rule_number, buckets) in changes {
-            self.due.lock().entry(*rule_number).or_default().extend(buckets);
-        }
+    pub(crate) fn extend(&self, buckets: &BucketSet) {
+        self.due.lock().extend(buckets);
     }
 
     pub(crate) fn add_rescaled(&self, now_ns: u64, id: BucketId) {
@@ -46,16 +42,19 @@ impl RepairList {
     }
 
     pub(crate) fn add_cut_return(&self, id: BucketId) {
-        self.cut_parts.lock().insert(part_of(id.hash));
+        self.cut.lock()[0].add(id);
     }
 
-    /// Takes the parts in which a peer has returned more units than a bucket counted.
-    pub fn take_cut_parts(&self) -> BTreeSet<u16> {
-        std::mem::take(&mut self.cut_parts.lock())
+    /// Makes the returns due that were cut before the previous call. The batches that were on their
+    /// way at that time must have arrived.
+    pub fn age_cut_returns(&self) {
+        let [newer, older] = &mut *self.cut.lock();
+        self.extend(older);
+        *older = std::mem::take(newer);
     }
 
-    /// Takes the buckets that are due for a comparison, because their quota has changed.
-    pub fn take_quota_changes(&self, now_ns: u64) -> QuotaChanges {
+    /// Takes the buckets that are due for a comparison.
+    pub fn take_due(&self, now_ns: u64) -> BucketSet {
         let mut rescaled = self.rescaled.lock();
         rescaled
             .extract_if(.., |_, at_ns| now_ns >= *at_ns + 2 * SPREAD_NS)
@@ -64,39 +63,87 @@ impl RepairList {
     }
 }
 
-/// Those of one rule.
-#[derive(Clone, Debug, Default)]
-pub struct RequotedBuckets {
-    /// All buckets of the parts below this one are listed.
+/// A bounded set of buckets. It drains in a circle, so that new buckets cannot starve older ones.
+#[derive(Debug, Default)]
+pub struct BucketSet {
+    rules: BTreeMap<RuleNumber, RuleBuckets>,
+    /// The rule at which the last drain stopped.
+    last_rule: RuleNumber,
+}
+
+#[derive(Debug, Default)]
+struct RuleBuckets {
+    next_part: u16,
+    /// The set has all buckets of this many parts, from the next one on.
     whole_parts: u16,
     /// The part and the hash of each further bucket.
     listed: BTreeSet<(u16, u64)>,
 }
 
-impl RequotedBuckets {
-    /// Every bucket of the rule.
-    pub const ALL: Self = Self { whole_parts: PARTS, listed: BTreeSet::new() };
+impl BucketSet {
+    /// Returns whether nothing is left to drain.
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
 
-    pub(crate) fn add(&mut self, hash: u64) {
-        if self.listed.len() >= BUCKETS_MAX {
-            *self = Self::ALL;
-        } else if part_of(hash) >= self.whole_parts {
-            self.listed.insert((part_of(hash), hash));
+    pub(crate) fn add(&mut self, id: BucketId) {
+        let rule = self.rules.entry(id.rule_number).or_default();
+        rule.listed.insert((part_of(id.hash), id.hash));
+        if rule.listed.len() > BUCKETS_MAX {
+            self.add_rule(id.rule_number);
         }
+    }
+
+    /// Adds every bucket of a rule.
+    pub fn add_rule(&mut self, rule_number: u16) {
+        let rule = self.rules.entry(rule_number).or_default();
+        rule.whole_parts = PARTS;
+        rule.listed.clear();
     }
 
     /// Adds the buckets of `other`.
     pub fn extend(&mut self, other: &Self) {
-        self.whole_parts = self.whole_parts.max(other.whole_parts);
-        other.listed.iter().for_each(|(_, hash)| self.add(*hash));
+        for (&rule_number, rule) in &other.rules {
+            rule.listed.iter().for_each(|&(_, hash)| self.add(BucketId { rule_number, hash }));
+            if rule.whole_parts > 0 {
+                self.add_rule(rule_number);
+            }
+        }
     }
 
-    /// Removes the last part that has any. Returns it, and a test for its listed buckets.
-    pub fn pop_part(&mut self) -> Option<(u16, impl Fn(BucketId) -> bool + use<>)> {
-        let part = self.listed.last().map(|it| it.0).max(self.whole_parts.checked_sub(1))?;
-        let (is_whole, listed) = (part < self.whole_parts, self.listed.split_off(&(part, 0)));
-        self.whole_parts = self.whole_parts.min(part);
-        Some((part, move |id: BucketId| is_whole || listed.contains(&(part, id.hash))))
+    /// Removes one part of one rule after another, except for the `waiting` rules. `take` gets the
+    /// part and a test for its buckets, and returns whether to go on.
+    pub fn drain_while(
+        &mut self,
+        waiting: &BTreeSet<u16>,
+        mut take: impl FnMut(u16, &dyn Fn(BucketId) -> bool) -> bool,
+    ) {
+        let mut ready: Vec<_> =
+            self.rules.keys().copied().filter(|it| !waiting.contains(it)).collect();
+        ready.sort_by_key(|rule_number| *rule_number <= self.last_rule);
+        for rule_number in ready {
+            self.last_rule = rule_number;
+            let rule = self.rules.entry(rule_number).or_default();
+            while let Some((part, has)) = rule.pop_part() {
+                if !take(part, &|id| id.rule_number == rule_number && has(id.hash)) {
+                    return;
+                }
+            }
+            self.rules.remove(&rule_number);
+        }
+    }
+}
+
+impl RuleBuckets {
+    /// Removes the next part that has any. Returns it, and a test for its hashes.
+    fn pop_part(&mut self) -> Option<(u16, impl Fn(u64) -> bool + use<>)> {
+        let is_whole = self.whole_parts > 0;
+        let next = self.listed.range((self.next_part, 0)..).next().or(self.listed.first());
+        let part = if is_whole { self.next_part } else { next?.0 };
+        self.next_part = (part + 1) % PARTS;
+        self.whole_parts -= u16::from(is_whole);
+        let own: BTreeSet<_> = self.listed.extract_if((part, 0)..(part + 1, 0), |_| true).collect();
+        Some((part, move |hash| is_whole || own.contains(&(part, hash))))
     }
 }
 
@@ -104,14 +151,50 @@ impl RequotedBuckets {
 mod tests {
     use super::*;
 
+    fn bucket(rule_number: u16, part: u16) -> BucketId {
+        BucketId { rule_number, hash: u64::from(part) << 22 }
+    }
+
     #[test]
     fn too_many_buckets_stand_for_the_whole_rule() {
         let finds_others = |count: usize| {
-            let mut buckets = RequotedBuckets::default();
-            (1..=count as u64).for_each(|hash| buckets.add(hash));
-            let parts = std::iter::from_fn(|| buckets.pop_part());
-            parts.filter(|(_, has)| has(BucketId { rule_number: 0, hash: 0 })).count()
+            let mut buckets = BucketSet::default();
+            (1..=count as u64).for_each(|hash| buckets.add(BucketId { rule_number: 0, hash }));
+            assert!(buckets.rules[&0].listed.len() <= BUCKETS_MAX);
+            let mut parts = 0;
+            buckets.drain_while(&BTreeSet::new(), |part, has| {
+                parts += u16::from(has(bucket(0, part)));
+                true
+            });
+            assert!(buckets.is_empty());
+            parts
         };
-        assert_eq!([BUCKETS_MAX, BUCKETS_MAX + 1].map(finds_others), [0, PARTS.into()]);
+        assert_eq!([BUCKETS_MAX, BUCKETS_MAX + 1].map(finds_others), [0, PARTS]);
+    }
+
+    #[test]
+    fn buckets_that_keep_coming_back_starve_no_other_part_or_rule() {
+        let all = [bucket(1, 5), bucket(2, 5), bucket(1, 900), bucket(2, 900), bucket(3, 5)];
+        let mut buckets = BucketSet::default();
+        let mut taken = Vec::<BucketId>::new();
+        for _ in 0..8 {
+            all.into_iter().for_each(|id| buckets.add(id));
+            buckets.drain_while(&BTreeSet::from([3]), |_, has| {
+                taken.extend(all.into_iter().filter(|id| has(*id)));
+                false
+            });
+        }
+        assert_eq!(taken, all[..4].repeat(2));
+    }
+
+    #[test]
+    fn a_cut_return_is_due_once_and_after_a_whole_period() {
+        let list = RepairList::default();
+        list.add_cut_return(bucket(0, 0));
+        let is_due = [(); 3].map(|()| {
+            list.age_cut_returns();
+            !list.take_due(0).is_empty()
+        });
+        assert_eq!(is_due, [false, true, false]);
     }
 }

@@ -16,7 +16,7 @@ pub use crate::model::{
     member_id, part_of, rendezvous, segment_end, segment_start,
 };
 pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
-pub use crate::repairs::{QuotaChanges, RepairList, RequotedBuckets};
+pub use crate::repairs::{BucketSet, RepairList};
 pub use crate::replica::Replica;
 pub use crate::reservations::{LedgerHandle, SlotRestoration};
 pub use crate::saver::Saver;

@@ -283,7 +283,7 @@ pub struct Counts {
     pub clock_alarms: u64,
     /// Snapshots begun for a peer.
     pub snapshots_served: u64,
-    /// Buckets sent in snapshots.
+    /// Buckets sent in merges and comparisons.
     pub buckets_given: u64,
     /// Returns of units that went ahead of the usage that they cancel, because too many came at
     /// once.

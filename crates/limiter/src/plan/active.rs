@@ -13,7 +13,7 @@ use super::owners::MemoryBudget;
 use super::rule::Rule;
 use crate::bucket::{Parameters, Space};
 use crate::model::{BucketId, RULES_MAX, RuleNumber};
-use crate::repairs::{QuotaChanges, RequotedBuckets};
+use crate::repairs::BucketSet;
 
 /// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
 #[derive(Debug)]
@@ -145,20 +145,20 @@ impl ActivePlan {
     }
 
     /// The buckets whose usage lasts longer than under the previous plan.
-    pub(crate) fn lengthened(&self) -> QuotaChanges {
-        let mut changes = QuotaChanges::default();
+    pub(crate) fn lengthened(&self) -> BucketSet {
+        let mut changes = BucketSet::default();
         let replicated = |number| self.rule(number).filter(|it| !it.is_remote);
         for (id, from) in self.moves.in_shard(0, |_| 0) {
             let to = replicated(id.rule_number).and_then(|it| it.parameters_of(id.hash));
             if to.is_some_and(|to| to.outlasts(from)) {
-                changes.entry(id.rule_number).or_default().add(id.hash);
+                changes.add(id);
             }
         }
         for (number, change) in &self.changes {
             if let (RuleChange::From(from), Some(rule)) = (change, replicated(*number))
                 && rule.all_parameters().any(|to| to.outlasts(from))
             {
-                changes.insert(*number, RequotedBuckets::ALL);
+                changes.add_rule(*number);
             }
         }
         changes

@@ -20,7 +20,7 @@ impl ClusterNode {
         {
             let is_stable = replication.is_stable(cx, members);
             merges.review(cx, members, &mut replication.vectors, is_stable);
-            self.requoted.step(cx, members, &self.limits, &replication.vectors);
+            self.repairs.collect(cx, members, &self.limits);
         }
         if is_synced {
             // A starting peer first merges this node's usage, and then has the sum to offer.
@@ -62,7 +62,7 @@ impl ClusterNode {
 
     /// Returns when any transfer of usage last advanced, or 0.
     pub(super) fn merged_ns(&self) -> u64 {
-        self.merges.progress_ns().max(self.uploads.progress_ns()).max(self.legacy.progress_ns())
+        self.merges.progress_ns().max(self.repairs.progress_ns()).max(self.legacy.progress_ns())
     }
 
     pub(super) fn handle_merge(
@@ -78,8 +78,8 @@ impl ClusterNode {
                 vectors.handle_report(cx, members, peer, (changes, retain_until_ns))?;
             }
             MergeStep::Links(links) => vectors.handle_links(peer, links),
-            MergeStep::Request(scope) => self.uploads.handle_request(cx, peer, scope),
-            MergeStep::Taken => self.uploads.handle_taken(cx.now_ns, peer),
+            MergeStep::Request(scope) => self.repairs.handle_request(cx, peer, scope),
+            MergeStep::Taken => self.repairs.handle_taken(cx.now_ns, peer),
             MergeStep::Rows(rows) => download.add_rows(cx, limits.rule_map(peer), &rows)?,
             MergeStep::Chunk { parts, changes, scope, is_requested } => {
                 let states = download.states.take(parts.start.into())?;

@@ -32,8 +32,7 @@ use crate::partition::detect::{FailureDetector, silent_peers};
 use crate::partition::resync::Resyncs;
 use crate::repair::formation::{Formation, StartingGroup};
 use crate::repair::join::Joining;
-use crate::repair::merge::{MergeUploads, Merges};
-use crate::repair::requoted::QuotaRepair;
+use crate::repair::merge::{Merges, RepairQueues};
 use crate::repair::retention::TailRetention;
 use crate::status::{Counts, PeerState, PeerStatus, Readiness, Status};
 use crate::timeouts::PeerTimeouts;
@@ -54,10 +53,9 @@ pub(crate) struct ClusterNode {
     handshakes: Handshakes,
     replication: Replication,
     flushes: FlushSchedule,
-    requoted: QuotaRepair,
     retention: TailRetention,
     merges: Merges,
-    uploads: MergeUploads,
+    repairs: RepairQueues,
     legacy: Legacy,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
@@ -95,10 +93,9 @@ impl ClusterNode {
             handshakes: Handshakes::default(),
             replication: Replication::new(timeouts),
             flushes: FlushSchedule::new(&mut cx),
-            requoted: QuotaRepair::default(),
             retention: TailRetention::new(&cx),
             merges: Merges::default(),
-            uploads: MergeUploads::default(),
+            repairs: RepairQueues::default(),
             legacy: Legacy::default(),
             ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),
@@ -150,7 +147,7 @@ impl ClusterNode {
         self.poll_membership();
         self.poll_replication();
         let Self { cx, members, replication, .. } = self;
-        self.uploads.poll(cx, members, &replication.vectors);
+        self.repairs.poll(cx, members, &self.limits, &replication.vectors);
         self.clocks.poll(cx, members, |peer| replication.sender().rtt_ns(peer));
         if self.lifecycle.is_leaving() {
             self.poll_leaving();
@@ -228,7 +225,7 @@ impl ClusterNode {
             self.formation_ns().filter(|due_ns| *due_ns > cx.now_ns),
             forget::due_ns(cx, members).filter(|_| self.joining.is_synced()),
             self.resyncs.due_ns(cx, members),
-            self.uploads.due_ns(members),
+            self.repairs.due_ns(members),
             self.legacy.due_ns(cx.now_ns),
             self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
@@ -250,7 +247,7 @@ impl ClusterNode {
             resyncs: &self.resyncs,
             synced_ns: self.joining.synced_ns(),
             merged_ns: self.merged_ns(),
-            merging: self.merges.busy().union(self.uploads.busy()),
+            merging: self.merges.busy().union(self.repairs.busy()),
         }
     }
 

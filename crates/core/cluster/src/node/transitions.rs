@@ -57,7 +57,7 @@ impl ClusterNode {
         self.retention.update(cx, members, replication);
         replication.vectors.add_link(cx, members, peer, self.retention.retain_until_ns());
         self.merges.add_link(peer);
-        self.requoted.add_link(&self.limits, peer);
+        self.repairs.add_link(&self.limits, peer);
         if self.joining.is_synced() {
             self.resyncs.begin(cx, members, replication, peer);
         }
@@ -174,13 +174,12 @@ impl ClusterNode {
 
     fn drop_link_state(&mut self, peers: Members) {
         self.limits.remove_links(&self.cx, peers);
-        self.requoted.remove_links(peers);
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);
         self.ledgers.remove_links(peers);
         self.resyncs.remove_links(peers);
         self.merges.remove_links(peers);
-        self.uploads.remove_links(peers);
+        self.repairs.remove_links(peers);
         self.remove_legacy_links(peers);
         self.replication.vectors.report_links(&mut self.cx, &self.members);
     }

@@ -4,15 +4,13 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`retention`] | how long the tail keeps the batches that a merge may need |
-//! | [`requoted`] | usage that a peer has forgotten under another quota |
 //! | [`join`] | the first merge, by which a node gets the usage of its cluster |
 //! | [`formation`] | a start that finds no cluster to join |
-//! | [`merge`] | the repair of any usage that this node lacks |
+//! | [`merge`] | the repair of any usage that this node lacks, and the queue of what each peer has yet to get |
 //! | [`preamble`] | frames that belong to a later chunk |
 
 pub(crate) mod formation;
 pub(crate) mod join;
 pub(crate) mod merge;
 pub(crate) mod preamble;
-pub(crate) mod requoted;
 pub(crate) mod retention;

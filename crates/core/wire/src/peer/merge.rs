@@ -49,7 +49,7 @@ pub enum MergeStep {
         changes: OriginVersions,
         /// Which buckets are listed.
         scope: ChunkScope,
-        /// Whether the chunk answers a request.
+        /// Whether the receiver confirms the chunk. Without an open request, it compares it.
         is_requested: bool,
     },
     /// The receiver has merged one more requested chunk.

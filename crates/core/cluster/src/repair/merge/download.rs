@@ -3,7 +3,7 @@
 use limiter::replication::{ChunkScope, MergeBase, MergeChunk, SnapshotEntry, TailRow};
 use wire::peer::MergeStep;
 
-use super::upload::count_buckets;
+use super::queue::count_buckets;
 use crate::config::LinkId;
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;

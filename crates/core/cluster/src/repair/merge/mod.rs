@@ -10,12 +10,12 @@
 //!   evens out what a merge can only estimate, such as refill.
 
 mod download;
-mod upload;
+mod queue;
 
 use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
 
 pub(crate) use self::download::{FinishedMerge, MergeDownload};
-pub(crate) use self::upload::{MergeUploads, count_buckets};
+pub(crate) use self::queue::{RepairQueues, count_buckets};
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
 use crate::link::membership::{Membership, PerLink};

@@ -111,7 +111,6 @@ impl Replication {
     ) {
         self.vectors.report(cx, members, retain_until_ns);
         self.returns.refresh(&self.vectors);
-        self.returns.send_comparisons(cx, members, &self.vectors);
     }
 
     pub(crate) fn handle_receipts(
