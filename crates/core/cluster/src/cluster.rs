@@ -47,7 +47,8 @@ impl<W> Cluster<W> {
     /// Returns whether the rest of the cluster may lack usage that this node has. That is so while
     /// it starts, while it is isolated, and after it formed a cluster without some members.
     pub fn has_unshared_usage(&self) -> bool {
-        self.node.has_unshared_usage()
+        let ClusterNode { joining, members, .. } = &self.node;
+        !joining.is_synced() || joining.has_formed_alone() || members.is_isolated()
     }
 
     /// Returns a starting node's view: the node itself and `expect - 1` unseen members.
@@ -60,7 +61,7 @@ impl<W> Cluster<W> {
     /// With one call per second, a clock step shows within a few seconds. Without any call, no skew
     /// is reported.
     pub fn set_wall_clock(&mut self, now_ns: u64, unix_ms: u64) {
-        self.node.set_wall_clock(now_ns, unix_ms);
+        self.node.clocks.set_wall_clock(now_ns, unix_ms);
     }
 
     /// Handles a new outgoing or incoming connection. `identity` comes from the peer's certificate.
@@ -78,7 +79,7 @@ impl<W> Cluster<W> {
     /// Records that a ping or any other data arrived on `link` at `now_ns`.
     pub fn heard(&mut self, now_ns: u64, link: LinkId) {
         self.node.advance(now_ns);
-        self.node.handle_activity(link);
+        self.node.members.record_activity(now_ns, link);
     }
 
     /// Handles a closed connection. The call is optional after [`Output::Close`].
@@ -90,19 +91,19 @@ impl<W> Cluster<W> {
 
     /// Returns the counters of [`Self::status`], which is much slower.
     pub fn counts(&self) -> &crate::status::Counts {
-        self.node.counts()
+        &self.node.cx.counts
     }
 
     /// Sets whether some host in `peers` has yet to answer. A newcomer waits for it. If it then
     /// forms a cluster, its decisions are stale until that host answers, or for `forget_after`.
     pub fn set_silent_seeds(&mut self, has_any: bool) {
-        self.node.set_silent_seeds(has_any);
+        self.node.joining.set_silent_seeds(has_any);
     }
 
     /// Records that this node's trusted authority did not sign its own certificate. Unless a peer
     /// links anyway, the node considers itself misconfigured and does not form a cluster.
     pub fn mark_files_inconsistent(&mut self) {
-        self.node.formation_mut().mark_files_inconsistent();
+        self.node.formation.mark_files_inconsistent();
     }
 
     /// Returns whether this node's own TLS files block its startup.
@@ -119,18 +120,18 @@ impl<W> Cluster<W> {
         name: Option<&str>,
         mismatch: Mismatch,
     ) {
-        self.node.formation_mut().record_stranger(now_ns, address, name, mismatch);
+        self.node.formation.record_stranger(now_ns, address, name, mismatch);
     }
 
     /// Records that the node at `address` actively refused a connection. A timeout does not count.
     pub fn was_shunned(&mut self, now_ns: u64, address: SocketAddr) {
-        self.node.formation_mut().record_shunned(now_ns, address);
+        self.node.formation.record_shunned(now_ns, address);
     }
 
     /// Forgets the strangers for which `is_stranger` returns `false`, because a peer is linked at
     /// their address or the address is no longer dialled.
     pub fn retain_strangers(&mut self, now_ns: u64, is_stranger: impl Fn(SocketAddr) -> bool) {
-        self.node.formation_mut().retain_strangers(now_ns, is_stranger);
+        self.node.formation.retain_strangers(now_ns, is_stranger);
     }
 
     /// Returns the addresses whose connections the caller must refuse, so that this node does not
@@ -159,7 +160,9 @@ impl<W> Cluster<W> {
     /// Returns `waiter` if [`crate::DEFERRED_CHECKS_MAX`] checks are already deferred. The caller
     /// must deny the check.
     pub fn defer(&mut self, bucket: BucketId, waiter: W) -> Result<(), W> {
-        self.waiters.push(bucket, waiter).inspect_err(|_| self.node.count_refused_deferral())
+        self.waiters
+            .push(bucket, waiter)
+            .inspect_err(|_| self.node.cx.counts.deferrals_refused += 1)
     }
 
     /// Leaves the cluster: flushes usage for at most a second, notifies the peers and emits
@@ -188,7 +191,7 @@ impl<W> Cluster<W> {
         now_ns: u64,
         operation: &Operation<'_>,
     ) -> Result<Operated, OperationError> {
-        let limiter = Arc::clone(self.node.limiter());
+        let limiter = Arc::clone(&self.node.cx.limiter);
         let _history = limiter.lock_history();
         self.node.advance(now_ns);
         self.node.operate(operation)
@@ -221,7 +224,7 @@ impl<W> Cluster<W> {
 
     /// Returns the peers whose handshake is complete.
     pub fn linked_peers(&self) -> impl Iterator<Item = LinkedPeer<'_>> {
-        self.node.members().peers().filter_map(|(_, peer)| {
+        self.node.members.peers().filter_map(|(_, peer)| {
             let (name, link) = (peer.name.as_deref()?, peer.link.as_ref()?);
             Some(LinkedPeer { name, link: link.id, is_old: peer.is_old })
         })
@@ -229,24 +232,24 @@ impl<W> Cluster<W> {
 
     /// Returns the numbers of all members and of reachable members. Both include this node.
     pub fn members_and_reached(&self) -> (usize, usize) {
-        (self.node.members().size(), self.node.members().reached())
+        (self.node.members.size(), self.node.members.reached())
     }
 
     /// Returns the units of `bucket` that are no longer in flight, but that a skipped peer may lack.
     /// This searches the log of sent batches.
     pub fn skipped_units(&self, bucket: BucketId) -> i64 {
-        self.node.skipped_units(bucket)
+        self.node.replication.sender.skipped_units(&self.node.members, bucket)
     }
 
     /// Returns whether the node is ready for checks.
     pub fn readiness(&self) -> Readiness {
-        self.node.readiness()
+        self.node.lifecycle.readiness()
     }
 
     /// Runs a step that may change published usage, unless the node has left. The storage sees all
     /// of the step or nothing.
     fn step<R>(&mut self, now_ns: u64, act: impl FnOnce(&mut ClusterNode) -> R) -> Option<R> {
-        let limiter = Arc::clone(self.node.limiter());
+        let limiter = Arc::clone(&self.node.cx.limiter);
         let _history = limiter.lock_history();
         self.node.advance(now_ns).then(|| act(&mut self.node))
     }
@@ -256,12 +259,12 @@ impl<W> Cluster<W> {
 impl<W> Cluster<W> {
     /// Lowers the bound of the log of sent batches, so that a test can reach it.
     pub(crate) fn bound_log(&mut self, bytes_max: usize) {
-        self.node.replication_mut().bound_log(bytes_max);
+        self.node.replication.bound_log(bytes_max);
     }
 
     /// Names every unseen member.
     pub(crate) fn fill_table(&mut self) {
-        let members = self.node.members_mut();
+        let members = &mut self.node.members;
         for number in members.names().len()..members.size() {
             assert!(members.admit(&format!("peer-{number}"), 0).is_ok());
         }
@@ -269,6 +272,6 @@ impl<W> Cluster<W> {
 
     /// Returns the connection to the peer `name`, if it is linked.
     pub(crate) fn link_to(&self, name: &str) -> Option<LinkId> {
-        self.node.members().link_to(name).map(|link| link.id)
+        self.node.members.link_to(name).map(|link| link.id)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Resets and grants travel as negative usage instead; see `usage::replication::returns`.
 
-use limiter::replication::{Members, OperatorCommand};
+use limiter::replication::Members;
 use wire::peer::write_commands;
 
 use crate::context::NodeContext;
@@ -41,15 +41,8 @@ impl CommandFeed {
                     &commands,
                     write_commands,
                 );
-                cx.counts.commands_sent += commands.len() as u64;
                 *sent = next;
             }
         }
     }
-}
-
-/// Applies a peer's commands.
-pub(crate) fn apply(cx: &mut NodeContext, commands: Vec<OperatorCommand>) {
-    cx.counts.commands_received += commands.len() as u64;
-    cx.counts.commands_dropped += cx.limiter.merge_commands(cx.now_ns, commands) as u64;
 }

@@ -29,7 +29,7 @@ const INDIRECT_PAUSE_NS: u64 = 2_000 * MS;
 /// be ahead of its keeper's usage.
 const RESTORE_AFTER_NS: u64 = 300 * MS;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LedgerExchange {
     transfers: PerLink<LedgerTransfer>,
     /// Whether some record may lack a keeper. A starting node may have loaded such records.
@@ -54,14 +54,7 @@ struct LedgerTransfer {
 
 impl LedgerExchange {
     pub(crate) fn new() -> Self {
-        Self {
-            transfers: PerLink::default(),
-            has_orphans: true,
-            inheritance: Vec::new(),
-            adopt_at_ns: 0,
-            restore_at_ns: 0,
-            restoration: SlotRestoration::default(),
-        }
+        Self { has_orphans: true, ..Self::default() }
     }
 
     /// Begins the transfer. Its first part precedes the resync, so a reachable peer knows of it.

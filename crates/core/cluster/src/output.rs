@@ -49,16 +49,8 @@ pub enum Output<W> {
     Event(ClusterEvent),
 }
 
-/// An [`Output`] that does not depend on the type of the waker.
-#[derive(Debug)]
-pub(crate) enum Effect {
-    Send { link: LinkId, channel: Channel, frame: Arc<[u8]> },
-    Close { link: LinkId, refusal: Option<RefusalReason> },
-    Wake(Vec<BucketId>),
-    Ready,
-    Left,
-    Event(ClusterEvent),
-}
+/// An [`Output`] that wakes the deferred checks of some buckets, whatever the type of their wakers.
+pub(crate) type Effect = Output<Vec<BucketId>>;
 
 /// The effects that the owner has not taken yet.
 #[derive(Debug, Default)]

@@ -32,9 +32,10 @@ impl Readiness {
 }
 
 /// The state of a peer, as this node sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerState {
     /// Expected, but never seen.
+    #[default]
     Unmet,
     /// A member without a link.
     Missing,
@@ -68,7 +69,7 @@ pub struct LinkedPeer<'c> {
 }
 
 /// One peer as a node sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The peer's name. `None` means that it was never seen.
     pub name: Option<String>,
@@ -108,37 +109,8 @@ pub struct PeerStatus {
     pub unknown_there: Vec<String>,
     /// The number of the peer's limits that this node lacks.
     pub unknown_here: u64,
-    /// Whether this node may still have a backlog for the peer.
-    pub owed: bool,
     /// Whether the peer is flapping. It does not become reachable until its link is stable.
     pub flapping: bool,
-}
-
-impl PeerStatus {
-    pub(crate) fn unlinked(name: Option<String>, incarnation: u64, has_backlog: bool) -> Self {
-        Self {
-            state: if name.is_some() { PeerState::Missing } else { PeerState::Unmet },
-            name,
-            region: String::new(),
-            incarnation,
-            synced: false,
-            heard_ms: None,
-            missing_ms: None,
-            unacknowledged: 0,
-            lag_ms: 0,
-            rtt_us: None,
-            least_rtt_us: None,
-            late_percent: None,
-            skew_ms: None,
-            linked_skew_ms: None,
-            clock_off: false,
-            differing_limits: Vec::new(),
-            unknown_there: Vec::new(),
-            unknown_here: 0,
-            owed: has_backlog,
-            flapping: false,
-        }
-    }
 }
 
 /// A node as it sees itself and its cluster.
@@ -173,8 +145,6 @@ pub struct Status {
     pub deferred: usize,
     /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
-    /// The size of the logs of sent and received batches, in bytes.
-    pub log_bytes: u64,
     /// Handshakes in progress.
     pub handshakes: usize,
     /// The memory of the tail: the batches that another node may lack.
@@ -249,10 +219,6 @@ pub struct Counts {
     pub entries_sent: u64,
     /// Rows and backlog entries received.
     pub entries_received: u64,
-    /// Bans and key overrides sent.
-    pub commands_sent: u64,
-    /// Bans and key overrides received.
-    pub commands_received: u64,
     /// Received bans and key overrides that were dropped because the table was full.
     pub commands_dropped: u64,
     /// Bytes of frames sent, to all peers.

@@ -140,30 +140,20 @@ impl Handshakes {
         }
     }
 
-    /// Validates the hello in an answer.
-    pub(crate) fn check_answer(
-        &self,
-        cx: &NodeContext,
-        own: &OwnState<'_>,
-        link: LinkId,
-        hello: Hello,
-    ) -> Result<Greeting, LinkRefusal> {
-        let pending = &self.0[&link];
-        if !pending.dialed {
-            return Err(LinkRefusal::malformed("an unsolicited answer"));
-        }
-        own.accept(cx, &pending.identity, hello)
-    }
-
-    /// Completes this node's dial after a valid answer. `None` means that it must dial again.
+    /// Completes this node's dial at its answer. `None` means that it must dial again.
     pub(crate) fn finish_outgoing(
         &mut self,
         cx: &mut NodeContext,
         own: &OwnState<'_>,
         link: LinkId,
-        greeting: Greeting,
+        hello: Hello,
     ) -> Result<Option<NewLink>, LinkRefusal> {
-        if !self.0[&link].claims.hold(own.claims(), &greeting) {
+        let pending = &self.0[&link];
+        if !pending.dialed {
+            return Err(LinkRefusal::malformed("an unsolicited answer"));
+        }
+        let greeting = own.accept(cx, &pending.identity, hello)?;
+        if !pending.claims.hold(own.claims(), &greeting) {
             self.abandon(cx, link);
             return Ok(None);
         }

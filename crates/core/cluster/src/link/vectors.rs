@@ -31,7 +31,7 @@ pub(crate) struct VectorExchange {
 #[derive(Debug, Default)]
 pub(crate) struct PeerVector {
     pub(crate) vector: VersionVector,
-    pub(crate) retain_until_ns: u64,
+    retain_until_ns: u64,
     /// The peer's own position after the frames that have arrived. `None` before its first report.
     pub(crate) position: Option<u64>,
     /// The member ids of the nodes with which it has a link.
@@ -46,6 +46,11 @@ impl VectorExchange {
 
     pub(crate) fn of(&self, peer: u8) -> &PeerVector {
         &self.peers[peer]
+    }
+
+    /// Returns until when `peer` retains its tail. A peer without a vector has none.
+    pub(crate) fn retain_until_ns(&self, peer: u8) -> u64 {
+        self.peers.get(peer).map_or(0, |it| it.retain_until_ns)
     }
 
     /// Returns whether `peer` lacks usage that it had no room for, once it has reported.

@@ -4,7 +4,6 @@ use limiter::replication::Members;
 use wire::peer::{BatchFrame, PeerDecoded, PeerFrame, RefusedFrame, decode_peer, write_refused};
 
 use super::ClusterNode;
-use crate::commands;
 use crate::config::{Identity, LinkId};
 use crate::context::NodeContext;
 use crate::event::{Cause, ClusterEvent};
@@ -19,10 +18,6 @@ impl ClusterNode {
         self.handshake(|it, cx, own| it.begin(cx, own, link, dialed, identity));
     }
 
-    pub(crate) fn handle_activity(&mut self, link: LinkId) {
-        self.members.record_activity(self.cx.now_ns, link);
-    }
-
     pub(crate) fn handle_closed(&mut self, link: LinkId) {
         self.handshakes.remove(link);
         self.lose_link(link, Cause::Closed);
@@ -30,7 +25,7 @@ impl ClusterNode {
 
     pub(crate) fn handle_frame(&mut self, link: LinkId, bytes: &[u8]) {
         self.cx.counts.bytes_received += bytes.len() as u64;
-        self.handle_activity(link);
+        self.members.record_activity(self.cx.now_ns, link);
         if let Err(refusal) = self.route(link, bytes) {
             self.refuse(link, refusal);
         }
@@ -75,7 +70,9 @@ impl ClusterNode {
             PeerFrame::Terms(frame) => {
                 cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
             }
-            PeerFrame::Commands(commands) => commands::apply(cx, commands),
+            PeerFrame::Commands(commands) => {
+                cx.counts.commands_dropped += cx.limiter.merge_commands(cx.now_ns, commands) as u64;
+            }
             PeerFrame::Reservations(frame) => {
                 self.ledgers.handle_frame(cx, members, peer, frame)?;
             }
@@ -124,9 +121,8 @@ impl ClusterNode {
                 self.handshake(|it, cx, own| it.answer(cx, own, link, greeting));
             }
             PeerFrame::Answer(answer) => {
-                let greeting =
-                    self.handshake(|it, cx, own| it.check_answer(cx, own, link, answer.hello))?;
-                let new = self.handshake(|it, cx, own| it.finish_outgoing(cx, own, link, greeting));
+                let hello = answer.hello;
+                let new = self.handshake(|it, cx, own| it.finish_outgoing(cx, own, link, hello));
                 if let Some(new) = new? {
                     self.open_link(new, answer.cursor);
                 }

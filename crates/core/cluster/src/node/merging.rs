@@ -99,7 +99,8 @@ impl ClusterNode {
                 let Some(finished) = self.merges.finish(cx, members, peer) else { return Ok(()) };
                 self.merges.compare_next(cx, members, vectors);
                 let synced = self.resyncs.synced();
-                let joins = !self.joining.is_synced() && finished.scope == ChunkScope::All;
+                let is_snapshot = finished.scope == ChunkScope::All;
+                let joins = !self.joining.is_synced() && is_snapshot;
                 if joins && finished.has_gap && synced.contains(peer) {
                     if self.joining.handle_gap(members, peer, synced) {
                         return Ok(());
@@ -107,7 +108,7 @@ impl ClusterNode {
                     cx.outbox.event(ClusterEvent::JoinedWithGap);
                 }
                 if finished.scope != ChunkScope::Lasting {
-                    self.finish_merge(peer, finished.scope == ChunkScope::All, size.into(), &names);
+                    self.finish_merge(peer, is_snapshot, size.into(), &names);
                 }
             }
         }

@@ -13,7 +13,7 @@ mod transitions;
 use std::sync::Arc;
 
 use limiter::replication::Conditions;
-use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
+use limiter::{Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
 use self::legacy::Legacy;
@@ -34,7 +34,7 @@ use crate::repair::formation::{Formation, StartingGroup};
 use crate::repair::join::Joining;
 use crate::repair::merge::{Merges, RepairQueues};
 use crate::repair::retention::TailRetention;
-use crate::status::{Counts, PeerState, PeerStatus, Readiness, Status};
+use crate::status::{Counts, PeerState, PeerStatus, Status};
 use crate::timeouts::PeerTimeouts;
 use crate::usage::flush::{FlushSchedule, collect_urgent};
 use crate::usage::replication::Replication;
@@ -45,13 +45,13 @@ const REGROUP_EVERY_NS: u64 = MS;
 /// A node without its deferred checks.
 #[derive(Debug)]
 pub(crate) struct ClusterNode {
-    cx: NodeContext,
-    members: Membership,
+    pub(crate) cx: NodeContext,
+    pub(crate) members: Membership,
     limits: LimitTables,
     commands: CommandFeed,
-    clocks: SkewMonitor,
+    pub(crate) clocks: SkewMonitor,
     handshakes: Handshakes,
-    replication: Replication,
+    pub(crate) replication: Replication,
     flushes: FlushSchedule,
     retention: TailRetention,
     merges: Merges,
@@ -59,9 +59,9 @@ pub(crate) struct ClusterNode {
     legacy: Legacy,
     ledgers: LedgerExchange,
     resyncs: Resyncs,
-    formation: Formation,
-    joining: Joining,
-    lifecycle: Lifecycle,
+    pub(crate) formation: Formation,
+    pub(crate) joining: Joining,
+    pub(crate) lifecycle: Lifecycle,
 }
 
 impl ClusterNode {
@@ -111,18 +111,6 @@ impl ClusterNode {
         self.cx.folder = restored.folder;
         self.legacy.stored.restore(&self.cx, restored);
         self.joining.restore(self.cx.now_ns, restored.age_ns.is_some());
-    }
-
-    pub(crate) fn limiter(&self) -> &Arc<Limiter> {
-        &self.cx.limiter
-    }
-
-    pub(crate) fn set_silent_seeds(&mut self, has_any: bool) {
-        self.joining.set_silent_seeds(has_any);
-    }
-
-    pub(crate) fn has_unshared_usage(&self) -> bool {
-        !self.joining.is_synced() || self.joining.has_formed_alone() || self.members.is_isolated()
     }
 
     /// Sets the time, which must precede every input. Returns `false` if the node has left.
@@ -185,7 +173,7 @@ impl ClusterNode {
     fn poll_replication(&mut self) {
         self.commands.send_changes(&mut self.cx, &self.members);
         if self.flushes.advance(&mut self.cx) {
-            self.replication.expire_received(self.cx.now_ns);
+            self.replication.received.expire(self.cx.now_ns);
         }
         self.lose_slow_peers();
         let Self { cx, members, replication, .. } = self;
@@ -194,7 +182,7 @@ impl ClusterNode {
         if self.joining.is_synced() {
             self.ledgers.poll(cx, members, &replication.vectors, is_stable);
         }
-        replication.skip_late_peers(cx, members);
+        replication.sender.poll(cx, members);
         self.flushes.poll(cx, members, replication);
     }
 
@@ -301,37 +289,9 @@ impl ClusterNode {
         }
     }
 
-    pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ms: u64) {
-        self.clocks.set_wall_clock(now_ns, unix_ms);
-    }
-
-    pub(crate) fn count_refused_deferral(&mut self) {
-        self.cx.counts.deferrals_refused += 1;
-    }
-
-    pub(crate) fn counts(&self) -> &Counts {
-        &self.cx.counts
-    }
-
-    pub(crate) fn members(&self) -> &Membership {
-        &self.members
-    }
-
-    pub(crate) fn skipped_units(&self, bucket: BucketId) -> i64 {
-        self.replication.sender().skipped_units(&self.members, bucket)
-    }
-
-    pub(crate) fn formation_mut(&mut self) -> &mut Formation {
-        &mut self.formation
-    }
-
     /// Returns the facts that may block the startup, unless the node is synced.
     pub(crate) fn startup(&self) -> Option<(&Formation, StartingGroup)> {
         Some((&self.formation, self.joining.starting_group(&self.cx, &self.members)?))
-    }
-
-    pub(crate) fn readiness(&self) -> Readiness {
-        self.lifecycle.readiness()
     }
 
     pub(crate) fn status(&self, now_ns: u64, deferred: usize) -> Status {
@@ -339,7 +299,6 @@ impl ClusterNode {
         let mut peers: Vec<_> =
             members.peers().map(|(index, peer)| self.peer_status(now_ns, index, peer)).collect();
         peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
-        let sent = replication.sender().log();
         Status {
             node: cx.config.node.clone(),
             cluster: cx.config.cluster.clone(),
@@ -349,13 +308,12 @@ impl ClusterNode {
             reached: members.reached(),
             indirect: replication.vectors.missed_for_ns(cx).count(),
             isolated: members.is_isolated(),
-            readiness: self.readiness(),
+            readiness: self.lifecycle.readiness(),
             freshness: cx.conditions.freshness,
             stale_ms: cx.conditions.stale_ms,
             peers,
             deferred,
-            log_batches: sent.len() as u64,
-            log_bytes: (sent.bytes() + replication.received().bytes()) as u64,
+            log_batches: replication.sender.log().len() as u64,
             handshakes: self.handshakes.len(),
             tail_bytes: cx.limiter.replica().tail_bytes() as u64,
             has_gap: cx.limiter.replica().has_gap(now_ns),
@@ -367,8 +325,12 @@ impl ClusterNode {
 
     fn peer_status(&self, now_ns: u64, index: u8, peer: &Peer) -> PeerStatus {
         let age_ms = |at_ns: u64| now_ns.saturating_sub(at_ns) / MS;
-        let is_behind = self.replication.is_missed_by(index);
-        let unlinked = PeerStatus::unlinked(peer.name.clone(), peer.cursor.incarnation, is_behind);
+        let unlinked = PeerStatus {
+            name: peer.name.clone(),
+            state: if peer.name.is_some() { PeerState::Missing } else { PeerState::Unmet },
+            incarnation: peer.cursor.incarnation,
+            ..PeerStatus::default()
+        };
         let Some(link) = &peer.link else {
             return PeerStatus { missing_ms: Some(age_ms(peer.missing_since_ns)), ..unlinked };
         };
@@ -396,16 +358,5 @@ impl ClusterNode {
             flapping: link.probation_until_ns > now_ns,
             ..unlinked
         }
-    }
-}
-
-#[cfg(test)]
-impl ClusterNode {
-    pub(crate) fn members_mut(&mut self) -> &mut Membership {
-        &mut self.members
-    }
-
-    pub(crate) fn replication_mut(&mut self) -> &mut Replication {
-        &mut self.replication
     }
 }

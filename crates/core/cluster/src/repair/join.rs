@@ -17,7 +17,7 @@ use crate::link::vectors::VectorExchange;
 /// The most snapshots with gaps that delay a start. The comparisons after it cover all other peers.
 const SNAPSHOTS_MAX: usize = 3;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Joining {
     is_synced: bool,
     started_ns: u64,
@@ -39,17 +39,7 @@ pub(crate) struct Joining {
 
 impl Joining {
     pub(crate) fn new(now_ns: u64) -> Self {
-        Self {
-            is_synced: false,
-            started_ns: now_ns,
-            since_ns: now_ns,
-            gather_since_ns: None,
-            tried: Vec::new(),
-            has_silent_seeds: false,
-            is_restored: false,
-            formed_ns: now_ns,
-            has_formed_alone: false,
-        }
+        Self { started_ns: now_ns, since_ns: now_ns, formed_ns: now_ns, ..Self::default() }
     }
 
     /// Begins the startup again.

@@ -116,11 +116,7 @@ impl TailRetention {
         }
         replication.vectors.review_links(cx, members);
         if !must_retain(cx, members, replication) {
-            let retention_of = |peer| match replication.vectors.merging().contains(peer) {
-                true => replication.vectors.of(peer).retain_until_ns,
-                // A release that cannot merge has no tail to offer.
-                false => 0,
-            };
+            let retention_of = |peer| replication.vectors.retain_until_ns(peer);
             self.retain_until_ns =
                 members.reachable().iter().map(retention_of).fold(self.retain_until_ns, u64::min);
         }
@@ -146,7 +142,7 @@ impl TailRetention {
             cx.limiter.replica().vector().0.is_empty() && cx.limiter.usage().entries == 0;
         self.has_noted_unrecorded = !is_empty;
         if !is_empty {
-            replication.skip_segment(cx);
+            replication.sender.skip_segment(cx);
             cx.limiter
                 .replica()
                 .drop_tail(|origin, it| if origin == cx.incarnation { it.seen } else { 0 });
@@ -187,7 +183,7 @@ fn close_segment_if_due(cx: &NodeContext, replication: &mut Replication, may_dro
     // A node that has dropped the open segment keeps no further rows of it.
     let is_cut = dropped.fold(own.dropped, u64::max) > segment_start(own.seen);
     if own.seen > 0 && cx.elapsed_ns(own.active_ns) >= IDLE_NS_MAX {
-        replication.skip_segment(cx);
+        replication.sender.skip_segment(cx);
     } else if may_drop || is_cut {
         replication.close_segment(cx);
     }

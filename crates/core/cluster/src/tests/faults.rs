@@ -208,9 +208,6 @@ impl FaultRun {
         for name in NAMES {
             assert_eq!(self.net.members(name), (4, 4), "seed {seed}: {name}");
             assert_eq!(self.net.status(name).log_batches, 0, "seed {seed}: {name}");
-            for peer in self.net.status(name).peers {
-                assert!(!peer.owed, "seed {seed}: {name} has a backlog for {:?}", peer.name);
-            }
         }
         for key in 0..KEYS {
             let left = NAMES.map(|name| match self.has_operators {

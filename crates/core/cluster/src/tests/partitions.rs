@@ -73,7 +73,6 @@ fn usage_in_a_partition_reaches_all_nodes_within_a_second_of_its_end() {
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
     assert_eq!(["a", "b", "c"].map(|name| net.remaining(name)), [51; 3]);
     assert!(net.counts("c").entries_received >= 3);
-    assert!(!net.peer("a", "c").owed);
 }
 
 #[test]
@@ -100,7 +99,6 @@ fn a_backlog_whose_acknowledgement_was_lost_counts_once() {
     net.run(SECOND);
     assert_eq!(net.spend("a", 7), 7);
     net.run(300 * MS);
-    assert!(net.peer("a", "b").owed);
     net.reconnect();
     net.lost.push(("a", RESYNC_ACK));
     // The peer links, never becomes reachable, is lost, and links again.
@@ -111,7 +109,6 @@ fn a_backlog_whose_acknowledgement_was_lost_counts_once() {
     net.run(14 * SECOND);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
     assert_eq!([net.remaining("a"), net.remaining("b")], [93; 2]);
-    assert!(!net.peer("a", "b").owed);
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::output::Channel;
 pub(crate) const ME: u8 = 0;
 
 /// This node and its peers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Membership {
     me: String,
     peers: PerMember<Peer>,
@@ -64,17 +64,8 @@ pub(crate) struct LostPeers {
 impl Membership {
     /// Creates a cluster of this node and `expect - 1` unseen members.
     pub(crate) fn new(me: &str, expect: usize, now_ns: u64) -> Self {
-        let mut members = Self {
-            me: me.to_owned(),
-            peers: PerMember::default(),
-            by_link: BTreeMap::new(),
-            reachable: Members::EMPTY,
-            newcomers: Members::EMPTY,
-            changed_ns: now_ns,
-            version: 1,
-            removals: 0,
-            former: VecDeque::new(),
-        };
+        let mut members =
+            Self { me: me.to_owned(), changed_ns: now_ns, version: 1, ..Self::default() };
         members.resize(expect, now_ns);
         members
     }
@@ -212,11 +203,6 @@ impl Membership {
 
     pub(crate) fn linked(&self) -> Members {
         self.select(|peer| peer.link.is_some())
-    }
-
-    /// Returns the peers that receive no batches.
-    pub(crate) fn unlinked(&self) -> Members {
-        self.select(|peer| peer.link.is_none())
     }
 
     pub(crate) fn reachable(&self) -> Members {

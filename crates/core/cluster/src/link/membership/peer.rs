@@ -12,7 +12,7 @@ const FLAP_WINDOW_NS: u64 = 30 * SECOND;
 pub(crate) const PROBATION_NS: u64 = 10 * SECOND;
 
 /// A member other than this node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Peer {
     /// `None` means that the member is expected but was never seen.
     pub(crate) name: Option<String>,
@@ -47,15 +47,7 @@ pub(crate) struct PeerLink {
 
 impl Peer {
     pub(super) fn unseen(now_ns: u64) -> Self {
-        Self {
-            name: None,
-            cursor: Cursor::default(),
-            reachable_incarnation: None,
-            missing_since_ns: now_ns,
-            link: None,
-            is_old: false,
-            flaps_ns: Vec::new(),
-        }
+        Self { missing_since_ns: now_ns, ..Self::default() }
     }
 
     pub(super) fn open_link(&mut self, now_ns: u64, id: LinkId, greeting: Greeting) {

@@ -15,7 +15,7 @@ mod outgoing;
 mod serve;
 mod stored;
 
-use limiter::replication::{Members, MergeBase};
+use limiter::replication::{ChunkScope, Members, MergeBase};
 use wire::peer::{Cursor, PeerFrame};
 
 use self::backlog::OldLink;
@@ -134,7 +134,8 @@ impl ClusterNode {
             legacy.stored.version(cx, members);
             if members.link(server).greeting.merges {
                 let base = legacy.stored.is_unversioned.then_some(MergeBase::Theirs);
-                self.merges.join(cx, members, &mut replication.vectors, server, base);
+                let vectors = &mut replication.vectors;
+                self.merges.request(cx, members, vectors, server, ChunkScope::All, base);
             } else {
                 legacy.request(server, legacy.stored.old_snapshot_base(members));
             }

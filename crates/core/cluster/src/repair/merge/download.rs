@@ -22,8 +22,8 @@ pub(crate) struct MergeDownload {
 }
 
 #[derive(Debug)]
-struct MergeRequest {
-    scope: ChunkScope,
+pub(crate) struct MergeRequest {
+    pub(crate) scope: ChunkScope,
     base: Option<MergeBase>,
     since_ns: u64,
     buckets: u64,
@@ -31,17 +31,9 @@ struct MergeRequest {
     /// Whether this is the state from which the node starts.
     is_first_state: bool,
     /// Whether the peer had a gap in any chunk.
-    has_gap: bool,
+    pub(crate) has_gap: bool,
     /// The changes of this node's gap at the time of the request, if the peer has all its limits.
     gap_changes: Option<u64>,
-}
-
-/// A merge whose last chunk has arrived.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FinishedMerge {
-    pub(crate) scope: ChunkScope,
-    /// Whether the peer lacks usage that some node had no room for.
-    pub(crate) has_gap: bool,
 }
 
 impl MergeDownload {
@@ -122,22 +114,18 @@ impl MergeDownload {
         if let Some(request) = &mut request {
             request.buckets += count_buckets(&chunk.states);
         }
-        replica.merge(
-            cx.now_ns,
-            chunk,
-            |rule_number| shared.contains(&rule_number),
-            |base| match &mut request {
-                Some(request) => {
-                    let base = request.base.unwrap_or(base);
-                    request.has_forked |= base == MergeBase::Fork;
-                    Some(base)
-                }
-                // A fork loses usage, and the missing batches may be on their way.
-                None if is_requested => Some(base).filter(|base| *base != MergeBase::Fork),
-                // A starting node has yet to decide what becomes of its stored usage.
-                None => Some(base).filter(|base| !base.needs_snapshot()),
-            },
-        );
+        let choose = |base: MergeBase| match &mut request {
+            Some(request) => {
+                let base = request.base.unwrap_or(base);
+                request.has_forked |= base == MergeBase::Fork;
+                Some(base)
+            }
+            // A fork loses usage, and the missing batches may be on their way.
+            None if is_requested => Some(base).filter(|base| *base != MergeBase::Fork),
+            // A starting node has yet to decide what becomes of its stored usage.
+            None => Some(base).filter(|base| !base.needs_snapshot()),
+        };
+        replica.merge(cx.now_ns, chunk, |rule_number| shared.contains(&rule_number), choose);
     }
 
     /// Returns `None` if the end belongs to a request that a later one has replaced.
@@ -146,9 +134,9 @@ impl MergeDownload {
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
-    ) -> Option<FinishedMerge> {
-        let MergeRequest { scope, buckets, has_forked, has_gap, gap_changes, .. } =
-            self.request.take()?;
+    ) -> Option<MergeRequest> {
+        let request = self.request.take()?;
+        let MergeRequest { scope, buckets, has_forked, has_gap, gap_changes, .. } = request;
         if scope != ChunkScope::Lacking
             && !has_gap
             && members.link(peer).greeting.reports_gaps()
@@ -165,6 +153,6 @@ impl MergeDownload {
             cx.counts.buckets_taken += buckets;
             cx.outbox.event(ClusterEvent::Joined { from: members.name(peer), buckets });
         }
-        Some(FinishedMerge { scope, has_gap })
+        Some(request)
     }
 }

@@ -14,7 +14,7 @@ mod queue;
 
 use limiter::replication::{ChunkScope, Members, MergeBase, VersionVector};
 
-pub(crate) use self::download::{FinishedMerge, MergeDownload};
+pub(crate) use self::download::{MergeDownload, MergeRequest};
 pub(crate) use self::queue::{RepairQueues, count_buckets};
 use crate::context::NodeContext;
 use crate::event::ClusterEvent;
@@ -93,24 +93,11 @@ impl Merges {
         cx: &mut NodeContext,
         members: &Membership,
         peer: u8,
-    ) -> Option<FinishedMerge> {
+    ) -> Option<MergeRequest> {
         let link = &mut self.links[peer];
         let finished = link.download.finish(cx, members, peer)?;
         link.has_merged |= finished.scope != ChunkScope::Lasting;
         Some(finished)
-    }
-
-    /// Asks a peer for a starting node's first snapshot, unless one is arriving. With `base`, that
-    /// side wins whatever the vectors say.
-    pub(crate) fn join(
-        &mut self,
-        cx: &mut NodeContext,
-        members: &Membership,
-        vectors: &mut VectorExchange,
-        peer: u8,
-        base: Option<MergeBase>,
-    ) {
-        self.request(cx, members, vectors, (peer, ChunkScope::All), base);
     }
 
     /// Starts the merges that are due with `sources`.
@@ -122,7 +109,7 @@ impl Merges {
         sources: Members,
     ) {
         let is_source = |peer: &u8| sources.contains(*peer) && vectors.of(*peer).position.is_some();
-        let pending: Vec<_> = self.behind.union(self.wanted).iter().filter(is_source).collect();
+        let pending: Members = self.behind.union(self.wanted).iter().filter(is_source).collect();
         // A merge that is under way brings most of what the other peers would.
         let is_blocking = |link: &MergeLink| {
             let urgent = link.download.urgent();
@@ -139,11 +126,7 @@ impl Merges {
             MergeBase::of(&own, &vectors.of(peer).vector, since_ns)
         };
         let (mut needs_snapshot, mut has_requested) = (Vec::new(), false);
-        for peer in pending
-            .into_iter()
-            .filter(|peer| self.links[*peer].download.urgent().is_none())
-            .collect::<Vec<_>>()
-        {
+        for peer in pending.minus(self.busy()).iter() {
             let (theirs, origin) = (vectors.of(peer), members.link(peer).greeting.incarnation);
             let is_following = Some(own.of(origin).seen) >= theirs.position;
             let lacks_nothing = own.lacking(&theirs.vector, since_ns).next().is_none();
@@ -154,7 +137,7 @@ impl Merges {
             } else if base(vectors, peer).needs_snapshot() {
                 needs_snapshot.push(peer);
             } else {
-                self.request(cx, members, vectors, (peer, ChunkScope::Lacking), None);
+                self.request(cx, members, vectors, peer, ChunkScope::Lacking, None);
                 has_requested = true;
             }
         }
@@ -176,12 +159,12 @@ impl Merges {
             base(vectors, peer) == MergeBase::Fork && is_early && !members.reachable().is_empty();
         match bridge {
             _ if has_requested => {}
-            Some(bridge) => self.request(cx, members, vectors, (bridge, ChunkScope::Lacking), None),
+            Some(bridge) => self.request(cx, members, vectors, bridge, ChunkScope::Lacking, None),
             None if may_bridge => {}
             None => {
                 cx.counts.joins += 1;
                 cx.outbox.event(ClusterEvent::Rejoins { peer: members.name(peer) });
-                self.request(cx, members, vectors, (peer, ChunkScope::All), None);
+                self.request(cx, members, vectors, peer, ChunkScope::All, None);
             }
         }
     }
@@ -229,16 +212,18 @@ impl Merges {
             self.to_compare.iter().next().filter(|_| is_idle && members.reaches_all())
         {
             self.to_compare = self.to_compare.without(peer);
-            self.request(cx, members, vectors, (peer, ChunkScope::Lasting), None);
+            self.request(cx, members, vectors, peer, ChunkScope::Lasting, None);
         }
     }
 
-    fn request(
+    /// Asks `peer` for a merge. With `base`, that side wins whatever the vectors say.
+    pub(crate) fn request(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         vectors: &mut VectorExchange,
-        (peer, scope): (u8, ChunkScope),
+        peer: u8,
+        scope: ChunkScope,
         base: Option<MergeBase>,
     ) {
         let download = &mut self.links[peer].download;

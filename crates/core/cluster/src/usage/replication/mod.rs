@@ -30,12 +30,10 @@ use crate::timeouts::PeerTimeouts;
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
     pub(crate) sender: BatchSender,
-    received: ReceivedLog,
+    pub(crate) received: ReceivedLog,
     returns: ReturnOrder,
     pub(crate) vectors: VectorExchange,
     pub(crate) acks: PendingAcks,
-    /// The members that have missed usage of this node.
-    missed_by: Members,
 }
 
 /// A peer's new batch, translated to local buckets.
@@ -55,15 +53,6 @@ impl Replication {
         &self.sender
     }
 
-    pub(crate) fn received(&self) -> &ReceivedLog {
-        &self.received
-    }
-
-    /// Returns whether `peer` has missed usage of this node.
-    pub(crate) fn is_missed_by(&self, peer: u8) -> bool {
-        self.missed_by.contains(peer)
-    }
-
     /// Returns whether this node's levels are comparable with those of its peers.
     pub(crate) fn is_stable(&self, cx: &NodeContext, members: &Membership) -> bool {
         cx.elapsed_ns(members.changed_ns()) > cx.timeouts.stable_ns()
@@ -79,9 +68,6 @@ impl Replication {
         if deltas.is_empty() {
             return false;
         }
-        if deltas.iter().any(|delta| delta.spent != 0) {
-            self.missed_by = self.missed_by.union(members.unlinked());
-        }
         ledger::send_changed(cx, members, LedgerStep::Changes);
         let seqs = self.sender.record(cx, &deltas);
         self.returns.send_causes(cx, members, &self.vectors, &deltas);
@@ -95,11 +81,6 @@ impl Replication {
         if position > segment_start(position) {
             self.sender.skip_segment(cx);
         }
-    }
-
-    /// Closes this node's segment, even if that is empty.
-    pub(crate) fn skip_segment(&mut self, cx: &NodeContext) {
-        self.sender.skip_segment(cx);
     }
 
     /// Reports this node's vector, and takes in the latest reports of the peers.
@@ -122,10 +103,6 @@ impl Replication {
     ) {
         self.sender.receipts.handle_frame(peer, frame);
         self.sender.handle_ack(cx, members, peer, frame.next);
-    }
-
-    pub(crate) fn skip_late_peers(&mut self, cx: &mut NodeContext, members: &Membership) {
-        self.sender.poll(cx, members);
     }
 
     /// Schedules the acknowledgement of a peer's batch `seq`. Returns `false` for a duplicate.
@@ -192,7 +169,6 @@ impl Replication {
     /// Switches to the larger group after peers have become reachable.
     pub(crate) fn handle_reachable(&mut self, cx: &mut NodeContext, members: &Membership) {
         cx.limiter.replica().regain(cx.now_ns, &members.view());
-        self.missed_by = self.missed_by.minus(members.reachable());
         self.returns.refresh(&self.vectors);
         self.free_acknowledged(cx, members);
     }
@@ -213,8 +189,6 @@ impl Replication {
             since_ns: lost.heard_ns.saturating_sub(doubt_ns),
         };
         let missed = MissedUsage::collect(self.sender.log_mut(), &mut self.received, &evidence);
-        let is_behind = |peer: &u8| self.sender.unacknowledged(*peer).0 > 0;
-        self.missed_by = self.missed_by.union(lost.peers.iter().filter(is_behind).collect());
         let loss = Loss {
             view: &members.view(),
             age_ns_max: cx.elapsed_ns(evidence.since_ns).saturating_add(cx.timeouts.failure_ns()),
@@ -236,7 +210,6 @@ impl Replication {
         removed: Members,
     ) {
         self.remove_links(removed);
-        self.missed_by = self.missed_by.minus(removed);
         cx.limiter.replica().spend_stranded(cx.now_ns, removed);
         cx.limiter.replica().resize(cx.now_ns, &members.view());
         self.free_acknowledged(cx, members);
@@ -253,10 +226,6 @@ impl Replication {
         self.close_segment(cx);
         self.remove_links(newcomers);
         self.sender.free_acknowledged(cx, members);
-    }
-
-    pub(crate) fn expire_received(&mut self, now_ns: u64) {
-        self.received.expire(now_ns);
     }
 
     fn remove_links(&mut self, peers: Members) {

@@ -16,7 +16,6 @@ pub(crate) struct ReceivedLog {
     timeouts: PeerTimeouts,
     batches: VecDeque<LoggedBatch>,
     entries: usize,
-    bytes: usize,
 }
 
 impl ReceivedLog {
@@ -29,30 +28,35 @@ impl ReceivedLog {
         if !usage.entries.is_empty() {
             let batch = LoggedBatch { peer, at_ns, is_unreplicated, usage };
             self.entries += batch.weight();
-            self.bytes += batch.bytes();
             self.batches.push_back(batch);
         }
         self.expire(at_ns);
     }
 
     /// Drops the batches that are too old or exceed the bound.
-    pub(super) fn expire(&mut self, now_ns: u64) {
+    pub(crate) fn expire(&mut self, now_ns: u64) {
         let retention_ns = self.timeouts.retention_ns();
         while let Some(old) = self.batches.pop_front_if(|batch| {
             self.entries > ENTRIES_MAX || now_ns.saturating_sub(batch.at_ns) > retention_ns
         }) {
             self.entries -= old.weight();
-            self.bytes -= old.bytes();
         }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
     }
 
     #[cfg(test)]
     pub(super) fn iter(&self) -> impl Iterator<Item = &LoggedBatch> {
         self.batches.iter()
+    }
+
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        let bytes = |batch: &LoggedBatch| {
+            let PackedUsage { entries, large_units, times } = &batch.usage;
+            let lists =
+                size_of_val(&**entries) + size_of_val(&**large_units) + size_of_val(&**times);
+            size_of::<LoggedBatch>() + lists
+        };
+        self.batches.iter().map(bytes).sum()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LoggedBatch> {
@@ -74,14 +78,6 @@ impl LoggedBatch {
     /// Returns the batch's part of [`ENTRIES_MAX`]. Its header counts as two entries.
     fn weight(&self) -> usize {
         self.usage.entries.len() + 2
-    }
-
-    fn bytes(&self) -> usize {
-        let PackedUsage { entries, large_units, times } = &self.usage;
-        size_of::<Self>()
-            + size_of_val(&**entries)
-            + size_of_val(&**large_units)
-            + size_of_val(&**times)
     }
 }
 

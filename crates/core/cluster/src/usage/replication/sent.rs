@@ -81,6 +81,7 @@ impl SentLog {
         self.batches.is_empty()
     }
 
+    #[cfg(test)]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
