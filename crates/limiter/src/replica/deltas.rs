@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::handle::Replica;
-use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
+use crate::bucket::{Flush, ReplicatedBucket};
 use crate::model::{BucketId, Delta, Sender, StorePart};
 use crate::store::{LockedShard, Visit};
 
@@ -64,41 +64,32 @@ impl Replica<'_> {
     fn collect(&self, now_ns: u64, buckets: &[BucketId], flush: Flush, out: &mut Vec<Delta>) {
         out.reserve(buckets.len());
         let makes_tallies = self.has_short_path && matches!(flush, Flush::Round { .. });
-        self.visit(
-            now_ns,
-            buckets,
-            |id| *id,
-            |shard, id| {
-                let mut publish = |bucket: &mut ReplicatedBucket<'_>| {
-                    bucket.publish(flush, out);
-                    if makes_tallies {
-                        bucket.shrink_to_tally();
-                    }
-                };
-                if self.in_place(shard, *id, &mut publish).is_none() {
-                    shard.with_replicated(*id, publish);
+        let each = |shard: &mut LockedShard<'_>, id: &BucketId| {
+            let mut publish = |bucket: &mut ReplicatedBucket<'_>| {
+                bucket.publish(flush, out);
+                if makes_tallies {
+                    bucket.shrink_to_tally();
                 }
-            },
-        );
+            };
+            if self.in_place(shard, *id, &mut publish).is_none() {
+                shard.with_replicated(*id, publish);
+            }
+        };
+        self.visit(now_ns, buckets, |id| *id, each);
     }
 
     /// Records that every awaited peer has acknowledged the local batch with `deltas`. Call this
     /// once per batch, in order. Then retry the deferred checks of those buckets.
     pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta]) {
-        self.visit_for(
-            Visit::Tallies,
-            now_ns,
-            deltas,
-            |delta| delta.bucket,
-            |shard, delta| {
-                let acknowledge = |bucket: &mut ReplicatedBucket<'_>| bucket.acknowledge(delta);
-                if !shard.peers().acknowledge_tally(delta.bucket)
-                    && self.in_place(shard, delta.bucket, acknowledge).is_none()
-                {
-                    shard.with_replicated(delta.bucket, acknowledge);
-                }
-            },
-        );
+        let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
+            let acknowledge = |bucket: &mut ReplicatedBucket<'_>| bucket.acknowledge(delta);
+            if !shard.peers().acknowledge_tally(delta.bucket)
+                && self.in_place(shard, delta.bucket, acknowledge).is_none()
+            {
+                shard.with_replicated(delta.bucket, acknowledge);
+            }
+        };
+        self.visit_for(Visit::Tallies, now_ns, deltas, |delta| delta.bucket, each);
     }
 
     /// Applies usage from a peer.
@@ -112,44 +103,21 @@ impl Replica<'_> {
         sender: Sender,
         publish: &mut Vec<BucketId>,
     ) {
-        self.visit(
-            now_ns,
-            deltas,
-            |delta| delta.bucket,
-            |shard, delta| {
-                self.reactions.handle_delta(shard, delta, sender);
-                if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
-                    return;
-                }
-                let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
-                let must_publish = self
-                    .in_place(shard, delta.bucket, receive)
-                    .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
-                if must_publish == Some(true) {
-                    publish.push(delta.bucket);
-                }
-            },
-        );
+        let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
+            self.reactions.handle_delta(shard, delta, sender);
+            if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
+                return;
+            }
+            let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
+            let must_publish = self
+                .in_place(shard, delta.bucket, receive)
+                .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
+            if must_publish == Some(true) {
+                publish.push(delta.bucket);
+            }
+        };
+        self.visit(now_ns, deltas, |delta| delta.bucket, each);
         self.reactions.handle_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
-    }
-
-    /// Clamps a peer's `delta` to the most that one node can admit between two deltas. Only a
-    /// faulty or malicious peer reports more.
-    #[inline]
-    pub fn bounded(&self, delta: Delta) -> Delta {
-        let (id, spent) = (delta.bucket, delta.spent.unsigned_abs());
-        let exceeded = self
-            .plan
-            .parameters_of(id)
-            .filter(|it| spent > it.capacity() && spent > it.spent_max());
-        let Some(of_rule) = exceeded else { return delta };
-        // An operator may have given the key larger parameters.
-        let own = self
-            .plan
-            .lock(0, id.hash)
-            .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
-        let most = saturated(own.max(of_rule.spent_max()).into());
-        Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 
     /// See [`LockedShard::with_replicated_level`], which serves nearly all deltas of hot buckets.

@@ -4,7 +4,7 @@ use hashbrown::HashSet;
 
 use super::handle::Replica;
 use crate::bucket::{BucketEvent, BucketObserver, Parameters, SyncEvent, saturated};
-use crate::model::{BucketId, RuleNumber, Terms, TickParameters};
+use crate::model::{BucketId, Delta, RuleNumber, Terms, TickParameters};
 use crate::plan::Rule;
 
 impl Replica<'_> {
@@ -53,6 +53,25 @@ impl Replica<'_> {
                 });
             },
         );
+    }
+
+    /// Clamps a peer's `delta` to the most that one node can admit between two deltas. Only a
+    /// faulty or malicious peer reports more.
+    #[inline]
+    pub fn bounded(&self, delta: Delta) -> Delta {
+        let (id, spent) = (delta.bucket, delta.spent.unsigned_abs());
+        let exceeded = self
+            .plan
+            .parameters_of(id)
+            .filter(|it| spent > it.capacity() && spent > it.spent_max());
+        let Some(of_rule) = exceeded else { return delta };
+        // An operator may have given the key larger parameters.
+        let own = self
+            .plan
+            .lock(0, id.hash)
+            .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
+        let most = saturated(own.max(of_rule.spent_max()).into());
+        Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 
     /// Returns whether `bucket` has its own parameters instead of its rule's.
