@@ -12,7 +12,6 @@ const TESTKIT: &str = "testkit";
 const MAY_IMPORT: [(&str, &[&str]); 22] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
-    // Only its tests and examples import the generator, for their seeded inputs.
     ("rlnode-limiter", &["rlnode-rng"]),
     ("rlnode-wire", &["rlnode-limiter"]),
     ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
@@ -398,7 +397,7 @@ fn finds_an_import_in_the_wrong_direction() {
             ("Cargo.toml", root),
             ("crates/limiter/Cargo.toml", limiter),
             ("crates/unlisted/Cargo.toml", unlisted),
-            ("crates/core/wire/Cargo.toml", wire),
+            ("crates/wire/Cargo.toml", wire),
         ],
         &["imports `rlnode`", "to MAY_IMPORT", "imports `rlnode-client`"],
     );

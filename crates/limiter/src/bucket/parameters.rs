@@ -178,8 +178,8 @@ impl Parameters {
         self.per_unit
     }
 
-    /// Whether a difference of `ticks` between two nodes is worth repairing. Slots follow the
-    /// ledger instead.
+    /// Whether a difference of `ticks` between two nodes is worth repairing. Slots are restored
+    /// from their holders instead.
     pub(crate) fn would_last(&self, ticks: i128) -> bool {
         /// A difference that refills within this time is not.
         const SOON_NS: u64 = 5_000_000_000;

@@ -15,8 +15,8 @@ use self::denials::DeniedUsage;
 use crate::bucket::{BucketDenial, BucketReading};
 use crate::counters::{EventCounters, LimiterEvent};
 use crate::ledger::RecentEvents;
-use crate::model::{BucketId, Reason, RuleNumber, Wait};
-use crate::plan::Rule;
+use crate::model::{Delta, Reason, RuleNumber, Wait};
+use crate::plan::{Plan, Rule};
 use crate::store::LockedShard;
 
 /// What a member knows beside the blocks themselves, which are buckets.
@@ -93,21 +93,41 @@ impl Lockouts {
         self.denied.forget(hash);
     }
 
-    pub(crate) fn handle_peer_usage(&self, shard: &LockedShard<'_>, id: BucketId) {
-        if shard.plan.rule(id.rule_number).is_some_and(|it| it.lockout.is_some()) {
-            self.unexplained.record(id.hash, shard.now.ns);
+    /// Call this before the usage arrives, so that no check takes it for settled.
+    pub(crate) fn handle_peer_usage(&self, plan: &Plan, now_ns: u64, deltas: &[Delta]) {
+        for (_, delta) in with_lockouts(plan, deltas).filter(|(_, delta)| delta.spent > 0) {
+            self.unexplained.record(delta.bucket.hash, now_ns);
         }
     }
 
-    pub(crate) fn handle_peer_return(&self, shard: &mut LockedShard<'_>, id: BucketId) {
-        let Some(rule) = shard.plan.rule(id.rule_number) else { return };
-        let lag_ns = shard.peers().sync.conditions.lag_ns();
-        self.denied.forget(id.hash);
-        // Each member takes back only its own unit, or earlier blocks would go too.
-        if self.own_blocks.has_any_after(id.hash, shard.now.ns.saturating_sub(lag_ns)) {
-            shard.revoke_block(rule, id.hash, lag_ns);
+    /// Call this after the whole batch, which may end a block by itself.
+    pub(crate) fn handle_peer_returns<'s>(
+        &self,
+        plan: &Plan,
+        deltas: &[Delta],
+        lock: impl Fn(u64) -> LockedShard<'s>,
+    ) {
+        for (rule, delta) in with_lockouts(plan, deltas).filter(|(_, delta)| delta.spent < 0) {
+            let hash = delta.bucket.hash;
+            let mut shard = lock(hash);
+            let lag_ns = shard.peers().sync.conditions.lag_ns();
+            self.denied.forget(hash);
+            // Each member takes back only its own unit, or earlier blocks would go too.
+            if self.own_blocks.has_any_after(hash, shard.now.ns.saturating_sub(lag_ns)) {
+                shard.revoke_block(rule, hash, lag_ns);
+            }
         }
     }
+}
+
+/// Those of `deltas` whose rule has a lockout.
+fn with_lockouts<'a>(
+    plan: &'a Plan,
+    deltas: &'a [Delta],
+) -> impl Iterator<Item = (&'a Rule, &'a Delta)> {
+    let deltas = if plan.has_lockouts() { deltas } else { &[] };
+    let rules = deltas.iter().filter_map(|it| Some((plan.rule(it.bucket.rule_number)?, it)));
+    rules.filter(|(rule, _)| rule.lockout.is_some())
 }
 
 /// What becomes of the bucket's `denial` for a key that is `blocked_for` some time.

@@ -3,6 +3,7 @@
 use crate::bucket::{Spent, saturated};
 use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind};
 use crate::plan::Matched;
+use crate::reactions;
 use crate::state::LimiterState;
 use crate::store::LockedShard;
 
@@ -72,10 +73,10 @@ pub(super) fn grant(
 
 /// Returns the granted units, or `NoLimit` if the bucket counts nothing.
 fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64, OperationError> {
-    let fallen = shard.add_remembered(id, -saturated(units.into()));
+    let freed = reactions::handle_usage(shard, id, -saturated(units.into()));
     if shard.replicates() {
         let granted = shard.with_room(id, 0, |bucket| {
-            bucket.grant(units).map(|it| bucket.return_at_least(it, fallen))
+            bucket.grant(units).map(|it| bucket.return_at_least(it, freed))
         });
         return granted.ok_or(OperationError::NoLimit)?.ok_or(OperationError::NoRoom);
     }
@@ -87,6 +88,6 @@ fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64
         if level.is_some_and(|it| bucket.spent.missing_of_level(it, bucket.now.ns) == 0) {
             *bucket.spent = Spent::Nothing;
         }
-        Ok(granted.max(fallen))
+        Ok(granted.max(freed))
     })
 }

@@ -1,4 +1,4 @@
-//! Passes what buckets report to the features that react to it, under the lock of their shard.
+//! Passes what buckets report to the features that react to it.
 //!
 //! | a bucket reports that it has | who reacts |
 //! |---|---|
@@ -16,7 +16,7 @@ use self::statistics::ShareStatistics;
 use crate::algorithm::Now;
 use crate::bucket::{BucketEvent, BucketObserver, Parameters};
 use crate::lockout::Lockouts;
-use crate::model::{BucketId, Delta, Op, Sender};
+use crate::model::{BucketId, Delta, Op};
 use crate::plan::Plan;
 use crate::repairs::RepairList;
 use crate::store::{LockedShard, OpenBucket};
@@ -46,40 +46,36 @@ impl BucketObserver for Reactions {
 }
 
 impl Reactions {
-    /// Follows the commit of `op` in `bucket`. Returns the units that this has freed beside the
-    /// bucket, which the peers must free too.
-    #[inline(always)]
-    pub(crate) fn handle_commit(
-        shard: &mut LockedShard<'_>,
-        bucket: &OpenBucket<'_>,
-        op: Op,
-        cost: u64,
-    ) -> u64 {
-        shard.commit_remembered(bucket, op, cost)
+    /// Precedes a peer's batch.
+    pub(crate) fn begin_batch(&self, plan: &Plan, now_ns: u64, deltas: &[Delta]) {
+        self.lockouts.handle_peer_usage(plan, now_ns, deltas);
     }
 
-    /// Precedes each of a peer's deltas.
-    #[inline(always)]
-    pub(crate) fn handle_delta(&self, shard: &mut LockedShard<'_>, delta: &Delta, sender: Sender) {
-        if shard.plan.has_lockouts() && delta.spent > 0 {
-            self.lockouts.handle_peer_usage(shard, delta.bucket);
-        }
-        if sender.adds_usage {
-            shard.add_remembered(delta.bucket, delta.spent);
-        }
-    }
-
-    /// Follows a peer's whole batch, which may end a block by itself. `lock` finds a bucket's shard.
-    pub(crate) fn handle_batch<'s>(
+    /// Follows a peer's batch. `lock` finds the shard of a bucket's hash.
+    pub(crate) fn end_batch<'s>(
         &self,
         plan: &Plan,
         deltas: &[Delta],
         lock: impl Fn(u64) -> LockedShard<'s>,
     ) {
-        if plan.has_lockouts() {
-            for delta in deltas.iter().filter(|it| it.spent < 0) {
-                self.lockouts.handle_peer_return(&mut lock(delta.bucket.hash), delta.bucket);
-            }
-        }
+        self.lockouts.handle_peer_returns(plan, deltas, lock);
     }
+}
+
+/// Follows the commit of a request in its open `bucket`. Returns the units that this has freed beside
+/// the bucket, which the peers must free too.
+#[inline(always)]
+pub(crate) fn handle_commit(
+    shard: &mut LockedShard<'_>,
+    bucket: &OpenBucket<'_>,
+    op: Op,
+    cost: u64,
+) -> u64 {
+    shard.commit_remembered(bucket, op, cost)
+}
+
+/// The same for `units` from a peer, a merge or an operator. They are negative for a return.
+#[inline(always)]
+pub(crate) fn handle_usage(shard: &mut LockedShard<'_>, id: BucketId, units: i64) -> u64 {
+    shard.add_remembered(id, units)
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::handle::Replica;
 use crate::bucket::{Flush, ReplicatedBucket};
 use crate::model::{BucketId, Delta, Sender, StorePart};
+use crate::reactions;
 use crate::store::{LockedShard, Visit};
 
 /// A sync round starts loading the shard that comes this much later.
@@ -104,7 +105,9 @@ impl Replica<'_> {
         publish: &mut Vec<BucketId>,
     ) {
         let each = |shard: &mut LockedShard<'_>, delta: &Delta| {
-            self.reactions.handle_delta(shard, delta, sender);
+            if sender.adds_usage {
+                reactions::handle_usage(shard, delta.bucket, delta.spent);
+            }
             if self.has_short_path && sender.adds_usage && shard.receive_bare(delta).is_some() {
                 return;
             }
@@ -116,8 +119,9 @@ impl Replica<'_> {
                 publish.push(delta.bucket);
             }
         };
+        self.reactions.begin_batch(&self.plan, now_ns, deltas);
         self.visit(now_ns, deltas, |delta| delta.bucket, each);
-        self.reactions.handle_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
+        self.reactions.end_batch(&self.plan, deltas, |hash| self.plan.lock(now_ns, hash));
     }
 
     /// See [`LockedShard::with_replicated_level`], which serves nearly all deltas of hot buckets.

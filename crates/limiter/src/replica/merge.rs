@@ -11,6 +11,7 @@ use crate::model::{
     BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SnapshotEntry,
     TailRow, VersionVector, When, part_of, segment_start,
 };
+use crate::reactions;
 use crate::store::Filling;
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
@@ -247,7 +248,9 @@ impl Replica<'_> {
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
                 }
-                new_rows[first..].iter().for_each(|row| _ = shard.add_remembered(*id, row.units));
+                for row in &new_rows[first..] {
+                    reactions::handle_usage(shard, *id, row.units);
+                }
                 let demand =
                     entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
                 if merged.is_some() || demand.is_some() {

@@ -16,7 +16,7 @@ use crate::counters::LimiterEvent;
 use crate::lockout::blocked_reading;
 use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenIsolated};
 use crate::plan::ActivePlan;
-use crate::reactions::Reactions;
+use crate::reactions;
 use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
 
@@ -253,7 +253,7 @@ impl<'p> RuleCheck<'p> {
         };
         self.committed = units;
         let shard = &mut request.shards[self.shard];
-        let freed = Reactions::handle_commit(shard, &self.bucket, op, cost);
+        let freed = reactions::handle_commit(shard, &self.bucket, op, cost);
         if let (1.., Counting::Replicated(_)) = (freed, &self.counting) {
             shard.replicated(&mut self.bucket).return_at_least(units, freed);
         }
