@@ -1,9 +1,12 @@
 //! Rules for documents: links resolve, the index lists every page, and no work is marked
 //! unfinished.
 
+use std::collections::BTreeSet;
+
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
+const ARCHITECTURE: &str = "docs/internals/architecture.md";
 /// Path suffixes of the files that are searched for markers of unfinished work.
 const SOURCE_SUFFIXES: [&str; 8] =
     [".rs", ".toml", ".md", ".sh", "scripts/gate", ".ci/run", ".ci/extra", ".conf"];
@@ -96,6 +99,47 @@ fn no_unfinished_markers(tree: &Tree) -> Findings {
         }
     }
     findings
+}
+
+/// The reading path stays short, and each of its steps names functions that its files have.
+fn reading_path_holds(tree: &Tree) -> Findings {
+    const LINES_MAX: usize = 2_500;
+    let page = tree.text(ARCHITECTURE).unwrap_or_default();
+    let section = page.split("\n## ").nth(1).expect("the path is the first section");
+    let sources = |text| -> BTreeSet<&str> {
+        let links = links(text).filter(|link| link.ends_with(".rs"));
+        links.filter_map(|link| tree.text(&resolve_path(ARCHITECTURE, link)?)).collect()
+    };
+    let mut findings = Findings::new();
+    for cell in section.lines().filter_map(|row| row.split('|').nth(2)) {
+        for name in cell.split('`').skip(1).step_by(2).filter_map(|it| it.rsplit(':').next()) {
+            if !sources(cell).iter().any(|text| text.contains(&format!("fn {name}("))) {
+                findings.push(format!("{ARCHITECTURE}: `{name}` is not in the linked file"));
+            }
+        }
+    }
+    let lines: usize = sources(section).iter().map(|text| text.lines().count()).sum();
+    if lines > LINES_MAX {
+        findings
+            .push(format!("{ARCHITECTURE}: the reading path has {lines} lines; keep {LINES_MAX}"));
+    }
+    findings
+}
+
+#[test]
+fn the_reading_path_is_short_and_true() {
+    assert_holds(reading_path_holds);
+}
+
+#[test]
+fn finds_a_long_and_outdated_reading_path() {
+    let page = "# A\n## Path\n| 1 | `A::new` and `gone` in [a](../../a.rs) | `text` |\n";
+    let source = "fn new() {}\n".repeat(2_501);
+    assert_finds(
+        reading_path_holds,
+        &[(ARCHITECTURE, page), ("a.rs", &source)],
+        &["`gone`", "2501"],
+    );
 }
 
 #[test]

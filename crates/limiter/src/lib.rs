@@ -13,8 +13,8 @@
 //!
 //! # Reading the source
 //!
-//! Start with `check/stages.rs`, which follows one request. `check/rule_check/` passes each stage
-//! to a bucket: to `bucket/local.rs` on a standalone node, and to `bucket/replicated/` on a member.
+//! `docs/internals/architecture.md` has the core in reading order. After that, `check/stages.rs`
+//! follows a request with every feature.
 //!
 //! Each module imports only those below it:
 //!

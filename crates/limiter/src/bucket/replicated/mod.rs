@@ -1,23 +1,28 @@
 //! A bucket that several nodes count together.
 //!
-//! Every node keeps the bucket's *common level*. It applies its own usage at once, and the peers'
-//! usage on arrival. Only a [share](super::Share) of the level may be unknown to the peers. The
-//! share follows the demand that all reachable peers have acknowledged.
+//! Every node keeps the bucket's *common level*: the units that are left. It applies its own usage at
+//! once, and the peers' usage on arrival. Usage is *unseen* until the peers have acknowledged it.
+//! Three rules bound what the nodes spend without knowing of each other:
 //!
-//! For example, each of three nodes may spend 30 of a new bucket's 90 units. Once the peers have
-//! acknowledged one node's usage and demand, its share is free again, and a larger part of the
-//! rest.
+//! - **The share.** A node's unseen usage must fit its [share](super::Share) of the level. Shares
+//!   follow *demand*, which is a node's recent traffic. It *claims* that demand in its deltas.
+//! - **The overdraft.** While nobody competes for a key, each node may have a configured number of
+//!   units unseen, even above its share. Honest bursts then never wait for a peer. The price is that
+//!   all nodes can use their overdrafts at once, and so exceed the level until the refill repays it.
+//! - **Limit / N.** A *group* that reaches only n of the N members has n / N of the level. The other
+//!   side computes the rest from the same level, so the two need no agreement.
 //!
-//! That bookkeeping exists only while a bucket is *hot*. A request makes its bucket hot when it
-//! opens it, and the sweep cools it after the demand has faded. A bucket that is far from its
-//! limit needs only a [tally](super::tally).
+//! Amounts are in *ticks*: fractions of a unit, in which the refill needs no rounding. A limit's
+//! accuracy is `Balanced` if its checks may wait for the peers, and otherwise `Fast`. The bookkeeping
+//! of shares exists only while a bucket is *hot*, from a request until its demand has faded.
 //!
-//! - [`level`] has the type, and changes the level.
-//! - [`request`] serves a request: `test`, `record_demand`, `commit`, `read`.
-//! - [`earmarking`] sets units aside for a check that the share cannot cover.
-//! - [`sync`] serves the sync thread: `publish`, `acknowledge`, `receive`.
-//! - [`published`] reads and replaces the usage for a merge.
-//! - [`flush`], [`returns`], [`room`] and [`waits`] have the details of those operations.
+//! On a first reading, assume a token bucket, which has no `counter`, and pass over these:
+//!
+//! - [`earmarking`]: a check above the share waits while the peers set its units aside.
+//! - *Bare* buckets and [tallies](super::tally): short cuts for keys that are far from their limit.
+//! - *Overload*: a key that has *drained* its level gets fewer messages, and its checks do not wait.
+//! - [`flush`], [`returns`], [`room`], [`waits`] and [`published`]: the timing of deltas, refunds,
+//!   memory, `retry_after`, and merges.
 
 mod earmarking;
 mod flush;
