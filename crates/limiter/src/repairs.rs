@@ -45,15 +45,14 @@ impl RepairList {
         self.cut.lock()[0].add(id);
     }
 
-    /// Makes the returns due that were cut before the previous call. The batches that were on their
+    /// Takes the buckets with a return cut before the previous call. The batches that were on their
     /// way at that time must have arrived.
-    pub fn age_cut_returns(&self) {
+    pub fn age_cut_returns(&self) -> BucketSet {
         let [newer, older] = &mut *self.cut.lock();
-        self.extend(older);
-        *older = std::mem::take(newer);
+        std::mem::replace(older, std::mem::take(newer))
     }
 
-    /// Takes the buckets that are due for a comparison.
+    /// Takes the buckets that are due for a comparison, because their quota has changed.
     pub fn take_due(&self, now_ns: u64) -> BucketSet {
         let mut rescaled = self.rescaled.lock();
         rescaled
@@ -191,10 +190,7 @@ mod tests {
     fn a_cut_return_is_due_once_and_after_a_whole_period() {
         let list = RepairList::default();
         list.add_cut_return(bucket(0, 0));
-        let is_due = [(); 3].map(|()| {
-            list.age_cut_returns();
-            !list.take_due(0).is_empty()
-        });
+        let is_due = [(); 3].map(|()| !list.age_cut_returns().is_empty());
         assert_eq!(is_due, [false, true, false]);
     }
 }

@@ -4,7 +4,7 @@ use limiter::replication::ChunkScope;
 use limiter::{Limit, Plan, Quota, Unmatched, Window};
 use wire::peer::{MergeStep, write_merge};
 
-use super::network::{Network, config};
+use super::network::{Network, bucket, config};
 use crate::config::{MS, SECOND};
 use crate::output::encode;
 
@@ -95,4 +95,24 @@ fn a_peer_that_confirms_no_chunk_gets_no_further_step_of_any_cause() {
     request(&mut net, ChunkScope::Lasting);
     assert_eq!(given_in(&mut net, 2 * SECOND), 0);
     assert_eq!(net.members("a"), (2, 2));
+}
+
+/// The comparison waited for equal limits, so `a` lacked its ten units while the files differed.
+#[test]
+fn crossed_resets_are_compared_even_while_the_limits_differ() {
+    for burst_at_b in [100, 101] {
+        let mut net = Network::new();
+        net.start("a", config("a", 2), vec![bucket("l", 100, 1)]);
+        net.start("b", config("b", 2), vec![bucket("l", burst_at_b, 1)]);
+        net.run(4 * SECOND);
+        net.spend_all("b", 60);
+        net.run(4 * SECOND);
+        net.partition("a", "b");
+        assert_eq!(["a", "b"].map(|name| net.reset(name, b"alice")), [60; 2]);
+        assert_eq!(net.spend("a", 10), 10);
+        net.run(250 * MS);
+        net.reconnect();
+        net.run(4 * SECOND);
+        assert_eq!(["a", "b"].map(|name| net.remaining(name)), [90, burst_at_b - 10]);
+    }
 }

@@ -9,6 +9,9 @@
 //! A queue advances in *steps*, whose work counts in entries. An urgent merge goes first, and as fast
 //! as the peer takes it. The other two take turns, with a pause after each step.
 
+use std::collections::BTreeSet;
+
+use limiter::BucketId;
 use limiter::replication::{BucketSet, ChunkScope, Members, MergeChunk, PARTS, SnapshotEntry};
 use wire::peer::MergeStep;
 
@@ -54,7 +57,9 @@ struct RepairQueue {
     /// The scope and the next part of the peer's request, until all its parts are sent.
     request: Option<(ChunkScope, u16)>,
     listed: BucketSet,
-    /// Whether a step may find any of `listed` ready.
+    /// The listed buckets with a cut return. They do not wait for the peer to have the same limit.
+    cut: BucketSet,
+    /// Whether a step may find any of `listed` or `cut` ready.
     has_ready: bool,
     is_turn_of_listed: bool,
     /// Whether the last step was one of an urgent merge.
@@ -88,15 +93,17 @@ impl RepairQueues {
         let since_ns = self.aged_ns.max(members.changed_ns());
         if members.is_whole() && cx.elapsed_ns(since_ns) >= cx.timeouts.failure_ns() {
             self.aged_ns = cx.now_ns;
-            cx.limiter.repairs().age_cut_returns();
+            let cut = cx.limiter.repairs().age_cut_returns();
+            self.queues.iter_mut().for_each(|(_, queue)| queue.cut.extend(&cut));
         }
         let new = cx.limiter.repairs().take_due(cx.now_ns);
-        for (peer, RepairQueue { listed, has_ready, .. }) in self.queues.iter_mut() {
+        for (peer, RepairQueue { listed, cut, has_ready, .. }) in self.queues.iter_mut() {
             listed.extend(&new);
             // The peer has dropped the blocks of a lockout that it does not have yet.
             limits.rule_map(peer).unknown_block_logs.iter().for_each(|it| listed.add_rule(*it));
             // A starting peer has yet to decide what becomes of its stored usage.
-            *has_ready = !listed.is_empty() && members.reachable().contains(peer);
+            *has_ready =
+                !(listed.is_empty() && cut.is_empty()) && members.reachable().contains(peer);
         }
         if self.queues.iter().any(|(_, queue)| queue.has_ready) {
             let skips = cx.limiter.usage().entries.min(SHARD_ENTRIES_MAX) as usize;
@@ -143,7 +150,7 @@ impl RepairQueues {
             } else {
                 // A node asks one peer at a time, but all may send it listed buckets at once.
                 step.budget /= members.reachable().len();
-                queue.has_ready = step.send_listed(cx, limits, &mut queue.listed, self.search_work);
+                queue.has_ready = step.send_listed(cx, limits, queue, self.search_work);
                 queue.is_turn_of_listed = false;
             }
             queue.open_chunks += step.chunks;
@@ -202,13 +209,13 @@ impl Step<'_> {
         Some(chunk.parts.end).filter(|next| *next < PARTS)
     }
 
-    /// Sends some of the `listed` buckets, and returns whether more may be ready. A bucket waits
-    /// until the peer has the same limit, because the peer could otherwise forget its usage again.
+    /// Sends some of the listed buckets, and returns whether more may be ready. A changed quota waits
+    /// until the peer has the same limit, because the peer could otherwise forget the usage again.
     fn send_listed(
         &mut self,
         cx: &mut NodeContext,
         limits: &LimitTables,
-        listed: &mut BucketSet,
+        queue: &mut RepairQueue,
         search_work: usize,
     ) -> bool {
         // Until the peer has this node's latest limits, nobody knows whether it agrees with them.
@@ -218,7 +225,7 @@ impl Step<'_> {
         let mut waiting = limits.rule_map(self.peer).differing_rules();
         waiting.extend(&limits.rule_map(self.peer).unknown_block_logs);
         let theirs = &self.vectors.of(self.peer).vector;
-        listed.drain_while(&waiting, |part, is_listed| {
+        let mut send_part = |part: u16, is_listed: &dyn Fn(BucketId) -> bool| {
             let extent = (part..part + 1, usize::MAX);
             let selection = (ChunkScope::Lasting, is_listed);
             let chunk = cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
@@ -227,7 +234,10 @@ impl Step<'_> {
                 self.send(cx, &chunk);
             }
             self.work < self.budget
-        });
+        };
+        // Each drain takes at least one part, so neither set starves the other.
+        queue.cut.drain_while(&BTreeSet::new(), &mut send_part);
+        queue.listed.drain_while(&waiting, send_part);
         self.work >= self.budget
     }
 
