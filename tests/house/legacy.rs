@@ -1,5 +1,6 @@
-//! In `cluster`, only `node/legacy` acts on the release of a peer. The test of layers keeps the
-//! components from importing that module.
+//! In `cluster`, only `node/legacy` knows the frames of earlier releases. The test of layers keeps
+//! the components from importing that module. A repair may still ask whether a peer reports gaps,
+//! because no translation can supply what the peer has never recorded.
 
 use crate::sources::{before_tests, is_test_file};
 use crate::tree::Tree;
