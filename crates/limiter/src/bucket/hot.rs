@@ -16,7 +16,8 @@ use crate::model::When;
 
 /// A node publishes before it acknowledges a claim of this percentage of all demand.
 const CLAIM_PERCENT: u64 = 3;
-/// It also does so once smaller claims add up to this fraction of all demand.
+/// It also does so once smaller claims add up to this fraction of all demand. The proof of the
+/// ceiling needs that bound on the claims that cause no retest.
 pub(super) const CLAIMS_PART: u64 = 16;
 /// A bucket remembers a denial for this many steps: two seconds, like the units kept for a client.
 const DENIAL_STEPS: u8 = 128;

@@ -15,7 +15,6 @@ pub(super) const SLACK: u64 = 1;
 pub(super) const TRUST_FAST: u64 = 8;
 /// See [`Parameters::unpublished_max`].
 const UNPUBLISHED_PART: u64 = 8;
-const UNPUBLISHED_NS: u64 = 20_000_000;
 /// See [`Parameters::fast_refill_intervals`].
 const FAST_REFILL_INTERVALS: i128 = 30;
 /// A bucket that refills within this time would be nearly full after a restart anyway.
@@ -311,10 +310,7 @@ impl Parameters {
     /// With this many unpublished units, one of `n` nodes must publish before it acknowledges a
     /// peer's usage.
     pub(super) fn unpublished_max(&self, n: usize) -> i64 {
-        let refilled = self.algorithm.flow(UNPUBLISHED_NS) / u128::from(self.per_unit.max(1));
-        let part =
-            (self.capacity / UNPUBLISHED_PART).max(u64::try_from(refilled).unwrap_or(u64::MAX));
-        i64::try_from(part / n as u64).unwrap_or(i64::MAX).max(1)
+        saturated((self.capacity / UNPUBLISHED_PART / n as u64).into()).max(1)
     }
 
     /// Converts `ticks` of the parameters `from` to as many units here. It rounds up, so that a

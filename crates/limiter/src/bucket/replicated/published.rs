@@ -157,7 +157,8 @@ impl ReplicatedBucket<'_> {
         }
     }
 
-    /// Adopts the demand that a peer knows of, unless this node knows any.
+    /// Adopts the demand that a peer knows of, unless this node knows any. The proof of the
+    /// ceiling needs a node to count the claims on which its peers' shares rest.
     pub(crate) fn adopt_demand(&mut self, entry: &SnapshotEntry) {
         let demand = self.parameters.scale.convert(entry.others, entry.shift);
         if demand > 0

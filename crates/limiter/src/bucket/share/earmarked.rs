@@ -24,7 +24,8 @@ impl Share {
         parameters.ticks(self.own.waiting.saturating_add(cost))
     }
 
-    /// Whether a deferred check of `cost` spends its own earmark.
+    /// Whether a deferred check of `cost` spends its own earmark. The proof of the ceiling needs
+    /// even such a check to leave the peers' earmarks in the level.
     pub(in crate::bucket) fn fits_own(
         &self,
         parameters: &Parameters,
@@ -80,15 +81,13 @@ impl Share {
 
     /// Whether the share will still cover `cost` after a wait, whatever the peers claim meanwhile.
     pub(in crate::bucket) fn is_ample(&self, parameters: &Parameters, cost: u64) -> bool {
-        let wanted = self.unseen + self.with_waiting(parameters, cost);
-        !self.has_only_ranks(parameters) && wanted <= self.guaranteed()
+        self.unseen + self.with_waiting(parameters, cost) <= self.guaranteed()
     }
 
     /// Whether a check of `cost` that exceeds the share would pass after making an earmark, or
     /// after objecting to those of peers. An objection must reach every member.
     pub(crate) fn is_obtainable(&self, parameters: &Parameters, cost: u64) -> bool {
         let may_object = self.is_whole() && !self.has_free(parameters.ticks(cost));
-        parameters.may_wait()
-            && (may_object || self.keeps_cost(cost) || self.may_earmark(parameters, cost))
+        parameters.may_wait() && (may_object || self.may_earmark(parameters, cost))
     }
 }
