@@ -12,23 +12,13 @@ fn deferred_checks_above_the_bound_are_refused() {
     let mut net = Network::formed(&["a", "b", "c"]);
     let now_ns = net.now_ns;
     let node = net.node("a");
-    let mut deferred = 0;
-    let mut refused = 0;
     for key in 0..=DEFERRED_CHECKS_MAX {
         let key = key.to_string();
         let request = limiter::Request::check(b"", key.as_bytes()).with_cost(60);
-        match node.limiter.check(now_ns, &request, true).unwrap() {
-            limiter::Answer::Decided(it) => panic!("the cost exceeds the share: {it:?}"),
-            limiter::Answer::Held(ticket) => match node.cluster.defer(ticket.bucket(), ticket) {
-                Ok(()) => deferred += 1,
-                Err(ticket) => {
-                    refused += 1;
-                    node.limiter.abandon(now_ns, ticket);
-                }
-            },
-        }
+        node.submit(now_ns, &request, u64::MAX);
     }
-    assert_eq!((deferred, refused), (DEFERRED_CHECKS_MAX, 1));
+    assert_eq!(node.decided, [false]);
+    assert_eq!(net.status("a").deferred, DEFERRED_CHECKS_MAX);
     assert_eq!(net.counts("a").deferrals_refused, 1);
     net.run(50 * MS);
     assert!(net.status("a").deferred < DEFERRED_CHECKS_MAX);

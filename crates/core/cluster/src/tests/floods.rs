@@ -1,8 +1,6 @@
 //! Ten times as many made-up keys as fit, while honest users call.
 
-use limiter::{
-    Answer, Limit, Op, Override, Plan, Quota, Rate, Request, Selector, Unmatched, Window,
-};
+use limiter::{Limit, Op, Override, Plan, Quota, Rate, Request, Selector, Unmatched, Window};
 
 use super::network::{Network, config};
 use crate::NodeSettings;
@@ -38,17 +36,14 @@ fn quotas(limit: u64) -> [Quota; 4] {
 /// Sends a check that may wait, and returns whether it passes.
 fn passes(net: &mut Network, name: &'static str, limit: &str, key: &str) -> bool {
     let (now_ns, node) = (net.now_ns, net.node(name));
-    match node
-        .limiter
-        .check(now_ns, &Request::check(limit.as_bytes(), key.as_bytes()), true)
-        .unwrap()
-    {
-        Answer::Decided(decision) => return decision.verdict.allowed,
-        Answer::Held(ticket) => node.cluster.defer(ticket.bucket(), ticket).unwrap(),
+    let request = Request::check(limit.as_bytes(), key.as_bytes());
+    let number = node.submit(now_ns, &request, u64::MAX);
+    if let Some(reply) = node.replies.get(&number) {
+        return reply.allowed;
     }
     net.touch(name);
     net.run(8 * MS);
-    net.node(name).decided.pop() == Some(true)
+    net.node(name).replies.get(&number).is_some_and(|reply| reply.allowed)
 }
 
 impl Flood {

@@ -5,21 +5,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use limiter::replication::ShareConfig;
 use limiter::{
-    Answer, Counted, Limit, Limiter, Op, Operated, Operation, OperationError, Plan, Quota, Rate,
-    Request, StoreConfig, Ticket, Unmatched, WhenFull,
+    Counted, Limit, Op, Operated, Operation, OperationError, Plan, Quota, Rate, Request, Unmatched,
 };
 use rng::Rng;
-use wire::peer::RefusalReason;
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer, write_answer, write_hello};
 
+pub(super) use super::node::{Reply, TestNode};
 use crate::config::{MS, SECOND};
 use crate::link::hello::RECEIPTS;
 use crate::output::encode;
 use crate::{
-    Channel, Cluster, ClusterEvent, Counts, Identity, LinkId, Mismatch, NodeSettings, Output,
-    PeerState, PeerStatus, Readiness, Status,
+    Channel, ClusterEvent, Counts, Identity, LinkId, Mismatch, NodeSettings, Output, PeerState,
+    PeerStatus, Readiness, Status,
 };
 
 /// The transit time of a frame.
@@ -28,10 +26,8 @@ pub(super) const DELAY_NS: u64 = MS;
 const FAR_NS: u64 = 150 * MS;
 /// The resolution of virtual time.
 const STEP_NS: u64 = MS / 4;
-const MEMORY_BYTES: u64 = 1 << 28;
+pub(super) const MEMORY_BYTES: u64 = 1 << 28;
 const PING_NS: u64 = 100 * MS;
-/// How often a node that has a wall clock reads it.
-const WALL_NS: u64 = SECOND;
 /// The correct Unix time at the start of a test, in milliseconds. It is a full minute.
 pub(super) const START_UNIX_MS: u64 = 1_700_000_040_000;
 const DIAL_NS: u64 = 200 * MS;
@@ -86,89 +82,6 @@ pub(super) fn bucket(name: &str, burst: u64, count: u64) -> Limit {
     Limit::new(name, Quota::TokenBucket { rate: Rate { count, period_ns: 3_600 * SECOND }, burst })
 }
 
-pub(super) struct TestNode {
-    pub(super) cluster: Cluster<Ticket>,
-    pub(super) limiter: Arc<Limiter>,
-    pub(super) events: Vec<ClusterEvent>,
-    /// Whether each check of [`Network::check_deferring`] was admitted.
-    pub(super) decided: Vec<bool>,
-    pub(super) refusals: Vec<RefusalReason>,
-    pub(super) ready: usize,
-    pub(super) left: usize,
-    poll_ns: u64,
-    /// The number of polls so far.
-    pub(super) polls: usize,
-    /// The time that the process takes for each byte of a frame.
-    pub(super) ns_per_byte: u64,
-    busy_until_ns: u64,
-    /// Whether the process is suspended.
-    pub(super) paused: bool,
-    ping_ns: u64,
-    wall_ns: u64,
-}
-
-impl TestNode {
-    pub(super) fn new(
-        config: NodeSettings,
-        limits: Vec<Limit>,
-        incarnation: u64,
-        now_ns: u64,
-    ) -> Self {
-        Self::within(
-            config,
-            (Plan::compile(limits, Unmatched::Allow).unwrap(), MEMORY_BYTES),
-            incarnation,
-            now_ns,
-        )
-    }
-
-    fn within(
-        config: NodeSettings,
-        (plan, memory_bytes): (Plan, u64),
-        incarnation: u64,
-        now_ns: u64,
-    ) -> Self {
-        let store = StoreConfig {
-            memory_bytes,
-            entries_max: None,
-            when_full: WhenFull::Overflow,
-            secret: config.secret,
-        };
-        let share = ShareConfig {
-            sync_interval_ns: config.sync_interval_ns,
-            view: Cluster::<Ticket>::initial_view(&config),
-        };
-        let limiter = Arc::new(Limiter::new_member(plan, store, share));
-        let cluster = Cluster::new(config, Arc::clone(&limiter), incarnation, now_ns);
-        Self {
-            cluster,
-            limiter,
-            events: Vec::new(),
-            decided: Vec::new(),
-            refusals: Vec::new(),
-            ready: 0,
-            left: 0,
-            poll_ns: now_ns,
-            polls: 0,
-            ns_per_byte: 0,
-            busy_until_ns: 0,
-            paused: false,
-            ping_ns: now_ns,
-            wall_ns: now_ns,
-        }
-    }
-
-    /// Reads a wall clock that is `off_ms` ahead.
-    fn read_wall(&mut self, now_ns: u64, off_ms: i64) {
-        self.wall_ns = now_ns + WALL_NS;
-        let right_ns = START_UNIX_MS * MS + (now_ns - START_NS);
-        let off_ns = off_ms * i64::try_from(MS).unwrap();
-        let unix_ns = right_ns.checked_add_signed(off_ns).unwrap();
-        self.limiter.set_wall(now_ns, unix_ns);
-        self.cluster.set_wall_clock(now_ns, unix_ns / MS);
-    }
-}
-
 #[derive(Debug)]
 enum Item {
     Frame(Arc<[u8]>),
@@ -191,15 +104,33 @@ struct Connection {
 /// The links between regions.
 pub(super) struct LongLinks {
     regions: BTreeMap<&'static str, String>,
+    /// The pairs that have a transit time of their own.
+    delays_ns: BTreeMap<[&'static str; 2], u64>,
     /// The percentage of packets that are lost.
     pub(super) loss_percent: u64,
     rng: Rng,
 }
 
 impl LongLinks {
+    /// Sets the round trip between each node of `side` and each of `others`.
+    pub(super) fn set_round_trip(
+        &mut self,
+        side: &[&'static str],
+        others: &[&'static str],
+        ns: u64,
+    ) {
+        for &a in side {
+            self.delays_ns
+                .extend(others.iter().flat_map(|&b| [([a, b], ns / 2), ([b, a], ns / 2)]));
+        }
+    }
+
     /// Returns the transit time of one frame. A lost packet is sent again after somewhat more than
     /// a round trip, and that time doubles with each further loss, as in RFC 9002.
-    fn delay_ns(&mut self, [a, b]: [&str; 2]) -> u64 {
+    fn delay_ns(&mut self, [a, b]: [&'static str; 2]) -> u64 {
+        if let Some(delay_ns) = self.delays_ns.get(&[a, b]) {
+            return *delay_ns;
+        }
         if self.regions[a] == self.regions[b] {
             return DELAY_NS;
         }
@@ -245,7 +176,12 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new() -> Self {
         Self {
-            far: LongLinks { regions: BTreeMap::new(), loss_percent: 0, rng: Rng::new(1) },
+            far: LongLinks {
+                regions: BTreeMap::new(),
+                delays_ns: BTreeMap::new(),
+                loss_percent: 0,
+                rng: Rng::new(1),
+            },
             now_ns: START_NS,
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -399,11 +335,7 @@ impl Network {
         let now_ns = self.now_ns;
         let node = self.node(name);
         for _ in 0..calls {
-            let request = Request::check(b"", b"alice");
-            match node.limiter.check(now_ns, &request, true).unwrap() {
-                Answer::Decided(decision) => node.decided.push(decision.verdict.allowed),
-                Answer::Held(ticket) => node.cluster.defer(ticket.bucket(), ticket).unwrap(),
-            }
+            node.submit(now_ns, &Request::check(b"", b"alice"), u64::MAX);
         }
         node.poll_ns = now_ns;
     }
@@ -459,7 +391,7 @@ impl Network {
         for (name, dialed, other) in [(from, true, to), (to, false, from)] {
             let named = || Identity::Named(other.into());
             let identity = self.identities.get(other).cloned().unwrap_or_else(named);
-            let now_ns = self.now_ns;
+            let now_ns = self.now_ns + self.node(name).ahead_ns;
             self.node(name).cluster.connected(now_ns, id, dialed, identity);
             self.drain(name);
         }
@@ -559,9 +491,10 @@ impl Network {
             }
             // A listener checks for an early flush after each decision.
             let node = self.node(name);
+            node.end_overdue_checks(now_ns);
             if node.limiter.flush_wanted() || now_ns >= node.poll_ns {
                 node.polls += 1;
-                node.poll_ns = node.cluster.poll(now_ns);
+                node.poll_ns = node.cluster.poll(now_ns + node.ahead_ns) - node.ahead_ns;
                 assert!(node.poll_ns > now_ns);
                 self.drain(name);
                 has_polled = true;
@@ -639,6 +572,7 @@ impl Network {
                 connection.closed[end] = true;
             }
             let node = self.nodes.get_mut(to).unwrap();
+            let local_ns = now_ns + node.ahead_ns;
             match item {
                 Item::Frame(bytes) if self.lost.contains(&(to, bytes[0])) => {}
                 Item::Frame(mut bytes) => {
@@ -647,10 +581,10 @@ impl Network {
                     }
                     node.busy_until_ns = now_ns + node.ns_per_byte * bytes.len() as u64;
                     self.arrived.push((to, bytes[0]));
-                    node.cluster.received(now_ns, LinkId(id), &bytes);
+                    node.cluster.received(local_ns, LinkId(id), &bytes);
                 }
-                Item::Ping => node.cluster.heard(now_ns, LinkId(id)),
-                Item::Close => node.cluster.closed(now_ns, LinkId(id)),
+                Item::Ping => node.cluster.heard(local_ns, LinkId(id)),
+                Item::Close => node.cluster.closed(local_ns, LinkId(id)),
             }
             node.poll_ns = now_ns;
             self.drain(to);
@@ -681,10 +615,7 @@ impl Network {
                     let at_ns = self.now_ns + self.far.delay_ns(connection.ends);
                     connection.queues[end][0].push_back((at_ns, Item::Close));
                 }
-                Output::Wake(ticket) => match node.limiter.retry(self.now_ns, ticket, false) {
-                    Answer::Decided(decision) => node.decided.push(decision.verdict.allowed),
-                    Answer::Held(ticket) => node.cluster.defer(ticket.bucket(), ticket).unwrap(),
-                },
+                Output::Wake(number) => node.retry(self.now_ns, number, false),
                 Output::Ready => node.ready += 1,
                 Output::Left => node.left += 1,
                 Output::Event(event) => {

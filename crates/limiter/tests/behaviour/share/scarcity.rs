@@ -146,30 +146,6 @@ fn a_check_behind_waiting_ones_learns_when_its_units_return() {
     }
 }
 
-#[test]
-fn waiting_checks_that_another_limit_denies_take_no_units_from_a_later_one() {
-    let of_all = Limit { key: "*".into(), ..Limit::new("all", bucket(100, 100, HOUR)) };
-    let group = Group::of_all(3, &[Limit::new("each", bucket(60, 60, HOUR)), of_all]);
-    // While the check of bob waits, a debit leaves too little of his own limit for it.
-    assert_eq!(group.passes(0, START, "bob", 1), 1);
-    let (node, bob) = (&group.nodes[0], Request::check(b"", b"bob").with_cost(40));
-    let mut tickets = vec![deferred(node.check(START, &bob, true).unwrap())];
-    node.decide(START, &Request::check(b"", b"bob").with_op(Op::Debit).with_cost(20)).unwrap();
-    tickets.push(deferred(node.check(START, &alice().with_cost(50), true).unwrap()));
-
-    let mut allowed = Vec::new();
-    for ticket in tickets {
-        group.sync_round(START);
-        let mut answer = node.retry(START, ticket, false);
-        if let Answer::Held(ticket) = answer {
-            group.sync_round(START);
-            answer = node.retry(START, ticket, true);
-        }
-        allowed.push(decided(answer).verdict.allowed);
-    }
-    assert_eq!(allowed, [false, true]);
-}
-
 /// Returns which `costs` pass at one node, if they come at once and wait as long as they need.
 fn passing(limits: &[Limit], round_trip_ns: u64, costs: &[u64]) -> Vec<bool> {
     let group = Group::of_all(3, limits);
@@ -264,46 +240,10 @@ fn checks_of_any_costs_wait_for_at_most_two_round_trips() {
     }
 }
 
-#[test]
-fn a_check_that_the_share_comes_to_cover_does_not_wait_for_its_grant() {
-    let group = Group::sharing(3, Quota::SlidingLog { limit: 100, period_ns: SECOND });
-    let node = &group.nodes[0];
-    let check = |cost| deferred(node.check(START, &alice().with_cost(cost), true).unwrap());
-    assert_eq!(group.passes(0, START, "alice", 33), 33);
-    let (first, deltas) = (check(10), early(&group, 0));
-    let second = check(35);
-    group.deliver(0, START, &deltas);
-    assert!([first, second].into_iter().all(|it| node.give_up(START, it).verdict.allowed));
-}
-
 fn early(group: &Group, at: usize) -> Vec<Delta> {
     let mut deltas = Vec::new();
     group.nodes[at].replica().collect_early(START, &mut deltas);
     deltas
-}
-
-/// Each node won one of the limits, released it to wait for the other, and tried again.
-#[test]
-fn one_of_two_checks_passes_that_compete_for_two_limits() {
-    let limits = ["a", "b"].map(|name| Limit::new(name, bucket(100, 100, HOUR)));
-    for key in 0..40_u8 {
-        let (group, key) = (Group::of_all(2, &limits), [key]);
-        let request = Request::check(b"", &key).with_cost(60);
-        let mut answers =
-            [0, 1].map(|at| (at, group.nodes[at].check(START, &request, true).unwrap()));
-        for _ in 0..4 {
-            // Both batches are on their way before either arrives.
-            for (at, deltas) in [0, 1].map(|at| (at, group.due(at, START))) {
-                group.deliver(at, START, &deltas);
-            }
-            answers = answers.map(|(at, answer)| match answer {
-                Answer::Held(ticket) => (at, group.nodes[at].retry(START, ticket, false)),
-                decided @ Answer::Decided(_) => (at, decided),
-            });
-        }
-        let reasons = answers.map(|(_, answer)| decided(answer).verdict.reason);
-        assert!(reasons.contains(&Reason::Ok) && reasons.contains(&Reason::Limit), "{reasons:?}");
-    }
 }
 
 #[test]
@@ -368,29 +308,6 @@ fn admits_all(group: &Group, at: usize, now_ns: u64, calls: usize) -> bool {
         }
         decided(answer).verdict.allowed
     })
-}
-
-#[test]
-fn a_denial_at_a_high_level_does_not_overload_a_bucket() {
-    for at in 0..3 {
-        let group = Group::sharing(3, bucket(100, 100, SECOND));
-        assert_eq!(group.passes(0, START, "alice", 34), 33);
-        group.sync_round(START);
-        assert!(admits_all(&group, at, START + 500 * MS, 100), "node {at}");
-    }
-}
-
-#[test]
-fn a_refund_does_not_look_like_a_denial() {
-    let group = Group::sharing(3, bucket(100, 100, SECOND));
-    for (op, cost) in [(Op::Debit, 65), (Op::Check, 7)] {
-        group.sync_round(START);
-        let request = alice().with_op(op).with_cost(cost);
-        assert!(group.nodes[0].decide(START, &request).unwrap().verdict.allowed);
-    }
-    group.nodes[0].decide(START, &alice().with_op(Op::Refund).with_cost(2)).unwrap();
-    group.sync_round(START);
-    assert!(admits_all(&group, 1, START, 30));
 }
 
 #[test]
@@ -501,24 +418,6 @@ fn usage_that_needs_an_early_flush_claims_a_share_beside_a_busy_peer() {
         let deltas = group.due(1, START);
         assert_eq!(deltas[0].demand > 0, is_claimed, "{units} units");
         group.deliver(1, START, &deltas);
-    }
-}
-
-#[test]
-fn a_skipped_peer_does_not_starve_a_denied_key_with_a_burst_of_one() {
-    let group = Group::sharing(3, bucket(1, 1, SECOND));
-    for node in &group.nodes {
-        node.sync_state()
-            .conditions
-            .store(Conditions { skipped_peers: 1, ..Conditions::default() });
-    }
-    let first = (0..3).find(|at| {
-        let fresh = Group::sharing(3, bucket(1, 1, SECOND));
-        fresh.passes(*at, START, "k", 1) == 1
-    });
-    for now_ns in (0..5).map(|second| START + second * SECOND) {
-        assert_eq!(group.passes(first.unwrap(), now_ns, "k", 3), 1);
-        group.sync_round(now_ns);
     }
 }
 

@@ -1,0 +1,105 @@
+//! Runs the scripts in `testdata`, each of which shows the harm that a rule of the shares prevents.
+//! The README there describes their language.
+
+mod clients;
+mod figures;
+mod line;
+mod setup;
+mod stage;
+mod upkeep;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use self::line::Line;
+use self::stage::Stage;
+
+#[test]
+fn every_scenario_meets_its_expectations() {
+    let paths = match variable("RLNODE_SCENARIOS") {
+        Some(names) => names.split(',').map(|it| testdata().join(format!("{it}.txt"))).collect(),
+        None => files_in(&testdata(), "txt"),
+    };
+    let rewrites = variable("RLNODE_REWRITE").is_some();
+    let mut report = String::new();
+    for path in paths {
+        let name = path.file_name().unwrap().display();
+        let played = play(&fs::read_to_string(&path).unwrap());
+        if rewrites {
+            fs::write(&path, played.rewritten).unwrap();
+        } else {
+            report.extend(played.unmet.iter().map(|it| format!("unmet: {name}:{it}\n")));
+        }
+    }
+    assert!(report.is_empty(), "{report}");
+}
+
+#[test]
+fn reports_and_rewrites_only_the_unmet_expectations() {
+    let head = "members 2\nlimit 10/1h\ncheck a 3\nexpect passed <= 5\n";
+    let played = play(&format!("{head}expect passed >= 4\n"));
+    assert_eq!(played.unmet, ["5: expect passed >= 4, but it is 3"]);
+    assert_eq!(played.rewritten, format!("{head}expect passed >= 3\n"));
+}
+
+#[test]
+#[should_panic(expected = "`check a cots=2`: cannot understand `cots=2`")]
+fn refuses_a_misspelt_option() {
+    play("members 2\nlimit 10/1h\ncheck a cots=2\n");
+}
+
+#[derive(Default)]
+struct PlayedScript {
+    unmet: Vec<String>,
+    /// The script, with the measured figure in each unmet expectation.
+    rewritten: String,
+}
+
+fn play(script: &str) -> PlayedScript {
+    let lines_of = |command| {
+        script.lines().filter_map(Line::parse).filter(move |line| line.command == command)
+    };
+    let members = lines_of("members").next().expect("a script has a line `members`");
+    let mut stage = Stage::new(members, lines_of("limit"));
+    let mut played = PlayedScript::default();
+    for (number, text) in (1..).zip(script.lines()) {
+        let mut rewritten = text.to_owned();
+        if let Some(line) = Line::parse(text) {
+            match line.command {
+                "members" | "limit" => {}
+                "expect" => {
+                    if let Err(figure) = stage.expect(line) {
+                        played.unmet.push(format!("{number}: {text}, but it is {figure}"));
+                        rewritten = format!("{} {figure}", text.rsplit_once(' ').unwrap().0);
+                    }
+                }
+                _ => stage.perform(line),
+            }
+        }
+        played.rewritten += &(rewritten + "\n");
+    }
+    played
+}
+
+fn testdata() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")
+}
+
+/// Lists the files with `extension` below `folder`, except those in a folder `tests`.
+fn files_in(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() && !path.ends_with("tests") {
+            files.extend(files_in(&path, extension));
+        } else if path.extension().is_some_and(|it| it == extension) {
+            files.push(path);
+        }
+    }
+    files.sort();
+    files
+}
+
+#[expect(clippy::disallowed_methods, reason = "a test has no other way to take an argument")]
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}

@@ -1,0 +1,106 @@
+//! Turns the lines `members` and `limit` into a running cluster.
+
+use limiter::{
+    Accuracy, Limit, Op, Overdraft, Plan, Quota, Rate, Request, Unmatched, WhenIsolated, WhenLate,
+    Window,
+};
+
+use super::line::{Line, NAMES};
+use crate::NodeSettings;
+use crate::config::{MS, SECOND};
+use crate::tests::network::{Network, config};
+
+pub(super) struct Setup {
+    names: &'static [&'static str],
+    round_trip_ns: u64,
+    memory_bytes: u64,
+    waits_for_late_peers: bool,
+    has_old_member: bool,
+    limits: Vec<(Limit, Option<Overdraft>)>,
+}
+
+impl Setup {
+    pub(super) fn new<'s>(mut members: Line<'s>, limits: impl Iterator<Item = Line<'s>>) -> Self {
+        let setup = Self {
+            names: &NAMES[..members.amount().try_into().unwrap()],
+            round_trip_ns: members.amount_of("rtt").unwrap_or(2 * MS),
+            memory_bytes: members.amount_of("kib").unwrap_or(1_024) << 10,
+            waits_for_late_peers: members.flag("wait_for_late_peers"),
+            has_old_member: members.flag("last_without_receipts"),
+            limits: limits.zip(NAMES).map(|(line, name)| to_limit(name, line)).collect(),
+        };
+        members.finish();
+        setup
+    }
+
+    pub(super) fn first_quota(&self) -> &Quota {
+        &self.limits[0].0.quota
+    }
+
+    /// Returns a cluster that is stable, and that has measured its round trips.
+    pub(super) fn form(&self) -> Network {
+        let mut net = Network::new();
+        net.without_receipts = self.names.last().copied().filter(|_| self.has_old_member);
+        net.far.set_round_trip(self.names, self.names, self.round_trip_ns);
+        self.names.iter().for_each(|name| self.start(&mut net, name));
+        net.run(3 * SECOND);
+        let endpoint = self.limits[0].0.selector.endpoint.as_deref().unwrap_or_default();
+        for (name, node) in &net.nodes {
+            assert_eq!(net.members(name), (self.names.len(), self.names.len()));
+            let request = Request::check(endpoint.as_bytes(), name.as_bytes());
+            node.limiter.decide(net.now_ns, &request.with_op(Op::Debit)).unwrap();
+        }
+        net.run(SECOND);
+        net
+    }
+
+    pub(super) fn start(&self, net: &mut Network, name: &'static str) {
+        let limits = self.limits.iter().map(|(limit, _)| limit.clone()).collect();
+        let mut plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+        for (limit, overdraft) in &self.limits {
+            if let Some(overdraft) = overdraft {
+                plan = plan.with_overdraft(&limit.name, overdraft).unwrap();
+            }
+        }
+        let settings = NodeSettings {
+            waits_for_late_peers: self.waits_for_late_peers,
+            ..config(name, self.names.len())
+        };
+        net.start_within(name, settings, (plan, self.memory_bytes));
+    }
+}
+
+fn to_limit(name: &str, mut line: Line<'_>) -> (Limit, Option<Overdraft>) {
+    let mut limit = Limit::new(name, to_quota(&mut line));
+    limit.selector.endpoint = line.option("endpoint").map(Into::into);
+    limit.shadow = line.flag("shadow");
+    if line.flag("fast") {
+        limit.accuracy = Accuracy::Fast;
+    }
+    if line.flag("when_isolated=allow") {
+        limit.when_isolated = WhenIsolated::Allow;
+    }
+    let when_late = if line.flag("when_late=allow") { WhenLate::Allow } else { WhenLate::Deny };
+    let units = line.amount_of("overdraft").map(|units| units.try_into().unwrap());
+    line.finish();
+    (limit, units.map(|units| Overdraft::new(units).with_when_late(when_late)))
+}
+
+fn to_quota(line: &mut Line<'_>) -> Quota {
+    let rate = line.word();
+    let (count, period) = rate.split_once('/').unwrap_or_else(|| line.refuse(rate));
+    let limit = line.to_amount(count);
+    let period_ns = line.to_amount(period);
+    if line.flag("fixed-window") {
+        Quota::FixedWindow { limit, window: Window::Period(period_ns) }
+    } else if line.flag("sliding-window") {
+        Quota::SlidingWindow { limit, period_ns }
+    } else if line.flag("sliding-log") {
+        Quota::SlidingLog { limit, period_ns }
+    } else if line.flag("concurrency") {
+        Quota::Concurrency { limit, lease_ns: period_ns }
+    } else {
+        let burst = line.amount_of("burst").unwrap_or(limit);
+        Quota::TokenBucket { rate: Rate { count: limit, period_ns }, burst }
+    }
+}
