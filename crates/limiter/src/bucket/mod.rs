@@ -42,6 +42,7 @@ mod unreplicated;
 
 pub(crate) use bare::{BareBucket, BareLevel, BareUsage, BareWindow};
 pub use conditions::{Conditions, SharedConditions};
+pub(crate) use correction::level_excess;
 pub(crate) use earmark::{CheckTurn, PlaceId};
 pub(crate) use events::{BucketEvent, BucketObserver, SyncEvent};
 pub use flush_queue::FlushQueue;
@@ -55,7 +56,7 @@ pub(crate) use merge::{MergeSide, PublishedUsage};
 pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};
-pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket, level_excess};
+pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket};
 pub(crate) use saved::UsageParts;
 pub(crate) use share::{Share, has_plenty};
 pub(crate) use spent::Spent;

@@ -36,4 +36,4 @@ mod waits;
 
 pub(crate) use earmarking::RefusedCheck;
 pub(crate) use level::ReplicatedBucket;
-pub(crate) use sync::{Flush, level_excess};
+pub(crate) use sync::Flush;

@@ -4,20 +4,13 @@
 use super::level::ReplicatedBucket;
 use crate::bucket::events::{BucketEvent, SyncEvent};
 use crate::bucket::hot::{HotFlags, HotState};
-use crate::bucket::parameters::{Parameters, SLACK};
+use crate::bucket::parameters::SLACK;
 use crate::bucket::share::has_plenty;
 use crate::bucket::tally::Tally;
-use crate::bucket::ticks::divide;
 use crate::model::{Delta, Sender, When};
 
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
-/// Levels count as equal within this fraction of the capacity, plus two units.
-const CORRECTION_BAND_DIVISOR: u64 = 100;
-/// A correction removes this fraction of the difference beyond the band.
-const CORRECTION_STEP_DIVISOR: i128 = 20;
-/// One correction is at most this fraction of the capacity.
-const CORRECTION_MAX_DIVISOR: i128 = 200;
 
 /// The occasion on which a bucket publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,30 +210,4 @@ impl ReplicatedBucket<'_> {
             self.report(BucketEvent::ReturnCut);
         }
     }
-
-    /// Lowers a level slightly towards `theirs`, if that has been lower for long. The peer's clock
-    /// may be slower. Raising a level would discard usage that only this node knows.
-    fn correct_level(&mut self, peer: u8, theirs: i128) {
-        let unacknowledged = self.usage.hot.as_ref().map_or(0, HotState::unacknowledged);
-        let known = self.level() + self.parameters.signed_ticks(unacknowledged);
-        let excess = level_excess(self.parameters, known, theirs);
-        let full = self.parameters.full();
-        // Only a hot bucket can remember how long the difference lasts.
-        let (is_lower, now_ns) = (excess > 0, self.now.ns);
-        let hot = if is_lower { self.heat() } else { self.usage.hot.as_mut() };
-        if hot.is_some_and(|hot| hot.receive_level(peer, is_lower, now_ns)) {
-            let correction = (excess / CORRECTION_STEP_DIVISOR).min(full / CORRECTION_MAX_DIVISOR);
-            if correction > 0 {
-                self.lower(correction, When::Untimed);
-                self.count(SyncEvent::LevelCorrection);
-            }
-        }
-    }
-}
-
-/// The ticks by which this node's level exceeds `theirs`, beyond the band in which levels count as
-/// equal. `known` is the level without the usage that the peer may lack.
-#[inline]
-pub(crate) fn level_excess(parameters: &Parameters, known: i128, theirs: i128) -> i128 {
-    known - theirs - parameters.ticks(2) - divide(parameters.full(), CORRECTION_BAND_DIVISOR)
 }
