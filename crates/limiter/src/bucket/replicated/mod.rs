@@ -16,11 +16,18 @@
 //! accuracy is `Balanced` if its checks may wait for the peers, and otherwise `Fast`. The bookkeeping
 //! of shares exists only while a bucket is *hot*, from a request until its demand has faded.
 //!
+//! Deltas leave in a periodic *sync round*, or in an *early flush* if a share runs out. A tiny
+//! share is topped up to one unit (`SLACK`), or with `Fast` to at most eight (`TRUST_FAST`).
+//!
 //! On a first reading, assume a token bucket, which has no `counter`, and pass over these:
 //!
 //! - [`earmarking`]: a check above the share waits while the peers set its units aside.
 //! - *Bare* buckets and [tallies](super::tally): short cuts for keys that are far from their limit.
 //! - *Overload*: a key that has *drained* its level gets fewer messages, and its checks do not wait.
+//! - *Skipped* peers: a minority that acknowledges so late that the others stop waiting for it.
+//! - *Relief*: a correction for a group that splits again.
+//! - In `cluster`: receipts, which make skipping safe, the ledger of reservations, and the history
+//!   with its segments and vectors, from which a *merge* repairs what a peer has missed.
 //! - [`flush`], [`returns`], [`room`], [`waits`] and [`published`]: the timing of deltas, refunds,
 //!   memory, `retry_after`, and merges.
 
