@@ -79,7 +79,7 @@ fn bucket_knows_no_feature(tree: &Tree) -> Findings {
             let is_named = |word: &&&str| match **word {
                 // Arithmetic can be exact too, and `Vec` has a method with that word.
                 "exact" => {
-                    code.replace("reserve_exact", "").contains("exact")
+                    code.replace("reserve_exact", "").replace("exactly", "").contains("exact")
                         || comment.replace("limiter", "").contains("exact limit")
                 }
                 word => line.contains(word),

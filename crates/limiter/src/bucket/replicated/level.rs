@@ -12,7 +12,7 @@ use crate::bucket::record::BucketUsage;
 use crate::bucket::share::Share;
 use crate::bucket::ticks::saturated;
 use crate::bucket::unreplicated::{Deduction, Unreplicated};
-use crate::model::{BucketId, BucketState, When};
+use crate::model::{BucketId, When};
 
 /// A member's bucket at one moment, under the lock of its shard.
 pub(crate) struct ReplicatedBucket<'a> {
@@ -137,29 +137,6 @@ impl ReplicatedBucket<'_> {
 
     fn deduction(&self) -> Deduction {
         self.usage.unreplicated.as_deref().map_or_else(Deduction::default, Unreplicated::deduction)
-    }
-
-    /// Describes the bucket for diagnostics.
-    pub(crate) fn state(&self) -> BucketState {
-        let (parameters, share, cold) = (self.parameters, self.share(), HotState::new(0));
-        let hot = self.usage.hot.as_ref().unwrap_or(&cold);
-        BucketState {
-            per_unit: parameters.per_unit(),
-            level: self.level(),
-            unreplicated: self.unreplicated_ticks(),
-            unpublished: hot.unpublished,
-            in_flight: hot.in_flight,
-            returned: hot.returned(),
-            earmarked: hot.earmarked(),
-            flying: hot.unseen(),
-            open_batches: hot.open_deltas,
-            allowance: share.allowance_units(parameters),
-            part: share.capacity_units(parameters),
-            remaining: share.remaining(parameters),
-            demand: parameters.scale.units(hot.own_demand),
-            demand_of_peers: parameters.scale.units(hot.peer_demand),
-            has_entry: !self.usage.spent.is_nothing(),
-        }
     }
 
     /// Counts `ticks` of usage, or a refund if they are negative. They go into the common level, or

@@ -1,16 +1,41 @@
-//! Reads and replaces the usage that batches have carried. Unpublished usage stays on top of it.
+//! Reads the whole state of a bucket, and replaces the usage that batches have carried. Unpublished
+//! usage stays on top of it.
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::{Count, Counter};
 use crate::bucket::events::BucketEvent;
+use crate::bucket::hot::HotState;
 use crate::bucket::merge::{PublishedUsage, TimedTicks, UsageMath};
 use crate::bucket::spent::Spent;
 use crate::bucket::ticks::saturated;
-use crate::model::{SnapshotEntry, When};
+use crate::model::{BucketState, SnapshotEntry, When};
 
 impl ReplicatedBucket<'_> {
     pub(crate) fn math(&self) -> UsageMath<'_> {
         UsageMath { parameters: self.parameters, now: self.now, own: &self.usage.spent }
+    }
+
+    /// Describes the bucket for diagnostics.
+    pub(crate) fn state(&self) -> BucketState {
+        let (parameters, share, cold) = (self.parameters, self.share(), HotState::new(0));
+        let hot = self.usage.hot.as_ref().unwrap_or(&cold);
+        BucketState {
+            per_unit: parameters.per_unit(),
+            level: self.level(),
+            unreplicated: self.unreplicated_ticks(),
+            unpublished: hot.unpublished,
+            in_flight: hot.in_flight,
+            returned: hot.returned(),
+            earmarked: hot.earmarked(),
+            flying: hot.unseen(),
+            open_batches: hot.open_deltas,
+            allowance: share.allowance_units(parameters),
+            part: share.capacity_units(parameters),
+            remaining: share.remaining(parameters),
+            demand: parameters.scale.units(hot.own_demand),
+            demand_of_peers: parameters.scale.units(hot.peer_demand),
+            has_entry: !self.usage.spent.is_nothing(),
+        }
     }
 
     /// Appends the published usage and the demand. A full bucket without demand has no entry.

@@ -119,16 +119,19 @@ impl ReplicatedBucket<'_> {
             hot.flags.replace(HotFlags::IN_ROUND, false);
         }
         let was_early = hot.flags.replace(HotFlags::IN_EARLY, false);
+        // A sync round may have served the request for an early flush. To visit such a bucket again
+        // costs a denied check a tenth more instructions.
+        let is_wanted = flush != Flush::Early || was_early;
         let is_urgent = flush == Flush::Forced || hot.needs_publishing();
         let must_wait = hot.open_deltas >= if is_urgent { OPEN_DELTAS_MAX } else { 1 };
         if must_wait && was_early {
             hot.postpone_flush();
         }
         // An earmark keeps the bucket dirty, so that a sync round announces its expiry.
-        if must_wait || hot.earmarked() > 0 {
+        if (is_wanted && must_wait) || hot.earmarked() > 0 {
             self.mark_dirty();
         }
-        !must_wait
+        is_wanted && !must_wait
     }
 
     /// Handles the acknowledgement of a local `delta` by every awaited peer. Its usage no longer

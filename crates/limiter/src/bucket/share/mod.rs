@@ -207,7 +207,7 @@ impl Share {
     /// Units that cause an early flush are never that few. Beside a peer with demand, a busy node
     /// would otherwise always flush before it has enough to claim, and keep the least share.
     pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
-        (parameters.may_wait() && is_small(parameters, self.reach))
+        self.has_only_ranks(parameters)
             || parameters.ticks(units) <= self.overdraft
             || (parameters.ticks(units) <= self.guaranteed()
                 && !self.is_running_out(parameters, saturated(units.into())))
@@ -218,10 +218,17 @@ impl Share {
         DemandFraction::guaranteed(self.reach).of(self.divided().max(0))
     }
 
-    /// Whether the usage in flight would still pass, after the peers' news. A single unit beyond
-    /// the earned share does not, because a peer may have earned that unit too.
+    /// Whether the usage in flight would still pass, after the peers' news. Single units beyond
+    /// the earned share count only in a small bucket, where no peer can have earned those too.
     pub(super) fn covers_unseen(&self, parameters: &Parameters) -> bool {
-        self.unseen <= self.earned(parameters).max(self.overdraft)
+        let has_ranks = self.has_only_ranks(parameters);
+        self.unseen
+            <= if has_ranks { self.allowance } else { self.earned(parameters).max(self.overdraft) }
+    }
+
+    /// Whether demand earns no share in this bucket.
+    fn has_only_ranks(&self, parameters: &Parameters) -> bool {
+        parameters.may_wait() && is_small(parameters, self.reach)
     }
 
     /// Whether `unpublished` units use so much of the allowance that they should not wait for the

@@ -51,7 +51,7 @@ impl Share {
 
     /// Whether a check was denied recently, and few units have returned since.
     pub(crate) fn is_drained(&self, parameters: &Parameters) -> bool {
-        self.has_recent_denial && {
+        self.has_recent_denial && self.can_overload(parameters) && {
             let free = self.divided();
             // If all units are earmarked, their client may be gone, and a check must be able to
             // object.
