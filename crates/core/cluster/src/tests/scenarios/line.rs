@@ -6,7 +6,7 @@ pub(super) const NAMES: [&str; 16] =
     ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"];
 
 pub(super) struct Line<'s> {
-    text: &'s str,
+    pub(super) text: &'s str,
     /// The name before a colon, or the empty string.
     pub(super) client: &'s str,
     pub(super) command: &'s str,

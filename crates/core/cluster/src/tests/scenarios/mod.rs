@@ -48,6 +48,18 @@ fn refuses_a_misspelt_option() {
     play("members 2\nlimit 10/1h\ncheck a cots=2\n");
 }
 
+#[test]
+#[should_panic(expected = "`typo: expect denied = 0` covers no answered request")]
+fn refuses_an_expectation_that_covers_no_request() {
+    play("members 2\nlimit 10/1h\nquiet: check a\ntypo: expect denied = 0\n");
+}
+
+#[test]
+#[should_panic(expected = "`quiet: expect batches = 0`: a figure of nodes takes no name")]
+fn refuses_a_name_before_a_figure_of_nodes() {
+    play("members 2\nlimit 10/1h\nquiet: check a\nquiet: expect batches = 0\n");
+}
+
 #[derive(Default)]
 struct PlayedScript {
     unmet: Vec<String>,

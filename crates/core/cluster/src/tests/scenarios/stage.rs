@@ -84,7 +84,7 @@ impl Stage {
     /// Fails with the measured figure, as a script would write it, if the expectation is unmet.
     pub(super) fn expect(&self, mut line: Line<'_>) -> Result<(), String> {
         let name = line.word();
-        let mut figure = self.figure(line.client, name).unwrap_or_else(|| line.refuse(name));
+        let mut figure = self.figure(&line, name).unwrap_or_else(|| line.refuse(name));
         let relation = line.word();
         let bound = line.word();
         let is_time = bound.ends_with('s');
@@ -105,16 +105,19 @@ impl Stage {
         }
     }
 
-    fn figure(&self, client: &str, name: &str) -> Option<u64> {
+    fn figure(&self, line: &Line<'_>, name: &str) -> Option<u64> {
         if let Some(before) = self.counted.get(name) {
+            assert!(line.client.is_empty(), "`{}`: a figure of nodes takes no name", line.text);
             // A crash takes a node's counters with it.
             return Some(figures::of_nodes(&self.net)[name].saturating_sub(*before));
         }
-        let answered = self.clients.answered.iter().filter(|(call, _)| match client {
+        let answered = self.clients.answered.iter().filter(|(call, _)| match line.client {
             "" => call.client.op == Op::Check,
             name => call.client.name == name,
         });
-        figures::of_clients(name, &answered.collect::<Vec<_>>(), self.setup.first_quota())
+        let answered: Vec<_> = answered.collect();
+        assert!(!answered.is_empty(), "`{}` covers no answered request", line.text);
+        figures::of_clients(name, &answered, self.setup.first_quota())
     }
 
     fn run(&mut self, ns: u64) {
