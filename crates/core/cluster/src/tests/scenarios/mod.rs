@@ -17,13 +17,13 @@ use self::stage::Stage;
 #[test]
 fn every_scenario_meets_its_expectations() {
     let paths = match variable("RLNODE_SCENARIOS") {
-        Some(names) => names.split(',').map(|it| testdata().join(format!("{it}.txt"))).collect(),
+        Some(names) => names.split(',').map(script_named).collect(),
         None => files_in(&testdata(), "txt"),
     };
     let rewrites = variable("RLNODE_REWRITE").is_some();
     let mut report = String::new();
     for path in paths {
-        let name = path.file_name().unwrap().display();
+        let name = path.strip_prefix(testdata()).unwrap().display();
         let played = play(&fs::read_to_string(&path).unwrap());
         if rewrites {
             fs::write(&path, played.rewritten).unwrap();
@@ -58,6 +58,12 @@ fn refuses_an_expectation_that_covers_no_request() {
 #[should_panic(expected = "`quiet: expect batches = 0`: a figure of nodes takes no name")]
 fn refuses_a_name_before_a_figure_of_nodes() {
     play("members 2\nlimit 10/1h\nquiet: check a\nquiet: expect batches = 0\n");
+}
+
+#[test]
+#[should_panic(expected = "0 scripts have the name `rank`")]
+fn refuses_an_unknown_scenario() {
+    script_named("rank");
 }
 
 #[derive(Default)]
@@ -95,6 +101,13 @@ fn play(script: &str) -> PlayedScript {
 
 fn testdata() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")
+}
+
+fn script_named(name: &str) -> PathBuf {
+    let mut paths = files_in(&testdata(), "txt");
+    paths.retain(|path| path.file_stem().is_some_and(|it| it == name));
+    assert_eq!(paths.len(), 1, "{} scripts have the name `{name}`", paths.len());
+    paths.remove(0)
 }
 
 /// Lists the files with `extension` below `folder`, except those in a folder `tests`.
