@@ -26,8 +26,6 @@
 //! - *Overload*: a key that has *drained* its level gets fewer messages, and its checks do not wait.
 //! - *Skipped* peers: a minority that acknowledges so late that the others stop waiting for it.
 //! - *Relief*: a correction for a group that splits again.
-//! - In `cluster`: receipts, which make skipping safe, the ledger of reservations, and the history
-//!   with its segments and vectors, from which a *merge* repairs what a peer has missed.
 //! - [`flush`], [`returns`], [`room`], [`waits`] and [`published`]: the timing of deltas, refunds,
 //!   memory, `retry_after`, and merges.
 
