@@ -149,6 +149,7 @@ impl LockedShard<'_> {
             shard.account(found.id, Footprint::NONE, B::FOOTPRINT);
             shard.insert_bare(found.id, usage, self.plan.space);
         }
+        shard.touch(found.id);
         let Shard { peers, changes, has_moved, .. } = shard;
         let add = |tally: &mut Tally| {
             tally.stamp = found.bucket.stamp();

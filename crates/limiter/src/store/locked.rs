@@ -65,6 +65,7 @@ impl<'s> LockedShard<'s> {
         if self.shard.changes.is_some() {
             self.shard.mark(bucket, self.now);
         }
+        self.shard.touch(bucket.id);
         self.shard.close(bucket);
     }
 

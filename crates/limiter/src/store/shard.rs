@@ -126,6 +126,14 @@ impl Shard {
         self.used = used;
     }
 
+    /// Tells eviction that the bucket `id` is in use.
+    #[inline(always)]
+    pub(super) fn touch(&mut self, id: BucketId) {
+        if let Some(accounts) = &mut self.accounts {
+            accounts.touch(id);
+        }
+    }
+
     /// Notes that an open bucket may have changed. One that was and stays full has not.
     #[inline(never)]
     pub(super) fn mark(&mut self, bucket: &OpenBucket<'_>, now: Now) {
@@ -143,6 +151,7 @@ impl Shard {
     /// Notes that the level `id` was changed in place.
     #[inline(always)]
     pub(super) fn mark_level(&mut self, id: BucketId, parameters: &Parameters, now_ns: u64) {
+        self.touch(id);
         if let Some(changes) = &mut self.changes {
             let is_emptied = || {
                 let full_at = self.table.find(id.hash).and_then(|(_, record)| record.full_at);

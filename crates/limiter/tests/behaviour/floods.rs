@@ -250,6 +250,23 @@ fn eviction_drops_the_keys_that_have_used_the_least() {
     }
 }
 
+/// Eviction by usage alone dropped such a key after each of its checks.
+#[test]
+fn a_flood_of_heavier_keys_does_not_hide_a_steady_key() {
+    for (name, quota) in each(20, DAY) {
+        for cost in [1, 3, 10] {
+            let limiter = Limiter::new(evicting(&quota), store(MEMORY / 4));
+            spend(&limiter, "flooded", ("flood", FLOOD / 8), cost);
+            let tenth = limiter.usage().entries / 10;
+            let turn = |turn| {
+                assert_eq!(spend(&limiter, "flooded", (&format!("{turn}-"), tenth), cost), tenth);
+                spend(&limiter, "flooded", ("steady", 5), 1)
+            };
+            assert_eq!((0..25).map(turn).sum::<u64>(), 5 * 20, "{name}, beside costs of {cost}");
+        }
+    }
+}
+
 #[test]
 fn eviction_spares_heavy_listed_and_reserved_keys() {
     for (name, quota) in each(10, DAY) {
@@ -275,6 +292,14 @@ fn eviction_spares_heavy_listed_and_reserved_keys() {
         );
         assert_eq!(limiter.plan().rules()[0].evicted_count(), 2, "{name}");
     }
+}
+
+/// The manual's sizes rest on this.
+#[test]
+fn a_window_takes_the_room_of_four_token_buckets() {
+    let buckets = capacity(&bucket(10, 10, DAY));
+    let windows = each(10, DAY).into_iter().filter(|(name, _)| name.ends_with("window"));
+    assert_eq!(windows.map(|(_, quota)| capacity(&quota)).collect::<Vec<_>>(), [buckets / 4; 2]);
 }
 
 #[test]

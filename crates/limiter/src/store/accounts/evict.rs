@@ -1,4 +1,7 @@
-//! Drops buckets that have usage, those with the least first. [`room`](super::room) decides when.
+//! Drops buckets that have usage. [`room`](super::room) decides when.
+//!
+//! The victims are the least used of the half that has rested longest. By usage alone, a key that
+//! sends single checks would be dropped after each one, if the keys of a flood use more.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,20 +20,32 @@ const POSITIONS_PER_BACKOFF: usize = 128;
 /// The quick search gives up after this many positions in a row without a victim.
 const MISSES_MAX: usize = 64;
 
+/// The median age of this many buckets stands for that of all.
+const SAMPLE_LEN: usize = 63;
+
 /// Which of an owner's buckets may go. Those with an open reservation never do, except in shadow
 /// limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victims {
     /// Those of a limit that evicts, if they have used at most half of their capacity.
     Light,
-    /// Those of them that have used at most one unit, and are not hot. No check uses less.
+    /// Those of them that have used at most one unit, and are not in use. No check uses less.
     Lightest,
     Any,
 }
 
+/// What one search looks for.
+#[derive(Clone, Copy)]
+struct VictimSearch {
+    owner: BucketOwner,
+    victims: Victims,
+    /// A bucket below this [age](super::ages) is *in use*, and so is a hot one.
+    age_min: u8,
+}
+
 /// A bucket after its rank in the order of eviction. From the highest bit, a rank has:
 ///
-/// - whether the bucket is hot, because a key in use may be about to spend more;
+/// - whether the bucket is in use, because its key may be about to spend more;
 /// - the used part of its capacity in 2^-16, in 31 bits;
 /// - a lot that breaks ties differently each time, so that no key is always the first to go.
 type Candidate = (u64, BucketId);
@@ -50,15 +65,17 @@ impl LockedShard<'_> {
             backoff.insert(owner, left - 1);
             return 0;
         }
-        let mut evicted = self.evict_lightest(owner, &is_enough);
+        self.accounts().ages.advance();
+        let mut search = VictimSearch { owner, victims, age_min: 0 };
+        if victims == Victims::Light {
+            search.age_min = self.median_age(search);
+        }
+        let mut evicted = self.evict_lightest(search, &is_enough);
         if is_enough(self) {
             return evicted as u64;
         }
-        let table = &self.shard.table;
-        let positions = table.positions();
-        let candidates =
-            table.records().filter_map(|(id, it)| self.candidate(id, &it, owner, victims));
-        let mut candidates: BinaryHeap<_> = candidates.map(Reverse).collect();
+        let positions = self.shard.table.positions();
+        let mut candidates: BinaryHeap<_> = self.candidates(search).map(Reverse).collect();
         while !is_enough(self) {
             let Some(Reverse((_, id))) = candidates.pop() else {
                 let requests = positions / POSITIONS_PER_BACKOFF;
@@ -71,16 +88,32 @@ impl LockedShard<'_> {
         evicted as u64
     }
 
+    /// The table is in the order of a secret hash, so its first candidates are a fair sample.
+    fn median_age(&self, search: VictimSearch) -> u8 {
+        let sample = self.candidates(search).take(SAMPLE_LEN);
+        let mut ages: Vec<_> = sample.map(|(_, id)| self.age_of(id)).collect();
+        ages.sort_unstable();
+        ages.get(ages.len() / 2).copied().unwrap_or_default()
+    }
+
+    fn age_of(&self, id: BucketId) -> u8 {
+        self.shard.accounts.as_ref().expect("the accounts are open").ages.of(id.hash)
+    }
+
+    fn candidates(&self, search: VictimSearch) -> impl Iterator<Item = Candidate> {
+        self.shard.table.records().filter_map(move |(id, it)| self.candidate(id, &it, search))
+    }
+
     /// The keys of most floods are used once, and lie all over the table. They need no ranking.
-    fn evict_lightest(&mut self, owner: BucketOwner, is_enough: impl Fn(&Self) -> bool) -> usize {
+    fn evict_lightest(&mut self, search: VictimSearch, is_enough: impl Fn(&Self) -> bool) -> usize {
+        let search = VictimSearch { victims: Victims::Lightest, ..search };
         let (mut evicted, mut misses) = (0, 0);
         while misses < MISSES_MAX && (misses > 0 || !is_enough(self)) {
             let positions = self.shard.table.positions().max(1);
             let position = self.accounts().lots.index(positions);
             let found = self.shard.table.peek(position);
-            let victim =
-                found.and_then(|(id, it)| self.candidate(id, &it, owner, Victims::Lightest));
-            match victim.is_some_and(|(_, id)| self.drop_unreserved(owner, id)) {
+            let victim = found.and_then(|(id, it)| self.candidate(id, &it, search));
+            match victim.is_some_and(|(_, id)| self.drop_unreserved(search.owner, id)) {
                 true => (evicted, misses) = (evicted + 1, 0),
                 false => misses += 1,
             }
@@ -93,9 +126,9 @@ impl LockedShard<'_> {
         &self,
         id: BucketId,
         record: &RecordPeek<'_>,
-        owner: BucketOwner,
-        victims: Victims,
+        search: VictimSearch,
     ) -> Option<Candidate> {
+        let VictimSearch { owner, victims, age_min } = search;
         let rule = self.plan.rule(id.rule_number).filter(|rule| rule.owner == owner)?;
         let has_operator_quota = record.own.is_some() && !rule.is_carried();
         if has_operator_quota || rule.owner_of(id.hash) != owner || record.footprint().entries == 0
@@ -119,12 +152,13 @@ impl LockedShard<'_> {
         let has_tally =
             self.shard.peers.as_ref().is_some_and(|it| it.find_tally(id.hash).is_some());
         let is_hot = has_tally || record.hot.is_some_and(|hot| !hot.is_idle());
-        if victims == Victims::Lightest && (is_hot || ticks > parameters.ticks(1)) {
+        let is_in_use = is_hot || self.age_of(id) < age_min;
+        if victims == Victims::Lightest && (is_in_use || ticks > parameters.ticks(1)) {
             return None;
         }
         let used = u64::from(parameters.used_part(ticks).min(u32::MAX >> 1));
         let lot = id.hash.wrapping_mul(self.now.ns | 1) >> 32;
-        Some((u64::from(is_hot) << 63 | used << 32 | lot, id))
+        Some((u64::from(is_in_use) << 63 | used << 32 | lot, id))
     }
 
     /// Returns whether it has dropped the usage. A hot state stays, so that the peers still get it.

@@ -21,6 +21,7 @@
 //! grows, it asks [`room`], which may [`evict`] others. A bucket sees the accounts only as
 //! [`Rationing`]. [`budget`] works out once per plan when a shard needs them.
 
+mod ages;
 mod budget;
 mod evict;
 mod occupancy;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 
 use rng::Rng;
 
+use self::ages::Ages;
 pub use self::occupancy::Occupancy;
 use self::resource::{ByOwner, Resource};
 pub(crate) use self::room::Filling;
@@ -71,6 +73,7 @@ pub(super) struct ShardAccounts {
     /// Picks the positions that eviction probes. All keys of a batch have the same time, so a
     /// generator seeded with that would probe the positions that it has just emptied.
     lots: Rng,
+    ages: Ages,
     /// A load has not fitted. Its rest must leave the other limits their parts.
     has_overflowed: bool,
     /// The number of the current period of [`PEAK_NS`].
@@ -125,6 +128,7 @@ impl ShardAccounts {
             last_count: None,
             backoff: BTreeMap::new(),
             lots: Rng::new(shard.now_ns),
+            ages: Ages::default(),
             has_overflowed: false,
             period: previous.map_or(shard.now_ns / PEAK_NS, |it| it.period),
         }
@@ -190,6 +194,14 @@ impl ShardAccounts {
         }
         for (at, resource) in self.resources.iter_mut().enumerate() {
             resource.record(owner, before[at], after[at]);
+        }
+    }
+
+    /// Records a use of the bucket `id`, here or at a peer.
+    #[inline(never)]
+    pub(super) fn touch(&mut self, id: BucketId) {
+        if self.plan.rule(id.rule_number).is_some_and(|rule| rule.evicts) {
+            self.ages.touch(id.hash);
         }
     }
 
