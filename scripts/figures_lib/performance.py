@@ -106,9 +106,10 @@ SECTIONS = [
     Section(
         "Memory",
         """[Speed](#speed) has the growth of each server's resident memory for a million
-        keys. `memory` and `growth` call the
-        limiter directly, and the table bytes are those that count towards the memory
-        cap. `flood` sends a real node more new keys than fit under its cap.""",
+        keys. `memory` and `growth` call the limiter directly. The table bytes are
+        really allocated; a window [counts more](../guide/algorithms.md#memory) towards
+        the memory cap.
+        `flood` sends a real node more new keys than fit under its cap.""",
         [MEMORY, GROWTH, FLOOD],
     ),
     Section(

@@ -88,7 +88,7 @@ struct AlgorithmMemory {
     units: u64,
     /// The size of a key's bare state.
     plain_bytes_per_key: u64,
-    /// Table bytes per key, as the node counts them towards its cap.
+    /// Allocated table bytes per key. A window counts more than that towards the cap.
     table_bytes_per_key: f64,
     /// Growth of resident memory per key.
     resident_bytes_per_key: f64,
