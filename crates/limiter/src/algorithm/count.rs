@@ -3,7 +3,7 @@
 //! Nodes replicate that time as a [`When`]. The receiver counts the usage in the sender's window,
 //! or at the time of its admission.
 
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use super::log::{Log, SlidingLog};
 use super::now::Now;
@@ -204,14 +204,8 @@ impl Counter {
                         algorithm.add(log, at_ns, now.ns, units);
                         units.cast_signed()
                     }
-                    Err(_) if algorithm.has_slots() => -algorithm
-                        .free_slots(log, at_ns, now.ns, units.unsigned_abs())
-                        .cast_signed(),
-                    // The units have expired, and no others may go in their place.
-                    Err(_) if !self.counts(None, when, now) => 0,
                     Err(_) => {
-                        let removed = algorithm.remove_near(log, at_ns, units.unsigned_abs());
-                        -removed.cast_signed()
+                        -algorithm.remove(log, at_ns, now.ns, units.unsigned_abs()).cast_signed()
                     }
                 }
             }
@@ -243,10 +237,17 @@ impl Counter {
                 }
             }
             (Self::Log(algorithm), Count::Log(log)) => {
-                let removed = algorithm.remove_near(log, now.ns, units);
-                if removed > 0 {
-                    taken.push((When::At { ns: now.ns }, removed));
+                for ns in algorithm.nearest(log, now.ns, now.ns, units) {
+                    // A peer may date the unit a slice later. No newer unit remains, so erring late
+                    // is harmless, while erring early could remove an older unit there.
+                    let when = When::At { ns: ns.saturating_add(slice_ns(algorithm)).min(now.ns) };
+                    match taken.last_mut() {
+                        Some((newer, sum)) if self.shares_delta(*newer, when) => *sum += 1,
+                        _ => taken.push((when, 1)),
+                    }
                 }
+                taken.reverse();
+                algorithm.remove(log, now.ns, now.ns, units);
             }
             _ => {}
         }
@@ -299,30 +300,62 @@ impl Counter {
         matches!(self, Self::Log(log) if log.has_slots())
     }
 
-    /// The time of the slot that a release of the time `when` would free, if any.
-    pub(crate) fn nearest_slot_ns(
-        &self,
-        count: Option<&Count>,
-        when: When,
-        now: Now,
-    ) -> Option<u64> {
-        let (Self::Log(algorithm), Some(Count::Log(log)), When::At { ns }) = (self, count, when)
-        else {
-            return None;
+    /// The times under which `count` has up to `units` of the time `when`. Only a log may have them
+    /// under other times.
+    pub(crate) fn locate(&self, count: &Count, when: When, units: u64, now: Now) -> TimedUnits {
+        let (Self::Log(algorithm), Count::Log(log), When::At { ns }) = (self, count, when) else {
+            return smallvec![(when, units)];
         };
-        algorithm.nearest_slot_ns(log, ns, now.ns)
+        let times: Vec<_> = algorithm.nearest(log, ns, now.ns, units).collect();
+        times.chunk_by(u64::eq).map(|same| (When::At { ns: same[0] }, same.len() as u64)).collect()
+    }
+
+    /// Removes up to `units` of the time `when` from a bucket whose usage is split between two
+    /// counts, and returns how many. They come off `first`, unless the log `second` has nearer ones.
+    pub(crate) fn remove_from_both(
+        &self,
+        first: &mut Count,
+        second: Option<&mut Count>,
+        when: When,
+        units: i64,
+        now: Now,
+    ) -> i64 {
+        let mut of_first = units;
+        if let (Self::Log(algorithm), When::At { ns }) = (self, when)
+            && let (Count::Log(first), Some(Count::Log(second))) = (&*first, second.as_deref())
+        {
+            let [mut first, mut second] = [first, second].map(|log| {
+                let times = algorithm.nearest(log, ns, now.ns, u64::MAX);
+                times.map(move |it| it.abs_diff(ns)).peekable()
+            });
+            for _ in 0..units {
+                if second.next_if(|it| first.peek().is_none_or(|other| it < other)).is_some() {
+                    of_first -= 1;
+                } else if first.next().is_none() {
+                    break;
+                }
+            }
+        }
+        let removed = -self.add(first, when, -of_first, now);
+        let second = second.filter(|_| removed < units);
+        removed - second.map_or(0, |it| self.add(it, when, removed - units, now))
     }
 
     /// Whether local usage at `a` and `b` may share a delta.
     pub(crate) fn shares_delta(&self, a: When, b: When) -> bool {
         match (self, a, b) {
             (Self::Log(log), When::At { ns: a }, When::At { ns: b }) => {
-                let slice_ns = (log.period_ns() / DELTA_SLICES).max(SLICE_NS_MIN);
+                let slice_ns = slice_ns(log);
                 a / slice_ns == b / slice_ns
             }
             _ => a == b,
         }
     }
+}
+
+/// The length of the time slices within which the usage of `log` shares a delta.
+fn slice_ns(log: &SlidingLog) -> u64 {
+    (log.period_ns() / DELTA_SLICES).max(SLICE_NS_MIN)
 }
 
 /// The time of merged usage. It is the later one, so that no unit expires early.

@@ -4,6 +4,9 @@
 //! One unit is one tick.
 //!
 //! A concurrency limit is a log too. A unit is then a slot, and the period is its lease.
+//!
+//! A unit has no identity but its time, and nodes date it differently by the transit of a message.
+//! A return therefore names the time of its units, and removes the [nearest](SlidingLog::nearest).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -105,42 +108,44 @@ impl SlidingLog {
         log.shrink();
     }
 
-    /// Removes up to `units` and returns their number. It works backwards from `at_ns`, then
-    /// forwards.
-    pub(crate) fn remove_near(&self, log: &mut Log, at_ns: u64, units: u64) -> u64 {
-        let units = usize::try_from(units).unwrap_or(usize::MAX);
+    /// Removes up to `units` of the [nearest](Self::nearest) to `at_ns`, and returns their number.
+    /// It also drops the expired units.
+    pub(crate) fn remove(&self, log: &mut Log, at_ns: u64, now_ns: u64, units: u64) -> u64 {
+        log.times.drain(..self.first_unexpired(log, now_ns));
         let later = log.times.partition_point(|&at| at <= at_ns);
-        let first = later.saturating_sub(units);
-        let end = first.saturating_add(units).min(log.len());
-        log.remove(first..end)
-    }
-
-    /// Frees up to `slots` that were taken at about `at_ns`, and returns their number.
-    pub(crate) fn free_slots(&self, log: &mut Log, at_ns: u64, now_ns: u64, slots: u64) -> u64 {
-        let mut freed = 0;
-        while freed < slots
-            && let Some((_, index)) = self.nearest_slot(log, at_ns, now_ns)
-        {
-            freed += log.remove(index..index + 1);
+        let mut range = later..later;
+        for ns in self.nearest(log, at_ns, now_ns, units) {
+            if ns <= at_ns {
+                range.start -= 1;
+            } else {
+                range.end += 1;
+            }
         }
-        freed
+        log.remove(range)
     }
 
-    /// The distance and the index of the slot that was taken at about `at_ns`.
+    /// The times of the units that a return of `units` from `at_ns` stands for, nearest first.
     ///
-    /// Nodes date a slot slightly differently, so this is the nearest one. If the slot may have
-    /// expired instead, there is none: any other belongs to another call.
-    pub(crate) fn nearest_slot(&self, log: &Log, at_ns: u64, now_ns: u64) -> Option<(u64, usize)> {
-        let left_ns = at_ns.saturating_add(self.period_ns).saturating_sub(now_ns);
+    /// They end where the start of the period is nearer than the next unit. The returned units have
+    /// then probably expired, and no others may go in their place.
+    pub(crate) fn nearest<'l>(
+        &self,
+        log: &'l Log,
+        at_ns: u64,
+        now_ns: u64,
+        units: u64,
+    ) -> impl Iterator<Item = u64> + use<'l> {
+        let left_ns = self.period_ns.saturating_sub(now_ns.saturating_sub(at_ns));
         let later = log.times.partition_point(|&at| at <= at_ns);
-        let near = later.saturating_sub(1)..log.len().min(later + 1);
-        let nearest = near.map(|index| (log.times[index].abs_diff(at_ns), index)).min();
-        nearest.filter(|(distance_ns, _)| *distance_ns < left_ns)
-    }
-
-    /// The time of the slot that [`Self::nearest_slot`] finds.
-    pub(crate) fn nearest_slot_ns(&self, log: &Log, at_ns: u64, now_ns: u64) -> Option<u64> {
-        self.nearest_slot(log, at_ns, now_ns).map(|(_, index)| log.times[index])
+        let mut older = log.times.range(..later).rev().copied().peekable();
+        let mut newer = log.times.range(later..).copied().peekable();
+        let by_distance = std::iter::from_fn(move || {
+            let is_nearer = |ns: &u64| older.peek().is_none_or(|old| ns - at_ns < at_ns - old);
+            newer.next_if(is_nearer).or_else(|| older.next())
+        });
+        by_distance
+            .take_while(move |ns| ns.abs_diff(at_ns) < left_ns)
+            .take(usize::try_from(units).unwrap_or(usize::MAX))
     }
 
     /// Groups the unexpired units into slices of `slice_ns`, oldest first. Yields each group's
@@ -190,6 +195,11 @@ impl Log {
 
     pub(crate) fn heap_bytes(&self) -> usize {
         self.times.capacity() * TIME_BYTES
+    }
+
+    /// The number of stored times from `ns` on.
+    pub(crate) fn units_since(&self, ns: u64) -> u64 {
+        (self.len() - self.times.partition_point(|&at| at < ns)) as u64
     }
 
     /// The times of the newest `units`, oldest first.
@@ -342,13 +352,24 @@ mod tests {
     fn removes_the_units_nearest_to_a_time() {
         let log = SlidingLog::new(10, SECOND).unwrap();
         let mut kept = log_of(&[10, 20, 20, 30, 40]);
-        assert_eq!(log.remove_near(&mut kept, 25, 2), 2);
-        assert_eq!(times(&kept), [10, 30, 40]);
-        assert_eq!(log.remove_near(&mut kept, 25, 2), 2);
-        assert_eq!(times(&kept), [40], "the older first, then the younger");
-        assert_eq!(log.remove_near(&mut kept, u64::MAX, u64::MAX), 1);
-        assert_eq!(log.remove_near(&mut kept, u64::MAX, 1), 0);
-        assert_eq!(kept.len(), 0);
+        assert_eq!(log.remove(&mut kept, 29, 50, 1), 1);
+        assert_eq!(times(&kept), [10, 20, 20, 40], "a unit may be dated after its return");
+        assert_eq!(log.remove(&mut kept, 30, 50, 1), 1);
+        assert_eq!(times(&kept), [10, 20, 40], "the older one goes in a tie");
+        assert_eq!(log.remove(&mut kept, 28, 50, 2), 2);
+        assert_eq!(times(&kept), [10]);
+        assert_eq!(log.remove(&mut kept, 50, 50, u64::MAX), 1);
+        assert_eq!(log.remove(&mut kept, 50, 50, 1), 0);
+    }
+
+    #[test]
+    fn the_return_of_an_expired_unit_removes_no_other() {
+        let log = SlidingLog::new(10, 100).unwrap();
+        for at_ns in [8, 10, 12] {
+            let mut kept = log_of(&[10, 20]);
+            assert_eq!(log.remove(&mut kept, at_ns, 110, 1), 0, "{at_ns}");
+            assert_eq!(times(&kept), [20], "{at_ns}");
+        }
     }
 
     #[test]
@@ -391,9 +412,9 @@ mod tests {
         let log = SlidingLog::new(1_000, SECOND).unwrap();
         let mut kept = Log::default();
         log.add(&mut kept, 1, 1, 1_000);
-        log.remove_near(&mut kept, u64::MAX, 749);
+        log.remove(&mut kept, 1, 1, 749);
         assert_eq!((kept.len(), kept.heap_bytes()), (251, 8_000));
-        log.remove_near(&mut kept, u64::MAX, 1);
+        log.remove(&mut kept, 1, 1, 1);
         assert_eq!((kept.len(), kept.heap_bytes()), (250, 8 * 316));
         log.add(&mut kept, SECOND + 1, SECOND + 1, 1);
         assert_eq!((kept.len(), kept.heap_bytes()), (1, 40));

@@ -221,7 +221,7 @@ impl HotState {
             *other == when
                 || counter.shares_delta(*other, when) && ((*had < 0) == (units < 0) || is_its_usage)
         };
-        let near = [place.checked_sub(1), Some(place), place.checked_sub(2)];
+        let near = [Some(place), place.checked_sub(1), place.checked_sub(2).filter(|_| units > 0)];
         match near.into_iter().flatten().find(|at| times.get(*at).is_some_and(merges)) {
             Some(at) => times[at] = (later(times[at].0, when), times[at].1.saturating_add(units)),
             None => times.insert(place, (when, units)),

@@ -276,7 +276,8 @@ impl Replica<'_> {
     }
 
     /// Returns whether a peer that has seen `theirs` may lack usage that the return in `delta`
-    /// cancels. Its bucket would stop at full, and the usage would count when it arrives.
+    /// cancels. Its bucket would stop at full, or its log would lose older units instead, and the
+    /// usage would count when it arrives.
     pub fn may_overtake(
         &self,
         now_ns: u64,
@@ -286,13 +287,14 @@ impl Replica<'_> {
         let id = delta.bucket;
         let is_unseen =
             |row: &TailRow| row.origin != origin && row.position >= theirs.of(row.origin).seen;
-        let unseen = self.history.with(|history| {
-            let rows = history.rows_of(id).filter(is_unseen);
-            rows.map(|row| row.units).fold(0, i64::saturating_add)
-        });
+        let rows: Vec<_> = self.history.with(|it| it.rows_of(id).filter(is_unseen).collect());
+        let unseen = rows.iter().map(|row| row.units).fold(0, i64::saturating_add);
+        let Some(since) = rows.iter().filter(|row| row.units > 0).map(|row| row.when).min() else {
+            return false;
+        };
         let exceeds = |bucket: &ReplicatedBucket<'_>| {
             let parameters = bucket.parameters;
-            let used = parameters.full() - bucket.level() - bucket.unpublished_ticks();
+            let used = bucket.published_since(since);
             let refill = parameters.level().map_or(0, |_| parameters.flow(OVERTAKE_NS));
             parameters.signed_ticks(unseen) > used + refill
         };

@@ -156,14 +156,6 @@ fn set_apart(
     let parameters = bucket.parameters;
     let (ticks, missing) = (units * parameters.ticks(1), i128::from(bucket.missing()));
     match parameters.counter() {
-        // The slot may be free again. The nearest is then another call's, and must keep its time.
-        Some(counter) if counter.has_slots() => {
-            for _ in 0..units {
-                let nearest = counter.nearest_slot_ns(bucket.usage.spent.count(), when, bucket.now);
-                let Some(ns) = nearest else { break };
-                bucket.move_apart(When::At { ns }, parameters.ticks(1));
-            }
-        }
         Some(_) => bucket.move_apart(when, ticks),
         None => {
             bucket.move_apart(When::Untimed, ticks);

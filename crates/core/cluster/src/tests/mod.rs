@@ -15,6 +15,7 @@ mod handshake;
 mod joining;
 mod legacy;
 mod lockouts;
+mod logs;
 mod membership;
 mod merges;
 mod network;

@@ -170,8 +170,9 @@ impl ReplicatedBucket<'_> {
     #[cold]
     fn charge_in_partition(&mut self, ticks: i128, when: When) -> Charged {
         let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
-        if ticks < 0 && parameters.counter().is_some_and(|it| self.is_common_slot(it, when)) {
-            return self.lower(ticks, when);
+        if let Some(counter @ Counter::Log(_)) = parameters.counter().filter(|_| ticks < 0) {
+            self.remove_units(counter, when, saturated(-ticks));
+            return Charged::Whole;
         }
         let least = -saturated(self.missing().into());
         let Some(unreplicated) = self.unreplicated_with_room(ticks) else {

@@ -71,6 +71,22 @@ impl ReplicatedBucket<'_> {
         }
     }
 
+    /// The published usage in ticks. A log leaves out its units from before `since`.
+    pub(crate) fn published_since(&self, since: When) -> i128 {
+        let (Some(Counter::Log(algorithm)), When::At { ns }) = (self.parameters.counter(), since)
+        else {
+            return self.parameters.full() - self.level() - self.unpublished_ticks();
+        };
+        let counts = [self.usage.spent.count(), self.unreplicated_count()];
+        let logged = counts.map(|count| match count {
+            Some(Count::Log(log)) => algorithm.missing(log, self.now.ns).min(log.units_since(ns)),
+            _ => 0,
+        });
+        let unpublished = self.unpublished_times().iter().filter(|(when, _)| *when >= since);
+        i128::from(logged.iter().sum::<u64>())
+            - unpublished.map(|(_, units)| i128::from(*units)).sum::<i128>()
+    }
+
     /// The common and the unreplicated count, without the unpublished usage. That usage may be in
     /// either, so it comes off the unreplicated count first. Their sum is then right.
     fn published_counts(&self, counter: &Counter) -> [Option<Count>; 2] {
@@ -137,19 +153,25 @@ impl ReplicatedBucket<'_> {
 
     /// Moves up to `ticks` of the time `when` from the common level to the unreplicated usage.
     pub(crate) fn move_apart(&mut self, when: When, ticks: i128) {
-        let moved = match self.parameters.counter() {
-            Some(counter) => {
-                let units = saturated(self.parameters.units(ticks)).unsigned_abs();
-                self.parameters.ticks(self.take(counter, when, units))
-            }
-            None => {
-                let moved = ticks.min(self.missing().into());
-                self.lower(-moved, when);
-                moved
-            }
+        let Some(counter) = self.parameters.counter() else {
+            let moved = ticks.min(self.missing().into());
+            self.lower(-moved, when);
+            return self.keep_apart(moved, when);
         };
-        if moved > 0 && !self.add_unreplicated(moved, when) {
-            self.lower(moved, when);
+        let Some(count) = self.usage.spent.count() else { return };
+        let units = saturated(self.parameters.units(ticks)).unsigned_abs();
+        // The units may have been returned. The nearest in a log are then others, and must keep
+        // their times.
+        for (when, units) in counter.locate(count, when, units, self.now) {
+            let moved = self.take(counter, when, units);
+            self.keep_apart(self.parameters.ticks(moved), when);
+        }
+    }
+
+    /// Counts `ticks` that have left the common level as unreplicated. Without room, they go back.
+    fn keep_apart(&mut self, ticks: i128, when: When) {
+        if ticks > 0 && !self.add_unreplicated(ticks, when) {
+            self.lower(ticks, when);
         }
     }
 

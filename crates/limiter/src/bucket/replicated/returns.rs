@@ -87,14 +87,7 @@ impl ReplicatedBucket<'_> {
     }
 
     fn give_back_count(&mut self, counter: &Counter, units: u64, when: When) -> i64 {
-        let (now, wanted, mut returned) = (self.now, saturated(units.into()), 0);
-        if !self.is_common_slot(counter, when)
-            && let Some(unreplicated) = &mut self.usage.unreplicated
-        {
-            returned =
-                -unreplicated.change_count(counter, now, |it| counter.add(it, when, -wanted, now));
-        }
-        returned += self.take(counter, when, (wanted - returned).unsigned_abs()).cast_signed();
+        let returned = self.remove_units(counter, when, saturated(units.into()));
         if let Some(hot) = self.usage.hot.as_mut().filter(|_| returned > 0) {
             hot.spend(Some(counter), when, -returned);
         }
@@ -130,15 +123,16 @@ impl ReplicatedBucket<'_> {
         self.whole_units(self.parameters.full() - self.level() + self.parameters.ticks(1) - 1)
     }
 
-    /// Whether the slot that was taken at `when` is one that all members have. If its release freed
-    /// a newer slot instead, that call would lose its slot before the end of its lease.
-    pub(super) fn is_common_slot(&self, counter: &Counter, when: When) -> bool {
-        let When::At { ns } = when else { return false };
-        let distance_ns = |count| {
-            counter.nearest_slot_ns(count, when, self.now).map_or(u64::MAX, |it| it.abs_diff(ns))
+    /// Removes up to `units` of the time `when` from a window or log, whether they are common or
+    /// unreplicated. Returns how many.
+    pub(super) fn remove_units(&mut self, counter: &Counter, when: When, units: i64) -> i64 {
+        let Some(unreplicated) = &mut self.usage.unreplicated else {
+            return self.take(counter, when, units.unsigned_abs()).cast_signed();
         };
-        counter.has_slots()
-            && distance_ns(self.usage.spent.count()) < distance_ns(self.unreplicated_count())
+        let common = self.usage.spent.count_mut();
+        unreplicated.change_count(counter, self.now, |apart| {
+            counter.remove_from_both(apart, common, when, units, self.now)
+        })
     }
 
     /// Removes up to `units` of the time `when` from a common window or log. Returns how many.

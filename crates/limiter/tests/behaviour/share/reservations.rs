@@ -4,7 +4,9 @@ use limiter::replication::{
     BookingStage, Delta, LedgerPart, LedgerReader, Loss, Members, ReservationRecord,
     SlotRestoration, When, member_id,
 };
-use limiter::{Counted, Quota, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement};
+use limiter::{
+    Counted, Op, Quota, Request, ReservationId, ReserveOptions, SettleOutcome, Settlement,
+};
 
 use super::{Group, NAMES, sender, view};
 use crate::support::{DAY, MS, SECOND, START, bucket};
@@ -246,5 +248,28 @@ fn a_slot_is_restored_only_from_the_keepers_own_record() {
         assert_eq!(script.record(PEER).booking.stage, BookingStage::Open);
         script.restore(2);
         assert_eq!(script.slots(), slots, "a record from node {from}");
+    }
+}
+
+/// A return shared the delta of an earlier one, and so reached the peer before its own usage.
+#[test]
+fn a_return_never_precedes_its_usage() {
+    for is_refund in [false, true] {
+        let mut script = Script::new(Quota::SlidingLog { limit: SLOTS, period_ns: DAY });
+        let published = script.reserve();
+        script.flush(0);
+        script.settle(KEEPER, published, &Settlement::Release);
+        let [unpublished, _] = [(); 2].map(|()| {
+            script.now_ns += MS;
+            script.reserve()
+        });
+        script.now_ns += MS;
+        if is_refund {
+            script.group.nodes[KEEPER].decide(script.now_ns, &alice().with_op(Op::Refund)).unwrap();
+        } else {
+            script.settle(KEEPER, unpublished, &Settlement::Release);
+        }
+        script.flush(0);
+        assert_eq!(script.slots(), 1, "is a refund: {is_refund}");
     }
 }

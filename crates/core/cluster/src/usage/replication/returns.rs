@@ -44,12 +44,14 @@ impl ReturnOrder {
         if vectors.merging().is_empty() {
             return;
         }
+        let mut returns: Vec<_> = deltas.iter().filter(|it| it.spent < 0).collect();
+        // The reset of a log has many deltas, and the answer is the same for each.
+        returns.dedup_by_key(|it| it.bucket);
         let may_overtake = |delta: &&Delta| {
-            delta.spent < 0
-                && cx.limiter.replica().may_overtake(cx.now_ns, (cx.incarnation, delta), &self.seen)
+            cx.limiter.replica().may_overtake(cx.now_ns, (cx.incarnation, delta), &self.seen)
         };
         let parts: BTreeSet<_> =
-            deltas.iter().filter(may_overtake).map(|it| part_of(it.bucket.hash)).collect();
+            returns.into_iter().filter(may_overtake).map(|it| part_of(it.bucket.hash)).collect();
         for part in parts {
             let Some(causes_left) = self.causes_left.checked_sub(1) else {
                 cx.counts.credits_dropped += 1;
