@@ -43,11 +43,15 @@ pub(crate) fn hold_of<'p>(
 }
 
 /// Keeps eviction and lockouts from buckets whose new units may yet be returned.
-pub(crate) fn protect(state: &LimiterState, checks: &[RuleCheck<'_>]) -> Option<ReservedGuard> {
+pub(crate) fn protect(
+    request: &LockedRequest<'_, '_>,
+    checks: &[RuleCheck<'_>],
+) -> Option<ReservedGuard> {
     let matches = checks.iter().filter(|it| it.committed > 0).map(|it| it.matched);
     let mut needy = matches.filter(|it| it.rule.evicts || it.rule.lockout.is_some()).peekable();
     needy.peek()?;
-    Some(state.store.reserved.protect(needy.filter_map(|it| it.hash)))
+    let holds = needy.filter_map(|it| Some((it.hash?, it.cost)));
+    Some(request.state.store.reserved.protect(request.shards[0].now.ns, holds))
 }
 
 /// Returns up to `units` of `hold`. The result says how many, and is due to the witness.
@@ -85,6 +89,9 @@ pub(crate) fn give_back(
     };
     // A bucket without parameters counts nothing.
     let units = returned.unwrap_or(0);
+    if units > 0 && rule.lockout.is_some() {
+        stages.state.reactions.lockouts.forget_denials(hold.hash);
+    }
     Spend { at_ns: shard.now.ns, rule_number, hash: hold.hash, kind: SpendKind::Refund, units }
 }
 

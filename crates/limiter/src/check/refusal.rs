@@ -160,6 +160,7 @@ impl<'p> RuleCheck<'p> {
         };
         if is_out {
             self.denial = Some(bucket.overload_denial(share, cost));
+            self.shorten_wait(request);
         }
     }
 }

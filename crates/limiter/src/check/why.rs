@@ -99,6 +99,7 @@ impl Limiter {
                 let rule = rule_check.matched.rule;
                 let counted = rule_check.probe(locked, true);
                 rule_check.test(locked);
+                rule_check.shorten_wait(locked);
                 let name = state.names.get(rule.name_at);
                 let delay = rule_check.queue_delay(locked);
                 let verdict =

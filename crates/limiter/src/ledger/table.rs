@@ -147,11 +147,10 @@ impl LedgerTable {
             (false, Some(place_ns)) => change.map_or(place_ns, |_| now_ns),
         };
         entry.place_ns = Some(place_ns);
-        let hashes = entry.record.booking.holds.iter().map(|hold| hold.hash);
-        if let Some(guard) = entry.guard.as_ref().filter(|_| !is_open && self.member.is_some()) {
-            guard.record_end(now_ns);
-        }
-        entry.guard = is_open.then(|| self.reserved.protect(hashes));
+        let holds = entry.record.booking.holds.iter().map(|hold| (hold.hash, hold.granted));
+        let guard = entry.guard.take();
+        entry.guard =
+            is_open.then(|| guard.unwrap_or_else(|| self.reserved.protect(now_ns, holds)));
         if is_open { &mut self.open } else { &mut self.ended }.insert((place_ns, id));
         self.entries.insert(id, entry);
         // Two for one, so that a surplus shrinks.

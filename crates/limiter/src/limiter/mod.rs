@@ -201,10 +201,11 @@ impl Limiter {
         self.state.store.sweep_round(&self.state.plan())
     }
 
-    /// Returns when the next ban, key override or reservation expires. [`Limiter::sweep`] ends it
-    /// from then on.
+    /// Returns when the next ban, key override or reservation expires, or a delayed block may start.
+    /// [`Limiter::sweep`] does that from then on.
     pub fn next_expiry_ns(&self) -> Option<u64> {
-        Some(self.commands.due_ns().min(self.state.ledger.due_ns())).filter(|ns| *ns < u64::MAX)
+        let due_ns = self.commands.due_ns().min(self.state.ledger.due_ns());
+        Some(due_ns.min(self.state.reactions.lockouts.due_ns())).filter(|ns| *ns < u64::MAX)
     }
 
     /// Returns the handle that saves the usage of the buckets and loads it again.

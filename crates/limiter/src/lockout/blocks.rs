@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::counters::RuleEvent;
-use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op};
+use crate::model::{BucketId, LOCKOUT_STEPS_MAX, LockoutStanding, Op, Wait};
 use crate::plan::Rule;
 use crate::store::LockedShard;
 
@@ -12,6 +12,15 @@ impl LockedShard<'_> {
     pub(crate) fn lockout_standing(&self, rule: &Rule, hash: u64) -> LockoutStanding {
         let Some(lockout) = rule.lockout() else { return LockoutStanding::CLEAN };
         lockout.standing(|step| self.block_age_ns(hash, step).map(Duration::from_nanos))
+    }
+
+    /// Whether the key has been blocked at any time from `since_ns` on.
+    pub(super) fn was_blocked_since(&self, rule: &Rule, hash: u64, since_ns: u64) -> bool {
+        let age_then = |step| {
+            let began_ns = self.newest_logged_ns(step_hash(hash, step))?;
+            Some(Duration::from_nanos(since_ns.saturating_sub(began_ns)))
+        };
+        rule.lockout().is_some_and(|it| it.standing(age_then).blocked_for != Wait::ZERO)
     }
 
     /// The time since the key's latest block of `step` began.

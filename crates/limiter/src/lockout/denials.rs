@@ -1,12 +1,13 @@
-//! Adds up what a member has denied a key, for as long as a single limiter would still count it.
+//! Adds up what a node has denied a key, for as long as a single limiter would still count it.
 //!
 //! A denied check spends nothing, so the bucket alone cannot show by how much a key exceeds it.
 //! Buckets share the slots, and the later one wins. That can only make a sum too low.
 
 use std::sync::OnceLock;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use crate::algorithm::WindowCount;
 use crate::bucket::Parameters;
 
 const SLOTS: usize = 1 << 13;
@@ -37,16 +38,50 @@ struct DeniedSum {
     /// Until then, none of the ticks would have come back. In a token bucket, that is the earliest
     /// time at which it can be full, because the refill goes to the admitted usage first.
     counts_until_ns: u64,
+    /// In a sliding window: the current window at the latest denial, and the units in it.
+    window_start_ms: u64,
+    admitted: u64,
 }
 
 impl DeniedUsage {
     /// Adds a denied `check`, and returns the sum of its bucket in ticks.
     pub(crate) fn add(&self, parameters: &Parameters, check: TestedCheck) -> i128 {
-        let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
-        let mut sum = slots[slot_of(check.hash)].lock();
+        let mut sum = self.slot(check.hash);
         sum.advance(parameters, check);
         sum.ticks += parameters.ticks(check.cost);
         sum.ticks
+    }
+
+    /// Like [`Self::add`], for a sum that ends with the current window of `count`. Units that have
+    /// passed since the last denial may be its retry, so they leave the sum.
+    pub(crate) fn add_in_window(
+        &self,
+        parameters: &Parameters,
+        hash: u64,
+        count: WindowCount,
+        cost: u64,
+    ) -> i128 {
+        let per_unit = parameters.per_unit();
+        let mut sum = self.slot(hash);
+        if sum.hash != hash || sum.per_unit != per_unit || sum.window_start_ms != count.start_ms {
+            *sum = DeniedSum {
+                hash,
+                per_unit,
+                window_start_ms: count.start_ms,
+                ..DeniedSum::default()
+            };
+        }
+        // Fewer units mean a return to the leader, which ends the sum like any other.
+        let retried =
+            count.current.checked_sub(sum.admitted).map_or(sum.ticks, |it| parameters.ticks(it));
+        sum.ticks = (sum.ticks - retried).max(0) + parameters.ticks(cost);
+        sum.admitted = count.current;
+        sum.ticks
+    }
+
+    fn slot(&self, hash: u64) -> MutexGuard<'_, DeniedSum> {
+        let slots = self.0.get_or_init(|| (0..SLOTS).map(|_| Mutex::default()).collect());
+        slots[slot_of(hash)].lock()
     }
 
     /// Notes that a token bucket will be full only later, because it has the units for `check`.

@@ -80,7 +80,8 @@ pub struct Booking {
     pub returner: u64,
     /// The [`ReservationExpiry::version`] for which the slots were last extended.
     pub renewed: u64,
-    /// What it has in each bucket. A settled reservation has nothing.
+    /// What it has in each bucket. A settled reservation has nothing, but its keeper still names the
+    /// buckets with a lockout. Such a hold is charged if the settlement has returned none of it.
     pub holds: Box<[BucketHold]>,
 }
 

@@ -32,6 +32,7 @@ pub(super) fn grant(
         }
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
         let mut shard = plan.lock(now_ns, hash);
+        state.reactions.lockouts.forget_denials(hash);
         if units == u64::MAX {
             ended.extend(shard.end_blocks(rule, hash).ok_or(OperationError::NoRoom)?);
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
+use super::outcomes::start_due_blocks;
 use super::range::RangeCut;
 use super::record::cut_ttl_ns;
 use super::settle::expire;
@@ -116,6 +117,7 @@ impl Limiter {
     ) -> Result<ReserveAnswer<'_>, RequestError> {
         let state = &self.state;
         expire(state, now_ns);
+        start_due_blocks(state, now_ns);
         requests.iter().try_for_each(Request::validate)?;
         validate_costs(&options.min_costs)?;
         let plan = state.pin();
@@ -245,7 +247,7 @@ fn decide<'l: 'p, 'p>(
             }
         }
         // The ledger protects the buckets only from the grant on.
-        (ticket, protect(stages.state, rule_checks))
+        (ticket, protect(request, rule_checks))
     });
     let (ticket, _guard) = locked.expect("the plan is pinned");
     if let Some(ticket) = ticket {

@@ -103,7 +103,11 @@ impl LedgerHandle<'_> {
         for record in records {
             // Requests wait for one record at most.
             let mut ledger = self.0.ledger.lock();
-            let known = ledger.find(record.id).map(|it| it.record.progress());
+            let known = ledger.find(record.id).map(|it| &it.record);
+            if let Some(known) = known {
+                keeper.presume_returns(known, &record);
+            }
+            let known = known.map(ReservationRecord::progress);
             let progress = record.progress();
             let is_secondhand = sender.is_some_and(|it| it != record.booking.keeper);
             let Some((mut entry, mut change)) = merged(&mut ledger, now_ns, record) else {
@@ -116,7 +120,7 @@ impl LedgerHandle<'_> {
                 change = Some(ChangeOrigin::Here);
             }
             has_orphans |= is_orphan(&entry, &is_peer);
-            ledger.put(now_ns, entry, change);
+            keeper.put(&mut ledger, entry, change);
         }
         has_orphans
     }
@@ -172,7 +176,7 @@ impl LedgerHandle<'_> {
         for id in ledger.paused.take().into_iter().flatten() {
             if let Some(mut entry) = ledger.take(now_ns, id) {
                 let has_changed = keeper.catch_up(&mut ledger, &mut entry);
-                ledger.put(now_ns, entry, has_changed.then_some(ChangeOrigin::Here));
+                keeper.put(&mut ledger, entry, has_changed.then_some(ChangeOrigin::Here));
             }
         }
     }
@@ -220,7 +224,7 @@ impl LedgerHandle<'_> {
                     }
                 }
                 keeper.catch_up(&mut ledger, &mut entry);
-                ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
+                keeper.put(&mut ledger, entry, Some(ChangeOrigin::Here));
             }
         }
     }

@@ -5,7 +5,7 @@ use crate::check::exact::Returner;
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
     Amendment, BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry,
-    ReservationRecord,
+    ReservationRecord, When,
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -86,6 +86,7 @@ impl<'a> Bookkeeper<'a> {
     fn close(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
         let returner = Returner::of(record, self.now_ns);
         let mut changes = Vec::new();
+        let mut outcomes = Vec::new();
         for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
             let cost = match &record.closing {
                 Some(Closing::Commit(costs)) if !rule.has_slots() => {
@@ -96,10 +97,15 @@ impl<'a> Bookkeeper<'a> {
             };
             let change = self.set_charge(ledger, returner, rule, hold, cost);
             changes.extend(change.filter(|_| record.booking.takeovers() > 0));
+            if self.lockout_rule(hold).is_some() {
+                let is_charged = cost >= hold.granted;
+                outcomes.push(BucketHold { is_charged, when: When::Untimed, ..hold.clone() });
+            }
         }
+        record.booking.holds = outcomes.into();
         record.booking.settle();
         note_changes(ledger, record, changes);
-        // A settled record only has to say that it is settled.
+        // A settled record no longer needs its costs.
         record.closing = Some(Closing::Release);
     }
 

@@ -3,6 +3,7 @@
 //! 1. [`grant`] takes the estimate through the stages of a check, after [`range`] has cut it.
 //! 2. [`settle`] notes a commit, release or renewal in the [`record`], on any node.
 //! 3. The [`keeper`] applies it, with a [`change`] in each bucket.
+//! 4. Every node passes the [`outcomes`] on to its lockouts.
 //!
 //! [`handle`] exchanges the records with peers and the storage, and [`slots`] restores the slots of
 //! concurrency limits from them.
@@ -11,6 +12,7 @@ mod change;
 mod grant;
 mod handle;
 mod keeper;
+mod outcomes;
 mod range;
 mod record;
 mod settle;

@@ -6,6 +6,7 @@
 
 use super::handle::LedgerHandle;
 use super::keeper::Bookkeeper;
+use super::outcomes::start_due_blocks;
 use crate::handle::Limiter;
 use crate::ledger::{ChangeOrigin, LedgerEntry};
 use crate::model::{
@@ -53,8 +54,9 @@ impl Limiter {
         let is_renewed = outcome.is_accepted() && record.closing.is_none() && record.is_open();
         let ttl_ns = if is_renewed { record.expiry.at_ns.saturating_sub(now_ns) } else { 0 };
         let has_changed = has_expired || outcome.is_accepted();
-        ledger.put(now_ns, entry, has_changed.then_some(ChangeOrigin::Here));
+        keeper.put(&mut ledger, entry, has_changed.then_some(ChangeOrigin::Here));
         drop(ledger);
+        start_due_blocks(state, now_ns);
         if outcome.is_accepted() && !is_kept {
             keeper.flush_early();
         }
@@ -107,14 +109,16 @@ pub(super) fn expire(state: &LimiterState, now_ns: u64) {
         // A reservation that another node keeps is due only when it is forgotten.
         if let Some(mut entry) = ledger.take(now_ns, id) {
             keeper.catch_up(&mut ledger, &mut entry);
-            ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
+            keeper.put(&mut ledger, entry, Some(ChangeOrigin::Here));
         }
     }
 }
 
-/// Expires reservations, and forgets those that ended long ago.
+/// Expires reservations, starts the blocks that have waited for them, and forgets those that
+/// ended long ago.
 pub(crate) fn sweep(state: &LimiterState, now_ns: u64) {
     expire(state, now_ns);
+    start_due_blocks(state, now_ns);
     state.ledger.lock().forget_overdue(now_ns, EXPIRIES_MAX);
 }
 

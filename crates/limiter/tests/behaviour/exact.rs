@@ -67,6 +67,11 @@ impl Leader {
         }
     }
 
+    pub(crate) fn serve_at(&mut self, member: &Limiter, now_ns: u64) {
+        self.now_ns = now_ns;
+        self.serve(member);
+    }
+
     pub(crate) fn decide<'l>(
         &mut self,
         member: &'l Limiter,

@@ -16,21 +16,48 @@ use crate::support::{DAY, HOUR, SECOND, START, bucket, check, passes, per_key, s
 const STEPS_NS: [u64; 3] = [60 * SECOND, 900 * SECOND, HOUR];
 const QUIET_NS: u64 = 2 * HOUR;
 
-fn plan(limit: Limit) -> Plan {
+pub(crate) fn plan(limit: Limit) -> Plan {
     let lockout = Lockout::new(STEPS_NS.map(Duration::from_nanos).into()).unwrap();
     let lockout = lockout.with_forget_after(Duration::from_nanos(QUIET_NS)).unwrap();
     Plan::compile(vec![limit], Unmatched::Allow).unwrap().with_lockout("l", &lockout).unwrap()
 }
 
-fn start(plan: Plan, when_full: WhenFull) -> Limiter {
+pub(crate) fn start(plan: Plan, when_full: WhenFull) -> Limiter {
     let limiter =
         Limiter::new(plan, StoreConfig { when_full, ..StoreConfig::new(1 << 20, [7; 16]) });
     limiter.set_wall(0, UNIX_NS);
     limiter
 }
 
-fn blocks(limiter: &Limiter) -> u64 {
+pub(crate) fn blocks(limiter: &Limiter) -> u64 {
     limiter.plan().blocks_started().map(|(_, blocks)| blocks).sum()
+}
+
+/// What a key has asked of the current window of a sliding window.
+#[derive(Default)]
+struct WindowModel {
+    number: u64,
+    admitted: u64,
+    /// The denied units for which none have passed since.
+    denied: u64,
+}
+
+impl WindowModel {
+    /// Counts a check that `quota` has told to `wait`, and returns whether it is a certain excess.
+    fn is_excess(&mut self, quota: &Quota, now_ns: u64, cost: u64, wait: Wait) -> bool {
+        let is_denied = wait != Wait::ZERO && wait != Wait::NEVER;
+        let Quota::SlidingWindow { limit, period_ns } = *quota else { return is_denied };
+        if self.number != now_ns / period_ns {
+            *self = Self { number: now_ns / period_ns, ..Self::default() };
+        }
+        if wait == Wait::ZERO {
+            self.admitted += cost;
+            self.denied = self.denied.saturating_sub(cost);
+        } else if is_denied {
+            self.denied += cost;
+        }
+        is_denied && self.admitted + self.denied > limit
+    }
 }
 
 /// The model is the same limit without a lockout, a step, and the end of its block.
@@ -47,6 +74,7 @@ fn play(seed: u64, quota: &Quota, is_exact: bool) -> usize {
     let mut rng = Rng::new(seed);
     let [mut now_ns, mut ends_ns] = [START, 0];
     let [mut step, mut highest] = [0; 2];
+    let mut window = WindowModel::default();
     for turn in 0..200 {
         let jumps = [ends_ns.saturating_sub(SECOND), ends_ns, ends_ns, ends_ns + QUIET_NS];
         let jump_ns = jumps.get(rng.index(24)).copied().unwrap_or(0);
@@ -55,16 +83,22 @@ fn play(seed: u64, quota: &Quota, is_exact: bool) -> usize {
             let mut saved = Vec::new();
             limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
             limiter = start();
+            window.denied = 0;
             limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
         }
         let op = [Op::Reset, Op::Peek, Op::Peek].get(rng.index(40)).copied().unwrap_or(Op::Check);
         if op == Op::Reset || now_ns >= ends_ns + QUIET_NS {
             (step, ends_ns) = (0, 0);
         }
-        let request = Request::check(b"", b"ann").with_cost(rng.one_of(&[1, 2, 2, 3, 9]));
+        if op == Op::Reset {
+            window = WindowModel::default();
+        }
+        let cost = rng.one_of(&[1, 2, 2, 3, 9]);
+        let request = Request::check(b"", b"ann").with_cost(cost);
         let plain_op = if now_ns < ends_ns { Op::Peek } else { op };
         let wait = submit(&plain, now_ns, &request.clone().with_op(plain_op)).retry_after;
-        if plain_op == Op::Check && wait != Wait::ZERO && wait != Wait::NEVER {
+        if plain_op == Op::Check && window.is_excess(quota, now_ns, cost, wait) {
+            window.denied = 0;
             step = STEPS_NS.len().min(step + 1);
             ends_ns = now_ns + STEPS_NS[step - 1];
         }
@@ -84,6 +118,23 @@ fn every_algorithm_follows_the_model() {
     for (_, quota) in each(5, 300 * SECOND) {
         for is_exact in [false, true] {
             assert_eq!((0..25).map(|seed| play(seed, &quota, is_exact)).max(), Some(3));
+        }
+    }
+}
+
+/// The estimate denied such a key at 90 % of the rate, and that started a block.
+#[test]
+fn a_sliding_window_blocks_a_steady_key_only_above_its_rate() {
+    for limit in [2, 3, 5, 8, 20] {
+        let quota = Quota::SlidingWindow { limit, period_ns: HOUR };
+        let limiter = start(plan(Limit::new("l", quota)), WhenFull::Deny);
+        let mut now_ns = START;
+        for percent in [90, 300] {
+            for _ in 0..8 * limit {
+                check(&limiter, now_ns, "ann");
+                now_ns += HOUR * 100 / percent / limit;
+            }
+            assert_eq!(blocks(&limiter) > 0, percent > 100, "{percent} % of {limit}");
         }
     }
 }

@@ -31,6 +31,7 @@ mod service_limits;
 mod share;
 mod short_path;
 mod support;
+mod suspicions;
 mod together;
 mod top;
 mod wall_clock;

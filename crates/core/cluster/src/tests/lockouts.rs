@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use limiter::{Limit, Lockout, Op, Plan, Quota, Rate, Reason, Request, ReserveOptions, Unmatched};
+use limiter::{
+    Costs, Limit, Lockout, Op, Plan, Quota, Rate, Reason, Request, ReserveAnswer, ReserveOptions,
+    Settlement, Unmatched,
+};
 
 use super::network::{Network, config};
 use super::reservations::release;
@@ -229,6 +232,97 @@ fn reservations_that_are_released_start_no_block_on_any_member() {
         }
         assert!(granted >= 20, "{granted} in {quota:?}");
         assert_eq!(steps(&mut net), [0; 3], "{quota:?}");
+    }
+}
+
+/// Sends `burst` logins every `gap_ms` of the first three seconds, to `names` in turn. Each may wait
+/// for the peers, and is settled 50 ms after its grant. Returns the grants and the longest wait.
+fn log_in(
+    net: &mut Network,
+    names: &[&'static str],
+    burst: usize,
+    gap_ms: u64,
+    settlement: &Settlement<'_>,
+) -> (usize, u64) {
+    let requests = [Request::check(b"", b"alice")];
+    let mut names = names.iter().copied().cycle();
+    let mut waiting = Vec::new();
+    let mut granted = Vec::new();
+    let mut longest_ns = 0;
+    for ms in (0..4_000).step_by(5) {
+        let now_ns = net.now_ns;
+        if ms % gap_ms == 0 && ms < 3_000 {
+            waiting.extend(names.by_ref().take(burst).map(|name| (name, None)));
+        }
+        for (name, ticket) in std::mem::take(&mut waiting) {
+            let limiter = &net.node(name).limiter;
+            let answer = match ticket {
+                Some(ticket) => limiter.retry_reserve(now_ns, ticket, false),
+                None => limiter
+                    .check_reserve(now_ns, &requests, &ReserveOptions::default(), true)
+                    .unwrap(),
+            };
+            match answer {
+                ReserveAnswer::Deferred(ticket) => waiting.push((name, Some(ticket))),
+                ReserveAnswer::Decided(it) => {
+                    longest_ns = longest_ns.max(it.decision.verdict.retry_after.to_ns());
+                    granted.extend(it.reservation.map(|it| (ms + 50, name, it.id)));
+                }
+            }
+        }
+        for (_, name, id) in granted.iter().filter(|(ends_ms, ..)| *ends_ms == ms) {
+            net.node(name).limiter.settle_reservation(now_ns, *id, settlement).unwrap();
+        }
+        for name in ALL {
+            net.node(name).limiter.sweep(now_ns, 0);
+        }
+        net.run(5 * MS);
+    }
+    (granted.len(), longest_ns)
+}
+
+/// Open reservations vetoed the block, and nothing judged the denials again.
+#[test]
+fn one_burst_of_guesses_is_blocked() {
+    for quota in quotas(5, 900 * SECOND) {
+        for (names, burst) in [(&ALL[..], 50), (&ALL, 6), (&["a"], 50), (&["a"], 6)] {
+            let mut net = formed(&quota);
+            let (granted, _) =
+                log_in(&mut net, names, burst, 3_000, &Settlement::Commit(Costs::new()));
+            assert_eq!(
+                (granted, steps(&mut net)),
+                (5, [1; 3]),
+                "{burst} at {names:?} in {quota:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn guesses_that_pass_more_often_than_the_lag_are_blocked() {
+    for quota in quotas(10, SECOND) {
+        for names in [&ALL[..], &["a"]] {
+            let mut net = formed(&quota);
+            log_in(&mut net, names, names.len(), 30, &Settlement::Commit(Costs::new()));
+            assert_eq!(steps(&mut net), [1; 3], "{names:?} in {quota:?}");
+        }
+    }
+}
+
+#[test]
+fn overlapping_successes_wait_briefly_and_are_never_blocked() {
+    for quota in quotas(5, 900 * SECOND) {
+        for (regions, names) in [(NEAR, &ALL[..]), (NEAR, &["a"]), (FAR, &ALL)] {
+            for (typos, gap_ms) in [(0, 1_500), (4, 50)] {
+                let mut net = formed_in(regions, &quota);
+                submit(&mut net, "b", Op::Debit, typos);
+                net.run(SECOND);
+                let (granted, wait_ns) = log_in(&mut net, names, 20, gap_ms, &Settlement::Release);
+                let case = format!("{typos} typos at {names:?} in {regions:?} and {quota:?}");
+                assert!(granted >= 5 && wait_ns == SECOND, "{granted}, {wait_ns} ns, {case}");
+                assert_eq!(steps(&mut net), [0; 3], "{case}");
+            }
+        }
     }
 }
 

@@ -15,7 +15,7 @@ impl Share {
     }
 
     /// The units that this node's deferred checks will surely take if they can.
-    pub(in crate::bucket) fn waiting_units(&self) -> u64 {
+    pub(crate) fn waiting_units(&self) -> u64 {
         if self.own.is_in_doubt { 0 } else { self.own.waiting }
     }
 

@@ -108,7 +108,7 @@ fn spend_meanwhile<'p>(
             rule.hold = Some(hold_of(rule_check, request, reset_after));
         }
     }
-    LeaderQuestion { reply, rules, _guard: holds::protect(request.state, rule_checks) }
+    LeaderQuestion { reply, rules, _guard: holds::protect(request, rule_checks) }
 }
 
 impl RuleCheck<'_> {

@@ -10,7 +10,7 @@ use crate::check::outcome::Ending;
 use crate::check::ticket::{Ticket, TicketMatch, rematch};
 use crate::check::verdicts::verdict;
 use crate::counters::RuleEvent;
-use crate::lockout::{Attempt, blocked_denial, blocked_reading};
+use crate::lockout::{Attempt, Shortfall, blocked_denial, blocked_reading};
 use crate::model::{BucketHold, BucketId, Op, Reason, TakenBucket, Verdict, Wait};
 use crate::plan::Rule;
 use crate::state::PinnedPlan;
@@ -128,15 +128,24 @@ impl AskedRule {
                 let spent = &mut Spent::from_exact((&taken.usage, 0), parameters, shard.now);
                 outcome.denial = LocalBucket { parameters, spent, now: shard.now }.test(cost);
             }
-            Some((taken, _)) if blocked_for == Wait::ZERO => {
+            Some((taken, parameters)) if blocked_for == Wait::ZERO => {
                 lockouts
                     .unexplained
                     .record(hash, stages.now_ns.saturating_sub(taken.delay.to_ns()));
-                if intent.op == Op::Check {
-                    let is_reservation = intent.is_reservation;
-                    let attempt =
-                        Attempt { rule, hash, cost, is_reservation, denial: outcome.denial };
-                    blocked_for = lockouts.block(&mut shard, attempt, &stages.state.counters);
+                let is_reservation = intent.is_reservation;
+                let denial = outcome.denial;
+                let attempt = Attempt { rule, hash, cost: taken.units, is_reservation, denial };
+                let spent = &mut Spent::from_exact((&taken.usage, 0), parameters, shard.now);
+                let bucket = LocalBucket { parameters, spent, now: shard.now };
+                let shortfall = Shortfall::of_local(&bucket, attempt.cost);
+                if intent.op == Op::Check
+                    && let Some(excess) = lockouts.local_excess(&bucket, attempt)
+                {
+                    let counters = &stages.state.counters;
+                    blocked_for = lockouts.handle_excess(&mut shard, attempt, excess, counters);
+                }
+                if blocked_for == Wait::ZERO {
+                    outcome.denial = lockouts.shortened_denial(&mut shard, attempt, shortfall);
                 }
             }
             _ => {}

@@ -1,8 +1,8 @@
 //! The rule check of a limit with a lockout.
 
 use super::{Counting, LockedRequest, RuleCheck};
-use crate::check::intent::RuleMatch;
-use crate::lockout::{Attempt, blocked_denial};
+use crate::check::intent::{Intent, RuleMatch};
+use crate::lockout::{Attempt, Shortfall, blocked_denial};
 use crate::model::{Op, Wait};
 
 impl<'p> RuleCheck<'p> {
@@ -21,28 +21,58 @@ impl<'p> RuleCheck<'p> {
         }
     }
 
-    /// Starts a block if the tested request exceeds the limit.
+    /// Lets the lockout judge the tested request, which may start a block.
     #[cold]
     pub(in crate::check) fn judge_excess(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let RuleMatch { rule, hash: Some(hash), cost, .. } = self.matched else { return };
-        let is_reservation = request.intent.is_reservation;
-        let attempt = Attempt { rule, hash, cost, is_reservation, denial: self.denial };
+        let Some(attempt) = self.attempt(request.intent) else { return };
         let lockouts = &request.state.reactions.lockouts;
+        if self.blocked_for != Wait::ZERO || matches!(request.intent.op, Op::Refund | Op::Reset) {
+            return lockouts.forget_denials(attempt.hash);
+        }
         let shard = &mut request.shards[self.shard];
-        let is_whole_limit = match &self.counting {
-            _ if self.blocked_for != Wait::ZERO || request.intent.op != Op::Check => false,
-            Counting::Local => true,
-            Counting::Replicated(_) => {
-                lockouts.is_excess(&shard.replicated(&mut self.bucket), attempt)
+        let excess = match &self.counting {
+            _ if request.intent.op != Op::Check => None,
+            Counting::Local => lockouts.local_excess(&shard.local(&mut self.bucket), attempt),
+            Counting::Replicated(share) => {
+                lockouts.replicated_excess(&shard.replicated(&mut self.bucket), share, attempt)
             }
-            _ => false,
+            _ => None,
         };
-        if is_whole_limit {
-            self.blocked_for = lockouts.block(shard, attempt, &request.state.counters);
+        if let Some(excess) = excess {
+            self.blocked_for =
+                lockouts.handle_excess(shard, attempt, excess, &request.state.counters);
             self.denial = blocked_denial(self.denial, self.blocked_for);
         }
-        if self.blocked_for != Wait::ZERO {
-            lockouts.forget_denials(hash);
-        }
+        self.shorten_wait(request);
+    }
+
+    /// Shortens the wait of a denial that only open reservations cause.
+    pub(in crate::check) fn shorten_wait(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let Some(attempt) = self.attempt(request.intent) else { return };
+        let shard = &mut request.shards[self.shard];
+        let shortfall = match self.counting {
+            _ if attempt.wait().is_none() || self.blocked_for != Wait::ZERO => return,
+            Counting::Local | Counting::Mirrored { is_part: false, .. } => {
+                Shortfall::of_local(&shard.local(&mut self.bucket), attempt.cost)
+            }
+            Counting::Replicated(_) => {
+                Shortfall::of_replicated(&shard.replicated(&mut self.bucket), attempt.cost)
+            }
+            _ => return,
+        };
+        self.denial = request.state.reactions.lockouts.shortened_denial(shard, attempt, shortfall);
+    }
+
+    /// `None` means that the rule has no lockout, or no bucket for the request.
+    fn attempt(&self, intent: &Intent) -> Option<Attempt<'p>> {
+        let RuleMatch { rule, hash, cost, .. } = self.matched;
+        let hash = hash.filter(|_| rule.lockout.is_some())?;
+        Some(Attempt {
+            rule,
+            hash,
+            cost,
+            is_reservation: intent.is_reservation,
+            denial: self.denial,
+        })
     }
 }

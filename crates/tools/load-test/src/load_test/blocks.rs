@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use lab::worst_window::DecisionInterval;
-use limiter::Reason;
 use limiter::replication::RoundTrip;
+use limiter::{Quota, Reason};
 use serde::Serialize;
 
 use super::limits::TestedRule;
@@ -105,7 +105,7 @@ impl<'r> BlockJudge<'r> {
     }
 
     /// The time in which every member must block the key. There is none to judge if the limit alone
-    /// would deny for as long, or if the key reserves, which can keep a block from starting.
+    /// would deny for as long, or if the key reserves, which delays a block.
     fn first_block(&mut self, attempts: &[Attempt<'_>]) -> Option<DecisionInterval> {
         if attempts.iter().any(|it| it.check.hold_ns.is_some()) {
             return None;
@@ -151,8 +151,12 @@ impl<'r> BlockJudge<'r> {
         None
     }
 
-    /// Whether a node cannot put this denial down to its lag, even if that is twice as long.
+    /// Whether a node cannot put this denial down to its lag, even if that is twice as long. Nor may
+    /// it be the estimate of a sliding window.
     fn is_clear_excess(&self, answer: &Answer) -> bool {
+        if matches!(self.rule.quota(), Quota::SlidingWindow { .. }) {
+            return false;
+        }
         let may_lag = self.recording.cluster.members.len() > 1 && !self.rule.rule.is_exact();
         !may_lag
             || answer.retry_after_ns >= Some(self.lag_ns().saturating_mul(2).min(self.length_ns))
