@@ -3,6 +3,7 @@ package httplimit
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"sync/atomic"
 	"time"
 
@@ -22,8 +23,9 @@ type attempt struct {
 	middleware *middleware
 	// reservations has one element for each reading of the path that a node has allowed.
 	reservations []*renewedReservation
-	// hasFailed is also set by inner middleware, which may run in another goroutine.
-	hasFailed atomic.Bool
+	// These say that the response was a failure, that the server had an error, and that the caller
+	// left early. Inner middleware sets them too, and may run in another goroutine.
+	hasFailed, hasError, hasHungUp atomic.Bool
 }
 
 // reserve stands in for [rlnode.Client.Check].
@@ -39,10 +41,34 @@ func (a *attempt) reserve(ctx context.Context, request rlnode.Request) (rlnode.A
 	return reservation.Answer, nil
 }
 
-// fail makes the request count as a failure. a may be nil.
-func (a *attempt) fail() {
+// handleHangUp notes that the caller has left early. a may be nil.
+func (a *attempt) handleHangUp() {
 	if a != nil {
+		a.hasHungUp.Store(true)
+	}
+}
+
+// handleHeader judges a response by the outcome of this or an inner middleware.
+func (a *attempt) handleHeader(outcome *Outcome, status int, header http.Header) {
+	// An inner handler that recovers from a panic leaves only status 500.
+	if status == http.StatusInternalServerError || status/100 == 5 && a.middleware.errorUnit != "" {
+		a.hasError.Store(true)
+	}
+	if outcome.isFailure(status, header) {
 		a.hasFailed.Store(true)
+	}
+}
+
+// chargedUnit returns the reserved unit that the request costs, or "" after a success.
+func (a *attempt) chargedUnit(hasExpired bool) string {
+	switch m := a.middleware; {
+	// An error explains why a caller has left, but it does not excuse a wrong guess.
+	case a.hasError.Load() && !a.hasFailed.Load():
+		return cmp.Or(m.errorUnit, m.outcome.Unit)
+	case a.hasFailed.Load() || a.hasHungUp.Load() || hasExpired:
+		return m.outcome.Unit
+	default:
+		return ""
 	}
 }
 
@@ -70,18 +96,20 @@ func (a *attempt) settle(ctx context.Context) {
 func (a *attempt) commit(ctx context.Context, reservation *renewedReservation) {
 	m := a.middleware
 	reservation.stopRenewals()
+	charged := a.chargedUnit(reservation.timeLeft() <= 0)
 	var costs []rlnode.Cost
-	if m.outcome.Unit != "" {
-		costs = []rlnode.Cost{{Unit: m.outcome.Unit}}
-		if a.hasFailed.Load() || reservation.timeLeft() <= 0 {
-			costs[0].Amount = 1
+	for _, unit := range m.reservedUnits() {
+		cost := rlnode.Cost{Unit: unit}
+		if unit == charged {
+			cost.Amount = 1
 		}
+		costs = append(costs, cost)
 	}
 	settled, err := reservation.Commit(ctx, costs...)
 	if err != nil {
 		m.warnLostCommit(ctx, err, time.Now())
 	} else if len(settled.UnknownUnits) > 0 {
-		m.warnUnknownUnit(ctx, time.Now())
+		m.warnUnknownUnit(ctx, settled.UnknownUnits[0], time.Now())
 	}
 }
 

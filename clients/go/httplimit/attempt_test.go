@@ -60,6 +60,7 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 		"GET copy-nothing 401":         1,
 		"GET 404":                      0,
 		"GET 500":                      1,
+		"GET 503":                      0,
 		"GET mark write":               1,
 		"GET write panic":              1,
 		"GET leave":                    1,
@@ -89,6 +90,51 @@ func TestTheEndOfAHandlerDecidesTheCommit(t *testing.T) {
 				want(t, s.costsOf(t, "commit", 1), []costs{{"failures": failures}})
 			}()
 			s.serve(request(steps[0], "/").WithContext(ctx))
+		})
+	}
+}
+
+// As failures, the errors of an outage got the application's users blocked.
+func TestErrorsCanHaveTheirOwnUnit(t *testing.T) {
+	for script, cost := range map[string]costs{
+		"200":       {"failures": 0, "errors": 0},
+		"401":       {"failures": 1, "errors": 0},
+		"500":       {"failures": 0, "errors": 1},
+		"503":       {"failures": 0, "errors": 1},
+		"panic":     {"failures": 0, "errors": 1},
+		"401 panic": {"failures": 1, "errors": 0},
+		"leave":     {"failures": 1, "errors": 0},
+		"leave 504": {"failures": 0, "errors": 1},
+	} {
+		t.Run(script, func(t *testing.T) {
+			s := start(t, Options{}, granting).with(ErrorUnit("errors"), wrongPassword)
+			ctx, leave := context.WithCancel(context.Background())
+			defer leave()
+			s.handler = func(w http.ResponseWriter, _ *http.Request) {
+				for _, step := range strings.Fields(script) {
+					act(w, step, leave)
+				}
+			}
+			defer func() {
+				want(t, recover() != nil, strings.HasSuffix(script, "panic"))
+				want(t, s.costsOf(t, "reserve", 1), []costs{{"failures": 1, "errors": 1}})
+				want(t, s.costsOf(t, "commit", 1), []costs{cost})
+			}()
+			s.serve(request("GET", "/").WithContext(ctx))
+		})
+	}
+}
+
+func TestAnErrorUnitNeedsFailuresInAnotherUnit(t *testing.T) {
+	for unit, other := range map[string]Feature{
+		"requests": wrongPassword,
+		"failures": wrongPassword,
+		"slots":    ByOutcome(Outcome{}),
+		"alone":    NoHeaders(),
+	} {
+		t.Run(unit, func(t *testing.T) {
+			defer func() { want(t, recover() != nil, true) }()
+			NewWith(nil, Options{}, other, ErrorUnit(unit))
 		})
 	}
 }

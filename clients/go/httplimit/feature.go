@@ -60,6 +60,18 @@ func ByOutcome(outcome Outcome) Feature {
 	return func(m *middleware) { m.outcome = &outcome }
 }
 
+// ErrorUnit makes a panic or a 5xx status cost one of unit instead of a failure, unless the [Outcome]
+// selects the response. Give the unit a limit without a lockout, so that an outage blocks nobody.
+//
+// ErrorUnit panics if unit is empty or "requests". [NewWith] panics unless [ByOutcome] counts failures
+// in another unit.
+func ErrorUnit(unit string) Feature {
+	if unit == "" || unit == unitRequests {
+		panic("httplimit: every request costs the unit `" + unit + "`; name another one")
+	}
+	return func(m *middleware) { m.errorUnit = unit }
+}
+
 // OnDenied lets respond write the response that replaces the middleware's 429. The status stays 429
 // unless respond sets another. The middleware adds the headers that respond has not set. If respond
 // panics, the request gets the usual 429.
@@ -73,16 +85,20 @@ func NoHeaders() Feature {
 }
 
 func (o *Outcome) isFailure(status int, header http.Header) bool {
-	// An inner handler that recovers from a panic leaves only this status.
-	return status == http.StatusInternalServerError || slices.Contains(o.Statuses, status) ||
-		o.IsFailure != nil && o.IsFailure(status, header)
+	return slices.Contains(o.Statuses, status) || o.IsFailure != nil && o.IsFailure(status, header)
+}
+
+// reservedUnits returns the units of which a request reserves one each.
+func (m *middleware) reservedUnits() []string {
+	return slices.DeleteFunc([]string{m.outcome.Unit, m.errorUnit}, func(unit string) bool { return unit == "" })
 }
 
 // estimate returns the costs to reserve.
-func (o *Outcome) estimate(usual []rlnode.Cost) []rlnode.Cost {
-	if o.Unit == "" {
-		return usual
+func (m *middleware) estimate(usual []rlnode.Cost) []rlnode.Cost {
+	costs := slices.Clone(usual)
+	for _, unit := range m.reservedUnits() {
+		costs = slices.DeleteFunc(costs, func(c rlnode.Cost) bool { return c.Unit == unit })
+		costs = append(costs, rlnode.Cost{Unit: unit, Amount: 1})
 	}
-	others := slices.DeleteFunc(slices.Clone(usual), func(c rlnode.Cost) bool { return c.Unit == o.Unit })
-	return append(others, rlnode.Cost{Unit: o.Unit, Amount: 1})
+	return costs
 }

@@ -61,7 +61,7 @@ func New(client *rlnode.Client, options Options) func(http.Handler) http.Handler
 	return NewWith(client, options)
 }
 
-// NewWith is like [New], with any of the features [ByOutcome], [OnDenied] and [NoHeaders].
+// NewWith is like [New], with any of the features [ByOutcome], [ErrorUnit], [OnDenied] and [NoHeaders].
 func NewWith(client *rlnode.Client, options Options, features ...Feature) func(http.Handler) http.Handler {
 	if options.Key != nil && options.KeyHeader != "" {
 		panic("httplimit: give `Key` or `KeyHeader`, not both")
@@ -75,6 +75,9 @@ func NewWith(client *rlnode.Client, options Options, features ...Feature) func(h
 	m := &middleware{client: client, options: options}
 	for _, apply := range features {
 		apply(m)
+	}
+	if m.errorUnit != "" && (m.outcome == nil || m.outcome.Unit == "" || m.outcome.Unit == m.errorUnit) {
+		panic("httplimit: `ErrorUnit` needs `ByOutcome` with failures, and must differ from their unit")
 	}
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.serve(w, r, next) })
@@ -95,6 +98,7 @@ type middleware struct {
 	options Options
 	// outcome is nil without [ByOutcome]. Its unit is empty if it only holds slots.
 	outcome      *Outcome
+	errorUnit    string
 	onDenied     func(http.ResponseWriter, *http.Request, rlnode.Answer)
 	omitsHeaders bool
 	preflights   preflightMemory
@@ -136,7 +140,7 @@ func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Han
 		a.attempt = &attempt{middleware: m}
 		defer a.attempt.settle(ctx)
 		spend = a.attempt.reserve
-		check.request.Costs = m.outcome.estimate(check.request.Costs)
+		check.request.Costs = m.estimate(check.request.Costs)
 	}
 	switch a.answer, err = m.decide(ctx, &check, spend); {
 	case err != nil:
@@ -145,7 +149,7 @@ func (m *middleware) serve(w http.ResponseWriter, r *http.Request, next http.Han
 		m.refuse(w, r, denial(&a.answer))
 	// After an earlier admission, the request has had its turn in the queue.
 	case earlier == nil && !sleep(r.Context(), a.answer.Delay):
-		a.attempt.fail()
+		a.attempt.handleHangUp()
 		m.refuse(w, r, refusal{status: http.StatusServiceUnavailable, detail: "the request ended in the queue"})
 	default:
 		m.admit(w, r, next, a)
@@ -179,17 +183,13 @@ func (m *middleware) admit(w http.ResponseWriter, r *http.Request, next http.Han
 	})
 }
 
-// run calls the handler, and reports a failure to a unless that is nil.
+// run calls the handler, and reports its outcome to a unless that is nil.
 func (m *middleware) run(w http.ResponseWriter, r *http.Request, next http.Handler, a *attempt, onHeader func(int)) {
 	wrapped := &responseWriter{ResponseWriter: w, onHeader: onHeader}
 	hasReturned := false
 	if a != nil {
-		wrapped.observer = newObserver(r, m.outcome)
-		defer func() {
-			if !hasReturned || !wrapped.observer.hasSucceeded() {
-				a.fail()
-			}
-		}()
+		wrapped.observer = newObserver(r, m.outcome, a)
+		defer func() { wrapped.observer.handleEnd(hasReturned) }()
 	}
 	next.ServeHTTP(wrapped.withPush(), r)
 	// The server answers 200 for a handler that has written nothing.

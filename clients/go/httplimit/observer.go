@@ -13,14 +13,13 @@ import (
 type observer struct {
 	request *http.Request
 	outcome *Outcome
-	// hasGoodHeader says that the header was no failure, and that the caller was still there for it.
-	hasGoodHeader bool
+	attempt *attempt
 	// bytesLeft is what the caller still lacks of the body.
 	bytesLeft int64
 }
 
-func newObserver(r *http.Request, outcome *Outcome) *observer {
-	return &observer{request: r, outcome: outcome, bytesLeft: math.MaxInt64}
+func newObserver(r *http.Request, outcome *Outcome, a *attempt) *observer {
+	return &observer{request: r, outcome: outcome, attempt: a, bytesLeft: math.MaxInt64}
 }
 
 // isAwaited reports whether the caller is still there. Ask before a write, because the caller may
@@ -30,10 +29,13 @@ func (o *observer) isAwaited() bool {
 }
 
 func (o *observer) handleHeader(status int, header http.Header) {
+	if o == nil {
+		return
+	}
+	o.attempt.handleHeader(o.outcome, status, header)
 	if !o.isAwaited() {
 		return
 	}
-	o.hasGoodHeader = !o.outcome.isFailure(status, header)
 	// Callers need not read the body of a redirect.
 	if o.request.Method == http.MethodHead || status < 200 || status == http.StatusNoContent || status/100 == 3 {
 		o.bytesLeft = 0
@@ -52,7 +54,11 @@ func track[N int | int64](o *observer, write func() (N, error)) (N, error) {
 	return n, err
 }
 
-// hasSucceeded is valid once the handler has returned.
-func (o *observer) hasSucceeded() bool {
-	return o.hasGoodHeader && (o.bytesLeft <= 0 || o.isAwaited())
+// handleEnd follows the handler, which has either returned or panicked.
+func (o *observer) handleEnd(hasReturned bool) {
+	if !hasReturned {
+		o.attempt.hasError.Store(true)
+	} else if o.bytesLeft > 0 && !o.isAwaited() {
+		o.attempt.handleHangUp()
+	}
 }

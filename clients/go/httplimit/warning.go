@@ -47,10 +47,10 @@ func (m *middleware) warnLostCommit(ctx context.Context, err error, now time.Tim
 	}
 }
 
-func (m *middleware) warnUnknownUnit(ctx context.Context, now time.Time) {
+func (m *middleware) warnUnknownUnit(ctx context.Context, unit string, now time.Time) {
 	if requests := m.unknownUnits.add(now); requests > 0 {
-		m.options.Logger.WarnContext(ctx, "rlnode: no limit counts the unit; set `unit` in the limit for failures",
-			"unit", m.outcome.Unit, "requests", requests)
+		m.options.Logger.WarnContext(ctx, "rlnode: no limit counts the unit; set it as the `unit` of a limit",
+			"unit", unit, "requests", requests)
 	}
 }
 

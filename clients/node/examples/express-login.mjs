@@ -1,11 +1,14 @@
-// A login that counts only wrong passwords, by address and by account. docs/guide/login.md has the
-// limits.
+// A login that counts wrong passwords and its own errors separately, by address and by account.
+// docs/guide/login.md has the limits.
 //   curl -i localhost:3000/login --json '{"account": "ann", "password": "guess"}'
 import express from "express";
 import { Client } from "rlnode";
 import { rateLimit } from "rlnode/express";
 
-const options = { client: new Client({ onSilence: "deny" }), outcome: { failures: [401, 403] } };
+const options = {
+  client: new Client({ onSilence: "deny" }),
+  outcome: { failures: [401, 403], errorUnit: "errors" },
+};
 // Use the spelling by which you look the account up.
 const accountOf = (/** @type {Login} */ { body }) =>
   typeof body?.account === "string" ? body.account.normalize("NFKC").trim().toLowerCase() : "";

@@ -9,7 +9,14 @@ import { isDeepStrictEqual } from "node:util";
 import { addressKey, addressOf, keepAddresses } from "./caller.js";
 import type { Client } from "./client.js";
 import { crossOriginCall, type OwnHeaders, PreflightMemory } from "./cors.js";
-import { Hold, type OutcomeOptions, type Reply, unitOf, validateOutcome } from "./outcome.js";
+import {
+  Hold,
+  type OutcomeOptions,
+  type Reply,
+  reservedUnits,
+  unitOf,
+  validateOutcome,
+} from "./outcome.js";
 import { routedEndpoints } from "./path.js";
 import { ATTRIBUTES_MAX, byUnit } from "./request.js";
 import type { Reservation } from "./reservation.js";
@@ -91,7 +98,7 @@ interface Passage {
 /** What has admitted each request. */
 const passed = new WeakMap<object, Passage[]>();
 
-/** Counts `request` as a failure, whatever its status will be. */
+/** Counts `request` as an error of the server, whatever its status will be. */
 export function handleException(request: object): void {
   for (const { hold } of passed.get(request) ?? []) hold?.handleException();
 }
@@ -227,8 +234,8 @@ export class Gate<Request extends HttpRequest> {
     for (const { hold } of equals)
       if (hold && hold.unit === undefined)
         await Promise.race([hold.end(), sleep(HANDOVER_MS_MAX, null, { ref: false })]);
-    const [cost, unit] = [byUnit(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1)), unitOf(outcome)];
-    if (unit !== undefined) cost.set(unit, 1);
+    const cost = byUnit(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1));
+    for (const unit of reservedUnits(outcome)) cost.set(unit, 1);
     const readings = checks.map((it) => ({ ...it, cost: Object.fromEntries(cost) }));
     const held: Reservation[] = [];
     try {

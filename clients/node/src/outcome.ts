@@ -11,19 +11,24 @@ import type { Reservation } from "./reservation.js";
 export interface OutcomeOptions {
   /**
    * The statuses that cost one `unit`, or a function that is not async. A hang-up, status 500 and
-   * an expiry always cost one. Without it, the middleware only holds slots.
+   * an expiry cost one too, but see `errorUnit`. Without it, the middleware only holds slots.
    */
   failures?:
     readonly number[] | ((status: number, headers: OutgoingHttpHeaders) => boolean) | undefined;
   /** The unit of the limits that count failures. The default is `"failures"`. */
   unit?: string | undefined;
+  /**
+   * The unit that an exception or a 5xx status costs instead of `unit`, unless `failures` selects
+   * the response. Give it a limit without a lockout, so that an outage blocks nobody.
+   */
+  errorUnit?: string | undefined;
   /** How long a reservation outlives a crashed process. The default is the node's. */
   ttlMs?: number | undefined;
 }
 
 /** Throws if the option is invalid. A mistake in plain JavaScript must not leave a login open. */
 export function validateOutcome(outcome: OutcomeOptions): void {
-  const { failures = [], unit, ttlMs, ...unknown } = outcome;
+  const { failures = [], unit, errorUnit, ttlMs, ...unknown } = outcome;
   const isStatus = (it: number) => Number.isInteger(it) && it >= 100 && it <= 599;
   const isRule =
     typeof failures === "function" || (Array.isArray(failures) && failures.every(isStatus));
@@ -32,14 +37,25 @@ export function validateOutcome(outcome: OutcomeOptions): void {
       `outcome \`${inspect(outcome)}\` is invalid; write it like { failures: [401, 403] }`,
     );
   }
-  if (unit === "" || unit === "requests")
-    throw new TypeError(`every request costs the unit \`${unit}\`; name another one`);
-  encodeReserve("-", { cost: { [unit ?? DEFAULT_UNIT]: 1 }, ttlMs }, null);
+  for (const name of [unit ?? DEFAULT_UNIT, errorUnit]) {
+    if (name === "" || name === "requests")
+      throw new TypeError(`every request costs the unit \`${name}\`; name another one`);
+    if (name !== undefined) encodeReserve("-", { cost: { [name]: 1 }, ttlMs }, null);
+  }
+  if (errorUnit !== undefined && (typeof errorUnit !== "string" || errorUnit === unitOf(outcome)))
+    throw new TypeError("`errorUnit` must name another unit than that of the failures");
+  if (errorUnit !== undefined && !outcome.failures)
+    throw new TypeError("`errorUnit` needs `failures`; write it like { failures: [401, 403] }");
 }
 
-/** The unit to reserve, if any. */
+/** The unit of failures, if any. */
 export function unitOf({ failures, unit = DEFAULT_UNIT }: OutcomeOptions): string | undefined {
   return failures && unit;
+}
+
+/** The units of which a request reserves one each. */
+export function reservedUnits(outcome: OutcomeOptions): string[] {
+  return [unitOf(outcome), outcome.errorUnit].filter((it) => it !== undefined);
 }
 
 /** A response, with the framework's view of its headers. */
@@ -53,6 +69,7 @@ export class Hold {
   readonly unit: string | undefined;
   /** Inner middleware with the same unit adds its own. */
   readonly outcomes: OutcomeOptions[];
+  readonly #outcome: OutcomeOptions;
   readonly #reservations: Reservation[];
   readonly #socket: Socket;
   readonly #reply: Reply;
@@ -63,7 +80,8 @@ export class Hold {
   #bodyBytes = 0;
   #isHandlerOver = false;
   #isClosed = false;
-  #hasFailed = false;
+  #hasThrown = false;
+  #hasHungUp = false;
 
   constructor(
     outcome: OutcomeOptions,
@@ -74,6 +92,7 @@ export class Hold {
   ) {
     this.unit = unitOf(outcome);
     this.outcomes = [outcome];
+    this.#outcome = outcome;
     this.#reservations = reservations;
     this.#socket = socket;
     this.#reply = reply;
@@ -85,7 +104,7 @@ export class Hold {
   }
 
   handleException(): void {
-    this.#hasFailed = true;
+    this.#hasThrown = true;
   }
 
   /** Commits, once. It never rejects. */
@@ -93,7 +112,7 @@ export class Hold {
     clearTimeout(this.#timer);
     const reservations = this.#reservations.splice(0);
     if (reservations.length === 0) return;
-    const cost = this.unit === undefined ? undefined : { [this.unit]: Number(this.#isFailure()) };
+    const cost = this.unit === undefined ? undefined : this.#cost();
     try {
       for (const settled of await Promise.all(reservations.map((it) => it.commit(cost)))) {
         if (settled.silence) this.#warn(UNSETTLED, settled.silence);
@@ -138,16 +157,32 @@ export class Hold {
     const { headersSent, statusCode: status, req: request } = this.#reply.raw;
     const needsBody = request.method !== "HEAD" && status !== 204 && Math.floor(status / 100) !== 3;
     const hasBody = this.#bodyBytes >= Number(this.#reply.getHeaders()["content-length"]);
-    this.#hasFailed ||= !headersSent || (needsBody && !hasBody);
+    this.#hasHungUp = !headersSent || (needsBody && !hasBody);
     // A stream usually stops without a call of `end`, and any other handler may.
     if (headersSent || this.#isHandlerOver) void this.end();
     else this.#giveUpAtMs = performance.now() + this.#ttlMs;
   }
 
-  #isFailure(): boolean {
+  #cost(): Record<string, number> {
+    const charged = this.#chargedUnit();
+    return Object.fromEntries(
+      reservedUnits(this.#outcome).map((it) => [it, Number(it === charged)]),
+    );
+  }
+
+  #chargedUnit(): string | undefined {
+    const { errorUnit } = this.#outcome;
     const status = this.#reply.raw.statusCode;
+    // An error explains why a caller has left, but it does not excuse a wrong guess.
+    if (errorUnit !== undefined && (this.#hasThrown || Math.floor(status / 100) === 5))
+      return this.#isFailure(status) ? this.unit : errorUnit;
     // In express, this status is all that earlier middleware sees of an exception.
-    if (this.#hasFailed || status === 500 || performance.now() >= this.#expiresAtMs) return true;
+    const hasCrashed = this.#hasThrown || status === 500;
+    const isUnfinished = this.#hasHungUp || performance.now() >= this.#expiresAtMs;
+    return hasCrashed || isUnfinished || this.#isFailure(status) ? this.unit : undefined;
+  }
+
+  #isFailure(status: number): boolean {
     try {
       return this.outcomes.some(({ failures }) =>
         typeof failures === "function"

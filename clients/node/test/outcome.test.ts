@@ -62,6 +62,7 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
       [answering(404), LOGIN, { failures: 0 }],
       [answering(401), LOGIN, { failures: 1 }],
       [crash, LOGIN, { failures: 1 }],
+      [answering(503), LOGIN, { failures: 0 }],
       [answering(401), { outcome: {} }, {}],
       [answering(200), { outcome: { failures: crash } }, { failures: 1 }],
       [
@@ -74,6 +75,28 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
       const { url, committed } = await setUp(t, handler, options);
       await fetch(url);
       assert.deepEqual(await committed(), cost);
+    }
+  });
+
+  // As failures, the errors of an outage got the application's users blocked.
+  test(`${name}: errors can have their own unit`, async (t) => {
+    const afterHangUp = (status: number) => (it: ServerResponse) =>
+      it.once("close", () => it.writeHead(status).end()).socket?.destroy();
+    const cases: [Handler, object][] = [
+      [answering(200), {}],
+      [answering(401), { failures: 1 }],
+      [answering(501), { failures: 1 }],
+      [answering(503), { errors: 1 }],
+      [crash, { errors: 1 }],
+      [afterHangUp(200), { failures: 1 }],
+      [afterHangUp(504), { errors: 1 }],
+    ];
+    const outcome = { failures: [501], errorUnit: "errors" };
+    for (const [handler, cost] of cases) {
+      const { node, url, committed } = await setUp(t, handler, { outcome }, LOGIN);
+      await fetch(url).catch(() => undefined);
+      assert.deepEqual(await committed(), { failures: 0, errors: 0, ...cost });
+      assert.equal(node.checks[0]?.costs.errors, 1);
     }
   });
 
@@ -173,7 +196,15 @@ for (const [name, serve] of Object.entries({ express: onExpress, fastify: onFast
   });
 
   test(`${name}: an invalid outcome fails at the start`, async () => {
-    const invalid = [[401], { failure: [401] }, { failures: ["401"] }, { unit: "" }, { ttlMs: -1 }];
+    const invalid = [
+      [401],
+      { failure: [401] },
+      { failures: ["401"] },
+      { unit: "" },
+      { ttlMs: -1 },
+      { errorUnit: "errors" },
+      ...["", "requests", "failures", true].map((errorUnit) => ({ failures: [401], errorUnit })),
+    ];
     for (const outcome of invalid) await assert.rejects(serve([{ outcome } as Options], crash));
   });
 }

@@ -29,11 +29,14 @@ class Outcome:
 
     failures: Collection[int] | Callable[[int, Mapping[str, str]], bool] | None = None
     """The statuses that cost one `unit`, or a function of the status and the headers, whose names
-    are in lower case. A hang-up, an exception, status 500 and an expiry always cost one. With
-    `None`, the middleware only holds slots."""
+    are in lower case. A hang-up, an exception, status 500 and an expiry cost one too, but see
+    `error_unit`. With `None`, the middleware only holds slots."""
     _: KW_ONLY
     unit: str = "failures"
     """The unit of the limits that count failures."""
+    error_unit: str | None = None
+    """The unit that an exception or a 5xx status costs instead of `unit`, unless `failures` selects
+    the response. Give it a limit without a lockout, so that an outage blocks nobody."""
     ttl_s: float | None = None
     """How long a reservation outlives a crashed process. The default is the node's."""
 
@@ -44,14 +47,22 @@ class Outcome:
         is_list = isinstance(failures, Collection) and all(it in range(100, 600) for it in failures)
         if not (is_list or failures is None or callable(failures)):
             raise ValueError(f"`{failures!r}` is not a list of statuses; write it like [401, 403]")
-        if self.unit in ("", "requests"):
-            raise ValueError(f"every request costs the unit `{self.unit}`; name another one")
-        encode_reserve(Check("-", cost={self.unit: 1}), None, self.ttl_s)
+        for unit in (it for it in (self.unit, self.error_unit) if it is not None):
+            if unit in ("", "requests"):
+                raise ValueError(f"every request costs the unit `{unit}`; name another one")
+            encode_reserve(Check("-", cost={unit: 1}), None, self.ttl_s)
+        if self.error_unit and unit_of(self) in (None, self.error_unit):
+            raise ValueError("`error_unit` needs `failures`, and must differ from their unit")
 
 
 def unit_of(outcome: Outcome) -> str | None:
-    """The unit to reserve, if any."""
+    """The unit of failures, if any."""
     return None if outcome.failures is None else outcome.unit
+
+
+def estimate_of(outcome: Outcome) -> dict[str, int]:
+    """What a request reserves beside its usual costs."""
+    return {unit: 1 for unit in (unit_of(outcome), outcome.error_unit) if unit}
 
 
 class Hold:
@@ -68,6 +79,7 @@ class Hold:
         # Inner middleware with the same unit adds its own.
         self.outcomes = [outcome]
         self.is_complete = False
+        self._error_unit = outcome.error_unit
         self._method = method
         self._warn = warn
         self._ttl_s = min((it.ttl_s for it in reservations if it.ttl_s), default=0)
@@ -75,6 +87,8 @@ class Hold:
         self._bytes_left: int | None = None
         self._needs_body = True
         self._has_failed = False
+        self._has_error = False
+        self._has_hung_up = False
         self._cost: Cost | None = None
 
     @property
@@ -91,7 +105,8 @@ class Hold:
         self.is_complete = self._bytes_left == 0
         self._needs_body = self._method != "HEAD" and status // 100 not in (1, 3)
         # Django and Flask turn an exception into this status before any middleware can see it.
-        self._has_failed |= status == HTTPStatus.INTERNAL_SERVER_ERROR
+        self._has_error |= status == HTTPStatus.INTERNAL_SERVER_ERROR
+        self._has_error |= bool(self._error_unit) and status in range(500, 600)
         for rule in (it.failures for it in self.outcomes if it.failures is not None):
             try:
                 self._has_failed |= bool(rule(status, named) if callable(rule) else status in rule)
@@ -108,17 +123,23 @@ class Hold:
 
     def handle_hang_up(self) -> None:
         """A caller may leave once it has all that it needs."""
-        self._has_failed |= self._needs_body
+        self._has_hung_up |= self._needs_body
 
     def handle_exception(self) -> None:
-        self._has_failed = True
+        self._has_error = True
 
     def _handle_end(self) -> None:
         """Fixes the cost. Later events change nothing."""
         if self.unit and self._cost is None:
-            is_cut = self._needs_body and not self.is_complete
+            is_cut = self._has_hung_up or (self._needs_body and not self.is_complete)
             has_expired = time.monotonic() >= self._expires_at_s
-            self._cost = {self.unit: int(self._has_failed or is_cut or has_expired)}
+            cost = dict.fromkeys(estimate_of(self.outcomes[0]), 0)
+            # An error explains why a caller has left, but it does not excuse a wrong guess.
+            if self._has_error and not self._has_failed:
+                cost[self._error_unit or self.unit] = 1
+            elif self._has_failed or is_cut or has_expired:
+                cost[self.unit] = 1
+            self._cost = cost
 
     def _handle_renewals(self, renewals: Sequence[Settled]) -> None:
         if all(renewals):
@@ -126,8 +147,8 @@ class Hold:
             self._expires_at_s = time.monotonic() + self._ttl_s
 
     def _handle_commit(self, settled: Settled) -> None:
-        if settled.unknown_units:
-            self._warn("no limit counts the unit `%s`; set it as the `unit` of a limit", self.unit)
+        for unit in settled.unknown_units:
+            self._warn("no limit counts the unit `%s`; set it as the `unit` of a limit", unit)
         if settled.silence:
             self._handle_unsettled(settled.silence)
 

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 from ._codec import by_unit
 from ._http import to_peeks
 from ._model import Answer, Check, Error
-from ._outcome import Hold, Outcome, unit_of
+from ._outcome import Hold, Outcome, estimate_of, unit_of
 
 _PASSED = "rlnode.passed"
 # More than any limit admits.
@@ -87,15 +87,15 @@ class Passage(Generic[_H]):
         if outcome is None and not self._is_paid:
             return self.checks
         unit = unit_of(outcome) if outcome else None
-        failure = {unit: 1} if unit else {}
-        cost = by_unit(0 if self._is_paid or self._equals() else self.checks[0].cost) | failure
+        estimate = estimate_of(outcome) if outcome else {}
+        cost = by_unit(0 if self._is_paid or self._equals() else self.checks[0].cost) | estimate
         readings = [replace(it, cost=cost) for it in self.checks]
         # A limit on failures may name the full path, whose other costs are charged already.
         above = self._checks_above_mount()
         if unit and not any(
             it.checks == above and it.hold and it.hold.unit == unit for it in self._outer
         ):
-            readings += [replace(it, cost=by_unit(0) | failure) for it in above]
+            readings += [replace(it, cost=by_unit(0) | estimate) for it in above]
         return readings
 
     @contextmanager

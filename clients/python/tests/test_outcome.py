@@ -128,6 +128,7 @@ def play(
         (Script(404), 0),
         (Script(401), 1),
         (Script(500), 1),
+        (Script(503), 0),
         (Script(crashes=True), 1),
         (Script(hangs_up=True), 1),
         (Script(hangs_up=True, length=2), 0),
@@ -140,6 +141,28 @@ def test_commits_the_outcome(node: ScriptedNode, play: Play, script: Script, fai
     play(script, LOGIN)
     assert costs(node, "reserve") == [{"requests": 1, "failures": 1}]
     assert costs(node, "commit") == [{"failures": failures}]
+
+
+@pytest.mark.parametrize(
+    ("script", "cost"),
+    [
+        (Script(200), {}),
+        (Script(401), {"failures": 1}),
+        (Script(500), {"errors": 1}),
+        (Script(503), {"errors": 1}),
+        (Script(crashes=True), {"errors": 1}),
+        (Script(401, crashes=True), {"failures": 1}),
+        (Script(hangs_up=True), {"failures": 1}),
+        (Script(504, hangs_up=True), {"errors": 1}),
+    ],
+)
+def test_errors_can_have_their_own_unit(
+    node: ScriptedNode, play: Play, script: Script, cost: dict[str, int]
+) -> None:
+    """As failures, the errors of an outage got the application's users blocked."""
+    play(script, {"outcome": Outcome([403], error_unit="errors")}, LOGIN)
+    assert costs(node, "reserve") == [{"requests": 1, "failures": 1, "errors": 1}]
+    assert costs(node, "commit") == [{"failures": 0, "errors": 0} | cost]
 
 
 def test_a_function_judges_and_its_error_is_a_failure(node: ScriptedNode, play: Play) -> None:
@@ -282,16 +305,21 @@ def test_login_example(node: ScriptedNode, monkeypatch: pytest.MonkeyPatch) -> N
         body = b'{"account": " ANN", "password": "%b"}' % password
         inbox.put_nowait({"type": "http.request", "body": body})
         async with client:
-            await app(scope, inbox.get, lambda _: asyncio.sleep(0))
+            with suppress(ConnectionError):
+                await app(scope, inbox.get, lambda _: asyncio.sleep(0))
             await asyncio.to_thread(wait_until, lambda: len(costs(node, "commit")) == commits)
 
     asyncio.run(log_in(b"right", 2))
     asyncio.run(log_in(b"guess", 4))
-    assert costs(node, "commit") == [{"failures": it} for it in (0, 0, 1, 1)]
+    assert costs(node, "commit") == [{"failures": it, "errors": 0} for it in (0, 0, 1, 1)]
     assert [it.key for it in node.records if it.endpoint == "account"] == ["ann"] * 2
+    node.respond = by_op(reserve=replying(decision(granted=[1, 1, 1])))
+    monkeypatch.setattr("fastapi_login.authenticate", Mock(side_effect=ConnectionError))
+    asyncio.run(log_in(b"right", 6))
+    assert costs(node, "commit")[4:] == [{"failures": 0, "errors": 1}] * 2
 
 
-def test_login_example_charges_nobody_for_a_full_client(
+def test_login_example_charges_no_failure_for_a_full_client(
     node: ScriptedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("rlnode.AsyncClient", lambda **_: AsyncClient(timeout_s=PATIENCE_S))
@@ -310,11 +338,19 @@ def test_login_example_charges_nobody_for_a_full_client(
         assert outbox.get_nowait()["status"] == 503
 
     asyncio.run(log_in())
-    assert costs(node, "commit") == [{"failures": 0}]
+    assert costs(node, "commit") == [{"failures": 0, "errors": 1}]
 
 
 @pytest.mark.parametrize(
-    "options", [{"failures": 401}, {"failures": ["401"]}, {"unit": "requests"}, {"ttl_s": -1}]
+    "options",
+    [
+        {"failures": 401},
+        {"failures": ["401"]},
+        {"unit": "requests"},
+        {"ttl_s": -1},
+        {"error_unit": "errors"},
+        *({"failures": [401], "error_unit": it} for it in ("", "requests", "failures")),
+    ],
 )
 def test_refuses_an_invalid_outcome(options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="`"):

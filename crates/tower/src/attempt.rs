@@ -1,48 +1,51 @@
 //! Follows a request that counts by its outcome, from its reservations to their commits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use client::{Answer, RateLimitFields};
 use http::Response;
 use limiter::Request;
+use parking_lot::Mutex;
 
 use crate::backend::NoDecision;
-use crate::outcome::Outcome;
+use crate::outcome::{Ending, Outcome};
 use crate::reservation::{OpenReservation, ReservationTerms};
 
 /// A request that counts by its outcome. Servers drop the future or the body of a request after a
-/// hang-up, an error or a panic, so dropping an incomplete attempt counts a failure.
+/// hang-up or a panic, so an attempt that is dropped before it is complete is no success.
 #[derive(Debug)]
 pub(crate) struct Attempt {
+    terms: Arc<ReservationTerms>,
     pub(crate) tally: Tally,
     /// One for each reading of the path that was allowed.
     reservations: Vec<OpenReservation>,
     is_complete: bool,
 }
 
-/// Where layers report the failure of a request. Nested layers that count the same unit share the flag.
+/// Where layers report the ending of a request. Nested layers that count the same unit share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
+    /// Those of the layer that has reserved, which decide what an error costs.
     terms: Arc<ReservationTerms>,
-    has_failed: Arc<AtomicBool>,
+    ending: Arc<Mutex<Ending>>,
 }
 
 impl Attempt {
     pub(crate) fn new(terms: Arc<ReservationTerms>) -> Self {
-        let tally = Tally { terms, has_failed: Arc::default() };
-        Self { tally, reservations: Vec::new(), is_complete: false }
+        let tally = Tally { terms: Arc::clone(&terms), ending: Arc::default() };
+        Self { terms, tally, reservations: Vec::new(), is_complete: false }
     }
 
     pub(crate) fn outcome(&self) -> &Outcome {
-        &self.tally.terms.outcome
+        &self.terms.outcome
     }
 
     /// Reports to `outer` from now on, if that has reserved all that this attempt needs.
     pub(crate) fn try_join(&mut self, outer: &Tally) -> bool {
         let is_covered = outer.terms.outcome.covers(self.outcome());
         if is_covered {
-            self.tally.has_failed = Arc::clone(&outer.has_failed);
+            self.tally = outer.clone();
         }
         is_covered
     }
@@ -52,7 +55,7 @@ impl Attempt {
         &mut self,
         request: &Request<'_>,
     ) -> Result<(Answer, RateLimitFields), NoDecision> {
-        let terms = &self.tally.terms;
+        let terms = &self.terms;
         let (decided, grant) = terms.backend.reserve(request, terms.outcome.ttl).await?;
         self.reservations.extend(grant.map(|it| OpenReservation::new(Arc::clone(terms), it)));
         Ok(decided)
@@ -61,26 +64,40 @@ impl Attempt {
     /// Judges the application's response.
     pub(crate) fn handle_response<B>(&mut self, response: &Response<B>) {
         if self.outcome().is_failure(response.status(), response.headers()) {
-            self.tally.has_failed.store(true, Ordering::Relaxed);
+            self.report(Ending::Failure);
+        } else if self.tally.terms.outcome.is_error(response.status()) {
+            self.report(Ending::Error);
         }
         // Callers need not read the body of a redirect.
         self.is_complete = response.status().is_redirection();
     }
 
+    /// Settles a request whose service or body has failed.
+    pub(crate) fn abort(self) {
+        if !self.is_complete {
+            self.report(Ending::Error);
+        }
+    }
+
     /// Settles a request whose response has ended, or that the layer has refused.
     pub(crate) fn finish(mut self) {
         self.is_complete = true;
-        let has_failed = self.tally.has_failed.load(Ordering::Relaxed);
-        self.reservations.drain(..).for_each(|it| it.commit(has_failed));
+        let ending = *self.tally.ending.lock();
+        self.reservations.drain(..).for_each(|it| it.commit(ending));
+    }
+
+    fn report(&self, ending: Ending) {
+        let mut greatest = self.tally.ending.lock();
+        *greatest = ending.max(*greatest);
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
         if !self.is_complete {
-            self.tally.has_failed.store(true, Ordering::Relaxed);
+            self.report(if thread::panicking() { Ending::Error } else { Ending::Unfinished });
         }
-        let has_failed = self.tally.has_failed.load(Ordering::Relaxed);
-        self.reservations.drain(..).for_each(|it| it.commit_from_drop(has_failed));
+        let ending = *self.tally.ending.lock();
+        self.reservations.drain(..).for_each(|it| it.commit_from_drop(ending));
     }
 }

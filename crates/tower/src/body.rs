@@ -82,7 +82,11 @@ impl<B: Body> Body for OutcomeBody<B> {
             }
             // Nothing follows the trailers.
             Some(Ok(None)) | None => self.bytes_left = Some(0),
-            Some(Err(_)) => self.attempt = None,
+            Some(Err(_)) => {
+                if let Some(attempt) = self.attempt.take() {
+                    attempt.abort();
+                }
+            }
         }
         self.finish_at_end();
         Poll::Ready(polled)

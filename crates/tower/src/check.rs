@@ -51,13 +51,22 @@ impl HttpCheck {
             .then(|| Self { endpoint: endpoint(request, &decoded), ..self.clone() })
     }
 
-    /// Returns this check with one failure among its costs. If an outer layer has paid the usual
+    /// Returns this check with a cost of one in each of `units`. If an outer layer has paid the usual
     /// costs, they are left out.
-    pub(crate) fn to_estimate(&self, failure_unit: Option<&str>, is_paid: bool) -> Self {
+    pub(crate) fn to_estimate<'u>(
+        &self,
+        units: impl Iterator<Item = &'u str>,
+        is_paid: bool,
+    ) -> Self {
         let mut estimate = self.clone();
-        estimate.other_costs.retain(|(unit, _)| !is_paid && Some(&**unit) != failure_unit);
-        estimate.cost = if is_paid { 0 } else { self.cost };
-        estimate.other_costs.extend(failure_unit.map(|unit| (unit.to_owned(), 1)));
+        if is_paid {
+            estimate.cost = 0;
+            estimate.other_costs.clear();
+        }
+        for unit in units {
+            estimate.other_costs.retain(|(other, _)| other != unit);
+            estimate.other_costs.push((unit.to_owned(), 1));
+        }
         estimate
     }
 

@@ -215,7 +215,7 @@ impl RateLimitLayer {
 
         let tally = attempt.as_ref().map(|it| it.tally.clone());
         let estimate =
-            attempt.as_ref().map(|it| check.to_estimate(it.outcome().failure_unit(), is_paid));
+            attempt.as_ref().map(|it| check.to_estimate(it.outcome().reserved_units(), is_paid));
         let (mut answer, fields) =
             self.decide_readings(request, estimate.as_ref().unwrap_or(&check), attempt).await?;
         if is_paid {

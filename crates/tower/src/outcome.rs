@@ -1,11 +1,11 @@
-//! Says which responses are failures.
+//! Says which responses are failures, and what a request costs.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
-use limiter::DEFAULT_UNIT;
+use limiter::{Costs, DEFAULT_UNIT};
 
 const DEFAULT_FAILURE_UNIT: &str = "failures";
 
@@ -16,10 +16,25 @@ pub struct Outcome {
     /// `None` if the layer only holds slots.
     is_failure: Option<Arc<FailureFunction>>,
     unit: String,
+    error_unit: Option<String>,
     pub(crate) ttl: Option<Duration>,
 }
 
 type FailureFunction = dyn Fn(StatusCode, &HeaderMap) -> bool + Send + Sync;
+
+/// How a request has ended. Of several endings the greatest counts: an error explains why a caller has
+/// left, but it does not excuse a wrong guess.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Ending {
+    #[default]
+    Success,
+    /// The caller has hung up, or the reservation has expired.
+    Unfinished,
+    /// The server has had an error.
+    Error,
+    /// The [`Outcome`] has selected the response.
+    Failure,
+}
 
 impl Outcome {
     /// Counts the responses with one of `statuses` as failures, such as `[401, 403]`.
@@ -44,21 +59,34 @@ impl Outcome {
 
     /// Counts no failures, and only holds the slots of concurrency limits.
     pub fn slots() -> Self {
-        Self { is_failure: None, unit: DEFAULT_FAILURE_UNIT.to_owned(), ttl: None }
+        Self {
+            is_failure: None,
+            unit: DEFAULT_FAILURE_UNIT.to_owned(),
+            error_unit: None,
+            ttl: None,
+        }
     }
 
     /// Names the unit of the limits that count failures. The default is `failures`.
     ///
     /// # Panics
-    /// Panics if `unit` is empty or `requests`, and after [`Self::slots`], which counts no unit.
+    /// Panics if `unit` is empty, `requests` or the unit of errors, and after [`Self::slots`], which
+    /// counts no unit.
     #[track_caller]
     pub fn unit(self, unit: &str) -> Self {
-        assert!(self.is_failure.is_some(), "nothing would count in `{unit}`; name the failures");
-        assert!(
-            !matches!(unit, "" | DEFAULT_UNIT),
-            "every request costs `{unit}`; name another unit"
-        );
+        self.assert_can_count(unit, self.error_unit.as_deref());
         Self { unit: unit.to_owned(), ..self }
+    }
+
+    /// Makes an error, a panic or a 5xx status cost one `unit` instead of a failure, unless this outcome
+    /// selects the response. Give the unit a limit without a lockout, so that an outage blocks nobody.
+    ///
+    /// # Panics
+    /// Panics if `unit` is empty, `requests` or the unit of failures, and after [`Self::slots`].
+    #[track_caller]
+    pub fn error_unit(self, unit: &str) -> Self {
+        self.assert_can_count(unit, self.failure_unit());
+        Self { error_unit: Some(unit.to_owned()), ..self }
     }
 
     /// Sets the time to live of a request's reservation, which the layer renews until the response
@@ -67,17 +95,46 @@ impl Outcome {
         Self { ttl: Some(ttl), ..self }
     }
 
-    pub(crate) fn failure_unit(&self) -> Option<&str> {
+    #[track_caller]
+    fn assert_can_count(&self, unit: &str, other_unit: Option<&str>) {
+        assert!(self.is_failure.is_some(), "nothing would count in `{unit}`; name the failures");
+        assert!(
+            !matches!(unit, "" | DEFAULT_UNIT),
+            "every request costs `{unit}`; name another unit"
+        );
+        assert!(other_unit != Some(unit), "errors and failures both cost `{unit}`; rename one");
+    }
+
+    fn failure_unit(&self) -> Option<&str> {
         self.is_failure.as_ref().map(|_| self.unit.as_str())
     }
 
-    pub(crate) fn is_failure(&self, status: StatusCode, headers: &HeaderMap) -> bool {
-        // An inner layer that catches a panic leaves only this status.
-        status == StatusCode::INTERNAL_SERVER_ERROR
-            || self.is_failure.as_ref().is_some_and(|function| function(status, headers))
+    /// The units of which a request reserves one each.
+    pub(crate) fn reserved_units(&self) -> impl Iterator<Item = &str> {
+        self.failure_unit().into_iter().chain(self.error_unit.as_deref())
     }
 
-    /// Whether a reservation for this outcome has all that `other` would reserve.
+    /// What a request with `ending` costs in those units.
+    pub(crate) fn costs(&self, ending: Ending) -> Costs<'_> {
+        let charged = match ending {
+            Ending::Success => None,
+            Ending::Error => self.error_unit.as_deref().or(self.failure_unit()),
+            Ending::Unfinished | Ending::Failure => self.failure_unit(),
+        };
+        self.reserved_units().map(|it| (it.as_bytes(), u64::from(Some(it) == charged))).collect()
+    }
+
+    pub(crate) fn is_failure(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        self.is_failure.as_ref().is_some_and(|function| function(status, headers))
+    }
+
+    pub(crate) fn is_error(&self, status: StatusCode) -> bool {
+        // An inner layer that catches a panic leaves only status 500.
+        status == StatusCode::INTERNAL_SERVER_ERROR
+            || (status.is_server_error() && self.error_unit.is_some())
+    }
+
+    /// Whether a reservation for this outcome has the failure and the slots of `other`.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         other.failure_unit().is_none_or(|unit| self.failure_unit() == Some(unit))
     }
@@ -87,6 +144,7 @@ impl fmt::Debug for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outcome")
             .field("unit", &self.failure_unit())
+            .field("error_unit", &self.error_unit)
             .field("ttl", &self.ttl)
             .finish_non_exhaustive()
     }

@@ -28,9 +28,9 @@ pub struct OutcomeLayer {
 /// # Counting by outcome
 impl RateLimitLayer {
     /// Reserves one failure before the application runs, and returns it unless the response is a
-    /// failure. Status 500, an error, a panic, a hang-up and an expired reservation are failures too.
-    /// Limits in other units count every request, and a concurrency limit holds its slot until the
-    /// body ends.
+    /// failure. Status 500, an error, a panic, a hang-up and an expired reservation are failures too,
+    /// but see [`Outcome::error_unit`]. Limits in other units count every request, and a concurrency
+    /// limit holds its slot until the body ends.
     ///
     /// Call this after the other options. Its requests need a tokio runtime with timers.
     #[must_use]
@@ -76,16 +76,20 @@ where
         Box::pin(async move {
             let is_head = request.method() == Method::HEAD;
             let mut attempt = Attempt::new(layer.terms);
-            Ok(match serve(&layer.limit, inner, request, Some(&mut attempt)).await? {
-                Served::Application(response) => {
+            match serve(&layer.limit, inner, request, Some(&mut attempt)).await {
+                Ok(Served::Application(response)) => {
                     attempt.handle_response(&response);
-                    OutcomeBody::attach(response, attempt, is_head)
+                    Ok(OutcomeBody::attach(response, attempt, is_head))
                 }
-                Served::Refusal(response) => {
+                Ok(Served::Refusal(response)) => {
                     attempt.finish();
-                    response.map(OutcomeBody::settled)
+                    Ok(response.map(OutcomeBody::settled))
                 }
-            })
+                Err(error) => {
+                    attempt.abort();
+                    Err(error)
+                }
+            }
         })
     }
 }

@@ -6,13 +6,13 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use client::{Error, SettleError};
-use limiter::{Costs, ReservationId, Settlement};
+use limiter::{ReservationId, Settlement};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::backend::{Grant, LimitBackend};
 use crate::clock;
-use crate::outcome::Outcome;
+use crate::outcome::{Ending, Outcome};
 use crate::warning::CommitWarnings;
 
 /// Bounds the repeats of a renewal that gets no answer.
@@ -27,12 +27,6 @@ pub(crate) struct ReservationTerms {
     pub(crate) backend: Arc<LimitBackend>,
     pub(crate) outcome: Outcome,
     pub(crate) warnings: CommitWarnings,
-}
-
-impl ReservationTerms {
-    fn costs(&self, failures: u64) -> Costs<'_> {
-        self.outcome.failure_unit().map(|unit| (unit.as_bytes(), failures)).into_iter().collect()
-    }
 }
 
 #[derive(Debug)]
@@ -55,20 +49,20 @@ impl OpenReservation {
     }
 
     /// Commits without waiting for a node's answer, and warns if that shows a problem.
-    pub(crate) fn commit(self, has_failed: bool) {
+    pub(crate) fn commit(self, ending: Ending) {
         let (LimitBackend::Node(client, _), Ok(runtime)) =
             (&*self.terms.backend, Handle::try_current())
         else {
-            return self.commit_from_drop(has_failed);
+            return self.commit_from_drop(ending);
         };
         let client = client.clone();
-        let failures = self.failures(has_failed);
+        let ending = self.with_expiry(ending);
         let Self { terms, grant: Grant { id, guard, .. }, .. } = self;
         if let Some(guard) = guard {
             guard.detach();
         }
         let mut commit = Box::pin(async move {
-            let costs = terms.costs(failures);
+            let costs = terms.outcome.costs(ending);
             match repeat_unanswered(|| client.commit_with_unknown(id, &costs)).await {
                 Ok((_, unknown)) => {
                     for unit in unknown {
@@ -86,22 +80,24 @@ impl OpenReservation {
     }
 
     /// Commits on any thread, even while the runtime shuts down.
-    pub(crate) fn commit_from_drop(self, has_failed: bool) {
-        let costs = self.terms.costs(self.failures(has_failed));
+    pub(crate) fn commit_from_drop(self, ending: Ending) {
+        let costs = self.terms.outcome.costs(self.with_expiry(ending));
         if let Some(mut guard) = self.grant.guard {
             return guard.commit_on_drop(&costs).expect("the reserve has had the same unit");
         }
         let ReservationTerms { backend, outcome, warnings } = &*self.terms;
         backend.settle_in_process(self.grant.id, &Settlement::Commit(costs));
-        if let Some((unit, limiter)) = outcome.failure_unit().zip(backend.limiter())
-            && !limiter.plan().limits().iter().any(|limit| limit.unit == unit)
-        {
-            warnings.handle_unknown_unit(clock::now_ns(), unit.as_bytes());
+        let Some(limiter) = backend.limiter() else { return };
+        for unit in outcome.reserved_units() {
+            if !limiter.plan().limits().iter().any(|limit| limit.unit == unit) {
+                warnings.handle_unknown_unit(clock::now_ns(), unit.as_bytes());
+            }
         }
     }
 
-    fn failures(&self, has_failed: bool) -> u64 {
-        u64::from(has_failed || clock::now_ns() >= self.expiry_ns.load(Ordering::Relaxed))
+    fn with_expiry(&self, ending: Ending) -> Ending {
+        let has_expired = clock::now_ns() >= self.expiry_ns.load(Ordering::Relaxed);
+        if has_expired { ending.max(Ending::Unfinished) } else { ending }
     }
 }
 

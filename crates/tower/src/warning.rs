@@ -54,7 +54,7 @@ impl CommitWarnings {
 
     pub(crate) fn handle_unknown_unit(&self, now_ns: u64, unit: &[u8]) {
         let unit = String::from_utf8_lossy(unit);
-        let advice = "set `unit` in the limit for failures";
+        let advice = "set it as the `unit` of a limit";
         self.unknown_unit
             .warn(now_ns, format_args!("no limit counts the unit `{unit}`; {advice}; requests"));
     }

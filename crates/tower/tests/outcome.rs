@@ -51,11 +51,12 @@ fn layer_of(limits: Vec<Limit>) -> RateLimitLayer {
     RateLimitLayer::from_plan(plan).key_header("x-api-key")
 }
 
-/// Allows 100 requests, 10 failures and one request at a time.
+/// Allows 100 requests, 10 failures, one error and one request at a time.
 fn layer() -> RateLimitLayer {
     layer_of(vec![
         Limit::new("all", Rate::per_day(100).into()),
         Limit { unit: "failures".to_owned(), ..Limit::new("login", Rate::per_day(10).into()) },
+        Limit { unit: "errors".to_owned(), ..Limit::new("errors", Rate::per_day(1).into()) },
         Limit::new("slots", Quota::Concurrency { limit: 1, lease_ns: 60_000_000_000 }),
     ])
 }
@@ -103,6 +104,7 @@ async fn a_dropped_body_is_a_failure_only_if_the_caller_lacks_some_of_it() {
         ("GET /200", 0, 1),
         ("GET /200", 1, 0),
         ("GET /500", 1, 1),
+        ("GET /503", 1, 0),
         ("GET /stream", 1, 1),
         ("GET /broken", 1, 1),
         ("GET /sized", 1, 0),
@@ -130,6 +132,43 @@ async fn a_cancelled_or_panicking_handler_is_a_failure() {
     assert!(tokio::time::timeout(Duration::from_secs(1), send(&app, "GET /slow")).await.is_err());
     assert!(tokio::spawn(async move { send(&app, "GET /panic").await }).await.is_err());
     assert_eq!(counted(&layer).await, [2, 2]);
+}
+
+/// As failures, the errors of an outage got the application's users blocked.
+#[tokio::test(start_paused = true)]
+async fn errors_can_have_their_own_unit() {
+    for (request, failures, next_status) in [
+        ("GET /200", 0, 200),
+        ("GET /401", 1, 200),
+        ("GET /501", 1, 200),
+        ("GET /slow", 1, 200),
+        ("GET /500", 0, 429),
+        ("GET /503", 0, 429),
+        ("GET /broken", 0, 429),
+        ("GET /panic", 0, 429),
+    ] {
+        let layer = layer();
+        let outcome = Outcome::failures([501]).error_unit("errors");
+        let app = login(&layer).layer(layer.clone().outcome(outcome));
+        let called = app.clone();
+        let call = async move { to_bytes(send(&called, request).await.into_body(), 99).await };
+        drop(tokio::spawn(tokio::time::timeout(Duration::from_secs(1), call)).await);
+        assert_eq!(counted(&layer).await, [1, failures], "{request}");
+        assert_eq!(send(&app, "GET /200").await.status(), next_status, "{request}");
+    }
+}
+
+#[tokio::test]
+async fn the_error_of_a_service_costs_the_unit_of_errors() {
+    let layer = layer();
+    let failing = tower::service_fn(async |_: Request<Body>| Err::<Response<Body>, _>("down"));
+    let limit = layer.clone().outcome(Outcome::failures([401]).error_unit("errors"));
+    let service = tower::Layer::layer(&limit, failing);
+    for expected in [Err("down"), Ok(429)] {
+        let result = service.clone().oneshot(Request::default()).await;
+        assert_eq!(result.map(|it| it.status().as_u16()), expected);
+    }
+    assert_eq!(counted(&layer).await, [1, 0]);
 }
 
 #[tokio::test]

@@ -150,6 +150,7 @@ export type PromisedForTcp = [
 type Outcome = Optional<{
   failures: readonly number[] | ((status: number, headers: Record<string, unknown>) => boolean);
   unit: string;
+  errorUnit: string;
   ttlMs: number;
 }>;
 type OwnRefusal = Optional<{ status: number; headers: Record<string, string>; body: Bytes | object }>;

@@ -54,6 +54,7 @@ async fn a_process_counts_failures() {
     let _promise = Promises::new(LOSS);
     let _: (Outcome, Option<OutcomeLimit<Router>>, OutcomeBody<Body>) =
         (Outcome::slots(), None, String::new().into());
+    let _: fn(Outcome, &str) -> Outcome = Outcome::error_unit;
     let outcome = Outcome::failures_with(|status: StatusCode, _: &HeaderMap| status == 401);
     let outcome = outcome.unit("guesses").ttl(Duration::from_secs(30));
     assert_allows_two_failures(RateLimitLayer::from_plan(plan("guesses")), outcome).await;
