@@ -44,6 +44,25 @@ fn a_key_command_that_misses_says_so_and_what_to_add() {
     }
 }
 
+/// A ban named only the first such limit, and none whose table listed the key.
+#[test]
+fn a_ban_names_every_limit_that_counts_by_an_attribute() {
+    let limit =
+        |name: &str| format!("[[limit]]\nname = '{name}'\nkey = '{{{name}}}'\nrate = '9/h'\n");
+    let named = ["key", "ip", "account", "tenant"].map(limit).concat();
+    let further: String = (0..99).map(|at| limit(&format!("a{at}"))).collect();
+    let fixture = Fixture::new(&Config::new(&format!("{named}customers = 't.csv'\n{further}")));
+    fs::write(fixture.folder().join("t.csv"), "key,rate\nacme,5/h\n").expect("a writable folder");
+    let node = fixture.start();
+    for key in ["acme", "stranger", "192.0.2.7"] {
+        let notes = command(&node, &format!("key ban {key}"), 0).stderr;
+        for note in ["reaches `ip`", "reaches `account`", "reaches `tenant`", "2 further limits"] {
+            assert!(notes.contains(note), "{key}: {notes}");
+        }
+        assert!(!notes.contains("reaches `key`"), "{notes}");
+    }
+}
+
 /// The warnings about a valid limit with `settings` and a table of `rows`.
 fn warnings(settings: &str, rows: &str) -> String {
     let fixture = Fixture::new(&Config::new(&(LIMIT.replace("/30d", "/s") + settings + "\n")));

@@ -40,15 +40,25 @@ impl Plan {
     pub fn rules_by_attribute<'a>(&'a self, request: &Request<'a>) -> Vec<&'a Rule> {
         let matched: Vec<_> =
             self.matched(request, &mut Matched::new()).map(|rule| rule.at.limit).collect();
-        let is_unreached = |rule: &&Rule| {
+        self.select_by_attribute(|rule| {
             let is_matched = matched.contains(&rule.at.limit);
             let mut attributes = rule.template.attributes();
-            rule.template.sources().all(|it| *it != KeySource::Key)
-                && attributes.any(|name| !is_matched || request.attribute(name).is_none())
+            attributes.any(|name| !is_matched || request.attribute(name).is_none())
                 && self.find_other(rule, request, is_matched).is_none()
+        })
+    }
+
+    /// Returns the first rule that `is_selected` in each enforced limit that counts by an attribute
+    /// instead of the key.
+    #[doc(hidden)]
+    pub fn select_by_attribute(&self, is_selected: impl Fn(&Rule) -> bool) -> Vec<&Rule> {
+        let is_by_attribute = |rule: &Rule| {
+            rule.template.attributes().next().is_some()
+                && rule.template.sources().all(|it| *it != KeySource::Key)
         };
         let counting = self.rules().iter().filter(|it| it.parameters().is_some() && !it.shadow);
-        let mut rules: Vec<_> = counting.filter(is_unreached).collect();
+        let mut rules: Vec<_> =
+            counting.filter(|it| is_by_attribute(it) && is_selected(it)).collect();
         rules.dedup_by_key(|rule| rule.at.limit);
         rules
     }

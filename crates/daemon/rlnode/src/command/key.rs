@@ -245,7 +245,9 @@ impl NodeAccessArgs {
         let body = Value::Object(body);
         let answer: Value = self.target.operator()?.command(&format!("/v1/keys/{route}"), &body)?;
         notes.extend(key_notes::of_no_change(route, &answer));
-        notes.extend(text(&body, "key").and_then(|key| key_notes::of_ban(route, key, &answer)));
+        if let Some(key) = text(&body, "key") {
+            notes.extend(key_notes::of_ban(route, key, &answer));
+        }
         self.format_changes(route, &answer)
     }
 

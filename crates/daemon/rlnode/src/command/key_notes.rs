@@ -1,6 +1,6 @@
 //! Says that a `key` command has changed nothing, or may have missed the caller, and what to add.
 
-use config::display::escaped;
+use config::display::{count, escaped};
 use limiter::Network;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -37,21 +37,27 @@ pub(super) fn of_refund(before: &Value, after: &Value) -> Option<String> {
     })
 }
 
-/// Warns if the `key` of a ban or its end may be an address or the value of an attribute.
-pub(super) fn of_ban(route: &str, key: &str, answer: &Value) -> Option<String> {
-    if let Ok(network) = key.parse::<Network>() {
-        return (route == "ban" || answer["changed"] == 0).then(|| {
-            format!("this covers only checks whose key is that text; for the attribute `ip`, give --ip {network}")
-        });
-    }
-    let rules = LeftOutJson::deserialize(answer).ok()?.by_attribute;
-    let rule = rules.iter().find(|it| attributes_of(it).any(|name| name != "ip"))?;
-    let name = escaped(&rule.limit_name);
-    Some(format!(
-        "a ban covers only checks with this key, and `rlnode key override --deny` also reaches \
-         `{name}`: {}",
-        by_attribute(rule, key)?
-    ))
+/// Warns if the `key` of a ban or its end is an address, and names each limit that a ban misses.
+pub(super) fn of_ban(route: &str, key: &str, answer: &Value) -> Vec<String> {
+    let network = key.parse::<Network>().ok().filter(|_| route == "ban" || answer["changed"] == 0);
+    let mut notes = Vec::from_iter(network.map(|network| {
+        format!("this covers only checks whose key is that text; for the attribute `ip`, give --ip {network}")
+    }));
+    let missed = LeftOutJson::deserialize(answer).unwrap_or_default();
+    notes.extend(missed.by_attribute.iter().filter_map(|rule| {
+        let name = escaped(&rule.limit_name);
+        let remedy = if attributes_of(rule).eq(["ip"]) {
+            format!("`rlnode key ban --ip` also reaches `{name}`")
+        } else {
+            let options = by_attribute(rule, key)?;
+            format!("`rlnode key override --deny` also reaches `{name}`: {options}")
+        };
+        Some(format!("a ban covers only checks with this key, and {remedy}"))
+    }));
+    notes.extend(missed.more_left_out.map(|more| {
+        format!("the ban also misses {} by an attribute", count(more, "further limit"))
+    }));
+    notes
 }
 
 /// Warns if the attribute `ip` of a command is a network, as `rlnode top` shows it.

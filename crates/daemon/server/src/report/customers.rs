@@ -258,15 +258,33 @@ impl LeftOutJson {
         let by_attribute = (plan.rules_by_attribute(request).into_iter())
             .filter(|rule| limit.is_none_or(|name| name == rule.limit_name()))
             .filter(|rule| has_slots || !rule.has_slots())
-            .map(|rule| LeftOutRule {
-                selector: Some(selector_of(plan, rule)),
-                ..describe(OtherBuckets { rule, request: None })
-            });
+            .map(|rule| describe_by_attribute(plan, rule));
         Self {
             left_out,
             more_left_out: Some(others.count()).filter(|more| *more > 0),
             by_attribute: by_attribute.take(LEFT_OUT_MAX).collect(),
         }
+    }
+
+    /// Finds what the ban of a key leaves out. It stops no value of an attribute, even if a table of
+    /// customers lists the key as one.
+    pub fn of_ban(plan: &Plan) -> Self {
+        let mut rules = plan.select_by_attribute(|_| true).into_iter();
+        let listed = rules.by_ref().take(LEFT_OUT_MAX);
+        Self {
+            left_out: Vec::new(),
+            by_attribute: listed.map(|rule| describe_by_attribute(plan, rule)).collect(),
+            more_left_out: Some(rules.len()).filter(|more| *more > 0),
+        }
+    }
+}
+
+fn describe_by_attribute(plan: &Plan, rule: &Rule) -> LeftOutRule {
+    LeftOutRule {
+        limit_name: rule.name().to_owned(),
+        key_template: plan.limits()[rule.at().limit].key.clone(),
+        reached_by: None,
+        selector: Some(selector_of(plan, rule)),
     }
 }
 

@@ -9,9 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use config::{OverrideParameters, describe_override};
-use limiter::{
-    Banned, Network, Op, Operated, Operation, OperationError, Overridden, Request, Subject,
-};
+use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridden, Subject};
 use serde::Serialize;
 
 use super::check::{
@@ -309,9 +307,8 @@ async fn execute(
         // Only its reservation frees a slot.
         let has_slots = matches!(route, KeyRoute::Override | KeyRoute::EndOverride);
         *left_out = LeftOutJson::of(&plan, request, limit, has_slots);
-    } else if let Operation::Ban { subject: Subject::Key(key), .. } = &operation {
-        let others = LeftOutJson::of(&node.limiter().plan(), &Request::check(b"", key), None, true);
-        left_out.by_attribute = others.by_attribute;
+    } else if let Operation::Ban { subject: Subject::Key(_), .. } = &operation {
+        *left_out = LeftOutJson::of_ban(&node.limiter().plan());
     }
     Ok(node.operate(&operation).await?)
 }
