@@ -15,7 +15,9 @@ pub use crate::model::{
     TakeNote, TakeOp, TakenBucket, TickParameters, VersionVector, View, ViewMember, When,
     member_id, part_of, rendezvous, segment_end, segment_start,
 };
-pub use crate::operator::{CommandEffect, CommandTarget, KeyParameters, OperatorCommand};
+pub use crate::operator::{
+    BlockedKey, CommandEffect, CommandTarget, KeyParameters, OperatorCommand,
+};
 pub use crate::repairs::{BucketSet, RepairList};
 pub use crate::replica::Replica;
 pub use crate::reservations::{LedgerHandle, SlotRestoration};

@@ -5,6 +5,7 @@ mod dialing;
 mod discovery;
 mod distance;
 #[cfg(feature = "exact")]
+mod end_blocks;
 mod exact;
 mod fault_injection;
 mod fault_injection_exact;

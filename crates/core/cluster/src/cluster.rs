@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use limiter::replication::View;
+use limiter::replication::{BlockedKey, View};
 use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 
 use crate::config::{Identity, LinkId, NodeSettings, Restored};
@@ -195,6 +195,21 @@ impl<W> Cluster<W> {
         let _history = limiter.lock_history();
         self.node.advance(now_ns);
         self.node.operate(operation)
+    }
+
+    /// Resets `keys` on every node. Returns those that must wait until this one has fewer hot buckets.
+    ///
+    /// # Errors
+    /// Fails without changing anything if the node does not have the cluster's usage yet.
+    pub fn end_blocks(
+        &mut self,
+        now_ns: u64,
+        keys: Vec<BlockedKey>,
+    ) -> Result<Vec<BlockedKey>, OperationError> {
+        let limiter = Arc::clone(&self.node.cx.limiter);
+        let _history = limiter.lock_history();
+        self.node.advance(now_ns);
+        self.node.end_blocks(keys)
     }
 
     /// Returns the next action for the caller, if any.

@@ -16,7 +16,7 @@ pub use crate::handle::Limiter;
 use crate::model::{
     BucketId, Decision, Operated, Operation, OperationError, Quota, Request, RequestError, Witness,
 };
-use crate::operator::{self, ActiveCommands, Banned, OperatorCommand, Overridden};
+use crate::operator::{self, ActiveCommands, Banned, BlockedKey, OperatorCommand, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
 use crate::reservations;
 use crate::saver::Saver;
@@ -281,6 +281,31 @@ impl Limiter {
         buckets: &mut Vec<BucketId>,
     ) -> Result<Operated, OperationError> {
         operator::operate(&self.state, &self.commands, now_ns, operation, buckets)
+    }
+
+    /// Returns the keys that `limit` blocks, or whose steps it remembers. This visits every shard.
+    ///
+    /// # Errors
+    /// Fails if there is no such limit, or if it cannot block a key.
+    #[doc(hidden)]
+    pub fn blocked_keys(
+        &self,
+        now_ns: u64,
+        limit: &str,
+    ) -> Result<Vec<BlockedKey>, OperationError> {
+        operator::blocked_keys(&self.state, now_ns, limit)
+    }
+
+    /// Resets `keys` in their limit, and appends to `buckets` like [`Limiter::operate_noting`]. Returns
+    /// the keys that must wait until the member has fewer hot buckets.
+    #[doc(hidden)]
+    pub fn end_blocks(
+        &self,
+        now_ns: u64,
+        keys: Vec<BlockedKey>,
+        buckets: &mut Vec<BucketId>,
+    ) -> Vec<BlockedKey> {
+        operator::end_blocks(&self.state, now_ns, keys, buckets)
     }
 
     /// Overrides the parameters of `bucket` from `now_ns` on. `None` restores those of its rule.

@@ -50,15 +50,7 @@ pub(super) fn grant(
         operated.units = operated.units.saturating_add(units);
         if units > 0 {
             granted.push(id);
-            if let Some(witness) = &state.witness {
-                witness.handle_spend(Spend {
-                    at_ns,
-                    rule_number: id.rule_number,
-                    hash,
-                    kind: SpendKind::Refund,
-                    units,
-                });
-            }
+            tell_witness(state, at_ns, id, units);
         }
     }
     operated.units = operated.units.saturating_add(ended.len() as u64);
@@ -73,7 +65,11 @@ pub(super) fn grant(
 }
 
 /// Returns the granted units, or `NoLimit` if the bucket counts nothing.
-fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64, OperationError> {
+pub(super) fn grant_to(
+    shard: &mut LockedShard<'_>,
+    id: BucketId,
+    units: u64,
+) -> Result<u64, OperationError> {
     let freed = reactions::handle_usage(shard, id, -saturated(units.into()));
     if shard.replicates() {
         let granted = shard.with_room(id, 0, |bucket| {
@@ -91,4 +87,12 @@ fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64
         }
         Ok(granted.max(freed))
     })
+}
+
+/// Reports granted `units` to the audit. No shard may be locked.
+pub(super) fn tell_witness(state: &LimiterState, at_ns: u64, id: BucketId, units: u64) {
+    if let Some(witness) = &state.witness {
+        let BucketId { rule_number, hash } = id;
+        witness.handle_spend(Spend { at_ns, rule_number, hash, kind: SpendKind::Refund, units });
+    }
 }

@@ -1,5 +1,6 @@
 //! Applies operator commands: resets, grants, bans and key overrides.
 
+mod blocks;
 mod command;
 mod commands;
 mod grant;
@@ -8,6 +9,8 @@ mod quota;
 use crate::model::{BucketId, Operated, Operation, OperationError, Request, Subject};
 use crate::plan::Matched;
 use crate::state::LimiterState;
+pub use blocks::BlockedKey;
+pub(crate) use blocks::{blocked_keys, end_blocks};
 pub use command::{
     Banned, CommandEffect, CommandTarget, KeyParameters, OperatorCommand, Overridden,
 };

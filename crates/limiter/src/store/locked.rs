@@ -375,6 +375,11 @@ impl<'s> LockedShard<'s> {
         self.shard.peers.as_mut().expect("only a member replicates")
     }
 
+    /// The bucket `hash`, if it has a record.
+    pub(crate) fn find(&self, hash: u64) -> Option<BucketId> {
+        self.shard.table.find(hash).map(|(id, _)| id)
+    }
+
     /// Every bucket that has a record.
     pub(crate) fn buckets(&self) -> Vec<BucketId> {
         self.shard.table.ids()

@@ -1,5 +1,6 @@
 //! The public handle of a member.
 
+mod operations;
 mod queries;
 mod reservations;
 mod service_limits;
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
-    Answer, Decision, Limiter, Operated, Operation, OperationError, Plan, Request, RequestError,
-    StoreConfig, Ticket, TogetherTicket, Witness,
+    Answer, Decision, Limiter, Plan, Request, RequestError, StoreConfig, Ticket, TogetherTicket,
+    Witness,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,7 +25,7 @@ use crate::deferred::Deferrals;
 use crate::exact::ExactLinks;
 use crate::settings::{Clock, Settings, StartError, StartOptions};
 use crate::status::Status;
-use crate::sync::{self, MemberShared, OwnedGrant, RenewError, SyncCommand};
+use crate::sync::{self, MemberShared, RenewError, SyncCommand};
 use crate::tls::{Credentials, TlsTrust};
 
 /// A running cluster member. Cloning it is cheap.
@@ -437,31 +438,6 @@ impl Member {
         let (credentials, (reply, response)) = (Box::new(credentials), oneshot::channel());
         self.send(SyncCommand::Renew { credentials, reply }).await;
         response.await.unwrap_or(Err(RenewError::Unavailable))
-    }
-
-    /// Applies an operator command here and replicates it to the peers.
-    ///
-    /// # Errors
-    /// See [`OperationError`]. Nothing has changed.
-    pub async fn operate(
-        &self,
-        now_ns: u64,
-        operation: &Operation<'_>,
-    ) -> Result<Operated, OperationError> {
-        let Some(grant) = OwnedGrant::from_operation(operation) else {
-            // The sync thread replicates bans and overrides, and schedules their expiry.
-            let result = self.limiter().operate(now_ns, operation);
-            self.0.shared.flush.notify_one();
-            return result;
-        };
-        let (reply, response) = oneshot::channel();
-        if self.send(SyncCommand::Grant { grant, reply }).await
-            && let Ok(result) = response.await
-        {
-            return result;
-        }
-        // The node has left the cluster, so the command applies only locally.
-        self.limiter().operate(now_ns, operation)
     }
 
     /// Leaves the cluster within about a second: flushes the remaining usage, notifies the peers

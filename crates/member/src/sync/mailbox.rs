@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cluster::{ForgetError, Readiness};
+use limiter::replication::BlockedKey;
 use limiter::{BucketId, Limiter, Operated, OperationError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -68,6 +69,10 @@ pub(crate) enum SyncCommand {
     Grant {
         grant: OwnedGrant,
         reply: oneshot::Sender<Result<Operated, OperationError>>,
+    },
+    EndBlocks {
+        keys: Vec<BlockedKey>,
+        reply: oneshot::Sender<Result<Vec<BlockedKey>, OperationError>>,
     },
     Renew {
         credentials: Box<Credentials>,

@@ -333,6 +333,11 @@ impl SyncLoop {
                 self.deliver(now_ns);
                 let _ = reply.send(result);
             }
+            SyncCommand::EndBlocks { keys, reply } => {
+                let result = self.machine.end_blocks(now_ns, keys);
+                self.deliver(now_ns);
+                let _ = reply.send(result);
+            }
             SyncCommand::Renew { credentials, reply } => {
                 let _ = reply.send(self.renew(&credentials));
             }

@@ -12,8 +12,8 @@ mod transitions;
 
 use std::sync::Arc;
 
-use limiter::replication::Conditions;
-use limiter::{Limiter, Operated, Operation, OperationError};
+use limiter::replication::{BlockedKey, Conditions};
+use limiter::{BucketId, Limiter, Operated, Operation, OperationError};
 use wire::peer::write_forget;
 
 use self::legacy::Legacy;
@@ -263,12 +263,29 @@ impl ClusterNode {
         }
         let mut granted = Vec::new();
         let operated = self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted)?;
+        self.publish_granted(&granted);
+        Ok(operated)
+    }
+
+    pub(crate) fn end_blocks(
+        &mut self,
+        keys: Vec<BlockedKey>,
+    ) -> Result<Vec<BlockedKey>, OperationError> {
+        if !self.joining.is_synced() {
+            return Err(OperationError::Starting);
+        }
+        let mut granted = Vec::new();
+        let waiting = self.cx.limiter.end_blocks(self.cx.now_ns, keys, &mut granted);
+        self.publish_granted(&granted);
+        Ok(waiting)
+    }
+
+    fn publish_granted(&mut self, granted: &[BucketId]) {
         if !granted.is_empty() {
             self.lose_slow_peers();
-            let deltas = collect_urgent(&self.cx, &granted);
+            let deltas = collect_urgent(&self.cx, granted);
             self.replication.publish(&mut self.cx, &self.members, deltas);
         }
-        Ok(operated)
     }
 
     pub(crate) fn forget(&mut self, name: &str) -> Result<(), ForgetError> {

@@ -8,6 +8,7 @@ mod commands;
 mod corrections;
 mod customers;
 mod disk;
+mod end_blocks;
 mod faults;
 mod floods;
 mod gaps;

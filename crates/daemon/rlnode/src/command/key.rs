@@ -30,6 +30,8 @@ enum KeyCommand {
     Peek(ScopedBucketArgs),
     /// Clear the usage of a key
     Reset(ScopedBucketArgs),
+    /// End all blocks of a limit: reset every key that its lockout blocks or still remembers
+    EndBlocks(EndBlocks),
     /// Add units to the buckets of a key, up to their capacity
     Grant(Grant),
     /// Refund the cost of earlier requests of a key
@@ -170,6 +172,15 @@ struct EndOverride {
     limit: String,
 }
 
+#[derive(Debug, Args)]
+struct EndBlocks {
+    /// Name of the limit
+    #[arg(long, value_name = "NAME")]
+    limit: String,
+    #[command(flatten)]
+    node: NodeAccessArgs,
+}
+
 impl KeyArgs {
     /// Sends the command to the node and prints the result.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
@@ -185,6 +196,7 @@ impl KeyArgs {
                 )
             }
             KeyCommand::Reset(scope) => scope.send("reset", Map::new(), notes),
+            KeyCommand::EndBlocks(command) => command.send(notes),
             KeyCommand::Grant(Grant { scope, units }) => {
                 scope.send("grant", fields([("units", units.into())]), notes)
             }
@@ -334,6 +346,20 @@ impl ScopedBucketArgs {
         notes.extend(key_notes::of_no_change(route, &outcome.answer));
         notes.extend(outcome.notes);
         node.format_changes(route, &outcome.answer)
+    }
+}
+
+impl EndBlocks {
+    fn send(self, notes: &mut Vec<String>) -> Result<String, String> {
+        let body = json!({ "limit_name": self.limit });
+        let answer = self.node.target.operator()?.command("/v1/keys/end-blocks", &body)?;
+        let changed = super::number_field(&answer, "changed")?;
+        let ended = format!("ended the blocks and steps of {}", count(changed, "key"));
+        if let remaining @ 1.. = super::number_field(&answer, "remaining")? {
+            return Err(format!("{ended}, but not of {remaining} more; repeat the command"));
+        }
+        notes.extend((changed == 0).then(|| "nothing changed: no key is blocked".to_owned()));
+        Ok(if self.node.json { display::escaped_json(&answer.to_string()) } else { ended })
     }
 }
 

@@ -5,7 +5,7 @@
 //! | a check, or several that are decided together | `check.rs` |
 //! | a batch of independent checks | `batch.rs` |
 //! | a reservation or its settlement | `reservation.rs` |
-//! | an operator command | `operation.rs`, once [`access`] has authenticated it |
+//! | an operator command | `operation.rs` or `blocks.rs`, once [`access`] has authenticated it |
 //! | a report of the whole fleet | `queries.rs` asks the peers |
 //! | a reload or a restart | [`reloads`] and [`restarts`] pass it to the daemon |
 //!
@@ -13,6 +13,7 @@
 
 pub mod access;
 mod batch;
+mod blocks;
 mod check;
 pub mod counters;
 pub mod engine;

@@ -13,7 +13,10 @@ use super::exact::NoLeader;
 const LOG_TARGET: &str = "rlnode::operation";
 
 /// The names of the operations in metrics and logs, indexed by [`kind_of`].
-const KINDS: [&str; 6] = ["reset", "grant", "ban", "unban", "override", "end_override"];
+const KINDS: [&str; 7] =
+    ["reset", "grant", "ban", "unban", "override", "end_override", "end_blocks"];
+/// The kind that is no [`Operation`], because it has no key.
+const END_BLOCKS: usize = 6;
 
 /// Why an operator command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +122,18 @@ impl Node {
             ),
         }
         Ok(operated)
+    }
+
+    /// Counts and logs a command that has ended the blocks of `changed` keys in `limit`.
+    pub(super) fn record_ended_blocks(&self, limit: &str, changed: usize) {
+        self.operations().count(END_BLOCKS);
+        tracing::info!(
+            target: LOG_TARGET,
+            operation = KINDS[END_BLOCKS],
+            limit,
+            changed,
+            "operator command applied to a limit"
+        );
     }
 
     /// Has the leader apply a reset or grant to the exact limits, and returns the units.

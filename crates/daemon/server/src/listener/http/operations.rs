@@ -43,6 +43,7 @@ pub(super) fn router(node: &Arc<Node>) -> Router<Arc<Node>> {
         .route("/v1/keys/unban", command_route(KeyRoute::Unban))
         .route("/v1/keys/override", command_route(KeyRoute::Override))
         .route("/v1/keys/end-override", command_route(KeyRoute::EndOverride))
+        .route("/v1/keys/end-blocks", post(super::end_blocks::end_blocks))
         .route("/v1/keys/bans", get(bans))
         .route("/v1/keys/overrides", get(overrides))
         .route("/v1/usage", post(super::usage::usage))
@@ -244,12 +245,6 @@ async fn run_command(
             ProblemDetails::new(StatusCode::GATEWAY_TIMEOUT, error.to_string()).into_response()
         }
         Err(KeyRouteError::Operation(error)) => {
-            let status = match &error {
-                OperationError::Request(_) | OperationError::Quota(_) => StatusCode::BAD_REQUEST,
-                OperationError::NoLimit => StatusCode::NOT_FOUND,
-                OperationError::Full | OperationError::NoRoom => StatusCode::CONFLICT,
-                OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
-            };
             let hint = match error {
                 OperationError::NoLimit if !left_out.left_out.is_empty() => {
                     "; give the endpoint or the attributes that the limit needs, or `--all` to the command"
@@ -259,8 +254,17 @@ async fn run_command(
                 }
                 _ => "",
             };
-            ProblemDetails::new(status, format!("{error}{hint}")).into_response()
+            ProblemDetails::new(status_of(&error), format!("{error}{hint}")).into_response()
         }
+    }
+}
+
+pub(super) fn status_of(error: &OperationError) -> StatusCode {
+    match error {
+        OperationError::Request(_) | OperationError::Quota(_) => StatusCode::BAD_REQUEST,
+        OperationError::NoLimit => StatusCode::NOT_FOUND,
+        OperationError::Full | OperationError::NoRoom => StatusCode::CONFLICT,
+        OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
     }
 }
 
