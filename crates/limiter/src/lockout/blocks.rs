@@ -85,8 +85,12 @@ impl LockedShard<'_> {
     }
 }
 
-/// The hash of a step's bucket, which all releases must agree on. These four bits weigh least in the
-/// choice of a shard, so one lock covers a key's bucket and its steps.
+/// The hash of a step's bucket, which all releases must agree on.
 fn step_hash(hash: u64, step: usize) -> u64 {
-    hash ^ ((step as u64 + 1) << 32)
+    hash ^ ((step as u64 + 1) << STEP_SHIFT)
 }
+
+/// The bits in which it differs from the hash of the key's bucket. These four weigh least in the
+/// choice of a shard, so one lock covers a key's bucket and its steps.
+pub(crate) const STEP_BITS: u64 = 0xf;
+pub(crate) const STEP_SHIFT: u32 = 32;

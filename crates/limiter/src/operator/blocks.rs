@@ -4,6 +4,7 @@
 //! any step leads to the others. The resets replicate like those of single keys.
 
 use super::grant::{grant_to, tell_witness};
+use crate::lockout::{STEP_BITS, STEP_SHIFT};
 use crate::model::{BucketId, LOCKOUT_STEPS_MAX, OperationError, RuleNumber};
 use crate::plan::{Plan, Rule};
 use crate::state::{LimiterState, PinnedPlan};
@@ -109,7 +110,3 @@ fn reset(
     }
     Ok(())
 }
-
-/// The bits that `step_hash` in `lockout/blocks.rs` changes. They are the same in all releases.
-const STEP_BITS: u64 = 0xf;
-const STEP_SHIFT: u32 = 32;
