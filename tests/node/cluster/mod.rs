@@ -1,6 +1,7 @@
 //! Clusters of real processes: replication, membership, distance and faults.
 
 mod algorithms;
+mod busy_logins;
 mod dialing;
 mod discovery;
 mod distance;
