@@ -82,15 +82,17 @@ impl Guesser {
         if self.is_spent || self.step == 2 {
             assert_eq!(answer["allowed"], false, "{self:#?}");
         } else if answer["reason"] == "share" {
-            // It has timed out, and may have reached the leader.
-            return self.reset(node);
+            return;
         } else {
             assert_eq!(answer["allowed"], true, "{self:#?}");
             self.reservation = (route == "reserve").then(|| answer["reservation"]["id"].take());
             self.is_spent = true;
             return;
         }
-        if self.step < 2 && self.reservation.is_none() {
+        if self.step < 2 && self.reservation.is_some() {
+            assert!(answer["retry_after_ms"].as_u64() <= Some(1_000), "{answer} for {self:#?}");
+            self.settle_after_denial(node);
+        } else if self.step < 2 {
             self.step += 1;
             self.blocks += 1;
             // No block starts just after the node has heard of a reservation's end.
@@ -102,6 +104,19 @@ impl Guesser {
                 has_begun
             });
         }
+    }
+
+    /// The denial becomes a block if the reservation turns out to be a failure.
+    fn settle_after_denial(&mut self, node: &Node) {
+        let cost = self.rng.below(2);
+        post(node, "commit", &json!({"id": self.reservation.take(), "cost": cost}));
+        self.story.push(format!("commit {cost}"));
+        self.is_spent = cost > 0;
+        self.step += cost;
+        self.blocks += cost;
+        wait_until(&format!("the verdict on {self:#?}"), PATIENCE, || {
+            self.why(node)["lockout"]["step"] == self.step
+        });
     }
 
     fn reset(&mut self, node: &Node) {

@@ -7,6 +7,8 @@ mod logins;
 mod model;
 mod sequences;
 mod soak;
+mod subscribers;
+mod typists;
 
 use std::io;
 use std::path::Path;

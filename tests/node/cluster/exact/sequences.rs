@@ -1,7 +1,8 @@
 //! Seeded sequences of ordinary operations, against a cluster and against a standalone node.
 //!
 //! Each seed is a customer, who checks, refunds, reserves, changes plan and billing day, and gets
-//! overrides in six limits. It is also a [guesser](super::guessers) in two limits with a lockout.
+//! overrides in six limits. It is also a [guesser](super::guessers) under a lockout, a
+//! [typist](super::typists) in a log, and a [subscriber](super::subscribers) whose row comes late.
 //! Several customers share a run, whose first seed decides the reloads and restarts.
 
 use std::ops::Range;
@@ -9,6 +10,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use rng::Rng;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::fleet::await_connected;
 use testkit::http::HttpConnection;
@@ -18,6 +20,8 @@ use testkit::{Fleet, Node, Stopwatch, pause, process};
 use super::features::command;
 use super::guessers::{self, Guesser};
 use super::model::{PAID, UsageModel};
+use super::subscribers::{self, Subscriber};
+use super::typists::{self, Typist};
 use super::{CLUSTER, VOTERS, await_voters, hosts};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -125,9 +129,6 @@ impl Customer {
         assert!(is_right, "{route} of {cost}: {answer} for {self:#?}");
         if has_passed {
             self.usage.add(cost.cast_signed(), answer["limit"] == PAID);
-        } else if answer["reason"] != "limit" {
-            // A check that has timed out may have reached the leader.
-            self.usage.add(cost.cast_signed(), false);
         }
         if has_passed && route == "reserve" {
             self.reservation = Some(answer["reservation"]["id"].take());
@@ -199,18 +200,27 @@ fn limits_of(host: &str) -> String {
 
 /// Gives `host` the latest export and lockouts, which depend on their `version`. A seed has the same
 /// row in all limits.
-fn export(fleet: &Fleet, host: usize, version: usize, customers: &mut [Customer]) {
+fn export(fleet: &Fleet, host: usize, version: usize, keys: &mut SeededKeys) {
     // All hosts get the same day, and none falls into the test.
     static BEGAN_S: LazyLock<u64> = LazyLock::new(|| testkit::time::unix_ms() / 1_000);
-    let limits = limits_of(NAMES[host]) + &guessers::limits(1 + version % 2);
-    hosts::configure(fleet, NAMES[host], &limits);
+    let name = NAMES[host];
+    let limits = [
+        limits_of(name),
+        guessers::limits(1 + version % 2),
+        typists::limits(),
+        subscribers::limits(name),
+    ];
+    hosts::configure(fleet, name, &limits.concat());
+    let table = subscribers::table(&keys.subscribers, version);
+    hosts::put(&fleet.folder().join(format!("{name}.subscribers.csv")), &table);
+    let customers = &mut keys.customers;
     let since = |seed| *BEGAN_S - 86_400 * (1 + Rng::new(seed).fork(version as u64).below(24));
     customers.iter_mut().for_each(|it| it.rows[host] = it.exported);
     let listed = customers.iter().filter(|it| it.limit == LIMITS[0] && it.exported != Row::Missing);
     let rows: Vec<_> =
         listed.map(|it| format!("{},{:?},{}\n", it.seed, it.exported, since(it.seed))).collect();
     hosts::put(
-        &fleet.folder().join(format!("{}.csv", NAMES[host])),
+        &fleet.folder().join(format!("{name}.csv")),
         &format!("key,plan,since\nidle,Paid,\n{}", rows.concat()),
     );
 }
@@ -228,13 +238,74 @@ fn disturb(fleet: &Fleet, nodes: &mut Vec<Node>, rng: &mut Rng) -> String {
     match choice {
         0 => nodes[host].restart(),
         1 => {
-            nodes.remove(host).end(rustix::process::Signal::TERM);
+            nodes.remove(host).end(Signal::TERM);
             nodes.insert(host, hosts::spawn(fleet, NAMES[host]).await_ready());
         }
         _ => return String::new(),
     }
     await_whole(nodes);
     format!("{} of {host}", if choice == 0 { "restart" } else { "stop and start" })
+}
+
+/// Freezes the leader while the typists call it in vain.
+fn stall_leader(nodes: &[Node], typists: &mut [Typist]) {
+    let leader = await_voters(nodes);
+    nodes[leader].suspend();
+    std::thread::scope(|scope| {
+        for typist in &mut *typists {
+            scope.spawn(|| typist.give_up(&nodes[(leader + 1) % nodes.len()]));
+        }
+    });
+    nodes[leader].signal(Signal::CONT);
+    await_whole(nodes);
+    typists.iter_mut().for_each(|it| it.await_usage(nodes));
+}
+
+/// The keys of all seeds of a run.
+struct SeededKeys {
+    customers: Vec<Customer>,
+    guessers: Vec<Guesser>,
+    typists: Vec<Typist>,
+    subscribers: Vec<Subscriber>,
+}
+
+impl SeededKeys {
+    fn new(seeds: Range<u64>, hosts: usize) -> Self {
+        let customers = |seed| LIMITS.map(|it| Customer::new(seed, it, hosts));
+        let guessers = |seed| guessers::LIMITS.map(|it| Guesser::new(seed, it));
+        let typists = |seed| typists::LIMITS.map(|it| Typist::new(seed, it));
+        Self {
+            customers: seeds.clone().flat_map(customers).collect(),
+            guessers: seeds.clone().flat_map(guessers).collect(),
+            typists: seeds.clone().flat_map(typists).collect(),
+            subscribers: seeds.map(Subscriber::new).collect(),
+        }
+    }
+
+    fn act(&mut self, nodes: &[Node]) {
+        self.typists.iter_mut().for_each(|it| it.act(nodes));
+        self.subscribers.iter_mut().for_each(|it| it.act(nodes));
+        self.customers.iter_mut().for_each(|it| it.act(nodes));
+        self.guessers.iter_mut().for_each(|it| it.act(nodes));
+        self.typists.iter_mut().for_each(|it| it.await_usage(nodes));
+    }
+
+    /// Ends what is temporary, and compares every key with its model.
+    fn judge(self, nodes: &[Node]) {
+        let Self { mut customers, guessers, mut typists, subscribers } = self;
+        for customer in customers.iter_mut().filter(|it| it.has_override) {
+            customer.switch_override(&nodes[0]);
+        }
+        typists.iter_mut().for_each(|it| while it.settle_any(&nodes[0]) {});
+        customers.iter().for_each(|it| it.await_usage(nodes));
+        guessers.iter().for_each(|it| it.await_standing(nodes));
+        subscribers.iter().for_each(|it| it.await_period(nodes));
+        typists.iter_mut().for_each(|it| it.await_usage(nodes));
+        typists.iter().for_each(|it| it.assert_times(nodes));
+        assert!(guessers.iter().map(|it| it.blocks).sum::<u64>() > guessers.len() as u64);
+        let certain: u64 = customers.iter().map(|it| it.usage.least).sum();
+        assert!(certain > 100 * customers.len() as u64, "the seeds test too little");
+    }
 }
 
 fn play(seeds: Range<u64>, size: usize) {
@@ -245,50 +316,41 @@ fn play(seeds: Range<u64>, size: usize) {
     if size == 1 {
         hosts::put(&fleet.folder().join("cluster.toml"), &format!("{STANDALONE}{STORAGE}"));
     }
-    let mut guessers: Vec<_> =
-        seeds.clone().flat_map(|seed| guessers::LIMITS.map(|it| Guesser::new(seed, it))).collect();
-    let mut customers: Vec<_> =
-        seeds.flat_map(|seed| LIMITS.map(|it| Customer::new(seed, it, size))).collect();
-    (0..size).for_each(|host| export(&fleet, host, EXPORTS, &mut customers));
+    let mut keys = SeededKeys::new(seeds, size);
+    (0..size).for_each(|host| export(&fleet, host, EXPORTS, &mut keys));
     let mut nodes = hosts::start(&fleet, &NAMES[..size]);
     await_whole(&nodes);
     for left in (0..EXPORTS).rev() {
         let rows = &[Row::Paid, Row::Small, Row::Missing][..if left == 0 { 1 } else { 3 }];
         let first = rng.index(NAMES.len());
         for round in 0..=NAMES.len() {
-            customers.iter_mut().for_each(|it| it.act(&nodes));
-            guessers.iter_mut().for_each(|it| it.act(&nodes));
+            keys.act(&nodes);
+            if round == first && size > 1 {
+                stall_leader(&nodes, &mut keys.typists);
+            }
             pause(ROUND_GAP);
             let mishap = disturb(&fleet, &mut nodes, &mut rng);
-            customers
+            keys.customers
                 .iter_mut()
                 .filter(|_| !mishap.is_empty())
                 .for_each(|it| it.story.push(mishap.clone()));
             if round == 0 {
-                customers.iter_mut().for_each(|it| it.exported = it.rng.one_of(rows));
+                keys.customers.iter_mut().for_each(|it| it.exported = it.rng.one_of(rows));
             } else if round <= size {
                 let host = (first + round) % size;
-                export(&fleet, host, left, &mut customers);
+                export(&fleet, host, left, &mut keys);
                 command(&nodes[host], "reload");
             }
             // Two hosts compare their usage once they have the same table.
             if round == 0 || round >= size {
-                customers
+                keys.customers
                     .iter()
                     .filter(|it| it.has_everywhere(Row::Paid))
                     .for_each(|it| it.await_usage(&nodes));
             }
         }
     }
-    customers
-        .iter_mut()
-        .filter(|it| it.has_override)
-        .for_each(|it| drop(it.switch_override(&nodes[0])));
-    customers.iter().for_each(|it| it.await_usage(&nodes));
-    guessers.iter().for_each(|it| it.await_standing(&nodes));
-    assert!(guessers.iter().map(|it| it.blocks).sum::<u64>() > guessers.len() as u64);
-    let certain: u64 = customers.iter().map(|it| it.usage.least).sum();
-    assert!(certain > 100 * customers.len() as u64, "the seeds test too little");
+    keys.judge(&nodes);
 }
 
 #[test]
