@@ -125,7 +125,7 @@ impl Site {
     pub(crate) fn restore_journal(&self, recording: &Path, name: &str) {
         let folder = format!("{name}.usage");
         let files = copy_folder(&recording.join(&folder), &self.path(&folder), <[u8]>::to_vec);
-        let last = files.iter().max().expect("a file");
+        let last = files.iter().filter(|file| file.extension().is_none()).max().expect("a file");
         let mut journal = fs::read(last).expect("our own copy");
         journal.extend(idle_frame(&journal));
         fs::write(last, journal).expect("our own copy");

@@ -1,10 +1,17 @@
 //! The files of the journal: their names, their sizes, and the order of their removal.
+//!
+//! A start needs a run of files with consecutive numbers. Each frame says where that run begins. No
+//! frame can tell of a later file, so the name of an empty *marker* says where the run ends.
 
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use super::frame::{EARLIER_FILES_MAX, seal};
+
 const PREFIX: &str = "counts-";
+const MARKER_PREFIX: &str = "newest-";
+const MARKER_SUFFIX: &str = ".marker";
 /// Ends the name of a file that was set aside. The node never reads or removes such a file.
 pub(super) const KEPT_SUFFIX: &str = ".kept";
 /// A file of this size gets no further frames. A start reads one file at a time.
@@ -50,6 +57,10 @@ pub struct JournalFolder {
     /// Whether the last of `files` takes frames.
     is_appending: bool,
     next_number: u64,
+    /// A start needs the files from this number on.
+    pub(super) first_needed: u64,
+    /// The number in the marker's name, if there is one. No file has the number 0.
+    marker: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,20 +75,34 @@ impl JournalFolder {
     /// The folder on `disk`, which is not open yet.
     pub fn new(disk: impl JournalDisk + 'static) -> Self {
         let (disk, files) = (Box::new(disk), Vec::new());
-        Self { disk, is_open: false, files, is_appending: false, next_number: 1 }
+        Self {
+            disk,
+            is_open: false,
+            files,
+            is_appending: false,
+            next_number: 1,
+            first_needed: 1,
+            marker: None,
+        }
     }
 
     /// Locks the folder, and lists its files.
     pub(super) fn open(&mut self) -> io::Result<()> {
         self.close();
         for (name, bytes) in self.disk.lock()? {
-            let Some((number, is_kept)) = parse_name(&name) else { continue };
-            self.next_number = number.saturating_add(1).max(self.next_number);
-            if !is_kept {
-                self.files.push(JournalFile { number, bytes, must_keep: false });
+            let file = parse_name(&name, PREFIX, "");
+            let marker = parse_name(&name, MARKER_PREFIX, MARKER_SUFFIX);
+            if let Some(number) = file.or(marker).or(parse_name(&name, PREFIX, KEPT_SUFFIX)) {
+                self.next_number = number.saturating_add(1).max(self.next_number);
             }
+            self.files.extend(file.map(|number| JournalFile { number, bytes, must_keep: false }));
+            self.marker = self.marker.max(marker);
         }
         self.files.sort_unstable_by_key(|file| file.number);
+        self.first_needed = self.next_number;
+        while self.first_needed > 1 && self.has_content(self.first_needed - 1) {
+            self.first_needed -= 1;
+        }
         self.is_open = true;
         Ok(())
     }
@@ -85,7 +110,32 @@ impl JournalFolder {
     /// Forgets the files, until the folder is opened again.
     pub(super) fn close(&mut self) {
         self.files.clear();
+        self.marker = None;
         (self.is_open, self.is_appending, self.next_number) = (false, false, 1);
+    }
+
+    /// Returns the files that are missing or empty, given the `first` that the newest frame needs.
+    /// They stay needed, so that every start reports them until a round has replaced them.
+    pub(super) fn find_missing(&mut self, first: Option<u64>) -> Vec<u64> {
+        // A crash can leave an empty file at the end, which the marker does not name yet.
+        let written = self.files.iter().rfind(|file| file.bytes > 0).map(|file| file.number);
+        let Some(last) = written.max(self.marker) else { return Vec::new() };
+        let first = first.unwrap_or(last).max(last.saturating_sub(EARLIER_FILES_MAX.into())).max(1);
+        let missing: Vec<_> = (first..=last).filter(|it| !self.has_content(*it)).collect();
+        if !missing.is_empty() {
+            self.first_needed = first;
+        }
+        missing
+    }
+
+    fn has_content(&self, number: u64) -> bool {
+        self.files.iter().any(|file| file.number == number && file.bytes > 0)
+    }
+
+    /// Whether the folder has exactly the files that new frames name as needed, all of them sound.
+    pub(super) fn is_regular(&self) -> bool {
+        self.files.iter().map(|file| file.number).eq(self.first_needed..self.next_number)
+            && self.files.iter().all(|file| file.bytes > 0 && !file.must_keep)
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -122,22 +172,30 @@ impl JournalFolder {
         self.is_open && self.disk.has_lost(&files)
     }
 
-    /// Appends `frames` and waits until they are on the disk.
+    /// Seals and appends `frames`, and waits until they are on the disk.
     ///
     /// # Errors
     /// After an error, the caller must append all of `frames` again. A second sync alone could
     /// report success for pages that the kernel has discarded.
-    pub(super) fn append(&mut self, frames: &[u8]) -> io::Result<()> {
+    pub(super) fn append(&mut self, frames: &mut [u8]) -> io::Result<()> {
         if !self.is_appending {
+            // A marker that is absent or behind causes no false report, so its faults stop no write.
+            self.marker = self.marker.or_else(|| self.disk.create(&marker_of(0)).ok().map(|()| 0));
             let number = self.next_number;
             self.disk.create(&name_of(number))?;
             (self.is_appending, self.next_number) = (true, number.saturating_add(1));
             self.files.push(JournalFile { number, bytes: 0, must_keep: false });
         }
         let last = self.files.last_mut().expect("a file takes frames");
+        let number = last.number;
+        seal(frames, number - self.first_needed);
         self.disk.write(last.bytes, frames)?;
         last.bytes += frames.len() as u64;
         self.is_appending = last.bytes < FILE_BYTES;
+        if let Some(old) = self.marker.filter(|old| *old < number) {
+            let renamed = self.disk.retire(&marker_of(old), Some(&marker_of(number)));
+            self.marker = renamed.ok().map(|()| number);
+        }
         Ok(())
     }
 
@@ -166,10 +224,12 @@ fn name_of(number: u64) -> String {
     format!("{PREFIX}{number:016x}")
 }
 
-/// Returns the number of a journal file, and whether it was set aside.
-fn parse_name(name: &str) -> Option<(u64, bool)> {
-    let (digits, suffix) = name.strip_prefix(PREFIX)?.split_at_checked(16)?;
-    let number = u64::from_str_radix(digits, 16).ok()?;
-    let is_ours = digits == format!("{number:016x}") && ["", KEPT_SUFFIX].contains(&suffix);
-    is_ours.then_some((number, !suffix.is_empty()))
+fn marker_of(number: u64) -> String {
+    format!("{MARKER_PREFIX}{number:016x}{MARKER_SUFFIX}")
+}
+
+/// Returns the number between `prefix` and `suffix`.
+fn parse_name(name: &str, prefix: &str, suffix: &str) -> Option<u64> {
+    let digits = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
+    u64::from_str_radix(digits, 16).ok().filter(|number| digits == format!("{number:016x}"))
 }

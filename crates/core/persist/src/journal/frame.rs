@@ -27,6 +27,10 @@ const KINDS: [(FrameContent, u16, u8); 6] = [
 ];
 const UNSHARED: u8 = 1;
 const NEEDS_COMMIT: u8 = 2;
+/// The other bits of the flags count the earlier files that a start needs.
+const EARLIER_FILES_SHIFT: u32 = 2;
+/// That is a gigabyte of full files. Files before those can go missing unnoticed.
+pub(super) const EARLIER_FILES_MAX: u8 = u8::MAX >> EARLIER_FILES_SHIFT;
 
 /// Everything in a frame but its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +80,8 @@ impl fmt::Debug for UsageIdentity {
 }
 
 impl FrameHead {
-    /// Appends a frame whose payload `write` appends, and returns the result of `write`.
+    /// Appends a frame whose payload `write` appends, and returns the result of `write`. The frame is
+    /// whole only after [`seal`].
     pub(super) fn append<R>(&self, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> R) -> R {
         let Self { clocks, identity, .. } = self;
         let start = out.len();
@@ -102,8 +107,6 @@ impl FrameHead {
         debug_assert!(length <= PAYLOAD_BYTES_MAX, "every kind of payload is bounded");
         let length = u32::try_from(length).expect("a payload is small");
         frame[12..16].copy_from_slice(&length.to_le_bytes());
-        let checksum = crc32fast::hash(&frame[CHECKED_FROM..]);
-        frame[4..CHECKED_FROM].copy_from_slice(&checksum.to_le_bytes());
         result
     }
 
@@ -129,6 +132,24 @@ impl FrameHead {
         };
         Some((head, &frame[HEAD_BYTES..]))
     }
+}
+
+/// Completes the `frames` of [`FrameHead::append`] for a file that needs the `earlier_files` directly
+/// before it. They may be sealed again for another file.
+pub(super) fn seal(mut frames: &mut [u8], earlier_files: u64) {
+    let count = u8::try_from(earlier_files.min(EARLIER_FILES_MAX.into())).expect("it is bounded");
+    while let Some(head) = frames.first_chunk() {
+        let length = HEAD_BYTES + u32::from_le_bytes(field(head, 12)) as usize;
+        let frame = frames.split_off_mut(..length).expect("the frame has its payload");
+        frame[11] = (frame[11] & (UNSHARED | NEEDS_COMMIT)) | (count << EARLIER_FILES_SHIFT);
+        let checksum = crc32fast::hash(&frame[CHECKED_FROM..]);
+        frame[4..CHECKED_FROM].copy_from_slice(&checksum.to_le_bytes());
+    }
+}
+
+/// Returns what [`seal`] has noted in a whole `frame`. Releases before 0.5.0 note 0.
+pub(super) fn earlier_files(frame: &[u8]) -> u64 {
+    (frame[11] >> EARLIER_FILES_SHIFT).into()
 }
 
 /// Finds every whole frame in a file, with its offset and its length. It skips damaged bytes.

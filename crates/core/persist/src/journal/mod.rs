@@ -12,6 +12,8 @@ mod folder;
 mod frame;
 mod pending;
 mod recovery;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 pub use folder::{JournalDisk, JournalFolder};

@@ -9,7 +9,9 @@ use wire::history::read_history;
 use wire::saved::read_saved;
 
 use super::folder::{JournalFolder, KEPT_SUFFIX};
-use super::frame::{FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, frames, times_of};
+use super::frame::{
+    FrameContent, FrameHead, HEAD_BYTES, UsageIdentity, earlier_files, frames, times_of,
+};
 use super::writer::{JournalWriter, track};
 use crate::clocks::HostClocks;
 use crate::lists::{read_commands, read_reservations};
@@ -24,6 +26,8 @@ pub struct JournalIndex {
     frames: Vec<FramePlace>,
     /// The files with content that cannot be loaded, by index, each with the cause.
     faults: BTreeMap<usize, String>,
+    /// The numbers of the files that are needed, but missing or empty.
+    missing: Vec<u64>,
     /// Frames are lost before others that are whole, so a commit may vouch for usage that is gone.
     has_hole: bool,
 }
@@ -48,7 +52,7 @@ pub struct Recovered {
     pub is_unshared: bool,
     /// The buckets that were not loaded.
     pub counts: LoadCounts,
-    /// The files that could not be loaded completely.
+    /// The files that could not be loaded completely, including missing ones.
     pub damaged_files: u64,
 }
 
@@ -62,6 +66,7 @@ impl JournalIndex {
         folder.open()?;
         let (mut places, mut faults, mut bytes) = (Vec::new(), BTreeMap::new(), Vec::new());
         let mut has_hole = false;
+        let mut first_needed = None;
         for (file, listed) in folder.files.iter().enumerate() {
             let (read, mut whole, mut end) = (folder.read(listed.number, &mut bytes), 0, 0);
             for (offset, length, head) in frames(&bytes) {
@@ -69,6 +74,7 @@ impl JournalIndex {
                 places.push(FramePlace { head, file, offset: offset as u64, length, follows_hole });
                 has_hole |= follows_hole;
                 whole += length as u64;
+                first_needed = Some(listed.number.saturating_sub(earlier_files(&bytes[offset..])));
             }
             if let Err(error) = read {
                 if error.kind() == io::ErrorKind::PermissionDenied {
@@ -86,8 +92,12 @@ impl JournalIndex {
                 );
             }
         }
+        let missing = folder.find_missing(first_needed);
+        // Without its newest files, a journal is merely older: its history claims none of their usage.
+        let last_read = places.last().map(|place| folder.files[place.file].number);
+        has_hole |= missing.iter().any(|number| Some(*number) < last_read);
         places.sort_by_key(|place| place.head.journal_ns);
-        Ok(Self { folder, frames: places, faults, has_hole })
+        Ok(Self { folder, frames: places, faults, missing, has_hole })
     }
 
     /// The identity in the files, if they have any.
@@ -221,6 +231,14 @@ impl JournalIndex {
                 path.display()
             );
         }
-        Recovered { damaged_files: self.faults.len() as u64, ..recovered }
+        for number in &self.missing {
+            tracing::warn!(
+                target: LOG_TARGET,
+                "`{}` is missing or empty, and the node continues without its usage; make sure \
+                 that no other program cleans up this folder",
+                self.folder.path_of(*number).display()
+            );
+        }
+        Recovered { damaged_files: (self.faults.len() + self.missing.len()) as u64, ..recovered }
     }
 }

@@ -132,7 +132,7 @@ impl JournalWriter {
     ) -> Self {
         let needs_round = has_leftovers
             || self.folder.files.len() > FILES_AT_START_MAX
-            || self.folder.files.iter().any(|file| file.must_keep);
+            || !self.folder.is_regular();
         let commands = limiter.command_changes();
         self.pending.last = last;
         Self { commands, needs_round, is_partial: false, loaded, ..self }
@@ -195,6 +195,9 @@ impl JournalWriter {
         self.pending.add_reservations(input, (input.read_clocks)(), &new);
         self.append()?;
         if let Some(JournalRound { first_file, bytes, .. }) = complete {
+            self.folder.first_needed = first_file;
+            self.pending.add_mark(input);
+            self.append()?;
             // The newest file is the likeliest to be damaged, so the round must not depend on it.
             self.folder.rotate();
             self.pending.add_mark(input);
@@ -416,7 +419,7 @@ impl JournalWriter {
 
     fn append(&mut self) -> io::Result<()> {
         if !self.pending.bytes.is_empty() {
-            self.folder.append(&self.pending.bytes)?;
+            self.folder.append(&mut self.pending.bytes)?;
             self.pending.bytes = Vec::new();
         }
         Ok(())

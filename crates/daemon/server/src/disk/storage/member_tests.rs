@@ -10,6 +10,7 @@ use persist::HostClocks;
 use persist::journal::{JournalIndex, JournalInput, JournalWriter, UsageIdentity, frames};
 
 use super::folder::folder_at;
+use super::tests::files;
 
 const BURST: u64 = 1_000;
 const ORIGIN: u64 = 7;
@@ -113,11 +114,11 @@ fn a_crash_after_any_frame_leaves_whole_steps_and_later_processes_agree() {
         process.publish(5);
         process.step();
     }
-    let file = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap();
-    let (bytes, mut seen) = (fs::read(file.path()).unwrap(), Vec::new());
+    let file = files(dir.path()).remove(0);
+    let (bytes, mut seen) = (fs::read(&file).unwrap(), Vec::new());
     for (at, length, _) in frames(&bytes) {
         let cut = tempfile::tempdir().unwrap();
-        fs::write(cut.path().join(file.file_name()), &bytes[..at + length]).unwrap();
+        fs::write(cut.path().join(file.file_name().unwrap()), &bytes[..at + length]).unwrap();
         let mut process = MemberProcess::start(cut.path(), None);
         let [steps, ..] = process.counts();
         assert_eq!(process.counts(), [steps; 3]);
@@ -226,16 +227,36 @@ fn a_damaged_frame_leaves_a_gap_and_keeps_the_history() {
         process.publish(5);
         process.step();
     }
-    let file = fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap();
-    let bytes = fs::read(file.path()).unwrap();
+    let file = files(dir.path()).remove(0);
+    let bytes = fs::read(&file).unwrap();
     for (at, length, _) in frames(&bytes) {
         let (copy, mut damaged) = (tempfile::tempdir().unwrap(), bytes.clone());
         damaged[at + length - 1] ^= 1;
-        fs::write(copy.path().join(file.file_name()), damaged).unwrap();
+        fs::write(copy.path().join(file.file_name().unwrap()), damaged).unwrap();
         let process = MemberProcess::start(copy.path(), None);
         let [used, _, batches] = process.counts();
         let has_gap = process.limiter.replica().has_gap(CLOCKS.node_ns());
         assert!(used >= 2 && batches >= used, "frame at {at}: {used} of {batches}");
         assert!(has_gap || (batches == used && at + length == bytes.len()), "frame at {at}");
+    }
+}
+
+/// The member took its incomplete usage for complete, and erased the rest on its peers.
+#[test]
+fn a_missing_file_leaves_a_gap_unless_it_is_the_newest() {
+    for lost in 0..3 {
+        let dir = tempfile::tempdir().unwrap();
+        for _ in 0..3 {
+            let mut process = MemberProcess::start(dir.path(), None);
+            process.publish(5);
+            process.step();
+        }
+        fs::remove_file(&files(dir.path())[lost]).unwrap();
+        for _ in 0..2 {
+            let mut process = MemberProcess::start(dir.path(), None);
+            assert_eq!(process.limiter.replica().has_gap(CLOCKS.node_ns()), lost < 2);
+            assert!(lost < 2 || process.counts() == [2; 3]);
+            process.step();
+        }
     }
 }

@@ -108,8 +108,10 @@ fn with_alice() -> TempDir {
     dir
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+/// All but the marker.
+pub(super) fn files(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()).collect();
+    files.retain(|path| path.extension().is_none_or(|it| it != "marker"));
     files.sort();
     files
 }

@@ -1,0 +1,165 @@
+//! Which files a start misses. The server tests the rest of the journal, on real files.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use limiter::{Limit, Limiter, Plan, Quota, Rate, Request, StoreConfig, Unmatched};
+
+use super::frame::seal;
+use super::{JournalDisk, JournalFolder, JournalIndex, JournalInput, JournalWriter, UsageIdentity};
+use crate::HostClocks;
+
+const CLOCKS: HostClocks = HostClocks { boot_id: 1, boot_ns: 1 << 40, unix_ns: 1 << 60 };
+const SECRET: [u8; 16] = [7; 16];
+
+type Files = BTreeMap<String, Vec<u8>>;
+
+/// Keeps the files after every change, as a crash could leave them.
+#[derive(Clone, Debug)]
+struct RecordingDisk {
+    states: Arc<Mutex<Vec<Files>>>,
+    created: String,
+}
+
+impl RecordingDisk {
+    fn files(&self) -> Files {
+        self.states.lock().unwrap().last().unwrap().clone()
+    }
+
+    fn change(&self, act: impl FnOnce(&mut Files) -> Option<()>) -> io::Result<()> {
+        let mut files = self.files();
+        act(&mut files).ok_or(ErrorKind::NotFound)?;
+        self.states.lock().unwrap().push(files);
+        Ok(())
+    }
+}
+
+impl JournalDisk for RecordingDisk {
+    fn path(&self) -> &Path {
+        Path::new("usage")
+    }
+
+    fn lock(&mut self) -> io::Result<Vec<(String, u64)>> {
+        Ok(self.files().into_iter().map(|(name, bytes)| (name, bytes.len() as u64)).collect())
+    }
+
+    fn has_lost(&self, _: &[(String, u64)]) -> bool {
+        false
+    }
+
+    fn read(&self, name: &str, offset: u64, bytes_max: u64, out: &mut Vec<u8>) -> io::Result<()> {
+        let [offset, bytes_max] = [offset, bytes_max].map(|it| usize::try_from(it).unwrap());
+        out.extend(self.files()[name][offset..].iter().take(bytes_max));
+        Ok(())
+    }
+
+    fn create(&mut self, name: &str) -> io::Result<()> {
+        name.clone_into(&mut self.created);
+        self.change(|files| files.insert(name.to_owned(), Vec::new()).is_none().then_some(()))
+    }
+
+    fn write(&mut self, _: u64, bytes: &[u8]) -> io::Result<()> {
+        self.change(|files| files.get_mut(&self.created).map(|file| file.extend(bytes)))
+    }
+
+    fn retire(&mut self, name: &str, new_name: Option<&str>) -> io::Result<()> {
+        self.change(|files| {
+            let bytes = files.remove(name)?;
+            files.extend(new_name.map(|name| (name.to_owned(), bytes)));
+            Some(())
+        })
+    }
+}
+
+/// A process that has started, spent a unit and saved it.
+struct Life {
+    reported: u64,
+    states: Vec<Files>,
+    end: Files,
+}
+
+/// A successor then takes over, if there is a `handover`. That causes a round.
+fn live(files: &Files, handover: bool) -> Life {
+    let states = Arc::new(Mutex::new(vec![files.clone()]));
+    let disk = RecordingDisk { states, created: String::new() };
+    let rate = Rate { count: 1, period_ns: 3_600_000_000_000 };
+    let limits = vec![Limit::new("l", Quota::TokenBucket { rate, burst: 100 })];
+    let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+    let limiter = &Limiter::new(plan, StoreConfig::new(1 << 20, SECRET));
+    let fingerprint = limiter.fingerprint();
+    let identity = UsageIdentity { folder: 5, fingerprint, secret: Some(SECRET) };
+    let index = JournalIndex::read(JournalFolder::new(disk.clone())).unwrap();
+    let (mut journal, recovered) = index.resume(limiter, identity, CLOCKS);
+    limiter.decide(CLOCKS.node_ns(), &Request::check(b"", b"alice")).unwrap();
+    let input = JournalInput { limiter, is_unshared: false, read_clocks: &|| CLOCKS };
+    journal.step(input).unwrap();
+    if handover {
+        JournalWriter::taking_over(JournalFolder::new(disk.clone()), identity).step(input).unwrap();
+    }
+    let states = disk.states.lock().unwrap().clone();
+    Life { reported: recovered.damaged_files, states, end: disk.files() }
+}
+
+fn three_files() -> Files {
+    (0..3).fold(Files::new(), |files, _| live(&files, false).end)
+}
+
+fn without(files: &Files, prefix: &str) -> Files {
+    files.clone().into_iter().filter(|(name, _)| !name.starts_with(prefix)).collect()
+}
+
+/// A clean-up of old files gave every key a new quota, without a word.
+#[test]
+fn each_missing_or_emptied_file_is_reported_until_a_round_has_replaced_it() {
+    for files in [three_files(), live(&three_files(), true).end] {
+        for name in without(&files, "newest-").keys() {
+            let mut emptied = files.clone();
+            emptied.insert(name.clone(), Vec::new());
+            for files in [without(&files, name), emptied] {
+                let life = live(&files, false);
+                assert_eq!(life.reported, 1, "{name}");
+                assert_eq!(live(&life.states[3], false).reported, 1, "after the first write");
+                assert_eq!(live(&life.end, false).reported, 0, "{name}");
+            }
+        }
+    }
+    assert_eq!(live(&without(&three_files(), "counts-"), false).reported, 1);
+}
+
+#[test]
+fn two_crashes_at_any_moments_cause_no_report() {
+    for files in [Files::new(), three_files()] {
+        for first in live(&files, true).states {
+            for second in live(&first, false).states {
+                assert_eq!(live(&second, false).reported, 0, "{:?}", second.keys());
+            }
+        }
+    }
+}
+
+#[test]
+fn an_earlier_release_may_replace_the_files_and_those_are_then_watched_too() {
+    let mut files = three_files();
+    let mut frames = files.first_entry().unwrap().remove();
+    seal(&mut frames, 0);
+    let name = "counts-0000000000000009";
+    for obsolete in ["counts-", ""] {
+        let mut files = without(&files, obsolete);
+        files.insert(name.to_owned(), frames.clone());
+        let life = live(&files, false);
+        assert_eq!(life.reported, 0);
+        assert_eq!(live(&without(&life.end, name), false).reported, 1);
+    }
+}
+
+#[test]
+fn a_start_looks_for_a_bounded_number_of_files() {
+    let (_, mut frames) = three_files().pop_first().unwrap();
+    seal(&mut frames, 1_000);
+    let mut files = Files::from([("counts-0000000000001000".to_owned(), frames)]);
+    assert_eq!(live(&files, false).reported, 63);
+    files.insert("newest-0fffffffffffffff.marker".to_owned(), Vec::new());
+    assert_eq!(live(&files, false).reported, 64);
+}
