@@ -149,7 +149,10 @@ impl Saver<'_> {
                 let rule_of = |id: BucketId| {
                     let is_in = |it: Option<&Parameters>| it.is_none_or(|it| it.is_in(scope));
                     let is_saved = match has_own {
-                        true => is_in(self.plan.lock(0, id.hash).parameters_of(id)),
+                        true => {
+                            let shard = self.plan.lock(0, id.hash);
+                            shard.remembers(id) || is_in(shard.parameters_of(id))
+                        }
                         false => is_in(self.plan.parameters_of(id)),
                     };
                     self.plan.rule(id.rule_number).filter(|_| is_saved).map(|rule| rule.id)

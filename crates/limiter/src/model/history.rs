@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::delta::{BucketId, SnapshotEntry, When};
+use super::saved::SavedBucket;
 
 /// The hash space has this many *parts*. A node reads, sends and merges a part in one step.
 pub const PARTS: u16 = 1 << PART_BITS;
@@ -196,6 +197,32 @@ pub struct MergeChunk {
     pub states: Vec<SnapshotEntry>,
     /// The rows of the listed buckets, from the segments that either node may lack a part of.
     pub rows: Vec<TailRow>,
+    /// The published usage that the listed buckets remember of a former quota, as a journal has it
+    /// but under their limit's own identity. `None` means that the sender does not tell.
+    pub remembered: Option<Vec<SavedBucket>>,
+    /// Further rows, which count only for remembered usage. A receiver may have them in `rows`.
+    pub remembered_rows: Vec<TailRow>,
+}
+
+impl MergeChunk {
+    /// A chunk that lists nothing yet.
+    pub fn new(parts: Range<u16>, vector: VersionVector, scope: ChunkScope) -> Self {
+        Self {
+            parts,
+            vector,
+            scope,
+            states: Vec::new(),
+            rows: Vec::new(),
+            remembered: None,
+            remembered_rows: Vec::new(),
+        }
+    }
+
+    /// Returns the number of entries in all its lists.
+    pub fn entries(&self) -> usize {
+        let remembered = self.remembered.as_ref().map_or(0, Vec::len);
+        self.states.len() + self.rows.len() + remembered + self.remembered_rows.len()
+    }
 }
 
 /// Which of two states can be brought up to date with the rows of the other.

@@ -126,7 +126,11 @@ pub(crate) fn push_row(
 fn expire(plan: &PinnedPlan<'_>, history: &mut History, now_ns: u64, part: u16) {
     let has_own = plan.has_own_quotas(part);
     let lifetime_ns = |id: BucketId| match has_own {
-        true => plan.lock(0, id.hash).parameters_of(id).map(|it| it.lifetime_ns()),
+        true => match plan.lock(0, id.hash) {
+            // The rows change remembered usage for as long as that lasts.
+            shard if shard.remembers(id) => Some(u64::MAX),
+            shard => shard.parameters_of(id).map(|it| it.lifetime_ns()),
+        },
         false => plan.parameters_of(id).map(|it| it.lifetime_ns()),
     };
     // A bucket of the per-request limit loses its parameters when it is full.

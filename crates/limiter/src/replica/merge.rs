@@ -1,127 +1,25 @@
-//! Sends the state of some parts to a peer, and merges the peer's. `bucket/merge.rs` has the rule
-//! for one bucket.
+//! Merges a peer's state of some parts. `bucket/merge.rs` has the rule for one bucket, and
+//! `store/remembered/merge.rs` for what it remembers of a former quota.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::chunks::{counts, of_bucket, sort_buckets};
 use super::handle::Replica;
 use super::history::push_row;
 use crate::bucket::{MergeSide, PublishedUsage, ReplicatedBucket};
 use crate::history::sum_rows;
 use crate::model::{
-    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SnapshotEntry,
-    TailRow, VersionVector, When, part_of, segment_start,
+    BucketId, ChunkScope, Delta, MergeBase, MergeChunk, RuleNumber, SaveScope, SavedBucket,
+    SnapshotEntry, TailRow, VersionVector, When, part_of,
 };
 use crate::reactions;
-use crate::store::Filling;
+use crate::store::{Filling, RememberedSide, RememberedUsage};
 
 /// A return that exceeds the usage by less than the refill of this time needs no causes.
 const OVERTAKE_NS: u64 = 500_000_000;
-/// A chunk ends after it has searched this many times more buckets than it may list.
-const SEARCH_FACTOR: usize = 16;
 
 impl Replica<'_> {
-    /// Reads the first of `parts`, until the chunk has about `max` entries. `theirs` is what the
-    /// receiver is known to have. If the tail cannot bring that up to date, the scope becomes
-    /// [`ChunkScope::All`].
-    pub fn read_chunk(
-        &self,
-        now_ns: u64,
-        step: (Range<u16>, usize),
-        theirs: &VersionVector,
-        scope: ChunkScope,
-    ) -> MergeChunk {
-        self.read_selected(now_ns, step, theirs, (scope, &|_| true))
-    }
-
-    /// Like [`Self::read_chunk`]. [`ChunkScope::Lasting`] adds only the buckets that are `wanted`.
-    pub fn read_selected(
-        &self,
-        now_ns: u64,
-        (parts, max): (Range<u16>, usize),
-        theirs: &VersionVector,
-        (scope, wanted): (ChunkScope, &dyn Fn(BucketId) -> bool),
-    ) -> MergeChunk {
-        self.extend_gap(now_ns, 0);
-        let (vector, end) = self.history.with(|history| history.origins.run(&parts));
-        let is_enough = theirs.can_catch_up(&vector, self.horizon_ns(now_ns));
-        let scope = if is_enough { scope } else { ChunkScope::All };
-        let parts = parts.start..parts.start;
-        let mut chunk = MergeChunk { parts, vector, scope, states: Vec::new(), rows: Vec::new() };
-        let mut searched = 0;
-        while chunk.parts.end < end
-            && chunk.states.len() + chunk.rows.len() < max
-            && searched / SEARCH_FACTOR < max
-        {
-            let room = max - chunk.states.len() - chunk.rows.len();
-            let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end, room).min(end);
-            chunk.parts.end = step.end;
-            searched += self.read_parts(now_ns, (&step, wanted), theirs, &mut chunk);
-        }
-        for entry in &mut chunk.states {
-            entry.missing = self.to_rule_ticks(now_ns, entry.bucket, entry.missing);
-            entry.unreplicated = self.to_rule_ticks(now_ns, entry.bucket, entry.unreplicated);
-        }
-        chunk
-    }
-
-    /// Appends the buckets and rows of `parts` to `chunk`, and returns how many it has searched.
-    fn read_parts(
-        &self,
-        now_ns: u64,
-        (parts, wanted): (&Range<u16>, &dyn Fn(BucketId) -> bool),
-        theirs: &VersionVector,
-        chunk: &mut MergeChunk,
-    ) -> usize {
-        let rows = self.open_rows(parts, &chunk.vector, theirs);
-        let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
-        let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
-        let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
-        if chunk.scope != ChunkScope::Lacking {
-            let all = self.plan.buckets_in(now_ns, parts).into_iter();
-            let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
-            ids.extend(all.filter(|id| chunk.scope == ChunkScope::All || is_compared(*id)));
-        }
-        sort_buckets(&mut ids);
-        self.visit(
-            now_ns,
-            &ids,
-            |id| *id,
-            |shard, id| {
-                let rows = of_bucket(&rows, *id, |row| row.bucket);
-                let is_listed =
-                    chunk.scope == ChunkScope::All || rows.iter().any(|row| is_unseen(&row));
-                let listed = shard.read_replicated(*id, |bucket| {
-                    if is_listed || has_lasting_usage(bucket) {
-                        bucket.read_published(&mut chunk.states);
-                        chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
-                    }
-                });
-                // A full bucket of the per-request limit has no parameters, but its reset must
-                // travel.
-                chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
-            },
-        );
-        ids.len() + rows.len()
-    }
-
-    /// Returns the summed rows of `parts` from the segments that `own` or `theirs` has yet to
-    /// finish.
-    fn open_rows(
-        &self,
-        parts: &Range<u16>,
-        own: &VersionVector,
-        theirs: &VersionVector,
-    ) -> Vec<TailRow> {
-        let is_open = |row: &TailRow| {
-            row.position >= segment_start(own.of(row.origin).seen.min(theirs.of(row.origin).seen))
-        };
-        let mut rows = self.history.with(|history| {
-            parts.clone().flat_map(|part| history.rows(part)).filter(is_open).collect()
-        });
-        sum_rows(&mut rows);
-        rows
-    }
-
     /// Merges a peer's `chunk`, whose buckets and ticks are translated to this node's. `is_shared`
     /// tells which limits the peer has.
     ///
@@ -139,7 +37,9 @@ impl Replica<'_> {
             entry.unreplicated = self.to_bucket_ticks(now_ns, entry.bucket, entry.unreplicated);
         }
         chunk.states.sort_by_key(|entry| entry.bucket.hash);
+        chunk.rows.append(&mut chunk.remembered_rows);
         sum_rows(&mut chunk.rows);
+        let remembered = &self.remembered_in(now_ns, &chunk);
         let (mut parts, since_ns) = (chunk.parts.clone(), self.horizon_ns(now_ns));
         while !parts.is_empty() {
             let (own, end) = self.history.with(|history| history.origins.run(&parts));
@@ -157,7 +57,13 @@ impl Replica<'_> {
                     MergeBase::Either | MergeBase::Fork => false,
                 };
                 let base = if is_comparison || has_gap { MergeBase::Fork } else { base };
-                let run = PartMerge { parts: parts.start..end, own: &own, chunk: &chunk, base };
+                let run = PartMerge {
+                    parts: parts.start..end,
+                    own: &own,
+                    chunk: &chunk,
+                    remembered,
+                    base,
+                };
                 let new_rows = self.merge_buckets(now_ns, &run, &is_shared);
                 self.history.with(|history| {
                     history.join(&run.parts, &chunk.vector, since_ns);
@@ -179,6 +85,20 @@ impl Replica<'_> {
         }
     }
 
+    /// Returns what `chunk` remembers in the limits that this node has.
+    fn remembered_in(
+        &self,
+        now_ns: u64,
+        chunk: &MergeChunk,
+    ) -> BTreeMap<BucketId, RememberedUsage> {
+        let load = |saved: &SavedBucket| {
+            let rule_number = self.plan.rule_by_id(saved.rule)?.rule_number;
+            let usage = RememberedUsage::load((&saved.usage, 0), now_ns)?;
+            Some((BucketId { rule_number, hash: saved.hash }, usage))
+        };
+        chunk.remembered.iter().flatten().filter_map(load).collect()
+    }
+
     /// Merges the buckets of some parts, and returns the rows that this node has gained.
     fn merge_buckets(
         &self,
@@ -186,18 +106,16 @@ impl Replica<'_> {
         run: &PartMerge<'_>,
         is_shared: impl Fn(RuleNumber) -> bool,
     ) -> Vec<TailRow> {
-        let PartMerge { parts, own, chunk, base } = run;
+        let PartMerge { parts, own, chunk, remembered, base } = run;
         let own_rows = self.open_rows(parts, own, &chunk.vector);
         let listed =
             chunk.states.iter().map(|it| it.bucket).chain(chunk.rows.iter().map(|it| it.bucket));
+        let listed = listed.chain(remembered.keys().copied());
         let mut ids: Vec<_> = listed.filter(|id| parts.contains(&part_of(id.hash))).collect();
         if *base == MergeBase::Theirs {
             // The buckets that the peer leaves out are full there.
             ids.extend(
-                self.plan
-                    .buckets_in(now_ns, parts)
-                    .into_iter()
-                    .filter(|id| is_shared(id.rule_number)),
+                self.buckets_in(now_ns, parts).into_iter().filter(|id| is_shared(id.rule_number)),
             );
         }
         sort_buckets(&mut ids);
@@ -211,33 +129,30 @@ impl Replica<'_> {
                 let their_rows = of_bucket(&chunk.rows, *id, |it| it.bucket);
                 let mut own_rows = of_bucket(&own_rows, *id, |it| it.bucket).to_vec();
                 let (first, mut merged) = (new_rows.len(), None);
+                let copies = [shard.published_remembered(*id), remembered.get(id).copied()];
+                let remembers = copies != [None; 2];
+                let mut remembered_sides = None;
+                let mut counting_late = None::<[Vec<TailRow>; 2]>;
                 let is_counted = shard.read_replicated(*id, |bucket| {
-                    own_rows.retain(|row| counts(bucket, row));
+                    own_rows.retain(|row| remembers || counts(bucket, row));
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
                     let own_late: Vec<_> =
                         late_rows(&own_rows, (their_rows, &chunk.vector)).collect();
                     own_entries.clear();
                     bucket.read_published(&mut own_entries);
                     let own = MergeSide { entries: &own_entries, late: &own_late };
-                    // A journal has no short limits, so a side may lack usage that its vector
-                    // names.
-                    let may_lack =
-                        !bucket.parameters.is_in(SaveScope::Lasting) && !own_entries.is_empty();
-                    let is_doubtful = chunk.scope == ChunkScope::Lasting
-                        && self.reactions.repairs.has_new_ticks(now_ns, *id);
-                    let base = if is_doubtful {
-                        MergeBase::Own
-                    } else if may_lack && *base == MergeBase::Theirs {
-                        MergeBase::Fork
-                    } else {
-                        *base
-                    };
-                    // A starting node's returns come from members that knew more than it does, so
-                    // they also cancel usage that is new to this node.
-                    let is_joining = self.filling == Filling::Load && base == MergeBase::Theirs;
-                    let late = if is_joining { &[] } else { &new_rows[first..] };
-                    let theirs = MergeSide { entries, late };
-                    merged = bucket.math().merge([own, theirs], base);
+                    let theirs = MergeSide { entries, late: &new_rows[first..] };
+                    let mut sides = [own, theirs];
+                    if remembers {
+                        let side = |at: usize| {
+                            RememberedSide::new(copies[at], sides[at], bucket.parameters, now_ns)
+                        };
+                        remembered_sides = Some([0, 1].map(side));
+                        let late =
+                            &*counting_late.insert(sides.map(|it| counting(bucket, it.late)));
+                        sides = [0, 1].map(|at| MergeSide { late: &late[at], ..sides[at] });
+                    }
+                    merged = self.merged_usage(now_ns, run, bucket, sides, remembers);
                     // Full nodes would otherwise trade the keys of a flood for each other's.
                     let evicts =
                         self.plan.rule(id.rule_number).is_some_and(|it| it.may_evict(id.hash));
@@ -248,9 +163,6 @@ impl Replica<'_> {
                 if is_counted.is_none() {
                     new_rows.extend(late_rows(their_rows, (&own_rows, own)));
                 }
-                for row in &new_rows[first..] {
-                    reactions::handle_usage(shard, *id, row.units);
-                }
                 let demand =
                     entries.first().filter(|it| it.others > 0 && chunk.scope == ChunkScope::All);
                 if merged.is_some() || demand.is_some() {
@@ -259,20 +171,58 @@ impl Replica<'_> {
                             entries.iter().map(|it| it.missing.saturating_add(it.unreplicated));
                         each.fold(0, i64::saturating_add)
                     };
+                    let rows =
+                        counting_late.as_ref().map_or(&new_rows[first..], |[_, theirs]| theirs);
                     // Only a log needs memory for each unit, and its ticks are units.
-                    let late =
-                        new_rows[first..].iter().map(|it| it.units).fold(0, i64::saturating_add);
+                    let late = rows.iter().map(|it| it.units).fold(0, i64::saturating_add);
                     let units = ticks(entries).saturating_sub(ticks(&own_entries)).max(late).max(1);
                     shard.with_room(*id, units, |bucket| {
                         if let Some(merged) = merged {
-                            write_merged(bucket, merged, &new_rows[first..]);
+                            write_merged(bucket, merged, rows);
                         }
                         demand.inspect(|entry| bucket.adopt_demand(entry));
                     });
                 }
+                if let Some([own, theirs]) = remembered_sides.filter(|_| chunk.remembered.is_some())
+                {
+                    shard.merge_remembered(*id, own, theirs, *base);
+                } else {
+                    for row in &new_rows[first..] {
+                        reactions::handle_usage(shard, *id, row.units);
+                    }
+                }
             },
         );
         new_rows
+    }
+
+    /// Returns the usage of `bucket` after the merge, unless that is its own.
+    fn merged_usage(
+        &self,
+        now_ns: u64,
+        run: &PartMerge<'_>,
+        bucket: &ReplicatedBucket<'_>,
+        [own, theirs]: [MergeSide<'_>; 2],
+        remembers: bool,
+    ) -> Option<PublishedUsage> {
+        // A journal has a short limit's bucket only if that remembers usage, so a side may lack usage
+        // that its vector names.
+        let is_stored = remembers || bucket.parameters.is_in(SaveScope::Lasting);
+        let may_lack = !is_stored && !own.entries.is_empty();
+        let is_doubtful = run.chunk.scope == ChunkScope::Lasting
+            && self.reactions.repairs.has_new_ticks(now_ns, bucket.id);
+        let base = if is_doubtful {
+            MergeBase::Own
+        } else if may_lack && run.base == MergeBase::Theirs {
+            MergeBase::Fork
+        } else {
+            run.base
+        };
+        // A starting node's returns come from members that knew more than it does, so they also
+        // cancel usage that is new to this node.
+        let is_joining = self.filling == Filling::Load && base == MergeBase::Theirs;
+        let late = if is_joining { &[] } else { theirs.late };
+        bucket.math().merge([own, MergeSide { late, ..theirs }], base)
     }
 
     /// Returns whether a peer that has seen `theirs` may lack usage that the return in `delta`
@@ -307,6 +257,7 @@ struct PartMerge<'a> {
     parts: Range<u16>,
     own: &'a VersionVector,
     chunk: &'a MergeChunk,
+    remembered: &'a BTreeMap<BucketId, RememberedUsage>,
     base: MergeBase,
 }
 
@@ -322,7 +273,8 @@ fn write_merged(bucket: &mut ReplicatedBucket<'_>, merged: PublishedUsage, late:
 }
 
 /// Returns what the `rows` of one bucket add to a state with the rows `copies` and `vector`. If
-/// that state has seen the start of a row's segment, its own copy of the row comes off.
+/// that state has seen the start of a row's segment, its own copy of the row comes off. The copies
+/// must be in the order of [`sum_rows`].
 ///
 /// Each node removes expired batches at its own times, so the copy can be the larger sum although it
 /// ends earlier. The row then adds nothing: the difference would turn usage into a refund, or a
@@ -337,34 +289,16 @@ fn late_rows<'r>(
     };
     rows.iter().filter(is_late).filter_map(|row| {
         let is_log = matches!(row.when, When::At { .. });
-        let copy =
-            if is_log { None } else { copies.iter().find(|it| it.sum_key() == row.sum_key()) };
+        let at = copies.binary_search_by_key(&row.sum_key(), TailRow::sum_key);
+        let copy = at.ok().filter(|_| !is_log).map(|at| &copies[at]);
         let units = row.units.saturating_sub(copy.map_or(0, |it| it.units));
         (units.signum() * row.units.signum() > 0).then_some(TailRow { units, ..*row })
     })
 }
 
-/// Whether the usage in `row` can still count on some node.
-fn counts(bucket: &ReplicatedBucket<'_>, row: &TailRow) -> bool {
-    bucket.now.ns.saturating_sub(row.at_ns) < bucket.parameters.lifetime_ns()
-        && bucket.still_counts(row.when)
-}
-
-/// Whether a difference from this bucket would last. A window may count more than its level shows.
-fn has_lasting_usage(bucket: &ReplicatedBucket<'_>) -> bool {
-    let parameters = bucket.parameters;
-    let is_level = parameters.level().is_some();
-    parameters.would_last(parameters.full() - if is_level { bucket.level() } else { 0 })
-}
-
-/// Sorts buckets by shard, and removes duplicates.
-fn sort_buckets(ids: &mut Vec<BucketId>) {
-    ids.sort_unstable_by_key(|id| id.hash.rotate_left(32));
-    ids.dedup_by_key(|id| id.hash);
-}
-
-/// Returns the `items` of the bucket `id`. They must be sorted by hash.
-fn of_bucket<T>(items: &[T], id: BucketId, bucket: impl Fn(&T) -> BucketId) -> &[T] {
-    let from = &items[items.partition_point(|it| bucket(it).hash < id.hash)..];
-    &from[..from.iter().take_while(|it| bucket(it).hash == id.hash).count()]
+/// Returns the `rows` without those that count only for remembered usage. A level needs them all,
+/// because its debt from the former quota can outlast them.
+fn counting(bucket: &ReplicatedBucket<'_>, rows: &[TailRow]) -> Vec<TailRow> {
+    let is_level = bucket.parameters.level().is_some();
+    rows.iter().copied().filter(|row| is_level || counts(bucket, row)).collect()
 }

@@ -4,6 +4,7 @@
 //! and [`merge`] brings two nodes to the same usage after any fault or start.
 
 mod backlog;
+mod chunks;
 mod deltas;
 mod gap;
 mod handle;

@@ -49,7 +49,7 @@ pub(crate) use layout::StoreBounds;
 use layout::rows_of;
 pub(crate) use locked::LockedShard;
 pub(crate) use overflow::OverflowBuckets;
-pub(crate) use remembered::{REMEMBERED, RememberedUsage};
+pub(crate) use remembered::{REMEMBERED, RememberedSide, RememberedUsage};
 pub(crate) use saving::SavedPart;
 pub(crate) use shard::OpenBucket;
 use shard::Shard;

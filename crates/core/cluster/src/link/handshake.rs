@@ -13,7 +13,9 @@ use wire::peer::{
     write_answer, write_hello,
 };
 
-use super::hello::{self, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS, RECEIPTS, STARTING};
+use super::hello::{
+    self, FORMED_ALONE, Greeting, MERGES, READS_EARMARKS, RECEIPTS, REMEMBERED, STARTING,
+};
 use super::limits::LimitTables;
 use super::membership::Membership;
 use crate::config::{Identity, LinkId, MS, SECOND};
@@ -281,6 +283,7 @@ impl OwnState<'_> {
             capabilities: READS_EARMARKS
                 | MERGES
                 | RECEIPTS
+                | REMEMBERED
                 | if self.is_starting { STARTING } else { 0 }
                 | if self.has_formed_alone { FORMED_ALONE } else { 0 },
             cluster: cx.config.cluster.clone(),

@@ -24,6 +24,8 @@ pub(crate) const MERGES: u64 = 1 << 2;
 pub(crate) const RECEIPTS: u64 = 1 << 3;
 /// The capability bit for [`Greeting::is_starting`].
 pub(crate) const STARTING: u64 = 1 << 4;
+/// The capability bit for [`Greeting::reports_remembered`].
+pub(crate) const REMEMBERED: u64 = 1 << 5;
 
 /// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
@@ -43,6 +45,8 @@ pub(crate) struct Greeting {
     pub(crate) sends_receipts: bool,
     /// Whether the peer serves no checks yet. Releases before 0.4.0 never say so.
     pub(crate) is_starting: bool,
+    /// Whether chunks to and from the peer have remembered usage. That came with release 0.5.0.
+    pub(crate) reports_remembered: bool,
     /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
     /// The peer's limits, by rule number.
@@ -75,6 +79,7 @@ impl Greeting {
             merges: hello.capabilities & MERGES != 0,
             sends_receipts: hello.capabilities & RECEIPTS != 0,
             is_starting: hello.capabilities & STARTING != 0,
+            reports_remembered: hello.capabilities & REMEMBERED != 0,
             members: hello.members,
             limits: hello.limits,
             skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),

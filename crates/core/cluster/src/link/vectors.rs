@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use limiter::replication::{
-    BatchPlace, Members, MergeChunk, ORIGINS_MAX, VersionVector, member_id,
+    BatchPlace, Members, MergeChunk, ORIGINS_MAX, TailRow, VersionVector, member_id,
 };
-use wire::peer::{MergeStep, OriginVersions, write_merge, write_merge_rows, write_timed_snapshot};
+use wire::peer::{
+    MERGE_REMEMBERED_MAX, MergeStep, OriginVersions, write_merge, write_merge_rows,
+    write_timed_snapshot,
+};
 
 use super::limits::send_parameters;
-use super::membership::{Membership, PerLink};
+use super::membership::{Membership, PeerLink, PerLink};
 use crate::config::LinkId;
 use crate::context::NodeContext;
 use crate::output::{Channel, LinkRefusal, encode};
@@ -216,10 +219,11 @@ impl VectorExchange {
     pub(crate) fn send_chunk(
         &self,
         cx: &mut NodeContext,
-        link: LinkId,
+        peer: &PeerLink,
         chunk: &MergeChunk,
         is_requested: bool,
     ) {
+        let link = peer.id;
         let (now_ns, first) = (cx.now_ns, chunk.parts.start.into());
         let buckets =
             chunk.states.iter().map(|it| it.bucket).chain(chunk.rows.iter().map(|it| it.bucket));
@@ -227,13 +231,23 @@ impl VectorExchange {
         cx.outbox.send_list(link, Channel::Ordered, &chunk.states, |out, states| {
             write_timed_snapshot(out, first, now_ns, states)
         });
-        cx.outbox.send_list(link, Channel::Ordered, &chunk.rows, |out, rows| {
-            write_merge_rows(out, now_ns, rows)
-        });
-        cx.counts.entries_sent += chunk.rows.len() as u64;
+        send_rows(cx, link, &chunk.rows);
+        if peer.greeting.reports_remembered {
+            send_rows(cx, link, &chunk.remembered_rows);
+            for buckets in chunk.remembered.iter().flat_map(|it| it.chunks(MERGE_REMEMBERED_MAX)) {
+                send_step(cx, link, &MergeStep::Remembered(buckets.to_vec()));
+            }
+        }
         let (parts, changes) = (chunk.parts.clone(), chunk.vector.changes(&self.reported));
         send_step(cx, link, &MergeStep::Chunk { parts, changes, scope: chunk.scope, is_requested });
     }
+}
+
+fn send_rows(cx: &mut NodeContext, link: LinkId, rows: &[TailRow]) {
+    let now_ns = cx.now_ns;
+    cx.outbox
+        .send_list(link, Channel::Ordered, rows, |out, rows| write_merge_rows(out, now_ns, rows));
+    cx.counts.entries_sent += rows.len() as u64;
 }
 
 /// Returns the sorted member ids of the linked peers.

@@ -81,12 +81,16 @@ impl ClusterNode {
             MergeStep::Request(scope) => self.repairs.handle_request(cx, peer, scope),
             MergeStep::Taken => self.repairs.handle_taken(cx.now_ns, peer),
             MergeStep::Rows(rows) => download.add_rows(cx, limits.rule_map(peer), &rows)?,
+            MergeStep::Remembered(buckets) => download.remembered.add(0, buckets.into_iter())?,
             MergeStep::Chunk { parts, changes, scope, is_requested } => {
                 let states = download.states.take(parts.start.into())?;
                 let states = limits.to_local_entries(cx, peer, states.into_iter());
                 let mut vector = vectors.of(peer).vector.clone();
                 vector.0.extend(changes);
-                let chunk = MergeChunk { parts, vector, scope, states, rows: Vec::new() };
+                let is_reported = members.link(peer).greeting.reports_remembered;
+                let remembered = is_reported.then_some(download.remembered.take(0)?);
+                let chunk =
+                    MergeChunk { states, remembered, ..MergeChunk::new(parts, vector, scope) };
                 download.merge(cx, limits.rule_map(peer), chunk, is_requested);
                 if is_requested {
                     send_step(cx, members.link(peer).id, &MergeStep::Taken);

@@ -26,6 +26,7 @@ mod parameters;
 mod partitions;
 mod regions;
 mod reloads;
+mod remembered;
 mod repairs;
 mod reservations;
 mod resets;

@@ -2,16 +2,21 @@
 
 use std::ops::Range;
 
-use limiter::replication::{ChunkScope, MEMBERS_MAX, ORIGINS_MAX, OriginVersion, PARTS, TailRow};
+use limiter::replication::{
+    ChunkScope, MEMBERS_MAX, ORIGINS_MAX, OriginVersion, PARTS, SavedBucket, SavedUsage, TailRow,
+};
 
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter};
 use crate::cursor::ByteReader;
 use crate::history::{HistoryReader, HistoryWriter, append_version, read_version};
+use crate::saved::{read_saved, write_saved};
 use crate::varint;
 
 /// The most rows in one frame. They take less than 400 kB.
 const ROWS_MAX: usize = 4_096;
+/// The most buckets with remembered usage in one frame. They always fit in one list.
+pub const MERGE_REMEMBERED_MAX: usize = 512;
 const MS: u64 = 1_000_000;
 
 const REPORT: u8 = 0;
@@ -21,6 +26,7 @@ const CHUNK: u8 = 3;
 const TAKEN: u8 = 4;
 const END: u8 = 5;
 const LINKS: u8 = 6;
+const REMEMBERED: u8 = 7;
 
 const SCOPES: [ChunkScope; 3] = [ChunkScope::Lacking, ChunkScope::Lasting, ChunkScope::All];
 
@@ -41,6 +47,8 @@ pub enum MergeStep {
     Request(ChunkScope),
     /// Rows that belong to the next chunk. Their rule numbers are the sender's.
     Rows(Vec<TailRow>),
+    /// Remembered usage that belongs to the next chunk, of at most [`MERGE_REMEMBERED_MAX`] buckets.
+    Remembered(Vec<SavedBucket>),
     /// Completes a chunk, after its states and rows.
     Chunk {
         /// The parts, at least one.
@@ -98,6 +106,11 @@ pub fn write_merge(out: &mut Vec<u8>, now_ns: u64, step: &MergeStep) {
             out.extend([CHUNK, code(*scope), u8::from(*is_requested)]);
             out.extend([parts.start, parts.end].into_iter().flat_map(u16::to_le_bytes));
             append_versions(out, now_ns, changes);
+        }
+        MergeStep::Remembered(buckets) => {
+            out.push(REMEMBERED);
+            let written = write_saved(out, buckets);
+            debug_assert_eq!(written, buckets.len(), "the buckets of a step fit in one list");
         }
         MergeStep::Taken => out.push(TAKEN),
         MergeStep::Links(ids) => {
@@ -167,6 +180,12 @@ fn read_step(payload: &[u8], now_ns: u64) -> Option<MergeStep> {
                 scope,
                 is_requested,
             }
+        }
+        REMEMBERED => {
+            let buckets = read_saved(cursor.bytes(cursor.len())?)?;
+            let is_valid = buckets.len() <= MERGE_REMEMBERED_MAX
+                && buckets.iter().all(|it| matches!(it.usage, SavedUsage::Window { .. }));
+            is_valid.then_some(MergeStep::Remembered(buckets))?
         }
         TAKEN => MergeStep::Taken,
         LINKS => MergeStep::Links(read_rest(cursor, MEMBERS_MAX, |cursor| cursor.u64())?),
@@ -253,6 +272,20 @@ mod tests {
             MergeStep::Report { changes: vec![], retain_until_ns: u64::MAX / MS * MS }
         );
         assert_eq!(decoded(&step), Some(step));
+    }
+
+    #[test]
+    fn remembered_usage_survives_a_round_trip_up_to_its_bound() {
+        let [start_ms, length_ms, left_ns] = [u64::MAX; 3];
+        let largest = SavedUsage::Window { start_ms, length_ms, left_ns, units: [u64::MAX; 3] };
+        let step = |count, usage: &SavedUsage| {
+            let bucket = |rule| SavedBucket { rule, hash: 1, terms: None, usage: usage.clone() };
+            MergeStep::Remembered((0..).take(count).map(bucket).collect())
+        };
+        let full = step(MERGE_REMEMBERED_MAX, &largest);
+        assert_eq!(decoded(&full), Some(full));
+        assert_eq!(decoded(&step(MERGE_REMEMBERED_MAX + 1, &largest)), None);
+        assert_eq!(decoded(&step(1, &SavedUsage::Nothing)), None);
     }
 
     #[test]

@@ -38,7 +38,9 @@ pub use error::{PeerFrameError, PeerWriteError};
 pub use exact::{is_exact, write_exact};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
-pub use merge::{MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows};
+pub use merge::{
+    MERGE_REMEMBERED_MAX, MergeFrame, MergeStep, OriginVersions, write_merge, write_merge_rows,
+};
 pub use query::{QUERY_BODY_BYTES_MAX, QueryFrame, is_query, write_query};
 pub use receipts::{Receipt, ReceiptsFrame, is_receipts, write_receipts};
 pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};

@@ -1,14 +1,16 @@
 //! Moves a bucket from one quota to another, and keeps its [`RememberedUsage`].
 
+mod merge;
 mod usage;
 
+pub(crate) use self::merge::RememberedSide;
 pub(crate) use self::usage::{REMEMBERED, RememberedUsage};
 use super::locked::LockedShard;
 use super::own::REMEMBERED_ROW;
 use super::shard::{OpenBucket, Shard};
 use crate::algorithm::{Counter, Now};
 use crate::bucket::{
-    BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, Rationing, UsageParts,
+    BucketEvent, BucketUsage, Footprint, LocalBucket, Parameters, Rationing, Spent, UsageParts,
 };
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, Op, SavedUsage};
@@ -37,6 +39,12 @@ impl Shard {
             }
             _ => from.lifetime_ns(),
         };
+        // A longer log would revive expired units that the sweep has yet to drop, even after a reset.
+        let is_idle =
+            from.counter().zip(count).is_some_and(|(it, count)| it.is_idle(count, now.ns));
+        if is_idle && self.remembered(id).is_some() {
+            usage.spent = Spent::Nothing;
+        }
         usage.convert(from, to, self.group(), now);
         // A reload also comes here for customers whose quota has stayed.
         if from.level() != to.level() {
@@ -66,7 +74,11 @@ impl Shard {
             return;
         }
         let members = self.group().map(|it| it.size);
-        if let Some(&remembered) = self.remembered(id)
+        // A member keeps what a reset has emptied, so that its tail keeps the reset for absent peers.
+        let stays_empty = |it: &RememberedUsage| {
+            members.is_some() && it.units(now.ns) == 0 && it.outlasts(parameters)
+        };
+        if let Some(&remembered) = self.remembered(id).filter(|it| !stays_empty(it))
             && let Some(recalled) = remembered.recall(parameters, members, now)
         {
             self.set_remembered(id, remembered.after_recall(parameters, now.ns));
@@ -165,13 +177,18 @@ impl LockedShard<'_> {
     #[cold]
     fn change_remembered(&mut self, id: BucketId, units: i64, open: Option<&Parameters>) -> u64 {
         let mut usage = *self.shard.remembered(id).expect("it has a row");
-        let of_file = self.plan.parameters_of(id).map_or(0, Parameters::capacity);
-        let raise = open.or_else(|| self.parameters_of(id)).filter(|it| it.capacity() > of_file);
-        let fallen = usage.add(units, raise, self.now.ns);
+        let fallen = usage.add(units, self.raise(id, open), self.now.ns);
         if units != 0 {
             self.shard.set_remembered(id, Some(usage));
         }
         fallen
+    }
+
+    /// The operator's override of the bucket `id`, if that is larger than its quota. An `open` bucket
+    /// must bring its parameters.
+    fn raise<'p>(&'p self, id: BucketId, open: Option<&'p Parameters>) -> Option<&'p Parameters> {
+        let of_file = self.plan.parameters_of(id).map_or(0, Parameters::capacity);
+        open.or_else(|| self.parameters_of(id)).filter(|it| it.capacity() > of_file)
     }
 
     /// Remembers what the bucket `id` could not hold of the `saved` usage that it has just loaded.

@@ -10,7 +10,7 @@ use crate::model::{Op, SavedUsage, When};
 
 const MS: u64 = 1_000_000;
 /// Usage that ends less than this much earlier is not worth remembering. Clocks differ as much.
-const TOLERANCE_NS: u64 = 2_000 * MS;
+pub(super) const TOLERANCE_NS: u64 = 2_000 * MS;
 /// Usage that ends sooner than this never takes the place of usage that lasts longer.
 const BRIEF_NS: u64 = 3_600_000 * MS;
 /// Turns the identity of a limit, or the hash of an exact bucket, into that of its remembered usage.
@@ -87,8 +87,13 @@ impl RememberedUsage {
         part(self.refilling, self.life_ns(now_ns) / MS, self.span_ms)
     }
 
-    fn units(&self, now_ns: u64) -> u64 {
+    pub(super) fn units(&self, now_ns: u64) -> u64 {
         if now_ns < self.ends_ns { self.unrefilled(now_ns).saturating_add(self.fixed) } else { 0 }
+    }
+
+    /// All that returns could take off.
+    pub(super) fn returnable(&self, now_ns: u64) -> u64 {
+        self.units(now_ns).saturating_add(self.interim)
     }
 
     /// Whether this is worth more than `other`. A bucket remembers only one.
@@ -97,7 +102,7 @@ impl RememberedUsage {
             && self.life_ns(now_ns) >= other.life_ns(now_ns).min(BRIEF_NS)
     }
 
-    fn outlasts(&self, parameters: &Parameters) -> bool {
+    pub(super) fn outlasts(&self, parameters: &Parameters) -> bool {
         self.span_ms.saturating_mul(MS).saturating_sub(TOLERANCE_NS) > parameters.lifetime_ns()
     }
 

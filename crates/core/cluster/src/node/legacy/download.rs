@@ -122,8 +122,7 @@ impl OldSnapshot {
             let states =
                 states.extract_if(.., |it| parts.contains(&part_of(it.bucket.hash))).collect();
             start = parts.end;
-            let chunk =
-                MergeChunk { parts, vector: vector.clone(), scope, states, rows: Vec::new() };
+            let chunk = MergeChunk { states, ..MergeChunk::new(parts, vector.clone(), scope) };
             let replica = cx.limiter.replica();
             let is_first = *self.is_first_state.get_or_insert_with(|| replica.awaits_first_state());
             let replica = if is_first { replica.loading_whole() } else { replica };

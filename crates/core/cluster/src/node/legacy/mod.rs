@@ -3,7 +3,8 @@
 //!
 //! | release | what it lacks | translation |
 //! |---|---|---|
-//! | 0.3.0 | receipts | `outgoing` |
+//! | 0.4.0 | remembered usage in merges | none: its chunks go without |
+//! | 0.3.0 | also receipts | `outgoing` |
 //! | 0.2.0 | also vectors and merges, which makes it an *old peer* | `backlog`, `download`, `serve`, `stored` |
 //! | 0.1.0 | also earmarks | `outgoing` |
 //!

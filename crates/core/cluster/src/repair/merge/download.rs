@@ -1,6 +1,8 @@
 //! Receives the chunks of one peer, and merges them into the limiter.
 
-use limiter::replication::{ChunkScope, MergeBase, MergeChunk, SnapshotEntry, TailRow};
+use limiter::replication::{
+    ChunkScope, MergeBase, MergeChunk, SavedBucket, SnapshotEntry, TailRow,
+};
 use wire::peer::MergeStep;
 
 use super::queue::count_buckets;
@@ -15,8 +17,10 @@ use crate::repair::preamble::{CHUNK_ENTRIES_MAX, Preamble};
 
 #[derive(Debug, Default)]
 pub(crate) struct MergeDownload {
-    /// The states and the rows of the next chunk.
+    /// The states, the remembered usage and the rows of the next chunk.
     pub(crate) states: Preamble<SnapshotEntry, CHUNK_ENTRIES_MAX>,
+    /// Its frames name no chunk, so their number is always 0.
+    pub(crate) remembered: Preamble<SavedBucket, CHUNK_ENTRIES_MAX>,
     rows: Vec<TailRow>,
     request: Option<MergeRequest>,
 }

@@ -199,7 +199,7 @@ impl Step<'_> {
         let theirs = &self.vectors.of(self.peer).vector;
         let extent = (first..PARTS, self.budget);
         let chunk = cx.limiter.replica().read_chunk(cx.now_ns, extent, theirs, scope);
-        self.work = chunk.states.len() + chunk.rows.len();
+        self.work = chunk.entries();
         self.send(cx, &chunk);
         if chunk.parts.end == PARTS {
             let size = u8::try_from(self.members.size()).expect("a cluster is small");
@@ -229,8 +229,9 @@ impl Step<'_> {
             let extent = (part..part + 1, usize::MAX);
             let selection = (ChunkScope::Lasting, is_listed);
             let chunk = cx.limiter.replica().read_selected(cx.now_ns, extent, theirs, selection);
-            self.work += search_work + chunk.states.len() + chunk.rows.len();
-            if chunk.states.iter().any(|state| is_listed(state.bucket)) {
+            self.work += search_work + chunk.entries();
+            let remembers = chunk.remembered.as_ref().is_some_and(|it| !it.is_empty());
+            if remembers || chunk.states.iter().any(|state| is_listed(state.bucket)) {
                 self.send(cx, &chunk);
             }
             self.work < self.budget
@@ -243,7 +244,7 @@ impl Step<'_> {
 
     /// Every chunk goes as a requested one, because a peer confirms only those.
     fn send(&mut self, cx: &mut NodeContext, chunk: &MergeChunk) {
-        self.vectors.send_chunk(cx, self.members.link(self.peer).id, chunk, true);
+        self.vectors.send_chunk(cx, self.members.link(self.peer), chunk, true);
         cx.counts.buckets_given += count_buckets(&chunk.states);
         self.chunks += 1;
     }

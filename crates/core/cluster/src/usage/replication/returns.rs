@@ -62,7 +62,7 @@ impl ReturnOrder {
             let chunk =
                 cx.limiter.replica().read_chunk(cx.now_ns, step, &self.seen, ChunkScope::Lacking);
             for peer in vectors.merging().iter() {
-                vectors.send_chunk(cx, members.link(peer).id, &chunk, false);
+                vectors.send_chunk(cx, members.link(peer), &chunk, false);
             }
         }
     }

@@ -1,0 +1,258 @@
+//! Usage that the members remember of a former quota, while one of them is absent or new.
+
+use limiter::{Limit, Operation, Plan, Quota, Rate, Request, Unmatched, Window};
+
+use super::disk::{Disk, quotas};
+use super::network::{Network, config};
+use crate::config::{MS, SECOND};
+use crate::link::hello::REMEMBERED;
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+struct Fleet {
+    net: Network,
+    /// 300 units a year.
+    long: Quota,
+    /// 30 units a second.
+    short: Quota,
+}
+
+/// For each algorithm, members at which the key has 100 units of the long quota left.
+fn fleets() -> impl Iterator<Item = Fleet> {
+    let short = [
+        Quota::TokenBucket { rate: Rate { count: 30, period_ns: SECOND }, burst: 30 },
+        Quota::FixedWindow { limit: 30, window: Window::Period(SECOND) },
+        Quota::SlidingWindow { limit: 30, period_ns: SECOND },
+        Quota::SlidingLog { limit: 30, period_ns: SECOND },
+    ];
+    quotas().into_iter().zip(short).map(|(long, short)| {
+        let mut net = Network::new();
+        for name in NAMES {
+            net.start(name, config(name, 3), vec![Limit::new("l", long.clone())]);
+        }
+        net.run(1_500 * MS);
+        net.spend_all("a", 200);
+        // The tails that a cold start retains are gone after this.
+        net.run(13 * SECOND);
+        Fleet { net, long, short }
+    })
+}
+
+impl Fleet {
+    fn reload(&mut self, quota: &Quota) {
+        for node in self.net.nodes.values() {
+            let plan = Plan::compile(vec![Limit::new("l", quota.clone())], Unmatched::Allow);
+            node.limiter.replace(self.net.now_ns, plan.unwrap()).unwrap();
+        }
+        self.net.run(10 * SECOND);
+    }
+
+    fn shorten(&mut self) {
+        self.reload(&self.short.clone());
+    }
+
+    fn stop(&mut self, name: &'static str) -> Disk {
+        let now_ns = self.net.now_ns;
+        self.net.node(name).cluster.leave(now_ns);
+        self.net.run(100 * MS);
+        let disk = Disk::save(&mut self.net, name);
+        self.net.crash(name);
+        disk
+    }
+
+    /// Starts a member with the short quota.
+    fn start(&mut self, name: &'static str, disk: Option<&Disk>) {
+        match disk {
+            Some(disk) => disk.start(&mut self.net, (name, config(name, 3)), &self.short),
+            None => {
+                self.net.start(name, config(name, 3), vec![Limit::new("l", self.short.clone())]);
+            }
+        }
+    }
+
+    fn isolate_c(&mut self) {
+        self.net.partition("a", "c");
+        self.net.partition("b", "c");
+        self.net.run(2 * SECOND);
+    }
+
+    /// Lets the members merge, and returns to the long quota.
+    #[track_caller]
+    fn assert_left(mut self, units: u64) {
+        self.net.reconnect();
+        self.net.run(8 * SECOND);
+        self.reload(&self.long.clone());
+        assert_eq!(NAMES.map(|name| self.net.remaining(name)), [units; 3], "{:?}", self.long);
+    }
+}
+
+/// Snapshots lacked the usage, so the key got a second quota.
+#[test]
+fn a_rolling_stop_and_start_without_storage_keeps_each_unit_once() {
+    for mut fleet in fleets() {
+        fleet.shorten();
+        let mut left = 100;
+        for name in NAMES {
+            fleet.stop(name);
+            fleet.start(name, None);
+            // Some usage is unpublished during the merges.
+            for other in NAMES.into_iter().filter(|it| *it != name).cycle().take(30) {
+                left -= fleet.net.spend(other, 1) as u64;
+                fleet.net.run(90 * MS);
+            }
+        }
+        assert!(left < 50);
+        fleet.assert_left(left);
+    }
+}
+
+#[test]
+fn a_member_that_has_started_empty_can_reset_the_usage() {
+    for mut fleet in fleets() {
+        fleet.shorten();
+        fleet.stop("c");
+        fleet.start("c", None);
+        fleet.net.run(3 * SECOND);
+        assert_eq!(fleet.net.reset("c", b"alice"), 200);
+        fleet.assert_left(300);
+    }
+}
+
+/// The stopped member brought the usage back to all.
+#[test]
+fn a_reset_holds_when_a_stopped_member_returns() {
+    for resets_first in [false, true] {
+        for mut fleet in fleets() {
+            if !resets_first {
+                fleet.shorten();
+            }
+            let disk = fleet.stop("c");
+            fleet.net.reset("a", b"alice");
+            fleet.net.run(SECOND);
+            fleet.shorten();
+            fleet.start("c", Some(&disk));
+            fleet.assert_left(300);
+        }
+    }
+}
+
+/// The rows of the tail expired with the short quota. The longer time makes the others forget `c`.
+#[test]
+fn a_reset_and_the_usage_of_both_sides_outlast_a_partition() {
+    for apart_ns in [35 * SECOND, 70 * SECOND] {
+        for mut fleet in fleets() {
+            fleet.shorten();
+            fleet.isolate_c();
+            fleet.net.reset("a", b"alice");
+            fleet.net.run(SECOND);
+            fleet.net.spend_all("b", 5);
+            fleet.net.spend_all("c", 3);
+            fleet.net.run(apart_ns);
+            fleet.assert_left(292);
+        }
+    }
+}
+
+#[test]
+fn a_reset_reaches_a_crashed_member_from_the_storage_of_the_others() {
+    for mut fleet in fleets() {
+        fleet.shorten();
+        fleet.isolate_c();
+        fleet.net.reset("a", b"alice");
+        fleet.net.run(5 * SECOND);
+        let disks = NAMES.map(|name| (name, Disk::save(&mut fleet.net, name)));
+        for (name, disk) in disks {
+            fleet.net.crash(name);
+            fleet.start(name, Some(&disk));
+        }
+        fleet.assert_left(300);
+    }
+}
+
+#[test]
+fn a_member_that_starts_with_the_long_quota_counts_the_usage_at_once() {
+    for mut fleet in fleets() {
+        fleet.shorten();
+        fleet.stop("c");
+        fleet.net.start("c", config("c", 3), vec![Limit::new("l", fleet.long.clone())]);
+        fleet.net.run(3 * SECOND);
+        assert_eq!(fleet.net.remaining("c"), 100, "{:?}", fleet.long);
+        fleet.assert_left(100);
+    }
+}
+
+#[test]
+fn a_snapshot_erases_nothing_that_its_sender_has_in_its_bucket_or_does_not_report() {
+    for is_earlier_release in [false, true] {
+        let mut fleet = fleets().next().unwrap();
+        if is_earlier_release {
+            fleet.shorten();
+            fleet.net.without_receipts = Some("c");
+            fleet.net.hidden_capabilities = REMEMBERED;
+        }
+        let disk = fleet.stop("c");
+        fleet.net.spend_key("a", b"bob", 1);
+        fleet.net.run(5 * SECOND);
+        fleet.start("c", Some(&disk));
+        fleet.net.run(3 * SECOND);
+        for name in ["a", "b"] {
+            fleet.stop(name);
+            fleet.start(name, None);
+            fleet.net.run(3 * SECOND);
+        }
+        fleet.assert_left(100);
+    }
+}
+
+#[test]
+fn a_reset_holds_if_the_long_quota_returns_before_the_partition_ends() {
+    for mut fleet in fleets() {
+        fleet.shorten();
+        fleet.isolate_c();
+        fleet.net.reset("a", b"alice");
+        fleet.net.run(5 * SECOND);
+        fleet.reload(&fleet.long.clone());
+        fleet.assert_left(300);
+    }
+}
+
+#[test]
+fn the_usage_of_a_temporary_raise_does_not_hide_a_reset() {
+    let mut fleet = fleets().next().unwrap();
+    let quota = Quota::TokenBucket { rate: Rate { count: 1_000, period_ns: SECOND }, burst: 1_000 };
+    let request = Request::check(b"", b"alice");
+    let raise = Operation::Override { request, limit: "l", quota, for_ns: Some(20 * SECOND) };
+    fleet.net.operate("a", &raise).unwrap();
+    fleet.net.run(5 * SECOND);
+    fleet.isolate_c();
+    fleet.net.reset("a", b"alice");
+    fleet.net.run(SECOND);
+    fleet.net.spend_all("a", 250);
+    fleet.net.run(5 * SECOND);
+    fleet.net.reconnect();
+    fleet.net.run(10 * SECOND);
+    for node in fleet.net.nodes.values() {
+        node.limiter.sweep(fleet.net.now_ns, 0);
+    }
+    fleet.assert_left(300);
+}
+
+/// The absent member kept the debt in its bucket, and passed it on with the long quota.
+#[test]
+fn a_reset_also_ends_the_debt_that_a_level_has_from_the_long_quota() {
+    for stops in [true, false] {
+        let mut fleet = fleets().next().unwrap();
+        let rate = Rate { count: 1, period_ns: 2 * SECOND };
+        fleet.short = Quota::TokenBucket { rate, burst: 2 };
+        fleet.shorten();
+        let disk = stops.then(|| fleet.stop("c"));
+        fleet.isolate_c();
+        fleet.net.reset("a", b"alice");
+        fleet.net.run(10 * SECOND);
+        if stops {
+            fleet.net.reconnect();
+            fleet.start("c", disk.as_ref());
+        }
+        fleet.assert_left(300);
+    }
+}

@@ -1,0 +1,165 @@
+//! Reads the state of some parts, for a peer to [merge](super::merge).
+
+use std::ops::Range;
+
+use super::handle::Replica;
+use crate::bucket::ReplicatedBucket;
+use crate::history::sum_rows;
+use crate::model::{
+    BucketId, ChunkScope, MergeChunk, SavedBucket, TailRow, VersionVector, part_of, segment_start,
+};
+
+/// A chunk ends after it has searched this many times more buckets than it may list.
+const SEARCH_FACTOR: usize = 16;
+
+impl Replica<'_> {
+    /// Reads the first of `parts`, until the chunk has about `max` entries. `theirs` is what the
+    /// receiver is known to have. If the tail cannot bring that up to date, the scope becomes
+    /// [`ChunkScope::All`].
+    pub fn read_chunk(
+        &self,
+        now_ns: u64,
+        step: (Range<u16>, usize),
+        theirs: &VersionVector,
+        scope: ChunkScope,
+    ) -> MergeChunk {
+        self.read_selected(now_ns, step, theirs, (scope, &|_| true))
+    }
+
+    /// Like [`Self::read_chunk`]. [`ChunkScope::Lasting`] adds only the buckets that are `wanted`.
+    pub fn read_selected(
+        &self,
+        now_ns: u64,
+        (parts, max): (Range<u16>, usize),
+        theirs: &VersionVector,
+        (scope, wanted): (ChunkScope, &dyn Fn(BucketId) -> bool),
+    ) -> MergeChunk {
+        self.extend_gap(now_ns, 0);
+        let (vector, end) = self.history.with(|history| history.origins.run(&parts));
+        let is_enough = theirs.can_catch_up(&vector, self.horizon_ns(now_ns));
+        let scope = if is_enough { scope } else { ChunkScope::All };
+        let parts = parts.start..parts.start;
+        let mut chunk = MergeChunk::new(parts, vector, scope);
+        let mut searched = 0;
+        while chunk.parts.end < end && chunk.entries() < max && searched / SEARCH_FACTOR < max {
+            let room = max - chunk.entries();
+            let step = chunk.parts.end..self.plan.store.parts_end(chunk.parts.end, room).min(end);
+            chunk.parts.end = step.end;
+            searched += self.read_parts(now_ns, (&step, wanted), theirs, &mut chunk);
+        }
+        for entry in &mut chunk.states {
+            entry.missing = self.to_rule_ticks(now_ns, entry.bucket, entry.missing);
+            entry.unreplicated = self.to_rule_ticks(now_ns, entry.bucket, entry.unreplicated);
+        }
+        chunk
+    }
+
+    /// Appends the buckets and rows of `parts` to `chunk`, and returns how many it has searched.
+    fn read_parts(
+        &self,
+        now_ns: u64,
+        (parts, wanted): (&Range<u16>, &dyn Fn(BucketId) -> bool),
+        theirs: &VersionVector,
+        chunk: &mut MergeChunk,
+    ) -> usize {
+        let rows = self.open_rows(parts, &chunk.vector, theirs);
+        let is_unseen = |row: &&TailRow| row.position >= theirs.of(row.origin).seen;
+        let listed = rows.iter().filter(|row| chunk.scope == ChunkScope::All || is_unseen(row));
+        let mut ids: Vec<_> = listed.map(|row| row.bucket).collect();
+        if chunk.scope != ChunkScope::Lacking {
+            let all = self.buckets_in(now_ns, parts).into_iter();
+            let is_compared = |id| wanted(id) && !self.reactions.repairs.has_new_ticks(now_ns, id);
+            ids.extend(all.filter(|id| chunk.scope == ChunkScope::All || is_compared(*id)));
+        }
+        sort_buckets(&mut ids);
+        let remembered = chunk.remembered.get_or_insert_default();
+        self.visit(
+            now_ns,
+            &ids,
+            |id| *id,
+            |shard, id| {
+                let rows = of_bucket(&rows, *id, |row| row.bucket);
+                let remembers = shard.remembers(*id);
+                let is_listed = remembers
+                    || chunk.scope == ChunkScope::All
+                    || rows.iter().any(|row| is_unseen(&row));
+                remembered.extend(shard.published_remembered(*id).and_then(|usage| {
+                    let rule = self.plan.rule(id.rule_number)?.id;
+                    Some(SavedBucket {
+                        rule,
+                        hash: id.hash,
+                        terms: None,
+                        usage: usage.save(shard.now.ns),
+                    })
+                }));
+                let listed = shard.read_replicated(*id, |bucket| {
+                    if is_listed || has_lasting_usage(bucket) {
+                        bucket.read_published(&mut chunk.states);
+                        chunk.rows.extend(rows.iter().filter(|row| counts(bucket, row)));
+                    }
+                    if remembers {
+                        chunk
+                            .remembered_rows
+                            .extend(rows.iter().filter(|row| !counts(bucket, row)));
+                    }
+                });
+                // A full bucket of the per-request limit has no parameters, but its reset must
+                // travel.
+                chunk.rows.extend(rows.iter().filter(|_| listed.is_none() && is_listed));
+            },
+        );
+        ids.len() + rows.len()
+    }
+
+    /// Returns the buckets of `parts` that have a record or remembered usage. Some may repeat.
+    pub(super) fn buckets_in(&self, now_ns: u64, parts: &Range<u16>) -> Vec<BucketId> {
+        let ids = self.plan.store.shards_of(parts).flat_map(|index| {
+            let shard = self.plan.lock_at(now_ns, index);
+            shard.buckets().into_iter().chain(shard.remembering_buckets())
+        });
+        ids.filter(|id| parts.contains(&part_of(id.hash))).collect()
+    }
+
+    /// Returns the summed rows of `parts` from the segments that `own` or `theirs` has yet to
+    /// finish.
+    pub(super) fn open_rows(
+        &self,
+        parts: &Range<u16>,
+        own: &VersionVector,
+        theirs: &VersionVector,
+    ) -> Vec<TailRow> {
+        let is_open = |row: &TailRow| {
+            row.position >= segment_start(own.of(row.origin).seen.min(theirs.of(row.origin).seen))
+        };
+        let mut rows = self.history.with(|history| {
+            parts.clone().flat_map(|part| history.rows(part)).filter(is_open).collect()
+        });
+        sum_rows(&mut rows);
+        rows
+    }
+}
+
+/// Whether the usage in `row` can still count on some node.
+pub(super) fn counts(bucket: &ReplicatedBucket<'_>, row: &TailRow) -> bool {
+    bucket.now.ns.saturating_sub(row.at_ns) < bucket.parameters.lifetime_ns()
+        && bucket.still_counts(row.when)
+}
+
+/// Whether a difference from this bucket would last. A window may count more than its level shows.
+fn has_lasting_usage(bucket: &ReplicatedBucket<'_>) -> bool {
+    let parameters = bucket.parameters;
+    let is_level = parameters.level().is_some();
+    parameters.would_last(parameters.full() - if is_level { bucket.level() } else { 0 })
+}
+
+/// Sorts buckets by shard, and removes duplicates.
+pub(super) fn sort_buckets(ids: &mut Vec<BucketId>) {
+    ids.sort_unstable_by_key(|id| id.hash.rotate_left(32));
+    ids.dedup_by_key(|id| id.hash);
+}
+
+/// Returns the `items` of the bucket `id`. They must be sorted by hash.
+pub(super) fn of_bucket<T>(items: &[T], id: BucketId, bucket: impl Fn(&T) -> BucketId) -> &[T] {
+    let from = &items[items.partition_point(|it| bucket(it).hash < id.hash)..];
+    &from[..from.iter().take_while(|it| bucket(it).hash == id.hash).count()]
+}
