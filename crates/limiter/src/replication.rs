@@ -7,13 +7,14 @@ pub use crate::check::exact::TakeClock;
 pub use crate::history::HistoryGuard;
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,
-    BucketOwner, ChunkScope, Closing, Delta, EXACT_LISTED_PERCENT, EXACT_LOG_MAX, ExactTable,
-    ExactUsage, HOLDS_MAX, LedgerPart, LedgerReader, LoadCounts, LoadMode, Loss, MEMBERS_MAX,
-    Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, PARTS, PartSet, ReservationExpiry,
-    ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope, SavedBucket, SavedHistory, SavedUsage,
-    Sender, ShareCounts, SnapshotEntry, StorePart, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket,
-    TakeNote, TakeOp, TakenBucket, TickParameters, VersionVector, View, ViewMember, When,
-    member_id, part_of, rendezvous, segment_end, segment_start,
+    BucketOwner, ChunkScope, Closing, Delta, DoubtedTakes, EXACT_LISTED_PERCENT, EXACT_LOG_MAX,
+    ExactTable, ExactUsage, HOLDS_MAX, LeaderTime, LedgerPart, LedgerReader, LoadCounts, LoadMode,
+    Loss, MEMBERS_MAX, Members, MergeBase, MergeChunk, ORIGINS_MAX, OriginVersion, OwedTakes,
+    PARTS, PartSet, ReservationExpiry, ReservationRecord, RoundTrip, SEGMENT_BITS, SaveScope,
+    SavedBucket, SavedHistory, SavedUsage, Sender, ShareCounts, SnapshotEntry, StorePart,
+    TAKE_AGE_NS_MAX, TAKE_BUCKETS_MAX, TailRow, Take, TakeBucket, TakeNote, TakeOp, TakenBucket,
+    TickParameters, VersionVector, View, ViewMember, When, member_id, part_of, rendezvous,
+    segment_end, segment_start,
 };
 pub use crate::operator::{
     BlockedKey, CommandEffect, CommandTarget, KeyParameters, OperatorCommand,
@@ -23,4 +24,4 @@ pub use crate::replica::Replica;
 pub use crate::reservations::{LedgerHandle, SlotRestoration};
 pub use crate::saver::Saver;
 pub use crate::state::ShareConfig;
-pub use crate::uplink::{CALLS_MAX, Call, PendingReply, Uplink, UplinkCounts};
+pub use crate::uplink::{CALLS_MAX, Call, LateGrants, PendingReply, Uplink, UplinkCounts};

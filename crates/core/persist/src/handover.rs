@@ -7,9 +7,10 @@ use std::fmt;
 
 use limiter::Limiter;
 use limiter::replication::{
-    CommandTarget, LedgerReader, LoadMode, ReservationRecord, SaveScope, SavedHistory, StorePart,
+    CommandTarget, LedgerReader, LoadMode, OwedTakes, ReservationRecord, SaveScope, SavedHistory,
+    StorePart, TakeOp,
 };
-use wire::exact::{ExactMessage, Takes, read_message, write_message};
+use wire::exact::{ExactMessage, Takes, read_message, read_owed, write_message, write_owed};
 use wire::history::{read_history, write_history};
 use wire::peer::{write_commands, write_reservations};
 use wire::saved::{read_saved, write_saved};
@@ -26,6 +27,7 @@ const COMMANDS: u8 = 2;
 const RESERVATIONS: u8 = 3;
 const HISTORY: u8 = 4;
 const TAKES: u8 = 5;
+const DOUBTS: u8 = 6;
 /// This many takes fit into a message, even if each has the most buckets.
 const LIST_TAKES: usize = 256;
 
@@ -120,10 +122,19 @@ impl UsageSender {
         next
     }
 
-    /// Removes what a member has yet to tell the leader of the exact limits.
-    pub fn take_owed(limiter: &Limiter, boot_ns: u64) -> Vec<UsageList> {
+    /// Removes what a member has yet to tell the leader of the exact limits. Returns the lists
+    /// that release 0.4.0 reads, and one with the withdrawals and the doubted takes.
+    pub fn take_owed(limiter: &Limiter, boot_ns: u64) -> (Vec<UsageList>, Option<UsageList>) {
+        let mut owed = limiter.uplink().take_owed();
+        let plain: Vec<_> =
+            owed.unsent.extract_if(.., |it| !matches!(it.op, TakeOp::Withdraw(_))).collect();
+        let doubts = (owed.count() > 0).then(|| {
+            let mut payload = boot_ns.to_le_bytes().to_vec();
+            write_owed(&mut payload, &owed);
+            UsageList { kind: DOUBTS, payload }
+        });
         let mut lists = Vec::new();
-        add_lists(&mut lists, (TAKES, boot_ns), &limiter.uplink().take_owed(), |out, takes| {
+        add_lists(&mut lists, (TAKES, boot_ns), &plain, |out, takes| {
             let count = takes.len().min(LIST_TAKES);
             let takes =
                 Takes { id: 0, sender_ns: node_ns(boot_ns), takes: takes[..count].to_vec() };
@@ -132,7 +143,7 @@ impl UsageSender {
         });
         // The new process puts each list before those that it has.
         lists.reverse();
-        lists
+        (lists, doubts)
     }
 
     /// Lets the old process continue after a failed restart.
@@ -222,7 +233,7 @@ impl UsageReceiver {
                 commands.retain(|it| has_same_secret || matches!(it.target, CommandTarget::Ban(_)));
                 limiter.merge_commands(now_ns, commands);
             }
-            BUCKETS | RESERVATIONS | HISTORY | TAKES if !has_same_secret => {}
+            BUCKETS | RESERVATIONS | HISTORY | TAKES | DOUBTS if !has_same_secret => {}
             BUCKETS => {
                 let buckets = read_saved(bytes).ok_or(MalformedList)?;
                 self.dropped += limiter.saver().load(now_ns, age_ns, &buckets, self.mode).dropped;
@@ -232,8 +243,11 @@ impl UsageReceiver {
                 limiter.ledger().load(now_ns, records, SaveScope::All);
             }
             HISTORY => self.history.push(read_history(bytes, saved_ns).ok_or(MalformedList)?),
+            DOUBTS => limiter.uplink().inherit(read_owed(bytes).ok_or(MalformedList)?),
             TAKES => match read_message(bytes) {
-                Some(ExactMessage::Takes(it)) => limiter.uplink().inherit(it.takes),
+                Some(ExactMessage::Takes(it)) => {
+                    limiter.uplink().inherit(OwedTakes { unsent: it.takes, doubted: Vec::new() });
+                }
                 _ => return Err(MalformedList),
             },
             _ => return Err(MalformedList),

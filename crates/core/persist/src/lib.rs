@@ -9,11 +9,13 @@
 //! | [`journal`] | what a node stores, and what its next start loads |
 //! | [`handover`] | what the old process of a restart sends, and what the new one does with it |
 //! | `lists` | the decoding of the lists that both have |
+//! | [`owed`] | what a node that stops has yet to settle with the leader of the exact limits |
 //! | `clocks` | the time between two processes |
 
 mod clocks;
 pub mod handover;
 pub mod journal;
 mod lists;
+pub mod owed;
 
 pub use clocks::{HEAD_START_NS, HostClocks};

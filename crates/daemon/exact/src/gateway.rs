@@ -1,16 +1,17 @@
 //! Carries the limiter's calls to the leader, and brings the answers back.
 //!
-//! It never sends a take twice, unless the receiver has decided nothing of it. A take without an answer may
-//! thus be charged, but only once.
+//! A message whose answer does not come is *doubted*, and the gateway asks the leader for its
+//! voucher. It sends a take again only if no leader has applied it, so each counts once.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use limiter::replication::{Call, RoundTrip};
+use limiter::replication::{Call, OwedTakes, RoundTrip, TAKE_AGE_NS_MAX, TakeOp};
 use wire::exact::{ExactMessage, Takes, TakesOutcome};
 
 use crate::context::{Context, LOG_TARGET};
+use crate::sent::{SentTakes, is_spent};
 use crate::status::GroupStatus;
 
 /// Calls that arrive while this many messages await their answer share the next one. A leader that
@@ -18,9 +19,14 @@ use crate::status::GroupStatus;
 const IN_FLIGHT_NEAR: usize = 2;
 /// A distant leader gets a further message per tick until its answer is due, up to this many.
 const IN_FLIGHT_MAX: usize = 8;
+/// The rows for the vouchers of one process. With this many messages in flight or doubted, calls
+/// wait until the leader has answered one.
+const ROWS_MAX: usize = 2 * IN_FLIGHT_MAX;
+/// An inquiry is repeated after this many ticks.
+const INQUIRY_TICKS: u32 = 10;
 /// The answer to a message of this many buckets fits in a frame, even with the longest logs.
 const BUCKETS_MAX: usize = 1_024;
-/// An answer is given up after this many ticks, and so is an election that brings no leader.
+/// An answer is overdue after this many ticks, and so is an election that brings no leader.
 const PATIENCE_TICKS: u32 = 40;
 /// The gateway runs at every tick. A gap of this many means that the process was paused.
 const PAUSE_TICKS: u32 = 4;
@@ -32,10 +38,14 @@ pub(crate) struct Gateway<'c> {
     context: &'c Context,
     leader: Option<Leader>,
     group: Option<u64>,
+    /// The latest leader, which has the messages in flight.
+    receiver: Option<Leader>,
     in_flight: VecDeque<SentTakes>,
-    /// No request waits for these any more. But a deposed leader may still decline them, and their
-    /// debits and settlements then go to the next one.
-    at_former: VecDeque<SentTakes>,
+    /// No request waits for these any more.
+    doubted: VecDeque<SentTakes>,
+    next_inquiry_ns: u64,
+    /// The hash of the first row for vouchers. The others follow it.
+    first_row: u64,
     next_id: u64,
     /// The start of the process, or the end of its last pause.
     listening_ns: u64,
@@ -50,27 +60,23 @@ pub(crate) struct Gateway<'c> {
 struct Leader {
     name: Arc<str>,
     term: u64,
-}
-
-#[derive(Debug)]
-struct SentTakes {
-    id: u64,
-    to: Leader,
-    at_ns: u64,
-    calls: Vec<Call>,
+    keeps_vouchers: bool,
 }
 
 impl<'c> Gateway<'c> {
     pub(crate) fn new(context: &'c Context) -> Self {
-        let (next_id, now_ns) = (context.host.random() >> 32, context.host.now_ns());
-        let in_flight = VecDeque::new();
+        let first_row = context.host.random();
+        let now_ns = context.host.now_ns();
         Self {
             context,
             leader: None,
             group: None,
-            in_flight,
-            at_former: VecDeque::new(),
-            next_id,
+            receiver: None,
+            in_flight: VecDeque::new(),
+            doubted: VecDeque::new(),
+            next_inquiry_ns: 0,
+            first_row,
+            next_id: first_row >> 32,
             listening_ns: now_ns,
             looked_ns: now_ns,
             round_trip: None,
@@ -80,7 +86,8 @@ impl<'c> Gateway<'c> {
     pub(crate) fn may_send(&self) -> bool {
         let age_ns = |at: usize| self.context.host.now_ns() - self.in_flight[at].at_ns;
         let usual_ns = || self.context.host.limiter().round_trip().smoothed_ns;
-        self.leader.is_some()
+        let has_row = self.in_flight.len() + self.doubted.len() < ROWS_MAX;
+        self.leader.as_ref().is_some_and(|it| has_row || !it.keeps_vouchers)
             && match self.in_flight.len() {
                 ..IN_FLIGHT_NEAR => true,
                 IN_FLIGHT_MAX.. => false,
@@ -89,7 +96,9 @@ impl<'c> Gateway<'c> {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty() && self.context.host.limiter().uplink().prune() == 0
+        self.in_flight.is_empty()
+            && self.doubted.is_empty()
+            && self.context.host.limiter().uplink().prune() == 0
     }
 
     /// Waits for calls. Cancelling it loses none.
@@ -98,44 +107,60 @@ impl<'c> Gateway<'c> {
         poll_fn(move |task| uplink.poll_calls(task, BUCKETS_MAX))
     }
 
-    pub(crate) fn send(&mut self, calls: Vec<Call>) {
-        let (to, at_ns) = (self.leader.clone().expect("it may send"), self.context.host.now_ns());
-        let takes = calls.iter().map(|call| call.take().clone()).collect();
+    pub(crate) fn send(&mut self, mut calls: Vec<Call>) {
+        let to = self.leader.clone().expect("it may send");
+        let at_ns = self.context.host.now_ns();
+        if !to.keeps_vouchers {
+            let uplink = self.context.host.limiter().uplink();
+            calls.extract_if(.., |it| is_withdrawal(it)).for_each(|call| uplink.give_up(call));
+        }
         self.next_id += 1;
-        let message = ExactMessage::Takes(Takes { id: self.next_id, sender_ns: at_ns, takes });
-        let is_sent = self.context.send(&to.name, message);
-        let sent = SentTakes { id: self.next_id, to, at_ns, calls };
-        if is_sent { self.in_flight.push_back(sent) } else { self.put_back(sent) }
+        let takes = calls.iter().map(|call| call.take().clone()).collect();
+        let takes = Takes { id: self.next_id, sender_ns: at_ns, takes };
+        let row = to.keeps_vouchers.then(|| self.free_row());
+        let message = match row {
+            Some(row) => ExactMessage::RecordedTakes(row, takes),
+            None => ExactMessage::Takes(takes),
+        };
+        if self.context.send(&to.name, message) {
+            self.in_flight.push_back(SentTakes { id: self.next_id, row, at_ns, calls });
+        } else {
+            self.put_back(&to.name, calls);
+        }
+    }
+
+    fn unanswered(&self) -> impl Iterator<Item = &SentTakes> {
+        self.doubted.iter().chain(&self.in_flight)
+    }
+
+    /// The first row whose voucher this node does not need any more.
+    fn free_row(&self) -> u64 {
+        let mut rows = (0..).map(|index| self.first_row.wrapping_add(index));
+        rows.find(|row| self.unanswered().all(|it| it.row != Some(*row))).expect("rows never end")
     }
 
     pub(crate) fn handle_taken(&mut self, from: &str, id: u64, outcome: TakesOutcome) {
-        let remove = |list: &mut VecDeque<SentTakes>| {
-            list.remove(list.iter().position(|it| it.id == id && *it.to.name == *from)?)
-        };
-        let Some(sent) = remove(&mut self.in_flight).or_else(|| remove(&mut self.at_former)) else {
-            return;
-        };
+        let remove =
+            |list: &mut VecDeque<SentTakes>| list.remove(list.iter().position(|it| it.id == id)?);
+        let in_flight = remove(&mut self.in_flight);
+        let was_in_flight = in_flight.is_some();
+        let Some(sent) = in_flight.or_else(|| remove(&mut self.doubted)) else { return };
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
-        let mut answers = match outcome {
-            TakesOutcome::Declined => return self.put_back(sent),
-            TakesOutcome::Uncertain => Vec::new().into_iter(),
-            TakesOutcome::Committed(answers) => {
-                if self.leader.as_ref() == Some(&sent.to) {
-                    self.measure(now_ns - sent.at_ns);
-                }
-                answers.into_iter()
-            }
+        let (decided_at, answers) = match outcome {
+            TakesOutcome::Recorded(decided_at, answers) => (Some(decided_at), answers),
+            TakesOutcome::Committed(answers) => (None, answers),
+            TakesOutcome::Declined => return self.put_back(from, sent.calls),
+            TakesOutcome::Uncertain => return self.doubt(sent),
+            TakesOutcome::Voucher(Some(it)) => return sent.finish_by_voucher(limiter, now_ns, it),
+            TakesOutcome::Voucher(None) => return sent.give_up(limiter),
         };
-        // While the files differ, the leader may lack a limit. It then needs this node's quotas.
-        let mut again = Vec::new();
-        for mut call in sent.calls {
-            let answer = answers.next();
-            if answer == Some(None) && limiter.add_quotas(now_ns, &mut call) {
-                again.push(call);
-            } else {
-                limiter.finish_call(now_ns, call, answer.flatten());
-            }
+        if was_in_flight && self.leader.is_some() {
+            self.measure(now_ns - sent.at_ns);
         }
+        let may_be_inflated =
+            decided_at.is_some() && answers.iter().flatten().flatten().any(is_spent);
+        let inflated = if may_be_inflated { self.inflated(sent.at_ns) } else { BTreeSet::new() };
+        let again = sent.finish(limiter, now_ns, decided_at, answers, &inflated);
         if self.leader.is_some() && !again.is_empty() {
             self.send(again);
         } else {
@@ -143,17 +168,68 @@ impl<'c> Gateway<'c> {
         }
     }
 
-    /// Ends the calls that await their answer, when the node stops.
-    pub(crate) fn give_up(self) {
-        let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
-        let calls = self.in_flight.into_iter().chain(self.at_former).flat_map(|it| it.calls);
-        calls.for_each(|call| limiter.finish_call(now_ns, call, None));
+    /// The buckets in which a message from `sent_ns` may have met a late grant of this node.
+    fn inflated(&self, sent_ns: u64) -> BTreeSet<u64> {
+        let calls = self.unanswered().flat_map(|sent| {
+            let is_earlier = sent.at_ns <= sent_ns;
+            sent.calls
+                .iter()
+                .filter(move |it| is_withdrawal(it) || (is_earlier && it.is_abandoned()))
+        });
+        let hashes = calls.flat_map(|it| &it.take().buckets).map(|it| it.hash);
+        hashes.chain(self.context.host.limiter().uplink().buckets_to_withdraw()).collect()
     }
 
-    fn put_back(&mut self, sent: SentTakes) {
-        self.context.host.limiter().uplink().put_back(sent.calls);
-        self.context.roster.lock().doubt(&sent.to.name);
+    /// Leaves the unanswered messages to the next process.
+    pub(crate) fn stop(self) {
+        let limiter = self.context.host.limiter();
+        let mut owed = OwedTakes::default();
+        for sent in self.doubted.into_iter().chain(self.in_flight) {
+            match sent.to_doubted() {
+                Some(doubted) => owed.doubted.push(doubted),
+                None => sent.give_up(limiter),
+            }
+        }
+        limiter.uplink().inherit(owed);
+    }
+
+    fn put_back(&mut self, voter: &str, calls: Vec<Call>) {
+        self.context.host.limiter().uplink().put_back(calls);
+        self.context.roster.lock().doubt(voter);
         self.follow_roster();
+    }
+
+    fn doubt(&mut self, sent: SentTakes) {
+        sent.calls.iter().for_each(Call::end_wait);
+        self.doubted.push_back(sent);
+        self.next_inquiry_ns = 0;
+    }
+
+    /// Asks for the vouchers of the doubted messages, if that is due.
+    fn inquire(&mut self) {
+        let limiter = self.context.host.limiter();
+        let now_ns = self.context.host.now_ns();
+        for inherited in limiter.uplink().take_doubted() {
+            self.doubt(SentTakes::from_doubted(inherited));
+        }
+        // Without a voucher, only the receiver can still tell the outcome.
+        let patience_ns = self.context.ticks_ns(PATIENCE_TICKS);
+        for sent in std::mem::take(&mut self.doubted) {
+            let age_ns_max = if sent.row.is_some() { TAKE_AGE_NS_MAX } else { patience_ns };
+            if now_ns.saturating_sub(sent.at_ns) > age_ns_max {
+                sent.give_up(limiter);
+            } else {
+                self.doubted.push_back(sent);
+            }
+        }
+        if let Some(leader) = self.leader.as_ref().filter(|it| it.keeps_vouchers)
+            && now_ns >= self.next_inquiry_ns
+        {
+            self.next_inquiry_ns = now_ns + self.context.ticks_ns(INQUIRY_TICKS);
+            for (row, id) in self.doubted.iter().filter_map(|it| Some((it.row?, it.id))) {
+                self.context.send(&leader.name, ExactMessage::Inquiry { row, id });
+            }
+        }
     }
 
     fn measure(&mut self, took_ns: u64) {
@@ -167,17 +243,15 @@ impl<'c> Gateway<'c> {
         self.context.host.limiter().uplink().set_round_trip(measured);
     }
 
-    /// Gives up what has waited too long.
+    /// Doubts what has waited too long.
     pub(crate) fn handle_tick(&mut self) {
         self.follow_roster();
         let (limiter, now_ns) = (self.context.host.limiter(), self.context.host.now_ns());
         let patience_ns = self.context.ticks_ns(PATIENCE_TICKS);
-        let pop = |list: &mut VecDeque<SentTakes>| {
-            list.pop_front_if(|it| now_ns - it.at_ns > patience_ns)
-        };
-        while let Some(sent) = pop(&mut self.in_flight).or_else(|| pop(&mut self.at_former)) {
-            sent.calls.into_iter().for_each(|call| limiter.finish_call(now_ns, call, None));
+        while let Some(sent) = self.in_flight.pop_front_if(|it| now_ns - it.at_ns > patience_ns) {
+            self.doubt(sent);
         }
+        self.inquire();
         if !self.may_send() {
             limiter.uplink().prune();
         }
@@ -193,9 +267,11 @@ impl<'c> Gateway<'c> {
         }
         let (roster, settings) = (context.roster.lock(), context.settings.borrow());
         let (leader, group) = (
-            roster
-                .leader(now_ns)
-                .map(|(name, it)| Leader { name: Arc::clone(name), term: it.term }),
+            roster.leader(now_ns).map(|(name, it)| Leader {
+                name: Arc::clone(name),
+                term: it.term,
+                keeps_vouchers: it.keeps_vouchers,
+            }),
             roster.group(now_ns),
         );
         let works = |name: &&String| roster.find(now_ns, name).is_some_and(|it| it.beacon.id != 0);
@@ -223,20 +299,16 @@ impl<'c> Gateway<'c> {
         let limiter = self.context.host.limiter();
         if let Some(leader) = &leader {
             tracing::info!(target: LOG_TARGET, leader = &*leader.name, "exact limits have a leader");
-            for sent in std::mem::take(&mut self.in_flight) {
-                match sent.to == *leader {
-                    true => self.in_flight.push_back(sent),
-                    false => {
-                        sent.calls.iter().for_each(Call::end_wait);
-                        self.at_former.push_back(sent);
-                    }
-                }
+            if self.receiver.replace(leader.clone()).as_ref() != Some(leader) {
+                std::mem::take(&mut self.in_flight).into_iter().for_each(|sent| self.doubt(sent));
             }
             limiter
                 .uplink()
                 .set_round_trip(RoundTrip { least_ns: 0, ..limiter.uplink().round_trip() });
         }
         (self.leader, self.round_trip) = (leader, None);
+        self.next_inquiry_ns = 0;
+        self.inquire();
     }
 
     fn note_group(&mut self, GroupStatus { id, started_ms, .. }: GroupStatus) {
@@ -247,4 +319,8 @@ impl<'c> Gateway<'c> {
             tracing::warn!(target: LOG_TARGET, group, "a new group of voters has started, so all exact limits have fresh budgets");
         }
     }
+}
+
+fn is_withdrawal(call: &Call) -> bool {
+    matches!(call.take().op, TakeOp::Withdraw(_))
 }

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `service` | the handle, and the loop that routes messages |
 //! | `gateway` | on every member: carries the limiter's calls to the leader |
+//! | `sent` | one message of the gateway, and what its answer means for each call |
 //! | `voter` | on a voter: founding, elections, changes of the voters, and the leader's decisions |
 //! | `engine` | openraft's log, state machine and network |
 //! | `table`, `file` | the committed usage; the frames of a voter's files |
@@ -28,6 +29,7 @@ mod host;
 mod progress;
 mod roster;
 mod rules;
+mod sent;
 mod service;
 mod status;
 #[cfg(feature = "engine")]

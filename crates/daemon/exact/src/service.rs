@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use wire::exact::{ExactMessage, read_message};
 
 use crate::context::{Context, LOG_TARGET};
@@ -17,10 +17,11 @@ use crate::host::{Host, Settings};
 use crate::rules::CLOCK_SPREAD_NS_MAX;
 use crate::status::{Status, VoterFitness, VoterState};
 #[cfg(feature = "engine")]
-use crate::voter::Seat;
+use crate::voter::{Question, Seat};
 
-/// A node that stops waits this many ticks for the leader to confirm its last debits.
-const DRAIN_TICKS: u32 = 6;
+/// A node that stops waits this long for the leader's last answers. The daemon waits only a little
+/// longer for the service, whatever the length of a tick.
+const DRAIN_TIME: Duration = Duration::from_millis(300);
 /// A fit voter has what the leader had this many ticks ago. That outlasts an election.
 const LAG_TICKS: u32 = 40;
 
@@ -144,14 +145,20 @@ impl Exact {
         let (mut gateway, mut ticks) =
             (Gateway::new(&self.context), interval(self.context.ticks(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut stop, mut drain_ticks, mut has_warned) = (pin!(self.stop.notified()), None, false);
-        while drain_ticks.is_none_or(|left| left > 0 && !gateway.is_idle()) {
+        let mut stop = pin!(self.stop.notified());
+        // This starts when it is first polled.
+        let mut drain = pin!(async { sleep(DRAIN_TIME).await });
+        let mut is_stopping = false;
+        let mut has_warned = false;
+        while !(is_stopping && gateway.is_idle()) {
             tokio::select! {
                 biased;
-                () = &mut stop, if drain_ticks.is_none() => drain_ticks = Some(DRAIN_TICKS),
+                () = &mut stop, if !is_stopping => is_stopping = true,
+                () = &mut drain, if is_stopping => break,
                 _ = ticks.tick() => {
                     gateway.handle_tick();
-                    drain_ticks = drain_ticks.map(|left| left - 1);
+                    let host = &self.context.host;
+                    host.limiter().end_blocks_of_late_grants(host.now_ns());
                 }
                 Some(message) = own_messages.recv() => self.handle(&mut gateway, Arc::clone(&self.context.node), message),
                 calls = gateway.next_calls(), if gateway.may_send() => gateway.send(calls),
@@ -162,7 +169,7 @@ impl Exact {
                 },
             }
         }
-        gateway.give_up();
+        gateway.stop();
     }
 
     fn handle(&self, gateway: &mut Gateway<'_>, from: Arc<str>, message: ExactMessage) {
@@ -177,7 +184,17 @@ impl Exact {
             }
             ExactMessage::Taken(id, outcome) => gateway.handle_taken(&from, id, outcome),
             #[cfg(feature = "engine")]
-            ExactMessage::Takes(takes) => self.seat.handle_takes(from, takes),
+            ExactMessage::Takes(takes) => {
+                self.seat.handle_question(from, Question::Takes { row: None, takes });
+            }
+            #[cfg(feature = "engine")]
+            ExactMessage::RecordedTakes(row, takes) => {
+                self.seat.handle_question(from, Question::Takes { row: Some(row), takes });
+            }
+            #[cfg(feature = "engine")]
+            ExactMessage::Inquiry { row, id } => {
+                self.seat.handle_question(from, Question::Inquiry { row, id });
+            }
             #[cfg(feature = "engine")]
             ExactMessage::Call(call) => self.seat.handle_call(from, call),
             #[cfg(feature = "engine")]

@@ -53,7 +53,7 @@ impl LockedShard<'_> {
 
     /// Takes back a block that began within the last `lag_ns`. Call this when a peer returns units
     /// of the key: it may have done so before the block.
-    pub(super) fn revoke_block(&mut self, rule: &Rule, hash: u64, lag_ns: u64) {
+    pub(crate) fn revoke_block(&mut self, rule: &Rule, hash: u64, lag_ns: u64) {
         let Some(log) = self.plan.block_log(rule) else { return };
         for step in 0..LOCKOUT_STEPS_MAX {
             if self.block_age_ns(hash, step).is_some_and(|age_ns| age_ns <= lag_ns) {

@@ -10,6 +10,8 @@ use super::saved::SavedUsage;
 pub const EXACT_LOG_MAX: u64 = 100;
 /// The most buckets in one take. A request with more is denied.
 pub const TAKE_BUCKETS_MAX: usize = 512;
+/// A stored take, or one whose outcome is unknown, is given up after a week.
+pub const TAKE_AGE_NS_MAX: u64 = 7 * 86_400 * 1_000_000_000;
 
 /// One request to the leader. A check passes in all of its enforced buckets, or in none.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +64,54 @@ pub enum TakeOp {
         /// How long another keeper might return them again.
         mark_ns: u64,
     },
+    /// Takes back what a leader has granted at this time to checks that no longer waited for it.
+    Withdraw(LeaderTime),
+}
+
+impl TakeOp {
+    /// Returns whether the leader can deny it. Every other operation records what has happened.
+    pub fn can_be_denied(self) -> bool {
+        matches!(self, Self::Check | Self::Peek)
+    }
+}
+
+/// When a leader has decided some takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderTime {
+    /// The leader's epoch. The times of one epoch come from one clock.
+    pub epoch: u64,
+    /// The Unix time on that clock, in nanoseconds.
+    pub unix_ns: u64,
+}
+
+/// Takes that went to a leader in one message, and whose answer has not come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DoubtedTakes {
+    /// The row of the voters' table in which the leader puts the message's voucher.
+    pub row: u64,
+    /// The id of the message.
+    pub id: u64,
+    /// When it was sent, on the limiter's clock.
+    pub sent_ns: u64,
+    /// The takes, in the order of the message.
+    pub takes: Vec<Take>,
+}
+
+/// What a process that ends has yet to settle with the leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwedTakes {
+    /// The takes that no leader has applied, oldest first.
+    pub unsent: Vec<Take>,
+    /// The messages that a leader may have applied.
+    pub doubted: Vec<DoubtedTakes>,
+}
+
+impl OwedTakes {
+    /// Returns the number of takes that can change a bucket.
+    pub fn count(&self) -> usize {
+        let doubted = self.doubted.iter().flat_map(|it| &it.takes);
+        self.unsent.len() + doubted.filter(|it| it.op != TakeOp::Peek).count()
+    }
 }
 
 /// One bucket of a [`Take`].
@@ -105,6 +155,15 @@ pub struct TakenBucket {
     pub usage: ExactUsage,
 }
 
+impl TakenBucket {
+    /// Returns the units that `op` has moved. `None` means that the leader has not applied it.
+    pub fn applied(&self, op: TakeOp) -> Option<u64> {
+        let is_applied =
+            if op.can_be_denied() { self.when != When::Untimed } else { self.reason == Reason::Ok };
+        is_applied.then_some(self.units)
+    }
+}
+
 /// The usage of an exact bucket. A log has its ages in nanoseconds, because every check saves it
 /// again, and rounding would add up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,6 +199,9 @@ pub trait ExactTable {
     /// Returns the usage under `hash`, with its age in nanoseconds. The age is negative if a leader
     /// with a faster clock wrote it.
     fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)>;
+
+    /// Returns the most time that can have passed since `time`, unless the clocks have gone back.
+    fn age_ns_max(&self, time: LeaderTime) -> Option<u64>;
 
     /// Whether the row of `hash` must be written again to last for `life_ns` from now, as after a
     /// change to a slower limit, or after the clocks have gone back.

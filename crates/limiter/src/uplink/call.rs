@@ -5,7 +5,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::model::{Quota, Take, TakeNote, TakeOp, TakenBucket};
+use crate::model::{LeaderTime, Quota, Take, TakeNote, TakeOp, TakenBucket};
 
 /// A take that awaits its answer. Dropping it tells its request that none will come.
 #[derive(Debug)]
@@ -23,6 +23,9 @@ pub struct PendingReply(Arc<Mutex<ReplySlot>>);
 #[derive(Debug, Default)]
 struct ReplySlot {
     taken: Option<Vec<TakenBucket>>,
+    decided_at: Option<LeaderTime>,
+    /// The request has gone on, so it never sees an answer that comes now.
+    is_closed: bool,
     has_ended: bool,
     waiter: Option<Waker>,
 }
@@ -31,6 +34,18 @@ impl Call {
     pub(super) fn new(take: Take, is_owed: bool) -> (Self, PendingReply) {
         let slot = Arc::default();
         (Self { take, is_owed, slot: Arc::clone(&slot) }, PendingReply(slot))
+    }
+
+    /// Continues a take of an earlier process, for which no request waits.
+    pub fn inherited(take: Take) -> Self {
+        Self { is_owed: !take.op.can_be_denied(), take, slot: Arc::default() }
+    }
+
+    /// Returns the take for the next process. An operator's command has failed for good, so a peek
+    /// keeps its place in the message.
+    pub fn to_inherited(&self) -> Take {
+        let is_kept = self.is_owed || self.take.op == TakeOp::Check;
+        Take { op: if is_kept { self.take.op } else { TakeOp::Peek }, ..self.take.clone() }
     }
 
     /// Returns what to ask.
@@ -46,6 +61,16 @@ impl Call {
         self.is_owed || self.is_trial() || Arc::strong_count(&self.slot) > 1
     }
 
+    /// Returns whether it is a check whose units must be withdrawn if the leader grants them.
+    pub(crate) fn is_enforced_check(&self) -> bool {
+        self.take.op == TakeOp::Check && !self.is_trial()
+    }
+
+    /// Returns whether it is such a check, and its request cannot pass any more.
+    pub fn is_abandoned(&self) -> bool {
+        self.is_enforced_check() && (!self.is_wanted() || self.slot.lock().has_ended)
+    }
+
     /// Whether it is a check of nothing but shadow limits, for which no request waits.
     fn is_trial(&self) -> bool {
         self.take.op == TakeOp::Check && self.take.buckets.iter().all(|it| it.is_shadow)
@@ -58,8 +83,20 @@ impl Call {
         is_first && self.is_wanted()
     }
 
-    pub(crate) fn answer(self, taken: Vec<TakenBucket>) {
-        self.slot.lock().taken = Some(taken);
+    /// Passes `taken` to the request, or returns it if the request has gone on. One lock decides
+    /// that, so a grant is either used or withdrawn.
+    pub(crate) fn answer(
+        &self,
+        taken: Vec<TakenBucket>,
+        decided_at: Option<LeaderTime>,
+    ) -> Result<(), Vec<TakenBucket>> {
+        let mut slot = self.slot.lock();
+        if slot.is_closed || Arc::strong_count(&self.slot) == 1 {
+            return Err(taken);
+        }
+        slot.taken = Some(taken);
+        slot.decided_at = decided_at;
+        Ok(())
     }
 
     /// Lets its request go on, with or without an answer.
@@ -98,8 +135,16 @@ impl PendingReply {
         self.0.lock().has_ended
     }
 
-    /// Removes the answer, if it has come: one entry for each bucket of the take.
+    /// Removes the answer, if it has come: one entry for each bucket of the take. A later answer is
+    /// refused.
     pub fn take(&self) -> Option<Vec<TakenBucket>> {
-        self.0.lock().taken.take()
+        let mut slot = self.0.lock();
+        slot.is_closed = true;
+        slot.taken.take()
+    }
+
+    /// The time of the answer. Leaders before release 0.5.0 do not tell it.
+    pub(crate) fn decided_at(&self) -> Option<LeaderTime> {
+        self.0.lock().decided_at
     }
 }

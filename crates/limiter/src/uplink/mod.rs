@@ -4,18 +4,20 @@
 //! answers fill the [`Mirror`].
 
 mod call;
+mod late;
 mod mirror;
 mod usage;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
 pub use self::call::{Call, PendingReply};
+pub use self::late::LateGrants;
 pub(crate) use self::mirror::Mirror;
-use crate::model::{RoundTrip, Take, TakeBucket, TakeOp};
+use crate::model::{DoubtedTakes, OwedTakes, RoundTrip, Take, TakeBucket, TakeOp};
 
 /// The most calls that wait for a leader. Further checks are denied, and further debits are lost.
 pub const CALLS_MAX: usize = 65_536;
@@ -30,6 +32,8 @@ pub struct Uplink {
     least_ns: AtomicU64,
     smoothed_ns: AtomicU64,
     pub(crate) mirror: Mirror,
+    /// On the leader: the buckets with a lockout that have just had a withdrawal, by hash.
+    pub(crate) withdrawn: Mutex<BTreeMap<u64, WithdrawnGrant>>,
     answered: AtomicU64,
     unanswered: AtomicU64,
     lost: AtomicU64,
@@ -37,8 +41,33 @@ pub struct Uplink {
 
 #[derive(Debug, Default)]
 struct Outbox {
+    /// These go first, so that the waiting checks find their units.
+    withdrawals: VecDeque<Call>,
     calls: VecDeque<Call>,
+    /// The messages that pass from the gateway of one process to that of the next.
+    doubted: Vec<DoubtedTakes>,
     sender: Option<Waker>,
+}
+
+impl Outbox {
+    fn queue_of(&mut self, call: &Call) -> &mut VecDeque<Call> {
+        match call.take().op {
+            TakeOp::Withdraw(_) => &mut self.withdrawals,
+            _ => &mut self.calls,
+        }
+    }
+
+    fn first_queue(&mut self) -> &mut VecDeque<Call> {
+        if self.withdrawals.is_empty() { &mut self.calls } else { &mut self.withdrawals }
+    }
+}
+
+/// The time for which a bucket of `rule` had a late grant, on the limiter's clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WithdrawnGrant {
+    pub(crate) rule: u64,
+    pub(crate) granted_ns: u64,
+    pub(crate) withdrawn_ns: u64,
 }
 
 /// The counters of an [`Uplink`] since startup.
@@ -48,7 +77,7 @@ pub struct UplinkCounts {
     pub answered: u64,
     /// Requests that were decided without the leader, because they could not wait for it.
     pub unanswered: u64,
-    /// Debits, refunds and settlements that may not have reached the leader.
+    /// Debits, refunds, settlements and withdrawals that may not have reached the leader.
     pub lost: u64,
 }
 
@@ -60,6 +89,7 @@ impl Default for Uplink {
             least_ns: AtomicU64::new(u64::MAX),
             smoothed_ns: AtomicU64::new(0),
             mirror: Mirror::default(),
+            withdrawn: Mutex::default(),
             answered: AtomicU64::new(0),
             unanswered: AtomicU64::new(0),
             lost: AtomicU64::new(0),
@@ -96,7 +126,7 @@ impl Uplink {
     pub fn poll_calls(&self, context: &Context<'_>, buckets_max: usize) -> Poll<Vec<Call>> {
         let (mut outbox, mut calls, mut buckets) = (self.outbox.lock(), Vec::new(), 0);
         while let Some(call) = outbox
-            .calls
+            .first_queue()
             .pop_front_if(|it| buckets == 0 || buckets + it.take().buckets.len() <= buckets_max)
         {
             if call.is_wanted() {
@@ -114,27 +144,41 @@ impl Uplink {
     /// Queues `calls` again, before all others. No leader may have decided them.
     pub fn put_back(&self, calls: Vec<Call>) {
         let mut outbox = self.outbox.lock();
-        calls.into_iter().rev().for_each(|call| outbox.calls.push_front(call));
+        calls.into_iter().rev().for_each(|call| outbox.queue_of(&call).push_front(call));
     }
 
     /// Drops the calls that nobody waits for any more, and returns how many calls are left.
     pub fn prune(&self) -> usize {
         let mut outbox = self.outbox.lock();
         outbox.calls.retain(Call::is_wanted);
-        outbox.calls.len()
+        outbox.withdrawals.len() + outbox.calls.len()
     }
 
-    /// Removes the debits, refunds and settlements that were never sent, and ends all other calls.
-    pub fn take_owed(&self) -> Vec<Take> {
-        let calls = std::mem::take(&mut self.outbox.lock().calls);
-        calls.iter().filter(|it| it.is_owed()).map(|it| it.take().clone()).collect()
+    /// Returns the hashes of the buckets whose withdrawals wait to be sent.
+    pub fn buckets_to_withdraw(&self) -> Vec<u64> {
+        let outbox = self.outbox.lock();
+        outbox.withdrawals.iter().flat_map(|it| &it.take().buckets).map(|it| it.hash).collect()
     }
 
-    /// Queues what an earlier process on this host has got from [`Self::take_owed`], before all else.
-    pub fn inherit(&self, takes: Vec<Take>) {
+    /// Removes what the next process on this host must settle, and ends all calls.
+    pub fn take_owed(&self) -> OwedTakes {
+        let Outbox { withdrawals, calls, doubted, .. } = std::mem::take(&mut *self.outbox.lock());
+        let unsent = withdrawals.iter().chain(&calls).filter(|it| it.is_owed());
+        OwedTakes { unsent: unsent.map(Call::to_inherited).collect(), doubted }
+    }
+
+    /// Queues what an earlier process or gateway on this host has left, before all else.
+    pub fn inherit(&self, owed: OwedTakes) {
         let own = std::mem::take(&mut self.outbox.lock().calls);
-        takes.into_iter().for_each(|take| drop(self.send(take, true)));
-        self.outbox.lock().calls.extend(own);
+        owed.unsent.into_iter().for_each(|take| drop(self.send(take, true)));
+        let mut outbox = self.outbox.lock();
+        outbox.calls.extend(own);
+        outbox.doubted.extend(owed.doubted);
+    }
+
+    /// Removes the inherited messages whose outcome is unknown.
+    pub fn take_doubted(&self) -> Vec<DoubtedTakes> {
+        std::mem::take(&mut self.outbox.lock().doubted)
     }
 
     /// Counts `calls` of an earlier process that may not have reached the leader.
@@ -156,16 +200,16 @@ impl Uplink {
     /// Queues `take`. Unless it `is_owed`, it is not sent once the result is dropped.
     pub(crate) fn send(&self, take: Take, is_owed: bool) -> PendingReply {
         let (call, reply) = Call::new(take, is_owed);
-        if is_owed && matches!(call.take().op, TakeOp::Refund | TakeOp::Return { .. }) {
+        if is_owed && call.take().op != TakeOp::Debit {
             call.take().buckets.iter().for_each(|it| self.mirror.await_return(it.hash, &reply));
         }
         let mut outbox = self.outbox.lock();
-        if outbox.calls.len() >= CALLS_MAX {
+        if outbox.queue_of(&call).len() >= CALLS_MAX {
             drop(outbox);
-            self.count_call(&call, false);
+            self.give_up(call);
             return reply;
         }
-        outbox.calls.push_back(call);
+        outbox.queue_of(&call).push_back(call);
         let sender = outbox.sender.take();
         drop(outbox);
         sender.into_iter().for_each(Waker::wake);
@@ -189,6 +233,11 @@ impl Uplink {
             let buckets = vec![TakeBucket { rule, hash, cost: 0, least: 0, is_shadow: false }];
             self.mirror.await_refresh(hash, self.send(Take::new(TakeOp::Peek, buckets), false));
         }
+    }
+
+    /// Ends `call` without an answer.
+    pub fn give_up(&self, call: Call) {
+        self.count_call(&call, false);
     }
 
     pub(crate) fn count_call(&self, call: &Call, is_answered: bool) {

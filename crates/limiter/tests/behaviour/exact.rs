@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use limiter::replication::{
-    BucketOwner, ExactTable, ExactUsage, Take, TakeClock, TakeNote, TakeOp,
+    BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Take, TakeClock, TakeNote, TakeOp,
 };
 use limiter::{
-    Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, ShareConfig, StoreConfig,
-    Ticket, Unmatched, Verdict, View, ViewMember, WhenFull, WhenIsolated, Window,
+    Answer, Limit, Limiter, Lockout, Members, Op, Plan, Quota, Reason, Request, ShareConfig,
+    StoreConfig, Ticket, Unmatched, Verdict, View, ViewMember, WhenFull, WhenIsolated, Window,
 };
 use proptest::prelude::*;
 
@@ -28,6 +29,10 @@ pub(crate) struct Leader {
 impl ExactTable for Leader {
     fn read(&self, hash: u64) -> Option<(&ExactUsage, i64)> {
         self.rows.get(&hash).map(|(usage, at_ns)| (usage, (self.now_ns - at_ns).cast_signed()))
+    }
+
+    fn age_ns_max(&self, time: LeaderTime) -> Option<u64> {
+        self.clock().unix_ns.checked_sub(time.unix_ns)
     }
 
     fn is_misdated(&self, _: u64, _: u64) -> bool {
@@ -60,11 +65,14 @@ impl Leader {
     fn serve(&mut self, member: &Limiter) {
         let calls = member.uplink().poll_calls(&Context::from_waker(Waker::noop()), usize::MAX);
         let Poll::Ready(calls) = calls else { return };
+        let mut late =
+            LateGrants::new(Some(LeaderTime { epoch: 1, unix_ns: self.clock().unix_ns }));
         for call in calls {
             self.takes.push(call.take().clone());
             let taken = member.decide_take(self.clock(), call.take(), self);
-            member.finish_call(self.now_ns, call, taken);
+            member.finish_call(self.now_ns, call, taken.unwrap(), &mut late);
         }
+        late.withdraw(member.uplink());
     }
 
     pub(crate) fn serve_at(&mut self, member: &Limiter, now_ns: u64) {
@@ -210,6 +218,76 @@ fn a_check_that_ends_before_it_is_sent_costs_nothing() {
     member.abandon(START, held(&member, &upload(100)));
     leader.serve(&member);
     assert_eq!((leader.takes.len(), bytes_left(&member)), (0, Some(1_000)));
+}
+
+/// The leader grants one unit at `now_ns`, and the caller leaves. The withdrawal is not sent yet.
+fn abandon_grant(leader: &mut Leader, member: &Limiter, now_ns: u64) {
+    let Ok(Answer::Held(ticket)) = member.check(now_ns, &upload(1), true) else {
+        panic!("decided")
+    };
+    leader.now_ns = now_ns;
+    leader.serve(member);
+    member.abandon(now_ns, ticket);
+}
+
+#[test]
+fn a_withdrawal_leaves_a_bucket_as_if_its_grant_had_never_been() {
+    let period_ns = 2 * SECOND;
+    for quota in [
+        bucket(7, 1, SECOND),
+        Quota::FixedWindow { limit: 7, window: Window::Period(period_ns) },
+        Quota::SlidingWindow { limit: 7, period_ns },
+        Quota::SlidingLog { limit: 7, period_ns },
+    ] {
+        let limits = [exact(quota)];
+        for late_ms in [1, 900, 1_999, 2_000, 2_500, 4_100] {
+            let [withdrawn, control] = [true, false].map(|has_grant| {
+                let [first, second] = [(); 2].map(|()| member(&limits));
+                let mut leader = Leader::default();
+                if has_grant {
+                    abandon_grant(&mut leader, &first, START);
+                }
+                let now_ns = START + late_ms * MS;
+                let check = |cost| Request::check(b"/", b"alice").with_cost(cost);
+                assert!(leader.decide(&second, now_ns, &check(3)).allowed);
+                leader.serve(&first);
+                let peek = leader.decide(&first, now_ns, &check(7).with_op(Op::Peek));
+                (peek.remaining, peek.retry_after)
+            });
+            assert_eq!(withdrawn, control, "{:?} after {late_ms} ms", limits[0].quota);
+        }
+    }
+}
+
+#[test]
+fn the_leader_ends_a_block_that_a_late_grant_has_caused_but_not_the_next() {
+    let lockout = Lockout::new(vec![Duration::from_secs(900)]).unwrap();
+    let limits = [exact(Quota::SlidingLog { limit: 1, period_ns: 60 * SECOND })];
+    for is_block_late in [false, true] {
+        let [leading, other] =
+            [(); 2].map(|()| member_with(plan(&limits).with_lockout("exact", &lockout).unwrap()));
+        let mut leader = Leader::default();
+        let is_blocked = |it: Verdict<'_>| it.retry_after.to_ns() > 60 * SECOND;
+        abandon_grant(&mut leader, &other, START - 5 * SECOND);
+        leader.now_ns = START;
+        let mut denied = Some(held(&leading, &upload(1)));
+        leader.serve(&leading);
+        let mut block =
+            || assert!(is_blocked(leading.give_up(START, denied.take().unwrap()).verdict));
+        if !is_block_late {
+            block();
+        }
+        leading.uplink().inherit(other.uplink().take_owed());
+        leader.serve(&leading);
+        if is_block_late {
+            block();
+            leading.end_blocks_of_late_grants(START);
+        }
+        assert!(leader.decide(&leading, START + MS, &upload(1)).allowed);
+        assert!(is_blocked(leader.decide(&leading, START + 2 * MS, &upload(1))));
+        leading.end_blocks_of_late_grants(START + 3 * MS);
+        assert!(is_blocked(leader.decide(&leading, START + 4 * MS, &upload(1))));
+    }
 }
 
 #[test]

@@ -47,9 +47,8 @@ fn await_left(node: &Node, endpoint: &str, key: &str, units: u64) {
     });
 }
 
-/// Repeats `attempt` with a new key until none of its checks was short of time. Only such a check
-/// may be charged without passing. Envoy's calls get the needed wait at most, which a busy machine
-/// can exceed.
+/// Repeats `attempt` with a new key until none of its checks was short of time. Envoy's calls get
+/// the needed wait at most, which a busy machine can exceed.
 #[track_caller]
 fn when_answered<T>(node: &Node, mut attempt: impl FnMut(&str) -> T) -> T {
     let unanswered = || node.status()["exact"]["unanswered"].take();
@@ -267,6 +266,42 @@ fn a_restart_keeps_the_debits_that_wait_for_a_leader() {
     await_left(&nodes[2], "/quota", "ann", 700);
 }
 
+/// Commits that no leader had confirmed ended with the process, and denied checks stayed charged.
+#[test]
+fn a_stop_with_storage_and_a_restart_settle_what_no_leader_has_answered() {
+    let limit = exact("quota", "rate = \"1000/365d\"");
+    let (fleet, mut nodes) = start(&format!("{limit}[storage]\ndir = \"{{node}}.usage\"\n"));
+    let stop_and_start = |nodes: &mut Vec<Node>| {
+        nodes.remove(ASKER).end(rustix::process::Signal::TERM);
+        nodes.push(fleet.spawn(NAMES[ASKER]));
+    };
+    for key in ["restart", "stop"] {
+        await_voters(&nodes);
+        let reserve = |max_wait_ms: u64| {
+            let call =
+                json!({"key": key, "endpoint": "/quota", "cost": 10, "max_wait_ms": max_wait_ms});
+            post(&nodes[ASKER], "/v1/reserve", &call)
+        };
+        let ids = [(); 3].map(|()| reserve(1_000)["reservation"]["id"].take());
+        nodes[..ASKER].iter().for_each(Node::suspend);
+        assert_eq!(reserve(50)["allowed"], false);
+        // Two messages can be in flight, so only the first commit is sent.
+        for (id, cost) in ids.iter().zip([70, 200, 4]) {
+            post(&nodes[ASKER], "/v1/commit", &json!({"id": id, "cost": cost}));
+        }
+        if key == "stop" {
+            stop_and_start(&mut nodes);
+        } else {
+            nodes[ASKER].restart();
+        }
+        nodes[..ASKER].iter().for_each(|it| it.signal(rustix::process::Signal::CONT));
+        await_voters(&nodes[..ASKER]);
+        await_left(&nodes[0], "/quota", key, 726);
+    }
+    stop_and_start(&mut nodes);
+    await_left(&nodes.remove(ASKER).await_ready(), "/quota", "stop", 726);
+}
+
 /// Each commit left a mark for an hour, and a table that was half full returned no units.
 #[test]
 fn steady_commits_do_not_fill_the_table() {
@@ -279,8 +314,8 @@ fn steady_commits_do_not_fill_the_table() {
         post(&nodes[ASKER], "/v1/commit", &json!({"id": id, "cost": 1}));
     }
     await_left(&nodes[ASKER], "/quota", "ann", 100_000 - 600);
-    // A sixteenth of the table has 409 rows.
-    assert!(nodes[ASKER].status()["exact"]["rows"].as_u64().is_some_and(|it| it <= 410));
+    // A sixteenth of the table has 409 rows. The bucket has one, and so has each message in flight.
+    assert!(nodes[ASKER].status()["exact"]["rows"].as_u64().is_some_and(|it| it <= 410 + 8));
 }
 
 /// A voter with a broken folder was ready, so Kubernetes allowed the eviction of a second one.

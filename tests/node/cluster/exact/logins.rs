@@ -15,8 +15,8 @@ const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 const ATTEMPTS: usize = 40;
 /// A fault falls into the attack on one of this many users, who are attacked in turn.
 const USERS: usize = 12;
-/// A check whose answer is lost may be charged without passing. The fault can do that to the user
-/// whose logins have just been committed, and to the next one.
+/// A node that is killed cannot withdraw the grants of its own checks. That can hit the user whose
+/// logins have just been committed, and the next one.
 const USERS_IN_FLIGHT: usize = 2;
 
 /// Sends 40 attempts for each of `users` to all nodes at once, and runs `fault` meanwhile. Returns

@@ -12,16 +12,21 @@ pub(super) trait Codec: Sized {
     fn read(cursor: &mut ByteReader<'_>) -> Option<Self>;
 }
 
-/// Encodes the fields of a struct in the given order.
+/// Encodes the fields of a struct in the given order. A flag after `;` was added by a later release.
+/// It is written only if it is set, so the struct must end its message.
 macro_rules! codec_struct {
-    ($name:ident { $($field:ident),+ }) => {
+    ($name:ident { $($field:ident),+ $(; $flag:ident)? }) => {
         impl Codec for $name {
             fn write(&self, out: &mut Vec<u8>) {
                 $(self.$field.write(out);)+
+                $(out.extend(self.$flag.then_some(1_u8));)?
             }
 
             fn read(cursor: &mut ByteReader<'_>) -> Option<Self> {
-                Some(Self { $($field: Codec::read(cursor)?),+ })
+                Some(Self {
+                    $($field: Codec::read(cursor)?,)+
+                    $($flag: bool::read(cursor) == Some(true),)?
+                })
             }
         }
     };

@@ -7,7 +7,7 @@ mod take;
 
 use std::sync::Arc;
 
-use limiter::replication::{ExactUsage, Take, TakenBucket};
+use limiter::replication::{ExactUsage, LeaderTime, OwedTakes, Take, TakenBucket};
 
 use self::codec::{Codec, codec_enum, codec_struct};
 use crate::cursor::ByteReader;
@@ -41,6 +41,17 @@ pub fn read_records(bytes: &[u8]) -> Option<Vec<VoterRecord>> {
     Some(records)
 }
 
+/// Appends what a process leaves to the next one on its host.
+pub fn write_owed(out: &mut Vec<u8>, owed: &OwedTakes) {
+    out.push(EXACT_VERSION);
+    owed.write(out);
+}
+
+/// Decodes that, like [`read_message`].
+pub fn read_owed(bytes: &[u8]) -> Option<OwedTakes> {
+    Codec::read(&mut ByteReader::new(bytes.strip_prefix(&[EXACT_VERSION])?))
+}
+
 /// What one member tells another about exact limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExactMessage {
@@ -54,8 +65,26 @@ pub enum ExactMessage {
     Call(RaftCall),
     /// The reply to the [`RaftCall`] with this id.
     Reply(u64, RaftReply),
+    /// Requests to a leader that [keeps vouchers](Beacon::keeps_vouchers), with the hash of the row
+    /// for their voucher. The ids that a sender uses with one row ascend.
+    RecordedTakes(u64, Takes),
+    /// Asks what became of recorded takes, and makes them void if no leader has applied them.
+    Inquiry {
+        /// The row for their voucher.
+        row: u64,
+        /// Their id, which the answer has too.
+        id: u64,
+    },
 }
-codec_enum!(ExactMessage { 0 Beacon(a), 1 Takes(a), 2 Taken(a, b), 3 Call(a), 4 Reply(a, b) });
+codec_enum!(ExactMessage {
+    0 Beacon(a),
+    1 Takes(a),
+    2 Taken(a, b),
+    3 Call(a),
+    4 Reply(a, b),
+    5 RecordedTakes(a, b),
+    6 Inquiry { row, id }
+});
 
 /// What a voter sends to every member, several times a second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,6 +113,8 @@ pub struct Beacon {
     pub fault: String,
     /// The part of its table's memory that is in use.
     pub table_percent: u64,
+    /// Whether it knows vouchers and withdrawals, as voters do from release 0.5.0 on.
+    pub keeps_vouchers: bool,
 }
 codec_struct!(Beacon {
     id,
@@ -97,10 +128,12 @@ codec_struct!(Beacon {
     voters,
     rows,
     fault,
-    table_percent
+    table_percent;
+    keeps_vouchers
 });
 
-/// The takes that a member sends at once. It never sends one twice, unless they were declined.
+/// The takes that a member sends at once. It never sends one twice, unless it knows that no
+/// leader has applied it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Takes {
     /// The sender chooses it.
@@ -120,8 +153,23 @@ pub enum TakesOutcome {
     Declined,
     /// They were decided, but may or may not be committed.
     Uncertain,
+    /// Like [`Self::Committed`] for recorded takes, with the time of the decision.
+    Recorded(LeaderTime, Vec<Option<Vec<TakenBucket>>>),
+    /// The answer to an inquiry. `None` means that the row has the voucher of a later message.
+    Voucher(Option<Voucher>),
 }
-codec_enum!(TakesOutcome { 0 Committed(a), 1 Declined, 2 Uncertain });
+codec_enum!(TakesOutcome { 0 Committed(a), 1 Declined, 2 Uncertain, 3 Recorded(a, b), 4 Voucher(a) });
+
+/// What the leaders have applied of one message. They never apply any more of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Voucher {
+    /// When the message was decided, or made void.
+    pub decided_at: LeaderTime,
+    /// The position of each applied bucket among all buckets of the message, and its units. The
+    /// positions ascend.
+    pub applied: Vec<(u64, u64)>,
+}
+codec_struct!(Voucher { decided_at, applied });
 
 /// A call from one voter to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,7 +281,7 @@ pub enum Proposal {
 }
 codec_enum!(Proposal { 0 Barrier(a), 1 Rows(a, b, c) });
 
-/// The usage of one bucket, or the mark of a reservation.
+/// The usage of one bucket, the mark of a reservation, or a voucher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableRow {
     /// The hash of the bucket.

@@ -1,7 +1,8 @@
 //! The encoding of the limiter's takes, answers and usage.
 
 use limiter::replication::{
-    ExactUsage, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, When,
+    DoubtedTakes, ExactUsage, LeaderTime, OwedTakes, SavedUsage, Take, TakeBucket, TakeNote,
+    TakeOp, TakenBucket, When,
 };
 use limiter::{BillingDay, Calendar, CalendarSpan, Quota, Rate, Reason, Wait, Window};
 
@@ -23,7 +24,18 @@ codec_enum!(Quota {
     7 Unlimited,
     8 Carried
 });
-codec_enum!(TakeOp { 0 Check, 1 Peek, 2 Debit, 3 Refund, 4 Return { when, mark, mark_ns } });
+codec_enum!(TakeOp {
+    0 Check,
+    1 Peek,
+    2 Debit,
+    3 Refund,
+    4 Return { when, mark, mark_ns },
+    5 Withdraw(a)
+});
+codec_struct!(LeaderTime { epoch, unix_ns });
+codec_struct!(OwedTakes { unsent, doubted });
+codec_struct!(DoubtedTakes { row, id, sent_ns, takes });
+codec_struct!(Take { op, buckets, notes });
 codec_struct!(TakeBucket { rule, hash, cost, least, is_shadow });
 codec_struct!(TakenBucket {
     reason,

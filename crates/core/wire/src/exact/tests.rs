@@ -1,7 +1,7 @@
 //! The bytes of version 1, written from `docs/internals/exact.md`. Voters have stored them, so they
 //! must never change.
 
-use limiter::replication::{SavedUsage, TakeBucket, TakeOp, When};
+use limiter::replication::{DoubtedTakes, SavedUsage, TakeBucket, TakeOp, When};
 use limiter::{Reason, Wait};
 
 use super::*;
@@ -74,10 +74,26 @@ fn every_message_keeps_its_bytes_and_may_grow() {
         usage: ExactUsage::NOTHING,
     };
     let answers = TakesOutcome::Committed(vec![None, Some(vec![taken])]);
+    let decided_at = LeaderTime { epoch: 2, unix_ns: 3 };
+    let withdrawal = Take::new(TakeOp::Withdraw(decided_at), Vec::new());
+    let voucher = Voucher { decided_at, applied: vec![(4, 5)] };
     let call =
         |request| ExactMessage::Call(RaftCall { id: 7, group: 8, to: 9, vote: VOTE, request });
     for (message, bytes) in [
         (ExactMessage::Beacon(beacon), &[1, 0, 1, 2, 0, 0, 3, 0, 1, 0, 1, 1, 0, 0, 0][..]),
+        (
+            ExactMessage::RecordedTakes(7, Takes { takes: vec![withdrawal], ..takes }),
+            &[1, 5, 7, 8, 9, 1, 5, 2, 3, 0],
+        ),
+        (ExactMessage::Inquiry { row: 7, id: 8 }, &[1, 6, 7, 8]),
+        (
+            ExactMessage::Taken(8, TakesOutcome::Recorded(decided_at, vec![None])),
+            &[1, 2, 8, 3, 2, 3, 1, 0],
+        ),
+        (
+            ExactMessage::Taken(8, TakesOutcome::Voucher(Some(voucher))),
+            &[1, 2, 8, 4, 1, 2, 3, 1, 4, 5],
+        ),
         (ExactMessage::Takes(takes), &[1, 1, 8, 9, 1, 4, 2, 5, 6, 7, 1, 1, 2, 3, 4, 0]),
         (ExactMessage::Taken(8, answers), &[1, 2, 8, 0, 2, 0, 1, 1, 0, 1, 2, 3, 4, 5, 6, 7, 0, 0]),
         (
@@ -122,4 +138,27 @@ fn notes_follow_the_bytes_that_release_0_3_reads() {
         vec![TakeNote::Quotas(vec![(quota, 6)]), TakeNote::FirstKeeper, TakeNote::Undoes(4)];
     let added = vec![1, 0, 3, 0, 1, 1, 5, 1, 7, 3, b'U', b'T', b'C', 0, 0, 6, 1, 2, 4];
     assert_eq!(message(notes), [message(Vec::new()), added].concat());
+}
+
+#[test]
+fn the_flag_for_vouchers_follows_the_beacon_that_release_0_4_reads() {
+    let [old, new] = [false, true].map(|keeps_vouchers| {
+        let message = ExactMessage::Beacon(Beacon { keeps_vouchers, ..Beacon::default() });
+        let mut bytes = Vec::new();
+        write_message(&mut bytes, &message);
+        assert_eq!(read_message(&bytes), Some(message));
+        bytes
+    });
+    assert_eq!(new, [old, vec![1]].concat());
+}
+
+#[test]
+fn owed_takes_keep_their_bytes() {
+    let takes = |op| vec![Take::new(op, Vec::new())];
+    let doubted = vec![DoubtedTakes { row: 7, id: 8, sent_ns: 9, takes: takes(TakeOp::Refund) }];
+    let owed = OwedTakes { unsent: takes(TakeOp::Debit), doubted };
+    let mut bytes = Vec::new();
+    write_owed(&mut bytes, &owed);
+    assert_eq!(bytes, [1, 1, 2, 0, 0, 1, 7, 8, 9, 1, 3, 0, 0]);
+    assert_eq!(read_owed(&bytes), Some(owed));
 }

@@ -1,9 +1,10 @@
-//! Random faults under load. No seed may overshoot, and each must serve again once it has healed.
+//! Random faults under load. No seed may overshoot or charge a denied check, and each must serve
+//! again once it has healed.
 
 use limiter::{Quota, Rate, Window};
 use rng::Rng;
 
-use super::fleet::{Fleet, simulate, sleep_ms};
+use super::fleet::{Fleet, WAIT_MS, simulate, sleep_ms};
 use super::host::{MS, SECOND, machine_of};
 
 const RUN_NS: u64 = 30 * SECOND;
@@ -11,6 +12,8 @@ const KEYS: u64 = 3;
 /// Two clocks are at most twice this far apart, which is what the voters allow.
 const OFFSET_MS_MAX: u64 = 1_000;
 const LOGINS: usize = 5;
+/// These keys log in one after another, on the machine that never dies.
+const USERS: std::ops::Range<u64> = 100..400;
 
 fn quotas() -> [Quota; 6] {
     let period_ns = 4 * SECOND;
@@ -37,12 +40,15 @@ async fn play(seed: u64) -> (usize, u64) {
     while fleet.world().now_ns() < RUN_NS {
         for _ in 0..rng.below(8) {
             let bucket = (rng.index(quotas().len()), rng.below(KEYS));
-            tokio::spawn(fleet.check(
+            tokio::spawn(fleet.check_within(
+                rng.one_of(&[5, WAIT_MS, WAIT_MS]),
                 rng.index(fleet.machines()),
                 bucket,
                 rng.one_of(&[1, 1, 1, 3]),
             ));
         }
+        let user = USERS.start + fleet.world().now_ns() * (USERS.end - USERS.start) / RUN_NS;
+        tokio::spawn(fleet.check_within(rng.one_of(&[5, 200]), fleet.machines() - 1, (0, user), 1));
         sleep_ms(rng.between(1, 40)).await;
         if fleet.world().now_ns() >= fault_ns {
             strike(&mut fleet, &mut rng, offset_ms_max).await;
@@ -58,9 +64,14 @@ async fn play(seed: u64) -> (usize, u64) {
         "seed {seed}: {:?}",
         fleet.status()
     );
+    let admitted = fleet.admitted() - USERS.map(|user| fleet.admitted_of(user)).sum::<usize>();
+    futures_util::future::join_all(USERS.map(|user| fleet.passes(0, user, LOGINS))).await;
+    for user in USERS {
+        assert_eq!(fleet.admitted_of(user), LOGINS, "seed {seed}, user {user}");
+    }
     let overshoot = fleet.overshoot(offset_ms_max * MS);
     assert!(overshoot.is_none(), "seed {seed}, clocks off by {offset_ms_max} ms: {overshoot:?}");
-    (fleet.admitted(), fleet.status().group.expect("a group").term)
+    (admitted, fleet.status().group.expect("a group").term)
 }
 
 fn set_clock(fleet: &Fleet, rng: &mut Rng, machine: usize, offset_ms_max: u64) {

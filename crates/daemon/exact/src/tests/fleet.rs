@@ -19,7 +19,7 @@ use crate::rules::Rule;
 use crate::{Exact, Host, Settings, Status, VoterState};
 
 const FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
-const WAIT: Duration = Duration::from_secs(3);
+pub(super) const WAIT_MS: u64 = 3_000;
 
 pub(super) struct Fleet {
     world: Arc<Mutex<World>>,
@@ -146,6 +146,19 @@ impl Fleet {
         }
     }
 
+    /// Stops the process in order, and starts one that inherits its takes.
+    pub(super) async fn restart(&mut self, machine: usize) {
+        let limiter = |fleet: &Self| {
+            Arc::clone(&fleet.nodes[machine].as_ref().expect("it runs").process.limiter)
+        };
+        self.service(machine).stop();
+        sleep_ms(310).await;
+        let owed = limiter(self).uplink().take_owed();
+        self.kill(machine);
+        self.start(machine);
+        limiter(self).uplink().inherit(owed);
+    }
+
     /// Kills the process, and empties the disk after its last write.
     pub(super) async fn lose_disk(&mut self, machine: usize) {
         self.kill(machine);
@@ -212,6 +225,17 @@ impl Fleet {
     pub(super) fn check(
         &self,
         machine: usize,
+        bucket: (usize, u64),
+        cost: u64,
+    ) -> impl Future<Output = Option<Reason>> + use<> {
+        self.check_within(WAIT_MS, machine, bucket, cost)
+    }
+
+    /// Like [`Self::check`], for a caller that waits for `wait_ms`.
+    pub(super) fn check_within(
+        &self,
+        wait_ms: u64,
+        machine: usize,
         (quota, key): (usize, u64),
         cost: u64,
     ) -> impl Future<Output = Option<Reason>> + use<> {
@@ -230,7 +254,8 @@ impl Fleet {
                 Answer::Decided(decision) => decision,
                 Answer::Held(ticket) => {
                     let reply = ticket.leader_reply().expect("all limits are exact");
-                    let _ = timeout(WAIT, poll_fn(|task| reply.poll_end(task))).await;
+                    let wait = Duration::from_millis(wait_ms);
+                    let _ = timeout(wait, poll_fn(|task| reply.poll_end(task))).await;
                     process.runs().await.then_some(())?;
                     process.limiter.give_up(process.now_ns(), ticket)
                 }
@@ -256,6 +281,11 @@ impl Fleet {
             (&self.nodes[machine].as_ref().expect("it runs").process, key.to_string());
         let request = Request::check(b"0", key.as_bytes()).with_op(Op::Refund);
         process.limiter.decide(process.now_ns(), &request).expect("a valid request");
+    }
+
+    /// The checks that have passed for `key` of the first quota.
+    pub(super) fn admitted_of(&self, key: u64) -> usize {
+        self.admitted.lock().iter().filter(|it| it.quota == 0 && it.key == key).count()
     }
 
     pub(super) fn admitted(&self) -> usize {

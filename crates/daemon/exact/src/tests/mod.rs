@@ -6,6 +6,7 @@
 //! | `judge` | overshoot, judged from the answers alone |
 //! | `faults` | seeds of random faults |
 //! | `mistakes` | each rule of exactness, dropped in turn |
+//! | `late` | answers that come late, or never |
 //! | `group` | founding, lost disks, new voters, and a full table |
 //! | `operations` | slow disks, bad bits, clocks that go back, and former voters |
 
@@ -15,5 +16,6 @@ mod fleet;
 mod group;
 mod host;
 mod judge;
+mod late;
 mod mistakes;
 mod operations;

@@ -93,6 +93,7 @@ fn beacon(voter: &Voter, metrics: &Metrics, (is_leading, hears_leader): (bool, b
         voters: group.voter_ids().filter(is_in_all_quorums).collect(),
         rows: state.table.rows,
         table_percent: (state.table.bytes * 100).checked_div(bytes_max).unwrap_or(100),
+        keeps_vouchers: true,
         ..Beacon::default()
     }
 }

@@ -9,17 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use limiter::Plan;
-use limiter::replication::{
-    BucketOwner, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, TakeClock, TakenBucket,
-};
+use limiter::replication::{BucketOwner, EXACT_LISTED_PERCENT, ExactTable, ExactUsage, LeaderTime};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use wire::exact::{ExactMessage, Proposal, TableRow, Takes, TakesOutcome};
+use wire::exact::{ExactMessage, Proposal, TableRow, TakesOutcome};
 
 use super::brief_marks::BriefMarks;
 use super::margin::TableMargin;
 use super::running::Voter;
+use super::vouchers::Question;
 use crate::context::{Context, LOG_TARGET};
 use crate::rules::{CLOCK_SPREAD_NS_MAX, Rule, Rules};
 use crate::status::{KEYS_PERCENT_MAX, MARKS_PERCENT_MAX};
@@ -33,10 +32,10 @@ const CLOCK_STEP_NS_MAX: u64 = 100_000_000;
 /// Shadow limits stop growing when the table is this full, well below [`MARKS_PERCENT_MAX`].
 const SHADOW_PERCENT_MAX: u64 = 25;
 
-type TakesQueue = mpsc::Receiver<(Arc<str>, Takes)>;
+type TakesQueue = mpsc::Receiver<(Arc<str>, Question)>;
 
 /// The answers to one message, with its sender and its id.
-type Answers = (Arc<str>, u64, Vec<Option<Vec<TakenBucket>>>);
+type Answers = (Arc<str>, u64, TakesOutcome);
 
 pub(super) async fn run(voter: &Voter, queue: &mut TakesQueue) -> Infallible {
     let mut leads = voter.leads.subscribe();
@@ -44,8 +43,8 @@ pub(super) async fn run(voter: &Voter, queue: &mut TakesQueue) -> Infallible {
         let term = tokio::select! {
             biased;
             term = async { leads.wait_for(Option::is_some).await.ok().and_then(|it| *it) } => term,
-            Some((from, takes)) = queue.recv() => {
-                reply(&voter.context, &from, takes.id, TakesOutcome::Declined);
+            Some((from, question)) = queue.recv() => {
+                decline(&voter.context, &from, &question);
                 continue;
             }
         };
@@ -57,9 +56,13 @@ pub(super) async fn run(voter: &Voter, queue: &mut TakesQueue) -> Infallible {
 }
 
 pub(super) fn decline_all(context: &Context, queue: &mut TakesQueue) {
-    while let Ok((from, takes)) = queue.try_recv() {
-        reply(context, &from, takes.id, TakesOutcome::Declined);
+    while let Ok((from, question)) = queue.try_recv() {
+        decline(context, &from, &question);
     }
+}
+
+pub(super) fn decline(context: &Context, from: &str, question: &Question) {
+    reply(context, from, question.id(), question.refusal());
 }
 
 fn reply(context: &Context, to: &str, id: u64, outcome: TakesOutcome) {
@@ -110,7 +113,7 @@ impl<'v> Epoch<'v> {
             };
             let (now_ns, wall_ns) = (context.host.now_ns(), context.host.unix_ns());
             if now_ns.wrapping_add(self.clock_offset_ns).abs_diff(wall_ns) > CLOCK_STEP_NS_MAX {
-                return reply(context, &first.0, first.1.id, TakesOutcome::Declined);
+                return decline(context, &first.0, &first.1);
             }
             let (mut answers, proposal) = self.decide(now_ns, first, queue);
             if !self.voter.rules.has(Rule::CommitFirst) {
@@ -131,7 +134,7 @@ impl<'v> Epoch<'v> {
     fn decide(
         &self,
         own_ns: u64,
-        first: (Arc<str>, Takes),
+        first: (Arc<str>, Question),
         queue: &mut TakesQueue,
     ) -> (Vec<Answers>, Option<Proposal>) {
         let (Voter { context, rules, state, .. }, unix_ns) =
@@ -153,13 +156,11 @@ impl<'v> Epoch<'v> {
             needs_sweep: false,
         };
         let (mut answers, mut next) = (Vec::new(), Some(first));
-        while let Some((from, Takes { id, sender_ns, takes })) = next {
+        let now = LeaderTime { epoch: self.number, unix_ns };
+        while let Some((from, question)) = next {
             draft.sender = Arc::clone(&from);
-            let clock = TakeClock { own_ns, sender_ns, unix_ns };
-            let taken = takes
-                .iter()
-                .map(|take| context.host.limiter().decide_take(clock, take, &mut draft));
-            answers.push((from, id, taken.collect()));
+            let outcome = question.decide(context.host.limiter(), own_ns, now, &mut draft);
+            answers.push((from, question.id(), outcome));
             next = (draft.bytes < ENTRY_BYTES_MAX).then(|| queue.try_recv().ok()).flatten();
         }
         if draft.lacks_room && !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -176,9 +177,8 @@ impl<'v> Epoch<'v> {
     }
 
     fn answer(&self, answers: Vec<Answers>, is_committed: bool) {
-        for (to, id, taken) in answers {
-            let outcome =
-                if is_committed { TakesOutcome::Committed(taken) } else { TakesOutcome::Uncertain };
+        for (to, id, outcome) in answers {
+            let outcome = if is_committed { outcome } else { TakesOutcome::Uncertain };
             reply(&self.voter.context, &to, id, outcome);
         }
     }
@@ -278,6 +278,11 @@ impl ExactTable for Draft<'_> {
         let margin_ns =
             if has_margin && stored.epoch != self.epoch { CLOCK_SPREAD_NS_MAX } else { 0 };
         Some((usage, age_ns.saturating_sub_unsigned(margin_ns)))
+    }
+
+    fn age_ns_max(&self, time: LeaderTime) -> Option<u64> {
+        let spread_ns = if time.epoch == self.epoch { 0 } else { CLOCK_SPREAD_NS_MAX };
+        self.unix_ns.saturating_add(spread_ns).checked_sub(time.unix_ns)
     }
 
     fn is_misdated(&self, hash: u64, life_ns: u64) -> bool {

@@ -14,6 +14,7 @@ mod lead;
 mod margin;
 mod membership;
 mod running;
+mod vouchers;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -24,10 +25,11 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use wire::exact::{Beacon, ExactMessage, RaftCall, RaftReply, Takes, TakesOutcome};
+use wire::exact::{Beacon, ExactMessage, RaftCall, RaftReply};
 
 use self::founding::OpenFolder;
 use self::running::{Voter, announce};
+pub(crate) use self::vouchers::Question;
 use crate::context::{Context, LOG_TARGET};
 use crate::engine::{self, OpenCalls, SnapshotReceiver};
 use crate::rules::Rules;
@@ -44,7 +46,7 @@ pub(crate) struct Seat {
     context: Arc<Context>,
     pub(crate) rules: Rules,
     open_calls: Arc<OpenCalls>,
-    takes: mpsc::Sender<(Arc<str>, Takes)>,
+    takes: mpsc::Sender<(Arc<str>, Question)>,
     calls: mpsc::Sender<(Arc<str>, RaftCall)>,
     /// [`Self::run_during`] takes it.
     inbox: Mutex<Option<VoterInbox>>,
@@ -54,7 +56,7 @@ pub(crate) struct Seat {
 
 #[derive(Debug)]
 struct VoterInbox {
-    takes: mpsc::Receiver<(Arc<str>, Takes)>,
+    takes: mpsc::Receiver<(Arc<str>, Question)>,
     calls: mpsc::Receiver<(Arc<str>, RaftCall)>,
 }
 
@@ -72,11 +74,11 @@ impl Seat {
         }
     }
 
-    pub(crate) fn handle_takes(&self, from: Arc<str>, takes: Takes) {
-        let (context, id) = (&self.context, takes.id);
+    pub(crate) fn handle_question(&self, from: Arc<str>, question: Question) {
         let is_running = self.engine.lock().is_some();
-        if !(is_running && self.takes.try_send((Arc::clone(&from), takes)).is_ok()) {
-            context.send(&from, ExactMessage::Taken(id, TakesOutcome::Declined));
+        match self.takes.try_reserve() {
+            Ok(place) if is_running => place.send((from, question)),
+            _ => lead::decline(&self.context, &from, &question),
         }
     }
 

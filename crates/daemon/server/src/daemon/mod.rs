@@ -19,6 +19,7 @@ use std::{fmt, io};
 
 use config::Config;
 use futures_util::future::OptionFuture;
+use limiter::replication::OwedTakes;
 use member::{Member, Restored, StartError};
 use persist::journal::UsageIdentity;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -241,14 +242,18 @@ impl RunningServer {
         self.bound.sockets.clear();
         self.listeners.stop.advance(ShutdownPhase::Closing);
         tokio::join!(self.listeners.join(), upkeep.join());
-        release(&self.node).await;
-        if let lost @ 1.. = self.node.limiter().uplink().take_owed().len() {
-            tracing::warn!(target: LOG_TARGET, lost, "debits, refunds or settlements of exact limits have not reached a leader; `rlnode restart` would keep them");
+        leave(&self.node).await;
+        let owed = self.node.limiter().uplink().take_owed();
+        if self.node.storage().is_none()
+            && let lost @ 1.. = owed.count()
+        {
+            tracing::warn!(target: LOG_TARGET, lost, "no leader has confirmed the last changes to exact limits; [storage] or `rlnode restart` would keep them");
         }
+        close_files(&self.node, owed).await;
     }
 }
 
-/// Starts the thread that writes the usage of `node`, if the node has storage. [`release`] waits for
+/// Starts the thread that writes the usage of `node`, if the node has storage. [`close_files`] waits for
 /// its last word instead of joining it, because a disk can hang.
 fn start_storage(node: &Arc<Node>) -> io::Result<()> {
     let Some(writer) = node.storage().and_then(Storage::take_writer) else { return Ok(()) };
@@ -265,11 +270,8 @@ fn stop_for(signal: &str) -> Option<Result<(), ServerError>> {
     Some(Ok(()))
 }
 
-/// Leaves the cluster, and closes the journal and the audit. This comes after the last check, so
-/// that they all get its usage. The journal also needs the usage that peers send until the node has
-/// left, because they may be stopping too.
-/// Returns whether replication has stopped in time.
-async fn release(node: &Node) -> bool {
+/// Leaves the cluster, after the last check. Returns whether replication has stopped in time.
+async fn leave(node: &Node) -> bool {
     exact::stop(node).await;
     let has_left =
         timeout(LEAVE_TIMEOUT, OptionFuture::from(node.member().map(Member::leave))).await.is_ok();
@@ -279,6 +281,12 @@ async fn release(node: &Node) -> bool {
             "leaving the cluster timed out; the peers will detect that this node is gone"
         );
     }
+    has_left
+}
+
+/// Closes the journal and the audit. This comes after [`leave`], because the journal needs the usage
+/// that peers send until the node has left: they may be stopping too.
+async fn close_files(node: &Node, owed: OwedTakes) {
     let record = async {
         if let Some(audit) = node.audit()
             && timeout(AUDIT_FLUSH_TIMEOUT, audit.finish()).await.is_err()
@@ -291,7 +299,7 @@ async fn release(node: &Node) -> bool {
     };
     let store = async {
         if let Some(storage) = node.storage()
-            && timeout(STORAGE_FLUSH_TIMEOUT, storage.finish()).await.is_err()
+            && timeout(STORAGE_FLUSH_TIMEOUT, storage.finish(owed)).await.is_err()
         {
             tracing::error!(
                 target: LOG_TARGET,
@@ -300,7 +308,6 @@ async fn release(node: &Node) -> bool {
         }
     };
     tokio::join!(record, store);
-    has_left
 }
 
 /// The reason why the node did not start, or stopped unexpectedly.

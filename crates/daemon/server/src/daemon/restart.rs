@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::wait::DEFAULT_MAX_WAIT;
+use limiter::replication::OwedTakes;
 use member::Member;
 
 use super::handover::{Successor, supervisor};
 use super::listeners::RunningListeners;
-use super::{LOG_TARGET, RunningServer, Signals, release};
+use super::{LOG_TARGET, RunningServer, Signals, close_files, leave};
 use crate::disk::storage::Storage;
 use crate::host::clock;
 use crate::host::shutdown::ShutdownPhase;
@@ -102,7 +103,9 @@ impl RunningServer {
         };
         outcome = outcome.and(sent.await);
         let is_unshared = self.node.member().is_some_and(Member::has_unshared_usage);
-        let has_history = release(&self.node).await && self.identity.secret.is_none();
+        let has_history = leave(&self.node).await && self.identity.secret.is_none();
+        // The new process gets the owed takes directly.
+        close_files(&self.node, OwedTakes::default()).await;
         // Peers that restart at the same time have sent their last usage only to this process.
         outcome = outcome.and(successor.send_changes().await.map(drop));
         outcome.and(successor.end(is_unshared, has_history).await)

@@ -4,10 +4,10 @@ use super::leader::rule_of;
 use crate::handle::Limiter;
 use crate::model::{
     BucketId, Reason, Request, Spend, SpendKind, TAKE_BUCKETS_MAX, Take, TakeBucket, TakeOp,
-    TakenBucket, When,
+    TakenBucket,
 };
 use crate::plan::Matched;
-use crate::uplink::{Call, PendingReply, Uplink};
+use crate::uplink::{Call, LateGrants, PendingReply, Uplink};
 
 #[doc(hidden)]
 impl Limiter {
@@ -17,30 +17,59 @@ impl Limiter {
         &self.state.uplink
     }
 
-    /// Ends `call` with the leader's answer, or without one.
-    pub fn finish_call(&self, now_ns: u64, call: Call, taken: Option<Vec<TakenBucket>>) {
-        let state = &self.state;
-        let taken = taken.filter(|taken| taken.len() == call.take().buckets.len());
-        // A full table drops a debit or a return.
-        let is_dropped =
-            call.is_owed() && taken.iter().flatten().any(|it| it.reason == Reason::Full);
-        state.uplink.count_call(&call, taken.is_some() && !is_dropped);
-        let Some(taken) = taken else { return };
-        for (asked, taken) in call.take().buckets.iter().zip(&taken) {
-            state.uplink.mirror.write(asked.hash, taken.usage.clone(), now_ns, true);
-            let Some(witness) = &state.witness else { continue };
-            let kind = match call.take().op {
-                TakeOp::Check if taken.when != When::Untimed => SpendKind::Check,
-                TakeOp::Check | TakeOp::Peek => continue,
-                TakeOp::Debit => SpendKind::Debit,
-                TakeOp::Refund | TakeOp::Return { .. } => SpendKind::Refund,
-            };
-            if let Some(rule) = state.plan().rule_by_id(asked.rule).filter(|_| taken.units > 0) {
-                let (rule_number, hash, units) = (rule.rule_number, asked.hash, taken.units);
-                witness.handle_spend(Spend { at_ns: now_ns, rule_number, hash, kind, units });
-            }
+    /// Ends `call` with the leader's answer. If its request has gone on, a grant joins `late`.
+    pub fn finish_call(
+        &self,
+        now_ns: u64,
+        call: Call,
+        taken: Vec<TakenBucket>,
+        late: &mut LateGrants,
+    ) {
+        let Take { op, buckets, .. } = call.take();
+        if taken.len() != buckets.len() {
+            return self.uplink().give_up(call);
         }
-        call.answer(taken);
+        // A full table drops a debit or a return.
+        let is_dropped = call.is_owed() && taken.iter().any(|it| it.reason == Reason::Full);
+        self.uplink().count_call(&call, !is_dropped);
+        for (asked, taken) in buckets.iter().zip(&taken) {
+            self.uplink().mirror.write(asked.hash, taken.usage.clone(), now_ns, true);
+            self.witness_take(now_ns, *op, asked, taken.applied(*op));
+        }
+        if let Err(taken) = call.answer(taken, late.decided_at) {
+            add_grants(late, &call, taken.iter().map(|it| it.applied(*op)));
+        }
+    }
+
+    /// Ends a `call` whose answer was lost, but which the leader has applied. `units` has what its
+    /// voucher says of each bucket.
+    pub fn finish_applied_call(
+        &self,
+        now_ns: u64,
+        call: Call,
+        units: &[Option<u64>],
+        late: &mut LateGrants,
+    ) {
+        self.uplink().count_call(&call, units.iter().all(Option::is_some));
+        for (asked, units) in call.take().buckets.iter().zip(units) {
+            self.witness_take(now_ns, call.take().op, asked, *units);
+        }
+        add_grants(late, &call, units.iter().copied());
+    }
+
+    fn witness_take(&self, at_ns: u64, op: TakeOp, asked: &TakeBucket, units: Option<u64>) {
+        let Some(witness) = &self.state.witness else { return };
+        let Some(units @ 1..) = units else { return };
+        let kind = match op {
+            TakeOp::Peek => return,
+            TakeOp::Check => SpendKind::Check,
+            TakeOp::Debit => SpendKind::Debit,
+            TakeOp::Refund | TakeOp::Return { .. } | TakeOp::Withdraw(_) => SpendKind::Refund,
+        };
+        if let Some(rule) = self.state.plan().rule_by_id(asked.rule) {
+            let rule_number = rule.rule_number;
+            witness.handle_spend(Spend { at_ns, rule_number, hash: asked.hash, kind, units });
+        }
     }
 
     /// Adds this node's quotas to a `call` that the leader could not decide. Returns whether it is
@@ -77,5 +106,16 @@ impl Limiter {
         });
         let send = |buckets: &[_]| self.uplink().send(Take::new(op, buckets.to_vec()), false);
         buckets.collect::<Vec<_>>().chunks(TAKE_BUCKETS_MAX).map(send).collect()
+    }
+}
+
+fn add_grants(late: &mut LateGrants, call: &Call, units: impl Iterator<Item = Option<u64>>) {
+    if !call.is_enforced_check() {
+        return;
+    }
+    for (asked, units) in call.take().buckets.iter().zip(units) {
+        if let Some(units) = units {
+            late.add(asked.rule, asked.hash, units);
+        }
     }
 }

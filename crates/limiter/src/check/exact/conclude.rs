@@ -11,9 +11,10 @@ use crate::check::ticket::{Ticket, TicketMatch, rematch};
 use crate::check::verdicts::verdict;
 use crate::counters::RuleEvent;
 use crate::lockout::{Attempt, Shortfall, blocked_denial, blocked_reading};
-use crate::model::{BucketHold, BucketId, Op, Reason, TakenBucket, Verdict, Wait};
+use crate::model::{BucketHold, BucketId, Op, Reason, TakeOp, TakenBucket, Verdict, Wait};
 use crate::plan::Rule;
 use crate::state::PinnedPlan;
+use crate::uplink::LateGrants;
 
 /// The result of one rule in a request that has asked the leader.
 pub(crate) struct ConcludedRule<'l, 'p> {
@@ -78,13 +79,23 @@ pub(in crate::check) fn conclude<'l: 'p, 'p>(
     rules.into_iter().map(conclude).collect()
 }
 
-/// Returns what a request that no longer waits for the leader has spent in its other limits.
+/// Returns what a request that no longer waits for the leader has spent. If the answer has yet to
+/// come, the gateway withdraws its grant.
 pub(in crate::check) fn abandon(
     stages: Stages<'_, '_>,
     plan: &PinnedPlan<'_>,
     matches: &[TicketMatch],
     question: LeaderQuestion,
 ) {
+    if let Some(taken) = question.reply.take() {
+        let mut late = LateGrants::new(question.reply.decided_at());
+        for (asked, taken) in question.rules.iter().filter(|it| it.is_asked).zip(taken) {
+            if let Some((hold, units)) = asked.hold.as_ref().zip(taken.applied(TakeOp::Check)) {
+                late.add(hold.rule, hold.hash, units);
+            }
+        }
+        late.withdraw(&stages.state.uplink);
+    }
     for (matched, mut asked) in matches.iter().zip(question.rules) {
         if let Some(matched) = rematch(plan, matched) {
             asked.keep(stages, plan, matched.rule, 0);

@@ -5,14 +5,14 @@
 
 use smallvec::SmallVec;
 
-use super::marks;
+use super::{marks, withdraw};
 use crate::algorithm::{Count, Counter, Now};
 use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
 use crate::check::rule_check::UNKNOWN_WAIT;
 use crate::handle::Limiter;
 use crate::model::{
-    Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, Op, Quota, Reason, RuleNumber,
-    SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
+    Accuracy, BucketId, BucketOwner, ExactTable, ExactUsage, LeaderTime, Op, Quota, Reason,
+    RuleNumber, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
 };
 use crate::plan::Rule;
 use crate::state::PinnedPlan;
@@ -34,6 +34,7 @@ struct LoadedBucket {
     asked: TakeBucket,
     unit_id: u64,
     is_queue: bool,
+    has_lockout: bool,
     /// An operator has given the key more than the file does.
     is_raised: bool,
     owner: BucketOwner,
@@ -68,10 +69,13 @@ impl Limiter {
         if take.op == TakeOp::Check {
             cut_to_fit(&mut buckets);
         }
-        if matches!(take.op, TakeOp::Check | TakeOp::Peek) {
+        if take.op.can_be_denied() {
             buckets.iter_mut().for_each(|bucket| bucket.test(table));
         }
         let is_refused = buckets.iter().any(|it| it.denial.is_some() && !it.asked.is_shadow);
+        for bucket in buckets.iter().filter(|it| it.has_lockout && !is_refused) {
+            self.follow_withdrawals(&plan, clock.own_ns, take.op, bucket.asked, table);
+        }
         Some(buckets.iter_mut().map(|bucket| bucket.finish(take, is_refused, table)).collect())
     }
 }
@@ -143,6 +147,7 @@ impl LoadedBucket {
             is_raised: of_file.is_some_and(|it| parameters.capacity() > it.capacity()),
             unit_id,
             is_queue,
+            has_lockout: rule.and_then(Rule::lockout).is_some(),
             owner,
             parameters,
             spent,
@@ -227,8 +232,8 @@ impl LoadedBucket {
     /// Applies `take`, unless it `is_refused`, and stores the bucket if it has changed.
     fn finish(&mut self, take: &Take, is_refused: bool, table: &mut dyn ExactTable) -> TakenBucket {
         let op = take.op;
-        let (TakeBucket { hash, cost, .. }, is_test) =
-            (self.asked, matches!(op, TakeOp::Check | TakeOp::Peek));
+        let TakeBucket { hash, cost, .. } = self.asked;
+        let is_test = op.can_be_denied();
         let delay = match self.denial {
             Some(_) => self.unchanged_for,
             None if is_test && self.is_queue => self.local().read().reset_after,
@@ -250,6 +255,7 @@ impl LoadedBucket {
                 let is_brief = take.notes.contains(&TakeNote::FirstKeeper);
                 self.give_back(when, (mark, mark_ns, is_brief), table)
             }
+            TakeOp::Withdraw(granted) => self.withdraw(granted, table),
             TakeOp::Debit => {
                 self.denial = Some((Reason::Full, UNKNOWN_WAIT));
                 0
@@ -291,6 +297,17 @@ impl LoadedBucket {
             }
             _ => 0,
         }
+    }
+
+    fn withdraw(&mut self, granted: LeaderTime, table: &mut dyn ExactTable) -> u64 {
+        let Some(age_ns) = table.age_ns_max(granted) else { return 0 };
+        let period_ns = self.local().read().window.to_ns();
+        let mut usage = self.spent.to_exact(&self.parameters, self.now);
+        let units =
+            withdraw::remove_grant(&mut usage.0, self.asked.cost, age_ns, period_ns, self.now);
+        self.spent = Spent::from_exact((&usage, 0), &self.parameters, self.now);
+        self.add_remembered(RememberedUsage::change_of(Op::Refund, units), table);
+        units
     }
 
     fn give_back(

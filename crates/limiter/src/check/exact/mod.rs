@@ -10,6 +10,7 @@
 //! 4. [`conclude()`] joins the results when the request is retried.
 //!
 //! [`owed`] sends what a reservation changes later, and [`marks`] lets that count only once.
+//! With [`withdraw`], the leader takes back a grant that came too late for its request.
 
 mod ask;
 mod calls;
@@ -18,6 +19,7 @@ mod leader;
 mod marks;
 mod mirrored;
 mod owed;
+mod withdraw;
 
 pub(super) use ask::{LeaderQuestion, ask};
 pub(crate) use conclude::ConcludedRule;

@@ -61,6 +61,10 @@ pub(super) enum HandoverStep {
         /// The lists with takes for the leader, which follow last. Release 0.3.0 does not read them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         owed_lists: Option<usize>,
+        /// Whether a list with withdrawals and doubted takes follows those. Release 0.4.0 does not
+        /// read it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_doubts: bool,
         /// The debits, refunds and settlements that the old process has given up while it stopped.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_takes: Option<u64>,

@@ -135,7 +135,7 @@ impl Predecessor {
 
     /// Loads the last usage and the history. Returns whether the cluster may lack some of it.
     async fn receive_rest(&mut self, node: &Node, transfers: &Transfers) -> io::Result<bool> {
-        let HandoverStep::End { is_unshared, has_history, owed_lists, lost_takes } =
+        let HandoverStep::End { is_unshared, has_history, owed_lists, has_doubts, lost_takes } =
             self.receive(node, transfers).await?
         else {
             return Err(unexpected());
@@ -147,7 +147,10 @@ impl Predecessor {
             self.usage.end_history(node.limiter(), clock::boot_ns());
         }
         node.limiter().uplink().count_lost(lost_takes.unwrap_or(0));
-        for _ in 0..owed_lists.filter(|_| self.has_same_secret(node)).unwrap_or(0) {
+        if !self.has_same_secret(node) {
+            return Ok(is_unshared);
+        }
+        for _ in 0..owed_lists.unwrap_or(0) + usize::from(has_doubts) {
             let HandoverMessage::Usage(list) = self.channel.receive().await? else {
                 return Err(unexpected());
             };

@@ -146,12 +146,17 @@ impl<'n> Successor<'n> {
     /// Tells the new process that the peer socket and the storage folder are free. With
     /// `has_history`, it then sends the history of a member that has stopped replicating.
     pub(crate) async fn end(&mut self, is_unshared: bool, has_history: bool) -> io::Result<()> {
-        let mut owed = UsageSender::take_owed(self.limiter, clock::boot_ns());
+        let (mut owed, doubts) = UsageSender::take_owed(self.limiter, clock::boot_ns());
         let owed_lists = Some(owed.len()).filter(|it| *it > 0);
+        let has_doubts = doubts.is_some();
+        owed.extend(doubts);
         let lost_takes =
             Some(self.limiter.uplink().counts().lost - self.lost_before).filter(|it| *it > 0);
         self.channel
-            .send(&HandoverStep::End { is_unshared, has_history, owed_lists, lost_takes }, None)
+            .send(
+                &HandoverStep::End { is_unshared, has_history, owed_lists, has_doubts, lost_takes },
+                None,
+            )
             .await?;
         if has_history {
             // An older release has closed the channel, and a newer one logs what it lacks.

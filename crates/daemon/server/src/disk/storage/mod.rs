@@ -6,6 +6,7 @@
 mod folder;
 #[cfg(test)]
 mod member_tests;
+mod owed;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use limiter::Limiter;
+use limiter::replication::OwedTakes;
 use member::{Member, Restored};
 use parking_lot::Mutex;
 use persist::HostClocks;
@@ -132,7 +134,14 @@ pub struct Storage {
     status: Mutex<StorageStatus>,
     /// What the thread takes when it starts.
     writer: Mutex<Option<StorageWriter>>,
-    stop: mpsc::SyncSender<oneshot::Sender<()>>,
+    stop: mpsc::SyncSender<StopRequest>,
+}
+
+#[derive(Debug)]
+struct StopRequest {
+    owed: OwedTakes,
+    /// The thread drops this when it has released the folder.
+    _done: oneshot::Sender<()>,
 }
 
 impl Storage {
@@ -152,10 +161,12 @@ impl Storage {
         self.writer.lock().take()
     }
 
-    /// Saves the last changes and releases the folder.
-    pub(crate) async fn finish(&self) {
+    /// Saves the last changes and the `owed` takes, and releases the folder.
+    pub(crate) async fn finish(&self, owed: OwedTakes) {
         let (done, is_done) = oneshot::channel();
-        if self.writer.lock().is_none() && self.stop.try_send(done).is_ok() {
+        if self.writer.lock().is_none()
+            && self.stop.try_send(StopRequest { owed, _done: done }).is_ok()
+        {
             // An error means that the thread has ended.
             let _ = is_done.await;
         }
@@ -178,7 +189,7 @@ impl Storage {
 #[derive(Debug)]
 pub(crate) struct StorageWriter {
     journal: JournalWriter,
-    stopped: mpsc::Receiver<oneshot::Sender<()>>,
+    stopped: mpsc::Receiver<StopRequest>,
 }
 
 impl StorageWriter {
@@ -190,6 +201,15 @@ impl StorageWriter {
             let is_unshared = member.is_some_and(Member::has_unshared_usage);
             JournalInput { limiter, is_unshared, read_clocks }
         };
+        if let Err(error) = owed::load(&storage.path, limiter, read_clocks()) {
+            storage.status.lock().damaged_files += 1;
+            tracing::warn!(
+                target: LOG_TARGET,
+                dir = %storage.path.display(),
+                %error,
+                "the file `owed` cannot be used, so exact limits lack the last changes before the stop"
+            );
+        }
         let done = loop {
             let started_ns = clock::boot_ns();
             // A new frame would hide from the next start how old the usage of a starting member is.
@@ -203,6 +223,9 @@ impl StorageWriter {
                 done => break done,
             }
         };
+        if let Ok(request) = &done {
+            owed::save(&storage.path, limiter, &request.owed, read_clocks());
+        }
         if let Err(error) = journal.finish(input()) {
             tracing::error!(
                 target: LOG_TARGET,

@@ -1,0 +1,156 @@
+//! Answers that come late, or never. Denied checks were once charged then, and refunds were lost.
+
+use limiter::Reason;
+use limiter::replication::TAKE_AGE_NS_MAX;
+use tokio::sync::mpsc;
+use wire::exact::{Beacon, ExactMessage, read_message};
+
+use super::fleet::{Fleet, simulate, sleep_ms};
+use super::group::{ASKER, LOGINS};
+use super::host::name_of;
+use crate::context::encode;
+
+const CHECKED: u64 = 0;
+const REFUNDED: u64 = 1;
+
+/// A check times out and a refund is sent after `fault`, and then comes `sequel`. Both get the leader.
+/// The check must cost nothing, and the refund must count once.
+fn assert_settled(fault: impl Fn(&Fleet, usize), sequel: impl AsyncFn(&mut Fleet, usize)) {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
+        for key in [CHECKED, REFUNDED] {
+            assert_eq!(fleet.passes(ASKER, key, 4).await, 4);
+        }
+        fault(&fleet, leader);
+        fleet.refund(ASKER, REFUNDED);
+        assert_eq!(fleet.check_within(50, ASKER, (0, CHECKED), 1).await, Some(Reason::Share));
+        sequel(&mut fleet, leader).await;
+        fleet.heal();
+        fleet.whole().await;
+        sleep_ms(2_000).await;
+        assert_eq!(fleet.passes(4, CHECKED, 5).await, 1);
+        assert_eq!(fleet.passes(4, REFUNDED, 5).await, 2);
+        assert_eq!(fleet.service(ASKER).status().counts.lost, 0);
+    });
+}
+
+fn lose_takes(fleet: &Fleet, leader: usize) {
+    fleet.world().cuts.insert((ASKER, leader));
+}
+
+fn lose_answers(fleet: &Fleet, leader: usize) {
+    fleet.world().cuts.insert((leader, ASKER));
+}
+
+#[test]
+fn a_denied_check_costs_nothing_and_a_refund_counts_once() {
+    for fault in [Fleet::pause, lose_takes, lose_answers] {
+        assert_settled(fault, async |_, _| sleep_ms(200).await);
+        assert_settled(fault, async |_, _| sleep_ms(5_000).await);
+        assert_settled(fault, async |fleet, leader| fleet.kill(leader));
+        assert_settled(fault, async |fleet, _| (0..3).for_each(|voter| fleet.kill(voter)));
+        assert_settled(fault, async |fleet, _| fleet.restart(ASKER).await);
+    }
+}
+
+#[test]
+fn a_late_grant_is_no_reason_to_report_the_limit_as_spent() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
+        fleet.world().link_ms = (1, 1);
+        fleet.pause(leader);
+        fleet.check_within(50, ASKER, (0, CHECKED), 5).await;
+        let retry = tokio::spawn(fleet.check(ASKER, (0, CHECKED), 1));
+        sleep_ms(50).await;
+        fleet.start(leader);
+        assert_eq!(retry.await.unwrap(), Some(Reason::Share));
+        assert_eq!(fleet.passes(ASKER, CHECKED, 9).await, 5);
+    });
+}
+
+#[test]
+fn takes_that_arrive_after_their_inquiry_are_void() {
+    simulate(async {
+        let fleet = Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
+        assert_eq!(fleet.passes(ASKER, REFUNDED, 5).await, 5);
+        let (detour, mut delayed) = mpsc::channel(64);
+        let inbox = fleet.world().machines[leader].inbox.replace(detour).unwrap();
+        fleet.refund(ASKER, REFUNDED);
+        sleep_ms(10).await;
+        fleet.world().machines[leader].inbox = Some(inbox.clone());
+        sleep_ms(3_000).await;
+        while let Ok(message) = delayed.try_recv() {
+            inbox.try_send(message).unwrap();
+        }
+        assert_eq!(fleet.passes(ASKER, REFUNDED, 5).await, 1);
+    });
+}
+
+#[test]
+fn a_node_whose_takes_are_all_lost_keeps_its_refunds_and_uses_few_rows() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        for key in 0..30 {
+            fleet.passes(4, key, 5).await;
+        }
+        lose_takes(&fleet, fleet.whole().await);
+        let rows = fleet.status().group.unwrap().rows;
+        for key in 0..30 {
+            fleet.refund(ASKER, key);
+            sleep_ms(1_000).await;
+        }
+        fleet.heal();
+        fleet.whole().await;
+        assert_eq!(fleet.status().group.unwrap().rows, rows + 16);
+        for key in 0..30 {
+            assert_eq!(fleet.passes(4, key, 5).await, 1);
+        }
+    });
+}
+
+#[test]
+fn a_refund_is_given_up_before_its_voucher_can_expire() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        lose_answers(&fleet, fleet.whole().await);
+        fleet.refund(ASKER, REFUNDED);
+        sleep_ms(10).await;
+        (0..3).for_each(|voter| fleet.kill(voter));
+        tokio::time::advance(std::time::Duration::from_nanos(TAKE_AGE_NS_MAX)).await;
+        sleep_ms(100).await;
+        assert_eq!(fleet.service(ASKER).status().counts.lost, 1);
+    });
+}
+
+/// Its successor has no voucher, although the refund was applied.
+#[test]
+fn a_refund_at_a_leader_of_release_0_4_is_never_repeated() {
+    simulate(async {
+        let mut fleet = Fleet::started(LOGINS, None).await;
+        let leader = fleet.whole().await;
+        let (detour, mut messages) = mpsc::channel(64);
+        let inbox = fleet.world().machines[ASKER].inbox.replace(detour).unwrap();
+        tokio::spawn(async move {
+            while let Some((from, mut bytes)) = messages.recv().await {
+                if let Some(ExactMessage::Beacon(beacon)) = read_message(&bytes) {
+                    let keeps_vouchers = *from != name_of(leader);
+                    bytes =
+                        encode(&ExactMessage::Beacon(Beacon { keeps_vouchers, ..beacon })).into();
+                }
+                inbox.try_send((from, bytes)).unwrap();
+            }
+        });
+        fleet.whole().await;
+        assert_eq!(fleet.passes(ASKER, REFUNDED, 5).await, 5);
+        lose_answers(&fleet, leader);
+        fleet.refund(ASKER, REFUNDED);
+        sleep_ms(50).await;
+        fleet.kill(leader);
+        sleep_ms(3_000).await;
+        assert_eq!(fleet.passes(ASKER, REFUNDED, 5).await, 1);
+        assert_eq!(fleet.service(ASKER).status().counts.lost, 1);
+    });
+}

@@ -1,0 +1,103 @@
+//! The leader takes back a grant that no request has used, and the blocks that it has caused.
+//!
+//! The bucket must not end up with more room than it would have without the grant. So the grant
+//! counts as being as old as it can be, and nothing is rounded in the key's favour.
+
+use crate::algorithm::Now;
+use crate::handle::Limiter;
+use crate::model::{ExactTable, SavedUsage, TakeBucket, TakeOp};
+use crate::state::PinnedPlan;
+use crate::uplink::WithdrawnGrant;
+
+/// The most buckets in which the leader awaits blocks. In further ones, it ends only the blocks that
+/// it has already.
+const WITHDRAWN_MAX: usize = 4_096;
+
+/// Removes `units` that were granted at most `age_ns` ago from `usage`, as far as they certainly
+/// still count. Returns how many, with a part of a unit as one.
+pub(super) fn remove_grant(
+    usage: &mut SavedUsage,
+    units: u64,
+    age_ns: u64,
+    period_ns: u64,
+    now: Now,
+) -> u64 {
+    match usage {
+        SavedUsage::Level { missing, per_ns, per_unit } => {
+            let refilled = age_ns.saturating_mul(*per_ns);
+            let ticks = units.saturating_mul(*per_unit).saturating_sub(refilled);
+            lower(missing, ticks).div_ceil(*per_unit)
+        }
+        SavedUsage::Window { start_ms, length_ms, units: [previous, current, _], .. } => {
+            match start_ms.saturating_sub(now.unix_ns.saturating_sub(age_ns) / 1_000_000) {
+                0 => lower(current, units),
+                before_ms if before_ms <= *length_ms => lower(previous, units),
+                _ => 0,
+            }
+        }
+        SavedUsage::Log(entries) if age_ns < period_ns => {
+            let oldest_first = entries.iter_mut().rev().filter(|(age, _)| *age <= age_ns);
+            let removed = oldest_first.fold(0, |sum, (_, own)| sum + lower(own, units - sum));
+            entries.retain(|(_, units)| *units > 0);
+            removed
+        }
+        SavedUsage::Log(_) | SavedUsage::Nothing => 0,
+    }
+}
+
+/// Lowers `value` by up to `most`, and returns by how much.
+fn lower(value: &mut u64, most: u64) -> u64 {
+    let change = most.min(*value);
+    *value -= change;
+    change
+}
+
+/// Other members cannot tell a late grant from usage, so they may block a key for it. Only the
+/// leader ends such blocks, because two members that did so would also end an earlier one.
+#[doc(hidden)]
+impl Limiter {
+    /// Notes that the leader has applied `op` to a bucket with a lockout.
+    pub(super) fn follow_withdrawals(
+        &self,
+        plan: &PinnedPlan<'_>,
+        now_ns: u64,
+        op: TakeOp,
+        asked: TakeBucket,
+        table: &dyn ExactTable,
+    ) {
+        let mut withdrawn = self.uplink().withdrawn.lock();
+        if let TakeOp::Withdraw(time) = op
+            && let Some(age_ns) = table.age_ns_max(time)
+        {
+            let earlier_ns = withdrawn.remove(&asked.hash).map_or(u64::MAX, |it| it.granted_ns);
+            let granted_ns = now_ns.saturating_sub(age_ns).min(earlier_ns);
+            let grant = WithdrawnGrant { rule: asked.rule, granted_ns, withdrawn_ns: now_ns };
+            end_blocks(plan, now_ns, asked.hash, grant);
+            if withdrawn.len() < WITHDRAWN_MAX {
+                withdrawn.insert(asked.hash, grant);
+            }
+        } else if matches!(op, TakeOp::Check | TakeOp::Debit)
+            && let Some(grant) = withdrawn.remove(&asked.hash)
+        {
+            // The key uses its units again, so it may deserve the next block.
+            end_blocks(plan, now_ns, asked.hash, grant);
+        }
+    }
+
+    /// Ends the blocks that were on their way to this node when it withdrew a grant. Call this
+    /// several times a second.
+    pub fn end_blocks_of_late_grants(&self, now_ns: u64) {
+        let Some(sync) = &self.state.sync else { return };
+        let plan = self.state.pin();
+        self.uplink().withdrawn.lock().retain(|hash, grant| {
+            end_blocks(&plan, now_ns, *hash, *grant);
+            now_ns.saturating_sub(grant.withdrawn_ns) < sync.conditions.lag_ns()
+        });
+    }
+}
+
+fn end_blocks(plan: &PinnedPlan<'_>, now_ns: u64, hash: u64, grant: WithdrawnGrant) {
+    if let Some(rule) = plan.rule_by_id(grant.rule) {
+        plan.lock(now_ns, hash).revoke_block(rule, hash, now_ns.saturating_sub(grant.granted_ns));
+    }
+}
