@@ -26,6 +26,7 @@
 //! | `check` | requests, with exact limits in `check/exact/` |
 //! | `handle` | the type [`Limiter`], to which the modules above add methods |
 //! | `replica`, `operator` | replication; operator commands |
+//! | `billing` | spreads a changed billing day among members |
 //! | `state` | the data that those modules share, and reloads |
 //! | `reactions` | passes the reports of buckets to the features; gaps |
 //! | `lockout` | blocks keys that exceed a limit |
@@ -37,6 +38,7 @@
 //! | `model` | plain data: limits, requests, decisions, deltas |
 
 mod algorithm;
+mod billing;
 mod bucket;
 mod check;
 mod counters;

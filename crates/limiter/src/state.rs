@@ -19,7 +19,7 @@ use crate::plan::{
 use crate::reactions::Reactions;
 use crate::store::{LockedShard, Store, StoreBounds};
 use crate::top::HeavyHitters;
-use crate::uplink::Uplink;
+use crate::uplink::{PendingReply, Uplink};
 
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +86,8 @@ pub(crate) struct LimiterState {
     pub(crate) witness: Option<Arc<dyn Witness>>,
     /// Only a member with exact limits uses it.
     pub(crate) uplink: Box<Uplink>,
+    /// The latest calls that tell the leader new billing days. A call that nobody awaits is not sent.
+    pub(crate) announced_days: Mutex<Vec<PendingReply>>,
 }
 
 impl LimiterState {
@@ -120,6 +122,7 @@ impl LimiterState {
             reactions,
             witness: None,
             uplink: Box::default(),
+            announced_days: Mutex::default(),
         }
     }
 

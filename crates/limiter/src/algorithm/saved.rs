@@ -20,7 +20,8 @@ impl Counter {
             _ if self.is_idle(count, now.ns) => SavedUsage::Nothing,
             (Self::Window(window), Count::Window(count)) => {
                 let count = window.count_at(Some(*count), now);
-                let (start_ms, length_ms) = window.window(&count, now);
+                let start_ms = window.saved_id(&count);
+                let (_, length_ms) = window.window(&count, now);
                 let units = [count.previous, count.current, count.next];
                 let left_ns = count.ends_ns.saturating_sub(now.ns);
                 SavedUsage::Window { start_ms, length_ms, left_ns, units }
@@ -96,12 +97,12 @@ fn load_window(
     length_ms: u64,
     now: Now,
 ) -> WindowCount {
+    if let Some(resumed) = window.resume(count, length_ms, now) {
+        return resumed;
+    }
     let saved = When::Window { start_ms: count.start_ms, length_ms };
     if window.when(&count, WindowPart::Current) == saved {
         return window.count_at(Some(count), now);
-    }
-    if let Some(continued) = window.continue_period(count, length_ms, now) {
-        return continued;
     }
     // The limit has other windows now. As in a reload, what still counts moves into the current one.
     let previous = if window.is_sliding() { count.previous } else { 0 };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub use self::insight::PlanDigests;
+use crate::billing;
 use crate::bucket::Spent;
 use crate::check::{Answer, Ticket, batch, deferred, stages};
 use crate::counters::LimiterEvent;
@@ -86,6 +87,7 @@ impl Limiter {
         let replaced = self.state.reload(now_ns, plan)?;
         if self.state.sync.is_some() {
             self.replica().drop_removed_rows(&before);
+            billing::handle_reload(&self.state);
         }
         self.commands.reapply(&self.state, now_ns);
         reservations::handle_reload(&self.state);

@@ -131,9 +131,18 @@ impl Calendar {
         self.billing_day.is_some() && days.contains(&(length_ms / DAY_MS))
     }
 
-    /// The end of a billing period that began at `start_ms`, under another billing day.
-    pub(crate) fn period_end_ms(&self, start_ms: u64) -> Option<u64> {
-        Some(self.window_at(self.whole_period_ms(start_ms)?).1)
+    /// Whether a window is one of a quota such as `100 per 30d`, which only resembles a month.
+    /// `length_ms` is at least a day, and may be off by the difference of two clocks.
+    pub(crate) fn is_fixed_length(&self, start_ms: u64, length_ms: u64) -> bool {
+        let months = || self.clone().with_billing_day(BillingDay::FIRST);
+        start_ms.is_multiple_of((length_ms + DAY_MS / 2) / DAY_MS * DAY_MS)
+            && months().window_at(start_ms).0 != start_ms
+    }
+
+    /// The end of a billing period that began at `start_ms`, and now has the billing `day`.
+    pub(crate) fn period_end_ms(&self, start_ms: u64, day: BillingDay) -> Option<u64> {
+        let whole_ms = self.whole_period_ms(start_ms)?;
+        Some(self.clone().with_billing_day(day).window_at(whole_ms).1)
     }
 
     /// The time after which a billing period that began at `start_ms` may end.

@@ -1,6 +1,7 @@
 //! Bans and key overrides, as nodes replicate and list them.
 
-use crate::model::{Calendar, CalendarSpan, Quota, Rate, Subject, Window};
+use super::quota::calendar_of;
+use crate::model::{CalendarSpan, Quota, Rate, Subject, Window};
 use crate::plan::Rule;
 
 /// The target of a replicated operator command.
@@ -40,7 +41,7 @@ pub enum KeyParameters {
         /// The window length, in nanoseconds. `None` keeps the limit's own.
         period_ns: Option<u64>,
     },
-    /// The parameters of a calendar window, in the time zone that the key has otherwise.
+    /// The parameters of a calendar window, in the calendar that the key has otherwise.
     Calendar {
         /// Units per window.
         limit: u64,
@@ -83,16 +84,7 @@ impl KeyParameters {
                 Quota::LeakyBucket { rate: Rate { count, period_ns }, burst, queue: *queue }
             }
             (Self::Calendar { limit, span }, Quota::FixedWindow { .. }) => {
-                let billed = rule.customers.as_ref().and_then(|it| it.counting_quota(hash));
-                let billed =
-                    billed.and_then(Quota::calendar).filter(|it| it.billing_day().is_some());
-                let quotas = rule.customer_plan(hash).map(|it| &it.quota).into_iter();
-                let own = billed.or(quotas.chain([rule.quota()]).find_map(Quota::calendar));
-                let zone = own.map_or("UTC", Calendar::zone);
-                let mut calendar = Calendar::new(CalendarSpan::from_number(span)?, zone).ok()?;
-                if let Some(day) = own.and_then(Calendar::billing_day) {
-                    calendar = calendar.with_billing_day(day);
-                }
+                let calendar = calendar_of(rule, hash, CalendarSpan::from_number(span)?);
                 Quota::FixedWindow { limit, window: Window::Calendar(calendar) }
             }
             (Self::Count { limit, period_ns }, Quota::FixedWindow { window, .. }) => {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::bucket::Allowance;
-use crate::model::{BucketId, Quota};
-use crate::plan::Plan;
+use crate::bucket::{Allowance, Parameters};
+use crate::model::{BucketId, Calendar, CalendarSpan, Quota};
+use crate::plan::{Plan, Rule};
 use crate::state::LimiterState;
 
 /// See [`crate::Limiter::set_bucket_quota`].
@@ -55,5 +55,25 @@ pub(super) fn compile(
     let Some(quota) = quota else { return Ok(None) };
     let mut allowance = Allowance::new(quota, rule.accuracy)?;
     allowance.set_leeway(rule.inherited_leeway(quota));
+    if rule.parameters_of(bucket.hash).is_some_and(Parameters::is_unlisted) {
+        allowance.set_unlisted();
+    }
     Ok(Some(allowance))
+}
+
+/// The calendar of an override with windows of `span`. It keeps the time zone, the billing day and the
+/// first day of the week of the customer's plan, also while the row denies or admits everything.
+pub(super) fn calendar_of(rule: &Rule, hash: u64, span: CalendarSpan) -> Calendar {
+    let of_plan = rule.customers.as_ref().and_then(|it| it.counting_quota(hash)?.calendar());
+    let span = match (span, of_plan.map(Calendar::span)) {
+        (CalendarSpan::Week(_), Some(week @ CalendarSpan::Week(_))) => week,
+        _ => span,
+    };
+    let own = of_plan.or(rule.quota().calendar());
+    let calendar = Calendar::new(span, own.map_or("UTC", Calendar::zone));
+    let calendar = calendar.expect("the zone is that of another calendar");
+    match own.and_then(Calendar::billing_day) {
+        Some(day) => calendar.with_billing_day(day),
+        None => calendar,
+    }
 }

@@ -179,6 +179,9 @@ impl Plan {
         if self.rules[first].is_exact {
             table.plans().iter().try_for_each(|plan| plan.quota.check_exact())?;
         }
+        if table.has_billing_days(limit) {
+            self.rules[first].allowance.set_unlisted();
+        }
         let own = self.rules[first].parameters().expect("a limit with a table counts");
         self.rules[first].customers = Some(Box::new(Customers::new(table, own, limit.accuracy)?));
         self.rules[first].pass_overdraft_to_plans();

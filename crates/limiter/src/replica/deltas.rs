@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::handle::Replica;
+use crate::billing;
 use crate::bucket::{Flush, ReplicatedBucket};
 use crate::model::{BucketId, Delta, Sender, StorePart};
 use crate::reactions;
@@ -112,9 +113,14 @@ impl Replica<'_> {
                 return;
             }
             let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
+            let receive_any = |bucket: &mut ReplicatedBucket<'_>| {
+                let must_publish = receive(bucket);
+                billing::handle_delta(self.reactions, bucket, delta.when);
+                must_publish
+            };
             let must_publish = self
                 .in_place(shard, delta.bucket, receive)
-                .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
+                .or_else(|| shard.with_room(delta.bucket, delta.spent, receive_any));
             if must_publish == Some(true) {
                 publish.push(delta.bucket);
             }

@@ -83,6 +83,9 @@ impl Replica<'_> {
             }
             parts.start = end;
         }
+        if chunk.scope == ChunkScope::Lasting {
+            crate::billing::handle_comparison(self.reactions, &self.plan, now_ns, &chunk.states);
+        }
     }
 
     /// Returns what `chunk` remembers in the limits that this node has.

@@ -1,5 +1,6 @@
 //! A billing day that the members change one by one, around a leap day.
 
+use limiter::replication::{LoadMode, StorePart};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Op, Plan, Quota,
     Request, Unmatched, Window,
@@ -12,22 +13,28 @@ const ALL: [&str; 3] = ["a", "b", "c"];
 /// The start of 29 February 2028 in Berlin. Daylight saving begins on 26 March.
 const LEAP_DAY_MS: u64 = 1_835_391_600_000;
 const HOUR_MS: u64 = 3_600_000;
+/// In place of a day.
+const NO_ROW: u8 = 0;
 
 fn plan(day: u8) -> Plan {
     let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "Europe/Berlin").unwrap());
     let limit = Limit::new("l", Quota::FixedWindow { limit: 300, window });
-    let quota = limit.quota.clone().with_billing_day(BillingDay::new(1, day).unwrap());
+    let quota = limit.quota.clone().with_billing_day(BillingDay::new(1, day.max(1)).unwrap());
     let mut table = CustomerTable::builder(&limit).unwrap();
     let id = table.add_plan(CustomerPlan { name: None, quota }).unwrap();
-    table.add_row(b"alice", id).unwrap();
+    table.add_row(if day == NO_ROW { b"bob" } else { b"alice" }, id).unwrap();
     let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
     plan.with_customers("l", table.finish()).unwrap()
 }
 
 /// Starts 20 seconds before `midnight_ms`, and spends 100 units.
 fn formed(day: u8, midnight_ms: u64) -> Network {
+    formed_with([day; 3], midnight_ms)
+}
+
+fn formed_with(days: [u8; 3], midnight_ms: u64) -> Network {
     let mut net = Network::new();
-    for name in ALL {
+    for (name, day) in ALL.into_iter().zip(days) {
         net.walls.insert(name, (midnight_ms - 20_000 - START_UNIX_MS).cast_signed());
         net.start_within(name, config(name, 3), (plan(day), 1 << 22));
     }
@@ -37,10 +44,14 @@ fn formed(day: u8, midnight_ms: u64) -> Network {
     net
 }
 
-/// Reloads `name`. Then each member spends 10 units.
-fn reload(net: &mut Network, name: &str, day: u8) {
+fn load(net: &mut Network, name: &str, day: u8) {
     let now_ns = net.now_ns;
     net.node(name).limiter.replace(now_ns, plan(day)).unwrap();
+}
+
+/// Reloads `name`. Then each member spends 10 units.
+fn reload(net: &mut Network, name: &str, day: u8) {
+    load(net, name, day);
     for name in ALL {
         net.spend_all(name, 10);
     }
@@ -86,11 +97,7 @@ fn members_agree_if_the_former_day_comes_between_their_reloads() {
         reload(&mut net, name, 10);
     }
     net.run(10 * SECOND);
-    let [a, b, c] = periods(&mut net);
-    assert!(
-        a == b && b == c && a.1 == 41 * 24 - 1 && (200..=220).contains(&a.0),
-        "{a:?} {b:?} {c:?}"
-    );
+    assert_eq!(periods(&mut net), [(50, 10 * 24); 3]);
 }
 
 /// The period of the 31st has begun on 29 February, so the 29th ends it two days earlier.
@@ -105,4 +112,77 @@ fn a_period_that_has_ended_at_one_member_is_not_charged_to_the_next() {
         net.run(10 * SECOND);
     }
     assert_eq!(periods(&mut net), [(280, 61 * 24 - 1); 3]);
+}
+
+#[test]
+fn a_first_row_sets_the_calendar_of_all_members() {
+    let mut net = formed(NO_ROW, LEAP_DAY_MS + 5 * 24 * HOUR_MS);
+    for (name, left) in ALL.into_iter().zip([170, 140, 110]) {
+        reload(&mut net, name, 31);
+        assert_eq!(periods(&mut net), [(left, 31 * 24 - 1); 3]);
+    }
+}
+
+#[test]
+fn a_member_with_an_older_table_neither_ends_nor_lengthens_a_period() {
+    for older in [NO_ROW, 1] {
+        let mut net = formed_with([10, 10, older], LEAP_DAY_MS + 24 * HOUR_MS);
+        for left in [190, 180] {
+            net.spend_all("c", 10);
+            net.run(20 * SECOND);
+            assert_eq!(periods(&mut net), [(left, 10 * 24); 3], "{older}");
+        }
+        reload(&mut net, "c", 10);
+        assert_eq!(periods(&mut net), [(150, 10 * 24); 3], "{older}");
+    }
+}
+
+#[test]
+fn a_member_with_an_older_table_learns_the_next_period_although_it_gets_all_calls() {
+    for older in [NO_ROW, 1] {
+        let mut net = formed_with([29, 29, older], LEAP_DAY_MS);
+        net.run(20 * SECOND);
+        net.spend_all("c", 10);
+        net.run(3 * SECOND);
+        assert_eq!(periods(&mut net), [(290, 29 * 24 - 1); 3], "{older}");
+    }
+}
+
+#[test]
+fn a_change_reaches_the_other_members_without_a_call_and_survives_their_storage() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    net.run(10 * SECOND);
+    load(&mut net, "a", 10);
+    net.run(3 * SECOND);
+    let now_ns = net.now_ns;
+    let mut saved = Vec::new();
+    let limiter = &net.node("c").limiter;
+    limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+    limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+    net.run(10 * SECOND);
+    assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
+}
+
+#[test]
+fn a_period_that_began_on_the_former_day_in_a_partition_joins_the_running_one() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    net.partition("a", "c");
+    net.partition("b", "c");
+    load(&mut net, "a", 10);
+    net.run(20 * SECOND);
+    net.spend_all("c", 10);
+    net.reconnect();
+    net.run(15 * SECOND);
+    assert_eq!(periods(&mut net), [(190, 10 * 24); 3]);
+}
+
+#[test]
+fn a_new_day_applies_once_all_members_have_started_empty_with_it() {
+    let mut net = formed(5, LEAP_DAY_MS);
+    for name in ALL {
+        net.crash(name);
+        net.start_within(name, config(name, 3), (plan(10), 1 << 22));
+        net.run(10 * SECOND);
+    }
+    assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
 }

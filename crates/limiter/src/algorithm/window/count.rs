@@ -3,7 +3,8 @@
 /// The usage of one bucket, by this node's windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WindowCount {
-    /// Start of the current window, in milliseconds of Unix time: its identity.
+    /// Start of the current window, in milliseconds of Unix time: its identity. A billing period has
+    /// its [id](super::period) here.
     pub(crate) start_ms: u64,
     /// The end of the current window on the monotonic clock.
     pub(crate) ends_ns: u64,

@@ -10,6 +10,7 @@
 
 mod billing;
 mod count;
+mod period;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -34,6 +35,8 @@ pub(crate) struct WindowCounter {
     sliding: bool,
     /// Ticks in a unit.
     per_unit: u64,
+    /// What the id of a new billing period adds to its start. Other windows have 0.
+    day_code: u16,
 }
 
 /// How time is divided into windows.
@@ -86,7 +89,9 @@ impl WindowCounter {
                  lower it to {most} or less"
             ));
         }
-        Ok(Self { limit, grid, sliding, per_unit })
+        let plain = Self { limit, grid, sliding, per_unit, day_code: 0 };
+        let day_code = plain.billing_day().map_or(0, |day| period::day_code(Some(day)));
+        Ok(Self { day_code, ..plain })
     }
 
     pub(super) fn to_window(&self) -> Window {
@@ -146,7 +151,7 @@ impl WindowCounter {
             None => {
                 let window = self.current_window(now.unix_ns / MS);
                 WindowCount {
-                    start_ms: window.start_ms,
+                    start_ms: window.start_ms + u64::from(self.day_code),
                     ends_ns: now.ns.saturating_add(until_end_ns(window, now)),
                     previous: 0,
                     current: 0,
@@ -160,10 +165,10 @@ impl WindowCounter {
     /// counts moves into the current window.
     pub(crate) fn count_of(&self, from: &Self, count: &WindowCount, now: Now) -> WindowCount {
         let count = from.count_at(Some(*count), now);
-        if self.to_window() == from.to_window() {
+        if self.to_window() == from.to_window() && self.day_code == from.day_code {
             return count;
         }
-        if let Some(continued) = self.continue_period(count, from.window(&count, now).1, now) {
+        if let Some(continued) = self.resume(count, from.window(&count, now).1, now) {
             return continued;
         }
         let units = from.missing(&count, now.ns).div_ceil(from.per_unit);
@@ -173,6 +178,9 @@ impl WindowCounter {
     /// Advances a count whose window has ended, possibly several windows ago.
     #[inline(never)]
     fn roll(&self, ended: WindowCount, now: Now) -> WindowCount {
+        if self.has_other_day(&ended) {
+            return self.roll_from_other_day(ended, now);
+        }
         let mut window = self.current_window(now.unix_ns / MS);
         let mut ends_ns = now.ns.saturating_add(until_end_ns(window, now));
         // The two clocks can disagree, so skip a window of which less than half is usable.
@@ -200,7 +208,8 @@ impl WindowCounter {
             (0, 0)
         };
         let previous = self.to_previous(previous);
-        WindowCount { start_ms: window.start_ms, ends_ns, previous, current, next: 0 }
+        let start_ms = self.later_id(ended.start_ms, window.start_ms);
+        WindowCount { start_ms, ends_ns, previous, current, next: 0 }
     }
 
     /// The usage of the window after `ended`, or 0 if that window fails the predicate.
@@ -274,14 +283,19 @@ impl WindowCounter {
     /// The start and length of the window at `now`, in Unix milliseconds.
     #[inline(always)]
     pub(crate) fn window(&self, count: &WindowCount, now: Now) -> (u64, u64) {
-        let window = self.window_from(self.count_at(Some(*count), now).start_ms);
-        (window.start_ms, window.length_ms())
+        let start_ms = self.count_at(Some(*count), now).start_ms;
+        (start_ms, self.window_from(start_ms).length_ms())
     }
 
     /// Identifies one of the count's windows for a delta.
     pub(crate) fn when(&self, count: &WindowCount, part: WindowPart) -> When {
         let window = self.part(count, part);
-        When::Window { start_ms: window.start_ms, length_ms: window.length_ms() }
+        let start_ms = match part {
+            WindowPart::Current if self.day_code != 0 => count.start_ms,
+            WindowPart::Next => self.next_id(count.start_ms),
+            _ => window.start_ms,
+        };
+        When::Window { start_ms, length_ms: window.length_ms() }
     }
 
     /// Maps a peer's window to an equal local one, or else to the first that overlaps it. The
@@ -367,14 +381,15 @@ impl WindowCounter {
     }
 
     fn window_after(&self, start_ms: u64) -> WindowSpan {
-        self.window_at(self.window_from(start_ms).end_ms)
+        self.window_from(self.next_id(start_ms))
     }
 
     /// The window of a count with this `start_ms`.
     #[inline(always)]
     fn window_from(&self, start_ms: u64) -> WindowSpan {
         let window = self.window_at(start_ms);
-        if window.start_ms == start_ms { window } else { self.continued_from(start_ms) }
+        let is_usual = window.start_ms + u64::from(self.day_code) == start_ms;
+        if is_usual { window } else { self.continued_from(start_ms) }
     }
 
     /// Like [`Self::window_at`] for the present time, and caches the result.

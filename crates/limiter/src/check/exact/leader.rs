@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::{marks, withdraw};
 use crate::algorithm::{Count, Counter, Now};
+use crate::billing;
 use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
 use crate::check::rule_check::UNKNOWN_WAIT;
 use crate::handle::Limiter;
@@ -15,6 +16,7 @@ use crate::model::{
     RuleNumber, SavedUsage, Take, TakeBucket, TakeNote, TakeOp, TakenBucket, Wait, When,
 };
 use crate::plan::Rule;
+use crate::reactions::Reactions;
 use crate::state::PinnedPlan;
 use crate::store::{REMEMBERED, RememberedUsage};
 
@@ -63,7 +65,10 @@ impl Limiter {
             TakeNote::Quotas(all) => all.as_slice(),
             _ => &[],
         });
-        let load = |asked: &_| LoadedBucket::new(&plan, clock, *asked, quotas.next(), table);
+        let reactions = &self.state.reactions;
+        let load = |asked: &_| {
+            LoadedBucket::new(&plan, reactions, clock, take, *asked, quotas.next(), table)
+        };
         let mut buckets = take.buckets.iter().map(load).collect::<Option<SmallVec<[_; 1]>>>()?;
         buckets.iter_mut().for_each(|bucket| bucket.follow_quota(table));
         if take.op == TakeOp::Check {
@@ -107,13 +112,19 @@ impl LoadedBucket {
     /// `None` means that this node has no such limit, and that no valid quota was `sent`.
     fn new(
         plan: &PinnedPlan<'_>,
+        reactions: &Reactions,
         clock: TakeClock,
+        take: &Take,
         asked: TakeBucket,
         sent: Option<&(Quota, u64)>,
         table: &dyn ExactTable,
     ) -> Option<Self> {
+        let stored = table.read(asked.hash);
         let (parameters, unit_id, is_queue, owner) =
-            if let Some((rule, own)) = rule_of(plan, clock.own_ns, &asked) {
+            if let Some((rule, mut own)) = rule_of(plan, clock.own_ns, &asked) {
+                let announced = sent.filter(|_| billing::is_announcement(take)).map(|it| &it.0);
+                let usage = stored.map(|it| it.0);
+                billing::follow_latest_day(reactions, rule.rule_number, &mut own, announced, usage);
                 (own, rule.unit_id, rule.is_queue(), rule.owner_of(asked.hash))
             } else {
                 let (quota, unit_id) = sent.filter(|(quota, _)| quota.check_exact().is_ok())?;
@@ -122,19 +133,19 @@ impl LoadedBucket {
                 let owner = if asked.is_shadow { BucketOwner::Shadow } else { unknown_limit };
                 (theirs, *unit_id, matches!(quota, Quota::LeakyBucket { queue: true, .. }), owner)
             };
-        let (now, stored) =
-            (Now { ns: clock.sender_ns, unix_ns: clock.unix_ns }, table.read(asked.hash));
+        let now = Now { ns: clock.sender_ns, unix_ns: clock.unix_ns };
         let spent = stored.map_or(Spent::Nothing, |it| Spent::from_exact(it, &parameters, now));
         let is_outdated = match stored.zip(parameters.level()) {
             Some(((&ExactUsage(SavedUsage::Level { per_ns, per_unit, .. }), _), level)) => {
                 (per_ns, per_unit) != (level.per_ns(), level.per_unit())
             }
-            // A billing period has another end now.
-            None if let Some((&ExactUsage(SavedUsage::Window { length_ms, .. }), _)) = stored
+            // A billing period has another day or end now.
+            None if let Some((&ExactUsage(SavedUsage::Window { start_ms, length_ms, .. }), _)) =
+                stored
                 && let Some(counter @ Counter::Window(window)) = parameters.counter()
                 && window.billing_day().is_some() =>
             {
-                counter.period_at(spent.count(), now).to_ms() != Some(length_ms)
+                counter.when(spent.count(), now) != When::Window { start_ms, length_ms }
             }
             _ => false,
         };

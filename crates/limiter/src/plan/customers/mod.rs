@@ -5,6 +5,7 @@
 //! table, and a change of plan is a change of parameters like any other.
 
 mod ageing;
+mod days;
 mod index;
 mod moves;
 mod table;

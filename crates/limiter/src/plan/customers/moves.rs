@@ -45,14 +45,21 @@ impl CustomerMoves {
             let from = u32::try_from(from).expect("fewer than 2^16 rules have 2^16 plans each");
             self.moves.push(CustomerMove { hash, rule_number: old.rule_number, from });
         };
+        // A row gives a period its billing day, even if its quota equals that of the limit.
+        let lacks_day =
+            |rule: &Rule, hash| rule.parameters_of(hash).is_some_and(Parameters::is_unlisted);
+        let has_moved = |hash| {
+            counted_by(old, hash) != counted_by(new, hash)
+                || (lacks_day(old, hash) && !lacks_day(new, hash))
+        };
         for (hash, plan) in before.iter().flat_map(|it| it.index.entries()) {
-            if has_changed || counted_by(old, hash) != counted_by(new, hash) {
+            if has_changed || has_moved(hash) {
                 push(hash, first + 1 + plan.index());
             }
         }
         let is_new = |hash| before.is_none_or(|it: &Customers| it.index.find(hash).is_none());
         for (hash, _) in after.iter().flat_map(|it| it.index.entries()) {
-            if !has_changed && is_new(hash) && *counted_by(new, hash) != old.quota {
+            if !has_changed && is_new(hash) && has_moved(hash) {
                 push(hash, first);
             }
         }

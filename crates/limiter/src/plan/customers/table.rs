@@ -9,7 +9,7 @@ use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 
 use crate::bucket::Allowance;
-use crate::model::{Leeway, Limit, Quota};
+use crate::model::{BillingDay, Leeway, Limit, Quota};
 use crate::plan::fingerprint::customer_plan_digest;
 use crate::plan::naming::check_name;
 use crate::plan::template::{KeyTemplate, Value};
@@ -167,6 +167,16 @@ impl CustomerTable {
             others.peek() != Some(key)
         };
         self.keys_after(b"").filter(is_missing).count()
+    }
+
+    /// Whether the rows of this table for `limit` can set billing days. A limit whose own day is not
+    /// the first has chosen one for the other keys too.
+    pub(in crate::plan) fn has_billing_days(&self, limit: &Limit) -> bool {
+        let day_of = |quota: &Quota| quota.calendar()?.billing_day();
+        match day_of(&limit.quota) {
+            Some(day) => day == BillingDay::FIRST,
+            None => self.plans.iter().any(|it| day_of(&it.quota).is_some()),
+        }
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = (&[u8], CustomerPlanId)> {

@@ -57,7 +57,7 @@ struct RepairQueue {
     /// The scope and the next part of the peer's request, until all its parts are sent.
     request: Option<(ChunkScope, u16)>,
     listed: BucketSet,
-    /// The listed buckets with a cut return. They do not wait for the peer to have the same limit.
+    /// The listed buckets with a cut return or a new billing day. They do not wait for the peer to have the same limit.
     cut: BucketSet,
     /// Whether a step may find any of `listed` or `cut` ready.
     has_ready: bool,
@@ -97,8 +97,10 @@ impl RepairQueues {
             self.queues.iter_mut().for_each(|(_, queue)| queue.cut.extend(&cut));
         }
         let new = cx.limiter.repairs().take_due(cx.now_ns);
+        let periods = cx.limiter.repairs().take_periods();
         for (peer, RepairQueue { listed, cut, has_ready, .. }) in self.queues.iter_mut() {
             listed.extend(&new);
+            cut.extend(&periods);
             // The peer has dropped the blocks of a lockout that it does not have yet.
             limits.rule_map(peer).unknown_block_logs.iter().for_each(|it| listed.add_rule(*it));
             // A starting peer has yet to decide what becomes of its stored usage.

@@ -1,5 +1,7 @@
 //! Billing days against a model, over years with leap days and daylight saving.
 
+mod rows;
+
 use jiff::civil::{Date, date};
 use jiff::tz::TimeZoneDatabase;
 use jiff::{Timestamp, ToSpan};

@@ -1,0 +1,125 @@
+//! Keeps the billing period of a customer the same on members whose tables differ.
+//!
+//! `algorithm/window/billing.rs` says which of two periods prevails. This module lets them meet: a
+//! member that loads a new billing day tells its peers, or the leader of the exact limits.
+
+use crate::algorithm::{Count, WindowCount};
+use crate::bucket::{Parameters, ReplicatedBucket, Spent};
+use crate::model::{
+    ExactUsage, Quota, RuleNumber, SavedUsage, SnapshotEntry, TAKE_BUCKETS_MAX, Take, TakeBucket,
+    TakeNote, TakeOp, When,
+};
+use crate::reactions::Reactions;
+use crate::state::{LimiterState, PinnedPlan};
+
+/// A reload tells the leader at most this many days, because checks wait behind them. Each further
+/// customer gets the day of the leader's table with the next request.
+const ANNOUNCED_DAYS_MAX: usize = 4_096;
+
+/// Announces the billing days that the last reload of a member has added or changed.
+pub(crate) fn handle_reload(state: &LimiterState) {
+    let plan = state.plan();
+    let mut exact = Vec::new();
+    for (id, from) in plan.moves.in_shard(0, |_| 0) {
+        let rule = plan.rule(id.rule_number).expect("a rule with moves still exists");
+        let to = rule.parameters_of(id.hash).expect("a rule with moves still counts");
+        if !has_new_day(from, to) {
+            continue;
+        }
+        if !rule.is_remote {
+            state.reactions.repairs.add_period(id);
+        } else if exact.len() < ANNOUNCED_DAYS_MAX {
+            let bucket =
+                TakeBucket { rule: rule.id, hash: id.hash, cost: 0, least: 0, is_shadow: false };
+            exact.push((bucket, (to.algorithm.to_quota(false), rule.unit_id)));
+        }
+    }
+    let calls = exact.chunks(TAKE_BUCKETS_MAX).map(|chunk| {
+        let (buckets, quotas) = chunk.iter().cloned().unzip();
+        let mut take = Take::new(TakeOp::Peek, buckets);
+        take.notes.push(TakeNote::Quotas(quotas));
+        state.uplink.send(take, false)
+    });
+    if !exact.is_empty() {
+        *state.announced_days.lock() = calls.collect();
+    }
+}
+
+fn has_new_day(from: &Parameters, to: &Parameters) -> bool {
+    from.window().zip(to.window()).is_some_and(|(from, to)| {
+        from.billing_day().is_some() && to.row_day().is_some() && from.row_day() != to.row_day()
+    })
+}
+
+/// Follows a peer's delta from the time `when`. A peer that counts by another day gets this node's period.
+#[inline]
+pub(crate) fn handle_delta(reactions: &Reactions, bucket: &ReplicatedBucket<'_>, when: When) {
+    if let When::Window { start_ms, .. } = when
+        && let Some(Count::Window(count)) = bucket.usage.spent.count()
+        && bucket.parameters.window().is_some_and(|it| it.is_unknown_to(count, start_ms))
+    {
+        reactions.repairs.add_period(bucket.id);
+    }
+}
+
+/// Follows a comparison with a peer's `states`. Once all members have one table, its days apply, even
+/// if no member has seen them change because all have started empty, one by one.
+pub(crate) fn handle_comparison(
+    reactions: &Reactions,
+    plan: &PinnedPlan<'_>,
+    now_ns: u64,
+    states: &[SnapshotEntry],
+) {
+    let row_day = |id| plan.parameters_of(id)?.window()?.row_day();
+    for id in states.iter().map(|it| it.bucket).filter(|id| row_day(*id).is_some()) {
+        let mut shard = plan.lock(now_ns, id.hash);
+        if let Some(count) = shard.read_replicated(id, with_row_day).flatten()
+            && !tables_differ(reactions, id.rule_number)
+        {
+            shard.with_replicated(id, |it| it.usage.spent = Spent::Count(Count::Window(count)));
+            reactions.repairs.add_period(id);
+        }
+    }
+}
+
+/// The count of `bucket` with the day of its row, if it has another and no member is missing.
+fn with_row_day(bucket: &ReplicatedBucket<'_>) -> Option<WindowCount> {
+    let window = bucket.parameters.window().filter(|_| bucket.peers.group.is_whole())?;
+    let Count::Window(count) = bucket.usage.spent.count()? else { return None };
+    let count =
+        Some(window.count_at(Some(*count), bucket.now)).filter(|it| window.has_other_day(it))?;
+    window.resume(count, window.window(&count, bucket.now).1, bucket.now)
+}
+
+/// Whether `take` comes from [`handle_reload`].
+pub(crate) fn is_announcement(take: &Take) -> bool {
+    take.op == TakeOp::Peek && take.buckets.iter().all(|it| it.cost == 0)
+}
+
+/// Gives the leader's `parameters` for an exact bucket the latest billing day. That is the one which a
+/// member has `announced`, or else the one of a `stored` change, while the leader's table may be older.
+pub(crate) fn follow_latest_day(
+    reactions: &Reactions,
+    rule_number: RuleNumber,
+    parameters: &mut Parameters,
+    announced: Option<&Quota>,
+    stored: Option<&ExactUsage>,
+) {
+    let Some(window) = parameters.window_mut() else { return };
+    let Some(own) = window.calendar().filter(|it| it.billing_day().is_some()) else { return };
+    let day = match (announced.and_then(Quota::calendar), stored) {
+        (Some(theirs), _) if theirs.span() == own.span() => theirs.billing_day(),
+        (_, Some(&ExactUsage(SavedUsage::Window { start_ms, length_ms, .. }))) => window
+            .changed_day(start_ms, length_ms)
+            .filter(|day| window.row_day().is_some_and(|own| own != *day))
+            .filter(|_| tables_differ(reactions, rule_number)),
+        _ => None,
+    };
+    if day.is_some() {
+        window.set_row_day(day);
+    }
+}
+
+fn tables_differ(reactions: &Reactions, rule_number: RuleNumber) -> bool {
+    reactions.lockouts.differing_rules.lock().contains(&rule_number)
+}
