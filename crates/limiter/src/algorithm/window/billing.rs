@@ -122,6 +122,14 @@ impl WindowCounter {
         }
     }
 
+    /// `count` with an id that names its day, if it is a billing period.
+    pub(super) fn with_day(&self, count: WindowCount) -> WindowCount {
+        if self.day_code == 0 {
+            return count;
+        }
+        WindowCount { start_ms: self.period(count.start_ms).to_id(), ..count }
+    }
+
     /// The start under which `count` is saved.
     pub(crate) fn saved_id(&self, count: &WindowCount) -> u64 {
         let is_adopted = self.row_day().is_some() && self.has_other_day(count);
@@ -175,13 +183,23 @@ impl WindowCounter {
     ) -> Option<WindowCount> {
         let saved = self.foreign_period(count.start_ms, length_ms)?;
         let is_running = now.ns < count.ends_ns;
-        let Some(period) = self.apply_row(count.start_ms) else {
+        let Some(mut period) = self.apply_row(count.start_ms) else {
             let current = if is_running { count.current.saturating_add(count.next) } else { 0 };
             return Some(WindowCount { current, ..self.count_at(None, now) });
         };
         let end_ms = saved.start_ms.saturating_add(length_ms);
         let new_end_ms = self.span(period).end_ms;
-        let resumed = if is_running || new_end_ms.abs_diff(end_ms) < MINUTE_MS {
+        let keeps_end = new_end_ms.abs_diff(end_ms) < MINUTE_MS;
+        let is_plain = Period::from_id(count.start_ms).is_none();
+        if is_plain && !keeps_end {
+            // Only its end shows that the period has had another day.
+            period.revision = period.day.map_or(0, |_| 1);
+            period.day = self.billing_day();
+        }
+        let resumed = if is_plain && keeps_end && !self.is_unlisted() {
+            // A rollback gets the period of release 0.4 as that has saved it.
+            count
+        } else if is_running || keeps_end {
             let ends_ns = moved_ns(count.ends_ns, end_ms, new_end_ms);
             WindowCount { start_ms: period.to_id(), ends_ns, ..count }
         } else {
@@ -253,6 +271,7 @@ impl WindowCounter {
         has_usage: bool,
         now: Now,
     ) -> WindowPart {
+        *count = self.with_day(*count);
         let own = self.period(count.start_ms);
         let own_span = self.span(own);
         let their_span = self.span(theirs);

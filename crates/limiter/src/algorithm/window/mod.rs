@@ -168,6 +168,7 @@ impl WindowCounter {
         if self.to_window() == from.to_window() && self.day_code == from.day_code {
             return count;
         }
+        let count = from.with_day(count);
         if let Some(continued) = self.resume(count, from.window(&count, now).1, now) {
             return continued;
         }
