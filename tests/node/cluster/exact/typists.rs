@@ -14,6 +14,8 @@ const UNITS: u64 = 100;
 const PERIOD_MS: u64 = 3_600_000;
 /// Each transfer of a log moves its times a little. Rounds are further apart than this.
 const DRIFT_MS: u64 = 900;
+/// Each new leader takes an exact log for this much younger, in case its clock is ahead.
+const CLOCK_MARGIN_MS: u64 = 2_000;
 
 pub(super) fn limits() -> String {
     let texts = LIMITS.map(|name| {
@@ -60,7 +62,7 @@ impl Typist {
 
     /// Calls an exact limit whose leader is frozen. The leader grants the call when it thaws.
     pub(super) fn give_up(&mut self, follower: &Node) {
-        if self.limit.starts_with("exact") {
+        if self.is_exact() {
             self.spend(follower, 10);
         }
     }
@@ -111,6 +113,8 @@ impl Typist {
 
     /// Compares the time of every unit. A peek that lacks n units must wait for the nth oldest.
     pub(super) fn assert_times(&self, nodes: &[Node]) {
+        let terms = nodes[0].status()["exact"]["term"].as_u64().filter(|_| self.is_exact());
+        let late_ms = DRIFT_MS + terms.unwrap_or(0) * CLOCK_MARGIN_MS;
         let units = self.entries.iter().flat_map(|it| (0..it.units).map(move |_| it));
         for (cost, entry) in (self.left() + 1..).zip(units) {
             let known_ms = entry.known_ms.expect("the nodes agree on the usage");
@@ -119,11 +123,15 @@ impl Typist {
                 let wait_ms = self.peek(node, cost)["retry_after_ms"].as_u64().expect("a wait");
                 let [earliest, latest] = [before_ms, unix_ms()].map(|it| it + wait_ms - PERIOD_MS);
                 assert!(
-                    entry.sent_ms <= latest + DRIFT_MS && earliest <= known_ms + DRIFT_MS,
+                    entry.sent_ms <= latest + DRIFT_MS && earliest <= known_ms + late_ms,
                     "host {host} has a unit of {earliest} in place of {entry:?} for {self:#?}"
                 );
             }
         }
+    }
+
+    fn is_exact(&self) -> bool {
+        self.limit.starts_with("exact")
     }
 
     fn left(&self) -> u64 {
