@@ -75,8 +75,13 @@ impl UsageMath<'_> {
         // A side has no way to return the units that it has not seen.
         let unseen = [&own, &theirs].map(|side| self.parts(&self.unseen(side))).concat();
         let mut floors = vec![self.plus(Spent::Nothing, &unseen)];
+        let is_billed = self.parameters.window().is_some_and(|it| it.row_day().is_some());
         match base {
             MergeBase::Fork => floors.push(self.plus(second.total.clone(), &first.late)),
+            // A side with the former billing day may have ended a period that the other continues.
+            MergeBase::Either if is_billed => {
+                floors.push(self.plus(second.total.clone(), &first.late));
+            }
             // One side may have lost usage, such as to a full table. Only returns may lower the
             // other.
             MergeBase::Either => {

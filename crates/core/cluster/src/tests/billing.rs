@@ -186,3 +186,22 @@ fn a_new_day_applies_once_all_members_have_started_empty_with_it() {
     }
     assert_eq!(periods(&mut net), [(200, 10 * 24); 3]);
 }
+
+/// The merge took the cut-off member's new period as its base, and kept only the larger usage.
+#[test]
+fn the_usage_of_both_periods_adds_up_when_a_member_has_got_the_new_day_too_late() {
+    for apart_ns in [5 * SECOND, 70 * SECOND] {
+        let mut net = formed(29, LEAP_DAY_MS);
+        net.partition("a", "c");
+        net.partition("b", "c");
+        load(&mut net, "a", 10);
+        load(&mut net, "b", 10);
+        net.run(20 * SECOND);
+        net.spend_all("c", 10);
+        net.run(apart_ns);
+        load(&mut net, "c", 10);
+        net.reconnect();
+        net.run(15 * SECOND);
+        assert_eq!(periods(&mut net), [(190, 10 * 24); 3], "{apart_ns}");
+    }
+}
