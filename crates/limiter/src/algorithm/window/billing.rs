@@ -59,7 +59,10 @@ impl WindowCounter {
     /// The same for a window from elsewhere, unless that is of another kind.
     fn foreign_period(&self, id: u64, length_ms: u64) -> Option<Period> {
         let calendar = self.calendar().filter(|it| it.continues(length_ms))?;
-        let is_fixed = Period::from_id(id).is_none() && calendar.is_fixed_length(id, length_ms);
+        // In UTC, one in 30 periods of release 0.4 begins where a window of its length would.
+        let is_fixed = Period::from_id(id).is_none()
+            && calendar.is_fixed_length(id, length_ms)
+            && self.window_at(id).start_ms != id;
         (!is_fixed).then(|| self.period(id))
     }
 

@@ -4,7 +4,7 @@ use std::task::{Context, Poll, Waker};
 
 use jiff::civil::date;
 use jiff::tz::TimeZone;
-use limiter::replication::{LoadMode, StorePart, Take, TakeClock};
+use limiter::replication::{LoadMode, SavedUsage, StorePart, Take, TakeClock};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation,
     Plan, Quota, Request, StoreConfig, Unmatched, Weekday, Window,
@@ -135,6 +135,22 @@ fn thirty_days_without_a_row_are_no_billing_period() {
         host.load(on(2, 2), Some(5));
         host.spend(on(2, 3), 80, on(2, 5));
     }
+}
+
+/// The period from 21 December passed for a window of `31d`, so the new day opened a second quota.
+#[test]
+fn a_change_lengthens_a_period_that_release_0_4_has_saved() {
+    let now_ns = on(1, 10);
+    let mut host = Host::new(Way::Reload, monthly(1));
+    host.load(now_ns, Some(21));
+    host.spend(now_ns, 90, on(1, 21));
+    let mut saved = Vec::new();
+    host.limiter.saver().save_lasting(now_ns, (StorePart::START, usize::MAX), &mut saved);
+    let SavedUsage::Window { start_ms, .. } = &mut saved[0].usage else { panic!("{saved:?}") };
+    *start_ms -= *start_ms % 60_000;
+    host.limiter.saver().load(now_ns, 0, &saved, LoadMode::Replace);
+    host.load(now_ns, Some(18));
+    host.spend(on(1, 19), 80, on(2, 18));
 }
 
 /// No request comes between the change and the former day.
