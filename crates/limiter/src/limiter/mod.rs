@@ -84,8 +84,10 @@ impl Limiter {
     pub fn replace(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
         let before: Vec<_> =
             self.state.plan().all_rules().map(|rule| (rule.rule_number, rule.id)).collect();
+        let returned = self.state.sync.as_ref().map(|_| self.replica().missed_returns(now_ns));
         let replaced = self.state.reload(now_ns, plan)?;
-        if self.state.sync.is_some() {
+        if let Some(returned) = returned {
+            self.replica().keep_returns(now_ns, returned);
             self.replica().drop_removed_rows(&before);
             billing::handle_reload(&self.state);
         }

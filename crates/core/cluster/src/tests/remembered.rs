@@ -256,3 +256,18 @@ fn a_reset_also_ends_the_debt_that_a_level_has_from_the_long_quota() {
         fleet.assert_left(300);
     }
 }
+
+/// The emptied bucket remembered nothing, so the reset left the tail with the short quota.
+#[test]
+fn a_reset_holds_if_the_quota_shrinks_later_in_the_same_partition() {
+    for apart_ns in [0, 35 * SECOND, 70 * SECOND] {
+        for mut fleet in fleets() {
+            fleet.isolate_c();
+            fleet.net.reset("a", b"alice");
+            fleet.net.run(SECOND);
+            fleet.shorten();
+            fleet.net.run(apart_ns);
+            fleet.assert_left(300);
+        }
+    }
+}

@@ -78,6 +78,13 @@ impl LockedShard<'_> {
         Some(usage)
     }
 
+    /// Lets the bucket `id` remember the `empty` usage of a former quota, if its present one is shorter.
+    pub(crate) fn remember_empty(&mut self, id: BucketId, empty: RememberedUsage) {
+        if !self.remembers(id) && self.parameters_of(id).is_some_and(|it| empty.outlasts(it)) {
+            self.shard.remember(id, empty, self.plan);
+        }
+    }
+
     /// Follows the merge of the bucket `id` itself. The sides are from before that merge.
     pub(crate) fn merge_remembered(
         &mut self,

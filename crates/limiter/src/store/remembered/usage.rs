@@ -78,6 +78,17 @@ impl RememberedUsage {
         (life_ns > TOLERANCE_NS && usage.units(now_ns) > 0).then_some(usage)
     }
 
+    /// No usage, for as long as `parameters` would count a whole quota that is spent `now`.
+    pub(crate) fn empty(parameters: &Parameters, now: Now) -> Self {
+        let window = parameters.window().filter(|it| !it.is_sliding());
+        let count = window.map(|it| it.count_at(None, now));
+        let refilled_ns = now.ns.saturating_add(parameters.refill_ns(parameters.capacity()));
+        let ends_ns = count.map_or(refilled_ns, |it| it.ends_ns);
+        let start_ms = count.map_or(0, |it| it.start_ms);
+        let span_ms = (ends_ns - now.ns) / MS;
+        Self { refilling: 0, fixed: 0, interim: 0, span_ms, ends_ns, start_ms }
+    }
+
     /// The time until it is forgotten.
     pub(crate) fn life_ns(&self, now_ns: u64) -> u64 {
         self.ends_ns.saturating_sub(now_ns)
