@@ -267,6 +267,21 @@ fn a_flood_of_heavier_keys_does_not_hide_a_steady_key() {
     }
 }
 
+/// Each reload made all buckets look equally old, so the lightest went first again.
+#[test]
+fn reloads_during_a_flood_do_not_hide_a_steady_key() {
+    let quota = bucket(20, 20, DAY);
+    let limiter = Limiter::new(evicting(&quota), store(MEMORY / 4));
+    spend(&limiter, "flooded", ("flood", FLOOD / 4), 10);
+    let tenth = limiter.usage().entries / 10;
+    let turn = |turn: u64| {
+        limiter.replace(START, with_customers(evicting(&quota), 1 + turn % 2)).unwrap();
+        spend(&limiter, "flooded", (&format!("{turn}-"), tenth), 10);
+        spend(&limiter, "flooded", ("steady", 5), 1)
+    };
+    assert_eq!((0..25).map(turn).sum::<u64>(), 5 * 20);
+}
+
 #[test]
 fn eviction_spares_heavy_listed_and_reserved_keys() {
     for (name, quota) in each(10, DAY) {

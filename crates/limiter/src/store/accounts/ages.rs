@@ -7,7 +7,7 @@
 const AGES: usize = 8_192;
 
 /// For each bucket, the searches for victims since its last use. It is empty before the first one.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ages(Vec<u8>);
 
 impl Ages {

@@ -128,7 +128,7 @@ impl ShardAccounts {
             last_count: None,
             backoff: BTreeMap::new(),
             lots: Rng::new(shard.now_ns),
-            ages: Ages::default(),
+            ages: previous.map(|it| it.ages.clone()).unwrap_or_default(),
             has_overflowed: false,
             period: previous.map_or(shard.now_ns / PEAK_NS, |it| it.period),
         }
