@@ -8,8 +8,9 @@ use limiter::replication::{
     BucketOwner, ExactTable, ExactUsage, LateGrants, LeaderTime, Take, TakeClock, TakeNote, TakeOp,
 };
 use limiter::{
-    Answer, Limit, Limiter, Lockout, Members, Op, Plan, Quota, Reason, Request, ShareConfig,
-    StoreConfig, Ticket, Unmatched, Verdict, View, ViewMember, WhenFull, WhenIsolated, Window,
+    Answer, Calendar, CalendarSpan, Limit, Limiter, Lockout, Members, Op, Plan, Quota, Reason,
+    Request, ShareConfig, StoreConfig, Ticket, Unmatched, Verdict, View, ViewMember, WhenFull,
+    WhenIsolated, Window,
 };
 use proptest::prelude::*;
 
@@ -257,6 +258,28 @@ fn a_withdrawal_leaves_a_bucket_as_if_its_grant_had_never_been() {
             assert_eq!(withdrawn, control, "{:?} after {late_ms} ms", limits[0].quota);
         }
     }
+}
+
+/// The id of a billing period lies up to a minute after its start, and was taken for the start.
+#[test]
+fn a_grant_from_the_start_of_a_billing_period_is_withdrawn() {
+    let window = Window::Calendar(Calendar::new(CalendarSpan::Month, "UTC").unwrap());
+    let member = member(&[exact(Quota::FixedWindow { limit: 7, window })]);
+    let mut leader = Leader::default();
+    let new_year_ns = 20_454 * DAY - UNIX_NS;
+    abandon_grant(&mut leader, &member, new_year_ns);
+    assert!(leader.decide(&member, new_year_ns + SECOND, &upload(1).with_cost(7)).allowed);
+}
+
+/// The refill since the grant was deducted, so a bucket that was far from full kept the charge.
+#[test]
+fn a_withdrawal_from_an_unchanged_bucket_returns_the_whole_grant() {
+    let member = member(&[exact(bucket(7, 1, SECOND))]);
+    let mut leader = Leader::default();
+    assert!(leader.decide(&member, START, &upload(1).with_cost(6)).allowed);
+    abandon_grant(&mut leader, &member, START);
+    let peek = leader.decide(&member, START + 2 * SECOND, &upload(1).with_op(Op::Peek));
+    assert_eq!(peek.remaining, Some(3));
 }
 
 #[test]

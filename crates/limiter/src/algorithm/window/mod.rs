@@ -288,6 +288,11 @@ impl WindowCounter {
         (start_ms, self.window_from(start_ms).length_ms())
     }
 
+    /// The start of the window `id`. The id of a [billing period](period) lies a little after it.
+    pub(crate) fn start_ms_of(&self, id: u64) -> u64 {
+        self.billing_day().map_or(id, |_| self.window_from(id).start_ms)
+    }
+
     /// Identifies one of the count's windows for a delta.
     pub(crate) fn when(&self, count: &WindowCount, part: WindowPart) -> When {
         let window = self.part(count, part);

@@ -312,10 +312,10 @@ impl LoadedBucket {
 
     fn withdraw(&mut self, granted: LeaderTime, table: &mut dyn ExactTable) -> u64 {
         let Some(age_ns) = table.age_ns_max(granted) else { return 0 };
-        let period_ns = self.local().read().window.to_ns();
+        let TakeBucket { hash, cost, .. } = self.asked;
+        let unchanged_ns = table.read(hash).map_or(0, |(_, age_ns)| age_ns.max(0).unsigned_abs());
         let mut usage = self.spent.to_exact(&self.parameters, self.now);
-        let units =
-            withdraw::remove_grant(&mut usage.0, self.asked.cost, age_ns, period_ns, self.now);
+        let units = withdraw::remove_grant(&mut usage.0, cost, age_ns, unchanged_ns, &self.local());
         self.spent = Spent::from_exact((&usage, 0), &self.parameters, self.now);
         self.add_remembered(RememberedUsage::change_of(Op::Refund, units), table);
         units

@@ -3,7 +3,7 @@
 //! The bucket must not end up with more room than it would have without the grant. So the grant
 //! counts as being as old as it can be, and nothing is rounded in the key's favour.
 
-use crate::algorithm::Now;
+use crate::bucket::LocalBucket;
 use crate::handle::Limiter;
 use crate::model::{ExactTable, SavedUsage, TakeBucket, TakeOp};
 use crate::state::PinnedPlan;
@@ -15,27 +15,35 @@ const WITHDRAWN_MAX: usize = 4_096;
 
 /// Removes `units` that were granted at most `age_ns` ago from `usage`, as far as they certainly
 /// still count. Returns how many, with a part of a unit as one.
+///
+/// `usage` describes `bucket`, which has not changed for at least `unchanged_ns`.
 pub(super) fn remove_grant(
     usage: &mut SavedUsage,
     units: u64,
     age_ns: u64,
-    period_ns: u64,
-    now: Now,
+    unchanged_ns: u64,
+    bucket: &LocalBucket<'_>,
 ) -> u64 {
     match usage {
         SavedUsage::Level { missing, per_ns, per_unit } => {
-            let refilled = age_ns.saturating_mul(*per_ns);
+            // Without the grant, the bucket might have been full and lost its refill. That matters
+            // only to the units that were spent afterwards.
+            let refilled = age_ns.saturating_sub(unchanged_ns).saturating_mul(*per_ns);
             let ticks = units.saturating_mul(*per_unit).saturating_sub(refilled);
             lower(missing, ticks).div_ceil(*per_unit)
         }
         SavedUsage::Window { start_ms, length_ms, units: [previous, current, _], .. } => {
-            match start_ms.saturating_sub(now.unix_ns.saturating_sub(age_ns) / 1_000_000) {
+            let window = bucket.parameters.window().expect("the usage is that of a window");
+            let granted_ms = bucket.now.unix_ns.saturating_sub(age_ns) / 1_000_000;
+            match window.start_ms_of(*start_ms).saturating_sub(granted_ms) {
                 0 => lower(current, units),
-                before_ms if before_ms <= *length_ms => lower(previous, units),
+                before_ms if window.is_sliding() && before_ms <= *length_ms => {
+                    lower(previous, units)
+                }
                 _ => 0,
             }
         }
-        SavedUsage::Log(entries) if age_ns < period_ns => {
+        SavedUsage::Log(entries) if age_ns < bucket.read().window.to_ns() => {
             let oldest_first = entries.iter_mut().rev().filter(|(age, _)| *age <= age_ns);
             let removed = oldest_first.fold(0, |sum, (_, own)| sum + lower(own, units - sum));
             entries.retain(|(_, units)| *units > 0);
