@@ -2,7 +2,8 @@
 
 use crate::counters::RuleEvent;
 use crate::model::{
-    BucketHold, BucketId, ReservationRecord, Take, TakeBucket, TakeNote, TakeOp, When,
+    BucketHold, BucketId, ReservationRecord, TAKE_AGE_NS_MAX, Take, TakeBucket, TakeNote, TakeOp,
+    When,
 };
 use crate::plan::{Rule, unkeyed_hash};
 use crate::store::LockedShard;
@@ -20,10 +21,13 @@ pub(crate) struct Returner {
 impl Returner {
     /// Returns units of the estimate of `record`.
     pub(crate) fn of(record: &ReservationRecord, now_ns: u64) -> Self {
+        let is_first_keeper = record.booking.takeovers() == 0;
+        // An earlier keeper may have stopped with a return, which its next start sends.
+        let stored_ns = if is_first_keeper { 0 } else { TAKE_AGE_NS_MAX };
         Self {
             tag: unkeyed_hash(&record.id.to_bytes()),
-            mark_ns: record.forgotten_ns().saturating_sub(now_ns),
-            is_first_keeper: record.booking.takeovers() == 0,
+            mark_ns: record.forgotten_ns().saturating_sub(now_ns).saturating_add(stored_ns),
+            is_first_keeper,
         }
     }
 
@@ -69,4 +73,25 @@ pub(crate) fn presumed_when(shard: &LockedShard<'_>, id: BucketId, units: u64) -
         Some(counter) => counter.when(None, shard.now),
         None => When::At { ns: shard.now.ns.saturating_add(parameters.refill_ns(units)) },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Booking, ReservationExpiry, ReservationId};
+
+    /// The mark ended after an hour, and a first keeper that started later returned the units again.
+    #[test]
+    fn the_mark_of_a_later_keeper_outlasts_a_stored_return() {
+        let mut record = ReservationRecord {
+            id: ReservationId::from_bytes([1; 16]),
+            booking: Booking::default(),
+            expiry: ReservationExpiry::default(),
+            closing: None,
+            amendments: Box::default(),
+        };
+        assert_eq!(Returner::of(&record, 0).mark_ns, record.forgotten_ns());
+        record.booking.count_takeover();
+        assert!(Returner::of(&record, 0).mark_ns > TAKE_AGE_NS_MAX);
+    }
 }
