@@ -314,6 +314,31 @@ fn the_leader_ends_a_block_that_a_late_grant_has_caused_but_not_the_next() {
 }
 
 #[test]
+fn the_leader_awaits_late_blocks_in_a_bounded_number_of_buckets() {
+    let lockout = Lockout::new(vec![Duration::from_secs(900)]).unwrap();
+    let limits = [exact(Quota::SlidingLog { limit: 1, period_ns: 60 * SECOND })];
+    for (other_buckets, is_ended) in [(4_095, true), (4_096, false)] {
+        let [leading, other] =
+            [(); 2].map(|()| member_with(plan(&limits).with_lockout("exact", &lockout).unwrap()));
+        let mut leader = Leader::default();
+        abandon_grant(&mut leader, &other, START - 5 * SECOND);
+        let denied = held(&leading, &upload(1));
+        leader.serve_at(&leading, START);
+        let owed = other.uplink().take_owed();
+        for hash in 0..other_buckets {
+            let mut withdrawal = owed.unsent[0].clone();
+            withdrawal.buckets[0].hash = hash;
+            leading.decide_take(leader.clock(), &withdrawal, &mut leader).unwrap();
+        }
+        leading.uplink().inherit(owed);
+        leader.serve(&leading);
+        assert!(!leading.give_up(START, denied).verdict.allowed);
+        leading.end_blocks_of_late_grants(START);
+        assert_eq!(leader.decide(&leading, START + MS, &upload(1)).allowed, is_ended);
+    }
+}
+
+#[test]
 fn a_shadow_limit_counts_at_the_leader_but_never_denies() {
     let (member, mut leader) =
         (member(&[Limit { shadow: true, ..exact(bucket(2, 1, DAY)) }]), Leader::default());
