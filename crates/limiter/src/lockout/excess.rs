@@ -16,6 +16,8 @@ pub(crate) struct Shortfall {
     pub(super) units: u64,
     /// Older usage is no longer in the bucket.
     pub(super) since_ns: u64,
+    /// The average time in which the bucket gets one unit back.
+    pub(super) unit_ns: u64,
 }
 
 impl Shortfall {
@@ -34,6 +36,7 @@ impl Shortfall {
         Self {
             units: u64::try_from(units).unwrap_or(u64::MAX),
             since_ns: now.ns.saturating_sub(parameters.lifetime_ns()),
+            unit_ns: parameters.refill_ns(1),
         }
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct Suspicion {
     pub(super) since_ns: u64,
     /// Before this time, the bucket has the cost only if units have come back.
     fits_ns: u64,
+    /// The bucket had the cost, but other attempts asked for it too. They may give up without a return.
+    is_contested: bool,
     awaited: Awaited,
 }
 
@@ -55,11 +57,15 @@ impl Suspicion {
         excess: Shortfall,
         wait: Wait,
     ) -> Self {
+        let is_contested = excess.units == 0;
+        // The wait of a contested attempt may be a mere round trip, which says nothing of the refill.
+        let refill_ns = if is_contested { excess.unit_ns.saturating_mul(attempt.cost) } else { 0 };
         Self {
             cost: attempt.cost,
             denied_ns: shard.now.ns,
             since_ns: excess.since_ns,
-            fits_ns: shard.now.ns.saturating_add(wait.to_ns()),
+            fits_ns: shard.now.ns.saturating_add(wait.to_ns().max(refill_ns)),
+            is_contested,
             awaited: Awaited::Known { newest_ns: newest_hold_ns(shard, attempt.hash) },
         }
     }
@@ -76,6 +82,10 @@ impl Suspicion {
         let now_ns = shard.now.ns;
         let after = |ns| Finding::Pending { due_ns: now_ns.saturating_add(ns) };
         if shard.replicates() && !shard.peers().sync.conditions.is_connected(now_ns) {
+            if self.is_contested {
+                // The other attempts have probably timed out, so only the bucket can confirm this.
+                self.fits_ns = u64::MAX;
+            }
             self.awaited = Awaited::Known { newest_ns: newest_hold_ns(shard, hash) };
             return after(REVIEW_NS);
         }

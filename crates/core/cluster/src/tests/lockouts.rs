@@ -326,6 +326,56 @@ fn overlapping_successes_wait_briefly_and_are_never_blocked() {
     }
 }
 
+/// Beside a second limit, a full queue names a wait of one round trip. The suspicion then took the
+/// unspent unit for refilled, and blocked a key with four failures.
+#[test]
+fn reservations_that_time_out_start_no_block() {
+    let lockout = Lockout::new(vec![Duration::from_secs(900)]).unwrap();
+    let requests = [Request::check(b"", b"alice")];
+    for (name, cut_ns) in ALL.into_iter().flat_map(|name| [(name, 0), (name, 25 * SECOND)]) {
+        let mut net = Network::new();
+        for member in ALL {
+            let log = Quota::SlidingLog { limit: 5, period_ns: 100 * SECOND };
+            let limits = vec![Limit::new("l", log), Limit::new("other", bucket(1, 1_000))];
+            let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
+            let plan = plan.with_lockout("l", &lockout).unwrap();
+            net.start_within(member, config(member, 3), (plan, 1 << 22));
+        }
+        net.run(1_500 * MS);
+        submit(&mut net, "b", Op::Debit, 4);
+        net.run(3 * SECOND);
+        let now_ns = net.now_ns;
+        let limiter = &net.node(name).limiter;
+        let reserve =
+            |_| limiter.check_reserve(now_ns, &requests, &ReserveOptions::default(), true);
+        let answers: [_; 12] = std::array::from_fn(reserve);
+        for answer in answers {
+            let answer = match answer.unwrap() {
+                ReserveAnswer::Deferred(ticket) => limiter.retry_reserve(now_ns, ticket, true),
+                decided @ ReserveAnswer::Decided(_) => decided,
+            };
+            let ReserveAnswer::Decided(it) = answer else { panic!("the last retry decides") };
+            if let Some(granted) = it.reservation {
+                limiter.settle_reservation(now_ns, granted.id, &Settlement::Release).unwrap();
+            }
+        }
+        if cut_ns > 0 {
+            for peer in ALL.into_iter().filter(|it| *it != name) {
+                net.partition(name, peer);
+            }
+            net.run(cut_ns);
+            net.node(name).limiter.sweep(now_ns + cut_ns, 0);
+            net.reconnect();
+        }
+        for _ in 0..15 {
+            net.run(SECOND);
+            let now_ns = net.now_ns;
+            net.node(name).limiter.sweep(now_ns, 0);
+        }
+        assert_eq!(steps(&mut net), [0; 3], "at {name}, cut off for {cut_ns} ns");
+    }
+}
+
 #[test]
 fn a_peer_whose_refill_lags_starts_no_block() {
     let [quota, ..] = quotas(1_000, 10 * SECOND);
