@@ -268,7 +268,11 @@ fn a_grant_from_the_start_of_a_billing_period_is_withdrawn() {
     let mut leader = Leader::default();
     let new_year_ns = 20_454 * DAY - UNIX_NS;
     abandon_grant(&mut leader, &member, new_year_ns);
-    assert!(leader.decide(&member, new_year_ns + SECOND, &upload(1).with_cost(7)).allowed);
+    assert!(
+        leader
+            .decide(&member, new_year_ns + SECOND, &Request::check(b"/", b"alice").with_cost(7))
+            .allowed
+    );
 }
 
 /// The refill since the grant was deducted, so a bucket that was far from full kept the charge.
@@ -276,7 +280,7 @@ fn a_grant_from_the_start_of_a_billing_period_is_withdrawn() {
 fn a_withdrawal_from_an_unchanged_bucket_returns_the_whole_grant() {
     let member = member(&[exact(bucket(7, 1, SECOND))]);
     let mut leader = Leader::default();
-    assert!(leader.decide(&member, START, &upload(1).with_cost(6)).allowed);
+    assert!(leader.decide(&member, START, &Request::check(b"/", b"alice").with_cost(6)).allowed);
     abandon_grant(&mut leader, &member, START);
     let peek = leader.decide(&member, START + 2 * SECOND, &upload(1).with_op(Op::Peek));
     assert_eq!(peek.remaining, Some(3));
