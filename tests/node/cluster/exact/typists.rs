@@ -114,7 +114,8 @@ impl Typist {
     /// Compares the time of every unit. A peek that lacks n units must wait for the nth oldest.
     pub(super) fn assert_times(&self, nodes: &[Node]) {
         let terms = nodes[0].status()["exact"]["term"].as_u64().filter(|_| self.is_exact());
-        let late_ms = DRIFT_MS + terms.unwrap_or(0) * CLOCK_MARGIN_MS;
+        // After such a shift, a unit that is up to two shifts older is nearer to a return than its own.
+        let late_ms = DRIFT_MS + 3 * terms.unwrap_or(0) * CLOCK_MARGIN_MS;
         let units = self.entries.iter().flat_map(|it| (0..it.units).map(move |_| it));
         for (cost, entry) in (self.left() + 1..).zip(units) {
             let known_ms = entry.known_ms.expect("the nodes agree on the usage");
