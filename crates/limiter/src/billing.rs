@@ -12,8 +12,8 @@ use crate::model::{
 use crate::reactions::Reactions;
 use crate::state::{LimiterState, PinnedPlan};
 
-/// A reload tells the leader at most this many days, because checks wait behind them. Each further
-/// customer gets the day of the leader's table with the next request.
+/// A reload tells the leader at most this many days, because checks wait behind them. The leader's sweep
+/// applies the others once all members have the table.
 const ANNOUNCED_DAYS_MAX: usize = 4_096;
 
 /// Announces the billing days that the last reload of a member has added or changed.
@@ -120,6 +120,6 @@ pub(crate) fn follow_latest_day(
     }
 }
 
-fn tables_differ(reactions: &Reactions, rule_number: RuleNumber) -> bool {
+pub(crate) fn tables_differ(reactions: &Reactions, rule_number: RuleNumber) -> bool {
     reactions.lockouts.differing_rules.lock().contains(&rule_number)
 }

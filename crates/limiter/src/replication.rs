@@ -3,7 +3,7 @@
 //! A program that decides requests needs none of it, and it may change in any release.
 
 pub use crate::bucket::{Conditions, FlushQueue, SharedConditions, SyncState};
-pub use crate::check::exact::TakeClock;
+pub use crate::check::exact::{DaySweep, TakeClock};
 pub use crate::history::HistoryGuard;
 pub use crate::model::{
     AMENDMENTS_MAX, Amendment, BacklogEntry, BatchPlace, Booking, BookingStage, BucketHold,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use limiter::{
-    Answer, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, Selector, ShareConfig,
-    StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
+    Answer, CustomerTable, Limit, Limiter, Members, Op, Plan, Quota, Reason, Request, Selector,
+    ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenIsolated,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
@@ -25,6 +25,8 @@ pub(super) struct Fleet {
     world: Arc<Mutex<World>>,
     /// Each is the quota of one limit, whose endpoint is its index.
     pub(super) quotas: Vec<Quota>,
+    /// Builds the table of the first limit.
+    pub(super) customers: Option<fn() -> CustomerTable>,
     pub(super) settings: Settings,
     dropped: Option<Rule>,
     nodes: Vec<Option<Node>>,
@@ -53,6 +55,7 @@ impl Fleet {
         Self {
             world: Arc::new(Mutex::new(World::new(seed, machines))),
             quotas: quotas.to_vec(),
+            customers: None,
             settings: Settings { voters, dir: "voter".into(), table_bytes_max: 64 << 20 },
             dropped,
             nodes: std::iter::repeat_with(|| None).take(machines).collect(),
@@ -80,21 +83,25 @@ impl Fleet {
         &self.nodes[machine].as_ref().expect("the machine runs").service
     }
 
-    fn plan(quotas: &[Quota]) -> Plan {
+    fn plan(&self, quotas: &[Quota]) -> Plan {
         let limit = |(index, quota): (usize, &Quota)| Limit {
             selector: Selector { endpoint: Some(index.to_string()), ..Selector::default() },
             when_isolated: WhenIsolated::Deny,
             ..Limit::new(format!("l{index}"), quota.clone())
         };
         let plan = Plan::compile(quotas.iter().enumerate().map(limit).collect(), Unmatched::Deny);
+        let mut plan = plan.expect("a valid plan");
+        if let Some(table) = self.customers {
+            plan = plan.with_customers("l0", table()).expect("a valid table");
+        }
         let exact = |plan: Plan, index| plan.with_exact(&format!("l{index}"));
-        (0..quotas.len()).try_fold(plan.expect("a valid plan"), exact).expect("exact quotas")
+        (0..quotas.len()).try_fold(plan, exact).expect("exact quotas")
     }
 
     /// Gives the process on `machine` a file in which the limits have `quotas`.
     pub(super) fn replace_limits(&self, machine: usize, quotas: &[Quota]) {
         if let Some(Node { process, .. }) = &self.nodes[machine] {
-            process.limiter.replace(process.now_ns(), Self::plan(quotas)).expect("few rules");
+            process.limiter.replace(process.now_ns(), self.plan(quotas)).expect("few rules");
         }
     }
 
@@ -102,7 +109,7 @@ impl Fleet {
         let members = vec![ViewMember { index: 0, id: None }];
         let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
         let share = ShareConfig { sync_interval_ns: 200 * MS, view };
-        Limiter::new_member(Self::plan(&self.quotas), StoreConfig::new(16 << 20, [7; 16]), share)
+        Limiter::new_member(self.plan(&self.quotas), StoreConfig::new(16 << 20, [7; 16]), share)
     }
 
     /// Starts a process on `machine`, or ends its pause.

@@ -7,9 +7,11 @@
 //! | `faults` | seeds of random faults |
 //! | `mistakes` | each rule of exactness, dropped in turn |
 //! | `late` | answers that come late, or never |
+//! | `billing` | a billing day that nobody announces |
 //! | `group` | founding, lost disks, new voters, and a full table |
 //! | `operations` | slow disks, bad bits, clocks that go back, and former voters |
 
+mod billing;
 mod faults;
 mod fitness;
 mod fleet;

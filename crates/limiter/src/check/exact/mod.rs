@@ -11,10 +11,12 @@
 //!
 //! [`owed`] sends what a reservation changes later, and [`marks`] lets that count only once.
 //! With [`withdraw`], the leader takes back a grant that came too late for its request.
+//! With [`days`], it applies new billing days to customers who send no request.
 
 mod ask;
 mod calls;
 mod conclude;
+mod days;
 mod leader;
 mod marks;
 mod mirrored;
@@ -24,5 +26,6 @@ mod withdraw;
 pub(super) use ask::{LeaderQuestion, ask};
 pub(crate) use conclude::ConcludedRule;
 pub(super) use conclude::{abandon, conclude};
+pub use days::DaySweep;
 pub use leader::TakeClock;
 pub(crate) use owed::{Returner, debit, presumed_when};

@@ -111,6 +111,16 @@ impl Customers {
         self.index.entries().map(|(hash, _)| hash)
     }
 
+    /// The size of the index, of which half is vacant. It is at least 1.
+    pub(crate) fn slots(&self) -> usize {
+        self.index.slots()
+    }
+
+    /// The listed bucket in one of the [`Self::slots`].
+    pub(crate) fn hash_at(&self, slot: usize) -> Option<u64> {
+        self.index.hash_at(slot)
+    }
+
     /// The number of keys in each plan, with its parameters if it counts.
     pub(crate) fn plan_sizes(&self) -> impl Iterator<Item = (usize, Option<&Parameters>)> {
         self.table.plan_sizes().into_iter().zip(self.allowances.iter().map(Allowance::parameters))

@@ -1,10 +1,11 @@
 //! Rows that come late, vanish, or differ between a member and the leader. All dates are in 2028.
 
+use std::collections::BTreeSet;
 use std::task::{Context, Poll, Waker};
 
 use jiff::civil::date;
 use jiff::tz::TimeZone;
-use limiter::replication::{LoadMode, SavedUsage, StorePart, Take, TakeClock};
+use limiter::replication::{DaySweep, LoadMode, SavedUsage, StorePart, Take, TakeClock};
 use limiter::{
     BillingDay, Calendar, CalendarSpan, CustomerPlan, CustomerTable, Limit, Limiter, Op, Operation,
     Plan, Quota, Request, StoreConfig, Unmatched, Weekday, Window,
@@ -209,6 +210,24 @@ fn a_reload_announces_a_bounded_number_of_days() {
     let many = plan(&monthly(1), &[monthly(15)], 5_000).with_exact("l").unwrap();
     host.limiter.replace(on(1, 1), many).unwrap();
     assert_eq!(takes_of(&host.limiter).iter().map(|it| it.buckets.len()).sum::<usize>(), 4_096);
+}
+
+#[test]
+fn the_sweep_reaches_every_customer_once_the_tables_agree_despite_reloads() {
+    let table = |day| plan(&monthly(1), &[monthly(day)], 1_000).with_exact("l").unwrap();
+    let limiter = member_with(table(1));
+    let now_ns = on(1, 1);
+    let mut sweep = DaySweep::default();
+    let mut swept = BTreeSet::new();
+    for day in 2..6 {
+        limiter.replace(now_ns, table(day)).unwrap();
+        limiter.replica().set_differing_rules([0].into_iter());
+        assert_eq!(sweep.poll_take(&limiter, now_ns), None);
+        limiter.replica().set_differing_rules([].into_iter());
+        swept.extend(sweep.poll_take(&limiter, now_ns).unwrap().buckets.iter().map(|it| it.hash));
+    }
+    assert_eq!(swept.len(), 1_000);
+    assert_eq!((0..10).filter_map(|_| sweep.poll_take(&limiter, now_ns)).count(), 3);
 }
 
 fn set_override(limiter: &Limiter, now_ns: u64, quota: Quota) {
