@@ -6,8 +6,8 @@
 use crate::algorithm::{Count, WindowCount};
 use crate::bucket::{Parameters, ReplicatedBucket, Spent};
 use crate::model::{
-    ExactUsage, Quota, RuleNumber, SavedUsage, SnapshotEntry, TAKE_BUCKETS_MAX, Take, TakeBucket,
-    TakeNote, TakeOp, When,
+    Calendar, ExactUsage, Quota, RuleNumber, SavedUsage, SnapshotEntry, TAKE_BUCKETS_MAX, Take,
+    TakeBucket, TakeNote, TakeOp, When,
 };
 use crate::reactions::Reactions;
 use crate::state::{LimiterState, PinnedPlan};
@@ -15,6 +15,8 @@ use crate::state::{LimiterState, PinnedPlan};
 /// A reload tells the leader at most this many days, because checks wait behind them. The leader's sweep
 /// applies the others once all members have the table.
 const ANNOUNCED_DAYS_MAX: usize = 4_096;
+/// Marks an added row in [`TakeBucket::least`], for which a peek has no other use.
+const ADDED_ROW: u64 = 1;
 
 /// Announces the billing days that the last reload of a member has added or changed.
 pub(crate) fn handle_reload(state: &LimiterState) {
@@ -29,8 +31,9 @@ pub(crate) fn handle_reload(state: &LimiterState) {
         if !rule.is_remote {
             state.reactions.repairs.add_period(id);
         } else if exact.len() < ANNOUNCED_DAYS_MAX {
+            let least = if from.is_unlisted() { ADDED_ROW } else { 0 };
             let bucket =
-                TakeBucket { rule: rule.id, hash: id.hash, cost: 0, least: 0, is_shadow: false };
+                TakeBucket { rule: rule.id, hash: id.hash, cost: 0, least, is_shadow: false };
             exact.push((bucket, (to.algorithm.to_quota(false), rule.unit_id)));
         }
     }
@@ -91,33 +94,50 @@ fn with_row_day(bucket: &ReplicatedBucket<'_>) -> Option<WindowCount> {
     window.resume(count, window.window(&count, bucket.now).1, bucket.now)
 }
 
-/// Whether `take` comes from [`handle_reload`].
-pub(crate) fn is_announcement(take: &Take) -> bool {
-    take.op == TakeOp::Peek && take.buckets.iter().all(|it| it.cost == 0)
+/// A row that a member has told the leader in [`handle_reload`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AnnouncedRow<'t> {
+    calendar: &'t Calendar,
+    /// The member's former table lacked it. It may return with an outdated day, so it is no change.
+    is_added: bool,
+}
+
+impl<'t> AnnouncedRow<'t> {
+    /// Returns the row of the bucket `asked` with the `sent` quota, if `take` is an announcement.
+    pub(crate) fn from_take(take: &Take, asked: TakeBucket, sent: &'t Quota) -> Option<Self> {
+        let calendar = sent.calendar()?;
+        (take.op == TakeOp::Peek && take.buckets.iter().all(|it| it.cost == 0))
+            .then_some(Self { calendar, is_added: asked.least == ADDED_ROW })
+    }
 }
 
 /// Gives the leader's `parameters` for an exact bucket the latest billing day. That is the one which a
-/// member has `announced`, or else the one of a `stored` change, while the leader's table may be older.
+/// member has `announced`, or else the `stored` one, while the leader's table may be older.
+/// Returns whether the day thus comes from a member's row.
 pub(crate) fn follow_latest_day(
     reactions: &Reactions,
     rule_number: RuleNumber,
     parameters: &mut Parameters,
-    announced: Option<&Quota>,
+    announced: Option<AnnouncedRow<'_>>,
     stored: Option<&ExactUsage>,
-) {
-    let Some(window) = parameters.window_mut() else { return };
-    let Some(own) = window.calendar().filter(|it| it.billing_day().is_some()) else { return };
-    let day = match (announced.and_then(Quota::calendar), stored) {
-        (Some(theirs), _) if theirs.span() == own.span() => theirs.billing_day(),
-        (_, Some(&ExactUsage(SavedUsage::Window { start_ms, length_ms, .. }))) => window
-            .changed_day(start_ms, length_ms)
-            .filter(|day| window.row_day().is_some_and(|own| own != *day))
-            .filter(|_| tables_differ(reactions, rule_number)),
+) -> bool {
+    let Some(window) = parameters.window_mut() else { return false };
+    let Some(own) = window.calendar().filter(|it| it.billing_day().is_some()) else { return false };
+    let stored = match stored {
+        Some(&ExactUsage(SavedUsage::Window { start_ms, length_ms, .. })) => {
+            window.prevailing_day(start_ms, length_ms)
+        }
         _ => None,
+    };
+    let has_day = stored.or(window.row_day()).is_some();
+    let day = match announced.filter(|it| it.calendar.span() == own.span()) {
+        Some(row) if !(row.is_added && has_day) => row.calendar.billing_day(),
+        _ => stored.filter(|_| stored != window.row_day() && tables_differ(reactions, rule_number)),
     };
     if day.is_some() {
         window.set_row_day(day);
     }
+    day.is_some()
 }
 
 pub(crate) fn tables_differ(reactions: &Reactions, rule_number: RuleNumber) -> bool {

@@ -205,3 +205,14 @@ fn the_usage_of_both_periods_adds_up_when_a_member_has_got_the_new_day_too_late(
         assert_eq!(periods(&mut net), [(190, 10 * 24); 3], "{apart_ns}");
     }
 }
+
+/// The returning row passed for a change, so the former day opened a second quota on all members.
+#[test]
+fn a_row_that_returns_with_the_former_day_changes_no_period() {
+    let mut net = formed(29, LEAP_DAY_MS);
+    for (name, day) in [("a", 10), ("b", 10), ("c", NO_ROW), ("c", 29)] {
+        reload(&mut net, name, day);
+    }
+    net.run(20 * SECOND);
+    assert_eq!(periods(&mut net), [(80, 10 * 24); 3]);
+}

@@ -127,7 +127,7 @@ impl WindowCounter {
 
     /// `count` with an id that names its day, if it is a billing period.
     pub(super) fn with_day(&self, count: WindowCount) -> WindowCount {
-        if self.day_code == 0 {
+        if self.day_code == 0 || Period::from_id(count.start_ms).is_some() {
             return count;
         }
         WindowCount { start_ms: self.period(count.start_ms).to_id(), ..count }
@@ -139,9 +139,9 @@ impl WindowCounter {
         count.start_ms.saturating_add(if is_adopted { ADOPTED } else { 0 })
     }
 
-    /// The day of a saved period, if a change has given it that day.
-    pub(crate) fn changed_day(&self, id: u64, length_ms: u64) -> Option<BillingDay> {
-        self.foreign_period(id, length_ms).filter(|it| it.revision > 0)?.day
+    /// The day of a saved period, if a change has given it that day or this grid has no row.
+    pub(crate) fn prevailing_day(&self, id: u64, length_ms: u64) -> Option<BillingDay> {
+        self.foreign_period(id, length_ms).filter(|it| it.revision > 0 || self.is_unlisted())?.day
     }
 
     /// What this grid makes of the period `id`. `None` means that the key has got its first row.
@@ -204,7 +204,8 @@ impl WindowCounter {
             count
         } else if is_running || keeps_end {
             let ends_ns = moved_ns(count.ends_ns, end_ms, new_end_ms);
-            WindowCount { start_ms: period.to_id(), ends_ns, ..count }
+            let mark = if self.is_unlisted() && is_adopted(count.start_ms) { ADOPTED } else { 0 };
+            WindowCount { start_ms: period.to_id().saturating_add(mark), ends_ns, ..count }
         } else {
             // The count was stored, and the next period has begun on the former day.
             self.count_after(count, end_ms, Period { start_ms: end_ms, ..period }.to_id())

@@ -168,7 +168,11 @@ impl WindowCounter {
         if self.to_window() == from.to_window() && self.day_code == from.day_code {
             return count;
         }
-        let count = from.with_day(count);
+        let mut count = from.with_day(count);
+        if self.is_unlisted() {
+            // The row may return with the day that a peer has overruled.
+            count.start_ms = from.saved_id(&count);
+        }
         if let Some(continued) = self.resume(count, from.window(&count, now).1, now) {
             return continued;
         }
@@ -297,7 +301,7 @@ impl WindowCounter {
     pub(crate) fn when(&self, count: &WindowCount, part: WindowPart) -> When {
         let window = self.part(count, part);
         let start_ms = match part {
-            WindowPart::Current if self.day_code != 0 => count.start_ms,
+            WindowPart::Current if self.day_code != 0 => period::shared_id(count.start_ms),
             WindowPart::Next => self.next_id(count.start_ms),
             _ => window.start_ms,
         };

@@ -50,8 +50,13 @@ pub(super) fn is_adopted(id: u64) -> bool {
     id % SECOND_MS >= ADOPTED
 }
 
+/// `id` without [`ADOPTED`], which concerns no peer.
+pub(super) fn shared_id(id: u64) -> u64 {
+    if is_adopted(id) { id - ADOPTED } else { id }
+}
+
 /// A node adds this to an id that it saves, if its own row has another day. At the next start, that
-/// row then does not look like a change.
+/// row then does not look like a change. A count has it too while that row is missing.
 pub(super) const ADOPTED: u64 = 500;
 pub(super) const UNLISTED_CODE: u16 = 1;
 const UNLISTED: u64 = UNLISTED_CODE as u64;

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::{marks, withdraw};
 use crate::algorithm::{Count, Counter, Now};
-use crate::billing;
+use crate::billing::{self, AnnouncedRow};
 use crate::bucket::{Allowance, BucketDenial, LocalBucket, Parameters, Spent};
 use crate::check::rule_check::UNKNOWN_WAIT;
 use crate::handle::Limiter;
@@ -120,19 +120,23 @@ impl LoadedBucket {
         table: &dyn ExactTable,
     ) -> Option<Self> {
         let stored = table.read(asked.hash);
-        let (parameters, unit_id, is_queue, owner) =
-            if let Some((rule, mut own)) = rule_of(plan, clock.own_ns, &asked) {
-                let announced = sent.filter(|_| billing::is_announcement(take)).map(|it| &it.0);
-                let usage = stored.map(|it| it.0);
+        let (parameters, unit_id, is_queue, owner) = if let Some((rule, mut own)) =
+            rule_of(plan, clock.own_ns, &asked)
+        {
+            let announced = sent.and_then(|it| AnnouncedRow::from_take(take, asked, &it.0));
+            let usage = stored.map(|it| it.0);
+            let has_row =
                 billing::follow_latest_day(reactions, rule.rule_number, &mut own, announced, usage);
-                (own, rule.unit_id, rule.is_queue(), rule.owner_of(asked.hash))
-            } else {
-                let (quota, unit_id) = sent.filter(|(quota, _)| quota.check_exact().is_ok())?;
-                let theirs = Allowance::new(quota, Accuracy::Balanced).ok()?.parameters()?.clone();
-                let unknown_limit = BucketOwner::Limit(RuleNumber::MAX);
-                let owner = if asked.is_shadow { BucketOwner::Shadow } else { unknown_limit };
-                (theirs, *unit_id, matches!(quota, Quota::LeakyBucket { queue: true, .. }), owner)
-            };
+            let is_listed = has_row && !rule.shadow;
+            let owner = if is_listed { BucketOwner::Listed } else { rule.owner_of(asked.hash) };
+            (own, rule.unit_id, rule.is_queue(), owner)
+        } else {
+            let (quota, unit_id) = sent.filter(|(quota, _)| quota.check_exact().is_ok())?;
+            let theirs = Allowance::new(quota, Accuracy::Balanced).ok()?.parameters()?.clone();
+            let unknown_limit = BucketOwner::Limit(RuleNumber::MAX);
+            let owner = if asked.is_shadow { BucketOwner::Shadow } else { unknown_limit };
+            (theirs, *unit_id, matches!(quota, Quota::LeakyBucket { queue: true, .. }), owner)
+        };
         let now = Now { ns: clock.sender_ns, unix_ns: clock.unix_ns };
         let spent = stored.map_or(Spent::Nothing, |it| Spent::from_exact(it, &parameters, now));
         let is_outdated = match stored.zip(parameters.level()) {

@@ -103,6 +103,17 @@ impl Host {
         }
     }
 
+    /// Lets `member` load a table, and decides its announcements as a leader with another table.
+    fn hear(&mut self, member: &Self, now_ns: u64, day: Option<u8>) {
+        let plan = plan(&self.own, day.map(monthly).as_slice(), day.iter().len());
+        member.limiter.replace(now_ns, plan.with_exact("l").unwrap()).unwrap();
+        self.limiter.replica().set_differing_rules([0].into_iter());
+        let clock = TakeClock { own_ns: now_ns, sender_ns: now_ns, unix_ns: UNIX_NS + now_ns };
+        for take in takes_of(&member.limiter) {
+            self.limiter.decide_take(clock, &take, &mut self.leader).unwrap();
+        }
+    }
+
     /// Spends 10 units, and asserts what is left and when the period ends.
     #[track_caller]
     fn spend(&mut self, now_ns: u64, left: u64, end_ns: u64) {
@@ -190,18 +201,38 @@ fn a_leader_with_the_former_day_follows_the_member_that_has_changed_it() {
     old.load(now_ns, Some(1));
     new.load(now_ns, Some(1));
     old.spend(now_ns, 90, on(2, 1));
-    let changed = plan(&monthly(1), &[monthly(15)], 1).with_exact("l").unwrap();
-    new.limiter.replace(now_ns, changed).unwrap();
-    old.limiter.replica().set_differing_rules([0].into_iter());
-    let clock = TakeClock { own_ns: now_ns, sender_ns: now_ns, unix_ns: UNIX_NS + now_ns };
-    for take in takes_of(&new.limiter) {
-        old.limiter.decide_take(clock, &take, &mut old.leader).unwrap();
-    }
+    old.hear(&new, now_ns, Some(15));
     old.spend(on(2, 2), 80, on(2, 15));
     old.spend(on(2, 16), 90, on(3, 15));
     // All members have the former day again.
     old.limiter.replica().set_differing_rules([].into_iter());
     old.spend(on(2, 17), 80, on(4, 1));
+}
+
+/// The leader fell back to calendar months, so the first opened a second quota.
+#[test]
+fn a_leader_without_the_row_keeps_its_day_in_later_periods() {
+    let [mut old, new] = [(); 2].map(|()| Host::new(Way::Exact, monthly(1)));
+    old.spend(on(1, 10), 90, on(2, 1));
+    old.hear(&new, on(1, 10), Some(20));
+    old.spend(on(1, 21), 90, on(2, 20));
+    old.spend(on(2, 2), 80, on(2, 20));
+    // No member has the row any more.
+    old.limiter.replica().set_differing_rules([].into_iter());
+    old.spend(on(2, 21), 90, on(3, 1));
+}
+
+#[test]
+fn a_row_that_returns_with_the_former_day_changes_no_exact_period() {
+    let [old, mut new] = [(); 2].map(|()| Host::new(Way::Exact, monthly(1)));
+    let now_ns = on(1, 10);
+    new.load(now_ns, Some(5));
+    new.hear(&old, now_ns, Some(5));
+    new.spend(now_ns, 90, on(2, 5));
+    new.load(now_ns, Some(20));
+    new.hear(&old, now_ns, None);
+    new.hear(&old, now_ns, Some(5));
+    new.spend(on(2, 6), 80, on(2, 20));
 }
 
 #[test]
