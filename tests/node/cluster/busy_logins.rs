@@ -41,7 +41,7 @@ fn refusals_under_quota(node: &Node, host: usize) -> usize {
             node.signal(Signal::CONT);
             pause(Duration::from_millis(70));
         }
-        refusals.join().unwrap()
+        refusals.join().expect("no panic")
     })
 }
 

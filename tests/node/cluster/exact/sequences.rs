@@ -364,7 +364,7 @@ fn usage_on_a_standalone_node_follows_the_model() {
 }
 
 #[test]
-#[ignore = "takes three minutes: scripts/long sequences"]
+#[ignore = "takes eight minutes: scripts/long sequences"]
 fn five_hundred_new_seeds_follow_the_model() {
     let first = testkit::time::unix_ms();
     process::report(&format!("seeds from {first}, 25 in each run"));
