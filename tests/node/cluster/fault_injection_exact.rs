@@ -17,7 +17,7 @@ const SHARE: usize = 34;
 /// No node has more than half of the burst in flight, whatever share it has earned.
 const IN_FLIGHT_MAX: u64 = 50;
 /// How far level correction may lower a level after partial replication: 4 % of the burst
-/// (docs/internals/simulation.md). It never raises a level.
+/// (crates/tools/sim/simulation.md). It never raises a level.
 const LEVEL_CORRECTION_MAX: u64 = 4;
 
 /// Starts three nodes behind a relay, and spends 40 of the 100 units of `alice`.

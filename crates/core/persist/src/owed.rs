@@ -1,5 +1,5 @@
 //! The file in which a node that stops leaves what it has yet to settle with the leader of the exact
-//! limits. `docs/internals/exact.md` specifies it.
+//! limits. `crates/daemon/exact/design.md` specifies it.
 //!
 //! It is no part of the journal, whose frames may be loaded many times: a take must count only once.
 

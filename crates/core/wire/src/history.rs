@@ -1,4 +1,4 @@
-//! Lists of the pieces of a member's history. `docs/internals/storage-format.md` specifies the
+//! Lists of the pieces of a member's history. `crates/core/wire/storage-format.md` specifies the
 //! format.
 //!
 //! A list stands alone. It defines each origin and limit once, and then refers to it by a number.

@@ -10,10 +10,10 @@
 //! - [`spop`]: HAProxy's protocol for agents; see `docs/connect/recipes/haproxy.md`.
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see
 //!   `docs/reference/http.md`.
-//! - [`peer`]: the protocol between the nodes of a cluster; see `docs/internals/peer-protocol.md`.
-//! - [`exact`]: the messages and the records of exact limits; see `docs/internals/exact.md`.
+//! - [`peer`]: the protocol between the nodes of a cluster; see `crates/core/wire/peer-protocol.md`.
+//! - [`exact`]: the messages and the records of exact limits; see `crates/daemon/exact/design.md`.
 //! - [`saved`] and [`history`]: saved buckets, and the batches that they contain; see
-//!   `docs/internals/storage-format.md`.
+//!   `crates/core/wire/storage-format.md`.
 
 mod cursor;
 pub mod exact;

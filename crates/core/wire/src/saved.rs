@@ -1,4 +1,4 @@
-//! Lists of saved buckets. `docs/internals/storage-format.md` specifies the format.
+//! Lists of saved buckets. `crates/core/wire/storage-format.md` specifies the format.
 //!
 //! A list stands alone: it names limits by their identity. What many buckets have in common is a
 //! *shape*, which the list defines once and then refers to by its number.

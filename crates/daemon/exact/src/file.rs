@@ -1,4 +1,4 @@
-//! The frames of a voter's files, format 1. `docs/internals/exact.md` specifies them.
+//! The frames of a voter's files, format 1. `crates/daemon/exact/design.md` specifies them.
 //!
 //! One write is one frame. A crash can thus tear only the last frame, which nobody has relied on.
 

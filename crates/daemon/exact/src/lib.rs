@@ -1,7 +1,7 @@
 //! Exact limits: the leader of a few voters decides each check, and commits it before it answers.
 #![doc = include_str!("../README.md")]
 //!
-//! `docs/internals/exact.md` explains the rules, and why each is needed. The [`Host`] supplies the
+//! `crates/daemon/exact/design.md` explains the rules, and why each is needed. The [`Host`] supplies the
 //! clocks, the links and the disk, so the tests run this code on virtual time.
 //!
 //! Each module imports only those below it:

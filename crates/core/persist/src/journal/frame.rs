@@ -1,4 +1,4 @@
-//! The frames of the journal, formats 1 and 2. `docs/internals/storage-format.md` specifies it.
+//! The frames of the journal, formats 1 and 2. `crates/core/wire/storage-format.md` specifies it.
 //!
 //! Each frame stands alone: it has its own checksum, time and secret. Damage to one frame therefore
 //! costs no other.

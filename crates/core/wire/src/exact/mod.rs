@@ -1,4 +1,4 @@
-//! The messages and the records of exact limits, version 1. `docs/internals/exact.md` specifies them.
+//! The messages and the records of exact limits, version 1. `crates/daemon/exact/design.md` specifies them.
 //!
 //! They name no type of the consensus engine, so the engine can change without them.
 

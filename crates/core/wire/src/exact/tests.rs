@@ -1,4 +1,4 @@
-//! The bytes of version 1, written from `docs/internals/exact.md`. Voters have stored them, so they
+//! The bytes of version 1, written from `crates/daemon/exact/design.md`. Voters have stored them, so they
 //! must never change.
 
 use limiter::replication::{DoubtedTakes, SavedUsage, TakeBucket, TakeOp, When};

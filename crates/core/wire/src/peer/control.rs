@@ -13,7 +13,7 @@ pub struct Hello {
     pub protocol_min: u16,
     /// The highest protocol version that the node supports, at least `protocol_min`.
     pub protocol_max: u16,
-    /// The capability bits that `docs/internals/peer-protocol.md` lists. Readers ignore unknown
+    /// The capability bits that `crates/core/wire/peer-protocol.md` lists. Readers ignore unknown
     /// bits.
     pub capabilities: u64,
     /// The cluster's name, at most [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.

@@ -6,7 +6,7 @@
 //! handshake and snapshot requests) use bincode. Batches, resync frames, acknowledgements and
 //! snapshots have custom layouts, so that their buckets can be read without allocating.
 //!
-//! `docs/internals/peer-protocol.md` specifies the format. This module does not check the order of
+//! `crates/core/wire/peer-protocol.md` specifies the format. This module does not check the order of
 //! frames.
 
 mod batch;

@@ -368,7 +368,7 @@ fn members_are_sorted_and_deduplicated() {
 
 #[test]
 fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
-    let document = include_str!("../../../../../docs/internals/peer-protocol.md");
+    let document = include_str!("../../peer-protocol.md");
     for vector in [
         HELLO,
         BATCH,
@@ -384,13 +384,13 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
         MERGE_CHUNK,
     ] {
         let rows = vector.lines().skip(1).collect::<Vec<_>>().join("\n");
-        assert!(document.contains(&rows), "docs/internals/peer-protocol.md lacks:\n{rows}");
+        assert!(document.contains(&rows), "crates/core/wire/peer-protocol.md lacks:\n{rows}");
     }
 }
 
 #[test]
 fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
-    let document = include_str!("../../../../../docs/internals/peer-protocol.md");
+    let document = include_str!("../../peer-protocol.md");
     for vector in WRITTEN {
         let frame_type = bytes(vector)[0];
         let is_accepted = |kib: u32| {

@@ -26,7 +26,7 @@ fn finds_snippets_that_match_nowhere_or_twice() {
 
 #[test]
 fn every_row_of_the_manual_links_to_a_scenario() {
-    let page = fs::read_to_string(root().join("docs/internals/shares.md")).unwrap();
+    let page = fs::read_to_string(root().join("crates/limiter/shares.md")).unwrap();
     assert_eq!(unproven_rows(&page), [""; 0]);
 }
 
