@@ -7,6 +7,7 @@ from functools import partial
 from .page import NOT_MEASURED, NOT_PLANNED, Json, Reader, Section, shell, table
 
 SIZES = (2, 3, 5, 10)
+MAIN_SIZES = (3, 10)
 ALGORITHMS = (
     "token-bucket",
     "leaky-bucket",
@@ -64,7 +65,7 @@ class Row:
     arguments: str
     figure: Callable[[Json], str] = accuracy
     # Most rows skip two sizes to keep the whole measurement short.
-    sizes: tuple[int, ...] = (3, 10)
+    sizes: tuple[int, ...] = MAIN_SIZES
 
     def command(self, options: str) -> str:
         return f"rlbench overshoot {self.arguments} {options}"
@@ -93,6 +94,9 @@ FIRST_SECOND = Row(
     "first-second --seconds 2",
     first_second,
 )
+CUT = Row("one node partitioned for 3 s", "steady --seconds 8 --cut a@2s..5s")
+KILL = Row("one node killed, restarted after 2 s", "steady --seconds 8 --kill a@2s..4s")
+MAIN_ROWS = [FAR_ABOVE, BURST, ROTATING, CUT, KILL]
 OVERSHOOT_ROWS = [
     BELOW,
     Row("the same: false denials", BELOW.arguments, false_denials, SIZES),
@@ -117,8 +121,8 @@ OVERSHOOT_ROWS = [
     Row("a small limit: 20/s, burst 20", "small --seconds 6"),
     ROTATING,
     FIRST_SECOND,
-    Row("one node partitioned for 3 s", "steady --seconds 8 --cut a@2s..5s"),
-    Row("one node killed, restarted after 2 s", "steady --seconds 8 --kill a@2s..4s"),
+    CUT,
+    KILL,
     Row(
         "one node paused twice for 0.4 s",
         "steady --seconds 6 --pause a@2s..2400ms --pause a@4s..4400ms",
@@ -133,7 +137,7 @@ ALGORITHM_ROWS = [
 LIMITER_ROWS = [BURST, ROTATING, FIRST_SECOND]
 
 
-def by_size(reader: Reader) -> Iterator[str]:
+def by_size(rows: list[Row], sizes: tuple[int, ...], reader: Reader) -> Iterator[str]:
     def cell(row: Row, size: int) -> str:
         if size not in row.sizes:
             return NOT_PLANNED
@@ -141,8 +145,7 @@ def by_size(reader: Reader) -> Iterator[str]:
 
     yield shell(f"rlbench overshoot ARGUMENTS {BY_SIZE.format('N')}")
     yield table(
-        row.columns({f"N = {size}": cell(row, size) for size in SIZES})
-        for row in OVERSHOOT_ROWS
+        row.columns({f"N = {size}": cell(row, size) for size in sizes}) for row in rows
     )
 
 
@@ -156,6 +159,11 @@ def by_algorithm(reader: Reader) -> Iterator[str]:
     )
 
 
+def overshoot(reader: Reader) -> Iterator[str]:
+    yield from by_size(MAIN_ROWS, MAIN_SIZES, reader)
+    yield from by_algorithm(reader)
+
+
 def by_limiter(reader: Reader) -> Iterator[str]:
     yield shell(f"rlbench overshoot ARGUMENTS {WITH_OTHERS}")
     yield table(
@@ -167,25 +175,28 @@ def by_limiter(reader: Reader) -> Iterator[str]:
 SECTIONS = [
     Section(
         "Overshoot",
-        """N real nodes share a token bucket of 1,000/s with a burst of 1,000, under a
-        load of 1.5 × the rate unless the row gives another. A cell shows *overshoot in
-        % of the burst; utilisation in %* of one run, unless the row names another
-        figure. Nodes and load share the machine, so the utilisation of ten nodes is a
-        lower bound.""",
-        [row.command(BY_SIZE.format(n)) for row in OVERSHOOT_ROWS for n in row.sizes],
-        by_size,
+        """N real nodes share a balanced token bucket of 1,000/s with a burst of 1,000,
+        under a load of 1.5 × the rate unless the row gives another. A cell shows
+        *overshoot in % of the burst; admitted checks in % of an exact limiter's* for
+        one run. Nodes and load share the machine, so ten nodes may admit less than
+        they would on their own hosts. The second table judges each algorithm by its
+        own definition of the limit.""",
+        [
+            *(row.command(BY_SIZE.format(n)) for row in MAIN_ROWS for n in MAIN_SIZES),
+            *(
+                row.command(BY_ALGORITHM.format(name))
+                for row in ALGORITHM_ROWS
+                for name in ALGORITHMS
+            ),
+        ],
+        overshoot,
     ),
     Section(
-        "Algorithms",
-        """Three real nodes share a limit of 1,000 per second under each algorithm. A
-        cell shows *overshoot in % of the burst; utilisation in %* of one run, judged by
-        that algorithm's own definition of the limit.""",
-        [
-            row.command(BY_ALGORITHM.format(name))
-            for row in ALGORITHM_ROWS
-            for name in ALGORITHMS
-        ],
-        by_algorithm,
+        "Workloads",
+        """More workloads and sizes, with the limit and cells of the section Overshoot,
+        unless the row names another figure. A dash marks a case that is left out.""",
+        [row.command(BY_SIZE.format(n)) for row in OVERSHOOT_ROWS for n in row.sizes],
+        partial(by_size, OVERSHOOT_ROWS, SIZES),
     ),
     Section(
         "Other limiters",

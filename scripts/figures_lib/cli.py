@@ -1,8 +1,8 @@
 """Measures rlnode and writes docs/internals/figures.md.
 
-Needs release binaries, the programs that bench/README.md lists, npm and a quiet Linux
-machine. All sections take about an hour. A section without stored results keeps its
-text.
+Needs release binaries, the programs that bench/README.md lists, and a quiet Linux
+machine. The sections of the page take about a quarter of an hour. One without stored
+results keeps its text. Any other section is measured only if named, and is printed.
 Exits with 1 if the page lacks a required measurement. If any run is broken, it exits
 with 1 and leaves the page as it is.
 """
@@ -24,14 +24,24 @@ SECTIONS = [
     *simulation.SECTIONS,
     *build.SECTIONS,
 ]
+BY_NAME = {section.name: section for section in SECTIONS}
+PAGE_NAMES = [
+    "single-checks",
+    "three-limits",
+    "gateway-cpu",
+    "busy-hosts",
+    "overshoot",
+    "attacks",
+]
+PAGE = [BY_NAME[name] for name in PAGE_NAMES]
 INTRODUCTION = """`scripts/figures` generates this page; do not edit it.
-[bench/README.md](../../bench/README.md) explains the methods and their limits, and the
-[glossary](../reference/glossary.md) defines the terms. All processes share one machine, so no figure
-includes a real network. A dash marks a case that the script does not measure."""
+[bench/README.md](../../bench/README.md) explains the methods, and has the commands for
+all other figures. All processes share one machine, so no figure
+includes a real network."""
 
 
 def parse_arguments() -> argparse.Namespace:
-    names = [section.name for section in SECTIONS]
+    names = list(BY_NAME)
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
         "sections",
@@ -65,7 +75,7 @@ def parse_arguments() -> argparse.Namespace:
     for name in options.sections:
         if name not in names:
             parser.error(f"unknown section `{name}`; choose from {', '.join(names)}")
-    options.sections = [] if options.render else options.sections or names
+    options.sections = [] if options.render else options.sections or PAGE_NAMES
     chosen = [section for section in SECTIONS if section.name in options.sections]
     for program in (program for section in chosen for program in section.programs):
         if not (options.binaries / program).is_file():
@@ -93,7 +103,7 @@ def measure(section: Section, runner: Runner, *, resume: bool) -> None:
 def machines(store: Store, existing: ExistingPage) -> str:
     """Names the machines that measured, which need not be the one that renders."""
     titles: dict[str, list[str]] = {}
-    for section in (it for it in SECTIONS if it.commands):
+    for section in (it for it in PAGE if it.commands):
         results = map(store.load, section.commands)
         measured = sorted({result.machine for result in results if result})
         for machine in measured or existing.machines(section.title):
@@ -106,9 +116,9 @@ def machines(store: Store, existing: ExistingPage) -> str:
     )
 
 
-def broken_runs(store: Store) -> list[str]:
-    """Describes the stored results that must not be published, in all sections."""
-    results = (store.load(it) for section in SECTIONS for it in section.commands)
+def broken_runs(store: Store, sections: list[Section]) -> list[str]:
+    """Describes the stored results that must not be published."""
+    results = (store.load(it) for section in sections for it in section.commands)
     return [f"`{it.command}` {it.problem}" for it in results if it and it.problem]
 
 
@@ -130,13 +140,16 @@ def main() -> int:
         if section.name in options.sections:
             measure(section, runner, resume=options.resume)
 
-    if reasons := broken_runs(store):
+    printed = [BY_NAME[name] for name in options.sections if name not in PAGE_NAMES]
+    if reasons := broken_runs(store, PAGE + printed):
         return refuse(options.output, reasons)
 
     reader = Reader(store)
+    for section in printed:
+        print(section.render(reader), end="\n\n")
     existing = ExistingPage.read(options.output)
     parts = ["# Measured figures", paragraph(INTRODUCTION), machines(store, existing)]
-    for section in SECTIONS:
+    for section in PAGE:
         # A section without commands comes from the source tree.
         has_results = not section.commands or any(map(store.load, section.commands))
         kept = None if has_results else existing.section(section.title)

@@ -20,7 +20,6 @@ COMMANDS = [
 ]
 BUSY = "rlbench busy --redis-server redis-server"
 BUSY_COMMANDS = [
-    f"{BUSY} --members 3,8",
     # Two CPUs carry the balanced limits of 16 members only under a lighter load.
     f"{BUSY} --members 16 --rate 30",
     f"{BUSY} --members 16 --rate 1000 --limits local --no-flood",

@@ -21,7 +21,7 @@ LOAD = (
     " --duration 1s --warmup 100ms --runs 3"
 )
 SINGLE = (
-    "rlbench load --listener udp,seqpacket,unix --member --echo --redis --keys 100000"
+    "rlbench load --listener udp,unix --member --echo --redis --keys 100000"
     " --pin 0:0 --duration 1s --warmup 100ms"
 )
 THROUGHPUT = (

@@ -54,7 +54,7 @@ use crate::node::access::TokenDigest;
 use crate::node::labels::ListenerKind;
 
 /// The maximum number of connections per listening socket. Ten thousand idle connections must not
-/// lock out active clients. Each idle connection costs a few KiB (see docs/internals/figures.md).
+/// lock out active clients. Each idle connection costs a few KiB (see `rlbench abuse`).
 pub const CONNECTIONS_MAX: usize = 16_384;
 
 /// What a listener gets besides its socket.
