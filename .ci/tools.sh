@@ -28,6 +28,7 @@ readonly COMMANDS=(
     dpkg-shlibdeps:dpkg-dev
     curl:curl             # checks the packages
     dnsmasq:dnsmasq-base
+    iptables:iptables
     lintian:lintian
     man:man-db
     openssl:openssl

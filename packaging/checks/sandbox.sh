@@ -40,15 +40,19 @@ mkdir "$root"/dev/{pts,shm}
 mount -t devpts devpts "$root/dev/pts"
 ln -s pts/ptmx "$root/dev/ptmx"
 # These may be on other file systems, which the overlay does not show.
-for folder in "$repository" "$TOOLS" "$PACKAGES"; do
+for folder in "$repository" "$TOOLS" "$PACKAGES" ${PROMETHEUS:+"$PROMETHEUS"}; do
     mkdir -p "$root$folder"
     mount --bind -o ro "$folder" "$root$folder"
 done
+# A check with several hosts lays their overlays over this, because the kernel stacks only two.
+mkdir "$root/sandbox-base"
+mount --bind -o ro / "$root/sandbox-base"
 ip link set lo up
 
 cd "$root"
 pivot_root . .
 umount --lazy .
 cd "$repository"
-exec env -i HOME=/root LC_ALL=C.UTF-8 PATH="$TOOLS/helm/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
+exec env -i HOME=/root LC_ALL=C.UTF-8 \
+    PATH="$TOOLS/helm/bin:${PROMETHEUS:+$PROMETHEUS:}/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" \
     TOOLS="$TOOLS" PACKAGES="$PACKAGES" bash "$script"
