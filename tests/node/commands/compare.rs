@@ -10,6 +10,7 @@ use testkit::process::{finish_within, rlnode, rlnode_in};
 
 /// The manual of the command.
 const MANUAL: &str = include_str!("../../../docs/tools/compare.md");
+const FORMATS: &str = include_str!("../../../crates/tools/lab/formats.md");
 /// A comparison computes for seconds, and gets a small part of a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -97,8 +98,8 @@ fn assert_documented(value: &Value) {
         Value::Object(fields) => {
             for (name, value) in fields {
                 assert!(
-                    MANUAL.contains(&format!("`{name}`")),
-                    "`{name}` is not in docs/tools/compare.md"
+                    FORMATS.contains(&format!("`{name}`")),
+                    "`{name}` is not in crates/tools/lab/formats.md"
                 );
                 assert_documented(value);
             }

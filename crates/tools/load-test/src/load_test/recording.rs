@@ -1,6 +1,6 @@
 //! What a test has sent, and what came back. Several hosts can each save a part of one test.
 //!
-//! The file is this module's structs as JSON. docs/tools/bench.md describes it.
+//! The file is this module's structs as JSON. This crate's `method.md` describes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //!
 //! The [`recorder`] queues spends on the deciding threads and never blocks. The [`writer`] thread
 //! stores them in [`files`]. [`record`] and [`block`] define the format, which
-//! `docs/tools/audit.md` documents for other readers.
+//! this crate's `audit-format.md` documents for other readers.
 
 pub mod block;
 pub mod files;
