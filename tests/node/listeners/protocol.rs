@@ -1,4 +1,4 @@
-//! Tests the frame protocol with bytes built by hand from `docs/reference/protocol.md`, without our
+//! Tests the frame protocol with bytes built by hand from `client-protocol.md`, without our
 //! codec.
 
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use std::process::Command;
 use testkit::time::PATIENCE;
 use testkit::{Config, Listener, Node, NodeClient, process};
 
-const MANUAL: &str = include_str!("../../../docs/reference/protocol.md");
+const MANUAL: &str = include_str!("../../../crates/core/wire/client-protocol.md");
 
 /// The limit of the manual's example.
 fn node_of_the_manual() -> Node {

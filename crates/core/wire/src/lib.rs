@@ -5,7 +5,7 @@
 //! length, and borrow from their input where they can. The crate owns no sockets, clocks or
 //! buffers, and makes no decisions about requests.
 //!
-//! - [`frame`]: the local frame for UDP and unix sockets; see `docs/reference/protocol.md`.
+//! - [`frame`]: the local frame for UDP and unix sockets; see `client-protocol.md`.
 //! - [`resp`]: the Redis serialization protocol; see `docs/connect/redis.md`.
 //! - [`spop`]: HAProxy's protocol for agents; see `docs/connect/recipes/haproxy.md`.
 //! - [`path`], [`ratelimit`] and [`problem`]: paths, `RateLimit` headers and denials in HTTP; see

@@ -3,7 +3,7 @@
 //! A frame is one UDP datagram, one seqpacket message, or a part of a stream that [`frame_length`]
 //! delimits. A node reads with [`RequestFrame`] and writes with [`ReplyWriter`] and
 //! [`write_error`]. A client writes with [`RequestWriter`] and reads with [`decode_reply`].
-//! `docs/reference/protocol.md` specifies the format.
+//! `client-protocol.md` specifies the format.
 
 mod error;
 mod header;

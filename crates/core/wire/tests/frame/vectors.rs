@@ -174,10 +174,10 @@ fn an_error_frame_has_the_bytes_of_its_vector_in_every_version() {
 
 #[test]
 fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
-    let document = include_str!("../../../../../docs/reference/protocol.md");
+    let document = include_str!("../../client-protocol.md");
     for vector in [REQUEST_CHECK, REPLY_ALLOWED] {
         let rows = vector.lines().skip(1).collect::<Vec<_>>().join("\n");
-        assert!(document.contains(&rows), "docs/reference/protocol.md lacks:\n{rows}");
+        assert!(document.contains(&rows), "client-protocol.md lacks:\n{rows}");
     }
 }
 

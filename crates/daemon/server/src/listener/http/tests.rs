@@ -1,5 +1,5 @@
-//! Tests that the tables of docs/reference/http.md list exactly the names that the code accepts and
-//! returns.
+//! Tests that docs/openapi.json and the tables of docs/reference/http.md list exactly the names
+//! that the code accepts and returns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::node::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::scripted::Scripted;
 
 const MANUAL: &str = include_str!("../../../../../../docs/reference/http.md");
+const CONTRACT: &str = include_str!("../../../../../../docs/openapi.json");
 
 /// The names in backticks at the start of the rows under `heading`, up to the next heading.
 fn documented(heading: &str) -> BTreeSet<String> {
@@ -26,6 +27,33 @@ fn documented(heading: &str) -> BTreeSet<String> {
         .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
         .map(ToOwned::to_owned)
         .collect()
+}
+
+/// The full path of every field of the contract's schema `name`, after `prefix`. Paths that start
+/// with one of `absent` are left out, because the test's response does not have them.
+fn described(name: &str, prefix: &str, absent: &[&str]) -> BTreeSet<String> {
+    let contract: Value = serde_json::from_str(CONTRACT).expect("json");
+    let mut fields = BTreeSet::new();
+    let mut pending = vec![(prefix.to_owned(), &contract["components"]["schemas"][name])];
+    while let Some((path, schema)) = pending.pop() {
+        if let Some(target) = schema["$ref"].as_str() {
+            let pointer = target.trim_start_matches('#');
+            pending.push((path.clone(), contract.pointer(pointer).expect(target)));
+        }
+        for list in ["allOf", "anyOf", "oneOf"] {
+            let parts = schema[list].as_array().into_iter().flatten();
+            pending.extend(parts.map(|part| (path.clone(), part)));
+        }
+        if let Some(items) = schema.get("items") {
+            pending.push((format!("{}[].", path.trim_end_matches('.')), items));
+        }
+        for (field, inner) in schema["properties"].as_object().into_iter().flatten() {
+            fields.insert(format!("{path}{field}"));
+            pending.push((format!("{path}{field}."), inner));
+        }
+    }
+    fields.retain(|field| !absent.iter().any(|start| field.starts_with(*start)));
+    fields
 }
 
 /// The names that `text` has in backticks.
@@ -56,8 +84,7 @@ async fn send(node: &Arc<Node>, mut request: Request<Body>) -> (HeaderMap, Value
 /// docs/openapi.json must have exactly the paths and methods of this listener.
 #[tokio::test]
 async fn the_contract_has_every_path_and_method_and_no_other() {
-    let contract: Value =
-        serde_json::from_str(include_str!("../../../../../../docs/openapi.json")).expect("json");
+    let contract: Value = serde_json::from_str(CONTRACT).expect("json");
     let paths = contract["paths"].as_object().expect("paths");
     // An axum router cannot list its routes, so read them from the source.
     let source = [
@@ -117,16 +144,15 @@ fn every_field_of_a_reserve_and_a_settlement_is_documented_and_no_other() {
         let error = error.expect("no field").to_string();
         quoted(error.split_once("expected ").expect("a list of fields").1)
     };
-    let mut of_reserve = &documented("### Request fields") | &documented("### Reserving");
-    of_reserve.retain(|name| !["op", "checks"].contains(&name.as_str()));
-    assert_eq!(of_reserve, taken(ParsedReserve::from_body(UNKNOWN).err()));
+    assert_eq!(described("Reserve", "", &[]), taken(ParsedReserve::from_body(UNKNOWN).err()));
     let parsers = [
         ParsedSettlement::from_commit,
         ParsedSettlement::from_release,
         ParsedSettlement::from_renew,
     ];
-    let of_settlements = parsers.iter().flat_map(|parse| taken(parse(UNKNOWN).err()));
-    assert_eq!(documented("### Settling"), of_settlements.collect());
+    for (schema, parse) in ["Commit", "Release", "Renew"].into_iter().zip(parsers) {
+        assert_eq!(described(schema, "", &[]), taken(parse(UNKNOWN).err()), "{schema}");
+    }
 }
 
 #[test]
@@ -144,8 +170,10 @@ async fn every_field_of_an_answer_is_documented_and_no_other() {
     let (_, answer) =
         send(&node, Request::post("/v1/check").body(body.into()).expect("text")).await;
     let mut given = BTreeSet::new();
-    members(&answer, "", false, &mut given);
-    assert_eq!(documented("### Response fields"), given);
+    members(&answer, "", true, &mut given);
+    let of_commands =
+        ["decisions[].left_out", "decisions[].more_left_out", "decisions[].by_attribute"];
+    assert_eq!(described("Decisions", "", &of_commands), given);
 }
 
 #[tokio::test]
@@ -175,7 +203,8 @@ async fn every_field_of_the_status_is_documented_and_no_other() {
     members(&status["file"], "file.", true, &mut given);
     members(&status["reservations"], "reservations.", true, &mut given);
     members(&status["process"], "process.", true, &mut given);
-    assert_eq!(documented("## `GET /v1/status`"), given);
+    let absent = ["cluster", "storage", "audit", "exact", "customers[]"];
+    assert_eq!(described("Status", "", &absent), given);
 }
 
 #[tokio::test]
@@ -189,7 +218,8 @@ async fn every_field_of_the_cluster_is_documented_and_no_other() {
         cluster[object] = Value::Null;
     }
     members(&cluster, "cluster.", true, &mut given);
-    assert_eq!(documented("### Cluster fields"), given);
+    let absent = ["cluster.cut_off.", "cluster.absent[]", "cluster.forgotten_members[]"];
+    assert_eq!(described("Cluster", "cluster.", &absent), given);
 }
 
 #[test]
@@ -198,7 +228,7 @@ fn every_field_of_the_storage_is_documented_and_no_other() {
         serde_json::to_value(crate::disk::storage::StorageStatus::default()).expect("JSON");
     let mut given = BTreeSet::new();
     members(&status, "storage.", true, &mut given);
-    assert_eq!(documented("### Storage fields"), given);
+    assert_eq!(described("Storage", "storage.", &[]), given);
 }
 
 #[test]
@@ -207,7 +237,7 @@ fn every_field_of_the_voters_is_documented_and_no_other() {
     let exact = ExactJson { voters: vec![VoterJson::default()], ..ExactJson::default() };
     let mut given = BTreeSet::new();
     paths(&serde_json::to_value(exact).expect("JSON"), "exact.", &mut given);
-    assert_eq!(documented("### Exact fields"), given);
+    assert_eq!(described("Exact", "exact.", &[]), given);
 }
 
 /// Collects the full path of every field of `value`, at any depth.
@@ -234,7 +264,8 @@ async fn every_field_of_why_is_documented_and_no_other() {
     why["exact"] = Value::Null;
     let mut given = BTreeSet::new();
     paths(&why, "", &mut given);
-    assert_eq!(documented("## `GET /v1/why`"), given);
+    let absent = ["cluster.peers[]", "exact.", "limits[].applied.customer"];
+    assert_eq!(described("Why", "", &absent), given);
 }
 
 #[test]
@@ -245,7 +276,8 @@ fn every_enum_value_of_a_response_is_documented() {
         .chain(ListenerKind::ALL.map(ListenerKind::as_str))
         .chain(CheckOutcome::ALL.map(CheckOutcome::as_str));
     for word in words {
-        assert!(MANUAL.contains(&format!("`{word}`")), "{word}");
+        let spellings = [format!("`{word}`"), format!("\"{word}\"")];
+        assert!(spellings.iter().any(|it| CONTRACT.contains(it.as_str())), "{word}");
     }
 }
 
