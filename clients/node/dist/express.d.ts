@@ -1,0 +1,23 @@
+import type { Request, RequestHandler } from "express";
+import { type LimitOptions } from "./middleware.js";
+import type { Answer } from "./types.js";
+export { credentialErrors, fallbacks } from "./middleware.js";
+export type { OutcomeOptions } from "./outcome.js";
+export type { OwnRefusal } from "./responses.js";
+declare global {
+    namespace Express {
+        interface Request {
+            /** The answer to this request's check, unless it was skipped. */
+            rlnode?: Answer | undefined;
+        }
+    }
+}
+/** The settings of {@link rateLimit}. */
+export type RateLimitOptions = LimitOptions<Request>;
+/**
+ * Returns middleware that checks each request, sets the rate limit headers and answers denials.
+ *
+ * The default endpoint is in lower case, because each express router ignores case by default,
+ * whatever the settings of its application.
+ */
+export declare function rateLimit(options?: RateLimitOptions): RequestHandler;

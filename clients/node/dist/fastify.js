@@ -1,0 +1,100 @@
+"use strict";
+// The entry point `rlnode/fastify`, for fastify 5.
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.rateLimit = exports.fallbacks = exports.credentialErrors = void 0;
+const client_js_1 = require("./client.js");
+const middleware_js_1 = require("./middleware.js");
+var middleware_js_2 = require("./middleware.js");
+Object.defineProperty(exports, "credentialErrors", { enumerable: true, get: function () { return middleware_js_2.credentialErrors; } });
+Object.defineProperty(exports, "fallbacks", { enumerable: true, get: function () { return middleware_js_2.fallbacks; } });
+/**
+ * A plugin that checks each request of the context that registers it, sets the rate limit headers
+ * and answers denials. It closes its client with the server, unless the options supply one.
+ */
+const rateLimit = (app, options, done) => {
+    const { targetOf, ignoresCase } = routerView(app.initialConfig);
+    let client, gate;
+    try {
+        client = options.client ?? new client_js_1.Client();
+        gate = new middleware_js_1.Gate(client, options, ignoresCase);
+    }
+    catch (error) {
+        done(error);
+        return;
+    }
+    if (client !== options.client)
+        app.addHook("onClose", () => client.close());
+    if (!app.hasRequestDecorator("rlnode"))
+        app.decorateRequest("rlnode");
+    if (options.outcome) {
+        app.addHook("onError", (request, reply, error, next) => {
+            // A handler may throw in order to answer 4xx. Such a response counts by its status.
+            const status = error?.statusCode ?? reply.statusCode;
+            if (status < 400 || status > 499)
+                (0, middleware_js_1.handleException)(request);
+            next();
+        });
+    }
+    // With a callback, the handler runs only after `next`, however long a denial takes to send.
+    const hook = (request, reply, next) => {
+        const target = targetOf(request.url);
+        gate
+            .rule(request, reply, target, ...withEmptyParameters(target, request.params))
+            .then(({ answer, headers, refusal, handleResponse }) => {
+            request.rlnode = answer;
+            reply.headers(headers);
+            if (handleResponse)
+                reply.raw.once("finish", () => handleResponse(reply.statusCode, reply.getHeaders()));
+            if (refusal)
+                reply.code(refusal.status).send(refusal.body);
+            else
+                next();
+        })
+            .catch(next);
+    };
+    if (options.hook === "preHandler")
+        app.addHook("preHandler", hook);
+    else
+        app.addHook("onRequest", hook);
+    done();
+};
+exports.rateLimit = rateLimit;
+// These marks do the work of `fastify-plugin`: the hook applies to the registering context.
+Object.assign(exports.rateLimit, {
+    [Symbol.for("skip-override")]: true,
+    [Symbol.for("plugin-meta")]: { name: "rlnode", fastify: "5.x" },
+});
+/** `targetOf` spells a URL as the router compares it. */
+function routerView(config) {
+    // The router's settings have two places, and the unused one may report the defaults.
+    const places = [
+        config,
+        config.routerOptions ?? {},
+    ];
+    const ignoresCase = places.some((place) => place.caseSensitive === false);
+    const delimiter = places.some((place) => place.useSemicolonDelimiter) ? /[?#;].*/s : /[?#].*/s;
+    const targetOf = (url) => {
+        // The router drops the scheme and the host first, whatever delimiters the host contains.
+        const relative = url.replace(/^https?:\/\/[^/?#]*(?=\/)/i, "");
+        const path = relative.replace(delimiter, "").split("%25").map(decodeIfValid).join("%25");
+        return ignoresCase ? path.toLowerCase() : path;
+    };
+    return { targetOf, ignoresCase };
+}
+/** The router takes empty segments for a parameter, but the normal form would drop them. */
+function withEmptyParameters(target, params) {
+    const isEmpty = (value) => typeof value === "string" && /^\/*$/.test(value);
+    const isFilled = target !== "/" && Object.values(params ?? {}).some(isEmpty);
+    const inner = target.replace(/(?<!^https?:)\/(?=\/)/gi, "/-");
+    // A trailing slash may end the route, or precede its last parameter.
+    const readings = new Set([inner, inner.replace(/\/$/, "/-")]);
+    return isFilled ? [...readings].filter((it) => it !== target) : [];
+}
+function decodeIfValid(text) {
+    try {
+        return decodeURI(text);
+    }
+    catch {
+        return text;
+    }
+}

@@ -1,0 +1,14 @@
+/**
+ * A limit named `local` that counts the unit `requests` for each key, in this process only. It
+ * admits `count` at once, and `count` more in every `periodMs`.
+ *
+ * It tracks up to 100,000 keys whose buckets are not full. Further keys share one bucket.
+ */
+export declare class LocalLimit {
+    #private;
+    /** @throws {RangeError} unless both values are whole numbers above zero. */
+    constructor({ count, periodMs }: {
+        count: number;
+        periodMs: number;
+    });
+}

@@ -1,0 +1,264 @@
+"use strict";
+// What the express middleware and the fastify plugin share: the rules of
+// docs/connect/middleware.md.
+var __importDefault = (this && this.__importDefault) || function (mod) {
+    return (mod && mod.__esModule) ? mod : { "default": mod };
+};
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.Gate = void 0;
+exports.handleException = handleException;
+exports.fallbacks = fallbacks;
+exports.credentialErrors = credentialErrors;
+exports.choose = choose;
+const node_assert_1 = __importDefault(require("node:assert"));
+const promises_1 = require("node:timers/promises");
+const node_util_1 = require("node:util");
+const caller_js_1 = require("./caller.js");
+const cors_js_1 = require("./cors.js");
+const outcome_js_1 = require("./outcome.js");
+const path_js_1 = require("./path.js");
+const request_js_1 = require("./request.js");
+const responses_js_1 = require("./responses.js");
+const types_js_1 = require("./types.js");
+/** What has admitted each request. */
+const passed = new WeakMap();
+/** Counts `request` as an error of the server, whatever its status will be. */
+function handleException(request) {
+    for (const { hold } of passed.get(request) ?? [])
+        hold?.handleException();
+}
+let credentialErrorCount = 0;
+let fallbackCount = 0;
+/** How many requests were decided without a node, for any cause, in all middleware of this thread. */
+function fallbacks() {
+    return fallbackCount;
+}
+/**
+ * How many requests the policy has decided after a refused credential, in all middleware of this
+ * thread. Alert when it grows, because no node counts those requests.
+ */
+function credentialErrors() {
+    return credentialErrorCount;
+}
+/** The state of one middleware. */
+class Gate {
+    #client;
+    #options;
+    #pathIgnores;
+    #preflights = new cors_js_1.PreflightMemory();
+    #silences = { requests: 0, warnAtMs: -Infinity };
+    #refusals = { requests: 0, warnAtMs: -Infinity };
+    #repeatAtMs = new Map();
+    /** `ignoresCase` describes the router. Any router may ignore a trailing slash. */
+    constructor(client, options, ignoresCase) {
+        if (options.outcome)
+            (0, outcome_js_1.validateOutcome)(options.outcome);
+        this.#client = client;
+        this.#options = options;
+        this.#pathIgnores = ignoresCase ? "case,slash" : "slash";
+        (0, caller_js_1.keepAddresses)();
+    }
+    /**
+     * Checks a request, and waits for its turn if a limit queues it. `target` is its path as the
+     * router compares it, and `others` are further readings. Rejects if the node rejects the check, or
+     * if an option's function fails or returns an invalid value.
+     */
+    async rule(request, reply, target, ...others) {
+        if (this.#options.skip && (await this.#options.skip(request)))
+            return { headers: {} };
+        const call = (0, cors_js_1.crossOriginCall)(request.method, request.headers, target);
+        const adapt = (plain) => call ? this.#preflights.adapt(call, plain, performance.now()) : plain;
+        const earlier = passed.get(request) ?? [];
+        let passage;
+        try {
+            const checks = await this.#checksOf(request, [target, ...others], call?.isPreflight ?? false);
+            const equals = earlier.filter((it) => it.client === this.#options.client && (0, node_util_1.isDeepStrictEqual)(it.checks, checks));
+            const joined = this.#join(equals);
+            if (joined)
+                return { answer: joined.answer, headers: {} };
+            passage = await this.#admit(request, reply, checks, equals);
+        }
+        catch (error) {
+            if (!(error instanceof types_js_1.UnfitRequestError))
+                throw error;
+            const refusal = adapt((0, responses_js_1.refuseUnfit)(error.message));
+            return { headers: refusal.headers, refusal };
+        }
+        const { answer } = passage;
+        const headers = this.#options.headers === false ? {} : (0, responses_js_1.rateLimitHeaders)(answer);
+        if (!answer.allowed) {
+            const refusal = await this.#reword(request, answer, adapt((0, responses_js_1.refuseAnswer)(answer, headers)));
+            return { answer, headers: refusal.headers, refusal };
+        }
+        passed.set(request, [...earlier, passage]);
+        if (answer.delayMs !== 0)
+            await (0, promises_1.setTimeout)(Math.min(answer.delayMs ?? Infinity, TIMER_MS_MAX));
+        const ruling = { answer, headers };
+        if (call?.isPreflight) {
+            ruling.handleResponse = (status, headers) => this.#preflights.remember(call, status, headers, performance.now());
+        }
+        return ruling;
+    }
+    /** Returns a check for each reading of the path. */
+    async #checksOf(request, targets, isPreflight) {
+        const [options, ip] = [this.#options, (0, caller_js_1.addressOf)(request)];
+        let key = options.key && (await keyOf(options.key, request));
+        if (isEmpty(key) && ip && (options.key === undefined || isPreflight))
+            key = (0, caller_js_1.addressKey)(ip);
+        // Each `await` and each spread shows in the profile of a request.
+        const own = options.endpoint && (await options.endpoint(request));
+        const endpoints = own == null ? targets.flatMap((it) => (0, path_js_1.routedEndpoints)(request.method, it)) : [own];
+        let attributes = ip ? { ip } : {};
+        if (options.attributes)
+            attributes = { ...attributes, ...(await options.attributes(request)) };
+        if (own == null && Object.keys(attributes).length < request_js_1.ATTRIBUTES_MAX)
+            attributes = Object.assign({ "path-ignores": this.#pathIgnores }, attributes);
+        const cost = options.cost && (await options.cost(request));
+        return endpoints.map((endpoint) => ({
+            key: isEmpty(key) ? "-" : key,
+            endpoint,
+            attributes,
+            cost,
+            details: true,
+            headers: true,
+        }));
+    }
+    /** Leaves the request to earlier middleware with equal checks, if that does all the work. */
+    #join(equals) {
+        const { outcome } = this.#options;
+        if (!outcome)
+            return equals.at(-1);
+        const unit = (0, outcome_js_1.unitOf)(outcome);
+        const joined = equals.find(({ hold }) => hold && (unit === undefined || unit === hold.unit));
+        joined?.hold?.outcomes.push(outcome);
+        return joined;
+    }
+    async #admit(request, reply, checks, equals) {
+        const { client, outcome } = this.#options;
+        if (!outcome) {
+            const answer = await this.#decide(checks, (it) => this.#client.checkPooled(it));
+            return { client, checks, answer };
+        }
+        // An earlier hold that only has slots must end, or the request would take two.
+        for (const { hold } of equals)
+            if (hold && hold.unit === undefined)
+                await Promise.race([hold.end(), (0, promises_1.setTimeout)(HANDOVER_MS_MAX, null, { ref: false })]);
+        const cost = (0, request_js_1.byUnit)(equals.length > 0 ? 0 : (checks[0]?.cost ?? 1));
+        for (const unit of (0, outcome_js_1.reservedUnits)(outcome))
+            cost.set(unit, 1);
+        const readings = checks.map((it) => ({ ...it, cost: Object.fromEntries(cost) }));
+        const held = [];
+        try {
+            const answer = await this.#decide(readings, async ({ key, ...check }) => {
+                const reserved = await this.#client.reserveStrictly(key, {
+                    ...check,
+                    ttlMs: outcome.ttlMs,
+                });
+                if (reserved.id !== null)
+                    held.push(reserved);
+                return reserved.answer;
+            });
+            if (!answer.allowed)
+                return { client, checks, answer };
+            const hold = new outcome_js_1.Hold(outcome, held.splice(0), request.socket, reply, this.#report.bind(this));
+            return { client, checks, answer, hold };
+        }
+        finally {
+            // One reading may be reserved although another keeps the request from the application.
+            void Promise.allSettled(held.map((it) => it.release()));
+        }
+    }
+    async #reword(request, answer, refusal) {
+        const { onDenied } = this.#options;
+        if (!onDenied || refusal.status !== 429)
+            return refusal;
+        try {
+            return (0, responses_js_1.completeRefusal)(await onDenied(request, answer), refusal);
+        }
+        catch (error) {
+            this.#report("`onDenied` failed, so the standard refusal is sent", String(error));
+            return refusal;
+        }
+    }
+    async #decide(readings, spend) {
+        let answer;
+        try {
+            answer = await this.#ask(readings, spend);
+        }
+        catch (error) {
+            if (!(error instanceof types_js_1.CheckError))
+                throw error;
+            const first = readings[0] ?? node_assert_1.default.fail("a path has a reading");
+            if (error.code === "credential") {
+                credentialErrorCount++;
+                this.#warn(this.#refusals, `a credential was refused: ${error.message}`);
+                return this.#client.fallBack(first);
+            }
+            if (error.code !== "busy")
+                throw error;
+            answer = this.#client.denyOverload(first);
+        }
+        if (answer.silence)
+            this.#warn(this.#silences, `the node does not answer (${answer.silence})`);
+        return answer;
+    }
+    async #ask(readings, spend) {
+        const peek = (check) => ({ ...check, op: "peek", headers: false });
+        const checks = readings.length > 1
+            ? choose(readings, await this.#client.batch(readings.map(peek)))
+            : readings;
+        for (const check of checks.slice(0, -1)) {
+            const answer = await spend(check);
+            if (!answer.allowed || answer.silence)
+                return answer;
+        }
+        return spend(checks.at(-1) ?? node_assert_1.default.fail("a path has a reading"));
+    }
+    /** Warns, unless a warning about that problem is recent. */
+    #report(problem, detail) {
+        if (performance.now() < (this.#repeatAtMs.get(problem) ?? 0))
+            return;
+        this.#repeatAtMs.set(problem, performance.now() + WARN_EVERY_MS);
+        (this.#options.warn ?? console.warn)(`rlnode: ${problem}; ${detail}`);
+    }
+    #warn(tally, cause) {
+        fallbackCount++;
+        tally.requests++;
+        if (performance.now() < tally.warnAtMs)
+            return;
+        const count = `requests decided without a node: ${tally.requests}`;
+        [tally.requests, tally.warnAtMs] = [0, performance.now() + WARN_EVERY_MS];
+        (this.#options.warn ?? console.warn)(`rlnode: ${cause}; ${count}`);
+    }
+}
+exports.Gate = Gate;
+/** Returns the first reading that meets the limits of all, or else all. */
+function choose(readings, peeked) {
+    // A caller must not shed a reading by its length.
+    for (const it of peeked)
+        if (it instanceof types_js_1.UnfitRequestError)
+            throw it;
+    const answers = peeked.filter((it) => !(it instanceof types_js_1.CheckError || it.silence));
+    if (answers.length < readings.length)
+        return readings;
+    const limits = answers.map(({ details }) => details.map(({ limitName }) => limitName));
+    const at = limits.findIndex((own) => limits.flat().every((name) => own.includes(name)));
+    return at < 0 || answers.some((it) => it.detailsCut) ? readings : readings.slice(at, at + 1);
+}
+/** A value of another type is not empty, so that the check refuses it. */
+function isEmpty(key) {
+    return key === null || key === undefined || key.length === 0;
+}
+function keyOf(source, request) {
+    if (typeof source === "function")
+        return source(request);
+    // Node.js joins repeated headers, so a second one would make a new key.
+    const [first = ""] = String(request.headers[source.header.toLowerCase()] ?? "").split(",", 1);
+    // It decodes headers as Latin-1. The original bytes are the key that a gateway would send.
+    return Buffer.from(first, "latin1");
+}
+/** How long a request waits for the commit that frees its earlier slots. */
+const HANDOVER_MS_MAX = 1000;
+const WARN_EVERY_MS = 10_000;
+/** A longer timer fires at once. */
+const TIMER_MS_MAX = 2 ** 31 - 1;

@@ -1,0 +1,42 @@
+import type { OutgoingHttpHeaders, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+import type { Reservation } from "./reservation.js";
+/** Makes middleware reserve each request, and hold its slots until the response ends. */
+export interface OutcomeOptions {
+    /**
+     * The statuses that cost one `unit`, or a function that is not async. A hang-up, status 500 and
+     * an expiry cost one too, but see `errorUnit`. Without it, the middleware only holds slots.
+     */
+    failures?: readonly number[] | ((status: number, headers: OutgoingHttpHeaders) => boolean) | undefined;
+    /** The unit of the limits that count failures. The default is `"failures"`. */
+    unit?: string | undefined;
+    /**
+     * The unit that an exception or a 5xx status costs instead of `unit`, unless `failures` selects
+     * the response. Give it a limit without a lockout, so that an outage blocks nobody.
+     */
+    errorUnit?: string | undefined;
+    /** How long a reservation outlives a crashed process. The default is the node's. */
+    ttlMs?: number | undefined;
+}
+/** Throws if the option is invalid. A mistake in plain JavaScript must not leave a login open. */
+export declare function validateOutcome(outcome: OutcomeOptions): void;
+/** The unit of failures, if any. */
+export declare function unitOf({ failures, unit }: OutcomeOptions): string | undefined;
+/** The units of which a request reserves one each. */
+export declare function reservedUnits(outcome: OutcomeOptions): string[];
+/** A response, with the framework's view of its headers. */
+export interface Reply {
+    raw: ServerResponse;
+    getHeaders(): Record<string, OutgoingHttpHeaders[string]>;
+}
+/** Renews the reservations of one request, and commits them when its response ends. */
+export declare class Hold {
+    #private;
+    readonly unit: string | undefined;
+    /** Inner middleware with the same unit adds its own. */
+    readonly outcomes: OutcomeOptions[];
+    constructor(outcome: OutcomeOptions, reservations: Reservation[], socket: Socket, reply: Reply, warn: (problem: string, detail: string) => void);
+    handleException(): void;
+    /** Commits, once. It never rejects. */
+    end(): Promise<void>;
+}

@@ -1,0 +1,57 @@
+"use strict";
+// Gives all spellings of a path one endpoint (docs/reference/http.md#paths).
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.routedEndpoints = routedEndpoints;
+exports.normalEndpoint = normalEndpoint;
+const types_js_1 = require("./types.js");
+/**
+ * The endpoints of a request that a router dispatches by `target`: as a file server reads its
+ * escapes, and if that differs, as the router does. Routers send `HEAD` to the handler of `GET` and
+ * can serve a path with or without a trailing slash, so each pair is one.
+ *
+ * @throws {CheckError} if the target is not a path, or has a `.` or `..` segment. Routers match
+ * such a segment literally and file servers resolve it, so either reading would open a way around
+ * some limit.
+ */
+function routedEndpoints(method, target) {
+    const path = TARGET.exec(target)?.[2];
+    const decoded = path?.replace(RESERVED_ESCAPE, decodeURIComponent);
+    if (decoded === undefined ? target !== "*" : DOT_SEGMENT.test(decoded)) {
+        throw new types_js_1.UnfitRequestError("the path is ambiguous; send it without `.` and `..` segments");
+    }
+    const readings = decoded === undefined || decoded === path ? [target] : [decoded, target];
+    const routed = (reading) => normalEndpoint(reading).replace(/(?<=.)\/$/, "");
+    return readings.map((reading) => `${method === "HEAD" ? "GET" : method} ${routed(reading)}`);
+}
+/** The node's normal form of a path, optionally after a method. Any other endpoint is unchanged. */
+function normalEndpoint(endpoint) {
+    const [, word = "", path] = TARGET.exec(endpoint) ?? [];
+    if (path === undefined)
+        return endpoint;
+    const segments = [];
+    let endsInSlash = false;
+    for (const segment of path.replace(ESCAPE_OR_UNSAFE, respell).split("/")) {
+        endsInSlash = segment === "" || segment === "." || segment === "..";
+        if (segment === "..")
+            segments.pop();
+        if (!endsInSlash)
+            segments.push(segment);
+    }
+    if (endsInSlash)
+        segments.push("");
+    return `${word}/${segments.join("/")}`;
+}
+function respell(match, hex) {
+    if (hex === undefined)
+        return Buffer.from(match).toString("hex").toUpperCase().replace(/../g, "%$&");
+    const decoded = String.fromCharCode(parseInt(hex, 16));
+    return UNRESERVED.test(decoded) ? decoded : match.toUpperCase();
+}
+/** Captures the leading word with its space, and the path without origin, query and fragment. */
+const TARGET = /^([^ /]+ )?(?:https?:\/\/[^/?#]*|(?=\/))([^?#]*)/i;
+const DOT_SEGMENT = /\/(?:\.|%2e){1,2}(?:\/|$)/i;
+/** The reserved characters that a path may also have unescaped. */
+const RESERVED_ESCAPE = /%(?:2[146-9A-CF]|3[ABD]|40|5[BD])/gi;
+const ESCAPE_OR_UNSAFE = /%([\dA-Fa-f]{2})|[^\w.~{}!$&'()*+,;=:@[\]/-]/gu;
+/** RFC 3986, 2.3, and the braces of route names such as `/users/{id}`. */
+const UNRESERVED = /[\w.~{}-]/;

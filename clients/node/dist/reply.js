@@ -1,0 +1,257 @@
+"use strict";
+// Decodes reply and error frames (docs/reference/protocol.md). This module does no I/O.
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.ERROR_OVERLOADED = exports.ERROR_NEEDS_PADDING = exports.STATUS_STARTING = void 0;
+exports.frameLength = frameLength;
+exports.frameId = frameId;
+exports.decodeNotice = decodeNotice;
+exports.isWelcome = isWelcome;
+exports.isGoaway = isGoaway;
+exports.decodeRefusal = decodeRefusal;
+exports.decodeReply = decodeReply;
+exports.statusError = statusError;
+exports.frameError = frameError;
+const request_js_1 = require("./request.js");
+const types_js_1 = require("./types.js");
+exports.STATUS_STARTING = 8;
+exports.ERROR_NEEDS_PADDING = 6;
+exports.ERROR_OVERLOADED = 7;
+/** The length that the header at the start of `bytes` states, or `null` if there is no header. */
+function frameLength(bytes) {
+    if (bytes.length < request_js_1.HEADER_BYTES || bytes.readUInt16LE() !== request_js_1.MAGIC)
+        return null;
+    const length = bytes.readUInt32LE(4);
+    return length >= request_js_1.HEADER_BYTES && length <= request_js_1.FRAME_BYTES_MAX ? length : null;
+}
+/** The id of a frame, or `null` if it has no header. */
+function frameId(frame) {
+    return frameLength(frame) === null ? null : frame.readBigUInt64LE(8);
+}
+/** If `frame` is a notice, returns the milliseconds that it adds to its request's time-out. */
+function decodeNotice(frame) {
+    if (frame.length < request_js_1.NOTICE_BYTES || frame.readUInt8(3) !== KIND_NOTICE)
+        return null;
+    if (frameLength(frame) !== frame.length)
+        return null;
+    if (frame.readUInt8(2) !== request_js_1.VERSION || frame.readUInt16LE(16) !== 0)
+        return null;
+    return Math.min(frame.readUInt32LE(request_js_1.HEADER_BYTES) / 1000, NOTICE_MS_MAX);
+}
+/** Whether a whole frame accepts the hello. */
+function isWelcome(frame) {
+    return frame[3] === KIND_WELCOME && frame[2] === request_js_1.VERSION;
+}
+/** Whether a whole frame asks the client to leave its connection. */
+function isGoaway(frame) {
+    return frame[3] === KIND_GOAWAY && frame[2] === request_js_1.VERSION;
+}
+/** If `frame` refuses the credential of a hello, says what its node does. */
+function decodeRefusal(frame) {
+    const reply = decodeReply(frame);
+    return reply?.kind === "error" ? REFUSALS[reply.code] : undefined;
+}
+/** Decodes one whole frame. Returns `null` if it is malformed. */
+function decodeReply(frame) {
+    if (frameLength(frame) !== frame.length)
+        return null;
+    const kind = frame.readUInt8(3);
+    // An error frame is the same in every version.
+    if (kind === KIND_ERROR && frame.length >= ERROR_BYTES) {
+        const code = frame.readUInt16LE(20);
+        return { kind: "error", code, versions: [frame.readUInt8(22), frame.readUInt8(23)] };
+    }
+    if (kind !== KIND_REPLY || frame.readUInt8(2) !== request_js_1.VERSION)
+        return null;
+    if (frame.readUInt16LE(16) !== 0)
+        return null;
+    const answers = [];
+    for (let at = request_js_1.HEADER_BYTES, left = frame.readUInt16LE(18); left > 0; left--) {
+        const end = recordEnd(frame, at, frame.length, ANSWER_BYTES);
+        if (end === null)
+            return null;
+        const answer = frame.readUInt8(at + 2) || decodeAnswer(frame, at, end);
+        if (answer === null)
+            return null;
+        answers.push(answer);
+        at = end;
+    }
+    return answers.length > 0 ? { kind: "answers", answers } : null;
+}
+/** The error for a check with a non-zero status. */
+function statusError(status) {
+    const meaning = STATUSES[status] ?? "upgrade the client to learn why";
+    return new types_js_1.CheckError("rejected", `the node refused the check with status \`${status}\`: ${meaning}`);
+}
+/** The error for the checks of a rejected frame. */
+function frameError({ code, versions }) {
+    const meaning = code === ERROR_VERSION
+        ? `use a client for version ${versions.join(" to ")} of the protocol`
+        : "look it up in docs/reference/protocol.md";
+    return new types_js_1.CheckError("rejected", `the node rejected the frame with error \`${code}\`: ${meaning}`);
+}
+function decodeAnswer(frame, start, end) {
+    const nameEnd = start + ANSWER_BYTES + frame.readUInt8(start + 6);
+    if (nameEnd > end)
+        return null;
+    const details = [];
+    let at = nameEnd;
+    for (let left = frame.readUInt8(start + 7); left > 0; left--) {
+        const detailEnd = recordEnd(frame, at, end, DETAIL_BYTES);
+        if (detailEnd === null)
+            return null;
+        const detail = decodeDetail(frame, at, detailEnd);
+        if (detail === null)
+            return null;
+        details.push(detail);
+        at = detailEnd;
+    }
+    const flags = frame.readUInt8(start + 3);
+    const answer = {
+        allowed: (flags & 1) !== 0,
+        silence: null,
+        limitName: frame.toString("utf8", start + ANSWER_BYTES, nameEnd),
+        reason: REASONS[frame.readUInt8(start + 4)] ?? null,
+        limit: readNumber(frame, start + 8),
+        remaining: readNumber(frame, start + 16),
+        resetAfterMs: readWaitMs(frame, start + 24),
+        resetAtMs: readNumber(frame, start + 32),
+        retryAfterMs: readWaitMs(frame, start + 40),
+        delayMs: readWaitMs(frame, start + 48),
+        freshness: FRESHNESS[frame.readUInt8(start + 5)] ?? null,
+        staleMs: frame.readUInt32LE(start + 56),
+        details,
+        detailsCut: (flags & 2) !== 0,
+        headers: null,
+    };
+    if (flags & FLAG_SETTLED) {
+        if (at + SETTLED_BYTES > end)
+            return null;
+        const outcome = OUTCOMES[frame.readUInt8(at)] ?? null;
+        const ttlMs = frame.readUInt32LE(at + 1) || null;
+        const settled = { accepted: answer.allowed, outcome, ttlMs, silence: null };
+        if (at + SETTLED_BYTES === end)
+            return { ...answer, settled };
+        return { ...answer, settled, unknownCosts: frame.readUInt8(at + SETTLED_BYTES) };
+    }
+    if (flags & FLAG_GRANT) {
+        const grant = decodeGrant(frame.subarray(at, end));
+        if (grant === null)
+            return null;
+        answer.grant = grant;
+        at += GRANT_BYTES + 8 * grant.amounts.length;
+    }
+    answer.headers = decodeHeaders(frame, at, end);
+    return answer;
+}
+function decodeGrant(bytes) {
+    const count = bytes[GRANT_BYTES - 1];
+    if (count === undefined || GRANT_BYTES + 8 * count > bytes.length)
+        return null;
+    const amountAt = (index) => Number(bytes.readBigUInt64LE(GRANT_BYTES + 8 * index));
+    return {
+        id: bytes.toString("hex", 0, 16),
+        ttlMs: bytes.readUInt32LE(16),
+        amounts: Array.from({ length: count }, (_, index) => amountAt(index)),
+    };
+}
+function decodeDetail(frame, start, end) {
+    const nameEnd = start + DETAIL_BYTES + frame.readUInt8(start + 4);
+    if (nameEnd > end)
+        return null;
+    const flags = frame.readUInt8(start + 2);
+    return {
+        allowed: (flags & 1) !== 0,
+        shadow: (flags & 2) !== 0,
+        limitName: frame.toString("utf8", start + DETAIL_BYTES, nameEnd),
+        reason: REASONS[frame.readUInt8(start + 3)] ?? null,
+        limit: readNumber(frame, start + 8),
+        remaining: readNumber(frame, start + 16),
+        resetAfterMs: readWaitMs(frame, start + 24),
+        retryAfterMs: readWaitMs(frame, start + 32),
+        delayMs: readWaitMs(frame, start + 40),
+    };
+}
+/** Trailing bytes that are not two printable values belong to a later version, and are skipped. */
+function decodeHeaders(frame, start, end) {
+    const rateLimit = readHeaderValue(frame, start, end);
+    if (rateLimit === null)
+        return null;
+    const rateLimitPolicy = readHeaderValue(frame, start + 2 + rateLimit.length, end);
+    return rateLimitPolicy === null ? null : { rateLimit, rateLimitPolicy };
+}
+function readHeaderValue(frame, at, end) {
+    if (at + 2 > end)
+        return null;
+    const valueEnd = at + 2 + frame.readUInt16LE(at);
+    if (valueEnd > end)
+        return null;
+    const value = frame.toString("latin1", at + 2, valueEnd);
+    return /^[ -~]*$/.test(value) ? value : null;
+}
+/** The end of the record at `start`, or `null` if it lacks its fixed part or passes `bound`. */
+function recordEnd(frame, start, bound, fixedBytes) {
+    if (start + fixedBytes > bound)
+        return null;
+    const end = start + frame.readUInt16LE(start);
+    return end >= start + fixedBytes && end <= bound ? end : null;
+}
+/** Reads 64 bits, which are exact up to 2^53. All ones is `null`. */
+function readNumber(frame, at) {
+    const low = frame.readUInt32LE(at);
+    const high = frame.readUInt32LE(at + 4);
+    return low === 0xffff_ffff && high === 0xffff_ffff ? null : high * 2 ** 32 + low;
+}
+function readWaitMs(frame, at) {
+    const ns = readNumber(frame, at);
+    return ns === null ? null : Math.ceil(ns / 1e6);
+}
+const KIND_REPLY = 2;
+const KIND_ERROR = 3;
+const KIND_NOTICE = 4;
+const KIND_WELCOME = 6;
+const KIND_GOAWAY = 7;
+/** No node defers a frame for longer. */
+const NOTICE_MS_MAX = 1000;
+const ERROR_VERSION = 2;
+const ERROR_BYTES = 24;
+const ANSWER_BYTES = 64;
+const DETAIL_BYTES = 48;
+const GRANT_BYTES = 21;
+const SETTLED_BYTES = 5;
+const FLAG_GRANT = 4;
+const FLAG_SETTLED = 8;
+const OUTCOMES = [
+    "ok",
+    "pending",
+    "late",
+    "repeated",
+    "expired",
+    "unknown",
+];
+const REASONS = [
+    "ok",
+    "limit",
+    "share",
+    "isolated",
+    "deny",
+    "banned",
+    "unmatched",
+    "full",
+];
+const FRESHNESS = ["synced", "stale", "split", "starting", "alone"];
+const STATUSES = {
+    1: "the operation is not supported",
+    2: "the check has unknown flags",
+    3: "the key is empty",
+    4: "the key is too long",
+    5: "the endpoint is too long",
+    6: "an attribute is invalid",
+    7: "a unit is repeated or too long",
+    9: "send refunds over loopback or a unix socket, or as a caller with the right `refund`",
+    10: "the fields of the reservation are missing or invalid",
+};
+const REFUSALS = {
+    8: "requires a credential; give a token or a client certificate",
+    9: "does not accept the token or the certificate's name; compare them with its `[[caller]]` tables",
+    10: "does not give this caller the right `check`; add it to the caller's `rights`",
+};

@@ -1,0 +1,270 @@
+"use strict";
+// Validates checks and encodes request frames (docs/reference/protocol.md). This module does no
+// I/O.
+Object.defineProperty(exports, "__esModule", { value: true });
+exports.ATTRIBUTES_MAX = exports.FRAME_BYTES_MAX = exports.NOTICE_BYTES = exports.HEADER_BYTES = exports.VERSION = exports.MAGIC = void 0;
+exports.encodeCheck = encodeCheck;
+exports.encodeReserve = encodeReserve;
+exports.encodeSettlement = encodeSettlement;
+exports.isReserve = isReserve;
+exports.asPeeks = asPeeks;
+exports.byUnit = byUnit;
+exports.keyOf = keyOf;
+exports.pack = pack;
+exports.encodeFrame = encodeFrame;
+exports.encodeHello = encodeHello;
+const types_js_1 = require("./types.js");
+exports.MAGIC = 0x4c52;
+exports.VERSION = 1;
+exports.HEADER_BYTES = 20;
+exports.NOTICE_BYTES = 24;
+exports.FRAME_BYTES_MAX = 65_507;
+/**
+ * Encodes a request record. A `maxWaitUs` of `null` selects the node's default.
+ *
+ * @throws {CheckError} if the check is invalid.
+ */
+function encodeCheck(check, maxWaitUs) {
+    const { op = "check" } = check;
+    const operation = OPERATIONS.indexOf(op) + 1;
+    if (operation === 0)
+        refuse(`\`${op}\` is not an operation; use ${OPERATIONS.join(", ")}`);
+    return encodeRecord(operation, check, check.headers ? HEADERS_TAIL : "", maxWaitUs);
+}
+/**
+ * Encodes a reserve. A local limit counts it as a check.
+ *
+ * @throws {CheckError} if it is invalid.
+ */
+function encodeReserve(key, options, maxWaitUs) {
+    const minimums = byUnit(options.cost);
+    for (const [unit, amount] of byUnit(options.minCost)) {
+        if (!minimums.has(unit))
+            refuse(`the unit \`${unit}\` has a minimum but no cost; give both`);
+        minimums.set(unit, amount);
+    }
+    const tail = encodeTail(options, [...minimums.values()]);
+    const encoded = encodeRecord(RESERVE, { ...options, key, op: "check" }, tail, maxWaitUs);
+    return { ...encoded, answerBytes: encoded.answerBytes + GRANT_BYTES };
+}
+/**
+ * Encodes a settlement, which has the form of a check whose key is the id.
+ *
+ * @throws {CheckError} if it is invalid.
+ */
+function encodeSettlement(id, { op, cost, ttlMs }) {
+    if (typeof id !== "string" || !/^[\da-f]{32}$/i.test(id)) {
+        refuse(`\`${id}\` is not a reservation's id; give its 32 hexadecimal digits`);
+    }
+    const check = { key: Buffer.from(id, "hex"), cost };
+    const encoded = encodeRecord(SETTLEMENTS[op], check, encodeTail({ ttlMs }, []), null);
+    return cost === undefined ? encoded : { ...encoded, units: [...byUnit(cost).keys()] };
+}
+/** Whether `check` takes a reservation. */
+function isReserve(check) {
+    return check.record[2] === RESERVE;
+}
+/** Turns checks into peeks. Returns `undefined` if one of them has another operation. */
+function asPeeks(checks) {
+    if (!checks.every(({ record }) => record[2] === CHECK || record[2] === PEEK))
+        return undefined;
+    return checks.map((it) => ({ ...it, record: Buffer.from(it.record).fill(PEEK, 2, 3) }));
+}
+/**
+ * The amounts of a cost in their order, with `requests` under that name.
+ *
+ * @throws {CheckError} if the cost is invalid.
+ */
+function byUnit(cost) {
+    const costs = costsOf(cost);
+    costsSize(costs);
+    return new Map(costs.map(([unit, amount]) => [unit || "requests", amount]));
+}
+/** The fields that follow the costs in a reserve or a settlement. */
+function encodeTail({ headers, ttlMs = 0 }, minimums) {
+    if (!Number.isFinite(ttlMs) || ttlMs < 0) {
+        refuse(`the time to live \`${ttlMs}\` is invalid; give 0 or more milliseconds`);
+    }
+    const tail = Buffer.alloc(5 + 8 * minimums.length);
+    if (headers)
+        tail.write(HEADERS_TAIL);
+    // The node cuts a long time anyway.
+    let at = tail.writeUInt32LE(Math.min(Math.ceil(ttlMs), 0xffff_ffff), 1);
+    for (const amount of minimums)
+        at = tail.writeBigUInt64LE(BigInt(amount), at);
+    return tail;
+}
+function encodeRecord(operation, check, tail, maxWaitUs) {
+    const { key, endpoint = "", op = "check", details = false, headers = false } = check;
+    const attributes = Object.entries(check.attributes ?? {});
+    const costs = costsOf(check.cost);
+    const keyBytes = sizeOf(key, "the key");
+    if (keyBytes === 0)
+        refuse("the key is empty; send at least one byte");
+    const endpointBytes = sizeOf(endpoint, "the endpoint");
+    const variableBytes = keyBytes + endpointBytes + attributesSize(attributes) + costsSize(costs);
+    const length = FIXED_BYTES + variableBytes + tail.length;
+    if (length > RECORD_BYTES_MAX) {
+        throw new types_js_1.UnfitRequestError(`the check has \`${length}\` bytes; shorten it to ${RECORD_BYTES_MAX}`);
+    }
+    const record = Buffer.allocUnsafe(length);
+    let at = record.writeUInt16LE(length);
+    at = record.writeUInt8(operation, at);
+    at = record.writeUInt8(Number(details), at);
+    at = record.writeUInt32LE(maxWaitUs ?? 0xffff_ffff, at);
+    at = record.writeUInt8(attributes.length, at);
+    at = record.writeUInt8(costs.length, at);
+    at = record.writeUInt16LE(keyBytes, at);
+    at = record.writeUInt16LE(endpointBytes, at);
+    at = writeBytes(record, key, at);
+    at = writeBytes(record, endpoint, at);
+    for (const [name, value] of attributes) {
+        at = record.writeUInt8(Buffer.byteLength(name), at);
+        at = record.writeUInt16LE(Buffer.byteLength(value), at);
+        at = writeBytes(record, name, at);
+        at = writeBytes(record, value, at);
+    }
+    for (const [unit, amount] of costs) {
+        at = record.writeUInt8(Buffer.byteLength(unit), at);
+        at = record.writeBigUInt64LE(BigInt(amount), at);
+        at = writeBytes(record, unit, at);
+    }
+    if (tail.length > 0)
+        writeBytes(record, tail, at);
+    return {
+        record,
+        op,
+        requests: costs.find(isRequests)?.[1] ?? 1,
+        wantsDetails: details,
+        answerBytes: ANSWER_BYTES + (details ? DETAILS_BYTES : 0) + (headers ? HEADERS_BYTES : 0),
+    };
+}
+/** The bytes of the key, as a view of the record. */
+function keyOf({ record }) {
+    return record.subarray(FIXED_BYTES, FIXED_BYTES + record.readUInt16LE(10));
+}
+/** Splits `checks` into the groups that fit a frame, in order. */
+function* pack(checks) {
+    let group = [];
+    let bytes = 0;
+    for (const check of checks) {
+        const isFull = bytes + check.record.length + TRAILER_BYTES > RECORD_BYTES_MAX;
+        if (group.length === CHECKS_MAX || (isFull && group.length > 0)) {
+            yield group;
+            group = [];
+            bytes = 0;
+        }
+        group.push(check);
+        bytes += check.record.length;
+    }
+    if (group.length > 0)
+        yield group;
+}
+/**
+ * Encodes the frame for one group of {@link pack}. A padded frame is as long as its reply and its
+ * notice. A frame that has no room to ask for `wait` goes without it.
+ */
+function encodeFrame(id, checks, isPadded, wait) {
+    const recordsBytes = checks.reduce((sum, check) => sum + check.record.length, 0);
+    const hasTrailer = wait !== undefined && recordsBytes + TRAILER_BYTES <= RECORD_BYTES_MAX;
+    const noticeBytes = wait === "announced" ? exports.NOTICE_BYTES : 0;
+    const answersBytes = isPadded ? checks.reduce((sum, it) => sum + it.answerBytes, noticeBytes) : 0;
+    const bodyBytes = Math.max(recordsBytes + (hasTrailer ? TRAILER_BYTES : 0), answersBytes);
+    const length = Math.min(exports.HEADER_BYTES + bodyBytes, exports.FRAME_BYTES_MAX);
+    const frame = Buffer.allocUnsafe(length);
+    let at = frame.writeUInt16LE(exports.MAGIC);
+    at = frame.writeUInt8(exports.VERSION, at);
+    at = frame.writeUInt8(KIND_REQUEST, at);
+    at = frame.writeUInt32LE(length, at);
+    at = frame.writeBigUInt64LE(id, at);
+    at = frame.writeUInt16LE(0, at);
+    at = frame.writeUInt16LE(checks.length, at);
+    for (const { record } of checks)
+        at = writeBytes(frame, record, at);
+    if (hasTrailer) {
+        at = frame.writeUInt32LE(TRAILER_MAGIC, at);
+        at = frame.writeUInt32LE(wait === "announced" ? 0xffff_ffff : wait, at);
+    }
+    return frame.fill(0, at);
+}
+/** Encodes the first frame of a TCP connection. The token may be empty. */
+function encodeHello(token) {
+    const frame = Buffer.concat([encodeFrame(0n, [], false), Buffer.from(token)]);
+    frame.writeUInt8(KIND_HELLO, 3);
+    frame.writeUInt32LE(frame.length, 4);
+    return frame;
+}
+function costsOf(cost) {
+    if (cost === undefined)
+        return [];
+    return typeof cost === "object" ? Object.entries({ ...cost }) : [["", cost]];
+}
+function isRequests([unit]) {
+    return unit === "" || unit === "requests";
+}
+function costsSize(costs) {
+    if (costs.length > COSTS_MAX)
+        refuse(`the cost has \`${costs.length}\` units; use ${COSTS_MAX}`);
+    if (costs.filter(isRequests).length > 1)
+        refuse("the unit `requests` is repeated; give it once");
+    return costs.reduce((sum, [unit, amount]) => {
+        const unitBytes = Buffer.byteLength(unit);
+        if (unitBytes > NAME_BYTES_MAX) {
+            refuse(`the unit \`${unit}\` is too long; use at most ${NAME_BYTES_MAX} bytes`);
+        }
+        if (!Number.isInteger(amount) || amount < 0 || amount >= 2 ** 64) {
+            refuse(`the cost \`${amount}\` is invalid; give a whole number from 0 to 2^64 - 1`);
+        }
+        return sum + 9 + unitBytes;
+    }, 0);
+}
+function attributesSize(attributes) {
+    if (attributes.length > exports.ATTRIBUTES_MAX) {
+        refuse(`the check has \`${attributes.length}\` attributes; send at most ${exports.ATTRIBUTES_MAX}`);
+    }
+    return attributes.reduce((sum, [name, value]) => {
+        const nameBytes = Buffer.byteLength(name);
+        if (nameBytes === 0 || nameBytes > NAME_BYTES_MAX) {
+            refuse(`the attribute name \`${name}\` is invalid; use 1 to ${NAME_BYTES_MAX} bytes`);
+        }
+        return sum + 3 + nameBytes + sizeOf(value, `the attribute \`${name}\``);
+    }, 0);
+}
+/** Callers without a type checker can pass anything, and the record must be written in full. */
+function sizeOf(value, what) {
+    if (typeof value === "string" || value instanceof Uint8Array)
+        return Buffer.byteLength(value);
+    refuse(`${what} has the type \`${typeof value}\`; give a string or a Uint8Array`);
+}
+/** Returns the offset after the bytes, like the numeric methods of `Buffer`. */
+function writeBytes(target, value, at) {
+    if (typeof value === "string")
+        return at + target.write(value, at);
+    target.set(value, at);
+    return at + value.length;
+}
+function refuse(message) {
+    throw new types_js_1.CheckError("invalid", message);
+}
+const OPERATIONS = ["check", "peek", "debit", "refund"];
+const CHECK = 1;
+const PEEK = 2;
+const RESERVE = 5;
+const SETTLEMENTS = { commit: 6, release: 7, renew: 8 };
+const HEADERS_TAIL = "H";
+/** The letters `WAIT`. */
+const TRAILER_MAGIC = 0x5449_4157;
+const TRAILER_BYTES = 8;
+const KIND_REQUEST = 1;
+const KIND_HELLO = 5;
+const FIXED_BYTES = 14;
+const RECORD_BYTES_MAX = exports.FRAME_BYTES_MAX - exports.HEADER_BYTES;
+const CHECKS_MAX = 256;
+exports.ATTRIBUTES_MAX = 16;
+const COSTS_MAX = 4;
+const NAME_BYTES_MAX = 64;
+const ANSWER_BYTES = 193;
+const GRANT_BYTES = 53;
+const HEADERS_BYTES = 644;
+/** Three details with the longest names, or about eight usual ones. One check still fits an MTU. */
+const DETAILS_BYTES = 3 * 177;
